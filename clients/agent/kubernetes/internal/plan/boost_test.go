@@ -7,40 +7,26 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// boost does what the webhook does.
-func (c *cluster) boost(pod *corev1.Pod) {
-	if c.recommendation.GetStartupBoost() == nil {
-		return
-	}
-	if boost := plan.Boost(c.snapshot(), pod, c.now); boost != nil {
-		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.BoostPrefix+c.container(), string(c.convert(boost, new(any))))
-		has := &pod.Spec.Containers[0].Resources
-		*has = pods.Size{pods.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(*has)
-	}
-}
-
-// startBoosted replaces db-0 under a policy with a boost. The new pod stays unready until c.starting is cleared.
-func (c *cluster) startBoosted(boost *tidemarkv1.StartupBoost) {
-	c.surge(cpuIn(c.template), cpuIn(c.template)).StartupBoost, c.starting = boost, true
-	c.drain("db-0")
-	c.run(15 * time.Second)
+// startBoosted replaces the first replica under a policy with a boost. The new pod stays unready until finishStart.
+func (s *service) startBoosted(boost *tidemarkv1.StartupBoost) {
+	s.surge(cpuIn(s.template()), cpuIn(s.template())).StartupBoost = boost
+	s.holdStart()
+	s.drain(0)
+	s.run(15 * time.Second)
 }
 
 var threefold = &tidemarkv1.StartupBoost{Factor: 3}
 
 func TestPodStartsWithTheBoostThatFitsAndCanBeTakenBack(t *testing.T) {
 	for name, test := range map[string]struct {
-		cluster   func(*cluster)
+		setup     func(*setup)
 		boost     *tidemarkv1.StartupBoost
 		has, gets cpu
 	}{
@@ -51,97 +37,97 @@ func TestPodStartsWithTheBoostThatFitsAndCanBeTakenBack(t *testing.T) {
 		"to whole cores":   {nil, &tidemarkv1.StartupBoost{Factor: 4}, half, cpu{1999, 1999}},
 		"from whole cores": {nil, threefold, one, one},
 		"CloudNativePG":    {underPostgres, threefold, half, cpu{1500, 1500}},
-		"a quota":          {func(c *cluster) { c.cpuQuota = 1800 }, threefold, half, cpu{800, 800}},
-		"full nodes":       {func(c *cluster) { c.freeCPU = 900 }, threefold, half, half},
-		"a restart":        {func(c *cluster) { c.restartsForCPU = true }, threefold, half, half},
-		"a broker":         {func(c *cluster) { c.kind = kafka }, threefold, half, half},
+		"a quota":          {withCPUQuota(1800), threefold, half, cpu{800, 800}},
+		"full nodes":       {func(c *setup) { c.freeCPU = 900 }, threefold, half, half},
+		"a restart":        {restartsForCPU, threefold, half, half},
+		"a broker":         {ofKind(kafka), threefold, half, half},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := clusterWith(t, test.has, test.cluster)
-			c.startBoosted(test.boost)
-			require.Equal(t, test.gets, cpuIn(*c.pod("db-0").Status.ContainerStatuses[0].Resources))
-			c.starting = false
-			c.run(10 * time.Second)
-			c.requireCPU(test.has)
-			require.Empty(t, c.annotations)
+			db := serviceWith(t, test.has, test.setup)
+			db.startBoosted(test.boost)
+			require.Equal(t, test.gets, cpuIn(granted(db.pod(0))))
+			db.finishStart()
+			db.run(10 * time.Second)
+			db.requireCPU(test.has)
+			require.Empty(t, db.object().GetAnnotations())
 		})
 	}
 }
 
 func TestBoostEndsOnTimeWhateverTheServerSays(t *testing.T) {
-	for name, change := range map[string]func(*cluster){
-		"a hold":         func(c *cluster) { c.recommendation.Reasons = []*tidemarkv1.Reason{{Code: reason.Hold}} },
-		"an outage":      func(c *cluster) { c.agent.Pause = agent.PausedByOutage },
-		"another policy": func(c *cluster) { c.recommendation.StartupBoost = nil },
+	for name, change := range map[string]func(*service){
+		"a hold":         (*service).hold,
+		"an outage":      func(db *service) { db.agent.Pause = agent.PausedByOutage },
+		"another policy": func(db *service) { db.recommendation.StartupBoost = nil },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := clusterWith(t, half, nil)
-			c.startBoosted(&tidemarkv1.StartupBoost{Factor: 3, Duration: durationpb.New(time.Minute)})
-			change(c)
-			c.starting = false
-			c.run(55 * time.Second)
-			require.Equal(t, cpu{1500, 1500}, cpuOf(c.pod("db-0")))
-			require.Equal(t, 10*time.Second, c.step(plan.Watching).Delay)
-			c.run(15 * time.Second)
-			c.requireCPU(half)
+			db := serviceWith(t, half)
+			db.startBoosted(&tidemarkv1.StartupBoost{Factor: 3, Duration: durationpb.New(time.Minute)})
+			change(db)
+			db.finishStart()
+			db.run(55 * time.Second)
+			require.Equal(t, cpu{1500, 1500}, cpuOf(db.pod(0)))
+			require.Equal(t, 10*time.Second, db.step(plan.Watching).Delay)
+			db.run(15 * time.Second)
+			db.requireCPU(half)
 		})
 	}
 }
 
 func TestBoostOfAPodThatIsNeverReadyEnds(t *testing.T) {
-	c := clusterWith(t, half, nil)
-	c.startBoosted(threefold)
-	c.pod("db-0").Status.StartTime = new(metav1.NewTime(c.now))
-	c.run(9 * time.Minute)
-	require.Equal(t, cpu{1500, 1500}, cpuOf(c.pod("db-0")))
-	c.run(2 * time.Minute)
-	c.requireCPU(half)
+	db := serviceWith(t, half)
+	db.startBoosted(threefold)
+	db.run(9 * time.Minute)
+	require.Equal(t, cpu{1500, 1500}, cpuOf(db.pod(0)))
+	db.run(2 * time.Minute)
+	db.requireCPU(half)
 }
 
 func TestHeldServiceGetsNoBoost(t *testing.T) {
-	c := clusterWith(t, half, nil)
-	r := c.surge(half, half)
-	r.StartupBoost, r.Reasons, c.starting = threefold, []*tidemarkv1.Reason{{Code: reason.Hold}}, true
-	c.drain("db-0")
-	c.run(15 * time.Second)
-	c.requireCPU(half)
+	db := serviceWith(t, half)
+	db.surge(half, half).StartupBoost = threefold
+	db.hold()
+	db.holdStart()
+	db.drain(0)
+	db.run(15 * time.Second)
+	db.requireCPU(half)
 }
 
 func TestBoostIsNoPartOfAnotherChange(t *testing.T) {
 	for name, test := range map[string]struct {
-		change     func(*cluster)
+		change     func(*service)
 		gets, next cpu
 	}{
-		"a rescue":                   {func(c *cluster) { c.rescue("db-0", 1100, 1280, rolling) }, half, half},
-		"a raise":                    {func(c *cluster) { c.recommend(700, 1024, rolling) }, cpu{700, 700}, cpu{700, 700}},
-		"a scale-down":               {func(c *cluster) { c.recommend(300, 512, rolling) }, cpu{300, 300}, cpu{300, 300}},
-		"a surge to the same amount": {func(c *cluster) { c.surge(half, cpu{1500, 1500}) }, cpu{1500, 1500}, half},
+		"a rescue":                   {func(db *service) { db.rescue(0, 1100, 1280, rolling) }, half, half},
+		"a raise":                    {func(db *service) { db.recommend(700, 1024, rolling) }, cpu{700, 700}, cpu{700, 700}},
+		"a scale-down":               {func(db *service) { db.recommend(300, 512, rolling) }, cpu{300, 300}, cpu{300, 300}},
+		"a surge to the same amount": {func(db *service) { db.surge(half, cpu{1500, 1500}) }, cpu{1500, 1500}, half},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := clusterWith(t, half, nil)
-			c.startBoosted(threefold)
-			test.change(c)
-			c.run(time.Minute)
-			require.Equal(t, cpu{1500, 1500}, cpuOf(c.pod("db-0")))
-			c.starting = false
-			c.run(time.Minute)
-			c.requireCPU(test.gets)
-			require.Equal(t, test.next, c.nextCPU())
-			require.Equal(t, plan.Done, c.last.Outcome, c.last.Reason)
+			db := serviceWith(t, half)
+			db.startBoosted(threefold)
+			test.change(db)
+			db.run(time.Minute)
+			require.Equal(t, cpu{1500, 1500}, cpuOf(db.pod(0)))
+			db.finishStart()
+			db.run(time.Minute)
+			db.requireCPU(test.gets)
+			require.Equal(t, test.next, db.nextCPU())
+			require.Equal(t, plan.Done, db.last.Outcome, db.last.Reason)
 		})
 	}
 }
 
 func TestBoostThatAKubeletKeepsIsNotGivenAgain(t *testing.T) {
-	c := clusterWith(t, half, func(c *cluster) { c.kubeletRefuses = refusing(corev1.PodReasonInfeasible) })
-	c.startBoosted(threefold)
-	c.starting = false
-	c.run(time.Minute)
-	require.Nil(t, kube.Condition(c.pod("db-0"), corev1.PodResizePending), "it would block a rescue")
-	c.startBoosted(threefold)
-	c.requireCPU(half)
+	db := serviceWith(t, half, refusing(corev1.PodReasonInfeasible))
+	db.startBoosted(threefold)
+	db.finishStart()
+	db.run(time.Minute)
+	require.Nil(t, kube.Condition(db.pod(0), corev1.PodResizePending), "it would block a rescue")
+	db.startBoosted(threefold)
+	db.requireCPU(half)
 
-	c.now = c.now.Add(25 * time.Hour) // What the node can do does not change overnight.
-	c.startBoosted(threefold)
-	c.requireCPU(half)
+	db.Step(db.Now().Add(25 * time.Hour)) // What the node can do does not change overnight.
+	db.startBoosted(threefold)
+	db.requireCPU(half)
 }

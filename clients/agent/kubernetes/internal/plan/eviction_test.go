@@ -8,44 +8,46 @@ import (
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
-	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // onFullNode returns one Guaranteed replica that fills its node, beside an empty node.
-func onFullNode(t *testing.T, change func(*cluster)) *cluster {
-	return newCluster(t, func(c *cluster) {
-		c.replicas, c.template, c.nodes, c.seesAllPods = 1, resources(500, 500, 1024, 1024), []int64{1024, 8192}, true
-		if change != nil {
-			change(c)
-		}
+func onFullNode(t *testing.T, changes ...func(*setup)) *service {
+	return newService(t, func(c *setup) {
+		c.replicas, c.resources, c.nodes, c.seesAllPods = 1, resources(500, 500, 1024, 1024), []int64{1024, 8192}, true
+	}, all(changes...))
+}
+
+// withoutRoom leaves only the full node, which another pod shares.
+func withoutRoom(c *setup) { c.nodes, c.hidden = []int64{2048}, 1024 }
+
+func mounting(name, path string, source corev1.VolumeSource) func(*setup) {
+	return withPod(func(pod *corev1.Pod) {
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: source})
+		pod.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: name, MountPath: path}}
 	})
 }
 
-func mounting(name, path string, source corev1.VolumeSource) func(*cluster) {
-	return func(c *cluster) {
-		c.changePod = func(pod *corev1.Pod) {
-			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: source})
-			pod.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: name, MountPath: path}}
-		}
-	}
+func annotated(key, value string) func(*setup) {
+	return withPod(func(pod *corev1.Pod) { pod.Annotations = map[string]string{key: value} })
 }
 
-func annotated(key, value string) func(*cluster) {
-	return func(c *cluster) {
-		c.changePod = func(pod *corev1.Pod) {
-			pod.Annotations, pod.Status.StartTime = map[string]string{key: value}, new(metav1.NewTime(c.now))
+func withStorage(class string) func(*setup) { return func(c *setup) { c.storage = class } }
+
+// withVolume gives each pod a volume, and says what the agent reads of it.
+func withVolume(volume plan.Volume) func(*setup) {
+	replace := func(known *plan.Constraints) {
+		for claim := range known.Volumes {
+			known.Volumes[claim] = volume
 		}
 	}
-}
-
-func withVolume(volume plan.Volume) func(*cluster) {
-	return func(c *cluster) { c.volume = &volume }
+	return func(c *setup) {
+		c.storage, c.prepare = simcluster.NetworkStorage, func(db *service) { db.changeConstraints = replace }
+	}
 }
 
 func volumeOn(key, value string) plan.Volume {
@@ -60,14 +62,14 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		return corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: path}}
 	}
 	for name, test := range map[string]struct {
-		cluster    func(*cluster)
+		setup      func(*setup)
 		disruption tidemarkv1.Disruption
 		stays      string // part of the reason, if it does
 	}{
 		"no volume":                                 {nil, rolling, ""},
-		"a network volume":                          {withVolume(plan.Volume{}), rolling, ""},
-		"a local volume":                            {withVolume(plan.Volume{IsLocal: true}), rolling, "its volume data is local to its node"},
-		"a driver's label of a node":                {withVolume(volumeOn("openebs.io/nodename", "0")), rolling, "its volume data is local to its node"},
+		"a network volume":                          {withStorage(simcluster.NetworkStorage), rolling, ""},
+		"a local volume":                            {withStorage(simcluster.LocalStorage), rolling, "its volume data is local to its node"},
+		"a driver's label of a node":                {withVolume(volumeOn("openebs.io/nodename", "node-0")), rolling, "its volume data is local to its node"},
 		"a volume that is unknown":                  {withVolume(plan.Volume{Err: errors.New("forbidden")}), rolling, "cannot tell whether its volume data is local (forbidden)"},
 		"a directory of the node":                   {mounting("data", "/data", hostPath("/mnt/db")), restart, "its volume data is a directory of its node"},
 		"the socket of an agent":                    {mounting("statsd", "/var/run/statsd", hostPath("/var/run/datadog")), rolling, ""},
@@ -81,17 +83,17 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		"a pod that is down has no work to protect": {annotated("karpenter.sh/do-not-disrupt", "true"), rolling, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := onFullNode(t, test.cluster)
-			first := c.pod("db-0").UID
-			c.rescue("db-0", 1100, 1280, test.disruption)
-			c.run(time.Minute)
+			db := onFullNode(t, test.setup)
+			first := db.pod(0).UID
+			db.rescue(0, 1100, 1280, test.disruption)
+			db.run(time.Minute)
 			if test.stays == "" {
-				require.Equal(t, []int64{1280}, c.memory(), c.last.Reason)
-				require.Equal(t, 1, c.countReady())
+				require.Equal(t, []int64{1280}, db.memory(), db.last.Reason)
+				require.Equal(t, 1, db.countReady())
 				return
 			}
-			require.Equal(t, first, c.pod("db-0").UID)
-			require.Contains(t, c.last.Reason, test.stays)
+			require.Equal(t, first, db.pod(0).UID)
+			require.Contains(t, db.last.Reason, test.stays)
 		})
 	}
 }
@@ -108,145 +110,135 @@ func TestPodThatAsksNotToBeDisruptedIsNotRestarted(t *testing.T) {
 		"no request":             {"karpenter.sh/do-not-disrupt", "false", 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, func(c *cluster) {
-				annotated(test.key, test.value)(c)
-				c.restarts = true
-			})
-			c.recommend(500, 2048, rolling)
-			c.run(8 * time.Minute)
-			require.Equal(t, test.disruptions, c.disruptions, c.last.Reason)
+			db := newService(t, annotated(test.key, test.value), restartsForMemory)
+			db.recommend(500, 2048, rolling)
+			db.run(8 * time.Minute)
+			require.Equal(t, test.disruptions, db.disruptions(), db.last.Reason)
 			if test.disruptions == 0 {
-				require.Contains(t, c.last.Reason, "asks not to be disrupted ("+test.key+")")
+				require.Contains(t, db.last.Reason, "asks not to be disrupted ("+test.key+")")
 			}
 		})
 	}
 }
 
 func TestProtectedPodIsStillResizedInPlace(t *testing.T) {
-	c := newCluster(t, annotated("karpenter.sh/do-not-disrupt", "true"))
-	c.recommend(500, 2048, rolling)
-	c.run(time.Minute)
-	require.Equal(t, []int64{2048, 2048, 2048}, c.memory())
+	db := newService(t, annotated("karpenter.sh/do-not-disrupt", "true"))
+	db.recommend(500, 2048, rolling)
+	db.run(time.Minute)
+	require.Equal(t, []int64{2048, 2048, 2048}, db.memory())
 }
 
 func TestFullSizeIsWithdrawnWithItsRecommendation(t *testing.T) {
-	c := onFullNode(t, nil)
-	c.recommend(500, 2048, none)
-	c.run(time.Minute)
-	require.Equal(t, []int64{1024}, c.memory())
-	require.EqualValues(t, 2048, c.nextMemory(), "a pod that is deleted comes back with the full size")
+	db := onFullNode(t)
+	db.recommend(500, 2048, none)
+	db.run(time.Minute)
+	require.Equal(t, []int64{1024}, db.memory())
+	require.EqualValues(t, 2048, db.nextMemory(), "a pod that is deleted comes back with the full size")
 
-	c.recommend(500, 1024, none)
-	c.run(time.Minute)
-	require.EqualValues(t, 1024, c.nextMemory())
+	db.recommend(500, 1024, none)
+	db.run(time.Minute)
+	require.EqualValues(t, 1024, db.nextMemory())
 }
 
 func TestInstanceThatItsNodeHasRescuedNotesNoMoreThanFits(t *testing.T) {
-	c := newCluster(t, func(c *cluster) { c.kind, c.replicas, c.nodes = postgres, 2, []int64{2148} })
-	c.rescue("db-1", 1030, 1280, none)
-	c.run(30 * time.Second)
-	c.drain("db-0")
-	c.drain("db-1")
-	c.run(6 * time.Minute)
-	require.NotContains(t, c.memory(), int64(0), "no successor has taken the room of both")
+	db := newService(t, func(c *setup) { c.kind, c.replicas, c.nodes = postgres, 2, []int64{2148} })
+	db.rescue(1, 1030, 1280, none)
+	db.run(30 * time.Second)
+	db.drain(0)
+	db.drain(1)
+	db.run(6 * time.Minute)
+	require.NotContains(t, db.memory(), int64(0), "no successor has taken the room of both")
 }
 
 func TestFollowerShrinksInPlaceWhereItsNodeCan(t *testing.T) {
 	for feature, reserved := range map[string]int64{"InPlacePodVerticalScalingInitContainers": 512, "Other": 1024} {
-		c := newCluster(t, func(c *cluster) { c.init, c.nodeFeatures = new(c.template), []string{feature} })
-		c.recommend(500, 512, none)
-		c.run(2 * time.Minute)
-		requests, _ := c.used(func(*corev1.Pod) bool { return true })
-		require.Equal(t, 3*reserved*mi, requests, feature)
+		db := newService(t, withFollower, func(c *setup) { c.nodeFeatures = []string{feature} })
+		db.recommend(500, 512, none)
+		db.run(2 * time.Minute)
+		_, free := db.Free(db.Nodes()[0])
+		require.Equal(t, 3*reserved, 65536-free/mi, feature)
 	}
 }
 
 func TestPodOnFargateGetsNoMoreThanItsMachineAndMovesIfItIsKilled(t *testing.T) {
-	onFargate := func(c *cluster) {
-		c.replicas, c.template = 1, resources(500, 0, 512, 512)
+	onFargate := func(c *setup) {
+		c.replicas, c.resources = 1, resources(500, 0, 512, 512)
 		c.changePod = func(pod *corev1.Pod) { pod.Annotations = map[string]string{"CapacityProvisioned": "0.5vCPU 1GB"} }
 	}
-	c := newCluster(t, onFargate)
-	c.recommend(500, 2048, rolling)
-	c.run(time.Minute)
-	require.Equal(t, []int64{768}, c.memory(), "the node claims 64 GiB")
-	require.Contains(t, c.last.Reason, "on Fargate only a new pod gets a larger machine")
+	db := newService(t, onFargate)
+	db.recommend(500, 2048, rolling)
+	db.run(time.Minute)
+	require.Equal(t, []int64{768}, db.memory(), "the node claims 64 GiB")
+	require.Contains(t, db.last.Reason, "on Fargate only a new pod gets a larger machine")
 
-	c = newCluster(t, onFargate)
-	c.rescue("db-0", 900, 1024, rolling)
-	c.run(time.Minute)
-	require.Equal(t, []int64{1024}, c.memory(), c.last.Reason)
+	db = newService(t, onFargate)
+	db.rescue(0, 900, 1024, rolling)
+	db.run(time.Minute)
+	require.Equal(t, []int64{1024}, db.memory(), db.last.Reason)
 }
 
 func TestPodThatCouldNotComeBackOrWouldPreemptWaitsForANodeWithRoom(t *testing.T) {
-	withPriority := func(policy corev1.PreemptionPolicy, neighbours int32) func(*cluster) {
-		return func(c *cluster) {
+	withPriority := func(policy corev1.PreemptionPolicy, neighbours int32) func(*setup) {
+		return func(c *setup) {
 			c.changePod = func(pod *corev1.Pod) { pod.Spec.Priority, pod.Spec.PreemptionPolicy = new(int32(1000)), &policy }
-			c.changeConstraints = func(known *plan.Constraints) {
-				spec := corev1.PodSpec{NodeName: "0", Priority: &neighbours, Containers: []corev1.Container{{Resources: resources(0, 0, 1024, 0)}}}
-				known.Neighbours = []*room.Neighbour{room.NeighbourOf(&corev1.Pod{Spec: spec})}
+			c.hidden, c.prepare = 0, func(db *service) {
+				db.addPod("node-0", 0, 1024, func(pod *corev1.Pod) { pod.Spec.Priority = &neighbours })
 			}
 		}
 	}
-	withPending := func(memory int64) func(*cluster) {
-		pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Resources: resources(0, 0, memory, 0)}}}}
-		pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "Insufficient memory"}}
-		return func(c *cluster) {
-			c.changeConstraints = func(known *plan.Constraints) { known.Neighbours = append(known.Neighbours, room.NeighbourOf(pod)) }
-		}
+	withPending := func(memory int64) func(*service) {
+		return func(db *service) { db.addPod("", 0, memory, nil) }
 	}
+	nothing := func(*service) {}
 	for name, test := range map[string]struct {
-		cluster func(*cluster)
-		stays   string
+		setup  func(*setup)
+		change func(*service)
+		stays  string
 	}{
-		"a cordoned node": {func(c *cluster) {
-			c.changeConstraints = func(known *plan.Constraints) { known.Nodes[0].Spec.Unschedulable = true }
-		}, "its own takes no new pods"},
-		"a pod that would take its place": {withPending(1024), "another pod waits for the room"},
-		"a pod that is too large for it":  {withPending(4096), ""},
-		"a high priority":                 {withPriority(corev1.PreemptLowerPriority, 0), "would preempt pods of lower priority"},
-		"one that never preempts":         {withPriority(corev1.PreemptNever, 0), ""},
-		"only placeholders are lower":     {withPriority(corev1.PreemptLowerPriority, -10), ""},
+		"a cordoned node":                 {nil, func(db *service) { db.Cordon(db.Nodes()[0]) }, "its own takes no new pods"},
+		"a pod that would take its place": {nil, withPending(1024), "another pod waits for the room"},
+		"a pod that is too large for it":  {nil, withPending(4096), ""},
+		"a high priority":                 {withPriority(corev1.PreemptLowerPriority, 0), nothing, "would preempt pods of lower priority"},
+		"one that never preempts":         {withPriority(corev1.PreemptNever, 0), nothing, ""},
+		"only placeholders are lower":     {withPriority(corev1.PreemptLowerPriority, -10), nothing, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := onFullNode(t, func(c *cluster) {
-				c.nodes, c.hidden = []int64{2048}, 1024
-				test.cluster(c)
-			})
-			c.agent.LargestNode = pods.SizeOf(resources(64_000, 0, 65536, 0))
-			first := c.pod("db-0").UID
-			c.rescue("db-0", 1100, 1280, rolling)
-			c.run(30 * time.Second)
-			require.Equal(t, test.stays != "", c.pod("db-0").UID == first, c.last.Reason)
-			require.Contains(t, c.last.Reason, test.stays)
+			db := onFullNode(t, withoutRoom, test.setup)
+			test.change(db)
+			db.agent.LargestNode = pods.SizeOf(resources(64_000, 0, 65536, 0))
+			first := db.pod(0).UID
+			db.rescue(0, 1100, 1280, rolling)
+			db.run(30 * time.Second)
+			require.Equal(t, test.stays != "", db.pod(0).UID == first, db.last.Reason)
+			require.Contains(t, db.last.Reason, test.stays)
 
-			c.nodes = append(c.nodes, 8192)
-			c.run(30 * time.Second)
-			require.Equal(t, 1, c.countReady(), c.last.Reason)
+			db.addNode(largeNodeCPU, 8192)
+			db.run(30 * time.Second)
+			require.Equal(t, 1, db.countReady(), db.last.Reason)
 		})
 	}
 }
 
 func TestPodIsNotEvictedUnderAQuotaThatIsExceeded(t *testing.T) {
-	quota := corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "team"}}
-	quota.Spec.Hard, quota.Status.Used = corev1.ResourceList{"pods": resource.MustParse("1")}, corev1.ResourceList{"pods": resource.MustParse("2")}
-	c := onFullNode(t, func(c *cluster) {
-		c.changeConstraints = func(known *plan.Constraints) { known.Quotas = append(known.Quotas, quota) }
-	})
-	c.rescue("db-0", 1100, 1280, rolling)
-	c.run(time.Minute)
-	require.Contains(t, c.last.Reason, "the ResourceQuota team is exceeded already")
-	require.NotContains(t, c.last.Reason, "delete the pod")
+	db := onFullNode(t)
+	db.addPod("node-1", 0, 0, func(pod *corev1.Pod) { pod.Namespace = db.namespace })
+	quota := simcluster.NewQuota(db.namespace, "team", simcluster.Size{})
+	quota.Spec.Hard[corev1.ResourcePods] = resource.MustParse("1")
+	db.create(quota)
+	db.rescue(0, 1100, 1280, rolling)
+	db.run(time.Minute)
+	require.Contains(t, db.last.Reason, "the ResourceQuota team is exceeded already")
+	require.NotContains(t, db.last.Reason, "delete the pod")
 }
 
 func TestHoldLeavesNoSuccessorWithoutANode(t *testing.T) {
-	c := onFullNode(t, func(c *cluster) { c.nodes, c.hidden = []int64{2048}, 1024 })
-	c.rescue("db-0", 1100, 1280, rolling)
-	c.run(30 * time.Second)
-	require.Equal(t, []int64{0}, c.memory())
+	db := onFullNode(t, withoutRoom)
+	db.rescue(0, 1100, 1280, rolling)
+	db.run(30 * time.Second)
+	require.Equal(t, []int64{0}, db.memory())
 
-	c.confirm()
-	c.recommendation.Reasons = []*tidemarkv1.Reason{{Code: reason.Hold}}
-	c.run(2 * time.Minute)
-	require.Equal(t, []int64{1024}, c.memory())
+	db.confirm()
+	db.hold()
+	db.run(2 * time.Minute)
+	require.Equal(t, []int64{1024}, db.memory())
 }

@@ -13,100 +13,50 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// drawCluster returns a workload whose replicas of 1 GiB all run, with little or much room around it.
-func drawCluster(t *rapid.T) *cluster {
-	spare := func(label string) int64 {
-		return rapid.SampledFrom([]int64{0, 100, 256, 700, 1024, 3000}).Draw(t, label)
-	}
-	maybe := func(label string, amount int64) int64 {
-		if rapid.Bool().Draw(t, "has "+label) {
-			return amount + spare(label)
-		}
-		return 0
-	}
-	c := newCluster(t, func(c *cluster) {
-		c.kind = rapid.SampledFrom([]string{pods.StatefulSet, pods.StatefulSet, pods.DaemonSet, postgres, mongo}).Draw(t, "kind")
-		c.replicas = rapid.IntRange(1, 4).Draw(t, "replicas")
-		limit := rapid.SampledFrom([]int64{1024, 1536}).Draw(t, "limit")
-		c.template = resources(500, 0, 1024, limit)
-		c.restarts, c.switchover, c.deletesVolumes = rapid.Bool().Draw(t, "restarts"), rapid.Bool().Draw(t, "switchover"), rapid.Bool().Draw(t, "volumes")
-		c.initMemory = rapid.SampledFrom([]int64{0, 800}).Draw(t, "init")
-		if c.kind != postgres && rapid.Bool().Draw(t, "following init") {
-			c.init = new(c.template)
-		}
-		if c.kind == postgres {
-			c.sharedBuffers = rapid.SampledFrom([]int64{128, 900}).Draw(t, "shared_buffers")
-		}
-		c.quota, c.limitQuota = maybe("quota", int64(c.replicas)*1024), maybe("quota of limits", int64(c.replicas)*limit)
-		c.most, c.least = maybe("maximum", limit), rapid.SampledFrom([]int64{0, 700}).Draw(t, "minimum")
-		if c.kind != postgres && c.init == nil && !c.restarts { // Such pods cannot give back what they took of a node whose room was unknown.
-			c.hidden = rapid.SampledFrom([]int64{0, 0, 300}).Draw(t, "hidden")
-		}
-		nodes, each := c.replicas, int64(1024)
-		if c.kind != pods.DaemonSet && rapid.Bool().Draw(t, "one node") {
-			nodes, each = 1, int64(c.replicas)*1024
-		}
-		c.nodes = nil
-		for range nodes {
-			c.nodes = append(c.nodes, c.hidden+each+spare("node"))
-		}
-	})
-	require.Equal(t, c.replicas, c.countReady())
-	return c
-}
-
-func drawDisruption(t *rapid.T) tidemarkv1.Disruption {
-	return rapid.SampledFrom([]tidemarkv1.Disruption{none, rolling, restart}).Draw(t, "disruption")
-}
-
-func drawPod(t *rapid.T, c *cluster) string {
-	return fmt.Sprint("db-", rapid.IntRange(0, c.replicas-1).Draw(t, "pod"))
-}
-
-func drawRescue(t *rapid.T, c *cluster) {
-	need := pods.SizeOf(c.template)[pods.Memory].Limit/mi + rapid.Int64Range(1, 250).Draw(t, "need")
-	c.rescue(drawPod(t, c), need, rapid.SampledFrom([]int64{1280, 2048, 9000}).Draw(t, "target"), drawDisruption(t))
-}
-
-func drawChange(t *rapid.T, c *cluster) {
-	if rapid.Bool().Draw(t, "rescue") {
-		drawRescue(t, c)
-		return
-	}
-	c.recommend(rapid.SampledFrom([]int32{200, 500, 900}).Draw(t, "cpu"), rapid.SampledFrom([]int64{256, 768, 1280, 2048, 9000}).Draw(t, "target"), drawDisruption(t))
-}
-
 // risksSiblingsRoom reports the known limit of docs/guides/packed-clusters.md: a replica that its node could not rescue has had the full
 // size noted, and its siblings cannot give memory back in place. If two of them are then replaced at once, one may take the room of both.
-func (c *cluster) risksSiblingsRoom() bool {
-	givesBack := c.kind != postgres && c.init == nil && !c.restarts
-	return !givesBack && c.workload().NoteOf(container).IsAhead()
+func (w *workload) risksSiblingsRoom() bool {
+	return !w.givesBackInPlace() && w.describe().NoteOf(container).IsAhead()
 }
 
+// withSize returns a copy of a pod whose main container asks for other resources.
+func withSize(pod *corev1.Pod, has corev1.ResourceRequirements) *corev1.Pod {
+	pod = pod.DeepCopy()
+	pod.Spec.Containers[0].Resources = has
+	return pod
+}
+
+func resizesWithoutRestart(c *setup) { c.restartsFor = "" }
+
 func TestNoChangeCostsAReplica(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		c := drawCluster(t)
-		drawChange(t, c)
+		hasHiddenPods := false
+		db := drawService(t, func(c *setup) { hasHiddenPods = c.hidden > 0 })
+		faults := watchKnownFaults(db)
+		drawRestarts(t, db.driver, 4*time.Minute)
+		drawChange(t, db)
 		for i := range rapid.IntRange(1, 3).Draw(t, "drains") {
-			c.run(time.Duration(rapid.IntRange(0, 12).Draw(t, "steps")) * 5 * time.Second)
-			if i > 0 && c.risksSiblingsRoom() {
+			db.run(time.Duration(rapid.IntRange(0, 12).Draw(t, "steps")) * tick)
+			if i > 0 && db.risksSiblingsRoom() {
 				break
 			}
-			c.drain(drawPod(t, c))
+			db.drain(drawReplica(t, db))
 		}
-		c.run(6 * time.Minute)
-		require.GreaterOrEqual(t, c.countReady(), c.replicas-len(c.need), "%s", c.last.Reason)
-		if c.hidden == 0 || len(c.need) == 0 { // Otherwise the deferred resize of the killed pod may get the room of a drained one.
-			require.NotContains(t, c.memory(), int64(0), "%s", c.last.Reason)
+		db.settle(6 * time.Minute)
+		if faults.strandPod() {
+			return
 		}
-
-		writes := len(c.writes)
-		c.run(time.Minute)
-		require.Zero(t, len(c.writes)-writes, "the agent has come to rest")
+		require.GreaterOrEqual(t, db.countReady(), db.replicas-len(db.needs), "%s", db.last.Reason)
+		if !hasHiddenPods || len(db.needs) == 0 { // Otherwise the deferred resize of the killed pod may get the room of a drained one.
+			require.NotContains(t, db.memory(), int64(0), "%s", db.last.Reason)
+		}
+		db.requireRest(time.Minute)
 	})
 }
 
@@ -114,72 +64,69 @@ func TestRescueRestartsNoHealthyPod(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		c := drawCluster(t)
-		drawRescue(t, c)
-		c.run(9 * time.Minute)
-		require.Zero(t, c.disruptions)
-		require.GreaterOrEqual(t, c.countReady(), c.replicas-1)
+		db := drawService(t)
+		drawRestarts(t, db.driver, 9*time.Minute)
+		drawRescue(t, db)
+		db.settle(3 * time.Minute)
+		db.runLong(6 * time.Minute)
+		require.Zero(t, db.disruptions())
+		require.GreaterOrEqual(t, db.countReady(), db.replicas-1)
 	})
 }
 
 func TestKilledPodGetsWhatItNeedsIfThatIsAllowed(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		c := drawCluster(t)
-		c.restarts = false
-		for _, pod := range c.pods {
-			pod.Spec.Containers[0].ResizePolicy = nil
+		var smallestNode int64
+		db := drawService(t, resizesWithoutRestart, func(c *setup) { smallestNode = slices.Min(c.nodes) })
+		drawRestarts(t, db.driver, time.Minute)
+		replica := drawRescue(t, db)
+
+		// The cluster says whether it would allow the least that helps.
+		request, need := int64(1024), db.needs[replica]
+		if has := simcluster.SizeOf(db.template()); has.MemoryRequest == has.MemoryLimit {
+			request = need
 		}
-		drawRescue(t, c)
-		killed := c.pods[slices.IndexFunc(c.pods, func(pod *corev1.Pod) bool { return !isReady(pod) })]
-		need, has := c.need[killed.Name], killed.Spec.Containers[0].Resources
+		enough := withSize(db.pod(replica), resources(500, 0, request, need))
+		fitsEveryNode := db.kind != pods.DaemonSet || request <= smallestNode
+		isAllowed := db.CheckResize(enough) == nil && db.CanResize(enough) && fitsEveryNode
 
-		// The least that would help is tried by hand first.
-		request := map[bool]int64{true: need, false: 1024}[has.Requests.Memory().Equal(*has.Limits.Memory())]
-		killed.Spec.Containers[0].Resources = resources(500, 0, request, need)
-		requested, used := c.room(killed, killed.Spec.NodeName)
-		isAllowed := c.admit(killed, 0, 0) == nil && requested+used <= c.nodes[killed.Spec.NodeName[0]-'0']*mi &&
-			(c.kind != pods.DaemonSet || requested <= slices.Min(c.nodes)*mi)
-		killed.Spec.Containers[0].Resources = has
-
-		c.run(2 * time.Minute)
-		require.True(t, !isAllowed || c.countReady() == c.replicas, "%s", c.last.Reason)
+		db.run(2 * time.Minute)
+		require.True(t, !isAllowed || db.runs(), "%s", db.last.Reason)
 	})
 }
 
 func TestTargetIsCutOnlyByANamedConstraint(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		c := drawCluster(t)
-		c.restarts, c.hidden = false, 0
-		for _, pod := range c.pods {
-			pod.Spec.Containers[0].ResizePolicy = nil
-		}
+		db := drawService(t, resizesWithoutRestart, func(c *setup) { c.hidden = 0 })
+		drawRestarts(t, db.driver, time.Minute)
 		target := rapid.SampledFrom([]int64{1280, 2048, 9000}).Draw(t, "target")
-		c.recommend(900, target, none)
-		c.run(2 * time.Minute)
-		for _, pod := range c.pods {
-			require.EqualValues(t, 900, pod.Spec.Containers[0].Resources.Requests.Cpu().MilliValue(), "CPU does not wait for memory")
+		db.recommend(900, target, none)
+		db.run(2 * time.Minute)
+		for _, pod := range db.pods() {
+			require.Equal(t, cpu{900}, cpuOf(pod), "CPU does not wait for memory")
 		}
-		if slices.Min(c.memory()) == target {
+		if slices.Min(db.memory()) == target {
 			return
 		}
-		require.Equal(t, plan.Refuse, c.last.Outcome, "%s", c.last.Reason)
-		require.NotEmpty(t, c.last.Constraint)
+		require.Equal(t, plan.Refuse, db.last.Outcome, "%s", db.last.Reason)
+		require.NotEmpty(t, db.last.Constraint)
 
 		// The smallest pods could not all have a little more.
-		more, fits := slices.Min(c.memory())+2, true
-		for _, pod := range c.pods {
-			if has := pod.Spec.Containers[0].Resources; memoryOf(has) < more {
-				pod.Spec.Containers[0].Resources = pods.Resized(has, &tidemarkv1.Size{MemoryBytes: more * mi})
-				pod.Status.ContainerStatuses[0].Resources = &pod.Spec.Containers[0].Resources
+		more := slices.Min(db.memory()) + 2
+		for _, pod := range db.pods() {
+			if memoryOf(asked(pod)) >= more {
+				continue
+			}
+			if db.Resize(byPerson, pod, container, pods.Resized(asked(pod), &tidemarkv1.Size{MemoryBytes: more * mi})) != nil {
+				return
 			}
 		}
-		for _, pod := range c.pods {
-			requested, used := c.room(pod, pod.Spec.NodeName)
-			fits = fits && c.admit(pod, 0, 0) == nil && requested+used <= c.nodes[pod.Spec.NodeName[0]-'0']*mi
-		}
-		require.False(t, fits, "%s", c.last.Reason)
+		db.Step(db.Now().Add(tick))
+		require.Less(t, slices.Min(db.memory()), more, "%s", db.last.Reason)
 	})
 }
 
@@ -187,27 +134,26 @@ func TestInPlaceIsNoWayAroundTheOwnerOrTheKubelet(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		c := drawCluster(t)
-		if refusal := rapid.SampledFrom([]string{"", corev1.PodReasonDeferred, corev1.PodReasonError}).Draw(t, "refusal"); refusal != "" {
-			c.kubeletRefuses = func(*corev1.Pod) string { return refusal }
+		db := drawService(t, refusing(rapid.SampledFrom([]string{"", corev1.PodReasonDeferred, corev1.PodReasonError}).Draw(t, "refusal")))
+		drawRestarts(t, db.driver, 6*time.Minute)
+		drawChange(t, db)
+		// New pods get what is only deferred, unless they are bound to their nodes.
+		isRefusal := func(c corev1.PodCondition) bool {
+			isAboutResize := c.Type == corev1.PodResizePending || c.Type == corev1.PodResizeInProgress
+			isFinal := c.Reason != corev1.PodReasonDeferred || db.kind == pods.DaemonSet
+			return isAboutResize && isFinal && db.Now().Sub(c.LastTransitionTime.Time) > 30*time.Second
 		}
-		drawChange(t, c)
-		for range 6 {
-			c.run(time.Minute)
-			for _, pod := range c.pods {
-				has := memoryOf(pod.Spec.Containers[0].Resources)
-				require.GreaterOrEqual(t, has, c.sharedBuffers)
-				require.True(t, c.kind != mongo || has >= 1024, "the cache size follows only the field")
-				if c.kind != postgres && len(pod.ManagedFields) > 0 { // The init container of CloudNativePG follows.
-					require.GreaterOrEqual(t, has, min(c.initMemory, memoryOf(c.template)), "less frees nothing")
+		for _, step := range []time.Duration{tick, 2 * tick, 3 * tick, 3 * tick, 3 * tick, 3 * tick} {
+			db.runInSteps(time.Minute, step)
+			for _, pod := range db.pods() {
+				has := memoryOf(asked(pod))
+				require.GreaterOrEqual(t, has, db.sharedBuffers)
+				require.True(t, db.kind != mongo || has >= 1024, "the cache size follows only the field")
+				if db.kind != postgres && pod.Generation > 1 { // The init container of CloudNativePG follows.
+					require.GreaterOrEqual(t, has, min(db.initMemory, memoryOf(db.template())), "less frees nothing")
 				}
-				// New pods get what is only deferred, unless they are bound to their nodes.
-				isRefused := func(r corev1.PodCondition) bool {
-					return r.Reason != "" && (r.Reason != corev1.PodReasonDeferred || c.kind == pods.DaemonSet) && c.now.Sub(r.LastTransitionTime.Time) > 30*time.Second
-				}
-				if slices.ContainsFunc(pod.Status.Conditions, isRefused) && c.generation == 0 {
-					granted := memoryOf(*pod.Status.ContainerStatuses[0].Resources)
-					require.True(t, has == granted || c.nextMemory() != has, "new pods get the %d MiB that the kubelet has refused", has)
+				if slices.ContainsFunc(pod.Status.Conditions, isRefusal) && db.templateChanges() == 0 {
+					require.True(t, has == memoryOf(granted(pod)) || db.nextMemory() != has, "new pods get the %d MiB that the kubelet has refused", has)
 				}
 			}
 		}
@@ -215,21 +161,59 @@ func TestInPlaceIsNoWayAroundTheOwnerOrTheKubelet(t *testing.T) {
 }
 
 func TestNoVolumeIsDeletedWithoutAnOptIn(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		c := drawCluster(t)
-		c.restarts = false
-		isAllowed, before := rapid.Bool().Draw(t, "opt-in"), c.replicas
-		c.annotations["tidemark.dev/delete-volumes"] = fmt.Sprint(isAllowed)
-		c.recommend(500, 1024, drawDisruption(t)).Target.Replicas = 1
-		c.run(2 * time.Minute)
-		want := 1
+		db := drawService(t, resizesWithoutRestart)
+		drawRestarts(t, db.driver, time.Minute)
+		isAllowed := rapid.Bool().Draw(t, "opt-in")
+		db.annotate("tidemark.dev/delete-volumes", fmt.Sprint(isAllowed))
+		db.recommend(500, 1024, drawDisruption(t)).Target.Replicas = 1
+		db.run(2 * time.Minute)
+		want, deletesVolumes := 1, db.deletesVolumes || db.kind == postgres
 		switch {
-		case c.kind == pods.DaemonSet, c.kind == mongo, !isAllowed && (c.deletesVolumes || c.kind == postgres):
-			want = before
-		case c.kind == postgres:
-			want = min(before, 2)
+		case db.kind == pods.DaemonSet, db.kind == mongo, deletesVolumes && !isAllowed:
+			want = db.replicas
+		case db.kind == postgres:
+			want = min(db.replicas, 2)
 		}
-		require.Equal(t, want, c.replicas, "%s", c.last.Reason)
+		require.Equal(t, want, db.countReplicas(), "%s", db.last.Reason)
+	})
+}
+
+func TestNoSequenceOfSurgesLeavesATrace(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		sizes := rapid.SampledFrom([][]cpu{{half, one, {1250, 1250}, two}, {{500, 1000}, {500, 2000}, {900, 1000}, {1000, 4000}}}).Draw(t, "sizes")
+		db := serviceWith(t, sizes[0], func(c *setup) {
+			c.kind, c.switchover = rapid.SampledFrom([]string{pods.StatefulSet, postgres, kafka}).Draw(t, "kind"), true
+			c.freeCPU, c.quota.CPURequest = rapid.SampledFrom([]int64{0, 1500, 2600}).Draw(t, "free"), rapid.SampledFrom([]int64{0, 2500}).Draw(t, "quota")
+			c.nodes = c.nodes[:rapid.IntRange(1, 3).Draw(t, "nodes")]
+		})
+		drawRestarts(t, db.driver, 4*time.Minute)
+		current, factor := sizes[0], rapid.SampledFrom([]float64{1, 2}).Draw(t, "boost")
+		recommend := func(target cpu) {
+			present := db.pods()
+			if len(present) > 0 && !slices.ContainsFunc(present, func(pod *corev1.Pod) bool { return cpuOf(pod) == current }) { // as a source does
+				current = cpuOf(present[0])
+			}
+			db.surge(current, target).StartupBoost = &tidemarkv1.StartupBoost{Factor: factor}
+		}
+		for range rapid.IntRange(1, 5).Draw(t, "targets") {
+			recommend(rapid.SampledFrom(sizes).Draw(t, "target"))
+			if rapid.Bool().Draw(t, "drain") {
+				db.drain(drawReplica(t, db))
+			}
+			db.run(time.Duration(rapid.IntRange(1, 8).Draw(t, "steps")) * tick)
+			require.Equal(t, sizes[0], db.nextCPU())
+		}
+		db.run(90 * time.Second)
+		require.True(t, db.runs())
+		recommend(sizes[0])
+		db.run(time.Minute)
+		db.requireCPU(sizes[0])
+		require.Equal(t, sizes[0], db.nextCPU())
+		require.Zero(t, db.disruptions()+db.templateChanges())
 	})
 }

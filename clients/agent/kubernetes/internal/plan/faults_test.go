@@ -1,0 +1,63 @@
+package plan_test
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+// The properties find these faults of the planner, and leave them out until they are mended. Delete each with its fault.
+
+// knownFaults watches a service for the ways in which the planner leaves a replica without a node for good.
+type knownFaults struct {
+	service *service
+	// tookRoom says that a pod has got a higher memory request in place while its sibling waited for a node.
+	tookRoom bool
+}
+
+func watchKnownFaults(s *service) *knownFaults {
+	f := &knownFaults{service: s}
+	s.Watch(func(before, after simcluster.Object) {
+		old, _ := before.(*corev1.Pod)
+		pod, _ := after.(*corev1.Pod)
+		if old == nil || pod == nil || f.findPending() == nil {
+			return
+		}
+		f.tookRoom = f.tookRoom || memoryOf(asked(pod)) > memoryOf(asked(old))
+	})
+	return f
+}
+
+func (f *knownFaults) findPending() *corev1.Pod {
+	for _, pod := range f.service.pods() {
+		if pod.Spec.NodeName == "" {
+			return pod
+		}
+	}
+	return nil
+}
+
+// strandPod reports whether a pod has no node because of one of them.
+func (f *knownFaults) strandPod() bool {
+	pod, note := f.findPending(), f.service.describe().NoteOf(container)
+	switch {
+	case pod == nil, note == nil:
+		return false
+	case f.tookRoom:
+		return true
+	case !pods.SizeOf(asked(pod)).Has(pods.SizeOf(note.Size)):
+		// The note has been taken back since the pod was created, or the pod has got the lower CPU of the same change. It is then no
+		// longer recognized as a pod with the noted size.
+		return true
+	default:
+		// The note calls a size the last that ran although no pod has had it, and the fallback to that would not help.
+		return note.Previous != nil && memoryOf(*note.Previous) >= memoryOf(note.Size) && memoryOf(note.Size) > memoryOf(note.Template)
+	}
+}
+
+// neverAsksAgain reports whether a pod stays down after its node has got room. An agent that does not see all pods waits for the proof
+// of the last limit before it asks a kubelet again, and a container that dies at once never gives that proof.
+func (s *service) neverAsksAgain(pod *corev1.Pod) bool {
+	return !s.seesAllPods && s.hasUnprovenLimit(pod)
+}

@@ -1,0 +1,68 @@
+package plan_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+)
+
+func TestChangeRightAfterARescueRestartsNoHealthyPod(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup        func(*setup)
+		cpu          int32
+		memory, soon int64
+	}{
+		"a raise under an operator is made in place": {underPostgres, 2000, 2048, 2048},
+		"less CPU under an operator waits":           {underPostgres, 300, 1280, 1280},
+		"a raise that needs a restart waits":         {restartsForMemory, 500, 2048, 1024},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, test.setup)
+			rescue(db)
+			db.run(time.Minute)
+			db.confirm()
+			db.recommend(test.cpu, test.memory, rolling)
+			db.run(8 * time.Minute)
+			require.Zero(t, db.disruptions(), db.last.Reason)
+			require.Equal(t, test.soon, db.memory()[0], db.last.Reason)
+			if db.last.Outcome == plan.Done {
+				db.confirm()
+			}
+			db.runLong(90 * time.Minute)
+			require.Positive(t, db.disruptions(), db.last.Reason)
+			require.Equal(t, []int64{test.memory, test.memory, test.memory}, db.memory())
+		})
+	}
+}
+
+func TestPodThatIsKilledAgainGetsWhatHealthyOnesWereGiven(t *testing.T) {
+	db := newService(t, withQuota(3584), (*setup).loadsData)
+	db.rescue(1, 1100, 1280, none)
+	db.run(time.Minute)
+	require.Equal(t, []int64{1152, 1280, 1152}, db.memory())
+	db.rescue(1, 1500, 1600, none)
+	db.run(2 * time.Minute)
+	require.Equal(t, []int64{1024, 1536, 1024}, db.memory())
+}
+
+func TestRescueIsNotDoneWhileAPodIsBeingReplaced(t *testing.T) {
+	for _, replicas := range []int{1, 3} {
+		for _, seconds := range []int64{0, 2} { // The pod is gone, or terminating.
+			db := newService(t, withReplicas(replicas), withPod(func(pod *corev1.Pod) { pod.Spec.TerminationGracePeriodSeconds = &seconds }))
+			db.rescue(0, 1100, 1280, rolling)
+			db.run(time.Minute)
+			db.rescue(0, 1400, 1600, rolling)
+			db.drain(0)
+			for range 5 {
+				require.NotEqual(t, plan.Done, db.step(plan.Applying).Outcome)
+			}
+			db.run(time.Minute)
+			require.Equal(t, slices.Repeat([]int64{1600}, replicas), db.memory())
+		}
+	}
+}

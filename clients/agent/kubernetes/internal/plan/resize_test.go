@@ -1,0 +1,137 @@
+package plan_test
+
+import (
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+func TestGuaranteedPodWithWholeCoresGetsAFractionOnlyAsItsTarget(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup        func(*setup)
+		target, want int64
+		outcome      plan.Outcome
+	}{
+		"less":                  {nil, 400, 400, plan.Done},
+		"more":                  {nil, 2100, 2100, plan.Done},
+		"cut to a quota":        {withCPUQuota(10500), 5000, 3000, plan.Refuse},
+		"pinned by its kubelet": {func(c *setup) { c.kubelet.PinsCPUs = true }, 400, 2000, plan.Refuse},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, func(c *setup) { c.resources = resources(2000, 2000, 1024, 1024) }, test.setup)
+			db.recommend(int32(test.target), 1024, none)
+			db.run(tick)
+			db.within(50*time.Second, func() bool { return db.last.Outcome == plan.Done || db.last.Outcome == plan.Refuse })
+			require.Equal(t, test.outcome, db.last.Outcome, db.last.Reason)
+			db.requireCPU(cpu{test.want, test.want})
+			require.Equal(t, cpu{test.want, test.want}, db.nextCPU())
+		})
+	}
+}
+
+func TestCPUThatRestartsDoesNotHoldUpMemory(t *testing.T) {
+	db := newService(t, restartsForCPU)
+	db.recommend(900, 2048, none)
+	db.run(time.Minute)
+	require.Equal(t, []int64{2048, 2048, 2048}, db.memory())
+	require.Contains(t, db.last.Reason, "allows no restart")
+}
+
+// label adds labels such as "a=b,c=d" to the pod of a replica.
+func (w *workload) label(replica int, text string) {
+	set, err := labels.ConvertSelectorToLabelsMap(text)
+	require.NoError(w.t, err)
+	require.NoError(w.t, simcluster.Edit(w.Cluster, byPerson, w.pod(replica), func(pod *corev1.Pod) { maps.Copy(pod.Labels, set) }))
+}
+
+func TestLeaderIsScaledDownLast(t *testing.T) {
+	for leader, others := range map[string]string{
+		"role=primary":                                  "role=replica",
+		"spilo-role=master":                             "spilo-role=replica",
+		"role=standby_leader":                           "role=replica",
+		"cnpg.io/instanceRole=primary":                  "cnpg.io/instanceRole=replica",
+		"postgres-operator.crunchydata.com/role=master": "",
+		"mysql.percona.com/primary=true":                "",
+		"mysql.oracle.com/cluster-role=PRIMARY":         "mysql.oracle.com/cluster-role=SECONDARY",
+		"redisfailovers-role=master":                    "redisfailovers-role=slave",
+		"kubeblocks.io/role=leader":                     "kubeblocks.io/role=follower",
+		"moco.cybozu.com/role=primary":                  "moco.cybozu.com/role=replica",
+		"vault-active=true":                             "vault-active=false,inactive=true,follows=leader",
+		"role=master,isMaster=true":                     "role=master",
+	} {
+		t.Run(leader, func(t *testing.T) {
+			db := newService(t)
+			db.label(0, leader)
+			db.label(1, others)
+			db.label(2, others)
+			lower(db)
+			db.run(time.Minute)
+			require.Equal(t, []string{"db-1", "db-2", "db-0"}, db.resized())
+		})
+	}
+}
+
+func TestLeaderRestartsLastAlsoIfItWasKilledOnceOrTheRoleMoves(t *testing.T) {
+	db := newService(t, restartsForMemory, withReplicas(4))
+	db.crash(1)
+	db.runLong(2 * time.Hour)
+	db.label(1, "role=primary")
+	raise(db)
+	db.run(10 * time.Second)
+	require.Equal(t, []string{"db-0", "db-2"}, db.resized())
+	db.label(1, "role=replica")
+	db.label(3, "role=primary")
+	db.run(time.Minute)
+	require.Equal(t, []string{"db-0", "db-2", "db-1", "db-3"}, db.resized())
+}
+
+func TestDaemonSetStaysWithinANodeWhosePodIsBeingReplaced(t *testing.T) {
+	for name, test := range map[string]struct {
+		stopSeconds int64
+		change      func(*service)
+		next        int64
+	}{
+		"it is gone":        {0, func(*service) {}, 1500},
+		"it is terminating": {30, func(*service) {}, 1500},
+		"its successor is not scheduled yet": {0, func(db *service) {
+			successor := db.pod(0).DeepCopy()
+			successor.Name, successor.UID, successor.Spec.NodeName = "db-new", "", ""
+			db.create(successor)
+		}, 1500},
+		"another pod is on the node": {0, func(db *service) { db.addPod("node-1", 0, 300, nil) }, 1200},
+		"a smaller node is not for it": {0, func(db *service) {
+			db.editNode(1, func(node *corev1.Node) {
+				node.Spec.Taints = []corev1.Taint{{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}}
+			})
+		}, 2048},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, ofKind(pods.DaemonSet), onNodes(4096, 1500, 4096),
+				withPod(func(pod *corev1.Pod) { pod.Spec.TerminationGracePeriodSeconds = &test.stopSeconds }))
+			db.seesAllPods = true
+			db.drain(1)
+			test.change(db)
+			raise(db)
+			db.step(plan.Applying)
+			require.Equal(t, test.next, db.nextMemory())
+		})
+	}
+}
+
+func TestScaleDownBelowTheUsageIsRefusedAndKillsNoPod(t *testing.T) {
+	db := newService(t)
+	db.need(everyReplica, 800)
+	db.recommend(500, 512, none)
+	db.run(7 * time.Minute)
+	require.Equal(t, plan.Refuse, db.last.Outcome, db.last.Reason)
+	require.Equal(t, []int64{1024, 1024, 1024}, db.memory())
+	require.True(t, db.runs())
+}

@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"os/exec"
 	"time"
 
 	"github.com/tidemark-project/tidemark/bench/internal/testbed"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 // idleMeasurement is what `tidemark up` and ClickHouse do without any service.
@@ -34,8 +34,8 @@ func measureIdle(ctx context.Context, program string, duration time.Duration) (m
 	defer bed.Close()
 	up := bed.Start("up", "--listen", bed.Server, "--http-listen", bed.HTTP)
 	count := func() (cpuSeconds float64, statements uint64, err error) {
-		for _, process := range []*exec.Cmd{bed.Engine, up} {
-			usage, err := testbed.UsageOf(process.Process.Pid)
+		for _, p := range []*process.Process{bed.Engine, up} {
+			usage, err := testbed.UsageOf(p.PID())
 			if err != nil {
 				return 0, 0, fmt.Errorf("%w\n%s", err, bed.LastLines())
 			}

@@ -7,7 +7,6 @@ import (
 	"log"
 	"net/http"
 	"os"
-	"os/exec"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/bench/internal/testbed"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 const (
@@ -82,7 +82,7 @@ func measureAged(ctx context.Context, s agedSetup) (m agedMeasurement, err error
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	defer time.AfterFunc(s.timeout, func() { stop(fmt.Errorf("it did not finish within %s", s.timeout)) }).Stop()
-	processes := []*exec.Cmd{bed.Engine, bed.Start("server", "--listen", bed.Server, "--http-listen", bed.HTTP, "--policy", policy)}
+	processes := []*process.Process{bed.Engine, bed.Start("server", "--listen", bed.Server, "--http-listen", bed.HTTP, "--policy", policy)}
 	var peak atomic.Int64
 	go func() {
 		for ; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
@@ -105,7 +105,7 @@ func measureAged(ctx context.Context, s agedSetup) (m agedMeasurement, err error
 }
 
 // sweep measures the start of the server and two sweeps.
-func (m *agedMeasurement) sweep(ctx context.Context, bed *testbed.Testbed, processes []*exec.Cmd) error {
+func (m *agedMeasurement) sweep(ctx context.Context, bed *testbed.Testbed, processes []*process.Process) error {
 	began := time.Now()
 	for !isReady(ctx, bed.HTTP) && ctx.Err() == nil {
 		time.Sleep(10 * time.Millisecond)
@@ -151,9 +151,9 @@ func isReady(ctx context.Context, address string) bool {
 }
 
 // usageOfAll leaves out processes that have ended. The sweep then fails.
-func usageOfAll(processes []*exec.Cmd) (sum testbed.Usage) {
-	for _, process := range processes {
-		usage, _ := testbed.UsageOf(process.Process.Pid)
+func usageOfAll(processes []*process.Process) (sum testbed.Usage) {
+	for _, p := range processes {
+		usage, _ := testbed.UsageOf(p.PID())
 		sum.CPUSeconds, sum.AnonymousBytes = sum.CPUSeconds+usage.CPUSeconds, sum.AnonymousBytes+usage.AnonymousBytes
 	}
 	return sum

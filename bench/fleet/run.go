@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log"
 	"net/http/httptest"
-	"os/exec"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/bench/internal/testbed"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
@@ -24,7 +24,7 @@ type run struct {
 	bed       *testbed.Testbed
 	feeder    *feeder
 	kills     killDelays
-	processes map[string]*exec.Cmd
+	processes map[string]*process.Process
 	undone    error
 }
 
@@ -96,7 +96,7 @@ func (r *run) start(ctx context.Context, webhook string) error {
 		return err
 	}
 	log.Print("the first sweep")
-	r.processes = map[string]*exec.Cmd{"clickhouse": r.bed.Engine, "server": r.bed.Start("server", "--listen", r.bed.Server, "--http-listen", r.bed.HTTP)}
+	r.processes = map[string]*process.Process{"clickhouse": r.bed.Engine, "server": r.bed.Start("server", "--listen", r.bed.Server, "--http-listen", r.bed.HTTP)}
 	if err := r.awaitStatus(ctx, func(s *tidemarkv1.GetStatusResponse) bool { return s.GetEvaluationsPerSecond() > 0 }); err != nil {
 		return err
 	}
@@ -143,8 +143,8 @@ func (r *run) count(ctx context.Context) (counters, error) {
 		time: time.Now(), usage: map[string]testbed.Usage{},
 		samples: r.feeder.samples.Load(), resizes: r.feeder.resizes.Load(), evaluations: int64(metrics["tidemark_evaluations_total"]),
 	}
-	for name, process := range r.processes {
-		usage, failure := testbed.UsageOf(process.Process.Pid)
+	for name, p := range r.processes {
+		usage, failure := testbed.UsageOf(p.PID())
 		if failure != nil {
 			return c, fmt.Errorf("%s: %w", name, failure)
 		}

@@ -21,7 +21,7 @@ const (
 
 // contender is a running recommender.
 type contender interface {
-	pid() int
+	PID() int
 	// watch passes on the targets of memory until the context ends.
 	watch(ctx context.Context, observe func(service string, target int64)) error
 	// awaitSteady returns when the work of the start is over.
@@ -91,14 +91,14 @@ func (e *environment) measure(ctx context.Context, o options, c contender) (*fig
 	go func() { cancel(fmt.Errorf("the watch has ended: %w", c.watch(ctx, k.observe))) }()
 
 	const own, standIns = "contender", "stand-ins"
-	pids := map[string]int{own: c.pid(), standIns: os.Getpid()}
+	pids := map[string]int{own: c.PID(), standIns: os.Getpid()}
 	maps.Copy(pids, e.backends)
 	start, err := measureCosts(ctx, pids, c.awaitSteady)
 	if err != nil {
 		return nil, fmt.Errorf("start: %w", err)
 	}
 
-	log.Printf("measuring the PID %d for %s", c.pid(), o.duration)
+	log.Printf("measuring the PID %d for %s", c.PID(), o.duration)
 	began := time.Now()
 	var sender errgroup.Group
 	sender.Go(func() error { return k.send(ctx, o.duration, e.publish) })

@@ -51,7 +51,7 @@ func writeHistory(ctx context.Context, program, directory string, f *fleet, sour
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(bed.Engine.Process.Signal(syscall.SIGTERM), bed.Engine.Wait()); err != nil {
+	if err := errors.Join(bed.Engine.Signal(syscall.SIGTERM), bed.Engine.Wait()); err != nil {
 		return err
 	}
 	return os.Rename(bed.Path("data"), directory)

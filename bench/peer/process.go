@@ -14,13 +14,9 @@ import (
 	"strings"
 	"syscall"
 	"time"
-)
 
-// process is a program that runs in a directory of its own.
-type process struct {
-	command *exec.Cmd
-	log     string
-}
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
+)
 
 // inheritedEnv returns the few variables that programs get from the caller. Others, such as GOGC, would change their cost.
 func inheritedEnv(more ...string) []string {
@@ -31,31 +27,24 @@ func inheritedEnv(more ...string) []string {
 	})
 }
 
-func startProcess(directory string, env []string, args ...string) (*process, error) {
-	p := &process{command: exec.Command(args[0], args[1:]...), log: filepath.Join(directory, "output.log")}
-	output, err := os.Create(p.log)
+// startProcess runs a program that logs into a directory of its own.
+func startProcess(directory string, env []string, args ...string) (*process.Process, error) {
+	command, output := exec.Command(args[0], args[1:]...), filepath.Join(directory, "output.log")
+	command.Env, command.SysProcAttr = env, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	p, err := process.Start(command, output)
 	if err != nil {
 		return nil, err
 	}
-	defer output.Close()
-	p.command.Env, p.command.Stdout, p.command.Stderr = env, output, output
-	p.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := p.command.Start(); err != nil {
-		return nil, err
-	}
-	log.Printf("%s has the PID %d, and logs to %s", args[0], p.pid(), p.log)
+	log.Printf("%s has the PID %d, and logs to %s", args[0], p.PID(), output)
 	return p, nil
 }
 
-func (p *process) pid() int { return p.command.Process.Pid }
-
-// stop kills the process. After a failure, it prints the end of the log.
-func (p *process) stop(failure error) {
-	_ = p.command.Process.Kill()
-	_ = p.command.Wait()
+// stopProcess kills a process. After a failure, it prints the end of the log.
+func stopProcess(p *process.Process, failure error) {
+	p.Kill()
 	if failure != nil {
-		content, _ := os.ReadFile(p.log)
-		log.Printf("the log of %s ends with:\n%s", p.command.Path, content[max(0, len(content)-3000):])
+		output := p.Output()
+		log.Printf("the log of %s ends with:\n%s", p, output[max(0, len(output)-3000):])
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 const prometheusInterval = 30 * time.Second
@@ -69,8 +70,8 @@ func measureWithPrometheus(ctx context.Context, o options) (f *figures, err erro
 	if err != nil {
 		return nil, err
 	}
-	defer func() { prometheus.stop(err) }()
-	e.backends = map[string]int{"prometheus": prometheus.pid()}
+	defer func() { stopProcess(prometheus, err) }()
+	e.backends = map[string]int{"prometheus": prometheus.PID()}
 	e.publish = func(context.Context, *pod) error { return nil } // The next scrape shows the change.
 	e.requests = func(ctx context.Context) (float64, error) {
 		m, err := readMetrics(ctx, address)
@@ -97,7 +98,7 @@ func measureWithPrometheus(ctx context.Context, o options) (f *figures, err erro
 	return f, errors.Join(err, checkTargets(ctx, address, len(e.fleet.nodes)+1))
 }
 
-func startPrometheus(directory, address string, e *environment, kubeState *httptest.Server) (*process, error) {
+func startPrometheus(directory, address string, e *environment, kubeState *httptest.Server) (*process.Process, error) {
 	config := fmt.Appendf(nil, prometheusConfig, prometheusInterval, kubeState.Listener.Addr())
 	for i, server := range e.kubelets.servers {
 		config = fmt.Appendf(config, kubeletTarget, server.Listener.Addr(), e.fleet.nodes[i][0].node)

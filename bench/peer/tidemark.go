@@ -20,6 +20,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -41,7 +42,7 @@ type source struct {
 
 // tidemarkServer is "tidemark up", which is all that the chart runs by default.
 type tidemarkServer struct {
-	*process
+	*process.Process
 
 	fleet                                *fleet
 	grpcAddress, httpAddress, sqlAddress string
@@ -78,7 +79,7 @@ func measureTidemark(ctx context.Context, o options, program string, e *environm
 	if err := t.start(directory, command, e.kubelets.certificate()); err != nil {
 		return nil, err
 	}
-	defer func() { t.stop(err) }()
+	defer func() { stopProcess(t.Process, err) }()
 	if t.client, err = tidemark.NewClient(t.grpcAddress, grpc.WithTransportCredentials(insecure.NewCredentials()), tidemark.WithToken(t.secret)); err != nil {
 		return nil, err
 	}
@@ -106,7 +107,7 @@ func (t *tidemarkServer) start(directory string, command []string, kubeletCA str
 	command = append(command, "--listen="+t.grpcAddress, "--http-listen="+t.httpAddress, "--clickhouse-listen="+t.sqlAddress,
 		"--tokens="+path("tokens"), "--kubelet-ca="+path("ca.crt"))
 	log.Printf("gRPC is at %s, HTTP at %s and ClickHouse at %s; %s has the token and password", t.grpcAddress, t.httpAddress, t.sqlAddress, path("secret"))
-	t.process, err = startProcess(directory, env, command...)
+	t.Process, err = startProcess(directory, env, command...)
 	return err
 }
 

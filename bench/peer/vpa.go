@@ -17,6 +17,7 @@ import (
 	"k8s.io/autoscaler/vertical-pod-autoscaler/pkg/recommender/model"
 
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -25,7 +26,7 @@ const victimLabel = "victim"
 
 // vpa is the recommender of the Vertical Pod Autoscaler with its defaults. Its updater and its webhook do not run.
 type vpa struct {
-	*process
+	*process.Process
 
 	address string
 	client  *vpaclient.AutoscalingV1Client
@@ -58,10 +59,10 @@ func measureVPA(ctx context.Context, o options, c *cluster) (f *figures, err err
 		return nil, err
 	}
 	defer release()
-	if v.process, err = startProcess(directory, inheritedEnv(), o.vpa, "--kubeconfig="+c.kubeconfig, "--address="+v.address); err != nil {
+	if v.Process, err = startProcess(directory, inheritedEnv(), o.vpa, "--kubeconfig="+c.kubeconfig, "--address="+v.address); err != nil {
 		return nil, err
 	}
-	defer func() { v.stop(err) }()
+	defer func() { stopProcess(v.Process, err) }()
 	return c.measure(ctx, o, v)
 }
 

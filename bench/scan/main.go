@@ -61,24 +61,21 @@ func (r *result) measure(ctx context.Context, address, build, release, pageFile 
 	if err != nil {
 		return err
 	}
-	defer func() {
-		_ = prometheus.Process.Kill()
-		_ = prometheus.Wait()
-	}()
+	defer prometheus.Kill()
 	// The samples reach into the future, so that the cluster is still there when the second scan ends.
 	now := time.Now().Truncate(time.Minute)
 	log.Printf("writing 8 days of %d workloads to Prometheus", r.Workloads)
 	if err := newCluster(r.Workloads, now.Add(-8*day-time.Hour), now.Add(2*time.Hour)).write(ctx, address); err != nil {
 		return err
 	}
-	if err := awaitIdle(prometheus.Process.Pid); err != nil {
+	if err := awaitIdle(prometheus.PID()); err != nil {
 		return err
 	}
 	var page []byte
-	if r.Build, page, err = scan(ctx, build, address, prometheus.Process.Pid); err != nil {
+	if r.Build, page, err = scan(ctx, build, address, prometheus.PID()); err != nil {
 		return err
 	}
-	if r.Release, _, err = scan(ctx, release, address, prometheus.Process.Pid); err != nil {
+	if r.Release, _, err = scan(ctx, release, address, prometheus.PID()); err != nil {
 		return err
 	}
 	r.CPUOverRelease = r.Build.PrometheusCPUSeconds / r.Release.PrometheusCPUSeconds

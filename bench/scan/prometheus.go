@@ -17,6 +17,8 @@ import (
 
 	"github.com/klauspost/compress/snappy"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 const (
@@ -30,21 +32,22 @@ const (
 )
 
 // startPrometheus runs a Prometheus that scrapes nothing, and takes remote writes.
-func startPrometheus(ctx context.Context, directory, address string) (*exec.Cmd, error) {
+func startPrometheus(ctx context.Context, directory, address string) (*process.Process, error) {
 	config := filepath.Join(directory, "prometheus.yaml")
 	if err := os.WriteFile(config, nil, 0o600); err != nil {
 		return nil, err
 	}
-	process := exec.CommandContext(ctx, "prometheus", "--config.file="+config, "--storage.tsdb.path="+filepath.Join(directory, "data"),
+	command := exec.CommandContext(ctx, "prometheus", "--config.file="+config, "--storage.tsdb.path="+filepath.Join(directory, "data"),
 		"--web.listen-address="+address, "--web.enable-remote-write-receiver", "--log.level=error",
 		"--storage.tsdb.min-block-duration="+blockLength, "--storage.tsdb.max-block-duration="+blockLength)
-	process.Stderr, process.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := process.Start(); err != nil {
+	command.Stderr, command.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	prometheus, err := process.Start(command, filepath.Join(directory, "log"))
+	if err != nil {
 		return nil, err
 	}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
 		if err := send(ctx, http.MethodGet, "http://"+address+"/-/ready", nil); err == nil || time.Now().After(deadline) {
-			return process, err
+			return prometheus, err
 		}
 	}
 }

@@ -116,7 +116,7 @@ func startSite(t *testing.T, api *apiCluster, prometheus *prometheustest.Server)
 }
 
 func (s *site) measure() map[string]float64 {
-	engine, err := testbed.UsageOf(s.Engine.Process.Pid)
+	engine, err := testbed.UsageOf(s.Engine.PID())
 	require.NoError(s.t, err)
 	values := map[string]float64{
 		"clickhouse: resident kB": float64(engine.ResidentBytes) / 1000,

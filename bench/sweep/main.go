@@ -151,7 +151,7 @@ func measure(program string, services int) (m measurement, err error) {
 		}
 	}
 	m.steadyRate = float64(rounds*services) / time.Since(begin).Seconds()
-	usage, err := testbed.UsageOf(server.Process.Pid)
+	usage, err := testbed.UsageOf(server.PID())
 	if err != nil {
 		return m, err
 	}

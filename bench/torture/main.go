@@ -91,10 +91,10 @@ func freezeKubernetes(s *site, crowd *crowd) error {
 	time.Sleep(settleTime / 2) // what was killed before is back
 	log.Print("freezing the Kubernetes API for 30 s")
 	before := crowd.failures.Load()
-	s.signal(s.kubernetes, syscall.SIGSTOP)
+	s.signalKubernetes(syscall.SIGSTOP)
 	time.Sleep(30 * time.Second)
 	failed := crowd.failures.Load() - before
-	s.signal(s.kubernetes, syscall.SIGCONT)
+	s.signalKubernetes(syscall.SIGCONT)
 	if failed > 0 {
 		return fmt.Errorf("%d calls failed while the Kubernetes API was frozen", failed)
 	}
@@ -106,12 +106,12 @@ func pauseLeader(s *site) error {
 	time.Sleep(settleTime / 2)
 	leader := s.leader()
 	log.Print("pausing the leader for 10 s")
-	starts := leader.starts.Load()
-	s.signal(leader, syscall.SIGSTOP)
+	paused := leader.Current()
+	_ = paused.Signal(syscall.SIGSTOP)
 	time.Sleep(10 * time.Second)
-	s.signal(leader, syscall.SIGCONT)
+	_ = paused.Signal(syscall.SIGCONT)
 	for range 100 {
-		if leader.starts.Load() > starts {
+		if leader.Current() != paused {
 			return nil
 		}
 		time.Sleep(100 * time.Millisecond)

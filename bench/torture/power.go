@@ -22,6 +22,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -71,7 +72,7 @@ var facts = []struct {
 // machine runs `tidemark up` on a disk that can lose power.
 type machine struct {
 	program, directory, data string
-	up                       *exec.Cmd
+	up                       *process.Process
 	client                   *tidemark.Client
 	sql                      driver.Conn
 
@@ -129,26 +130,20 @@ func (m *machine) start() (err error) {
 	if m.sql, err = driver.Open(&driver.Options{Addr: []string{upEngineAddress}, Auth: driver.Auth{Database: "tidemark"}}); err != nil {
 		return err
 	}
-	output, err := os.Create(filepath.Join(m.directory, "up.log"))
-	if err != nil {
+	output := filepath.Join(m.directory, "up.log")
+	if err := os.RemoveAll(output); err != nil { // An error shows the log of only this start.
 		return err
 	}
-	defer output.Close()
 	up := exec.Command(m.program, "up", "--data", m.data, "--listen", upAddress, "--http-listen=", "--clickhouse-listen", upEngineAddress)
-	up.Stdout, up.Stderr = output, output
-	if err := up.Start(); err != nil {
-		return err
-	}
-	m.up = up
-	return nil
+	m.up, err = process.Start(up, output)
+	return err
 }
 
 func (m *machine) kill() {
 	if m.up == nil {
 		return
 	}
-	_ = m.up.Process.Kill()
-	_ = m.up.Wait()
+	m.up.Kill()
 	m.client.Close()
 	m.sql.Close()
 	m.up = nil
@@ -224,7 +219,7 @@ func (m *machine) write(ctx context.Context) error {
 		})
 	}
 	time.Sleep(3*time.Second + rand.N(3*time.Second))
-	err := m.up.Process.Kill()
+	err := m.up.Signal(os.Kill)
 	cancel()
 	writers.Wait()
 	return err

@@ -1,15 +1,14 @@
 package main
 
 import (
-	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
-	"sync/atomic"
+	"regexp"
 	"syscall"
 	"time"
 
@@ -20,15 +19,16 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // site is all processes that run.
 type site struct {
 	directory  string
-	engine     *process
-	kubernetes *process
-	servers    []*process
+	engine     *process.Supervisor
+	kubernetes *process.Supervisor
+	servers    []*process.Supervisor
 	addresses  []string // of the servers
 	tables     *clickhouse.DB
 }
@@ -41,32 +41,40 @@ func newSite(program, apiserver string) (*site, error) {
 		return nil, err
 	}
 	s := &site{directory: directory, addresses: []string{"127.0.0.1:19481", "127.0.0.1:19482"}}
-	ready := make(chan string, 1)
-	s.kubernetes = s.run(kubernetesName, ready, apiserver, "--dir", filepath.Join(directory, "kubernetes"))
-	s.engine = s.run("engine", nil, program, "clickhouse", "--listen", engineAddress, "--data", filepath.Join(directory, "data"))
+	if err := s.start(program, apiserver); err != nil {
+		s.close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *site) start(program, apiserver string) error {
+	kubeconfig, err := s.startKubernetes(apiserver)
+	if err != nil {
+		return fmt.Errorf("start the API server %q: %w: TIDEMARK_KUBE_APISERVER must name kubedev, as in make torture", apiserver, err)
+	}
+	s.engine, err = s.run("engine", program, "clickhouse", "--listen", engineAddress, "--data", filepath.Join(s.directory, "data"))
+	if err != nil {
+		return err
+	}
 	s.tables, err = clickhouse.Open(clickhouse.Config{Addr: []string{engineAddress}, Database: "tidemark", User: "default"})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	schema := clickhouse.Schema{Database: "tidemark", SampleDays: 3, HistoryDays: 90}
 	if err := eventually(func() error { return s.tables.Apply(context.Background(), schema) }); err != nil {
-		s.close()
-		return nil, err
-	}
-	var kubeconfig string
-	select {
-	case line := <-ready:
-		kubeconfig = strings.TrimPrefix(line, "ready ")
-	case <-time.After(2 * time.Minute):
-		s.close()
-		return nil, fmt.Errorf("the API server %q has not started: TIDEMARK_KUBE_APISERVER must name kubedev, as in make torture", apiserver)
+		return err
 	}
 	for _, address := range s.addresses {
-		s.servers = append(s.servers, s.run("server "+address, nil, program, "server", "--listen", address, "--http-listen", "",
+		server, err := s.run("server-"+address, program, "server", "--listen", address, "--http-listen", "",
 			"--clickhouse-addr", engineAddress, "--leader-elect", "--lease", "default/tidemark", "--advertise", address,
-			"--kubeconfig", kubeconfig))
+			"--kubeconfig", kubeconfig)
+		if err != nil {
+			return err
+		}
+		s.servers = append(s.servers, server)
 	}
-	return s, nil
+	return nil
 }
 
 // eventually calls until there is no error, for a minute.
@@ -78,90 +86,58 @@ func eventually(call func() error) error {
 	}
 }
 
-// process is a program that is started again whenever it ends, as a kubelet does.
-type process struct {
-	name   string
-	pid    atomic.Int64
-	starts atomic.Int64
-	stop   atomic.Bool
-	done   chan struct{}
+// run starts a program, and again whenever it ends. What it prints goes to a file.
+func (s *site) run(name, program string, args ...string) (*process.Supervisor, error) {
+	return process.Supervise(func() (*process.Process, error) {
+		return process.Start(exec.Command(program, args...), filepath.Join(s.directory, name+".log"))
+	}, log.Printf)
 }
 
-// run starts a program. What it prints goes to a file; its first line also to a channel, if there is one.
-func (s *site) run(name string, firstLine chan<- string, program string, args ...string) *process {
-	p := &process{name: name, done: make(chan struct{})}
-	go func() {
-		defer close(p.done)
-		for !p.stop.Load() {
-			if err := s.runOnce(p, firstLine, program, args); !p.stop.Load() {
-				log.Printf("%s ended (%v) and is started again", name, err)
-				time.Sleep(200 * time.Millisecond)
-			}
+// startKubernetes starts the API server as a group of processes, and returns the path of its kubeconfig.
+func (s *site) startKubernetes(apiserver string) (kubeconfig string, err error) {
+	s.kubernetes, err = process.Supervise(func() (*process.Process, error) {
+		command := exec.Command(apiserver, "--dir", filepath.Join(s.directory, "kubernetes"))
+		command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+		if _, err := command.StdinPipe(); err != nil { // It ends when its input does.
+			return nil, err
 		}
-	}()
-	return p
-}
-
-const kubernetesName = "kubernetes"
-
-func (s *site) runOnce(p *process, firstLine chan<- string, program string, args []string) error {
-	output, err := os.OpenFile(filepath.Join(s.directory, strings.ReplaceAll(p.name, " ", "-")+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+		return process.Start(command, filepath.Join(s.directory, "kubernetes.log"))
+	}, log.Printf)
 	if err != nil {
-		return err
+		return "", err
 	}
-	defer output.Close()
-	command := exec.Command(program, args...)
-	command.Stderr = output
-	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: p.name == kubernetesName}
-	if _, err := command.StdinPipe(); err != nil { // the Kubernetes API ends with it
-		return err
-	}
-	stdout, err := command.StdoutPipe()
-	if err != nil {
-		return err
-	}
-	if err := command.Start(); err != nil {
-		return err
-	}
-	p.pid.Store(int64(command.Process.Pid))
-	p.starts.Add(1)
-	lines := bufio.NewScanner(stdout)
-	for lines.Scan() {
-		fmt.Fprintln(output, lines.Text())
-		if firstLine != nil {
-			firstLine <- lines.Text()
-			firstLine = nil
+	readyLine := regexp.MustCompile(`(?m)^ready (.+)\n`)
+	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {
+		if match := readyLine.FindStringSubmatch(s.kubernetes.Current().Output()); match != nil {
+			return match[1], nil
 		}
 	}
-	return command.Wait()
+	return "", errors.New("it is not ready after two minutes")
 }
 
-func (s *site) signal(p *process, signal syscall.Signal) {
-	pid := int(p.pid.Load())
-	if pid == 0 {
-		return // It has never started, and 0 would mean our own group.
-	}
-	if p.name == kubernetesName { // It is a group of processes.
-		pid = -pid
-	}
-	_ = syscall.Kill(pid, signal)
+// signalKubernetes sends a signal to all processes of the API server.
+func (s *site) signalKubernetes(signal syscall.Signal) {
+	_ = syscall.Kill(-s.kubernetes.Current().PID(), signal)
 }
 
-func (s *site) kill(what string, p *process) {
+func (s *site) kill(what string, supervisor *process.Supervisor) {
 	log.Printf("killing the %s", what)
-	s.signal(p, syscall.SIGKILL)
+	supervisor.Current().Kill()
 }
 
+// close ends what has been started.
 func (s *site) close() {
-	s.tables.Close()
-	for _, p := range append(s.servers, s.engine, s.kubernetes) {
-		p.stop.Store(true)
-		if pid := int(p.pid.Load()); p == s.kubernetes && pid != 0 { // It has files of its own to remove.
-			_ = syscall.Kill(pid, syscall.SIGTERM)
-		} else {
-			s.signal(p, syscall.SIGKILL)
-		}
-		<-p.done
+	if s.tables != nil {
+		s.tables.Close()
+	}
+	for _, server := range s.servers {
+		server.Release().Kill()
+	}
+	if s.engine != nil {
+		s.engine.Release().Kill()
+	}
+	if s.kubernetes != nil {
+		s.kubernetes.Release().Stop() // It has files of its own to remove.
 	}
 	_ = os.RemoveAll(s.directory)
 }
@@ -179,9 +155,9 @@ func (s *site) client() (*tidemark.Client, error) {
 }
 
 // leader returns the server that evaluates.
-func (s *site) leader() *process { return s.servers[s.leading()] }
+func (s *site) leader() *process.Supervisor { return s.servers[s.leading()] }
 
-func (s *site) follower() *process { return s.servers[1-s.leading()] }
+func (s *site) follower() *process.Supervisor { return s.servers[1-s.leading()] }
 
 func (s *site) leading() int {
 	client, err := s.client()

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
@@ -42,8 +42,8 @@ type Testbed struct {
 	HTTP      string // address for HTTP
 	Tables    *clickhouse.DB
 	SQL       driver.Conn
-	Engine    *exec.Cmd
-	processes []*exec.Cmd
+	Engine    *process.Process
+	processes []*process.Process
 }
 
 // New starts the engine and creates the tables.
@@ -101,7 +101,7 @@ func (b *Testbed) startEngine(ctx context.Context) error {
 
 // RestartEngine gives the engine a new process, which has none of the memory that writing the history took.
 func (b *Testbed) RestartEngine(ctx context.Context) error {
-	if err := b.Engine.Process.Signal(syscall.SIGTERM); err != nil {
+	if err := b.Engine.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}
 	if err := b.Engine.Wait(); err != nil {
@@ -111,21 +111,16 @@ func (b *Testbed) RestartEngine(ctx context.Context) error {
 }
 
 // Start runs a command of the program until the testbed is closed. What it prints goes into a file.
-func (b *Testbed) Start(command string, args ...string) *exec.Cmd {
-	log, err := os.Create(filepath.Join(b.directory, fmt.Sprintf("%s-%d.log", command, len(b.processes))))
-	var output io.Writer = log
+func (b *Testbed) Start(command string, args ...string) *process.Process {
+	cmd := exec.Command(b.program, append([]string{command}, args...)...)
+	cmd.Env = append(os.Environ(), "TIDEMARK_CLICKHOUSE_ADDR="+b.engine, "TIDEMARK_SERVER="+b.Server)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	p, err := process.Start(cmd, b.Path(fmt.Sprintf("%s-%d.log", command, len(b.processes))))
 	if err != nil {
-		output = os.Stderr
-	}
-	process := exec.Command(b.program, append([]string{command}, args...)...)
-	process.Stdout, process.Stderr = output, output
-	process.Env = append(os.Environ(), "TIDEMARK_CLICKHOUSE_ADDR="+b.engine, "TIDEMARK_SERVER="+b.Server)
-	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := process.Start(); err != nil {
 		panic(err)
 	}
-	b.processes = append(b.processes, process)
-	return process
+	b.processes = append(b.processes, p)
+	return p
 }
 
 // Path returns the path of a file that is deleted with the testbed.
@@ -148,8 +143,7 @@ func (b *Testbed) Close() {
 	b.Tables.Close()
 	b.SQL.Close()
 	for i := len(b.processes) - 1; i >= 0; i-- {
-		_ = b.processes[i].Process.Kill()
-		_ = b.processes[i].Wait()
+		b.processes[i].Kill()
 	}
 	_ = os.RemoveAll(b.directory)
 }

@@ -1,7 +1,6 @@
 package chart
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -20,8 +19,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
-	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -32,6 +29,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 // Ports come from below the ephemeral range, where no outgoing connection takes one before a process listens on it.
@@ -97,7 +96,7 @@ func (r *release) start(deployment string) *pod {
 	require.True(r.t, ok, "there is no Deployment %s", deployment)
 	p := r.newPod(found.Spec.Template)
 	for _, container := range p.Spec.Containers {
-		p.stops = append(p.stops, startProcess(r.t, p.command(container, container.Args...)))
+		p.stops = append(p.stops, process.StartInTest(r.t, p.command(container, container.Args...)).Stop)
 	}
 	r.t.Cleanup(p.stop)
 	first := p.Spec.Containers[0]
@@ -115,19 +114,6 @@ func (p *pod) stop() {
 	for _, stop := range p.stops {
 		stop()
 	}
-}
-
-func startProcess(t *testing.T, command *exec.Cmd) (stop func()) {
-	var log bytes.Buffer
-	command.Stdout, command.Stderr = &log, &log
-	require.NoError(t, command.Start())
-	stop = sync.OnceFunc(func() {
-		_ = command.Process.Signal(syscall.SIGTERM)
-		err := command.Wait()
-		t.Logf("%s: %v\n%s", command, err, &log)
-	})
-	t.Cleanup(stop)
-	return stop
 }
 
 // exec runs tidemark as kubectl exec would.

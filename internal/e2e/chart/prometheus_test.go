@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 )
 
@@ -38,7 +39,7 @@ container_memory_working_set_bytes{namespace="shop",pod="cart-0",container="cart
 	}))
 	t.Cleanup(front.Close)
 	config := fmt.Sprintf("scrape_configs: [{job_name: cluster, scrape_interval: 2s, static_configs: [{targets: [%q]}]}]", front.Listener.Addr())
-	startProcess(t, exec.Command("prometheus", "--web.listen-address", address, "--config.file", r.file(config), "--storage.tsdb.path", t.TempDir()))
+	process.StartInTest(t, exec.Command("prometheus", "--web.listen-address", address, "--config.file", r.file(config), "--storage.tsdb.path", t.TempDir()))
 
 	values := "sources.prometheus.backfill=10m,sources.prometheus.existingSecret=prometheus,sources.prometheus.url=" + front.URL
 	login := map[string]string{"http.yaml": "authorization: {credentials_file: token}", "token": "secret"}

@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	"github.com/tidemark-project/tidemark/server/auth"
 )
 
@@ -242,7 +243,7 @@ func (r *release) startClickHouse(password string) string {
 	address := loopback(freePort())
 	command := exec.Command("tidemark", "clickhouse", "--listen", address, "--clickhouse-password", password, "--data", r.t.TempDir())
 	command.Env = []string{"HOME=" + r.dir, "CHDB_LIB_PATH=" + os.Getenv("CHDB_LIB_PATH")}
-	startProcess(r.t, command)
+	process.StartInTest(r.t, command)
 	r.eventually(func(t *assert.CollectT) {
 		connection, err := net.Dial("tcp", address)
 		require.NoError(t, err)

@@ -38,7 +38,7 @@ func (s *site) runSchedule(b build) {
 	s.t.Helper()
 	file := filepath.Join(s.t.TempDir(), "schedules.yaml")
 	require.NoError(s.t, os.WriteFile(file, []byte("schedules: [{name: often, every: 10s}]"), 0o600))
-	defer s.start(b, "source", "cron", "--schedules", file).stop()
+	defer s.start(b, "source", "cron", "--schedules", file).Stop()
 	s.await(`often.*COMPLETE`, b, "runs", "-o", "json")
 }
 
@@ -80,7 +80,7 @@ func TestReleasedClientsWork(t *testing.T) {
 				require.NoError(t, err)
 				require.Regexp(t, raised, string(body))
 			}
-			source.await("msg=signals")
+			source.Await(t, "msg=signals")
 			r := s.recommendation(current, "evaluate", "prod/exec")
 			require.Greater(t, r.GetCurrent().GetMemoryBytes(), int64(1<<30))
 			require.Equal(t, r.GetCurrent().GetMemoryBytes(), r.GetCurrentLimits().GetMemoryBytes(), "the limit keeps its ratio")
@@ -93,7 +93,7 @@ func TestReleasedClientsWork(t *testing.T) {
 			for _, command := range []string{"status", "savings", "queue", "version"} {
 				s.run(released, command)
 			}
-			s.start(released, "watch").await("prod/exec")
+			s.start(released, "watch").Await(t, "prod/exec")
 			s.run(released, "report", "prod/exec", "--outcome=refused")
 			s.run(released, "delete", "prod/webhook")
 			require.NotContains(t, s.run(released, "list"), "prod/webhook")
@@ -101,7 +101,7 @@ func TestReleasedClientsWork(t *testing.T) {
 		t.Run("source cron", func(t *testing.T) {
 			s := with(t)
 			s.runSchedule(released)
-			s.start(current, "source", "cron", "--schedules", filepath.Join(released.sources, "examples/schedules/schedules.yaml")).await("schedule=nightly")
+			s.start(current, "source", "cron", "--schedules", filepath.Join(released.sources, "examples/schedules/schedules.yaml")).Await(t, "schedule=nightly")
 		})
 		t.Run("source external", func(t *testing.T) {
 			s := with(t)
@@ -129,8 +129,8 @@ func TestPrometheusSourceWritesThroughAServerOfAnotherVersion(t *testing.T) {
 			source := s.start(pair.source, "source", "prometheus", "--ingest", "--prometheus-url", startPrometheus(t), "--backfill=1h")
 			s.await(`"current": ?\{"cpuMillis": ?3000`, pair.source, "evaluate", "prod/scraped", "-o", "json")
 			s.await(`source prometheus`, pair.source, "status", "-o", "json")
-			source.stop()
-			up.stop()
+			source.Stop()
+			up.Stop()
 		}
 	})
 }

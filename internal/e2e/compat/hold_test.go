@@ -21,22 +21,22 @@ func TestReleasedAgentObeysAHoldWithoutClickHouse(t *testing.T) {
 		s.addSignal("prod/db", "memory_kill_bytes")
 		server := s.start(current, "server", "--policy", policy)
 		s.await(raised, released, "get", "prod/db", "-o", "json")
-		agent := s.start(released, "agent", "exec", "--stop-file", stop, "--", "tee", applied).await("following the recommendations")
+		agent := s.start(released, "agent", "exec", "--stop-file", stop, "--", "tee", applied).Await(t, "following the recommendations")
 
-		engine.stop()
+		engine.Stop()
 		require.NoError(t, os.WriteFile(policy, []byte("hold: true\n"), 0o600))
-		s.start(released, "watch").await("HOLD")
+		s.start(released, "watch").Await(t, "HOLD")
 		time.Sleep(time.Second)
 		require.NoError(t, os.Remove(stop))
 		if released.version == first {
-			agent.await("going on")
+			agent.Await(t, "going on")
 		} else {
-			agent.await("resumed")
+			agent.Await(t, "resumed")
 		}
 		time.Sleep(2 * time.Second)
 		require.NoFileExists(t, applied)
 
-		server.stop() // the hold was never saved
+		server.Stop() // the hold was never saved
 		require.NoError(t, os.WriteFile(policy, []byte("hold: false\n"), 0o600))
 		s.startClickHouse(current)
 		s.start(current, "server", "--policy", policy)

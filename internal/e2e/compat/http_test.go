@@ -92,7 +92,7 @@ func TestHTTPRoutesAnswerAsBefore(t *testing.T) {
 
 		answers := func(b build) (facts []string) {
 			s := newSite(t)
-			defer s.up(b).stop()
+			defer s.up(b).Stop()
 			s.addService("prod/db")
 			s.addSignal("prod/db", "memory_kill_bytes")
 			s.await(raised, b, "get", "prod/db", "-o", "json")

@@ -72,7 +72,7 @@ func TestReleasedPoliciesAreAccepted(t *testing.T) {
 func TestMetricsKeepTheirNamesTypesAndLabels(t *testing.T) {
 	scrape := func(t *testing.T, b build) (series []string) {
 		s := newSite(t)
-		defer s.up(b).stop()
+		defer s.up(b).Stop()
 		s.addService("prod/db")
 		s.addSignal("prod/db", "memory_kill_bytes")
 		s.await(raised, b, "get", "prod/db", "-o", "json")

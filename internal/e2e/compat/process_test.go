@@ -6,8 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -20,6 +18,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 // The releases that tests name because they lack something, or are the first to have it.
@@ -137,60 +136,21 @@ func (s *site) eventually(check func(*assert.CollectT)) {
 	require.EventuallyWithT(s.t, check, 90*time.Second, 300*time.Millisecond)
 }
 
-// process is a command in the background.
-type process struct {
-	site   *site
-	log    string
-	stop   func()
-	signal func(os.Signal) error
-}
-
-func (s *site) start(b build, args ...string) *process {
+// start runs a command in the background until the test ends.
+func (s *site) start(b build, args ...string) *process.Process {
 	s.t.Helper()
-	log, err := os.CreateTemp(s.t.TempDir(), "log")
-	require.NoError(s.t, err)
-	defer log.Close()
-	ctx, cancel := context.WithCancel(s.t.Context())
-	command := s.command(ctx, b, args...)
-	command.Stdout, command.Stderr = log, log
-	command.Cancel = func() error { return command.Process.Signal(os.Interrupt) }
-	command.WaitDelay = 30 * time.Second
-	p := &process{site: s, log: log.Name(), stop: sync.OnceFunc(func() {
-		cancel()
-		_ = command.Wait()
-	})}
-	require.NoError(s.t, command.Start())
-	p.signal = command.Process.Signal
-	s.t.Cleanup(func() {
-		p.stop()
-		if s.t.Failed() {
-			s.t.Logf("%s %s:\n%s", b.binary, strings.Join(args, " "), p.output())
-		}
-	})
-	return p
+	return process.StartInTest(s.t, s.command(context.Background(), b, args...))
 }
 
-func (p *process) output() string {
-	content, _ := os.ReadFile(p.log)
-	return string(content)
-}
-
-// await waits until the process has printed a text.
-func (p *process) await(text string) *process {
-	p.site.t.Helper()
-	p.site.eventually(func(t *assert.CollectT) { assert.Contains(t, p.output(), text) })
-	return p
-}
-
-func (s *site) up(b build, flags ...string) *process {
+func (s *site) up(b build, flags ...string) *process.Process {
 	s.t.Helper()
-	return s.start(b, append([]string{"up"}, flags...)...).await("Tidemark listens on")
+	return s.start(b, append([]string{"up"}, flags...)...).Await(s.t, "Tidemark listens on")
 }
 
 // startClickHouse serves the data directory of `up` without a server.
-func (s *site) startClickHouse(b build) *process {
+func (s *site) startClickHouse(b build) *process.Process {
 	s.t.Helper()
-	return s.start(b, "clickhouse", "--listen", s.clickhouse, "--data", filepath.Join(s.data, "clickhouse")).await("ClickHouse listens on")
+	return s.start(b, "clickhouse", "--listen", s.clickhouse, "--data", filepath.Join(s.data, "clickhouse")).Await(s.t, "ClickHouse listens on")
 }
 
 func (s *site) exec(sql string, args ...any) {

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 // Each case has a schedule of its own on one server. All wait the same minute for their runs to be lost.
@@ -26,7 +27,7 @@ func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
 		build          build
 		signal         syscall.Signal
 		note           string
-		first, another *process
+		first, another *process.Process
 	}
 	cases := []testCase{
 		{name: "killed", build: current, signal: syscall.SIGKILL, note: "taken over from"},
@@ -47,18 +48,18 @@ func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
 		file := s.writeSchedule(c.name)
 		c.first = s.start(c.build, "source", "cron", "--schedules", file)
 		s.await(`RUNNING .* [0-5]/20`, current, "runs", c.name)
-		require.NoError(t, c.first.signal(c.signal))
-		t.Cleanup(func() { _ = c.first.signal(syscall.SIGCONT) })
+		require.NoError(t, c.first.Signal(c.signal))
+		t.Cleanup(func() { _ = c.first.Signal(syscall.SIGCONT) })
 		c.another = s.start(current, "source", "cron", "--schedules", file)
 	}
 	for _, c := range cases {
 		for _, released := range releases {
 			s.await(`COMPLETE +20/20 .*`+c.note, released, "runs", c.name)
 		}
-		c.another.await("run taken over")
+		c.another.Await(t, "run taken over")
 		if c.signal == syscall.SIGSTOP {
-			require.NoError(t, c.first.signal(syscall.SIGCONT))
-			c.first.await("state=RUN_STATE_LOST")
+			require.NoError(t, c.first.Signal(syscall.SIGCONT))
+			c.first.Await(t, "state=RUN_STATE_LOST")
 		}
 		require.NotRegexp(t, "LOST|FAILED", s.run(current, "runs", c.name))
 	}
@@ -73,7 +74,7 @@ func TestSourceEndsOrResumesItsRunOnAReleasedServer(t *testing.T) {
 		file := s.writeSchedule("often")
 		source := s.start(current, "source", "cron", "--schedules", file)
 		s.await(`RUNNING .* [0-5]/20`, released, "runs")
-		source.stop()
+		source.Stop()
 		s.start(current, "source", "cron", "--schedules", file)
 		if released.version == first {
 			s.await(`(?s)COMPLETE +20/20.*FAILED.*the source was stopped`, released, "runs")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -80,9 +81,9 @@ template: {metadata: {labels: {app: %[1]s}}, spec: {containers: [{name: main, im
 			require.ElementsMatch(t, want, raised)
 		})
 	}
-	startAgent := func(token string) *process {
+	startAgent := func(token string) *process.Process {
 		return s.start(agent, "agent", "kubernetes", "--kubeconfig", cluster.Kubeconfig, "--namespace", shop, "--cluster-name", "main",
-			"--token-file", filepath.Join(dir, token)).await("following the recommendations")
+			"--token-file", filepath.Join(dir, token)).Await(t, "following the recommendations")
 	}
 
 	central := startAgent("central")
@@ -91,7 +92,7 @@ template: {metadata: {labels: {app: %[1]s}}, spec: {containers: [{name: main, im
 	rescue("pods", shop+"/own", &tidemarkv1.Workload{Cluster: "main", Namespace: shop, Kind: "Deployment", Name: "own"})
 	awaitRaised("own") // By then the agent has seen the other two.
 	s.await(`team/pay: the token "team" does not name the cluster "main"`, current, "status", "--token-file", filepath.Join(dir, "admin"))
-	central.stop()
+	central.Stop()
 	awaitRaised("own")
 
 	// The manual of 0.2.0 says to scope the agent of each cluster to its tenant.

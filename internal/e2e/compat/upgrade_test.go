@@ -111,10 +111,10 @@ func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
 		s := newSite(t)
 		up := s.up(released)
 		target := s.fill(released)
-		up.stop()
+		up.Stop()
 		engine := s.startClickHouse(released)
 		before := s.dump()
-		engine.stop()
+		engine.Stop()
 
 		if released.version != first { // which had no backups
 			backup, restored := filepath.Join(t.TempDir(), "backup.tar.gz"), newSite(t)
@@ -122,12 +122,12 @@ func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
 			restored.run(current, "restore", backup)
 			up = restored.up(current)
 			restored.requireWhole(current, before, target)
-			up.stop()
+			up.Stop()
 		}
 
 		up = s.up(current)
 		s.requireWhole(current, before, target)
-		up.stop()
+		up.Stop()
 
 		s.up(released) // a rollback
 		s.await("no problems found", released, append([]string{"schema", "check"}, schemaFlags...)...)
@@ -146,12 +146,12 @@ func TestReleasedTablesMigrateOnTheNativeServer(t *testing.T) {
 			address := "--clickhouse-addr=" + s.clickhouse
 			up := s.up(released, address)
 			target := s.fill(released)
-			up.stop()
+			up.Stop()
 			before := s.dump()
 
 			up = s.up(current, address)
 			s.requireWhole(current, before, target)
-			up.stop()
+			up.Stop()
 
 			s.up(released, address) // a rollback
 			require.Equal(t, target, s.recommendation(released, "evaluate", "prod/db").GetTarget().String())
@@ -168,7 +168,7 @@ func TestServerOnOlderTablesNamesTheCommand(t *testing.T) {
 		s.addSignal("prod/db", "memory_kill_bytes")
 		server := s.start(current, "server")
 		if s.run(released, "schema", "print") != s.run(current, "schema", "print") {
-			server.await("tidemark schema apply")
+			server.Await(t, "tidemark schema apply")
 			s.await("tidemark schema apply", current, "status")
 			s.run(current, "schema", "apply")
 		}

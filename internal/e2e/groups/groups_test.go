@@ -40,10 +40,10 @@ func TestGroupsFollowTheLoadWhoeverIsKilled(t *testing.T) {
 		kind kind
 		kill func(*site)
 	}{
-		"Deployment, agent":  {deployment, func(s *site) { s.agent.kill() }},
-		"Deployment, server": {deployment, func(s *site) { s.server.kill() }},
-		"TiKV, agent":        {tidbCluster("tikv", &operator{}), func(s *site) { s.agent.kill() }},
-		"TiKV, server":       {tidbCluster("tikv", &operator{}), func(s *site) { s.server.kill() }},
+		"Deployment, agent":  {deployment, func(s *site) { s.agent.Current().Kill() }},
+		"Deployment, server": {deployment, func(s *site) { s.server.Current().Kill() }},
+		"TiKV, agent":        {tidbCluster("tikv", &operator{}), func(s *site) { s.agent.Current().Kill() }},
+		"TiKV, server":       {tidbCluster("tikv", &operator{}), func(s *site) { s.server.Current().Kill() }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -40,6 +40,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -79,7 +80,7 @@ type site struct {
 
 	api           tidemarkv1.RecommendationServiceClient
 	ingest        tidemarkv1.IngestServiceClient
-	server, agent *process
+	server, agent *process.Supervisor
 	policyFile    string
 	load          atomic.Int64 // millicores of the base; 0 sends no usage
 	silentGroups  atomic.Bool
@@ -140,22 +141,17 @@ func (s *site) every(interval time.Duration, step func(context.Context)) {
 	s.t.Cleanup(running.Wait)
 }
 
-// process is started again whenever it ends.
-type process struct{ current atomic.Pointer[os.Process] }
-
-func (p *process) kill() { _ = p.current.Load().Kill() }
-
-func (s *site) supervise(args ...string) *process {
-	p := &process{}
-	s.every(100*time.Millisecond, func(ctx context.Context) {
-		command := s.command(ctx, args)
+// supervise runs a command until the test ends, and starts it again whenever it exits.
+func (s *site) supervise(args ...string) *process.Supervisor {
+	log := filepath.Join(s.t.TempDir(), "log")
+	supervisor, err := process.Supervise(func() (*process.Process, error) {
+		command := s.command(s.t.Context(), args)
 		command.Stderr = s.t.Output()
-		if command.Start() == nil {
-			p.current.Store(command.Process)
-			_ = command.Wait()
-		}
-	})
-	return p
+		return process.Start(command, log)
+	}, s.t.Logf)
+	require.NoError(s.t, err)
+	s.t.Cleanup(func() { supervisor.Release().Kill() })
+	return supervisor
 }
 
 // proxy returns a kubeconfig.

@@ -12,12 +12,15 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 // patience bounds every wait that is not a promise of the product. An emulated node on a busy host is slow.
@@ -26,25 +29,21 @@ const patience = 5 * time.Minute
 // start runs a server in dir, with its output in NAME.log, until stop is called or the test ends.
 func start(t *testing.T, dir, name string, args ...string) (stop func()) {
 	t.Helper()
-	log, err := os.OpenFile(filepath.Join(dir, name+".log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	log := filepath.Join(dir, name+".log")
+	server, err := process.Start(command(dir, args...), log)
 	require.NoError(t, err)
-	defer log.Close()
-	cmd := command(dir, args...)
-	cmd.Stdout, cmd.Stderr = log, log
-	require.NoError(t, cmd.Start())
 
 	var stopped atomic.Bool
-	exited := make(chan struct{})
-	go func() {
-		defer close(exited)
-		if err := cmd.Wait(); !stopped.Load() {
-			t.Errorf("%s exited (%v); see %s", name, err, log.Name())
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		if err := server.Wait(); !stopped.Load() {
+			t.Errorf("%s exited (%v); see %s", name, err, log)
 		}
-	}()
+	})
 	stop = func() {
 		stopped.Store(true)
-		_ = cmd.Process.Kill() // it may have exited
-		<-exited
+		server.Kill()
+		watching.Wait()
 	}
 	t.Cleanup(stop)
 	return stop

@@ -15,6 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
@@ -45,29 +46,29 @@ func testWatch(t *testing.T, p project, command string) {
 	addServices(t, stack, "prod/orders", "prod/idle")
 
 	unknown := p.start(t, command, "TIDEMARK_SERVER="+stack.Addr, "SERVICE=prod/unknown")
-	require.Equal(t, 1, unknown.exitCode(t))
-	require.Contains(t, unknown.output(), "SERVICE_NOT_FOUND: ")
+	require.Equal(t, 1, unknown.ExitCode(t))
+	require.Contains(t, unknown.Output(), "SERVICE_NOT_FOUND: ")
 
 	client := p.start(t, command, "TIDEMARK_SERVER="+stack.Addr, "SERVICE=prod/orders")
 	for _, step := range []string{"evaluated", "stored", "changed"} {
-		client.expect(t, step+" prod/orders: keep 2 x 500m, 4096Mi")
+		client.AwaitNext(t, step+" prod/orders: keep 2 x 500m, 4096Mi")
 	}
-	client.expect(t, "synced")
+	client.AwaitNext(t, "synced")
 
 	stack.Stop()
-	client.expect(t, "interrupted")
+	client.AwaitNext(t, "interrupted")
 	require.NoError(t, stack.DB.SaveSamples(t.Context(), oomKill("prod/orders", 4<<30)))
 	stack.Restart(t)
-	client.expect(t, "changed prod/orders: resize to 2 x 500m, 4928Mi")
+	client.AwaitNext(t, "changed prod/orders: resize to 2 x 500m, 4928Mi")
 
 	_, err := stack.Client.DeleteService(t.Context(), &tidemarkv1.DeleteServiceRequest{Service: "prod/idle"})
 	require.NoError(t, err)
-	client.expect(t, "removed prod/idle")
-	require.Equal(t, 1, strings.Count(client.output()[:client.offset], "changed prod/idle"), "a resumed watch repeats nothing")
+	output := client.AwaitNext(t, "removed prod/idle")
+	require.Equal(t, 1, strings.Count(output, "changed prod/idle"), "a resumed watch repeats nothing")
 
 	write(t, policy, "hold: true")
-	client.expect(t, "changed prod/orders: keep 2 x 500m, 4096Mi")
-	client.expect(t, "HOLD")
+	client.AwaitNext(t, "changed prod/orders: keep 2 x 500m, 4096Mi")
+	client.AwaitNext(t, "HOLD")
 }
 
 func testCredentials(t *testing.T, p project, command string) {
@@ -83,31 +84,31 @@ func testCredentials(t *testing.T, p project, command string) {
 	grant("secret", "prod,test")
 	stack := stacktest.Start(t, config)
 	addServices(t, stack, "prod/orders", "test/orders")
-	start := func(tls string) *process {
+	start := func(tls string) *process.Process {
 		return p.start(t, command, "TIDEMARK_SERVER="+stack.Addr, "SERVICE=prod/orders", "TIDEMARK_TOKEN=secret", tls)
 	}
 
 	withoutCA := start("TIDEMARK_TLS=true")
-	require.Equal(t, 1, withoutCA.exitCode(t))
-	require.Regexp(t, "(?i)certificate|ssl handshake", withoutCA.output())
+	require.Equal(t, 1, withoutCA.ExitCode(t))
+	require.Regexp(t, "(?i)certificate|ssl handshake", withoutCA.Output())
 
 	client := start("TIDEMARK_TLS_CA=" + config.TLSCert)
-	client.expect(t, "changed test/orders")
-	client.expect(t, "synced")
+	client.AwaitNext(t, "changed test/orders")
+	client.AwaitNext(t, "synced")
 
 	// With other tenants the watch cannot resume, and the client has to notice what the snapshot leaves out.
 	stack.Stop()
 	grant("secret", "prod")
 	stack.Restart(t)
-	client.expect(t, "removed test/orders")
-	client.expect(t, "synced")
-	require.NotContains(t, client.output(), "removed prod/orders")
+	client.AwaitNext(t, "removed test/orders")
+	client.AwaitNext(t, "synced")
+	require.NotContains(t, client.Output(), "removed prod/orders")
 
 	stack.Stop()
 	grant("rotated", "prod")
 	stack.Restart(t)
-	require.Equal(t, 1, client.exitCode(t))
-	require.Contains(t, client.output(), "UNAUTHENTICATED: ")
+	require.Equal(t, 1, client.ExitCode(t))
+	require.Contains(t, client.Output(), "UNAUTHENTICATED: ")
 }
 
 // addServices creates and evaluates services. Their memory does not fit into 32 bits.

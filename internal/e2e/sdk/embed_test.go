@@ -14,6 +14,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/storage"
 )
@@ -33,8 +34,8 @@ func TestAnotherModuleEmbedsTheServer(t *testing.T) {
 			{Service: self, Replica: "self-0", Metric: "memory_kill_bytes", Value: 1 << 30},
 		}})
 		require.NoError(t, err)
-		require.NoError(t, sizer.Process.Signal(os.Interrupt))
-		require.Zero(t, sizer.exitCode(t))
+		require.NoError(t, sizer.Signal(os.Interrupt))
+		require.Zero(t, sizer.ExitCode(t))
 
 		_, client = startSizer(t, p, "")
 		awaitTarget(t, client, 1280)
@@ -64,7 +65,7 @@ func TestAnotherModuleEmbedsTheServer(t *testing.T) {
 	})
 }
 
-func startSizer(t *testing.T, p project, flags string, env ...string) (*process, *tidemark.Client) {
+func startSizer(t *testing.T, p project, flags string, env ...string) (*process.Process, *tidemark.Client) {
 	t.Helper()
 	address := porttest.Reserve(t)
 	client, err := tidemark.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()))

@@ -1,10 +1,7 @@
 package sdk
 
 import (
-	"os"
 	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +9,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 const (
@@ -39,51 +37,8 @@ func (p project) run(t *testing.T, script string) string {
 	return string(output)
 }
 
-// process is a program that runs until the test ends, at the latest.
-type process struct {
-	*exec.Cmd
-	log    string // the file with its output
-	offset int    // how far expect has read it
-	exited chan struct{}
-}
-
-func (p project) start(t *testing.T, command string, env ...string) *process {
+// start runs a command until the test ends, at the latest.
+func (p project) start(t *testing.T, command string, env ...string) *process.Process {
 	t.Helper()
-	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	require.NoError(t, err)
-	defer log.Close()
-	started := &process{Cmd: p.shell(t, "exec "+command, env...), log: log.Name(), exited: make(chan struct{})}
-	started.Stdout, started.Stderr = log, log
-	require.NoError(t, started.Start())
-	go func() {
-		defer close(started.exited)
-		_ = started.Wait() // see exitCode
-	}()
-	t.Cleanup(func() {
-		<-started.exited
-		t.Logf("%s\n%s", command, started.output())
-	})
-	return started
-}
-
-func (p *process) output() string {
-	output, _ := os.ReadFile(p.log) // start has created it
-	return string(output)
-}
-
-// expect waits for a text that follows the one expected before.
-func (p *process) expect(t *testing.T, text string) {
-	t.Helper()
-	require.Eventually(t, func() bool { return strings.Contains(p.output()[p.offset:], text) }, timeout, tick, "no %q", text)
-	p.offset += strings.Index(p.output()[p.offset:], text) + len(text)
-}
-
-func (p *process) exitCode(t *testing.T) int {
-	t.Helper()
-	select {
-	case <-p.exited:
-	case <-time.After(timeout):
-		t.Fatal("the program does not exit")
-	}
-	return p.ProcessState.ExitCode()
+	return process.StartInTest(t, p.shell(t, "exec "+command, env...))
 }

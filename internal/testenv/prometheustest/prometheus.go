@@ -12,12 +12,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 const patience = 2 * time.Minute
@@ -59,7 +59,7 @@ type Server struct {
 	tb        testing.TB
 	directory string
 	flags     []string
-	process   *exec.Cmd
+	process   *process.Process
 	scraped   chan struct{}
 }
 
@@ -147,29 +147,11 @@ func (s *Server) fill(cluster Exporter, history time.Duration) {
 // Run starts Prometheus, again after Stop.
 func (s *Server) Run() {
 	s.tb.Helper()
-	s.process = exec.Command("prometheus", append([]string{
+	command := exec.Command("prometheus", append([]string{
 		"--config.file=" + filepath.Join(s.directory, "prometheus.yaml"), "--storage.tsdb.path=" + filepath.Join(s.directory, "data"),
 		"--web.listen-address=" + s.URL.Host,
 	}, s.flags...)...)
-	log, err := os.Create(filepath.Join(s.directory, "log"))
-	if err != nil {
-		s.tb.Fatal(err)
-	}
-	defer log.Close()
-	s.process.Stderr = log
-	if err := s.process.Start(); err != nil {
-		s.process = nil
-		s.tb.Fatal(err)
-	}
-	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
-		text, _ := os.ReadFile(log.Name())
-		if strings.Contains(string(text), "Server is ready") {
-			return
-		}
-		if time.Now().After(deadline) {
-			s.tb.Fatalf("Prometheus does not become ready:\n%s", text)
-		}
-	}
+	s.process = process.StartInTest(s.tb, command).Await(s.tb, "Server is ready")
 }
 
 // AwaitScrape waits until a scrape that starts after the call is over, which the start of the next one shows.
@@ -189,8 +171,7 @@ func (s *Server) Stop() {
 	if s.process == nil {
 		return
 	}
-	_ = s.process.Process.Signal(syscall.SIGTERM)
-	_ = s.process.Wait()
+	s.process.Stop()
 	s.process = nil
 	http.DefaultClient.CloseIdleConnections()
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 // StartVictoriaMetrics is like Start with only a history, for VictoriaMetrics. It returns its URL.
@@ -32,11 +33,10 @@ func StartVictoriaMetrics(tb testing.TB, cluster Exporter, history time.Duration
 	config := fmt.Sprintf("scrape_configs: [{job_name: kubernetes, scrape_interval: 2s, honor_labels: true, static_configs: [{targets: [%q]}]}]",
 		exporter.Listener.Addr())
 	require.NoError(tb, os.WriteFile(filepath.Join(directory, "scrape.yaml"), []byte(config), 0o600))
-	process := exec.CommandContext(tb.Context(), "victoria-metrics", "-httpListenAddr="+address.Host, "-storageDataPath=data",
+	command := exec.CommandContext(tb.Context(), "victoria-metrics", "-httpListenAddr="+address.Host, "-storageDataPath=data",
 		"-promscrape.config=scrape.yaml", "-retentionPeriod=12", "-loggerLevel=ERROR")
-	process.Dir, process.Stderr = directory, os.Stderr
-	require.NoError(tb, process.Start())
-	tb.Cleanup(func() { _ = process.Wait() }) // The end of the test has killed it.
+	command.Dir = directory
+	process.StartInTest(tb, command)
 
 	post := func(path string, body io.Reader) error {
 		request, err := http.NewRequestWithContext(tb.Context(), http.MethodPost, address.String()+path, body)

@@ -123,10 +123,10 @@ func checkCaps(t *testing.T, cases map[string]capsCase) {
 		t.Run(name, func(t *testing.T) {
 			c := test.story.tell(newDatabase(4096, 512, 0))
 			if test.withoutKill > 0 {
-				assert.Equal(t, test.withoutKill, capFor(*c, (*container).approachLimit), "the cap without a kill")
+				assert.InDelta(t, test.withoutKill, capFor(*c, (*container).approachLimit), 0, "the cap without a kill")
 			}
 			if test.all > 0 {
-				assert.Equal(t, test.all, capFor(*c, wrongReport), "the cap on all raises")
+				assert.InDelta(t, test.all, capFor(*c, wrongReport), 0, "the cap on all raises")
 			}
 		})
 	}
@@ -246,10 +246,10 @@ func TestOnlyARaiseThatMayBeAPersonsLiftsTheCapsForGood(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := story{getsMemory(16, test.raise)}.tell(newDatabase(4096, 512, 0))
 			require.Equal(t, test.wantAuthor, c.lastAuthor(size.Memory))
-			assert.EqualValues(t, 128, capFor(*c, wrongReport), "the caps count from the raise while it lasts")
+			assert.InDelta(t, 128, capFor(*c, wrongReport), 0, "the caps count from the raise while it lasts")
 
 			story{passes(9 * day), getsMemory(4, memoryFor(reason.NeedsLessMemory)), passes(9 * day)}.tell(c)
-			assert.Equal(t, test.wantCap, capFor(*c, wrongReport))
+			assert.InDelta(t, test.wantCap, capFor(*c, wrongReport), 0)
 		})
 	}
 }

@@ -30,6 +30,7 @@ var apiKinds = slices.Concat(
 	kindsIn("postgresql.cnpg.io", "v1", PostgresKind),
 	kindsIn("kafka.strimzi.io", "v1", KafkaKind),
 	kindsIn("core.strimzi.io", "v1", PodSetKind),
+	kindsIn("clickhouse.altinity.com", "v1", ClickHouseKind),
 )
 
 func kindsIn(group, version string, names ...string) (kinds []apiKind) {

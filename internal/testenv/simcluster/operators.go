@@ -17,6 +17,9 @@ const (
 	PodSetKind   = "StrimziPodSet" // between a KafkaNodePool and its pods
 )
 
+// ClickHouseKind is the custom resource of Altinity's operator. The cluster only stores it, so a test makes the StatefulSets of its hosts.
+const ClickHouseKind = "ClickHouseInstallation"
+
 const kafkaClusterLabel = "strimzi.io/cluster"
 
 // operatedSpec has the fields of both kinds that their operators read.

@@ -2,6 +2,7 @@ package plan_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -50,9 +52,9 @@ func withVolume(volume plan.Volume) func(*setup) {
 	}
 }
 
-func volumeOn(key, value string) plan.Volume {
+func volumeOn(key string, values ...string) plan.Volume {
 	return plan.Volume{Affinity: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
-		MatchExpressions: []corev1.NodeSelectorRequirement{{Key: key, Operator: corev1.NodeSelectorOpIn, Values: []string{value}}},
+		MatchExpressions: []corev1.NodeSelectorRequirement{{Key: key, Operator: corev1.NodeSelectorOpIn, Values: values}},
 	}}}}
 }
 
@@ -60,6 +62,14 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 	emptyDir := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}
 	hostPath := func(path string) corev1.VolumeSource {
 		return corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: path}}
+	}
+	readOnly := withPod(func(pod *corev1.Pod) { pod.Spec.Containers[0].VolumeMounts[0].ReadOnly = true })
+	withAffinity := func(operator corev1.NodeSelectorOperator, node string) func(*setup) {
+		selector := volumeOn(corev1.LabelHostname, node).Affinity
+		selector.NodeSelectorTerms[0].MatchExpressions[0].Operator = operator
+		return withPod(func(pod *corev1.Pod) {
+			pod.Spec.Affinity = &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: selector}}
+		})
 	}
 	for name, test := range map[string]struct {
 		setup      func(*setup)
@@ -79,6 +89,22 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		"a volume of any other name":                {mounting("export", "/export", emptyDir), rolling, "would lose the data in its emptyDir export"},
 		"the directory of a chart":                  {mounting("empty-dir", "/opt/bitnami/redis/etc", emptyDir), rolling, ""},
 		"data that may be lost":                     {mounting("data", "/bitnami/redis", emptyDir), restart, ""},
+		"a directory that is only read":             {all(mounting("data", "/data", hostPath("/mnt/db")), readOnly), rolling, ""},
+		"a volume that goes with the pod":           {mounting("data", "/data", corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{}}), rolling, "would lose the data"},
+		"a Secret":                                  {mounting("data", "/data", corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{}}), rolling, ""},
+		"shared memory":                             {mounting("data", "/dev/shm", emptyDir), rolling, ""},
+		"the directory of a mesh":                   {mounting("istio-data", "/var/lib/istio/data", emptyDir), rolling, ""},
+		"an emptyDir beside a volume":               {all(mounting("work", "/work", emptyDir), withStorage(simcluster.NetworkStorage)), rolling, ""},
+		"an emptyDir that is safe to evict":         {all(mounting("data", "/data", emptyDir), annotated("cluster-autoscaler.kubernetes.io/safe-to-evict", "true")), rolling, ""},
+		"a volume for another name of the node":     {withVolume(volumeOn(corev1.LabelHostname, "host-0")), rolling, "its volume data is local to its node"},
+		"a volume of a zone":                        {withVolume(volumeOn(corev1.LabelTopologyZone, "a")), rolling, ""},
+		"a volume for two nodes":                    {withVolume(volumeOn(corev1.LabelHostname, "node-0", "node-1")), rolling, ""},
+		"a DaemonSet":                               {ofKind(pods.DaemonSet), rolling, "it belongs to a DaemonSet"},
+		"a node in the spec":                        {withPod(func(pod *corev1.Pod) { pod.Spec.NodeName = "node-0" }), rolling, "its spec names its node"},
+		"a node in the selector":                    {withPod(func(pod *corev1.Pod) { pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "node-0"} }), rolling, "its spec names its node"},
+		"a node in the affinity":                    {withAffinity(corev1.NodeSelectorOpIn, "node-0"), rolling, "its spec names its node"},
+		"an affinity against a node":                {withAffinity(corev1.NodeSelectorOpNotIn, "node-9"), rolling, ""},
+		"an anti-affinity":                          {withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = simcluster.OnePerNode("db") }), rolling, ""},
 		"a policy without disruption":               {nil, none, "`disruption: none`"},
 		"a pod that is down has no work to protect": {annotated("karpenter.sh/do-not-disrupt", "true"), rolling, ""},
 	} {
@@ -189,7 +215,6 @@ func TestPodThatCouldNotComeBackOrWouldPreemptWaitsForANodeWithRoom(t *testing.T
 	withPending := func(memory int64) func(*service) {
 		return func(db *service) { db.addPod("", 0, memory, nil) }
 	}
-	nothing := func(*service) {}
 	for name, test := range map[string]struct {
 		setup  func(*setup)
 		change func(*service)
@@ -198,13 +223,16 @@ func TestPodThatCouldNotComeBackOrWouldPreemptWaitsForANodeWithRoom(t *testing.T
 		"a cordoned node":                 {nil, func(db *service) { db.Cordon(db.Nodes()[0]) }, "its own takes no new pods"},
 		"a pod that would take its place": {nil, withPending(1024), "another pod waits for the room"},
 		"a pod that is too large for it":  {nil, withPending(4096), ""},
-		"a high priority":                 {withPriority(corev1.PreemptLowerPriority, 0), nothing, "would preempt pods of lower priority"},
-		"one that never preempts":         {withPriority(corev1.PreemptNever, 0), nothing, ""},
-		"only placeholders are lower":     {withPriority(corev1.PreemptLowerPriority, -10), nothing, ""},
+		"any priority, without sight":     {all(withPriority(corev1.PreemptLowerPriority, 2000), withoutSight), nil, "would preempt pods of lower priority"},
+		"only higher priorities":          {withPriority(corev1.PreemptLowerPriority, 2000), nil, ""},
+		"only a lower pod without a node": {withPriority(corev1.PreemptLowerPriority, 2000), withPending(4096), ""},
+		"a high priority":                 {withPriority(corev1.PreemptLowerPriority, 0), nil, "would preempt pods of lower priority"},
+		"one that never preempts":         {withPriority(corev1.PreemptNever, 0), nil, ""},
+		"only placeholders are lower":     {withPriority(corev1.PreemptLowerPriority, -10), nil, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := onFullNode(t, withoutRoom, test.setup)
-			test.change(db)
+			db.do(test.change)
 			db.agent.LargestNode = pods.SizeOf(resources(64_000, 0, 65536, 0))
 			first := db.pod(0).UID
 			db.rescue(0, 1100, 1280, rolling)
@@ -212,6 +240,7 @@ func TestPodThatCouldNotComeBackOrWouldPreemptWaitsForANodeWithRoom(t *testing.T
 			require.Equal(t, test.stays != "", db.pod(0).UID == first, db.last.Reason)
 			require.Contains(t, db.last.Reason, test.stays)
 
+			db.seesAllPods = true
 			db.addNode(largeNodeCPU, 8192)
 			db.run(30 * time.Second)
 			require.Equal(t, 1, db.countReady(), db.last.Reason)
@@ -241,4 +270,86 @@ func TestHoldLeavesNoSuccessorWithoutANode(t *testing.T) {
 	db.hold()
 	db.run(2 * time.Minute)
 	require.Equal(t, []int64{1024}, db.memory())
+}
+
+// Each case changes something while the second of two replicas is down on a full node, just before the policy lets it move.
+func TestKilledPodIsEvictedOnlyIfItGetsALargerSuccessorAtOnce(t *testing.T) {
+	firstIsPending := func(db *service) {
+		db.Scheduler.Filter = func(pod *corev1.Pod, _ *corev1.Node) string {
+			if pod.Name == "db-0" {
+				return "node(s) were avoided"
+			}
+			return ""
+		}
+		db.drain(0)
+	}
+	firstIsRefused := func(db *service) {
+		db.refusePods("no", func(pod *corev1.Pod) bool { return pod.Name == "db-0" })
+		db.drain(0)
+	}
+	for name, test := range map[string]struct {
+		setup  func(*setup)
+		change func(*service)
+		stays  string
+	}{
+		"nothing is in the way":          {nil, nil, ""},
+		"no webhook":                     {nil, withoutWebhook, "without the admission webhook"},
+		"a paused operator":              {ofKind(postgres), func(db *service) { db.annotate("cnpg.io/reconciliationLoop", "disabled") }, "is paused"},
+		"an operator at work":            {ofKind(postgres), nil, ""},
+		"OnDelete":                       {onDelete, nil, ""},
+		"a release that is held back":    {onDelete, (*service).release, "OnDelete holds back"},
+		"an ordered set":                 {ordered, nil, ""},
+		"an earlier pod is not ready":    {ordered, func(db *service) { db.makeUnready(0) }, "until the pods before it are ready"},
+		"a sibling is not ready":         {nil, func(db *service) { db.makeUnready(0) }, ""},
+		"a sibling is terminating":       {stoppingFor(600), func(db *service) { db.drain(0) }, "it has 1 pods"},
+		"a sibling is missing":           {nil, firstIsRefused, "it has 1 pods"},
+		"a sibling has not started":      {nil, firstIsPending, "there is no node for the pod db-0"},
+		"a LimitRange has been added":    {nil, func(db *service) { db.setLimitRange("prod", 0, 1100) }, "has a maximum of 1100Mi"},
+		"a quota has been added":         {nil, func(db *service) { db.setQuota("prod", simcluster.Size{MemoryRequest: 2100 * mi}) }, "ResourceQuota team"},
+		"a hold":                         {nil, (*service).hold, "node"},
+		"a person has stopped the agent": {nil, func(db *service) { db.agent.Pause = agent.PausedByStopFile }, "node"},
+		"the server is away":             {nil, func(db *service) { db.agent.Pause = agent.PausedByOutage }, "node"},
+		"the agent is reconnecting":      {nil, func(db *service) { db.agent.Pause = agent.PausedByReconnect }, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, withReplicas(2), onNodes(1024, 1024), ownedBy("Release"), test.setup) // Its template stays.
+			db.addNode(largeNodeCPU, 8192)
+			db.rescue(1, 1100, 1280, none)
+			db.run(20 * time.Second)
+			db.do(test.change)
+			db.recommendation.Disruption = rolling
+			db.run(15 * time.Second)
+			require.Equal(t, test.stays == "", db.evictions() == 1, db.last.Reason)
+			require.Contains(t, db.last.Reason, test.stays)
+		})
+	}
+}
+
+func TestPodIsNotEvictedAgainIfAnotherWebhookKeepsItsSuccessorSmall(t *testing.T) {
+	db := onFullNode(t)
+	db.Webhooks = append(db.Webhooks, simcluster.Webhook{Mutate: func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = db.template() }})
+	db.rescue(0, 1100, 1280, rolling)
+	db.run(3 * time.Minute)
+	require.Equal(t, 1, db.evictions())
+}
+
+func TestPersonIsNotToldToDeleteAPodThatWouldLoseDataOrNotComeBack(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup  func(*setup)
+		isTold bool
+	}{
+		"it would come back":  {nil, true},
+		"data in an emptyDir": {mounting("data", "/data", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}), false},
+		"an ordered set":      {ordered, false},
+		"a local volume":      {withStorage(simcluster.LocalStorage), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, withReplicas(2), onNodes(1024, 1024), test.setup)
+			db.addNode(largeNodeCPU, 8192)
+			db.makeUnready(0)
+			db.rescue(1, 1100, 1280, none)
+			db.run(20 * time.Second)
+			require.Equal(t, test.isTold, strings.Contains(db.last.Reason, "delete the pod"), db.last.Reason)
+		})
+	}
 }

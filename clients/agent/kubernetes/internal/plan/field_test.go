@@ -1,6 +1,8 @@
 package plan_test
 
 import (
+	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -8,8 +10,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -26,7 +30,7 @@ func TestFieldFollowsARescueOnlyWhereAnOrdinaryChangeWouldChangeIt(t *testing.T)
 		change func(*service)
 	}{
 		"no switchover": {func(c *setup) { c.switchover = false }, func(*service) {}},
-		"Flux":          {func(c *setup) { c.manager = "kustomize-controller" }, func(*service) {}},
+		"Flux":          {createdBy("kustomize-controller"), func(*service) {}},
 		"no restarts":   {nil, func(db *service) { db.recommendation.Disruption = none }},
 		"observe-only":  {nil, func(db *service) { db.recommendation.Reasons = reasons(reason.ObserveOnly) }},
 		"a hold":        {nil, (*service).hold},
@@ -98,4 +102,90 @@ func TestDecreaseThatTheOperatorRefusesDoesNotHoldUpARaise(t *testing.T) {
 	db.run(time.Minute)
 	require.Equal(t, pods.SizeOf(resources(900, 0, 900, 2048)), pods.SizeOf(asked(db.pod(2))))
 	require.Contains(t, db.last.Reason, "the operator does not accept that")
+}
+
+// Where the field stays, the pods get a raise in place unless they have to wait.
+func TestFieldChangesOnlyIfTheOperatorMayReplaceThePods(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup       func(*setup)
+		changes     []func(*service)
+		field, pods int64
+	}{
+		"it may":                        {nil, nil, 2048, 2048},
+		"no restarts":                   {nil, steps(allowing(none)), 1024, 2048},
+		"a single instance":             {withReplicas(1), nil, 1024, 2048},
+		"an outage that is allowed":     {func(c *setup) { c.switchover = false }, steps(allowing(restart)), 2048, 2048},
+		"a pod that is protected":       {annotated("karpenter.sh/do-not-disrupt", "true"), nil, 1024, 2048},
+		"GitOps that is overruled":      {createdBy("argocd-controller"), steps(forcingConflicts), 2048, 2048},
+		"GitOps that owns a label":      {nil, steps(labelledByArgoCD), 2048, 2048},
+		"an owner":                      {nil, steps(ownResource), 1024, 1024},
+		"an owner that is overruled":    {nil, steps(ownResource, forcingConflicts), 2048, 2048},
+		"a paused operator":             {nil, steps(func(db *service) { db.annotate("cnpg.io/reconciliationLoop", "disabled") }), 1024, 1024},
+		"an instance that is not ready": {nil, steps(secondIsUnready, allowing(restart)), 1024, 1024},
+		"new pods would find no node":   {onNodes(3000), nil, 1024, 1500},
+		"a quota":                       {withQuota(3000), nil, 1500, 1500},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, underPostgres, withReplicas(2), test.setup)
+			raise(db)
+			db.do(test.changes...)
+			db.run(30 * time.Second)
+			require.Equal(t, test.field, memoryOf(db.template()), db.last.Reason)
+			require.Equal(t, slices.Repeat([]int64{test.pods}, db.replicas), db.memory(), db.last.Reason)
+		})
+	}
+}
+
+func labelledByArgoCD(db *service) {
+	label := func(object simcluster.Object) { object.SetLabels(map[string]string{"team": "shop"}) }
+	require.NoError(db.t, simcluster.Edit(db.Cluster, simcluster.Writer{Manager: "argocd-controller"}, db.object(), label))
+}
+
+func TestFieldThatAProgramHasRevertedIsNotChangedAgain(t *testing.T) {
+	for after, changes := range map[time.Duration]int{time.Minute: 1, 2 * time.Hour: 2} {
+		db := newService(t, underPostgres, withReplicas(2))
+		raise(db)
+		db.run(30 * time.Second)
+		db.Step(db.Now().Add(after))
+		db.setTemplate(resources(500, 0, 1024, 1024))
+		raise(db)
+		db.run(time.Minute)
+		require.Equal(t, changes, db.templateChanges(), db.last.Reason)
+	}
+}
+
+func TestFieldThatAPersonHasRaisedIsNotLoweredByAnOlderRecommendation(t *testing.T) {
+	db := newService(t, underPostgres, withReplicas(2))
+	lower(db)
+	db.setTemplate(resources(500, 0, 2048, 2048))
+	require.Empty(t, db.step(plan.Applying).Writes, "the operator has yet to see that")
+	db.run(time.Minute)
+	require.Equal(t, []int64{2048, 2048}, db.memory())
+}
+
+func TestOnlyARescueIsMadeWhileTheCustomResourceCannotBeRead(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*service)
+		gets   corev1.ResourceRequirements
+	}{
+		"a raise":      {raise, resources(500, 0, 1024, 1024)},
+		"a scale-down": {lower, resources(500, 0, 1024, 1024)},
+		"replicas":     {scalingTo(4), resources(500, 0, 1024, 1024)},
+		"a rescue with less CPU": {func(db *service) {
+			db.rescue(0, 0, 1280, rolling)
+			db.recommendation.Target.CpuMillis = 200
+		}, resources(500, 0, 1280, 1280)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, ofKind(mongo))
+			db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+				snapshot.Workload.Operated = &pods.Operated{Err: errors.New("the resource is unreadable")}
+				return plan.Next(snapshot, now)
+			}
+			test.change(db)
+			db.run(20 * time.Second)
+			require.Equal(t, pods.SizeOf(test.gets), pods.SizeOf(asked(db.pod(0))))
+			require.Contains(t, db.last.Reason, "the resource is unreadable")
+		})
+	}
 }

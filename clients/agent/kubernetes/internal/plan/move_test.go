@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
@@ -215,4 +217,190 @@ func TestReplicaThatRunsMovesOnlyIfThePolicyAsks(t *testing.T) {
 			require.Equal(t, web.replicas, web.countReady())
 		})
 	}
+}
+
+func TestReplicaStopsMovingForAnHourIfItsMovesDoNotHelp(t *testing.T) {
+	db := onFullNode(t, onNodes(1024, 1280, 1600, 2000, 2500, 3125)) // Each is full with the next raise.
+	db.server = &server{service: db, disruption: rolling}
+	db.need(0, 3000)
+	db.run(3 * time.Minute)
+	require.Equal(t, 3, db.evictions())
+	require.Contains(t, db.last.Reason, "its earlier moves have not helped")
+
+	db.runLong(65 * time.Minute)
+	require.True(t, db.runs(), db.last.Reason)
+}
+
+func TestReplicaThatServesBetweenItsKillsMovesOnlyToRoomThatIsKnown(t *testing.T) {
+	inZone := func(zone string) func(*service) {
+		return func(db *service) {
+			db.editNode(1, func(node *corev1.Node) { node.Labels[corev1.LabelTopologyZone] = zone })
+		}
+	}
+	tainted := func(effect corev1.TaintEffect) func(*service) {
+		return func(db *service) {
+			db.editNode(1, func(node *corev1.Node) {
+				node.Spec.Taints = []corev1.Taint{{Key: "node.kubernetes.io/not-ready", Effect: effect}}
+			})
+		}
+	}
+	inZoneA := withPod(func(pod *corev1.Pod) { pod.Spec.NodeSelector = map[string]string{corev1.LabelTopologyZone: "a"} })
+	for name, test := range map[string]struct {
+		setup     func(*setup)
+		change    func(*service)
+		evictions int
+	}{
+		"another node has room":            {nil, nil, 1},
+		"no node has room":                 {withoutRoom, nil, 0},
+		"other pods have taken the room":   {nil, func(db *service) { db.addPod("node-1", 0, 7000, nil) }, 0},
+		"the agent does not see all pods":  {withoutSight, nil, 0},
+		"the other node is cordoned":       {nil, func(db *service) { db.Cordon(db.Nodes()[1]) }, 0},
+		"the other node is not ready":      {nil, tainted(corev1.TaintEffectNoSchedule), 0},
+		"the other node is only disliked":  {nil, tainted(corev1.TaintEffectPreferNoSchedule), 1},
+		"its selector excludes the node":   {inZoneA, inZone("b"), 0},
+		"its volume is in that zone":       {withStorage(simcluster.ZonalStorage), inZone("a"), 1},
+		"its volume is in another zone":    {withStorage(simcluster.ZonalStorage), inZone("b"), 0},
+		"it asks Karpenter to leave it":    {annotated("karpenter.sh/do-not-disrupt", "true"), nil, 0},
+		"it tells the autoscaler the same": {annotated("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"), nil, 0},
+		"it has got past what killed it":   {nil, func(db *service) { db.Step(db.Now().Add(time.Minute)) }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, test.setup)
+			db.crash(0)
+			db.crash(0)
+			db.do(test.change)
+			db.rescue(0, 0, 1280, rolling)
+			db.run(time.Minute)
+			require.Equal(t, test.evictions, db.evictions(), db.last.Reason)
+			require.True(t, db.runs())
+		})
+	}
+}
+
+func TestReplicaMovesOnlyAfterASecondKill(t *testing.T) {
+	for name, before := range map[string]func(*service){
+		"it was never killed": nil,
+		"it was killed once":  func(db *service) { db.need(0, 1100) },
+		"its earlier kill is long ago": func(db *service) {
+			db.crash(0)
+			db.Step(db.Now().Add(2 * time.Hour))
+			db.need(0, 1100)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t)
+			db.do(before)
+			db.rescue(0, 0, 1280, rolling)
+			db.run(time.Minute)
+			require.Zero(t, db.evictions())
+
+			db.need(0, 1100)
+			db.run(30 * time.Second)
+			require.Equal(t, 1, db.evictions())
+		})
+	}
+}
+
+func TestReplicaThatIsDownStaysIfItsNodeMakesRoom(t *testing.T) {
+	db := onFullNode(t, withoutRoom)
+	db.addNode(largeNodeCPU, 8192)
+	db.rescue(0, 1100, 1280, none)
+	db.run(20 * time.Second)
+	db.Delete("a person", simcluster.List[*corev1.Pod](db.Cluster, foreign)[0])
+	db.recommendation.Disruption = rolling
+	db.run(30 * time.Second)
+	require.Zero(t, db.evictions())
+	require.True(t, db.runs())
+}
+
+func TestPodWhoseSidecarIsKilledMovesOnlyOnceItHasBeenUnreadyForAWhile(t *testing.T) {
+	db := onFullNode(t, withSidecar, onNodes(1152, 8192))
+	db.recommend(500, 1024, rolling)
+	proxy := db.follow(sidecar)
+	db.SetProgram("prod/*/"+sidecar, simcluster.Program{Memory: 150 * mi})
+	proxy.recommend(100, 256, rolling).Reasons = reasons(reason.KilledForMemory)
+	db.run(25 * time.Second)
+	require.Zero(t, db.evictions())
+	db.within(20*time.Second, db.runs)
+}
+
+// throttled returns two replicas that are throttled on full nodes, under a policy with move_when_short. A third node has room.
+func throttled(t *testing.T, changes ...func(*setup)) *service {
+	db := newService(t, withReplicas(2), onNodes(4096, 4096), withSight, func(c *setup) { c.freeCPU = 500 }, all(changes...))
+	db.addNode(largeNodeCPU, 8192)
+	r := db.recommend(900, 1024, rolling)
+	r.MovesWhenShort, r.Reasons = true, reasons(reason.CPUShortage)
+	return db
+}
+
+func TestThrottledReplicaMovesOnlyAsFarAsARestartIsAllowed(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup  func(*setup)
+		change func(*service)
+		stays  string
+	}{
+		"it may":           {nil, nil, ""},
+		"no restarts":      {nil, allowing(none), "allows no restart"},
+		"a single replica": {withReplicas(1), nil, "does not allow restarting a single replica"},
+		"the other is not ready": {nil, func(db *service) {
+			db.makeUnready(1)
+			db.recommendation.Disruption = restart
+		}, "only 1 of its 2 replicas are ready"},
+		"a budget":                  {nil, withBudget("db", 0), "allows no disruption now"},
+		"it asks not to be stopped": {annotated("karpenter.sh/do-not-disrupt", "true"), nil, "asks not to be disrupted"},
+		"data in an emptyDir":       {mounting("data", "/data", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}), nil, "would lose the data"},
+		"no room elsewhere":         {nil, func(db *service) { db.addPod("node-2", largeNodeCPU-800, 0, nil) }, "no other node is known to have room"},
+		"a paused Deployment":       {ofKind(pods.Deployment), editDeployment(func(d *appsv1.DeploymentSpec) { d.Paused = true }), "it is paused"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := throttled(t, test.setup)
+			db.do(test.change)
+			db.run(time.Minute)
+			require.Equal(t, test.stays == "", db.evictions() == 1, db.last.Reason)
+			require.LessOrEqual(t, db.evictions(), 1)
+			require.Contains(t, db.last.Reason, test.stays)
+		})
+	}
+}
+
+func TestThrottledReplicasMoveTenMinutesApartAndTheLeaderLast(t *testing.T) {
+	db := throttled(t)
+	db.label(0, "role=primary")
+	db.run(time.Minute)
+	db.runLong(8 * time.Minute)
+	require.Equal(t, []string{"node-0", "node-2"}, []string{db.pod(0).Spec.NodeName, db.pod(1).Spec.NodeName})
+	db.runLong(15 * time.Minute)
+	require.Equal(t, 2, db.evictions())
+}
+
+func TestReplicaThatIsNotShortStaysOnItsFullNode(t *testing.T) {
+	for name, change := range map[string]func(*service){
+		"it is not throttled":     func(db *service) { db.recommendation.Reasons = nil },
+		"the policy does not ask": func(db *service) { db.recommendation.MovesWhenShort = false },
+		"a quota is in the way":   func(db *service) { db.setQuota("prod", simcluster.Size{CPURequest: 1000}) },
+		"it lacks only memory, and was not killed": func(db *service) {
+			db.recommend(500, 5000, rolling).MovesWhenShort = true
+			db.edit(func(object simcluster.Object) { object.(*appsv1.StatefulSet).Spec.UpdateStrategy.Type = "OnDelete" })
+		},
+		"it is not throttled under a surge": func(db *service) { db.surge(cpu{500}, cpu{900}).MovesWhenShort = true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := throttled(t)
+			change(db)
+			db.run(30 * time.Second)
+			db.runLong(25 * time.Minute)
+			require.Zero(t, db.evictions())
+		})
+	}
+}
+
+func TestReplicaThatRunsOutOfMemoryMovesAfterTenMinutesIfThePolicyAsks(t *testing.T) {
+	db := newService(t, withReplicas(2), onNodes(1024, 1024), sized(resources(500, 500, 1024, 1024)), withSight, ownedBy("Release"))
+	db.addNode(largeNodeCPU, 8192)
+	db.rescue(0, 0, 1280, rolling)
+	db.recommendation.MovesWhenShort = true
+	db.runLong(9 * time.Minute)
+	require.Zero(t, db.evictions())
+	db.runLong(3 * time.Minute)
+	require.Equal(t, 1, db.evictions(), db.last.Reason)
 }

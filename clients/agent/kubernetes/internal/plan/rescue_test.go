@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 )
@@ -53,7 +52,7 @@ func TestPodThatIsKilledAgainGetsWhatHealthyOnesWereGiven(t *testing.T) {
 func TestRescueIsNotDoneWhileAPodIsBeingReplaced(t *testing.T) {
 	for _, replicas := range []int{1, 3} {
 		for _, seconds := range []int64{0, 2} { // The pod is gone, or terminating.
-			db := newService(t, withReplicas(replicas), withPod(func(pod *corev1.Pod) { pod.Spec.TerminationGracePeriodSeconds = &seconds }))
+			db := newService(t, withReplicas(replicas), stoppingFor(seconds))
 			db.rescue(0, 1100, 1280, rolling)
 			db.run(time.Minute)
 			db.rescue(0, 1400, 1600, rolling)

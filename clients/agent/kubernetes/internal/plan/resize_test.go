@@ -12,6 +12,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 func TestGuaranteedPodWithWholeCoresGetsAFractionOnlyAsItsTarget(t *testing.T) {
@@ -49,7 +50,7 @@ func TestCPUThatRestartsDoesNotHoldUpMemory(t *testing.T) {
 func (w *workload) label(replica int, text string) {
 	set, err := labels.ConvertSelectorToLabelsMap(text)
 	require.NoError(w.t, err)
-	require.NoError(w.t, simcluster.Edit(w.Cluster, byPerson, w.pod(replica), func(pod *corev1.Pod) { maps.Copy(pod.Labels, set) }))
+	w.editPod(replica, func(pod *corev1.Pod) { maps.Copy(pod.Labels, set) })
 }
 
 func TestLeaderIsScaledDownLast(t *testing.T) {
@@ -114,9 +115,7 @@ func TestDaemonSetStaysWithinANodeWhosePodIsBeingReplaced(t *testing.T) {
 		}, 2048},
 	} {
 		t.Run(name, func(t *testing.T) {
-			db := newService(t, ofKind(pods.DaemonSet), onNodes(4096, 1500, 4096),
-				withPod(func(pod *corev1.Pod) { pod.Spec.TerminationGracePeriodSeconds = &test.stopSeconds }))
-			db.seesAllPods = true
+			db := newService(t, ofKind(pods.DaemonSet), onNodes(4096, 1500, 4096), stoppingFor(test.stopSeconds), withSight)
 			db.drain(1)
 			test.change(db)
 			raise(db)
@@ -134,4 +133,101 @@ func TestScaleDownBelowTheUsageIsRefusedAndKillsNoPod(t *testing.T) {
 	require.Equal(t, plan.Refuse, db.last.Outcome, db.last.Reason)
 	require.Equal(t, []int64{1024, 1024, 1024}, db.memory())
 	require.True(t, db.runs())
+}
+
+func TestContainerRestartsForItsResizeOnlyIfTheOthersCanStandIn(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup       func(*setup)
+		changes     []func(*service)
+		disruptions int
+		reason      string
+	}{
+		"one after another":           {nil, nil, 3, ""},
+		"no restarts":                 {nil, steps(allowing(none)), 0, "allows no restart"},
+		"a single replica":            {withReplicas(1), nil, 0, "a single replica"},
+		"a budget":                    {nil, steps(withBudget("db", 0)), 0, "allows no disruption now"},
+		"a budget of an operator":     {ofKind(postgres), steps(budgetOfInstances), 0, "allows no disruption now"},
+		"a pod that is not ready":     {nil, steps(secondIsUnready, allowing(restart)), 0, "only 2 of its 3 replicas are ready"},
+		"a pod that does not recover": {nil, steps(func(db *service) { db.SetProgram("*/*/*", simcluster.Program{Starts: 50 * time.Second}) }), 1, "are ready"},
+		"one pod is protected": {nil, steps(func(db *service) {
+			db.editPod(0, func(pod *corev1.Pod) { pod.Annotations = map[string]string{"karpenter.sh/do-not-disrupt": "true"} })
+		}), 2, "the pod db-0 asks not to be disrupted"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, restartsForMemory, test.setup)
+			raise(db)
+			db.do(test.changes...)
+			db.run(40 * time.Second)
+			require.Equal(t, test.disruptions, db.disruptions(), db.last.Reason)
+			require.Contains(t, db.last.Reason, test.reason)
+		})
+	}
+}
+
+func budgetOfInstances(db *service) {
+	budget := simcluster.NewBudget(db.namespace, db.name, 0)
+	budget.Spec.Selector.MatchLabels = map[string]string{"cnpg.io/cluster": db.name}
+	db.create(budget)
+}
+
+func TestContainerThatIsNotReadyRestartsAtOnceIfItMay(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup      func(*setup)
+		disruption tidemarkv1.Disruption
+		memory     int64
+	}{
+		"it may":          {nil, rolling, 2048},
+		"no restarts":     {nil, none, 1024},
+		"it is protected": {annotated("karpenter.sh/do-not-disrupt", "true"), rolling, 1024},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, restartsForMemory, test.setup)
+			db.makeUnready(1)
+			db.recommend(500, 2048, test.disruption)
+			db.run(20 * time.Second)
+			require.Equal(t, []int64{1024, test.memory, 1024}, db.memory())
+		})
+	}
+}
+
+func TestScaleDownWaitsWhileAnythingElseHappens(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup  func(*setup)
+		change func(*service)
+		memory []int64
+	}{
+		"nothing does":       {nil, nil, []int64{512, 512, 512}},
+		"a pod is not ready": {nil, secondIsUnready, []int64{1024, 512, 1024}},
+		"its engine must restart": {nil, func(db *service) {
+			secondIsUnready(db)
+			db.recommendation.NeedsRestart = true
+		}, []int64{1024, 1024, 1024}},
+		"a rollout":                {nil, stuckRelease, []int64{1024, 1024, 1024}},
+		"a rollout of a DaemonSet": {all(ofKind(pods.DaemonSet), onNodes(2048, 2048, 2048)), stuckRelease, []int64{1024, 1024, 1024}},
+		"a paused operator":        {ofKind(postgres), func(db *service) { db.annotate("cnpg.io/hibernation", "on") }, []int64{1024, 1024, 1024}},
+		"an operator at work":      {ofKind(postgres), secondIsUnready, []int64{1024, 1024, 1024}},
+		"a kubelet fails":          {refusing(corev1.PodReasonError), nil, []int64{1024, 1024, 1024}},
+		"a person has resized a pod": {nil, func(db *service) {
+			db.resizeByHand(resources(500, 0, 2048, 2048), 0)
+			secondIsUnready(db)
+		}, []int64{2048, 1024, 1024}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, test.setup)
+			lower(db)
+			db.do(test.change)
+			db.run(30 * time.Second)
+			require.Equal(t, test.memory, db.memory(), db.last.Reason)
+			if db.Kubelet.Refuse != nil {
+				require.Len(t, db.resized(), 1)
+			}
+		})
+	}
+}
+
+func TestScaleDownWaitsUntilTheControllerHasSeenAChange(t *testing.T) {
+	db := newService(t)
+	db.release()
+	lower(db)
+	require.Empty(t, db.step(plan.Applying).Writes)
 }

@@ -1,12 +1,20 @@
 package plan_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 func TestQuotaThatRefusesAPodDoesNotUndoAScaleDown(t *testing.T) {
@@ -21,4 +29,158 @@ func TestQuotaThatRefusesAPodDoesNotUndoAScaleDown(t *testing.T) {
 	db.annotate("retry", "now") // This ends the backoff of its controller.
 	db.run(time.Minute)
 	require.Equal(t, []int64{512, 512, 512}, db.memory())
+}
+
+func TestRefusedPodGetsTheLastSizeOnlyIfItsSizeMayBeTheCause(t *testing.T) {
+	refusing := func(message string) func(*service) { return func(db *service) { db.refusePods(message, anyPod) } }
+	limitRange := func(db *service) { db.setLimitRange(db.namespace, 0, 1500) }
+	for name, test := range map[string]struct {
+		setup   func(*setup)
+		changes []func(*service)
+		next    int64
+	}{
+		"a StatefulSet does not say why":    {nil, steps(refusing("no root")), 1024},
+		"a Deployment names the memory":     {ofKind(pods.Deployment), steps(refusing("too much memory")), 1024},
+		"a Deployment names a LimitRange":   {ofKind(pods.Deployment), steps(limitRange), 1024},
+		"an operator may be slow":           {ofKind(postgres), steps(refusing("no root")), 2048},
+		"an operator meets a LimitRange":    {ofKind(postgres), steps(limitRange), 1024},
+		"new pods do not have the size":     {nil, steps(withoutWebhook, refusing("no root")), 2048},
+		"the pod is still terminating":      {stoppingFor(600), nil, 2048},
+		"an earlier pod is not ready":       {ordered, steps(func(db *service) { db.makeUnready(0) }), 2048},
+		"an earlier one has just got ready": {nil, steps(editStatefulSet(func(set *appsv1.StatefulSetSpec) { set.MinReadySeconds = 60 }), refusing("no root")), 2048},
+		"a quota admits only the last size": {nil, steps(func(db *service) { db.setQuota(db.namespace, simcluster.Size{MemoryRequest: 5500 * mi}) }), 1024},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, test.setup)
+			raised(db)
+			db.do(test.changes...)
+			db.drain(2)
+			db.run(40 * time.Second)
+			require.Equal(t, test.next, db.nextMemory())
+		})
+	}
+}
+
+func TestPodThatWaitsForAnythingButRoomKeepsItsSize(t *testing.T) {
+	db := newService(t)
+	raised(db)
+	db.Cordon(db.Nodes()[0])
+	db.drain(0)
+	db.runLong(5 * time.Minute)
+	require.EqualValues(t, 2048, db.nextMemory())
+	require.EqualValues(t, 2048, memoryOf(asked(db.pod(0))))
+}
+
+func TestPodWithoutANodeIsReplacedOnlyIfItCannotBeResized(t *testing.T) {
+	for name, test := range map[string]struct {
+		err       error
+		evictions int
+		runs bool
+	}{
+		"it can":            {nil, 0, true},
+		"that is invalid":   {apierrors.NewInvalid(schema.GroupKind{Kind: "Pod"}, "db-0", nil), 1, true},
+		"that is forbidden": {errors.New("forbidden"), 0, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t)
+			strand(db)
+			db.do(rejecting[plan.ResizePod](test.err))
+			db.run(90 * time.Second)
+			require.Equal(t, test.evictions, db.evictions())
+			require.Equal(t, test.runs, db.runs())
+		})
+	}
+}
+
+func TestHealthyPodShrinksForItsSiblingOnlyWithoutHarm(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup      func(*setup)
+		change     func(*service)
+		disruption tidemarkv1.Disruption
+		memory     []int64
+	}{
+		"one is enough":                  {nil, nil, none, []int64{1024, 1024, 2048}},
+		"the first is not ready":         {nil, secondIsUnready, none, []int64{1024, 2048, 1024}},
+		"it has been killed":             {nil, func(db *service) { db.crash(1) }, none, []int64{1024, 2048, 1024}},
+		"a person has resized it":        {nil, func(db *service) { db.resizeByHand(resources(600, 0, 2048, 2048), 1) }, none, []int64{1024, 2048, 1024}},
+		"all would restart":              {restartsForMemory, nil, rolling, []int64{0, 2048, 2048}},
+		"an operator would restart them": {ofKind(kafka), nil, none, []int64{0, 2048, 2048}},
+	} {
+		for budget, shrink := range map[string]func(*service){
+			"node":  func(db *service) { db.setNodeMemory(0, 4500) },
+			"quota": func(db *service) { db.setQuota(db.namespace, simcluster.Size{MemoryRequest: 4500 * mi}) },
+		} {
+			t.Run(name+" for a "+budget, func(t *testing.T) {
+				db := newService(t, test.setup)
+				db.recommend(500, 2048, test.disruption)
+				db.run(20 * time.Second)
+				db.confirm()
+				db.do(test.change, shrink)
+				db.drain(0)
+				disruptions := db.disruptions()
+				db.settle(2 * time.Minute)
+				require.Equal(t, test.memory, db.memory())
+				require.Equal(t, disruptions, db.disruptions())
+			})
+		}
+	}
+}
+
+func TestRolloutWhosePodsCannotStartIsTakenBackAndNotRepeated(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup  func(*setup)
+		change func(*service)
+	}{
+		"a template that finds no node": {nil, func(db *service) { db.avoid("node-2") }},
+		"a template that is refused": {nil, func(db *service) {
+			db.refusePods("no", func(pod *corev1.Pod) bool { return memoryOf(asked(pod)) > 1500 })
+		}},
+		"one that is, without the webhook": {nil, func(db *service) {
+			withoutWebhook(db)
+			db.refusePods("no", func(pod *corev1.Pod) bool { return memoryOf(asked(pod)) > 1500 })
+		}},
+		"a field that finds no node": {underPostgres, func(db *service) { db.avoid("node-2") }},
+		"a field that is refused":    {underPostgres, func(db *service) { db.setLimitRange(db.namespace, 0, 1500) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2), onNodes(1500, 1500), test.setup)
+			db.addNode(largeNodeCPU, 9000)
+			raise(db)
+			db.within(30*time.Second, func() bool { return memoryOf(db.template()) == 2048 })
+			test.change(db)
+			db.run(2 * time.Minute)
+			require.Less(t, memoryOf(db.template()), int64(2048))
+			require.True(t, db.runs(), db.last.Reason)
+			changes := db.templateChanges()
+
+			db.Step(db.Now().Add(3 * time.Hour))
+			raise(db)
+			db.run(30 * time.Second)
+			require.Equal(t, changes, db.templateChanges(), db.last.Reason)
+		})
+	}
+}
+
+func TestRolloutThatHasFinishedIsNotTakenBack(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup func(*setup)
+		later time.Duration
+	}{
+		"a template":           {nil, 0},
+		"a field, a day later": {underPostgres, 25 * time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2), onNodes(1500, 1500), test.setup)
+			db.addNode(largeNodeCPU, 4096)
+			raise(db)
+			db.run(90 * time.Second)
+			require.Equal(t, []int64{2048, 2048}, db.memory())
+			db.confirm()
+			db.Step(db.Now().Add(test.later))
+			db.avoid("node-2")
+			db.drain(0)
+			db.runLong(5 * time.Minute)
+			require.Equal(t, 1, db.templateChanges())
+		})
+	}
 }

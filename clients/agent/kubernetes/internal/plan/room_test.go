@@ -192,3 +192,70 @@ func TestCriticalPodBorrowsARequestOnlyIfTheFreeRoomIsKnown(t *testing.T) {
 		require.Equal(t, want, agent.cpuRequest())
 	}
 }
+
+// needy describes a service with a change that waits for room.
+type needy func(*service)
+
+func isDown(s *service) { s.rescue(0, 1100, 1280, none) }
+
+func wasKilled(s *service) {
+	s.crash(0)
+	s.rescue(0, 0, 1280, none)
+}
+
+func isNearItsLimit(s *service) { s.rescue(0, 0, 1280, none) }
+
+func wantsMore(s *service) { s.recommend(500, 1280, none) }
+
+func TestRoomThatIsFreedGoesToTheServiceThatNeedsItMost(t *testing.T) {
+	for name, test := range map[string]struct{ first, second needy }{
+		"down before killed":            {isDown, wasKilled},
+		"down before near its limit":    {isDown, isNearItsLimit},
+		"killed before a raise":         {wasKilled, wantsMore},
+		"near its limit before a raise": {isNearItsLimit, wantsMore},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, 1)
+			second, first := f.addApp("shop", "a", nil), f.addApp("search", "b", nil) // The agent takes them in this order.
+			first.server, second.server = nil, nil
+			leaving := f.addPod("node-0", 0, 256, nil)
+			f.pack(1000, 0)
+			test.second(second)
+			test.first(first)
+			f.run(20 * time.Second)
+			f.Delete("a person", leaving)
+			f.run(30 * time.Second)
+			require.Equal(t, []int64{1280}, first.memory())
+			require.Equal(t, []int64{1024}, second.memory())
+		})
+	}
+}
+
+func TestPodThatWaitsGetsAllItsCPUFromTheLendersThatAreNotHeld(t *testing.T) {
+	f := newFleet(t, 1)
+	held, web := f.addApp("shop", "held", nil), f.addApp("shop", "web", nil)
+	held.server.demand, web.server.demand = 1900, 1900
+	f.run(time.Minute)
+	held.server = nil
+	held.hold()
+	f.run(tick)
+	pod := f.addPod("", 1000, 0, nil)
+	f.within(20*time.Second, func() bool { return f.nodeOf(pod) != "" })
+	require.EqualValues(t, 2000, held.cpuRequest())
+	require.EqualValues(t, 1000, web.cpuRequest())
+}
+
+func TestHeldServiceKeepsNoRoomFromOthers(t *testing.T) {
+	f := newFleet(t, 1)
+	held, db := f.addApp("shop", "held", nil), f.addApp("search", "db", nil)
+	held.server, db.server = nil, nil
+	leaving := f.addPod("node-0", 0, 256, nil)
+	f.pack(1000, 0)
+	isDown(held)
+	wantsMore(db)
+	f.run(20 * time.Second)
+	held.hold()
+	f.Delete("a person", leaving)
+	f.run(30 * time.Second)
+	require.Equal(t, []int64{1280}, db.memory())
+}

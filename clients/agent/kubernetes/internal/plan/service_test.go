@@ -2,6 +2,7 @@ package plan_test
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -30,6 +31,7 @@ type service struct {
 
 	last      plan.Action  // of the latest step that applied the recommendation
 	lastWatch plan.Action  // of the latest other step
+	said      []string     // the reasons, problems and notices of all steps, which everybody may read who may read the service
 	writes    []plan.Write // that have succeeded
 	nudges    int          // how many of those only bring a memory limit into force
 	nudged    time.Time
@@ -59,7 +61,11 @@ func (s *service) offer(r *tidemarkv1.Recommendation) {
 func (s *service) recommend(cpuMillis int32, memory int64, disruption tidemarkv1.Disruption) *tidemarkv1.Recommendation {
 	s.Narrate("the server recommends %dm and %dMi for %s", cpuMillis, memory, s.id())
 	w := s.describe()
-	has := pods.FindContainer(&w.Template.Spec, s.container).Resources
+	declared := pods.FindContainer(&w.Template.Spec, s.container)
+	if declared == nil { // A webhook injects it.
+		declared = pods.FindContainer(&s.pod(0).Spec, s.container)
+	}
+	has := declared.Resources
 	r := &tidemarkv1.Recommendation{Service: s.id(), Disruption: disruption, EvaluateTime: timestamppb.New(s.Now()), Workload: &tidemarkv1.Workload{Name: s.name}}
 	if s.container != s.mainContainer() {
 		r.Workload.Container = s.container
@@ -107,6 +113,11 @@ func (s *service) confirm() {
 func (s *service) hold() {
 	s.Narrate("a person holds %s", s.id())
 	s.recommendation.Reasons = reasons(reason.Hold)
+}
+
+// hasSaid reports whether any step so far has had a text in what people get to read.
+func (s *service) hasSaid(text string) bool {
+	return slices.ContainsFunc(s.said, func(said string) bool { return strings.Contains(said, text) })
 }
 
 // resized returns the pods that the agent has resized, in order.

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
@@ -135,7 +136,7 @@ func (d *driver) requireMayEvict(pod *corev1.Pod) {
 	if pod.Spec.NodeName == "" {
 		return // It has never run.
 	}
-	require.NotEqual(d.t, none, s.server.disruption, "its policy allows no eviction")
+	require.NotEqual(d.t, none, s.recommendation.GetDisruption(), "its policy allows no eviction")
 	mayBeRepair := d.hasUnprovenLimit(pod) // That needs no other node.
 	require.True(d.t, mayBeRepair || s.storage != simcluster.LocalStorage, "its successor cannot run elsewhere")
 	// A pod that has just been killed at its present limit is ready if its need has fallen since, which no agent can know.
@@ -143,7 +144,7 @@ func (d *driver) requireMayEvict(pod *corev1.Pod) {
 	isBetweenKills := s.countRecords(func(r simcluster.Record) bool {
 		return r.Kind == simcluster.Killed && r.Pod.UID == pod.UID && r.Limit/mi == limit/mi && d.Now().Sub(r.Time) <= 30*time.Second
 	}) > 0
-	require.True(d.t, s.server.movesWhenShort || !simcluster.IsServing(pod) || isBetweenKills, "a healthy pod is evicted")
+	require.True(d.t, s.recommendation.GetMovesWhenShort() || !simcluster.IsServing(pod) || isBetweenKills, "a healthy pod is evicted")
 }
 
 func (d *driver) create(object simcluster.Object) {
@@ -253,7 +254,55 @@ func ofKind(kind string) func(*setup) { return func(c *setup) { c.kind = kind } 
 
 func withReplicas(replicas int) func(*setup) { return func(c *setup) { c.replicas = replicas } }
 
-func withPod(change func(*corev1.Pod)) func(*setup) { return func(c *setup) { c.changePod = change } }
+// withPod changes the template, after the changes that the setup has already.
+func withPod(change func(*corev1.Pod)) func(*setup) {
+	return func(c *setup) {
+		earlier := c.changePod
+		c.changePod = func(pod *corev1.Pod) {
+			if earlier != nil {
+				earlier(pod)
+			}
+			change(pod)
+		}
+	}
+}
+
+// sidecar is the name of the container that withSidecar adds.
+const sidecar = "proxy"
+
+// withSidecar adds a Guaranteed container of 100m and 128 MiB.
+func withSidecar(c *setup) { withPod(addSidecar)(c) }
+
+func addSidecar(pod *corev1.Pod) {
+	pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: sidecar, Resources: resources(100, 100, 128, 128)})
+}
+
+func stoppingFor(seconds int64) func(*setup) {
+	return withPod(func(pod *corev1.Pod) { pod.Spec.TerminationGracePeriodSeconds = &seconds })
+}
+
+func ordered(c *setup) { c.isOrdered = true }
+
+func withoutSight(c *setup) { c.seesAllPods = false }
+
+func withSight(c *setup) { c.seesAllPods = true }
+
+func withoutWebhook(db *service) { db.agent.Webhook = plan.NoWebhook }
+
+func ownedBy(kind string) func(*setup) { return func(c *setup) { c.owner = kind } }
+
+func createdBy(manager string) func(*setup) { return func(c *setup) { c.manager = manager } }
+
+func sized(has corev1.ResourceRequirements) func(*setup) { return func(c *setup) { c.resources = has } }
+
+// do makes some changes to a service. A change may be nil.
+func (s *service) do(changes ...func(*service)) {
+	for _, change := range changes {
+		if change != nil {
+			change(s)
+		}
+	}
+}
 
 // refusing has the kubelets refuse every resize for a reason.
 func refusing(reason string) func(*setup) {

@@ -32,6 +32,9 @@ var (
 // step decides and executes. Like the agent, it reads more only when the planner asks for that, and decides again after a rejection.
 func (s *service) step(mode plan.Mode) plan.Action {
 	snapshot := s.snapshot(mode)
+	if err := snapshot.Workload.CheckOwnership(); err != nil {
+		return plan.Action{Outcome: plan.Refuse, Reason: err.Error(), Delay: plan.RefusedInterval}
+	}
 	if mode == plan.Applying {
 		s.readConstraints(snapshot)
 	}
@@ -46,6 +49,7 @@ func (s *service) step(mode plan.Mode) plan.Action {
 		written, err := s.execute(&action)
 		if err == nil {
 			s.remembers.history, s.remembers.stake = action.History, action.Stake
+			s.said = append(s.said, action.Reason, action.Problem, action.Notice)
 			return action
 		}
 		s.Narrate("the API server rejects a write of the agent: %v", err)
@@ -120,10 +124,30 @@ func (s *service) readConstraints(snapshot *plan.Snapshot) {
 	for _, event := range s.events("Nominated") {
 		known.ScaleUps[event.InvolvedObject.UID] = event.CreationTimestamp.Time
 	}
+	if s.owner == clickHouse {
+		s.readMembers(snapshot, known)
+	}
 	if s.changeConstraints != nil {
 		s.changeConstraints(known)
 	}
 	snapshot.Constraints = known
+}
+
+// readMembers adds the other workloads of the custom resource, and the services that share the field with this one.
+func (s *service) readMembers(snapshot *plan.Snapshot, known *plan.Constraints) {
+	for _, other := range s.services {
+		if other.owner != clickHouse {
+			continue
+		}
+		member := snapshot.Service
+		if other != s {
+			member = other.read()
+			known.Siblings = append(known.Siblings, member.Workload)
+		}
+		if slices.Contains(snapshot.SharedContainers(member.Workload), other.container) {
+			known.Members = append(known.Members, member)
+		}
+	}
 }
 
 func (s *service) readVolume(claim string) plan.Volume {
@@ -233,7 +257,9 @@ func (d *driver) admit(pod *corev1.Pod) {
 	if len(services) == 0 || d.agent.Webhook != plan.WebhookRegistered || plan.IsStopped(d.agent.Pause) {
 		return
 	}
-	services[0].describe().AdmitPod(pod)
+	if w := services[0].describe(); !w.OptedOut() {
+		w.AdmitPod(pod)
+	}
 	for _, s := range services {
 		if s.recommendation.GetStartupBoost() == nil {
 			continue

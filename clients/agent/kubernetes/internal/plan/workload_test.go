@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
@@ -19,8 +20,9 @@ import (
 )
 
 const (
-	postgres = simcluster.PostgresKind
-	kafka    = simcluster.KafkaKind
+	postgres   = simcluster.PostgresKind
+	kafka      = simcluster.KafkaKind
+	clickHouse = simcluster.ClickHouseKind
 	// mongo stands for a StatefulSet of this operator, which is not enabled.
 	mongo = "PerconaServerMongoDB"
 
@@ -188,7 +190,7 @@ func (w *workload) object() simcluster.Object {
 func (w *workload) describe() *pods.Workload {
 	object, ok := w.object().(*unstructured.Unstructured)
 	if !ok {
-		return pods.NewWorkload(w.object())
+		return w.describeBuiltIn()
 	}
 	resource := &operator.Resource{Unstructured: object, Kind: operator.BuiltInFor(w.kind)}
 	if w.kind == kafka {
@@ -196,6 +198,19 @@ func (w *workload) describe() *pods.Workload {
 	}
 	described, err := pods.NewCustomWorkload(object, resource, nil)
 	require.NoError(w.t, err)
+	return described
+}
+
+// describeBuiltIn adds the custom resource to a StatefulSet of ClickHouse, whose operator is enabled.
+func (w *workload) describeBuiltIn() *pods.Workload {
+	described := pods.NewWorkload(w.object())
+	if w.owner != clickHouse {
+		return described
+	}
+	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(w.object())
+	require.NoError(w.t, err)
+	resource := &operator.Resource{Unstructured: w.installation(), Kind: operator.BuiltInFor(clickHouse)}
+	described.SetResource(&unstructured.Unstructured{Object: fields}, resource, nil)
 	return described
 }
 
@@ -283,7 +298,9 @@ func (w *workload) crash(replica int) {
 }
 
 // holdStart keeps new pods from becoming ready until finishStart.
-func (w *workload) holdStart() { w.starts = 1000 * time.Hour }
+func (w *workload) holdStart() { w.starts = forever }
+
+const forever = 1000 * time.Hour
 
 func (w *workload) finishStart() {
 	w.starts = 0
@@ -316,6 +333,34 @@ func (w *workload) annotate(name, value string) {
 func (w *workload) setTemplate(has corev1.ResourceRequirements) {
 	w.edit(func(object simcluster.Object) { simcluster.SetResources(object, has) })
 }
+
+func (w *workload) editPod(replica int, change func(*corev1.Pod)) {
+	require.NoError(w.t, simcluster.Edit(w.Cluster, byPerson, w.pod(replica), change))
+}
+
+// resizeByHand has a person resize the main container of some replicas, a moment after all that has happened so far.
+func (w *workload) resizeByHand(has corev1.ResourceRequirements, replicas ...int) {
+	w.Step(w.Now().Add(tick))
+	for _, replica := range replicas {
+		w.Narrate("a person resizes the pod %s", w.pod(replica).Name)
+		require.NoError(w.t, w.Resize(byPerson, w.pod(replica), w.mainContainer(), has))
+	}
+	w.Step(w.Now().Add(tick))
+}
+
+// makeUnready has the pod of a replica fail its readiness probe until finishStart.
+func (w *workload) makeUnready(replica int) {
+	w.setProgram(w.pod(replica), forever)
+	w.Step(w.Now())
+}
+
+// refusePods has an admission policy refuse the new pods that match, with a message.
+func (w *workload) refusePods(message string, matches func(*corev1.Pod) bool) {
+	allows := func(pod *corev1.Pod) bool { return !matches(pod) }
+	w.AdmissionPolicies = append(w.AdmissionPolicies, simcluster.AdmissionPolicy{Name: "policy", Message: message, Allows: allows})
+}
+
+func anyPod(*corev1.Pod) bool { return true }
 
 // release starts a rollout that changes no size.
 func (w *workload) release() {

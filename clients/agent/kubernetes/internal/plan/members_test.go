@@ -1,0 +1,151 @@
+package plan_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// installation returns the custom resource of the hosts.
+func (d *driver) installation() *unstructured.Unstructured {
+	return d.Find(clickHouse, "prod", "logs").(*unstructured.Unstructured)
+}
+
+// newHosts returns two hosts of ClickHouse with 500m and 1 GiB, whose size one field sets. They are the replicas of one shard. No
+// operator acts on the field.
+func newHosts(t *testing.T) (first, second *service) {
+	d := newDriver(t)
+	d.addNode(largeNodeCPU, 65536)
+	installation := &unstructured.Unstructured{}
+	require.NoError(t, installation.UnmarshalJSON([]byte(`{
+		"apiVersion": "clickhouse.altinity.com/v1", "kind": "ClickHouseInstallation", "metadata": {"namespace": "prod", "name": "logs", "uid": "owner"},
+		"spec": {"templates": {"podTemplates": [{"name": "host", "spec": {"containers": [
+			{"name": "postgres", "resources": {"requests": {"cpu": "500m", "memory": "1Gi"}, "limits": {"memory": "1Gi"}}}
+		]}}]}},
+		"status": {"status": "Completed"}}`)))
+	d.create(installation)
+	add := func(name string) *service {
+		s := d.addWorkload("prod", name, manifest{
+			kind: pods.StatefulSet, replicas: 1, resources: resources(500, 0, 1024, 1024), manager: "helm", owner: clickHouse,
+			changePod: func(pod *corev1.Pod) { pod.Name = "host" },
+		}).follow(container)
+		s.serveShard("0")
+		return s
+	}
+	first, second = add("first"), add("second")
+	d.run(2 * tick)
+	return first, second
+}
+
+func (w *workload) serveShard(shard string) {
+	w.edit(func(object simcluster.Object) {
+		object.SetLabels(map[string]string{"clickhouse.altinity.com/cluster": "logs", "clickhouse.altinity.com/shard": shard})
+	})
+}
+
+// sharedMemory returns the MiB in the field of the hosts.
+func (s *service) sharedMemory() int64 {
+	has, err := s.describe().Operated.SizeFields[container].Resources()
+	require.NoError(s.t, err)
+	return memoryOf(has)
+}
+
+// staying recommends the size that a service has.
+func staying(s *service) {
+	s.recommend(500, 1024, rolling)
+	s.confirm()
+}
+
+func TestSharedFieldRisesOnlyIfThePodsOfAllItsServicesMayBeReplaced(t *testing.T) {
+	for name, test := range map[string]struct {
+		other       []func(*service)
+		field, pods int64
+	}{
+		"they may":                        {steps(staying), 2048, 1024},
+		"the other has no recommendation": {nil, 1024, 2048},
+		"it may not have arrived yet":     {steps(func(s *service) { s.restart() }), 1024, 1024},
+		"the other is held":               {steps(staying, (*service).hold), 1024, 2048},
+		"it allows no restart":            {steps(staying, allowing(none)), 1024, 2048},
+		"it has opted out":                {steps(staying, func(s *service) { s.annotate(kube.OptOutAnnotation, "true") }), 1024, 2048},
+		"it serves another shard":         {steps(staying, allowing(restart), func(s *service) { s.serveShard("1") }), 1024, 2048},
+		"it is not ready":                 {steps(staying, func(s *service) { s.makeUnready(0) }), 1024, 1024},
+		"it need not be":                  {steps(staying, allowing(restart), func(s *service) { s.makeUnready(0) }), 2048, 1024},
+		"it asks not to be disrupted": {steps(staying, func(s *service) {
+			s.editPod(0, func(pod *corev1.Pod) { pod.Annotations = map[string]string{"karpenter.sh/do-not-disrupt": "true"} })
+		}), 1024, 2048},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db, other := newHosts(t)
+			other.do(test.other...)
+			raise(db)
+			db.run(15 * time.Second)
+			require.Equal(t, test.field, db.sharedMemory(), db.last.Reason)
+			require.Equal(t, []int64{test.pods}, db.memory(), db.last.Reason)
+		})
+	}
+}
+
+func TestSharedFieldFallsOnlyAsFarAsAllItsServicesAllow(t *testing.T) {
+	lowerTo := func(memory int64) func(*service) {
+		return func(s *service) {
+			s.recommend(500, memory, rolling)
+			s.isApplying = false
+		}
+	}
+	braked := func(s *service) {
+		s.recommendation.Reasons, s.recommendation.Recommended = reasons(reason.Brake), &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 512 * mi}
+	}
+	for name, test := range map[string]struct {
+		other   []func(*service)
+		field   int64
+		outcome plan.Outcome
+		reason  string
+	}{
+		"both need less":               {steps(lowerTo(400)), 512, plan.Wait, "the operator has to replace"},
+		"the other needs a part":       {steps(lowerTo(800)), 800, plan.Wait, "the operator has to replace"},
+		"it needs all":                 {steps(staying), 1024, plan.Refuse, "the busiest of them decides"},
+		"it waits for the brake":       {steps(staying, braked), 1024, plan.Wait, "waits for the brake"},
+		"it does, and may not restart": {steps(staying, braked, allowing(none)), 1024, plan.Refuse, "allows no restart"},
+		"nothing is known of it":       {nil, 1024, plan.Refuse, "has no recommendation"},
+		"it is not ready":              {steps(lowerTo(400), allowing(restart), func(s *service) { s.makeUnready(0) }), 1024, plan.Wait, "the StatefulSet prod/second shares"},
+		"a person has resized it":      {steps(lowerTo(400), func(s *service) { s.resizeByHand(resources(500, 0, 2048, 2048), 0) }), 1024, plan.Wait, "that were evaluated"},
+		"it was rescued in place": {steps(func(s *service) {
+			s.rescue(0, 0, 1280, rolling)
+			s.run(15 * time.Second)
+			s.confirm()
+		}), 1024, plan.Refuse, "the busiest of them decides"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db, other := newHosts(t)
+			other.do(test.other...)
+			lower(db)
+			db.run(15 * time.Second)
+			require.Equal(t, test.field, db.sharedMemory(), db.last.Reason)
+			require.Equal(t, []int64{1024}, db.memory(), db.last.Reason)
+			require.Equal(t, test.outcome, db.last.Outcome, db.last.Reason)
+			require.Contains(t, db.last.Reason, test.reason)
+		})
+	}
+}
+
+func TestSharedFieldThatWasRaisedForOneServiceIsNotLoweredByAnOlderTargetOfAnother(t *testing.T) {
+	db, other := newHosts(t)
+	staying(other)
+	raise(db)
+	db.run(tick)
+	db.recommend(500, 512, rolling)
+	other.recommend(500, 512, rolling)
+	db.run(15 * time.Second)
+	require.EqualValues(t, 2048, db.sharedMemory())
+	require.Contains(t, db.last.Reason, "has more memory than was evaluated")
+}

@@ -1,0 +1,126 @@
+package plan_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+func TestPodThatTheWebhookHasMissedGetsTheNotedSizeWithoutHarm(t *testing.T) {
+	tenMinutesLater := func(db *service) { db.Step(db.Now().Add(10 * time.Minute)) }
+	for name, test := range map[string]struct {
+		setup   func(*setup)
+		noted   int64
+		changes []func(*service)
+		memory  int64
+	}{
+		"more":                                     {nil, 2048, nil, 2048},
+		"more, while another is not ready":         {nil, 2048, steps(secondIsUnready), 2048},
+		"less":                                     {nil, 512, nil, 512},
+		"less, while another is not ready":         {nil, 512, steps(secondIsUnready), 1024},
+		"by a restart":                             {restartsForMemory, 2048, steps(tenMinutesLater), 2048},
+		"by a restart, right after a change":       {restartsForMemory, 2048, nil, 1024},
+		"by a restart that is not allowed":         {restartsForMemory, 2048, steps(tenMinutesLater, allowing(none)), 1024},
+		"by a restart, under a budget":             {restartsForMemory, 2048, steps(tenMinutesLater, withBudget("db", 0)), 1024},
+		"by a restart, while another is not ready": {restartsForMemory, 2048, steps(tenMinutesLater, allowing(restart), secondIsUnready), 1024},
+		"after a person's resize": {nil, 2048, steps(func(db *service) {
+			db.Step(db.Now().Add(tick))
+			db.resizeByHand(resources(900, 0, 1024, 1024), 0)
+			db.resizeByHand(db.template(), 0)
+		}), 1024},
+		"after another webhook has sized it": {nil, 2048, steps(func(db *service) {
+			db.Webhooks = append(db.Webhooks, simcluster.Webhook{Mutate: func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = resources(500, 0, 1500, 1500) }})
+		}), 1500},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2), test.setup)
+			db.recommend(500, test.noted, rolling)
+			db.run(20 * time.Second)
+			db.confirm()
+			withoutWebhook(db)
+			db.drain(0)
+			db.do(test.changes...)
+			db.run(45 * time.Second)
+			require.Equal(t, test.memory, db.memory()[0])
+			if test.memory == 1024 && db.pod(0).Generation == 1 {
+				require.Contains(t, db.lastWatch.Warning, "does not have the noted size")
+			}
+		})
+	}
+}
+
+func TestNewPodIsNotResizedBeforeItHasStarted(t *testing.T) {
+	db := newService(t, func(c *setup) { c.initMemory = 100 })
+	raised(db)
+	withoutWebhook(db)
+	db.SetProgram("prod/db-0/init", simcluster.Program{Memory: 200 * mi})
+	db.drain(0)
+	db.run(30 * time.Second)
+	require.EqualValues(t, 1024, memoryOf(asked(db.pod(0))), "the resize would not reach its cgroup")
+}
+
+func TestWorkloadThatIsScaledToZeroGetsOnlyANote(t *testing.T) {
+	starting := func(db *service) {
+		db.restart()
+		db.agent.Webhook = plan.WebhookStarting
+	}
+	for name, test := range map[string]struct {
+		setup   func(*setup)
+		changes []func(*service)
+		next    int64
+		outcome plan.Outcome
+		reason  string
+	}{
+		"more":                         {nil, steps(raise), 2048, plan.Done, ""},
+		"less":                         {nil, steps(lower), 512, plan.Done, ""},
+		"more than any node has":       {onNodes(1500), steps(raise), 1024, plan.Refuse, "no suitable node"},
+		"more than the quota has":      {withQuota(1500), steps(raise), 1500, plan.Refuse, "ResourceQuota team"},
+		"no webhook":                   {nil, steps(withoutWebhook, raise), 1024, plan.Refuse, "only the admission webhook"},
+		"one that is starting":         {nil, steps(starting, raise), 1024, plan.Wait, "not registered yet"},
+		"one that does not start":      {nil, steps(func(db *service) { db.agent.Webhook = plan.WebhookStarting }, raise), 1024, plan.Refuse, "only the admission webhook"},
+		"a new agent without one":      {nil, steps(starting, withoutWebhook, raise), 1024, plan.Refuse, "only the admission webhook"},
+		"a dry run":                    {nil, steps(withoutWebhook, func(db *service) { db.agent.DryRun = true }, raise), 2048, plan.Done, ""},
+		"an operator's":                {ofKind(postgres), steps(raise), 1024, plan.Refuse, "it is resized once it has pods"},
+		"a paused operator's":          {ofKind(postgres), steps(func(db *service) { db.annotate("cnpg.io/hibernation", "on") }, raise), 1024, plan.Wait, "is paused"},
+		"an autoscaler by utilization": {autoscaled(0, 9), steps(func(db *service) { db.recommend(900, 1024, none) }), 1024, plan.Refuse, "scales by the utilization"},
+		"a person has raised it since": {nil, steps(lower, func(db *service) { db.setTemplate(resources(500, 0, 1500, 1500)) }), 1500, plan.Refuse, "that were evaluated"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(0), test.setup)
+			db.do(test.changes...)
+			db.run(10 * time.Second)
+			require.Equal(t, test.next, db.nextMemory())
+			require.Equal(t, test.outcome, db.last.Outcome, db.last.Reason)
+			require.Contains(t, db.last.Reason, test.reason)
+			require.Zero(t, db.countReplicas()+db.templateChanges())
+		})
+	}
+}
+
+func TestNoteReachesNoPodOfAnotherTemplate(t *testing.T) {
+	db := newService(t, ofKind(pods.Deployment))
+	raised(db)
+	stable := &corev1.Container{Name: container, Resources: resources(200, 0, 900, 900)}
+	stuckRelease(db)
+	require.Equal(t, pods.SizeOf(stable.Resources), pods.SizeOf(db.describe().Admit(stable)))
+}
+
+func TestReportedSizeIsTheSmallestThatIsNotAboutToGrow(t *testing.T) {
+	db := newService(t)
+	raised(db)
+	withoutWebhook(db)
+	db.drain(0)
+	db.Step(db.Now().Add(tick))
+	snapshot := db.snapshot(plan.Watching)
+	require.EqualValues(t, 2048*mi, plan.SmallestSize(snapshot).GetMemoryBytes())
+	snapshot.Agent = plan.Agent{} // This one does not look after new pods.
+	require.EqualValues(t, 1024*mi, plan.SmallestSize(snapshot).GetMemoryBytes())
+	db.scale(0)
+	require.Nil(t, plan.SmallestSize(db.snapshot(plan.Watching)))
+}

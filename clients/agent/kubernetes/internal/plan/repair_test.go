@@ -1,0 +1,142 @@
+package plan_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// withKubeletBug has the kubelets leave the cgroup of a pod as it is when they resize a container that is down.
+func withKubeletBug(c *setup) { c.kubelet.HasCgroupFix = false }
+
+func TestRaiseOfAContainerThatIsDownComesIntoForceWithTheLeastHarm(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup      func(*setup)
+		change     func(*service)
+		disruption tidemarkv1.Disruption
+		evictions  int
+		runs       bool
+	}{
+		"it runs for a moment":          {(*setup).loadsData, nil, rolling, 0, true},
+		"a container beside it runs":    {withSidecar, nil, rolling, 0, true},
+		"that one would restart":        {all(withSidecar, withPod(restartsSidecar)), nil, rolling, 1, true},
+		"it dies at once":               {nil, nil, rolling, 1, true},
+		"its policy allows no eviction": {nil, nil, none, 0, false},
+		"it has data in an emptyDir":    {mounting("data", "/data", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}), nil, rolling, 0, false},
+		"a new pod would not be larger": {nil, withoutWebhook, rolling, 0, false},
+		"the size cannot be noted":      {nil, rejecting[plan.SetNote](errors.New("forbidden")), rolling, 0, false},
+		"it would get no successor":     {ordered, func(db *service) { db.makeUnready(0) }, rolling, 0, false},
+		"the agent restarts meanwhile":  {nil, func(db *service) { db.restartTimes = []time.Time{db.Now().Add(2 * tick)} }, rolling, 1, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withKubeletBug, withReplicas(2), test.setup)
+			db.do(test.change)
+			db.need(1, 1200)
+			db.Step(db.Now().Add(db.lasts))
+			db.rescue(1, 1200, 1280, test.disruption)
+			db.run(time.Minute)
+			require.Equal(t, test.evictions, db.evictions(), db.last.Reason)
+			require.Equal(t, test.runs, simcluster.IsServing(db.pod(1)), db.last.Reason)
+			require.Zero(t, db.disruptions())
+			if !test.runs {
+				require.NotEqual(t, plan.Done, db.last.Outcome)
+			}
+		})
+	}
+}
+
+func restartsSidecar(pod *corev1.Pod) {
+	pod.Spec.Containers[1].ResizePolicy = []corev1.ContainerResizePolicy{{ResourceName: corev1.ResourceMemory, RestartPolicy: corev1.RestartContainer}}
+}
+
+// rejecting has the API server answer all writes of a type with an error.
+func rejecting[W plan.Write](err error) func(*service) {
+	return func(db *service) {
+		db.reject = func(write plan.Write) error {
+			if _, ok := write.(W); ok {
+				return err
+			}
+			return nil
+		}
+	}
+}
+
+func TestPodIsNotReplacedForItsSidecarWhileItsMainContainerRuns(t *testing.T) {
+	for _, followsMain := range []bool{true, false} {
+		db := newService(t, withKubeletBug, withReplicas(1), withSidecar, restartsForMemory)
+		if followsMain {
+			db.recommend(500, 1024, restart)
+		}
+		db.need(0, 1000)
+		db.SetProgram("prod/*/"+sidecar, simcluster.Program{Memory: 200 * mi})
+		db.follow(sidecar).recommend(100, 256, restart).Reasons = reasons(reason.KilledForMemory)
+		db.run(time.Minute)
+		require.Zero(t, db.evictions())
+		require.Zero(t, db.pod(0).Status.ContainerStatuses[0].RestartCount)
+	}
+}
+
+func TestPodIsNotReplacedForItsCgroupIfItsSuccessorWouldFindNoNode(t *testing.T) {
+	db := onFullNode(t, withKubeletBug, withoutRoom, onNodes(2248))
+	db.rescue(0, 1100, 1600, none)
+	db.run(tick)
+	db.Cordon(db.Nodes()[0]) // That rules out a move.
+	db.recommendation.Disruption = rolling
+	db.run(time.Minute)
+	require.Zero(t, db.evictions())
+}
+
+func TestPodsAreNotReplacedForTheirCgroupsAgainAndAgain(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.Webhooks = append(db.Webhooks, simcluster.Webhook{Mutate: func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = db.template() }})
+	db.rescue(0, 1100, 1280, rolling)
+	db.run(2 * time.Minute)
+	require.Equal(t, 1, db.evictions())
+	require.True(t, db.hasSaid("replacing its predecessor did not help"))
+}
+
+func TestNudgesSlowDownForAContainerThatStaysDown(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.rescue(0, 1100, 1280, none)
+	db.run(4 * time.Minute)
+	require.Contains(t, db.lastWatch.Problem, "did not take")
+	nudges := db.nudges
+	db.runLong(11 * time.Minute)
+	require.Equal(t, 2, db.nudges-nudges)
+}
+
+func TestPersonsResizeIsNotRepaired(t *testing.T) {
+	db := newService(t, withKubeletBug)
+	db.recommend(500, 1024, rolling)
+	db.need(1, 1100)
+	db.resizeByHand(resources(500, 0, 1280, 1280), 1)
+	db.run(time.Minute)
+	require.Zero(t, db.nudges+db.evictions())
+}
+
+func TestHealthyPodIsNotRestartedToProveItsLimit(t *testing.T) {
+	db := newService(t, withKubeletBug, restartsForMemory, withReplicas(1))
+	db.recommend(500, 2048, restart)
+	db.run(30 * time.Second)
+	db.confirm()
+	db.restart()
+	db.run(time.Minute)
+	require.Equal(t, 1, db.disruptions())
+}
+
+func TestRaiseOfARunningContainerNeedsNoRepair(t *testing.T) {
+	db := newService(t, withKubeletBug)
+	raised(db)
+	db.restart()
+	db.run(time.Minute)
+	require.Zero(t, db.nudges)
+	require.Equal(t, plan.Done, db.last.Outcome)
+}

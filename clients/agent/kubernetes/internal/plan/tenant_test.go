@@ -1,0 +1,61 @@
+package plan_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+func TestLenderIsNotToldWhichPodOfAnotherNamespaceNeedsItsCPU(t *testing.T) {
+	for namespace, isNamed := range map[string]bool{"shop": true, "search": false, foreign: false} {
+		f, web := lendingFleet(t)
+		pod := f.addPod("", 1000, 0, func(pod *corev1.Pod) { pod.Namespace = namespace })
+		f.run(time.Minute)
+		require.True(t, web.hasSaid("needs the room of the node node-0"))
+		require.Equal(t, isNamed, web.hasSaid(pod.Name), namespace)
+	}
+}
+
+func TestFullNodeIsExplainedWithThePodsOfTheOwnNamespaceAlone(t *testing.T) {
+	db := onFullNode(t, onNodes(2048, 2048))
+	add := func(node, namespace, name string, memory int64) {
+		db.addPod(node, 1, memory, func(pod *corev1.Pod) { pod.Namespace, pod.Name = namespace, name })
+	}
+	add("node-0", foreign, "secret", 500)
+	add("node-0", "prod", "cache", 200)
+	add("node-0", "prod", "queue", 150)
+	add("node-0", "prod", "cron", 100)
+	add("node-0", "prod", "fourth", 74)
+	add("node-1", "prod", "elsewhere", 2048)
+	db.rescue(0, 1100, 1280, none)
+	db.run(30 * time.Second)
+	require.Contains(t, db.last.Reason, "held by the pod cache (200Mi), the pod queue (150Mi), the pod cron (100Mi), pods of other namespaces (500Mi);")
+	require.False(t, db.hasSaid("secret"))
+	require.Contains(t, db.lastWatch.Warning, "those of foreign/secret (500Mi), prod/cache (200Mi), prod/queue (150Mi);", "only the agent's status names all")
+
+	db.Delete("a person", simcluster.Get[*corev1.Pod](db.Cluster, foreign, "secret"))
+	db.run(30 * time.Second)
+	require.Empty(t, db.lastWatch.Warning)
+}
+
+func TestAgentThatSeesOnlySomePodsNamesNoneAsHoldingANode(t *testing.T) {
+	db := onFullNode(t, withoutSight, onNodes(2048))
+	db.addPod("node-0", 0, 1024, func(pod *corev1.Pod) { pod.Namespace = "search" })
+	db.rescue(0, 1100, 1280, none)
+	db.run(30 * time.Second)
+	require.Contains(t, db.last.Reason, "may not see the pods of other namespaces")
+}
+
+func TestQuotaOfOneNamespaceTakesNoCPUFromAnother(t *testing.T) {
+	f := newFleet(t, 1)
+	web, api := f.addApp("shop", "web", nil), f.addApp("search", "api", nil)
+	f.setQuota("search", simcluster.Size{CPURequest: 500})
+	web.server.demand = 900
+	api.scale(2)
+	f.run(time.Minute)
+	require.EqualValues(t, 1000, web.cpuRequest())
+}

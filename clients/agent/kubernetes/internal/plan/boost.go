@@ -112,6 +112,7 @@ func (p *planner) endBoost() *Action {
 		}
 		p.revisitAfter(BlockedInterval) // in case the API server rejects it
 		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: pod.Size[pods.CPU]})
-		return write(EndedBoost, NextStepDelay, fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change), pod.resizeCPU(pod.Size[pods.CPU]))
+		reason := fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change)
+		return write(EndedBoost, NextStepDelay, reason, pod.resizeCPU(pod.Size[pods.CPU]))
 	})
 }

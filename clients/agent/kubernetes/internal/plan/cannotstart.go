@@ -275,7 +275,7 @@ func (p *planner) restoreLastSize(why string, stranded *replica) (note *kube.Not
 		note.Previous = p.note.Previous
 	}
 	if rollback := p.note.Rollback; rollback != nil {
-		note.Template, note.Failure = pods.CpuAndMemory(rollback.Resources), p.newFailure(failed, why, retryRollout)
+		note.Template, note.Failure = pods.CPUAndMemory(rollback.Resources), p.newFailure(failed, why, retryRollout)
 		writes = append(writes, p.setTemplate(rollback.Resources, rollback.Revision))
 	} else if stranded != nil {
 		note.Failure.NoNodeSince, note.Failure.SeemedToFit = new(metav1.NewTime(p.now)), p.hasRoomElsewhere(stranded, failed)

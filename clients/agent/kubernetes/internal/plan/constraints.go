@@ -114,8 +114,9 @@ func (p *planner) checkInPlace(pod *replica, r pods.Resource, has, amount pods.A
 	case p.Workload.Operated != nil && p.Workload.Operated.Err != nil:
 		return constrain("custom resource", "it is not known what the operator allows: %v", p.Workload.Operated.Err)
 	case r == pods.Memory && p.Workload.DerivedSetting(p.Container) != "":
-		return constrain(p.Workload.DerivedSetting(p.Container), "the operator derives %s from the memory in its custom resource, so that falls only through the resource "+
-			"(docs/guides/resize.md)", p.Workload.DerivedSetting(p.Container))
+		setting := p.Workload.DerivedSetting(p.Container)
+		return constrain(setting, "the operator derives %s from the memory in its custom resource, so that falls only through the resource "+
+			"(docs/guides/resize.md)", setting)
 	default:
 		return p.checkProbe(r)
 	}

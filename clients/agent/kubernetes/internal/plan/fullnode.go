@@ -178,7 +178,8 @@ func (p *planner) reviewFullSize() *Action {
 	r, note, noted := p.Recommendation, *p.note, pods.SizeOf(p.note.Size)
 	var wanted pods.Size
 	for _, pod := range p.pods {
-		for _, size := range []pods.Size{pod.Granted, p.resized(pod.Granted, p.target), pod.Granted.Resized(pods.SizeFromAPI(r.GetRecommended(), r.GetRecommendedLimits()))} {
+		recommended := pod.Granted.Resized(pods.SizeFromAPI(r.GetRecommended(), r.GetRecommendedLimits()))
+		for _, size := range []pods.Size{pod.Granted, p.resized(pod.Granted, p.target), recommended} {
 			wanted = pods.Size{pods.CPU: wanted[pods.CPU].AtLeast(size[pods.CPU]), pods.Memory: wanted[pods.Memory].AtLeast(size[pods.Memory])}
 		}
 	}

@@ -24,7 +24,7 @@ func (p *planner) draftNote(had pods.Size) *kube.Note {
 	}
 	note := &kube.Note{Size: had.Requirements(), Template: had.Requirements()}
 	if declared := p.set.Declared(); declared != nil {
-		note.Template = pods.CpuAndMemory(declared.Resources)
+		note.Template = pods.CPUAndMemory(declared.Resources)
 	}
 	return note
 }

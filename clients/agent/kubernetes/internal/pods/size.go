@@ -82,8 +82,8 @@ func (s Size) Requirements() corev1.ResourceRequirements {
 	return s.ApplyTo(corev1.ResourceRequirements{})
 }
 
-// CpuAndMemory returns the part of a template's resources that the agent changes. A request that is left out stays so.
-func CpuAndMemory(has corev1.ResourceRequirements) corev1.ResourceRequirements {
+// CPUAndMemory returns the part of a template's resources that the agent changes. A request that is left out stays so.
+func CPUAndMemory(has corev1.ResourceRequirements) corev1.ResourceRequirements {
 	part := SizeOf(has).Requirements()
 	maps.DeleteFunc(part.Requests, func(name corev1.ResourceName, _ resource.Quantity) bool { return has.Requests.Name(name, "").IsZero() })
 	return part

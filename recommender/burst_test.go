@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -56,6 +57,7 @@ func TestBurstableRequestFollowsUsageUnderALimitThatRemembersThePeak(t *testing.
 }
 
 func TestBurstableLimitDoesNotChaseACache(t *testing.T) {
+	testenv.Slow(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		s, used := bursting(t), 0.0
 		share, speed := rapid.Float64Range(0.5, 1).Draw(rt, "share of the limit"), rapid.SampledFrom([]float64{1, 0.1, 0.01}).Draw(rt, "speed")

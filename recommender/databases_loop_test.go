@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -68,6 +69,7 @@ func (e *engine) run(c *container, length time.Duration) (inTrouble bool) {
 }
 
 func TestNoDatabaseGrowsPastItsCapsOrSwings(t *testing.T) {
+	testenv.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		limit := rapid.SampledFrom([]int64{512, 8192}).Draw(t, "limit")
 		e, c := drawEngine(t, limit), newDatabase(limit, 1, 0)

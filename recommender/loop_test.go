@@ -67,6 +67,7 @@ func TestServiceThatIsBusyStartingDoesNotGrowWithoutEnd(t *testing.T) {
 }
 
 func TestServiceWithSteadyLoadSettles(t *testing.T) {
+	testenv.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		cpu, memory := rapid.Int64Range(100, 20_000).Draw(t, "CPU"), rapid.Int64Range(1, 64).Draw(t, "memory")*gib
 		s := newService(drawUsePolicy(t), drawSize(t, "size"))
@@ -97,6 +98,7 @@ func TestServiceAtItsLimitGetsEnoughWithinHours(t *testing.T) {
 }
 
 func TestOneIdleSlotLowersNoBusyService(t *testing.T) {
+	testenv.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		s := newService(drawUsePolicy(t), size.Size{CPUMillis: 4000, MemoryBytes: 8 * gib, Replicas: 2})
 		s.policy.Modes.CPU = recommender.ModeObserveOnly // so that it stays busy

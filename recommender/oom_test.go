@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -175,6 +176,7 @@ func TestLeakStopsAtEightTimes(t *testing.T) {
 }
 
 func TestCacheEndsAtTwiceItsSize(t *testing.T) {
+	testenv.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		c := drawContainer(t)
 		first := c.Limits.MemoryBytes

@@ -27,6 +27,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -215,6 +216,7 @@ func TestOutageOfClickHouseBlamesNobody(t *testing.T) {
 
 // Each problem has to be gone from the status when it is over.
 func TestStatusNamesProblemsWhileTheyLast(t *testing.T) {
+	testenv.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		certificate, key := writeCertificate(t)
 		rightKey, err := os.ReadFile(key)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -165,6 +166,7 @@ func (r *reader) follow(ctx context.Context, t *testing.T) {
 
 // However often the network is cut and the server restarted, and however slow they are, all readers end with what there is.
 func TestWatchEndsAtTheTruth(t *testing.T) {
+	testenv.Slow(t)
 	for round := range 8 {
 		t.Run(fmt.Sprint(round), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -218,6 +220,7 @@ func TestWatchEndsAtTheTruth(t *testing.T) {
 
 // A server remembers deletions for a day. Who was away for longer hears of them all the same.
 func TestWatchAfterALongAbsence(t *testing.T) {
+	testenv.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t)
 		s.resize("prod/kept", "gold", 1)

@@ -100,6 +100,7 @@ func TestOutsideAdviceReachesAgents(t *testing.T) {
 }
 
 func TestConstraintIsNamedUntilTheRecommendationChanges(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	stack := stacktest.Start(t, server.Config{})
@@ -128,6 +129,7 @@ func TestConstraintIsNamedUntilTheRecommendationChanges(t *testing.T) {
 }
 
 func TestEveryReasonOfAnAgentForAnUnappliedTargetIsShown(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	stack := stacktest.Start(t, server.Config{})

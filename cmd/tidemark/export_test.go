@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -47,6 +48,8 @@ func startFleetWithLabels(t *testing.T, policies string, labels map[string]map[s
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("TIDEMARK_SERVER", stack.Addr)
 	now := time.Now().Truncate(recommender.SlotLength)
+	usage := map[string][]recommender.Slot{}
+	var services []storage.Service
 	for name, s := range map[string]struct {
 		kind, container string
 		age             time.Duration
@@ -68,19 +71,24 @@ func startFleetWithLabels(t *testing.T, policies string, labels map[string]map[s
 		for at := now.Add(-s.age); !at.After(now); at = at.Add(recommender.SlotLength) {
 			slots = append(slots, recommender.Slot{Start: at.Unix(), CPUMillis: 1000, CPUTotalMillis: 1000, CPUReplicas: 1, MemoryBytes: 2 << 30, MemoryReplicas: 1})
 		}
-		require.NoError(t, stack.DB.SaveUsage(t.Context(), map[string][]recommender.Slot{name: slots}))
+		usage[name] = slots
 		namespace, workload, _ := strings.Cut(name, "/")
-		require.NoError(t, stack.DB.SaveSizes(t.Context(), []storage.Service{{
+		services = append(services, storage.Service{
 			Name: name, Time: now.Add(-s.age), Labels: s.labels, Size: size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 1},
 			Limits:   size.Limits{Known: true, MemoryBytes: 8 << 30},
 			Workload: &tidemarkv1.Workload{Namespace: namespace, Kind: s.kind, Name: workload, Container: s.container},
-		}}))
+		})
+	}
+	require.NoError(t, stack.DB.SaveUsage(t.Context(), usage))
+	require.NoError(t, stack.DB.SaveSizes(t.Context(), services))
+	for name := range usage {
 		_, err := stack.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: name})
 		require.NoError(t, err)
 	}
 }
 
 func TestObservingTeamGetsItsSizes(t *testing.T) {
+	testenv.Slow(t)
 	startObserving(t)
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()

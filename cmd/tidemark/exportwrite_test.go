@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 // resized is a container that should go from 2 cores and 4Gi, which is also its limit, to 500m and 1Gi.
@@ -30,6 +32,7 @@ func deployment(metadata, podSpec string) string {
 
 // In the files of these tests, RESIZED stands for amounts that have to change, and KEPT for amounts that must stay.
 func TestExportEditsARepository(t *testing.T) {
+	testenv.Slow(t)
 	const main = "containers:\n- name: main\n  resources: "
 	web := resized("shop/web", "Deployment", "main", "")
 	for name, test := range map[string]struct {

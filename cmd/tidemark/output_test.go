@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -35,6 +36,7 @@ func runUntilPrinted(t *testing.T, text string, args ...string) string {
 }
 
 func TestTextFromOutsideIsEscaped(t *testing.T) {
+	testenv.Slow(t)
 	const raw, escaped = "é\x1b[2J\t\u202e\u009b\u0085\x7f\nforged", `é\x1b[2J\t\u202e\u009b\u0085\x7f\nforged`
 	stack := stacktest.Start(t, server.Config{Policy: writePolicy(t, "defaults: {rule: external}")})
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())

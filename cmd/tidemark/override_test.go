@@ -5,9 +5,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 func TestPersonOverrulesTidemark(t *testing.T) {
+	testenv.Slow(t)
 	startFleet(t, `
 defaults: {page_cache: ignore}
 policies:
@@ -67,6 +70,7 @@ policies:
 }
 
 func TestOneBadHourIsListedAndTakenBack(t *testing.T) {
+	testenv.Slow(t)
 	startFleet(t, "defaults: {page_cache: ignore}")
 	t.Setenv("TIDEMARK_AUTHOR", "ann")
 	checkOutputs(t, []outputTest{

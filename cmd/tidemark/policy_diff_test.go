@@ -10,12 +10,14 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
 )
 
 func TestPolicyDiffSaysWhatItComparesWith(t *testing.T) {
+	testenv.Slow(t)
 	file := writePolicy(t, "defaults: {min: {cpu: 4}}")
 	stack := stacktest.Start(t, server.Config{Policy: file})
 	require.NoError(t, stack.DB.SaveSizes(t.Context(), []model.Service{

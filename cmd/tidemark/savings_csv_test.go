@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -21,6 +22,7 @@ import (
 
 // Two services on different pages were recommended half their CPU 20 and 10 days ago.
 func TestSavingsAsCSVAreCompleteAndAgreeWithTheTable(t *testing.T) {
+	testenv.Slow(t)
 	stack := stacktest.Start(t, server.Config{CPUPrice: 20, Currency: "eur"})
 	stack.Stop()
 	current := size.Size{CPUMillis: 2000, MemoryBytes: 1 << 30, Replicas: 1}

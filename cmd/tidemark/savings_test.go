@@ -9,12 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
 )
 
 func TestSavingsOfManyLongNames(t *testing.T) {
+	testenv.Slow(t)
 	stack := stacktest.Start(t, server.Config{})
 	services := make([]model.Service, 1000)
 	for i := range services {

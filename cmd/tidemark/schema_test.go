@@ -6,10 +6,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
 func TestSchemaCommands(t *testing.T) {
+	testenv.Slow(t)
 	address := clickhousetest.Start(t)
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("TIDEMARK_CLICKHOUSE_ADDR", address.Addr)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
@@ -48,6 +49,7 @@ func TestSQLPrintsEveryTypeSafely(t *testing.T) {
 }
 
 func TestSQLStatementsAndErrors(t *testing.T) {
+	testenv.Slow(t)
 	useClickHouse(t, clickhousetest.Start(t))
 	t.Setenv("TIDEMARK_OUTPUT", "wide")    // meant for other commands
 	t.Setenv("TIDEMARK_DATA", t.TempDir()) // the address wins, as in up
@@ -78,6 +80,7 @@ func TestSQLStatementsAndErrors(t *testing.T) {
 }
 
 func TestSQLExamplesOfTheManualWork(t *testing.T) {
+	testenv.Slow(t)
 	stack := stacktest.Start(t, server.Config{})
 	useClickHouse(t, stack.ClickHouse)
 	var queries []string

@@ -2,9 +2,12 @@ package main
 
 import (
 	"testing"
+
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 func TestExplanationsAndExportsHeedWhatATeamHasSet(t *testing.T) {
+	testenv.Slow(t)
 	const file = "defaults: {mode: observe-only, page_cache: ignore, teams: {may_set: [min, mode], up_to: {min: {memory: 6Gi}}}}"
 	startFleetWithLabels(t, file, map[string]map[string]string{
 		"prod/cache":   {"tidemark.dev/workload.min-memory": "7Gi", "tidemark.dev/namespace.min-cpu": "2"},

@@ -25,6 +25,7 @@ import (
 )
 
 func TestUpUsesOrRefusesEveryFlagOfServer(t *testing.T) {
+	testenv.Slow(t)
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	parse := func(args ...string) (*cli, *kong.Context) {
 		var flags cli
@@ -53,6 +54,7 @@ func TestUpUsesOrRefusesEveryFlagOfServer(t *testing.T) {
 }
 
 func TestBadSettingsAreRefusedBeforeAnythingIsOpened(t *testing.T) {
+	testenv.Slow(t)
 	t.Chdir(t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("TIDEMARK_DATA", "data")

@@ -8,9 +8,11 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 func TestPollIsDueOnlyAfterAChangeOfItsTableOrInDoubt(t *testing.T) {
+	testenv.Slow(t)
 	db, ctx := newTables(t), t.Context()
 	poll := db.NewPoll(clickhouse.SubjectOverrides).Unshared()
 	require.True(t, poll.IsDue(ctx))

@@ -194,6 +194,7 @@ func TestAQueryEndsWithItsContext(t *testing.T) {
 }
 
 func TestQueriesMayEndAtAnyMoment(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	db := newTables(t)
 	for i := range 300 {

@@ -62,6 +62,7 @@ func TestLimitsFollowTheirSizes(t *testing.T) {
 }
 
 func TestNoReaderSeesARequestWithOtherLimits(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	db := newTables(t)
 	save := func(n int64) error {

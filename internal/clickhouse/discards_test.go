@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -108,6 +109,7 @@ func (w *twins) save(t *testing.T, db *tables) {
 }
 
 func TestServiceAfterADiscardEqualsATwinThatNeverHadTheRows(t *testing.T) {
+	testenv.Slow(t)
 	db, ctx, now := newTables(t), t.Context(), time.Now().Truncate(time.Hour)
 	random := rand.New(rand.NewPCG(1, 1))
 	input := twins{usage: map[string][]recommender.Slot{}, advice: map[string][]string{}}

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -26,6 +27,7 @@ func (t *tables) plantSize(tb testing.TB, ahead time.Duration) {
 }
 
 func TestSizeForNowReplacesThoseFromAClockThatWasAhead(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	expect := func(memory ...int64) {
 		t.Helper()

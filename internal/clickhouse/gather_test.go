@@ -21,6 +21,7 @@ import (
 )
 
 func TestSmallWritersShareInsertsAndReturnAfterTheirs(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	db := newTables(t)
 	require.NoError(t, db.sql.Exec(t.Context(), "SYSTEM STOP MERGES prometheus_metrics"))

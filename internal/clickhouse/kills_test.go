@@ -7,10 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
 func TestAKillCountsOnceAtItsFirstKnownLimit(t *testing.T) {
+	testenv.Slow(t)
 	for name, test := range map[string]struct {
 		age   time.Duration
 		calls [][]float64
@@ -41,6 +43,7 @@ func TestAKillCountsOnceAtItsFirstKnownLimit(t *testing.T) {
 }
 
 func TestSignalsAtDifferentLimitsStayApart(t *testing.T) {
+	testenv.Slow(t)
 	for _, age := range []time.Duration{time.Hour, 48 * time.Hour} {
 		db := newTables(t)
 		start := time.Now().Add(-age).Truncate(time.Hour)
@@ -72,6 +75,7 @@ func TestMemoryPressureCallsForAnEvaluation(t *testing.T) {
 }
 
 func TestFirstSignalAtALimitKeepsItsTime(t *testing.T) {
+	testenv.Slow(t)
 	for _, age := range []time.Duration{time.Hour, 48 * time.Hour} {
 		db := newTables(t)
 		start := time.Now().Add(-age).Truncate(time.Hour)

@@ -67,6 +67,7 @@ func TestApplyFailsOnAMissingColumn(t *testing.T) {
 }
 
 func TestMigrationFindsZeroThrottlingInEarlierSamples(t *testing.T) {
+	testenv.Slow(t)
 	address := clickhousetest.Start(t)
 	db := &tables{DB: address.Connect(t), sql: address.Open(t)}
 	schema := clickhouse.Schema{Database: address.Database}
@@ -84,6 +85,7 @@ func TestMigrationFindsZeroThrottlingInEarlierSamples(t *testing.T) {
 }
 
 func TestMergesAreWidenedAfterAnUpgradeOfClickHouse(t *testing.T) {
+	testenv.Slow(t)
 	address := clickhousetest.Start(t)
 	db := &tables{DB: address.Connect(t), sql: address.Open(t)}
 	schema := clickhouse.Schema{Database: address.Database}

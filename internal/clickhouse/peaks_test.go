@@ -7,11 +7,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 func TestPeaksAndStartsAreReadOnlyUnderACPULimit(t *testing.T) {
+	testenv.Slow(t)
 	db, now := newTables(t), time.Now()
 	start := now.Add(-30 * time.Minute).Truncate(recommender.SlotLength)
 	for service, limit := range map[string]int64{"a/limited": 2000, "a/free": 0} {

@@ -14,6 +14,7 @@ import (
 )
 
 func TestRareRowsAreReadAloneInABatchAndBesideAMissingTable(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	db, ctx, now := newTables(t), t.Context(), time.Now()
 	names := []string{"a/quiet", "a/killed", "a/crashed", "a/set", "a/advised", "a/group", "a/discarded"}

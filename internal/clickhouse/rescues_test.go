@@ -33,6 +33,7 @@ func rescueOf(service string, isUrgent bool) *tidemarkv1.Recommendation {
 }
 
 func TestRescueIsShownBeforeItsCauseIsStoredAndNeverLosesIt(t *testing.T) {
+	testenv.Slow(t)
 	interrupted := errors.New("interrupted")
 	for name, test := range map[string]struct {
 		isUrgent, restarts   bool
@@ -78,6 +79,7 @@ func TestRescueIsShownBeforeItsCauseIsStoredAndNeverLosesIt(t *testing.T) {
 }
 
 func TestReadingAheadChangesNoHistory(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	db, ctx := newTables(t), t.Context()
 	start := time.Now().Add(-time.Hour).Truncate(recommender.SlotLength)

@@ -17,6 +17,7 @@ import (
 const noSamples = "there are no samples yet: write them into prometheus_metrics"
 
 func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	schema := clickhouse.Schema{Database: db.address.Database}
 	check := func() []string {

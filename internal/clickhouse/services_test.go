@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -132,6 +133,7 @@ func TestLongAdviceIsCut(t *testing.T) {
 
 // Some services refuse thousands of requests in a second, or are resized every minute. Others must not wait for them.
 func TestHistoriesAreShort(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	now := time.Now()
 	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO prometheus_metrics (service, metric_name, ts, value)
@@ -200,6 +202,7 @@ func TestHistory(t *testing.T) {
 }
 
 func TestHistoriesOfManyLongNames(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	for _, stem := range []string{strings.Repeat("'", 240), strings.Repeat("𝄞", 250)} { // a quote is escaped
 		var names []string

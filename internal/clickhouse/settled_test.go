@@ -121,6 +121,7 @@ func TestBoundedReadGivesTheAnswerOfTheWholeHistory(t *testing.T) {
 }
 
 func TestOldRowsCountAsSoonAsTheyAreWrittenOrDeleted(t *testing.T) {
+	testenv.Slow(t)
 	db, now := newTables(t), time.Now()
 	exec := func(sql string) { require.NoError(t, db.sql.Exec(t.Context(), sql)) }
 	read := func() (mostMemory int64, kills int) {
@@ -168,6 +169,7 @@ func (t *tables) limited(tb testing.TB, settings string) *clickhouse.DB {
 
 // ClickHouse refuses every query that reads more than a fifth of the sizes.
 func TestYearsOfSizesAreNotRead(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	const rows = "toDateTime64(now() - 3600 * intDiv(number, 10), 3) AS at FROM numbers(500000) SETTINGS max_block_size = 500000"
 	for _, sql := range []string{
@@ -294,6 +296,7 @@ func TestStartReadsAboutOneRowForEachService(t *testing.T) {
 }
 
 func TestSignalsOfManyServicesThatCrashAllDayTakeLittleMemory(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_trouble
 		SELECT concat('a/', toString(number % 20)), now() - 300 * intDiv(number, 20) AS at, 'pod-0', 'replica_crash', 1, now() FROM numbers(500000)`))

@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -29,6 +30,7 @@ func minutes(start time.Time, replica, metric string, values ...float64) []model
 
 // Every case is a service of its own. All come in one insert, so none may harm another.
 func TestUsageOfOddSamples(t *testing.T) {
+	testenv.Slow(t)
 	const cpu, memory, throttled = model.MetricCPU, model.MetricMemory, model.MetricThrottled
 	now := time.Now()
 	slot := now.Add(-5 * time.Hour).Truncate(recommender.SlotLength)
@@ -119,6 +121,7 @@ func TestServicesOfAnyNameAreReadByTheIndex(t *testing.T) {
 }
 
 func TestBackfillOfAnyLength(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	now := time.Now().Truncate(recommender.SlotLength).Add(-time.Minute) // at the start of a slot, the window touches nine days
 	var samples []model.Sample
@@ -133,6 +136,7 @@ func TestBackfillOfAnyLength(t *testing.T) {
 
 // However samples come, late, repeated or in parts, usage is what anybody would compute from all of them.
 func TestUsageEqualsANaiveComputation(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	now := time.Now()
 	seed, _ := strconv.Atoi(os.Getenv("RAPID_SEED"))

@@ -24,6 +24,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
@@ -84,6 +85,7 @@ func TestTypes(t *testing.T) {
 
 // TestBothClients sends many blocks in one INSERT with ch-go and reads them with both clients.
 func TestBothClients(t *testing.T) {
+	testenv.Slow(t)
 	server := clickhousetest.Start(t)
 	conn := server.Open(t)
 	run(t, conn, "CREATE TABLE t (n UInt64, name LowCardinality(String), labels Map(String, String), maybe Nullable(UInt8), at DateTime64(3, 'UTC') DEFAULT 0) ENGINE = MergeTree ORDER BY n")
@@ -309,6 +311,7 @@ func TestSlowReader(t *testing.T) {
 }
 
 func TestManyConnections(t *testing.T) {
+	testenv.Slow(t)
 	options := clickhousetest.Start(t).Options()
 	options.MaxOpenConns = 20
 	conn := open(t, options)

@@ -34,8 +34,12 @@ only_matching  = -run '^($(subst $() ,|,$(call tests_matching,$1,$2)))$$'
 # $(call run_on,FOLDERS,COMMAND) runs tests, unless PKG leaves the suite no folder.
 run_on = $(if $1,$2 $1 $(ARGS),true)
 
-# The packages that need Kubernetes take long to link and have few quick tests, so they are left out unless PKG names them.
-QUICK_PACKAGES = $(if $(filter ./...,$(PKG)),$(OTHER_PACKAGES),$(call packages,.))
+# The tests of these packages run a whole server on real tables, which takes about two seconds for each. The three exceptions have many
+# quick tests too, and mark the others with testenv.Slow.
+STACK_PACKAGES = $(filter-out ./cmd/tidemark ./internal/clickhouse ./sources/prometheus $(KUBE_PACKAGES),$(call packages,testenv.stacktest))
+
+# The packages that need Kubernetes or a whole server take long to link and have few quick tests, so they are left out unless PKG names them.
+QUICK_PACKAGES = $(if $(filter ./...,$(PKG)),$(filter-out $(STACK_PACKAGES),$(OTHER_PACKAGES)),$(call packages,.))
 
 # Some tests wait for timers, so more packages run at once than there may be cores. Collecting garbage less often saves the
 # compiler and the tests CPU time.
@@ -43,17 +47,19 @@ QUICK_PACKAGES = $(if $(filter ./...,$(PKG)),$(OTHER_PACKAGES),$(call packages,.
 test: engine ## Run the quick tests, with the embedded ClickHouse. Go's cache skips the packages that have not changed.
 	@GOGC=400 $(call go_test,quick) -timeout 30m -p 4 $(QUICK_PACKAGES) $(ARGS)
 
-# After `make test` has written to RESULTS, test-slow runs only the tests that were skipped there, wholly or in part.
-# $(call skipped,FIELD,PATTERN) lists their packages or their names.
+# After `make test` has written to RESULTS, test-slow runs only the tests that were skipped there, wholly or in part, and those of
+# STACK_PACKAGES. $(call skipped,FIELD,PATTERN) lists the packages or the names of the skipped ones.
 skipped = $(if $(RESULTS),$(sort $(shell cat /dev/null $(RESULTS)/quick.*.json 2>/dev/null | \
   sed -nE '/"Action":"skip".*"Test":/ s|.*"$1":"$2.*|\1|p')))
 SKIPPED_PACKAGES = $(call skipped,Package,([^"]+))
 SKIPPED_TESTS    = $(call skipped,Test,([[:alnum:]_]+))
-ONLY_SKIPPED     = $(if $(SKIPPED_TESTS),-run '^($(subst $() ,|,$(SKIPPED_TESTS)))$$')
+STACK_TESTS      = $(call tests_matching,^func (Test|Fuzz|Example),$(STACK_PACKAGES))
+SLOW_PACKAGES    = $(if $(SKIPPED_PACKAGES),$(SKIPPED_PACKAGES) $(STACK_PACKAGES),$(OTHER_PACKAGES))
+ONLY_SLOW        = $(if $(SKIPPED_TESTS),-run '^($(subst $() ,|,$(sort $(SKIPPED_TESTS) $(STACK_TESTS))))$$')
 
 .PHONY: test-slow
 test-slow: engine ## Run the slow tests too, except those that need Kubernetes. Some need Prometheus on the PATH.
-	@$(call run_on,$(or $(SKIPPED_PACKAGES),$(OTHER_PACKAGES)),$(call go_test,slow) -shuffle=on -timeout 30m -p 3 $(ONLY_SKIPPED))
+	@$(call run_on,$(SLOW_PACKAGES),$(call go_test,slow) -shuffle=on -timeout 30m -p 3 $(ONLY_SLOW))
 
 .PHONY: test-long
 test-long: engine ## Run only the slow tests that the gate leaves out. Some need Prometheus on the PATH.

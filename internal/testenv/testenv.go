@@ -26,8 +26,8 @@ func Only(tb testing.TB, name string) {
 	}
 }
 
-// Slow skips a test in `make test`, and under -short. It is for tests that run another process, such as a server, or that compute
-// for more than about five seconds. `make test` does not use -short, because property tests would then try a fifth of their cases.
+// Slow skips a test in `make test`, and under -short. It is for tests that run another process, such as a server, or that take
+// over about 1.5 seconds of CPU. `make test` does not use -short, because property tests would then try a fifth of their cases.
 func Slow(tb testing.TB) {
 	tb.Helper()
 	if suite() == "quick" || testing.Short() {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -100,6 +101,7 @@ func TestVariantsGiveThePlainResult(t *testing.T) {
 }
 
 func TestLargeRecordingIsSortedThroughATemporaryFile(t *testing.T) {
+	testenv.Slow(t)
 	const each = 360_000
 	content := []byte(header)
 	for at := each; at > 0; at-- {

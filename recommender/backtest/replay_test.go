@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -126,6 +127,7 @@ func TestHistoryIsWhatTheServerReads(t *testing.T) {
 // In these the use depends on the size. They are replayed with each rule that sizes by use.
 
 func TestCacheThatFillsWhatItGetsDoesNotGrowWithoutEnd(t *testing.T) {
+	testenv.Slow(t)
 	for _, share := range []float64{0.8, 0.88, 0.95, 0.99} {
 		for _, filling := range []float64{600, 12 * hour} { // seconds until it is full
 			service := recorded(10, size.Size{CPUMillis: 2000, MemoryBytes: 8 * gib}, func(int64) (float64, float64) { return 1000, 1 })

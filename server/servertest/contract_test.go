@@ -209,6 +209,7 @@ func TestInvalidRowsHarmNoOtherService(t *testing.T) {
 }
 
 func TestManyOfTheLongestNamesAreRead(t *testing.T) {
+	testenv.Slow(t)
 	contract(t, func(t *testing.T, s storage) {
 		var (
 			names   []string

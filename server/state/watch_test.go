@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -115,6 +116,7 @@ func (r *reader) read(ctx context.Context, s *state.State, cuts bool) error {
 // However services change, and however streams are cut, slow or taken up by another server: in the end every reader knows
 // what List says, and none has seen a revision go back.
 func TestWatchersEndAtTheTruth(t *testing.T) {
+	testenv.Slow(t)
 	filters := []*tidemarkv1.Filter{
 		nil,
 		{Services: []string{"a/*"}},

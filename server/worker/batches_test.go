@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -170,6 +171,7 @@ func TestClickHouseThatAnswersNothingIsAnOutage(t *testing.T) {
 }
 
 func TestWriteThatTimesOutIsAnOutage(t *testing.T) {
+	testenv.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newSlowFleet(t, func([]string) time.Duration { return 0 })
 		f.State = state.New(func(context.Context, []model.Change) error { return clickhouse.ErrSlow })

@@ -222,6 +222,7 @@ func (f *fleet) states(t testing.TB) string {
 }
 
 func TestWhatARunDoes(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	for _, test := range []struct {
 		name, schedule string
@@ -261,6 +262,7 @@ func TestWhatARunDoes(t *testing.T) {
 }
 
 func TestTimeoutsAndOutagesCountAgainstTheBackoffLimit(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	for _, test := range []struct {
 		name, limit  string
@@ -340,6 +342,7 @@ func TestBadFileChangesNothing(t *testing.T) {
 }
 
 func TestEditedScheduleStartsNothingBeforeItIsDue(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	for _, after := range []string{`cron: "@hourly"`, `cron: "5 * * * *"`, "every: 20m"} {
 		t.Run(after, func(t *testing.T) {

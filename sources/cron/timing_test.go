@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/sources/cron"
 )
 
@@ -82,6 +83,7 @@ func TestDailyRunsHappenOnceADayWhateverClocksDo(t *testing.T) {
 }
 
 func TestFrequentRunsFollowTimeNotClocks(t *testing.T) {
+	testenv.Slow(t)
 	clockChanges(t, func(zone *time.Location, change time.Time, forward time.Duration) {
 		for expression, interval := range map[string]time.Duration{
 			"*/30 * * * *": 30 * time.Minute, "0 * * * *": time.Hour, "7 0-23 * * *": time.Hour, "30 */2 * * *": 2 * time.Hour,

@@ -16,8 +16,13 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 )
 
-// idle holds the names of migrated databases that no test uses. Creating the tables takes many times longer than emptying them.
-var idle = make(chan string, 64)
+// idle holds the migrated databases that no test uses. Creating the tables takes many times longer than emptying them.
+var idle = make(chan idleDatabase, 64)
+
+type idleDatabase struct {
+	name        string
+	definitions []string
+}
 
 var syncSetting = regexp.MustCompile(`(fsync_after_insert|fsync_part_directory) = 1`)
 
@@ -48,27 +53,32 @@ func Migrated(tb testing.TB) Address {
 	}
 	address := serverAddress(tb)
 	db := pooledDatabase{tb: tb, conn: address.Open(tb)}
+	var definitions []string
 	select {
-	case db.name = <-idle:
-		address.Database = db.name
+	case reused := <-idle:
+		db.name, definitions = reused.name, reused.definitions
 		db.forEach("SYSTEM START VIEW %s", "SELECT view FROM system.view_refreshes WHERE database = '$db'")
 	default:
 		db.name = newDatabaseName()
-		address.Database = db.name
 		for _, statement := range SnapshotStatements(db.name) {
 			// No test here loses power, so none has to wait for the disk.
 			db.exec(syncSetting.ReplaceAllString(statement, "$1 = 0"))
 		}
+		definitions = db.definitions()
 	}
-	definitions := db.definitions()
+	address.Database = db.name
 	tb.Cleanup(func() {
 		if tb.Failed() || !slices.Equal(definitions, db.definitions()) {
 			db.exec("DROP DATABASE IF EXISTS " + db.name)
 			return
 		}
 		db.empty()
+		if db.hasFailedView() {
+			db.exec("DROP DATABASE " + db.name)
+			return
+		}
 		select {
-		case idle <- db.name:
+		case idle <- idleDatabase{db.name, definitions}:
 		default:
 			db.exec("DROP DATABASE " + db.name)
 		}
@@ -118,4 +128,10 @@ func (db pooledDatabase) empty() {
 	const withRows = "SELECT DISTINCT table FROM system.parts WHERE database = '$db' AND active AND rows > 0 AND table != 'schema_migrations'"
 	db.forEach("SYSTEM START MERGES %s", withRows)
 	db.forEach("TRUNCATE TABLE %s", withRows)
+}
+
+// hasFailedView reports whether the last refresh of a view has failed. Stopping a view while it runs leaves the error "cancelled",
+// which the next test would see in the health of its tables.
+func (db pooledDatabase) hasFailedView() bool {
+	return len(db.column("SELECT view FROM system.view_refreshes WHERE database = '$db' AND exception != ''")) > 0
 }

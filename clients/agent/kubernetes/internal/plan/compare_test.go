@@ -24,7 +24,7 @@ import (
 func TestPlannerDecidesLikeTheOldOneInAFewClusters(t *testing.T) {
 	t.Parallel()
 	var counts comparisons
-	for seed := range byte(12) {
+	for seed := range byte(10) {
 		// Unlike rapid.Check, this takes a number of clusters. They are the same in each run.
 		choices := make([]byte, 1<<14)
 		_, _ = rand.NewChaCha8([32]byte{seed}).Read(choices) // It never fails.

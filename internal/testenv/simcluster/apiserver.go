@@ -97,7 +97,7 @@ func (c *connection) RoundTrip(r *http.Request) (*http.Response, error) {
 		return response, nil
 	}
 	status := apierrors.NewInternalError(err).Status()
-	if known, ok := err.(apierrors.APIStatus); ok { //nolint:errorlint // The cluster wraps none.
+	if known, ok := err.(apierrors.APIStatus); ok {
 		status = known.Status()
 	}
 	status.APIVersion, status.Kind = "v1", "Status"

@@ -1,6 +1,7 @@
 package simcluster_test
 
 import (
+	"encoding/json"
 	"slices"
 	"testing"
 	"time"
@@ -253,4 +254,28 @@ func TestDrainWaitsForBudgetsAndALocalVolumeKeepsItsPod(t *testing.T) {
 	c.Uncordon(c.Nodes()[0])
 	c.run(time.Minute)
 	require.Equal(t, 2, c.serving(db))
+}
+
+func TestRestoredClusterGoesOnWithoutRestartingAnything(t *testing.T) {
+	c := newCluster(t, 4)
+	c.SetProgram("*/db-1/*", sim.Program{Memory: 2 * sim.Gi})
+	set := database(2)
+	set.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
+	c.create(set)
+	require.NoError(t, c.Resize(person, c.pod("db-1"), "app", sim.Guaranteed(500, 2*sim.Gi).Resources()))
+	c.run(5 * time.Second)
+	snapshot, err := c.Snapshot()
+	require.NoError(t, err)
+	text, err := json.Marshal(snapshot)
+	require.NoError(t, err)
+
+	var read sim.Snapshot
+	require.NoError(t, json.Unmarshal(text, &read))
+	running := c.pod("db-0").Status.ContainerStatuses[0].ContainerID
+	c.Cluster, err = sim.Restore(&read)
+	require.NoError(t, err)
+	c.run(time.Minute)
+	require.Equal(t, running, c.pod("db-0").Status.ContainerStatuses[0].ContainerID)
+	require.Empty(t, c.records(sim.Created))
+	require.EqualValues(t, sim.Gi, c.records(sim.Killed)[0].Limit, "the pod's cgroup still has the old limit")
 }

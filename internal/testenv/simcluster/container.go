@@ -27,13 +27,13 @@ type Program struct {
 }
 
 type programRule struct {
-	pattern string
-	program Program
+	Pattern string
+	Program Program
 }
 
 // SetProgram says what runs in the containers that match a pattern, such as "shop/db-*/postgres". The last match counts.
 func (c *Cluster) SetProgram(pattern string, program Program) {
-	c.programs = slices.DeleteFunc(c.programs, func(rule programRule) bool { return rule.pattern == pattern })
+	c.programs = slices.DeleteFunc(c.programs, func(rule programRule) bool { return rule.Pattern == pattern })
 	c.programs = append(c.programs, programRule{pattern, program})
 	for _, s := range c.sandboxes {
 		for _, container := range s.containers {
@@ -45,8 +45,8 @@ func (c *Cluster) SetProgram(pattern string, program Program) {
 // ProgramOf returns what runs in a container of a pod.
 func (c *Cluster) ProgramOf(pod *corev1.Pod, container string) Program {
 	for _, rule := range slices.Backward(c.programs) {
-		if matches, _ := path.Match(rule.pattern, pod.Namespace+"/"+pod.Name+"/"+container); matches { // A bad pattern matches nothing.
-			return rule.program
+		if matches, _ := path.Match(rule.Pattern, pod.Namespace+"/"+pod.Name+"/"+container); matches { // A bad pattern matches nothing.
+			return rule.Program
 		}
 	}
 	return Program{}

@@ -184,6 +184,10 @@ test-exporters: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(EXPORTERS)/mongod
 test-sequences: engine ## Check the brake and holds under 200 sequences of restarts, outages and absent agents.
 	@$(call go_test,safety) -count=1 -timeout 60m ./internal/e2e/safety -run AbsentAgents -seeds 200
 
+.PHONY: test-guarantees
+test-guarantees: ## Check the agent's six guarantees in 300 random sequences on the simulated cluster.
+	@GOGC=400 $(call go_test,guarantees) -count=1 -timeout 60m ./clients/agent/kubernetes/internal/simulation -run Guarantees -sequences 300 $(ARGS)
+
 .PHONY: test-source-scale
 test-source-scale: build engine controlplane ## Measure the memory of the Kubernetes source and agent with 10,000 pods (minutes).
 	@$(ON_RELEASED_KUBERNETES) $(call go_test,source-scale) -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes

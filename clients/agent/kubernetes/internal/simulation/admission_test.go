@@ -1,0 +1,108 @@
+package simulation
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+// admissionScenarios are about others who have a say in a new pod.
+var admissionScenarios = map[string]scenario{
+	"policy-wording": {defaultPolicy, func(w *world) error { return w.expectReplicaBehindPolicy("the house rule allows 1200Mi at most") }},
+	"policy-that-names-memory": {defaultPolicy, func(w *world) error {
+		return w.expectReplicaBehindPolicy("the house rule allows 1200Mi of memory at most")
+	}},
+
+	"policy-and-an-operator": {defaultPolicy, func(w *world) error {
+		w.addNode(16 * gi)
+		pg := sim.NewPostgres(shop, "pg", 1, half)
+		w.install(helm, pg)
+		w.allowAtMost(1200*mi, "the house rule allows 1200Mi of memory at most")
+		return w.expectRescuedPodToBeReplaced(pg)
+	}},
+	"policy-and-a-request-that-is-cut": {defaultPolicy, func(w *world) error {
+		w.allowAtMost(1200*mi, "the house rule allows 1200Mi of memory at most")
+		db := database(1, burstable)
+		node := w.addNode(4 * gi)
+		w.install(kubectl, db)
+		w.fill(node, 300*mi)
+		w.rescue(db)
+		w.await("the request is cut to what the node has", func() bool { return grantedTo(w.pods(db)[0]).MemoryRequest > gi })
+		w.addNode(8 * gi)
+		sim.SetReplicas(db, 2)
+		require.NoError(w.t, w.commit(kubectl, db))
+		return w.expectWithin(2*time.Minute, "the second replica is admitted", func() bool { return len(w.pods(db)) == 2 })
+	}},
+	"limit-alone-under-a-quota": {inPlaceOnly, func(w *world) error {
+		db := database(1, equalMemory)
+		w.installWithRoom(db)
+		w.create(sim.NewQuota(shop, "requests", sim.Size{MemoryRequest: gi}))
+		w.run(10 * time.Second)
+		w.starve(db, hungry)
+		return w.expectWithin(2*time.Minute, "it serves with a higher limit", func() bool { return w.isWell(db) })
+	}},
+	"move-into-a-refusal": {defaultPolicy, func(w *world) error {
+		w.allowAtMost(1200*mi, "the house rule allows 1200Mi of memory at most")
+		db := database(1, half)
+		w.installOnFullNode(db)
+		w.addNode(8 * gi)
+		return w.expectToStay(db, lasting(hungry, 55*time.Second))
+	}},
+
+	"stripped-limit": {defaultPolicy, func(w *world) error {
+		w.stripCPULimits()
+		return w.expectNextPodToBeLowered()
+	}},
+	"limit-that-is-not-stripped": {defaultPolicy, (*world).expectNextPodToBeLowered},
+}
+
+// allowAtMost adds an admission policy for the memory limit of new pods. It does not look at resizes.
+func (w *world) allowAtMost(memory int64, message string) {
+	w.Narrate("a policy allows new pods %dMi", memory/mi)
+	w.AdmissionPolicies = append(w.AdmissionPolicies, sim.AdmissionPolicy{
+		Name: "house-rule", Message: message,
+		Allows: func(pod *corev1.Pod) bool { return pod.Namespace != shop || sizeOf(&pod.Spec).MemoryLimit <= memory },
+	})
+}
+
+// stripCPULimits adds a webhook that is called before the agent's.
+func (w *world) stripCPULimits() {
+	w.Narrate("a webhook removes the CPU limits of new pods")
+	strip := func(pod *corev1.Pod) {
+		for i := range pod.Spec.Containers {
+			delete(pod.Spec.Containers[i].Resources.Limits, corev1.ResourceCPU)
+		}
+	}
+	w.Webhooks = slices.Insert(w.Webhooks, 0, sim.Webhook{Mutate: strip})
+}
+
+func (w *world) expectReplicaBehindPolicy(message string) error {
+	w.allowAtMost(1200*mi, message)
+	return w.expectRescuedPodToBeReplaced(w.installWeb())
+}
+
+func (w *world) expectRescuedPodToBeReplaced(workload sim.Object) error {
+	w.rescue(workload)
+	w.Delete(kubectl.Manager, w.pods(workload)[0])
+	return w.expectWithin(2*time.Minute, "the workload has a pod again", func() bool { return len(w.pods(workload)) > 0 })
+}
+
+func (w *world) expectNextPodToBeLowered() error {
+	w.addNode(16 * gi)
+	web := deployment("web", 1, sim.Guaranteed(2000, 4*gi))
+	w.installOversized(web)
+	lowered := sizeOf(&w.pods(web)[0].Spec)
+	return expectSize(w.replacePod(web), lowered)
+}
+
+func expectSize(pod *corev1.Pod, want sim.Size) error {
+	if has := sizeOf(&pod.Spec); has != want {
+		return fmt.Errorf("expected the new pod %s to have %s, but it has %s", pod.Name, want, has)
+	}
+	return nil
+}

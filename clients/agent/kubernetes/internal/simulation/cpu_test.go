@@ -1,0 +1,67 @@
+package simulation
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+const boostPolicy = "defaults: {startup_boost: {factor: 4, duration: 10s}}"
+
+// cpuScenarios are about CPU that is only lent.
+var cpuScenarios = map[string]scenario{
+	"boost-that-a-kubelet-keeps": {boostPolicy, func(w *world) error { return w.expectBoostToStayOutOfTheSize(sim.Kubelet{PinsCPUs: true}) }},
+	"boost-that-ends":            {boostPolicy, func(w *world) error { return w.expectBoostToStayOutOfTheSize(sim.Kubelet{}) }},
+
+	"surge-beside-a-pod-that-needs-a-gpu": {defaultPolicy, func(w *world) error {
+		return w.expectSurgeToKeepItsCPU(corev1.ResourceList{"nvidia.com/gpu": resource.MustParse("1")})
+	}},
+	"surge-beside-a-pod-that-lacks-memory": {defaultPolicy, func(w *world) error {
+		return w.expectSurgeToKeepItsCPU(corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("64Gi")})
+	}},
+}
+
+func (w *world) setDemand(workload sim.Object, program sim.Program, millis int64) {
+	w.Narrate("%s comes to want %dm", workload.GetName(), millis)
+	program.CPU = millis
+	w.setProgram(workload, program)
+}
+
+func (w *world) expectBoostToStayOutOfTheSize(kubelet sim.Kubelet) error {
+	w.addNode(16 * gi)
+	db := database(1, half)
+	w.install(kubectl, db)
+	w.Kubelet = kubelet
+	require.Greater(w.t, sizeOf(&w.replacePod(db).Spec).CPURequest, half.CPURequest, "the new pod is boosted")
+	w.run(2 * time.Minute)
+	w.rescue(db)
+	if cpu := w.recommendation(db).GetRecommended().GetCpuMillis(); int64(cpu) != half.CPURequest {
+		return fmt.Errorf("expected the service to keep %dm, but %dm are recommended", half.CPURequest, cpu)
+	}
+	w.replacePod(db)
+	return w.expectWithin(time.Minute, "the next pod ends up with the CPU of the service", func() bool {
+		return w.isWell(db) && grantedTo(w.pods(db)[0]).CPURequest == half.CPURequest
+	})
+}
+
+// expectSurgeToKeepItsCPU lets a pod wait for a core of the node, and also for something that no node has.
+func (w *world) expectSurgeToKeepItsCPU(lacking corev1.ResourceList) error {
+	w.create(w.NewNode("small", 2000, 8*gi))
+	web := deployment("web", 1, half)
+	w.install(kubectl, web)
+	w.setDemand(web, content, 4000)
+	hasAll := func() bool { return grantedTo(w.pods(web)[0]).CPULimit == 2000 }
+	w.await("the surge has the whole node", hasAll)
+
+	spec := sim.NewPodSpec(mainContainer, sim.Size{CPURequest: 1000})
+	for name, amount := range lacking {
+		spec.Containers[0].Resources.Requests[name] = amount
+	}
+	w.create(sim.NewDeployment(elsewhere, "training", 1, spec))
+	return w.expectFor(2*time.Minute, "the surge keeps its CPU", hasAll)
+}

@@ -1,0 +1,238 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+// evictionScenarios are about a database that is killed on a full node.
+var evictionScenarios = map[string]scenario{
+	"move-to-a-node-with-room": {defaultPolicy, func(w *world) error {
+		db := database(1, half)
+		w.installOnFullNode(db)
+		w.addNode(8 * gi)
+		w.starve(db, hungry)
+		return w.expectWithin(time.Minute, "it serves on the other node", func() bool { return w.isWell(db) })
+	}},
+
+	// A replica that serves between its kills.
+	"serves-between-kills": {defaultPolicy, func(w *world) error {
+		db := database(1, half)
+		w.installOnFullNode(db)
+		return w.expectToStay(db, lasting(hungry, 90*time.Second))
+	}},
+	"serves-between-kills-without-disruption": {inPlaceOnly, func(w *world) error {
+		db := database(1, half)
+		w.installOnFullNode(db)
+		return w.expectToStay(db, lasting(hungry, 90*time.Second))
+	}},
+	"tainted-room": {defaultPolicy, func(w *world) error {
+		db := database(1, half)
+		w.installOnFullNode(db)
+		other := w.addNode(8 * gi)
+		w.setTaints(other, corev1.Taint{Key: "dedicated", Effect: corev1.TaintEffectNoSchedule})
+		if err := w.expectToStay(db, lasting(hungry, 55*time.Second)); err != nil {
+			return err
+		}
+		w.setTaints(other)
+		return w.expectWithin(10*time.Minute, "it moves once the taint is gone", func() bool { return w.isWell(db) })
+	}},
+	"room-goes-to-a-neighbour": {defaultPolicy, func(w *world) error {
+		w.addNode(2 * gi)
+		db, cache := database(1, half), deployment("cache", 1, half)
+		cache.Spec.Template.Spec.NodeSelector = onNode(w.Nodes()[0])
+		w.install(kubectl, db, cache)
+		w.addClosedNode()
+		w.starve(cache, lasting(hungry, 40*time.Second))
+		w.starve(db, hungry)
+		w.run(8 * time.Minute)
+		return expect(w.hasNodes(db), "the database has a node")
+	}},
+
+	// A node that the pod cannot use.
+	"barred-preempts": {defaultPolicy, func(w *world) error { return w.expectNeighbourToStay(8 * gi) }},
+	"barred-and-full": {defaultPolicy, func(w *world) error { return w.expectNeighbourToStay(gi) }},
+	"barred-and-cordoned": {defaultPolicy, func(w *world) error {
+		db, _ := w.installApart(8*gi, 0)
+		w.Cordon(w.Nodes()[0])
+		w.SetProgram("shop/db-0/*", hungry)
+		w.run(5 * time.Minute)
+		return expect(w.hasNodes(db), "both replicas have a node")
+	}},
+
+	"successor-of-a-deleted-pod-preempts": {inPlaceOnly, func(w *world) error {
+		db := database(1, half)
+		db.Spec.Template.Spec.Priority = new(int32(1000))
+		neighbour := w.installOnFullNode(db)
+		w.starve(db, hungry)
+		w.run(time.Minute)
+		w.Delete(kubectl.Manager, w.pods(db)[0])
+		return w.expectFor(time.Minute, "the neighbour serves", func() bool { return w.isWhole(neighbour) })
+	}},
+
+	// Data that would not follow.
+	"data-in-a-host-path-below-usr":      {defaultPolicy, expectDataToStay(hostPath("/usr/local/mysql/data"), "/var/lib/mysql")},
+	"data-in-a-host-path-below-mnt":      {defaultPolicy, expectDataToStay(hostPath("/mnt/mysql"), "/var/lib/mysql")},
+	"data-in-an-empty-dir-below-var-run": {defaultPolicy, expectDataToStay(emptyDir, "/var/run/etcd")},
+	"data-in-an-empty-dir-below-var-lib": {defaultPolicy, expectDataToStay(emptyDir, "/var/lib/etcd")},
+	"last-copy-in-an-empty-dir": {defaultPolicy, func(w *world) error {
+		db := keepingDataIn(database(3, half), emptyDir, "/data")
+		db.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
+		db.Spec.Template.Annotations = map[string]string{"cluster-autoscaler.kubernetes.io/safe-to-evict": "true"}
+		for range 3 {
+			w.addNode(gi)
+		}
+		w.install(kubectl, db)
+		w.addNode(8 * gi)
+		copying := hungry
+		copying.Starts = 2 * time.Minute
+		w.starve(db, copying)
+		return w.expectFor(time.Minute+45*time.Second, "no second copy goes before the first successor is ready", func() bool {
+			return len(w.records(db, sim.Evicted)) <= 1
+		})
+	}},
+
+	// A hold.
+	"hold-and-a-size-that-never-ran": {inPlaceOnly, func(w *world) error { return w.expectDeletedPodToComeBack(w.hold) }},
+	"size-that-never-ran":            {inPlaceOnly, func(w *world) error { return w.expectDeletedPodToComeBack(func(sim.Object) {}) }},
+	"hold-and-restart-during-a-move": {defaultPolicy, func(w *world) error {
+		return w.expectMovedPodToComeBack(func(db sim.Object) {
+			w.hold(db)
+			w.restartAgent()
+		})
+	}},
+	"hold-during-a-move":    {defaultPolicy, func(w *world) error { return w.expectMovedPodToComeBack(w.hold) }},
+	"restart-during-a-move": {defaultPolicy, func(w *world) error { return w.expectMovedPodToComeBack(func(sim.Object) { w.restartAgent() }) }},
+
+	// The status.
+	"status-after-a-restart":   {defaultPolicy, func(w *world) error { return w.expectStatusAfterAMove(w.restartAgent) }},
+	"status-without-a-restart": {defaultPolicy, func(w *world) error { return w.expectStatusAfterAMove(func() {}) }},
+
+	// A sidecar.
+	"sidecar-of-a-container-without-disruption": {
+		"policies: [{name: db, containers: app, include_main: true, disruption: none}]", (*world).expectSidecarToEvictNothing,
+	},
+	"sidecar-of-a-service-without-disruption": {"policies: [{name: db, services: shop/db, disruption: none}]", (*world).expectSidecarToEvictNothing},
+}
+
+var emptyDir = corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}
+
+func hostPath(path string) corev1.VolumeSource {
+	return corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: path}}
+}
+
+// dataVolume is the name of the volume that keepingDataIn adds.
+const dataVolume = "datadir"
+
+// keepingDataIn replaces the network volume of a database.
+func keepingDataIn(db *appsv1.StatefulSet, source corev1.VolumeSource, path string) *appsv1.StatefulSet {
+	spec := &db.Spec.Template.Spec
+	db.Spec.VolumeClaimTemplates, spec.Volumes = nil, []corev1.Volume{{Name: dataVolume, VolumeSource: source}}
+	spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: dataVolume, MountPath: path}}
+	return db
+}
+
+func (w *world) setTaints(node *corev1.Node, taints ...corev1.Taint) {
+	w.Narrate("the node %s gets %d taints", node.Name, len(taints))
+	require.NoError(w.t, sim.Edit(w.Cluster, kubectl, node, func(node *corev1.Node) { node.Spec.Taints = taints }))
+}
+
+// addClosedNode adds a node that is large enough for any pod here, and full. The agent then expects that an autoscaler could add its like.
+func (w *world) addClosedNode() { w.fill(w.addNode(8*gi), 0) }
+
+func (w *world) hasNodes(workload sim.Object) bool {
+	pods := w.pods(workload)
+	isComplete := len(pods) == int(sim.ReplicasOf(sim.Latest(w.Cluster, workload)))
+	return isComplete && !slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return pod.Spec.NodeName == "" })
+}
+
+// expectToStay starves a workload until it has been killed four times.
+func (w *world) expectToStay(workload sim.Object, program sim.Program) error {
+	w.starve(workload, program)
+	w.await("it is killed four times", func() bool { return len(w.records(workload, sim.Killed)) >= 4 || w.wasEvictedByAgent(workload) })
+	return w.expectFor(30*time.Second, "the agent evicts no pod", func() bool { return !w.wasEvictedByAgent(workload) })
+}
+
+// installApart installs two replicas that must not share a node. The node of the first is full, and a neighbour with a budget fills it.
+func (w *world) installApart(secondNode int64, priority int32) (*appsv1.StatefulSet, *appsv1.Deployment) {
+	db := database(1, half)
+	db.Spec.Template.Spec.Affinity, db.Spec.Template.Spec.Priority = sim.OnePerNode(db.Name), &priority
+	db.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
+	neighbour := w.installOnFullNode(db)
+	w.create(sim.NewBudget(neighbour.Namespace, neighbour.Name, 0))
+	w.addNode(secondNode)
+	sim.SetReplicas(db, 2)
+	require.NoError(w.t, w.commit(kubectl, db))
+	w.await("the second replica serves", func() bool { return w.isWhole(db) })
+	return db, neighbour
+}
+
+func (w *world) expectNeighbourToStay(secondNode int64) error {
+	_, neighbour := w.installApart(secondNode, 1000)
+	w.SetProgram("shop/db-0/*", hungry)
+	return w.expectFor(3*time.Minute, "the neighbour serves", func() bool { return w.isWhole(neighbour) })
+}
+
+func expectDataToStay(source corev1.VolumeSource, path string) func(*world) error {
+	return func(w *world) error {
+		db := keepingDataIn(database(1, half), source, path)
+		w.installOnFullNode(db)
+		w.addNode(8 * gi)
+		return w.expectToStay(db, hungry)
+	}
+}
+
+// expectDeletedPodToComeBack lets a raise find no room, has something happen, and then deletes the pod.
+func (w *world) expectDeletedPodToComeBack(meanwhile func(sim.Object)) error {
+	db := database(1, half)
+	w.installOnFullNode(db)
+	w.starve(db, hungry)
+	w.run(time.Minute)
+	meanwhile(db)
+	w.run(10 * time.Second)
+	w.replacePod(db)
+	return w.expectWithin(3*time.Minute, "the new pod has a node", func() bool { return w.hasNodes(db) })
+}
+
+// expectMovedPodToComeBack has something happen while the successor of a pod that was down finds no node.
+func (w *world) expectMovedPodToComeBack(meanwhile func(sim.Object)) error {
+	db := database(1, half)
+	w.installOnFullNode(db)
+	w.starve(db, hungry)
+	w.await("its successor is Pending", func() bool { return len(w.pods(db)) == 1 && !w.hasNodes(db) })
+	meanwhile(db)
+	return w.expectWithin(4*time.Minute, "the new pod has a node", func() bool { return w.hasNodes(db) })
+}
+
+func (w *world) expectSidecarToEvictNothing() error {
+	db := database(1, half)
+	spec := &db.Spec.Template.Spec
+	spec.Containers = append(spec.Containers, sim.NewPodSpec("exporter", sim.Guaranteed(100, 128*mi)).Containers...)
+	w.installOnFullNode(db)
+	w.addNode(8 * gi)
+	w.SetProgram("shop/db-*/exporter", sim.Program{Memory: 140 * mi, Lasts: 3 * time.Second})
+	err := w.expectFor(4*time.Minute, "the agent evicts no pod", func() bool { return !w.wasEvictedByAgent(db) })
+	require.NotEmpty(w.t, w.records(db, sim.Killed))
+	return err
+}
+
+// expectStatusAfterAMove has something happen when a replica that found no other node has got its earlier size again.
+func (w *world) expectStatusAfterAMove(meanwhile func()) error {
+	w.Kubelet.HasCgroupFix = true
+	db := database(3, half)
+	nodes := []*corev1.Node{w.addNode(6 * gi), w.addNode(6 * gi)}
+	w.install(kubectl, db)
+	w.fill(nodes[0], 0)
+	w.fill(nodes[1], 0)
+	w.starve(db, diesAtOnce)
+	w.awaitNote(db, "noNodeSince")
+	meanwhile()
+	w.run(30 * time.Second)
+	return w.expectFor(time.Minute, "the status names the database, which is down", func() bool { return w.status(db) != "" })
+}

@@ -1,0 +1,100 @@
+package simulation
+
+import (
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+// mostKills is how often in a row a replica may be killed at one limit, while more memory is allowed and can be had.
+const mostKills = 3
+
+// rescueCheck is the guarantee "Rescued".
+type rescueCheck struct {
+	*trial
+
+	streaks map[string]streak // by the name of the pod
+}
+
+type streak struct {
+	limit int64
+	kills int
+}
+
+func newRescueCheck(r *trial) *rescueCheck {
+	return &rescueCheck{trial: r, streaks: map[string]streak{}}
+}
+
+func (*rescueCheck) look() {}
+
+func (c *rescueCheck) see(s *service, record sim.Record) {
+	if record.Kind != sim.Killed {
+		return
+	}
+	pod := record.Pod
+	last := c.streaks[pod.Name]
+	if !isAbout(last.limit, record.Limit) {
+		last = streak{limit: record.Limit}
+	}
+	way := c.findWayToMore(s, pod, record.Limit)
+	if way == "" {
+		delete(c.streaks, pod.Name)
+		return
+	}
+	last.kills++
+	c.streaks[pod.Name] = last
+	if last.kills > mostKills {
+		c.report(killedAgain, s, pod, "the pod %s is killed %d times in a row at %dMi, although more can be had %s", pod.Name, last.kills, last.limit/mi, way)
+	}
+}
+
+// findWayToMore says how a pod that is killed at a limit could get more memory now, or returns "".
+func (c *rescueCheck) findWayToMore(s *service, pod *corev1.Pod, limit int64) string {
+	pod = sim.Latest(c.Cluster, pod)
+	switch {
+	case pod == nil || !c.mayChange(s):
+		return ""
+	case c.canGrowInPlace(s, pod, limit):
+		return "in place"
+	case c.canBeReplaced(s, pod):
+		return "with a new pod"
+	default:
+		return ""
+	}
+}
+
+func (c *rescueCheck) canGrowInPlace(s *service, pod *corev1.Pod, limit int64) bool {
+	if !c.Kubelet.HasCgroupFix && s.program.Lasts == 0 {
+		return false // No resize would reach the pod's cgroup.
+	}
+	size := grantedTo(pod)
+	size.MemoryLimit = max(size.MemoryLimit, limit+64*mi)
+	if pod.Status.QOSClass == corev1.PodQOSGuaranteed {
+		size.MemoryRequest = size.MemoryLimit
+	}
+	larger := resized(pod, size)
+	return c.CheckResize(larger) == nil && c.CanResize(larger)
+}
+
+// canBeReplaced reports whether a replica is down and may leave, and a successor with the recommended memory would get a node.
+func (c *rescueCheck) canBeReplaced(s *service, pod *corev1.Pod) bool {
+	mayLeave := s.disruption != "none" && !s.keepsDataOnItsNode() && c.CheckBudgets(pod) == nil
+	if !mayLeave || servesBetweenKills(s.program) {
+		return false
+	}
+	size, recommendation := grantedTo(pod), c.recommendation(s.manifest)
+	size.MemoryRequest, size.MemoryLimit = recommendation.GetRecommended().GetMemoryBytes(), recommendation.GetRecommendedLimits().GetMemoryBytes()
+	successor := successorOf(pod, size)
+	return size.MemoryLimit > grantedTo(pod).MemoryLimit && c.CheckPod(successor) == nil && c.NodeFor(successor) != nil
+}
+
+// servesBetweenKills reports whether a program that lacks memory is of use all the same.
+func servesBetweenKills(program sim.Program) bool {
+	return program.Lasts-program.Starts >= 30*time.Second
+}
+
+func (s *serviceTraits) keepsDataOnItsNode() bool {
+	return s.storage == "hostPath" || s.storage == "emptyDir"
+}

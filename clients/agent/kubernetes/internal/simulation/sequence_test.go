@@ -1,0 +1,220 @@
+package simulation
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv"
+)
+
+var (
+	firstSeed   = flag.Uint64("seed", 1, "the seed of the first sequence")
+	sequences   = flag.Uint64("sequences", 24, "how many sequences TestGuarantees plays")
+	failsFor    = flag.String("fail-for", "", "TestGuarantees also fails for the known failures that match this regular expression")
+	skipsShrink = flag.Bool("no-shrink", false, "tell the story of a sequence that fails without shortening it")
+)
+
+// sequence is a cluster and what happens in it. It depends on its seed alone.
+type sequence struct {
+	fleet  fleet
+	events []event
+	// optsOut says how the teams turn sizing off in the end: by the opt-out, or else by the mode.
+	optsOut bool
+	// restartSeed chooses the moments at which the agent restarts, in the trial that has restarts.
+	restartSeed uint64
+}
+
+func drawSequence(seed uint64) sequence {
+	d := dice{rand.New(rand.NewPCG(seed, 0))}
+	return sequence{fleet: drawFleet(d), events: drawEvents(d), optsOut: d.oneIn(2), restartSeed: d.Uint64()}
+}
+
+// trial is one play of a sequence.
+type trial struct {
+	*world
+
+	fleet    *fleet
+	services []*service
+	checks   []check
+	plain    *trial // the same sequence without restarts, if this one has some
+
+	begin      time.Time
+	opening    string    // describes the cluster at the beginning
+	lastEvent  time.Time // or the last eviction by somebody else than the agent
+	lastWrite  time.Time // by the agent
+	seen       int       // how much of the journal the checks have seen
+	violations []violation
+	// isFatal reports whether a violation ends the trial.
+	isFatal func(violation) bool
+	// These are from the moment when the agent has settled: the story, and whether a service was killed and is well again.
+	endStory   string
+	hasRescued bool
+}
+
+// play returns a trial that is over. If it gets an earlier one to compare the end with, the agent restarts at random.
+func (s sequence) play(t *testing.T, plain *trial, isFatal func(violation) bool) *trial {
+	r := &trial{fleet: &s.fleet, plain: plain, isFatal: isFatal}
+	simulate(t, s.fleet.policyFile(), func(w *world) {
+		r.world, r.services = w, s.fleet.build(w)
+		r.begin, r.opening, r.seen = w.Now().Add(time.Second), s.fleet.describeCluster(w), len(w.Journal())
+		r.checks = newChecks(r)
+		w.afterStep = append(w.afterStep, r.check)
+		if plain != nil {
+			r.restartAtRandom(dice{rand.New(rand.NewPCG(s.restartSeed, 0))})
+		}
+		for _, e := range s.events {
+			if r.runUntil(e.wait, r.hasFailed) {
+				return
+			}
+			r.lastEvent = w.Now()
+			e.happen(r)
+		}
+		r.checkSettles()
+		r.noteEnd()
+		r.checkForgetsNothing()
+		r.checkLeaves(s.optsOut)
+	})
+	return r
+}
+
+// restartAtRandom restarts the agent about once a minute while it is busy, and has it crash after some of its writes. It stops after a
+// few, because an agent may begin a wait anew with each start.
+func (r *trial) restartAtRandom(d dice) {
+	restarts, crashes := 3, 3
+	r.afterStep = append(r.afterStep, func() {
+		if restarts > 0 && r.Now().Sub(r.lastWrite) < 90*time.Second && d.oneIn(60) {
+			restarts--
+			r.restartAgent()
+		}
+		if writes := r.agent.writes.Load(); crashes > 0 && writes >= r.agent.crashesAt.Load() {
+			crashes--
+			r.agent.crashesAt.Store(writes + 1 + d.Int64N(8))
+		}
+	})
+}
+
+func (r *trial) hasFailed() bool { return slices.ContainsFunc(r.violations, r.isFatal) }
+
+// story tells what has happened, up to a violation.
+func (r *trial) story(v violation) string {
+	story := fmt.Sprintf("%s\n\n%s%s", v, r.opening, v.story)
+	if v.rule == dependsOnState {
+		story += "\nWithout restarts:\n" + r.plain.endStory
+	}
+	return story
+}
+
+// verdict is what the two trials of a sequence have shown.
+type verdict struct {
+	violations []violation // of both
+	story      string      // of the fatal one, or empty
+	trial      *trial      // without restarts
+}
+
+// judge plays a sequence without restarts of the agent, and then with them.
+func (s sequence) judge(t *testing.T, isFatal func(violation) bool) verdict {
+	plain := s.play(t, nil, isFatal)
+	last := plain
+	if !plain.hasFailed() {
+		last = s.play(t, plain, isFatal)
+	}
+	v := verdict{violations: slices.Concat(plain.violations, last.violations), trial: plain}
+	if i := slices.IndexFunc(last.violations, isFatal); i >= 0 {
+		v.story = last.story(last.violations[i])
+	}
+	return v
+}
+
+// shrink returns the story of a sequence without the events and the services that a violation does not need.
+func (s sequence) shrink(t *testing.T, failed verdict, isFatal func(violation) bool) string {
+	first := failed.violations[slices.IndexFunc(failed.violations, isFatal)]
+	isAlike := func(v violation) bool {
+		return isFatal(v) && v.rule == first.rule && v.explanation == first.explanation
+	}
+	story := failed.story
+	try := func(simpler sequence) {
+		if again := simpler.judge(t, isAlike); again.story != "" {
+			s, story = simpler, again.story
+		}
+	}
+	for i := range slices.Backward(s.events) {
+		simpler := s
+		simpler.events = slices.Delete(slices.Clone(s.events), i, i+1)
+		try(simpler)
+	}
+	for i := range slices.Backward(s.fleet.services) {
+		if simpler := s; len(s.fleet.services) > 1 {
+			simpler.fleet.services = slices.Delete(slices.Clone(s.fleet.services), i, i+1)
+			try(simpler)
+		}
+	}
+	return story
+}
+
+// TestGuarantees plays random sequences. It fails if a guarantee is broken in a way that no known failure explains.
+func TestGuarantees(t *testing.T) {
+	testenv.Slow(t)
+	notExcused, err := regexp.Compile(cmp.Or(*failsFor, "^$"))
+	require.NoError(t, err)
+	isFatal := func(v violation) bool { return v.explanation == "" || notExcused.MatchString(v.explanation) }
+	var summary summary
+	for seed := *firstSeed; seed < *firstSeed+*sequences; seed++ {
+		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
+			s := drawSequence(seed)
+			v := s.judge(t, isFatal)
+			summary.add(seed, v)
+			if v.story == "" {
+				return
+			}
+			if !*skipsShrink {
+				v.story = s.shrink(t, v, isFatal)
+			}
+			t.Errorf("%s\nTo play this sequence again, pass -seed %d -sequences 1.", v.story, seed)
+		})
+	}
+	t.Log(summary.String())
+	if summary.played >= 20 {
+		assert.Greater(t, 3*summary.rescues, summary.played, "a third of the sequences should end with a rescue that has worked, or they prove little")
+	}
+}
+
+// summary counts what sequences have shown.
+type summary struct {
+	played, rescues int
+	seeds           map[string][]uint64 // by the known failure that they have met
+}
+
+func (s *summary) add(seed uint64, v verdict) {
+	s.played++
+	if v.trial.hasRescued {
+		s.rescues++
+	}
+	if s.seeds == nil {
+		s.seeds = map[string][]uint64{}
+	}
+	for _, found := range v.violations {
+		if name := found.explanation; name != "" && !slices.Contains(s.seeds[name], seed) {
+			s.seeds[name] = append(s.seeds[name], seed)
+		}
+	}
+}
+
+func (s *summary) String() string {
+	var lines []string
+	for name, seeds := range s.seeds {
+		lines = append(lines, fmt.Sprintf("%s: in %d, such as %v", name, len(seeds), seeds[:min(len(seeds), 5)]))
+	}
+	slices.Sort(lines)
+	return fmt.Sprintf("%d sequences, %d with a rescue that has worked. Known failures:\n%s", s.played, s.rescues, strings.Join(lines, "\n"))
+}

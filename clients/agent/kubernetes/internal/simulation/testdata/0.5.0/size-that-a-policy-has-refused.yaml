@@ -1,0 +1,520 @@
+cluster:
+  cgroups:
+    uid-22:
+      CPULimit: 500
+      CPURequest: 500
+      MemoryLimit: 1073741824
+      MemoryRequest: 1073741824
+  objects:
+  - apiVersion: v1
+    kind: Pod
+    metadata:
+      creationTimestamp: "2026-01-05T12:01:31Z"
+      generateName: web-94aef-
+      generation: 1
+      labels:
+        app: web
+        pod-template-hash: 94aef
+      managedFields:
+      - apiVersion: v1
+        fieldsType: FieldsV1
+        fieldsV1:
+          f:metadata:
+            f:ownerReferences: {}
+        manager: kube-controller-manager
+        operation: Update
+        time: "1970-01-01T00:00:01Z"
+      name: web-94aef-21
+      namespace: shop
+      ownerReferences:
+      - apiVersion: apps/v1
+        blockOwnerDeletion: true
+        controller: true
+        kind: ReplicaSet
+        name: web-94aef
+        uid: uid-4
+      resourceVersion: "44"
+      uid: uid-22
+    spec:
+      containers:
+      - image: image:1
+        name: app
+        resources:
+          limits:
+            cpu: 500m
+            memory: 1Gi
+          requests:
+            cpu: 500m
+            memory: 1Gi
+      nodeName: node-0
+    status:
+      conditions:
+      - lastProbeTime: null
+        lastTransitionTime: "2026-01-05T12:01:31Z"
+        status: "True"
+        type: PodScheduled
+      - lastProbeTime: null
+        lastTransitionTime: "2026-01-05T12:01:33Z"
+        status: "True"
+        type: Ready
+      containerStatuses:
+      - allocatedResources:
+          cpu: 500m
+          memory: 1Gi
+        containerID: containerd://run23
+        image: ""
+        imageID: ""
+        lastState: {}
+        name: app
+        ready: true
+        resources:
+          limits:
+            cpu: 500m
+            memory: 1Gi
+          requests:
+            cpu: 500m
+            memory: 1Gi
+        restartCount: 0
+        state:
+          running:
+            startedAt: "2026-01-05T12:01:31Z"
+      observedGeneration: 1
+      phase: Running
+      qosClass: Guaranteed
+      startTime: "2026-01-05T12:01:31Z"
+  - apiVersion: v1
+    kind: Node
+    metadata:
+      creationTimestamp: "2026-01-05T12:00:00Z"
+      generation: 1
+      labels:
+        kubernetes.io/hostname: node-0
+        topology.kubernetes.io/zone: a
+      name: node-0
+      resourceVersion: "1"
+      uid: uid-1
+    spec: {}
+    status:
+      addresses:
+      - address: node-0
+        type: Hostname
+      allocatable:
+        cpu: "16"
+        memory: 16Gi
+        pods: "110"
+      daemonEndpoints:
+        kubeletEndpoint:
+          Port: 10250
+      nodeInfo:
+        architecture: ""
+        bootID: ""
+        containerRuntimeVersion: ""
+        kernelVersion: ""
+        kubeProxyVersion: ""
+        kubeletVersion: v1.34.3
+        machineID: ""
+        operatingSystem: ""
+        osImage: ""
+        systemUUID: ""
+  - apiVersion: v1
+    kind: Namespace
+    metadata:
+      creationTimestamp: "2026-01-05T12:00:00Z"
+      generation: 1
+      name: shop
+      resourceVersion: "2"
+      uid: uid-2
+    spec: {}
+    status: {}
+  - apiVersion: v1
+    count: 5
+    eventTime: null
+    firstTimestamp: "2026-01-05T12:01:08Z"
+    involvedObject:
+      kind: ReplicaSet
+      name: web-94aef
+      namespace: shop
+      uid: uid-4
+    kind: Event
+    lastTimestamp: "2026-01-05T12:01:27Z"
+    message: 'Error creating: pods "web-94aef-18" is forbidden: ValidatingAdmissionPolicy
+      ''house-rule'' with binding ''house-rule'' denied request: too much memory'
+    metadata:
+      creationTimestamp: "2026-01-05T12:01:08Z"
+      generation: 1
+      name: uid-4.FailedCreate
+      namespace: shop
+      resourceVersion: "35"
+      uid: uid-14
+    reason: FailedCreate
+    reportingComponent: ""
+    reportingInstance: ""
+    source: {}
+  - apiVersion: apps/v1
+    kind: Deployment
+    metadata:
+      annotations:
+        size.tidemark.dev/app: '{"size":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"template":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"time":"2026-01-05T12:01:30Z","previous":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"failure":{"size":{"limits":{"cpu":"500m","memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"reason":"new
+          pods were refused (pods \"web-94aef-18\" is forbidden: ValidatingAdmissionPolicy
+          ''house-rule'' with binding ''house-rule'' denied request: too much memory)","until":"2026-01-05T13:01:30Z"},"main":true}'
+      creationTimestamp: "2026-01-05T12:00:00Z"
+      generation: 3
+      managedFields:
+      - apiVersion: apps/v1
+        fieldsType: FieldsV1
+        fieldsV1:
+          f:spec:
+            f:replicas: {}
+            f:selector: {}
+            f:strategy:
+              f:rollingUpdate:
+                f:maxSurge: {}
+                f:maxUnavailable: {}
+              f:type: {}
+            f:template:
+              f:metadata:
+                f:labels:
+                  f:app: {}
+              f:spec:
+                f:containers:
+                  k:{"name":"app"}:
+                    .: {}
+                    f:image: {}
+                    f:name: {}
+                    f:resources:
+                      f:limits:
+                        f:cpu: {}
+                        f:memory: {}
+                      f:requests:
+                        f:cpu: {}
+                        f:memory: {}
+        manager: kubectl
+        operation: Apply
+        time: "2026-01-05T12:00:00Z"
+      - apiVersion: apps/v1
+        fieldsType: FieldsV1
+        fieldsV1:
+          f:metadata:
+            f:annotations:
+              .: {}
+              f:size.tidemark.dev/app: {}
+        manager: tidemark-agent-notes
+        operation: Update
+        time: "2026-01-05T12:01:30Z"
+      name: web
+      namespace: shop
+      resourceVersion: "45"
+      uid: uid-3
+    spec:
+      replicas: 1
+      selector:
+        matchLabels:
+          app: web
+      strategy:
+        rollingUpdate:
+          maxSurge: 25%
+          maxUnavailable: 25%
+        type: RollingUpdate
+      template:
+        metadata:
+          labels:
+            app: web
+        spec:
+          containers:
+          - image: image:1
+            name: app
+            resources:
+              limits:
+                cpu: 500m
+                memory: 1Gi
+              requests:
+                cpu: 500m
+                memory: 1Gi
+    status:
+      observedGeneration: 3
+      readyReplicas: 1
+      replicas: 1
+      updatedReplicas: 1
+  - apiVersion: apps/v1
+    kind: ReplicaSet
+    metadata:
+      annotations:
+        deployment.kubernetes.io/revision: "1"
+        size.tidemark.dev/app: '{"size":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"template":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"time":"2026-01-05T12:01:30Z","previous":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"failure":{"size":{"limits":{"cpu":"500m","memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"reason":"new
+          pods were refused (pods \"web-94aef-18\" is forbidden: ValidatingAdmissionPolicy
+          ''house-rule'' with binding ''house-rule'' denied request: too much memory)","until":"2026-01-05T13:01:30Z"},"main":true}'
+      creationTimestamp: "2026-01-05T12:00:01Z"
+      generation: 2
+      labels:
+        pod-template-hash: 94aef
+      name: web-94aef
+      namespace: shop
+      ownerReferences:
+      - apiVersion: apps/v1
+        blockOwnerDeletion: true
+        controller: true
+        kind: Deployment
+        name: web
+        uid: uid-3
+      resourceVersion: "39"
+      uid: uid-4
+    spec:
+      replicas: 1
+      selector:
+        matchLabels:
+          app: web
+      template:
+        metadata:
+          labels:
+            app: web
+        spec:
+          containers:
+          - image: image:1
+            name: app
+            resources:
+              limits:
+                cpu: 500m
+                memory: 1Gi
+              requests:
+                cpu: 500m
+                memory: 1Gi
+    status:
+      replicas: 0
+  programs:
+  - Pattern: shop/web-*/app
+    Program:
+      CPU: 100
+      Lasts: 0
+      Memory: 629145600
+      Starts: 2000000000
+  serial: 23
+  time: "2026-01-05T12:01:33Z"
+  version: 45
+hasPast: false
+newPod:
+  CPULimit: 500
+  CPURequest: 500
+  MemoryLimit: 1073741824
+  MemoryRequest: 1073741824
+recommendations:
+- current:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 1
+  currentLimits:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+  disruption: DISRUPTION_ROLLING
+  evaluateTime: "2026-01-05T12:00:00Z"
+  labels:
+    kind: deployment
+  need:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 1
+  policy: default
+  reasons:
+  - code: NO_DATA
+    message: its typical CPU usage is not known yet
+  - code: NO_DATA
+    message: no memory usage data in the last 8 days
+  recommended:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 1
+  recommendedLimits:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+  revision: "1767614400000000"
+  service: shop/web
+  sizesReplicas: false
+  state: RECOMMENDATION_STATE_NO_DATA
+  target:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 1
+  targetLimits:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+  triggers:
+  - TRIGGER_PERIODIC
+  workload:
+    container: app
+    kind: Deployment
+    name: web
+    namespace: shop
+    uid: uid-3
+- adjustments:
+  - cause: KILLED_FOR_MEMORY
+    resource: memory
+    urgent: true
+  current:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 1
+  currentLimits:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+  dataTime: "2026-01-05T12:00:34Z"
+  disruption: DISRUPTION_ROLLING
+  evaluateTime: "2026-01-05T12:00:34Z"
+  labels:
+    kind: deployment
+  need:
+    cpuMillis: 500
+    memoryBytes: "1288490189"
+    replicas: 1
+  policy: default
+  reasons:
+  - code: KILLED_FOR_MEMORY
+    message: it was OOM-killed at a limit of 1 GiB on 5 Jan 12:00 UTC
+  - code: NO_DATA
+    message: its typical CPU usage is not known yet
+  recommended:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 1
+  recommendedLimits:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+  revision: "1767614434000000"
+  service: shop/web
+  sizesReplicas: false
+  state: RECOMMENDATION_STATE_OK
+  target:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 1
+  targetLimits:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+  triggers:
+  - TRIGGER_SIGNAL
+  workload:
+    container: app
+    kind: Deployment
+    name: web
+    namespace: shop
+    uid: uid-3
+- current:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 1
+  currentLimits:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+  dataTime: "2026-01-05T12:00:35.250Z"
+  disruption: DISRUPTION_ROLLING
+  evaluateTime: "2026-01-05T12:00:35.250Z"
+  labels:
+    kind: deployment
+  need:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 1
+  policy: default
+  reasons:
+  - code: KILLED_FOR_MEMORY
+    message: it was OOM-killed at a limit of 1 GiB on 5 Jan 12:00 UTC
+  - code: NO_DATA
+    message: its typical CPU usage is not known yet
+  recommended:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 1
+  recommendedLimits:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+  revision: "1767614435250000"
+  scalingReport:
+    agent: simulated
+    outcome: SCALING_OUTCOME_APPLIED
+    reportTime: "2026-01-05T12:00:36.050Z"
+    revision: "1767614434000000"
+  service: shop/web
+  sizesReplicas: false
+  state: RECOMMENDATION_STATE_OK
+  target:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 1
+  targetLimits:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+  triggers:
+  - TRIGGER_PERIODIC
+  workload:
+    container: app
+    kind: Deployment
+    name: web
+    namespace: shop
+    uid: uid-3
+- adjustments:
+  - cause: KILLED_FOR_MEMORY
+    resource: memory
+    urgent: true
+  current:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 1
+  currentLimits:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+  dataTime: "2026-01-05T12:01:31.250Z"
+  disruption: DISRUPTION_ROLLING
+  evaluateTime: "2026-01-05T12:01:31.250Z"
+  labels:
+    kind: deployment
+  need:
+    cpuMillis: 500
+    memoryBytes: "1326448640"
+    replicas: 1
+  policy: default
+  reasons:
+  - code: KILLED_FOR_MEMORY
+    message: it was OOM-killed at a limit of 1 GiB on 5 Jan 12:00 UTC
+  - code: NO_DATA
+    message: its typical CPU usage is not known yet
+  recommended:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 1
+  recommendedLimits:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+  revision: "1767614491250000"
+  scalingReport:
+    agent: simulated
+    constraint: earlier failure
+    message: 'Deployment shop/web: it gets 1Gi of memory instead of 1280Mi: restored
+      500m CPU and 1Gi memory, as new pods were refused (pods "web-94aef-18" is forbidden:
+      ValidatingAdmissionPolicy ''house-rule'' with binding ''house-rule'' denied
+      request: too much memory); 500m CPU and 1280Mi memory is not tried again until
+      2026-01-05T13:01:30Z'
+    outcome: SCALING_OUTCOME_REFUSED
+    reportTime: "2026-01-05T12:01:31.250Z"
+    revision: "1767614491250000"
+  service: shop/web
+  sizesReplicas: false
+  state: RECOMMENDATION_STATE_OK
+  target:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 1
+  targetLimits:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+  triggers:
+  - TRIGGER_PERIODIC
+  workload:
+    container: app
+    kind: Deployment
+    name: web
+    namespace: shop
+    uid: uid-3
+signals:
+- Metric: memory_kill_bytes
+  Replica: web-94aef-5
+  Service: shop/web
+  Time: "2026-01-05T12:00:34Z"
+  Value: 1073741824

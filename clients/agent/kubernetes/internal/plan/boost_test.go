@@ -7,9 +7,11 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -130,4 +132,78 @@ func TestBoostThatAKubeletKeepsIsNotGivenAgain(t *testing.T) {
 	db.Step(db.Now().Add(25 * time.Hour)) // What the node can do does not change overnight.
 	db.startBoosted(threefold)
 	db.requireCPU(half)
+}
+
+func TestPodGetsNoBoostThatCouldKeepItFromStartingOrStayForGood(t *testing.T) {
+	keptOn := func(node string) func(*service) {
+		return func(db *service) {
+			kept := &kube.Failure{Nodes: []string{node}, Until: metav1.NewTime(db.Now().Add(time.Hour))}
+			require.NoError(t, db.setNote(&kube.Note{Size: db.template(), Template: db.template(), FixedCPU: kept}))
+		}
+	}
+	keptForAnother := func(db *service) {
+		db.shares = room.Share(&room.Cluster{Stakes: []room.Stake{{FixedCPUNodes: []string{"node-1"}}}}, db.Now())
+	}
+	refusedRecently := func(db *service) {
+		refusal := &kube.Failure{Until: metav1.NewTime(db.Now().Add(time.Hour))}
+		require.NoError(t, db.setNote(&kube.Note{Size: db.template(), Template: db.template(), TemporaryFailure: refusal}))
+	}
+	selecting := func(label, value string) func(*setup) {
+		return withPod(func(pod *corev1.Pod) { pod.Spec.NodeSelector = map[string]string{label: value} })
+	}
+	onSystem := func(name corev1.OSName) func(*setup) {
+		return withPod(func(pod *corev1.Pod) { pod.Spec.OS = &corev1.PodOS{Name: name} })
+	}
+	unknownNodes := reading(func(known *plan.Constraints) { known.Nodes = nil })
+	burstable := sized(resources(500, 1000, 1024, 1024))
+	for name, test := range map[string]struct {
+		setup   func(*setup)
+		changes []func(*service)
+		request int64
+	}{
+		"Linux":                          {onSystem(corev1.Linux), nil, 1500},
+		"Windows":                        {onSystem(corev1.Windows), nil, 500},
+		"a node with Windows":            {selecting(corev1.LabelOSStable, "windows"), nil, 500},
+		"a pod that names its node":      {withPod(func(pod *corev1.Pod) { pod.Spec.NodeName = "node-0" }), nil, 500},
+		"a workload that opts out":       {nil, steps(func(db *service) { db.annotate(kube.OptOutAnnotation, "true") }), 500},
+		"a VPA":                          {nil, steps(reading(func(known *plan.Constraints) { known.Vertical = &kube.Autoscaler{} })), 500},
+		"a LimitRange":                   {nil, steps(limitingCPU(corev1.LimitRangeItem{Max: resources(800, 0, 0, 0).Requests})), 800},
+		"small nodes":                    {nil, steps(reading(func(known *plan.Constraints) { known.Nodes = []corev1.Node{smallNode()} })), 900},
+		"a kubelet has just refused":     {nil, steps(refusedRecently), 500},
+		"a node has kept one":            {nil, steps(keptOn("node-1")), 500},
+		"that of another service":        {nil, steps(keptForAnother), 500},
+		"and the nodes are unknown":      {nil, steps(keptOn("node-1"), unknownNodes), 500},
+		"none has, and they are unknown": {nil, steps(unknownNodes), 1500},
+		"a node that it cannot get":      {selecting(corev1.LabelHostname, "node-0"), steps(keptOn("node-1")), 1500},
+		"a pod that gets no own cores":   {burstable, steps(keptOn("node-1")), 1500},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := serviceWith(t, half, withReplicas(1), test.setup)
+			db.surge(cpuIn(db.template()), cpuIn(db.template())).StartupBoost = threefold
+			db.do(test.changes...)
+			db.drain(0)
+			db.Step(db.Now().Add(tick))
+			require.Equal(t, test.request, cpuOf(db.pod(0))[0])
+			require.Equal(t, test.request != 500, db.pod(0).Annotations[kube.BoostPrefix+container] != "")
+		})
+	}
+}
+
+func smallNode() corev1.Node {
+	return corev1.Node{Status: corev1.NodeStatus{Allocatable: resources(900, 0, 4096, 0).Requests}}
+}
+
+// limitingCPU adds a LimitRange with one item for containers.
+func limitingCPU(item corev1.LimitRangeItem) func(*service) {
+	item.Type = corev1.LimitTypeContainer
+	return func(db *service) {
+		db.create(&corev1.LimitRange{ObjectMeta: metav1.ObjectMeta{Namespace: db.namespace, Name: "cores"}, Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{item}}})
+	}
+}
+
+func TestBoostOfAPodThatWaitsForAnythingButRoomStays(t *testing.T) {
+	db := serviceWith(t, half, onNodes(4096))
+	db.Cordon(db.Nodes()[0])
+	db.startBoosted(threefold)
+	require.Equal(t, cpu{1500, 1500}, cpuOf(db.pod(0)))
 }

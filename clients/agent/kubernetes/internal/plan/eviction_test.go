@@ -80,6 +80,7 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		"a network volume":                          {withStorage(simcluster.NetworkStorage), rolling, ""},
 		"a local volume":                            {withStorage(simcluster.LocalStorage), rolling, "its volume data is local to its node"},
 		"a driver's label of a node":                {withVolume(volumeOn("openebs.io/nodename", "node-0")), rolling, "its volume data is local to its node"},
+		"a directory that is a volume":              {withVolume(plan.Volume{IsLocal: true}), rolling, "its volume data is local to its node"},
 		"a volume that is unknown":                  {withVolume(plan.Volume{Err: errors.New("forbidden")}), rolling, "cannot tell whether its volume data is local (forbidden)"},
 		"a directory of the node":                   {mounting("data", "/data", hostPath("/mnt/db")), restart, "its volume data is a directory of its node"},
 		"the socket of an agent":                    {mounting("statsd", "/var/run/statsd", hostPath("/var/run/datadog")), rolling, ""},
@@ -292,27 +293,29 @@ func TestKilledPodIsEvictedOnlyIfItGetsALargerSuccessorAtOnce(t *testing.T) {
 		change func(*service)
 		stays  string
 	}{
-		"nothing is in the way":          {nil, nil, ""},
-		"no webhook":                     {nil, withoutWebhook, "without the admission webhook"},
-		"a paused operator":              {ofKind(postgres), func(db *service) { db.annotate("cnpg.io/reconciliationLoop", "disabled") }, "is paused"},
-		"an operator at work":            {ofKind(postgres), nil, ""},
-		"OnDelete":                       {onDelete, nil, ""},
-		"a release that is held back":    {onDelete, (*service).release, "OnDelete holds back"},
-		"an ordered set":                 {ordered, nil, ""},
-		"an earlier pod is not ready":    {ordered, func(db *service) { db.makeUnready(0) }, "until the pods before it are ready"},
-		"a sibling is not ready":         {nil, func(db *service) { db.makeUnready(0) }, ""},
-		"a sibling is terminating":       {stoppingFor(600), func(db *service) { db.drain(0) }, "it has 1 pods"},
-		"a sibling is missing":           {nil, firstIsRefused, "it has 1 pods"},
-		"a sibling has not started":      {nil, firstIsPending, "there is no node for the pod db-0"},
-		"a LimitRange has been added":    {nil, func(db *service) { db.setLimitRange("prod", 0, 1100) }, "has a maximum of 1100Mi"},
-		"a quota has been added":         {nil, func(db *service) { db.setQuota("prod", simcluster.Size{MemoryRequest: 2100 * mi}) }, "ResourceQuota team"},
-		"a hold":                         {nil, (*service).hold, "node"},
-		"a person has stopped the agent": {nil, func(db *service) { db.agent.Pause = agent.PausedByStopFile }, "node"},
-		"the server is away":             {nil, func(db *service) { db.agent.Pause = agent.PausedByOutage }, "node"},
-		"the agent is reconnecting":      {nil, func(db *service) { db.agent.Pause = agent.PausedByReconnect }, ""},
+		"nothing is in the way":             {nil, nil, ""},
+		"no webhook":                        {nil, withoutWebhook, "without the admission webhook"},
+		"a paused operator":                 {ofKind(postgres), func(db *service) { db.annotate("cnpg.io/reconciliationLoop", "disabled") }, "is paused"},
+		"an operator at work":               {ofKind(postgres), nil, ""},
+		"OnDelete":                          {onDelete, nil, ""},
+		"a release that is held back":       {onDelete, (*service).release, "OnDelete holds back"},
+		"an ordered set":                    {ordered, nil, ""},
+		"an earlier pod is not ready":       {ordered, func(db *service) { db.makeUnready(0) }, "until the pods before it are ready"},
+		"a sibling is not ready":            {nil, func(db *service) { db.makeUnready(0) }, ""},
+		"a sibling is terminating":          {stoppingFor(600), func(db *service) { db.drain(0) }, "it has 1 pods"},
+		"a sibling in order is terminating": {all(ordered, withReplicas(3), onNodes(1024, 1024, 1024), stoppingFor(600)), func(db *service) { db.drain(2) }, "pods"},
+		"a later one in order is missing":   {all(ordered, withReplicas(3), onNodes(1024, 1024, 1024)), func(db *service) { db.drain(2) }, ""},
+		"a sibling is missing":              {nil, firstIsRefused, "it has 1 pods"},
+		"a sibling has not started":         {nil, firstIsPending, "there is no node for the pod db-0"},
+		"a LimitRange has been added":       {nil, func(db *service) { db.setLimitRange("prod", 0, 1100) }, "has a maximum of 1100Mi"},
+		"a quota has been added":            {nil, func(db *service) { db.setQuota("prod", simcluster.Size{MemoryRequest: 2100 * mi}) }, "ResourceQuota team"},
+		"a hold":                            {nil, (*service).hold, "node"},
+		"a person has stopped the agent":    {nil, func(db *service) { db.agent.Pause = agent.PausedByStopFile }, "node"},
+		"the server is away":                {nil, func(db *service) { db.agent.Pause = agent.PausedByOutage }, "node"},
+		"the agent is reconnecting":         {nil, func(db *service) { db.agent.Pause = agent.PausedByReconnect }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			db := onFullNode(t, withReplicas(2), onNodes(1024, 1024), ownedBy("Release"), test.setup) // Its template stays.
+			db := onFullNode(t, withReplicas(2), onNodes(1024, 1024), owned, test.setup) // Its template stays.
 			db.addNode(largeNodeCPU, 8192)
 			db.rescue(1, 1100, 1280, none)
 			db.run(20 * time.Second)
@@ -350,6 +353,36 @@ func TestPersonIsNotToldToDeleteAPodThatWouldLoseDataOrNotComeBack(t *testing.T)
 			db.rescue(1, 1100, 1280, none)
 			db.run(20 * time.Second)
 			require.Equal(t, test.isTold, strings.Contains(db.last.Reason, "delete the pod"), db.last.Reason)
+		})
+	}
+}
+
+func TestKilledPodOfADeploymentMovesWhileAnotherTerminates(t *testing.T) {
+	db := onFullNode(t, ofKind(pods.Deployment), onNodes(1024, 1024), stoppingFor(600), owned)
+	db.drain(0)
+	db.run(tick)
+	db.addNode(largeNodeCPU, 8192)
+	db.rescue(everyReplica, 1100, 1280, rolling)
+	db.within(30*time.Second, db.runs)
+}
+
+func TestPodThatIsNotReadyIsProtectedOnlyWhileItsMainContainerHasWork(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*service)
+		memory int64
+	}{
+		"it is at work": {func(db *service) { db.makeUnready(0) }, 1024},
+		"it has just been killed": {func(db *service) {
+			db.crash(0)
+			db.makeUnready(0)
+		}, 2048},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(1), restartsForMemory, annotated("karpenter.sh/do-not-disrupt", "true"))
+			test.change(db)
+			db.recommend(500, 2048, restart)
+			db.run(15 * time.Second)
+			require.Equal(t, []int64{test.memory}, db.memory())
 		})
 	}
 }

@@ -189,3 +189,77 @@ func TestOnlyARescueIsMadeWhileTheCustomResourceCannotBeRead(t *testing.T) {
 		})
 	}
 }
+
+func TestOperatorReplacesNoPodsForASizeThatItsFieldHasOrThatOnlyFollowsTheLoad(t *testing.T) {
+	for name, change := range map[string]func(*service){
+		"only the replicas change": scalingTo(3),
+		"CPU follows the load": func(db *service) {
+			db.recommend(900, 1024, rolling).Reasons = reasons(reason.FollowsLoad)
+			db.run(20 * time.Second)
+			db.confirm()
+			db.recommendation.Reasons = reasons(reason.FollowsLoad)
+		},
+		"a scale-down in place has been allowed restarts since": func(db *service) {
+			db.change(500, 512)
+			db.recommendation.Disruption = rolling
+		},
+		"a rescue has been withdrawn": func(db *service) {
+			rescued(db)
+			db.recommendation.Target = &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 1100 * mi, Replicas: 2}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, underPostgres, withReplicas(2))
+			change(db)
+			db.runLong(15 * time.Minute)
+			require.Zero(t, db.disruptions())
+		})
+	}
+}
+
+func TestChangeOfAFieldIsDoneOnlyWhenAllPodsHaveIt(t *testing.T) {
+	for name, target := range map[string][2]int64{"more CPU": {900, 1024}, "less CPU": {200, 1024}, "more memory": {500, 2048}} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, underPostgres, withReplicas(2))
+			db.holdStart()
+			db.recommend(int32(target[0]), target[1], rolling)
+			db.run(20 * time.Second)
+			db.runLong(15 * time.Minute)
+			require.Contains(t, db.last.Reason, "1 of 2 pods have the size")
+			require.Empty(t, db.resized())
+		})
+	}
+}
+
+func TestSidecarOfAnOperatorsPodIsResizedInPlace(t *testing.T) {
+	proxy := newService(t, underPostgres, withSidecar).follow(sidecar)
+	proxy.recommend(100, 256, rolling)
+	proxy.run(20 * time.Second)
+	require.Equal(t, plan.Done, proxy.last.Outcome, proxy.last.Reason)
+	require.Zero(t, proxy.templateChanges())
+}
+
+func TestOperatorThatRefusesLessMemoryStillGetsLessCPU(t *testing.T) {
+	db := newService(t, ofKind(kafka), withReplicas(2), func(c *setup) { c.sharedBuffers = 900 })
+	db.recommend(200, 512, rolling)
+	db.run(30 * time.Second)
+	require.Equal(t, pods.SizeOf(resources(200, 0, 1024, 1024)), pods.SizeOf(db.template()))
+}
+
+func TestFieldThatWasLoweredIsNotRaisedAgainForAPodWithoutANode(t *testing.T) {
+	db := newService(t, underPostgres, withReplicas(2), onNodes(2048))
+	lower(db)
+	db.run(time.Minute)
+	db.confirm()
+	db.setNodeMemory(0, 600)
+	db.drain(0)
+	db.runLong(5 * time.Minute)
+	require.Equal(t, 1, db.templateChanges())
+}
+
+func TestMemoryFromWhichAnOperatorDerivesASettingFallsBackToTheTemplateAndNoFurther(t *testing.T) {
+	db := newService(t, ofKind(mongo), withReplicas(1))
+	db.change(500, 2048)
+	db.change(200, 512)
+	require.Equal(t, pods.SizeOf(resources(200, 0, 1024, 1024)), pods.SizeOf(granted(db.pod(0))))
+}

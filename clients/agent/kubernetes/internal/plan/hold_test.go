@@ -124,7 +124,7 @@ func TestDryRunDoesNotLookAfterPods(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			db := newService(t, onDelete, ownedBy("Release"))
+			db := newService(t, onDelete, owned)
 			begin(db)
 			db.Step(db.Now().Add(tick))
 			db.agent.DryRun = true

@@ -13,6 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // change recommends a size to pods that may have been resized before, and confirms what they get.
@@ -150,4 +151,79 @@ func TestPodThatFindsNoNodeWithARaisedInitContainerIsReplaced(t *testing.T) {
 	db.drain(0)
 	db.run(2 * time.Minute)
 	require.Equal(t, []int64{1024, 2048, 2048}, db.memory())
+}
+
+// Each case has a pod that does not start after a scale-down, and then the size from before again.
+func TestPodThatDoesNotStartIsReplacedOnlyIfItsSuccessorWould(t *testing.T) {
+	killing := func(name string) func(*service) {
+		return func(db *service) { db.SetProgram("prod/db-0/"+name, simcluster.Program{Memory: 800 * mi}) }
+	}
+	for name, test := range map[string]struct {
+		before, after func(*service)
+		target        int64
+		evictions     int
+	}{
+		"its follower is killed":              {killing("prepare"), nil, 900, 1},
+		"that of its successor is killed too": {killing("prepare"), nil, 700, 1},
+		"another init container is":           {killing("init"), nil, 900, 0},
+		"it has no node":                      {func(db *service) { db.Cordon(db.Nodes()[0]) }, nil, 900, 0},
+		"a new pod would not get the size":    {killing("prepare"), withoutWebhook, 900, 0},
+		"it would, from the template":         {killing("prepare"), withoutWebhook, 1024, 1},
+		"it has started after all": {killing("prepare"), func(db *service) {
+			db.SetProgram("prod/db-0/prepare", simcluster.Program{})
+			db.Step(db.Now().Add(tick))
+		}, 900, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2), withFollower, func(c *setup) { c.initMemory = 100 })
+			db.change(500, 512)
+			db.do(test.before)
+			db.nextInit()
+			db.do(test.after)
+			r := db.recommend(500, test.target, none)
+			r.Current, r.CurrentLimits = pods.SizeOf(resources(500, 0, 512, 512)).ToAPI(db.describe())
+			db.run(30 * time.Second)
+			require.Equal(t, test.evictions, db.evictions())
+		})
+	}
+}
+
+func TestPodThatDoesNotStartLeavesItsFullNodeOnlyIfItMayMove(t *testing.T) {
+	for disruption, evictions := range map[tidemarkv1.Disruption]int{none: 0, rolling: 1} {
+		db := onFullNode(t, withFollower, owned)
+		db.SetProgram("prod/db-0/prepare", simcluster.Program{Memory: 1100 * mi})
+		db.nextInit()
+		db.recommend(500, 1280, disruption)
+		db.run(30 * time.Second)
+		require.Equal(t, evictions, db.evictions())
+	}
+}
+
+func TestOnlyAFollowerShrinksInPlace(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup    func(*setup)
+		features []string
+		resizes  int
+	}{
+		"a follower":            {withFollower, []string{simcluster.ResizesInitContainers}, 2},
+		"on a node that cannot": {withFollower, nil, 1},
+		"one with its own size": {func(c *setup) { c.init = new(resources(900, 0, 100, 100)) }, []string{simcluster.ResizesInitContainers}, 1},
+		"that of an operator":   {ofKind(postgres), []string{simcluster.ResizesInitContainers}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(1), test.setup, func(c *setup) { c.nodeFeatures = test.features })
+			db.recommend(500, 512, none)
+			db.run(20 * time.Second)
+			require.Len(t, db.resized(), test.resizes)
+			require.NotContains(t, db.Story(time.Time{}), "rejects")
+		})
+	}
+}
+
+func TestInitContainerDoesNotFollowASidecarOfItsSizeIntoTheTemplate(t *testing.T) {
+	proxy := newService(t, withSidecar, func(c *setup) { c.init = new(resources(100, 100, 128, 128)) }).follow(sidecar)
+	proxy.recommend(100, 64, rolling).NeedsRestart = true
+	proxy.run(tick)
+	require.Equal(t, 1, proxy.templateChanges())
+	require.Equal(t, pods.SizeOf(*proxy.init), lastInit(&simcluster.TemplateOf(proxy.object()).Spec))
 }

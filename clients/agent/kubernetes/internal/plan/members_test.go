@@ -149,3 +149,34 @@ func TestSharedFieldThatWasRaisedForOneServiceIsNotLoweredByAnOlderTargetOfAnoth
 	require.EqualValues(t, 2048, db.sharedMemory())
 	require.Contains(t, db.last.Reason, "has more memory than was evaluated")
 }
+
+func TestSharedFieldKeepsWhatAnotherServiceNeedsWhenOneRaisesOnlyItsCPU(t *testing.T) {
+	db, other := newHosts(t)
+	other.recommend(0, 512, rolling)
+	other.isApplying = false
+	db.recommend(900, 1024, rolling)
+	db.run(tick)
+	has, err := db.describe().Operated.SizeFields[container].Resources()
+	require.NoError(t, err)
+	require.Equal(t, pods.SizeOf(resources(900, 0, 1024, 1024)), pods.SizeOf(has))
+}
+
+func TestSharedFieldKeepsAResourceForWhichAnotherServiceHasNoTarget(t *testing.T) {
+	db, other := newHosts(t)
+	other.recommend(500, 0, rolling)
+	other.isApplying = false
+	lower(db)
+	db.run(tick)
+	require.EqualValues(t, 1024, db.sharedMemory())
+}
+
+func TestHostsWithoutAShardDoNotStandInForEachOther(t *testing.T) {
+	db, other := newHosts(t)
+	db.serveShard("")
+	other.serveShard("")
+	db.run(tick)
+	staying(other)
+	raise(db)
+	db.run(tick)
+	require.EqualValues(t, 1024, db.sharedMemory())
+}

@@ -132,7 +132,8 @@ func TestReplicaThatMayNotMoveIsExplainedAndRunsOnceThereIsRoom(t *testing.T) {
 				f.seesAllPods = seesAllPods
 				f.addNode(nodeCPU, nodeMemory)
 				db.starve()
-				f.run(5 * time.Minute)
+				f.run(90 * time.Second)
+				f.runLong(3 * time.Minute)
 				f.within(db.lasts+tick, func() bool { return db.pod(0).Status.ContainerStatuses[0].State.Running == nil })
 				require.Zero(t, db.evictions())
 				require.Equal(t, "node node-0", db.last.Constraint)
@@ -395,7 +396,7 @@ func TestReplicaThatIsNotShortStaysOnItsFullNode(t *testing.T) {
 }
 
 func TestReplicaThatRunsOutOfMemoryMovesAfterTenMinutesIfThePolicyAsks(t *testing.T) {
-	db := newService(t, withReplicas(2), onNodes(1024, 1024), sized(resources(500, 500, 1024, 1024)), withSight, ownedBy("Release"))
+	db := newService(t, withReplicas(2), onNodes(1024, 1024), sized(resources(500, 500, 1024, 1024)), withSight, owned)
 	db.addNode(largeNodeCPU, 8192)
 	db.rescue(0, 0, 1280, rolling)
 	db.recommendation.MovesWhenShort = true
@@ -403,4 +404,60 @@ func TestReplicaThatRunsOutOfMemoryMovesAfterTenMinutesIfThePolicyAsks(t *testin
 	require.Zero(t, db.evictions())
 	db.runLong(3 * time.Minute)
 	require.Equal(t, 1, db.evictions(), db.last.Reason)
+}
+
+func TestReplicaWhoseResizeWaitsInTheKubeletMovesAfterItsNextKill(t *testing.T) {
+	db := onFullNode(t, withoutRoom, withoutSight)
+	db.addNode(largeNodeCPU, 8192)
+	db.rescue(0, 1100, 1280, rolling)
+	db.within(25*time.Second, db.runs)
+}
+
+func TestThrottledReplicaMovesOnlyToANodeWithRoomForItsSurge(t *testing.T) {
+	for free, evictions := range map[int64]int{800: 0, 2000: 1} {
+		db := throttled(t)
+		db.addPod("node-2", largeNodeCPU-free, 0, nil)
+		r := db.surge(cpu{500}, cpu{900})
+		r.MovesWhenShort, r.Reasons = true, reasons(reason.CPUShortage)
+		db.run(30 * time.Second)
+		require.Equal(t, evictions, db.evictions(), db.last.Reason)
+	}
+}
+
+func TestReplicaThatWasShortOnlyForAWhileDoesNotMove(t *testing.T) {
+	db := newService(t, withReplicas(2), onNodes(1024, 1024), sized(resources(500, 500, 1024, 1024)), withSight, owned)
+	db.addNode(largeNodeCPU, 8192)
+	isShort := func(code string, length time.Duration) {
+		r := db.recommend(500, 1280, rolling)
+		r.MovesWhenShort, r.Reasons = true, reasons(code)
+		db.runLong(length)
+	}
+	isShort(reason.KilledForMemory, 6*time.Minute)
+	isShort(reason.FollowsLoad, 2*time.Minute)
+	isShort(reason.KilledForMemory, 6*time.Minute)
+	require.Zero(t, db.evictions())
+}
+
+func TestThrottledReplicaDoesNotMoveIfItsNodeIsNotWhatThrottlesIt(t *testing.T) {
+	for name, change := range map[string]func(*service){
+		"memory": func(db *service) {
+			db.addPod("node-0", 0, 3072, nil)
+			db.addPod("node-1", 0, 3072, nil)
+			r := db.recommend(500, 2048, rolling)
+			r.MovesWhenShort, r.Reasons = true, reasons(reason.CPUShortage)
+		},
+		"a LimitRange": func(db *service) {
+			db.recommendation.Disruption = none
+			db.run(10 * time.Second)
+			db.do(limitingCPU(corev1.LimitRangeItem{Max: resources(500, 0, 0, 0).Requests}), allowing(rolling))
+			db.offer(db.recommendation)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := throttled(t)
+			change(db)
+			db.run(30 * time.Second)
+			require.Zero(t, db.evictions())
+		})
+	}
 }

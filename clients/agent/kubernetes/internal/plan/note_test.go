@@ -5,11 +5,13 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 func TestPodThatTheWebhookHasMissedGetsTheNotedSizeWithoutHarm(t *testing.T) {
@@ -123,4 +125,49 @@ func TestReportedSizeIsTheSmallestThatIsNotAboutToGrow(t *testing.T) {
 	require.EqualValues(t, 1024*mi, plan.SmallestSize(snapshot).GetMemoryBytes())
 	db.scale(0)
 	require.Nil(t, plan.SmallestSize(db.snapshot(plan.Watching)))
+}
+
+func TestCronJobGetsOnlyANote(t *testing.T) {
+	job := &batchv1.CronJob{}
+	job.Spec.JobTemplate.Spec.Template.Spec = simcluster.NewPodSpec(container, simcluster.Guaranteed(500, 1024*mi))
+	for name, test := range map[string]struct {
+		container string
+		webhook   plan.Webhook
+		reason    string
+	}{
+		"with the webhook":      {container, plan.WebhookRegistered, "noted the size of its next pods"},
+		"without it":            {container, plan.NoWebhook, "set the size in its jobTemplate"},
+		"an injected container": {sidecar, plan.WebhookRegistered, "is not in its template"},
+	} {
+		r := &tidemarkv1.Recommendation{
+			Current: &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 1024 * mi, Replicas: 1}, Target: &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 2048 * mi, Replicas: 1},
+		}
+		snapshot := &plan.Snapshot{
+			Service: plan.Service{Workload: pods.NewWorkload(job), Container: test.container, Recommendation: r},
+			Mode:    plan.Applying, Agent: plan.Agent{Webhook: test.webhook}, Constraints: &plan.Constraints{},
+		}
+		require.True(t, snapshot.HasContainer(), name)
+		require.Contains(t, plan.Next(snapshot, time.Time{}).Reason, test.reason, name)
+	}
+}
+
+func TestInjectedContainerGetsItsNotedSizeInNewPods(t *testing.T) {
+	db := newService(t, injecting, withReplicas(1))
+	proxy := db.follow(sidecar)
+	require.True(t, proxy.snapshot(plan.Applying).HasContainer())
+	require.False(t, db.follow("other").snapshot(plan.Applying).HasContainer())
+	proxy.recommend(100, 256, none)
+	db.run(15 * time.Second)
+	db.drain(0)
+	db.Step(db.Now().Add(tick))
+	require.EqualValues(t, 256, memoryOf(db.pod(0).Spec.Containers[1].Resources))
+}
+
+func TestNewPodsGetAScaleDownOnlyOnceAllPodsHaveIt(t *testing.T) {
+	db := newService(t, restartsForMemory)
+	db.editPod(2, func(pod *corev1.Pod) { pod.Annotations = map[string]string{"karpenter.sh/do-not-disrupt": "true"} })
+	lower(db)
+	db.run(30 * time.Second)
+	require.Equal(t, []int64{512, 512, 1024}, db.memory())
+	require.EqualValues(t, 1024, db.nextMemory())
 }

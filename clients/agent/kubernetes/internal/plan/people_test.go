@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -14,6 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
 func TestPersonsResizeWinsOverARecommendationThatDoesNotKnowOfIt(t *testing.T) {
@@ -121,7 +123,7 @@ func TestTemplateThatAPersonHasJustRaisedIsNotLoweredByANote(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			db := newService(t, onDelete, ownedBy("Release"))
+			db := newService(t, onDelete, owned)
 			change(db)
 			db.setTemplate(resources(500, 0, 4096, 4096))
 			db.run(40 * time.Second)
@@ -177,4 +179,81 @@ func TestRescueWithoutItsConstraintsTakesNothingAway(t *testing.T) {
 	db.run(30 * time.Second)
 	require.Equal(t, []int64{1280, 1280, 1280}, db.memory())
 	db.requireCPU(cpu{500})
+}
+
+func TestRaiseTakesNothingFromAPodThatHasMore(t *testing.T) {
+	db := newService(t)
+	db.resizeByHand(resources(500, 0, 4096, 4096), 0)
+	raise(db)
+	db.run(20 * time.Second)
+	require.Equal(t, plan.Done, db.last.Outcome, db.last.Reason)
+}
+
+func TestScaleDownWaitsForAnEvaluationOfTheCPULimitThatAPersonHasGiven(t *testing.T) {
+	db := serviceWith(t, cpu{500, 1000})
+	db.resizeByHand(resources(500, 4000, 1024, 1024), 0)
+	lower(db)
+	db.run(20 * time.Second)
+	require.Empty(t, db.writes)
+}
+
+func TestPodsAreNotReplacedForAScaleDownThatAPersonsResizeHasOvertaken(t *testing.T) {
+	db := newService(t, onNodes(1500, 1500, 1500))
+	db.addNode(largeNodeCPU, 9000)
+	db.recommend(200, 2048, rolling)
+	db.run(tick)
+	db.resizeByHand(resources(900, 0, 1500, 1500), 2)
+	db.run(time.Minute)
+	require.Zero(t, db.templateChanges(), db.last.Reason)
+}
+
+func TestNoteThatAPersonRemovesRightAfterItWasWrittenStaysRemoved(t *testing.T) {
+	for name, begin := range map[string]func(*service){
+		"by this agent": func(db *service) {
+			raise(db)
+			db.step(plan.Applying)
+			db.Step(db.Now().Add(tick))
+			db.confirm()
+		},
+		"by an earlier one": func(db *service) {
+			raised(db)
+			db.restart()
+			db.run(tick)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(1))
+			db.do(begin, removeNote)
+			db.run(15 * time.Second)
+			require.EqualValues(t, 1024, db.nextMemory())
+		})
+	}
+}
+
+func TestOnlyTheAgentsOwnAndConfirmedResizeIsNotedAfterwards(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup     func(*setup)
+		writer    simcluster.Writer
+		confirmed int64
+		next      int64
+	}{
+		"its own":               {nil, byAgent, 2048, 2048},
+		"a person's":            {nil, byPerson, 2048, 1024},
+		"one that is not known": {nil, byAgent, 1024, 1024},
+		"one that is not made":  {refusing(corev1.PodReasonError), byAgent, 2048, 1024},
+		"under an operator":     {ofKind(postgres), byAgent, 2048, 1024},
+		"before a new template": {onDelete, byAgent, 2048, 1024},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(1), test.setup)
+			require.NoError(t, db.Resize(test.writer, db.pod(0), container, resources(500, 0, 2048, 2048)))
+			if db.strategy == appsv1.OnDeleteStatefulSetStrategyType {
+				db.release()
+			}
+			db.recommend(500, test.confirmed, none)
+			db.confirm()
+			db.run(15 * time.Second)
+			require.Equal(t, test.next, db.nextMemory())
+		})
+	}
 }

@@ -48,7 +48,7 @@ func TestDecisions(t *testing.T) {
 		"a node is shared too":               {onNodes(3328), rescue, []int64{1024, 1280, 1024}, 1280, "the node node-0 has 3328Mi", 0},
 		"the kubelet says what is free":      {func(c *setup) { c.nodes, c.hidden = []int64{2048, 2048, 2048}, 900 }, rescue, []int64{1148, 1148, 1148}, 1280, "has no room", 0},
 		"a DaemonSet fits its smallest node": {all(ofKind(pods.DaemonSet), onNodes(4096, 1500, 4096)), raise, []int64{1500, 1500, 1500}, 1500, "node node-1", 0},
-		"a quota of other pods":              {func(c *setup) { c.prepare = quotaOfOtherPods }, raise, []int64{2048, 2048, 2048}, 2048, "", 0},
+		"a quota of other pods":              {preparing(quotaOfOtherPods), raise, []int64{2048, 2048, 2048}, 2048, "", 0},
 		"a quota admits only some replicas, so the others keep their size": {withQuota(4500), func(db *service) {
 			db.recommend(500, 512, rolling).Target.Replicas = 6
 		}, []int64{1024, 1024, 1024, 1024}, 1024, "it gets 4 replicas instead of 6", 0},

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -139,4 +140,36 @@ func TestRaiseOfARunningContainerNeedsNoRepair(t *testing.T) {
 	db.run(time.Minute)
 	require.Zero(t, db.nudges)
 	require.Equal(t, plan.Done, db.last.Outcome)
+}
+
+func TestPodIsNotReplacedForItsCgroupBeforeItHasFailedWithItsNewLimit(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.rescue(0, 1100, 1280, rolling)
+	db.step(plan.Applying)
+	require.Empty(t, db.step(plan.Pending).Writes, "the kubelet has not seen the resize")
+
+	db.Step(db.Now().Add(tick))
+	lagging := db.snapshot(plan.Pending)
+	db.readConstraints(lagging)
+	lagging.Pods[0].ResourceVersion = "newer"
+	require.Empty(t, plan.Next(lagging, db.Now()).Writes, "the watch has not shown what has happened since")
+	require.Equal(t, plan.Replaced, db.step(plan.Pending).Event)
+}
+
+func TestPodWhoseRaiseHasNotTakenIsNotReplacedByASmallerOne(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.recommend(500, 1100, rolling)
+	db.run(15 * time.Second)
+	db.do(rejecting[plan.SetNote](errors.New("forbidden")))
+	db.rescue(0, 1200, 1280, rolling)
+	db.run(30 * time.Second)
+	require.Zero(t, db.evictions())
+}
+
+func TestPodThatWasRescuedWhileItWasDownKeepsItsCPULimitUntilItRuns(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1), sized(resources(500, 500, 1024, 1024)))
+	db.rescue(0, 1100, 1280, none)
+	db.recommendation.Target.CpuMillis, db.recommendation.TargetLimits.CpuMillis = 900, 900
+	db.run(tick)
+	require.Equal(t, pods.SizeOf(resources(500, 500, 1280, 1280)), pods.SizeOf(asked(db.pod(0))), "its cgroup would keep the limit")
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 )
@@ -64,4 +66,64 @@ func TestRescueIsNotDoneWhileAPodIsBeingReplaced(t *testing.T) {
 			require.Equal(t, slices.Repeat([]int64{1600}, replicas), db.memory())
 		}
 	}
+}
+
+func TestContainerThatIsDownIsRescuedAlthoughItsResizeTakesARestart(t *testing.T) {
+	db := newService(t, restartsForMemory)
+	db.rescue(1, 1100, 1280, none)
+	db.run(20 * time.Second)
+	require.Equal(t, []int64{1024, 1280, 1024}, db.memory())
+	require.Zero(t, db.disruptions())
+}
+
+func TestRescueIsDoneAlthoughARolloutGoesOn(t *testing.T) {
+	db := newService(t)
+	stuckRelease(db)
+	db.rescue(0, 0, 1280, rolling)
+	db.run(20 * time.Second)
+	require.Equal(t, plan.Done, db.last.Outcome, db.last.Reason)
+
+	db.recommend(500, 2048, rolling)
+	db.run(20 * time.Second)
+	require.Equal(t, plan.Wait, db.last.Outcome, "an ordinary raise waits for its end")
+}
+
+func TestRescueThatTakesNewPodsWaitsOnlyWhileAPodIsHealthy(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup   func(*setup)
+		killed  int
+		changes int
+	}{
+		"a template, one pod killed":    {nil, 1, 0},
+		"a template, all killed":        {nil, everyReplica, 1},
+		"a field, one pod killed":       {ofKind(kafka), 1, 0},
+		"a field, all killed":           {ofKind(kafka), everyReplica, 1},
+		"a field of GitOps, all killed": {all(ofKind(kafka), createdBy("argocd-controller")), everyReplica, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2), test.setup)
+			db.do(rejecting[plan.ResizePod](apierrors.NewInvalid(schema.GroupKind{Kind: "Pod"}, "db-0", nil)))
+			db.rescue(test.killed, 1100, 1280, restart)
+			db.run(15 * time.Second)
+			require.Equal(t, test.changes, db.templateChanges(), db.last.Reason)
+		})
+	}
+}
+
+func TestRescueLeavesTheRoomOfAReplicaThatWaitsForALargerNode(t *testing.T) {
+	db := newService(t, withReplicas(2), onNodes(2304), sized(resources(500, 500, 1024, 1024)), withSight)
+	db.rescue(1, 1100, 2048, none)
+	db.run(20 * time.Second)
+	db.drain(0)
+	db.run(45 * time.Second)
+	require.Equal(t, []int64{0, 1280}, db.memory())
+}
+
+func TestRaiseWaitsWhileAReplicaHasNoNode(t *testing.T) {
+	db := newService(t, onNodes(3072))
+	db.scale(4)
+	db.run(tick)
+	db.recommend(900, 1024, none)
+	db.run(15 * time.Second)
+	require.Empty(t, db.writes)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
@@ -230,4 +231,77 @@ func TestScaleDownWaitsUntilTheControllerHasSeenAChange(t *testing.T) {
 	db.release()
 	lower(db)
 	require.Empty(t, db.step(plan.Applying).Writes)
+}
+
+func TestOnlyOnePodShrinksAtATime(t *testing.T) {
+	db := newService(t, withSidecar)
+	db.follow(sidecar).recommend(100, 64, none)
+	lower(db)
+	db.run(tick)
+	require.Equal(t, 1, db.countWrites(), "the two services of a pod take turns")
+}
+
+func TestLimitRangeCutsAChangeToWhatItAllows(t *testing.T) {
+	memory := func(mebibytes int64) corev1.ResourceList { return resources(0, 0, mebibytes, 0).Requests }
+	ratio := corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("2")}
+	for name, test := range map[string]struct {
+		setup        func(*setup)
+		item         corev1.LimitRangeItem
+		target, gets int64
+	}{
+		"the maximum of a pod": {withSidecar, corev1.LimitRangeItem{Type: corev1.LimitTypePod, Max: memory(1628)}, 2048, 1500},
+		"a default limit":      {sized(resources(500, 0, 1024, 0)), corev1.LimitRangeItem{Type: corev1.LimitTypeContainer, Default: memory(1500)}, 2048, 1500},
+		"a ratio to that":      {sized(resources(500, 0, 1024, 0)), corev1.LimitRangeItem{Type: corev1.LimitTypeContainer, Default: memory(1500), MaxLimitRequestRatio: ratio}, 512, 750},
+		"a ratio that is kept": {nil, corev1.LimitRangeItem{Type: corev1.LimitTypeContainer, MaxLimitRequestRatio: ratio}, 2048, 2048},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(1), test.setup)
+			db.do(reading(func(known *plan.Constraints) {
+				known.LimitRanges = []corev1.LimitRange{{Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{test.item}}}}
+			}))
+			db.recommend(500, test.target, none)
+			db.run(20 * time.Second)
+			require.Equal(t, []int64{test.gets}, db.memory())
+			require.Equal(t, test.gets, db.nextMemory())
+		})
+	}
+}
+
+func TestQuotaCutsRequestAndLimitApartWithoutChangingTheClassOfAPod(t *testing.T) {
+	for name, test := range map[string]struct {
+		quota     simcluster.Size
+		has, gets corev1.ResourceRequirements
+	}{
+		"of limits":       {simcluster.Size{MemoryLimit: 1600 * mi}, resources(500, 500, 1024, 1536), resources(500, 500, 1599, 1600)},
+		"of requests":     {simcluster.Size{MemoryRequest: 1200 * mi}, resources(500, 500, 1024, 1536), resources(500, 500, 1200, 3072)},
+		"without a limit": {simcluster.Size{MemoryRequest: 1200 * mi}, resources(500, 500, 1024, 0), resources(500, 500, 1200, 0)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(1), sized(test.has), func(c *setup) { c.quota = test.quota })
+			db.recommend(500, 2048, none)
+			db.run(20 * time.Second)
+			require.Equal(t, pods.SizeOf(test.gets), pods.SizeOf(granted(db.pod(0))))
+		})
+	}
+}
+
+func TestScaleDownSaysWhetherItHasTakenAnythingAway(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup      func(*setup)
+		changes    []func(*service)
+		notStarted bool
+	}{
+		"it waits for a rollout":   {nil, steps(stuckRelease, lower), true},
+		"a pod has shrunk":         {refusing(corev1.PodReasonError), steps(lower), false},
+		"the template has changed": {nil, steps(lowerByRestart, func(db *service) { db.step(plan.Applying) }), false},
+		"the field has changed":    {underPostgres, steps(lower, func(db *service) { db.step(plan.Applying) }), false},
+		"a raise waits":            {restartsForMemory, steps(stuckRelease, raise, allowing(none)), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, test.setup)
+			db.do(test.changes...)
+			db.within(tick, func() bool { return db.step(plan.Applying).Outcome == plan.Wait })
+			require.Equal(t, test.notStarted, db.step(plan.Applying).NotStarted)
+		})
+	}
 }

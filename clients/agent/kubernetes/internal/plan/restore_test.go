@@ -75,7 +75,7 @@ func TestPodWithoutANodeIsReplacedOnlyIfItCannotBeResized(t *testing.T) {
 	for name, test := range map[string]struct {
 		err       error
 		evictions int
-		runs bool
+		runs      bool
 	}{
 		"it can":            {nil, 0, true},
 		"that is invalid":   {apierrors.NewInvalid(schema.GroupKind{Kind: "Pod"}, "db-0", nil), 1, true},
@@ -183,4 +183,88 @@ func TestRolloutThatHasFinishedIsNotTakenBack(t *testing.T) {
 			require.Equal(t, 1, db.templateChanges())
 		})
 	}
+}
+
+func TestSizeThatFoundNoNodeIsTriedAgainOnlyAsFarAsItMayWork(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*service)
+		first  corev1.ResourceRequirements
+	}{
+		"the same size":            {raise, resources(500, 0, 1024, 1024)},
+		"less":                     {func(db *service) { db.recommend(500, 1500, none) }, resources(500, 0, 1500, 1500)},
+		"the other resource":       {func(db *service) { db.recommend(900, 1024, none) }, resources(900, 0, 1024, 1024)},
+		"for a pod that is killed": {func(db *service) { db.rescue(0, 1100, 2048, none) }, resources(500, 0, 2048, 2048)},
+		"after a node has arrived": {func(db *service) {
+			db.addNode(largeNodeCPU, 8192)
+			raise(db)
+		}, resources(500, 0, 2048, 2048)},
+		"once the agent sees the room": {func(db *service) {
+			db.seesAllPods = true
+			raise(db)
+		}, resources(500, 0, 2048, 2048)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(1), onNodes(4096))
+			raised(db)
+			db.setNodeMemory(0, 1500)
+			db.drain(0)
+			db.runLong(4 * time.Minute)
+			require.Contains(t, db.lastWatch.Problem, "until a node has room")
+			db.setNodeMemory(0, 4096)
+			test.change(db)
+			db.run(20 * time.Second)
+			require.Equal(t, pods.SizeOf(test.first), pods.SizeOf(granted(db.pod(0))), db.last.Reason)
+		})
+	}
+}
+
+func TestPodWithoutANodeGetsTheLastSizeThatRanAndNotTheTemplates(t *testing.T) {
+	db := newService(t, withReplicas(1), onNodes(4096))
+	db.change(500, 1500)
+	db.change(500, 2048)
+	db.setNodeMemory(0, 1800)
+	db.drain(0)
+	db.runLong(4 * time.Minute)
+	require.Equal(t, []int64{1500}, db.memory())
+}
+
+func TestPodWithoutANodeIsNotGivenALargerSizeBack(t *testing.T) {
+	db := newService(t, withReplicas(1))
+	db.change(500, 512)
+	db.setNodeMemory(0, 100)
+	db.drain(0)
+	db.runLong(4 * time.Minute)
+	require.EqualValues(t, 512, db.nextMemory())
+}
+
+func TestDeploymentThatAPolicyRefusesForAnotherReasonKeepsItsSize(t *testing.T) {
+	db := newService(t, ofKind(pods.Deployment))
+	raised(db)
+	db.refusePods("no root", anyPod)
+	db.drain(0)
+	db.run(40 * time.Second)
+	require.EqualValues(t, 2048, db.nextMemory())
+}
+
+func TestPodThatIsMissingForAMomentTwiceIsNotRefused(t *testing.T) {
+	db := newService(t)
+	raised(db)
+	for range 2 {
+		db.refusePods("not now", anyPod)
+		db.drain(0)
+		db.run(10 * time.Second)
+		db.AdmissionPolicies = nil
+		db.run(30 * time.Second)
+	}
+	require.Equal(t, []int64{2048, 2048, 2048}, db.memory())
+}
+
+func TestHealthyPodKeepsItsMemoryWhileAKilledOneHasNotFailedWithItsRaise(t *testing.T) {
+	db := newService(t, withReplicas(2), withQuota(2560), (*setup).loadsData)
+	db.recommend(500, 1200, none)
+	db.run(20 * time.Second)
+	db.rescue(1, 1300, 2048, none)
+	db.settle(2 * time.Minute)
+	require.Equal(t, []int64{1200, 1360}, db.memory())
+	require.True(t, db.runs())
 }

@@ -105,8 +105,8 @@ func TestTemplateChangesOnlyIfAllPodsMayBeReplaced(t *testing.T) {
 		"a paused Deployment":           {ofKind(pods.Deployment), steps(editDeployment(func(d *appsv1.DeploymentSpec) { d.Paused = true })), "it is paused"},
 		"another rollout":               {nil, steps(allowing(restart), stuckRelease), "another rollout is in progress"},
 		"another of a Deployment":       {ofKind(pods.Deployment), steps(allowing(restart), stuckRelease), "another rollout is in progress"},
-		"an owner":                      {ownedBy("Release"), nil, "it is managed by the Release db"},
-		"an owner that is overruled":    {ownedBy("Release"), steps(forcingConflicts), ""},
+		"an owner":                      {owned, nil, "it is managed by the Release db"},
+		"an owner that is overruled":    {owned, steps(forcingConflicts), ""},
 		"an operator that is unknown":   {createdBy("cache-operator"), steps(forcingConflicts), "it is managed by an operator (cache-operator)"},
 		"an operator's pods":            {ofKind(postgres), nil, "its custom resource is not changed"},
 		"a local volume":                {withStorage(simcluster.LocalStorage), nil, "no larger node helps"},
@@ -220,7 +220,7 @@ func TestTemplateUnderOnDeleteGetsOnlyASizeThatRunsAndThatNobodyUndoes(t *testin
 		template int64
 	}{
 		"it is the agent's to change": {nil, 2048},
-		"it has an owner":             {ownedBy("Release"), 1024},
+		"it has an owner":             {owned, 1024},
 		"no node has room":            {all(onNodes(4096), func(c *setup) { c.hidden = 1024 }, withSight), 1024},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -271,4 +271,90 @@ func TestResizeThatTheAPIServerRefusesReplacesPodsOnlyIfANewOneCouldHaveIt(t *te
 			})
 		}
 	}
+}
+
+func TestTemplateGetsNoMoreThanItsNewPodsMayHave(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup    func(*setup)
+		template int64
+	}{
+		"a LimitRange":            {func(c *setup) { c.least = 700 }, 700},
+		"one that allows nothing": {func(c *setup) { c.least = 1024 }, 1024},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2), test.setup)
+			lowerByRestart(db)
+			db.run(time.Minute)
+			require.Equal(t, test.template, memoryOf(db.template()))
+			require.True(t, db.runs())
+		})
+	}
+}
+
+func TestRolloutIsWaitedForAndGetsNoSecondSizeHalfway(t *testing.T) {
+	db := newService(t, func(c *setup) { c.least = 700 })
+	db.holdStart()
+	db.recommend(500, 512, restart).NeedsRestart = true
+	db.run(20 * time.Second)
+	db.setLimitRange(db.namespace, 0, 0)
+	db.run(time.Minute)
+	require.Equal(t, 1, db.templateChanges())
+	require.Contains(t, db.last.Reason, "its pods are being replaced")
+}
+
+func TestRolloutThatIsUnderWayKeepsItsWayBack(t *testing.T) {
+	for name, change := range map[string]func(*service){
+		"its first pod does not get ready": func(db *service) {
+			db.holdStart()
+			db.run(20 * time.Second)
+		},
+		"all pods are new, and one is not ready": func(db *service) {
+			db.within(time.Minute, func() bool { return db.pod(0) == nil })
+			db.holdStart()
+			db.run(20 * time.Second)
+		},
+		"a second change follows": func(db *service) {
+			db.holdStart()
+			db.run(20 * time.Second)
+			db.recommend(500, 400, restart).Revision = 2
+			db.recommendation.Current.MemoryBytes = 1024 * mi
+			db.run(20 * time.Second)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2))
+			lowerByRestart(db)
+			change(db)
+			db.confirm()
+			db.run(tick)
+			db.setLimitRange(db.namespace, 700, 0)
+			db.drain(1)
+			db.run(40 * time.Second)
+			require.EqualValues(t, 1024, memoryOf(db.template()))
+		})
+	}
+}
+
+func TestPodsAreNotReplacedForLessCPUAlone(t *testing.T) {
+	db := newService(t)
+	db.recommend(200, 1024, rolling).NeedsRestart = true
+	db.run(30 * time.Second)
+	db.requireCPU(cpu{200})
+	require.Zero(t, db.disruptions())
+}
+
+func TestPodsAreNotReplacedForARaiseThatAQuotaCuts(t *testing.T) {
+	db := newService(t, withReplicas(1), withQuota(1500))
+	db.addNode(largeNodeCPU, 65536)
+	db.recommend(500, 2048, restart)
+	db.run(20 * time.Second)
+	require.Equal(t, []int64{1500}, db.memory())
+	require.Zero(t, db.templateChanges())
+}
+
+func TestRolloutTakesNoFieldOfAnotherContainer(t *testing.T) {
+	db := newService(t, withSidecar)
+	lowerByRestart(db)
+	db.run(tick)
+	require.NotContains(t, string(db.marshal(db.writes[0])), sidecar)
 }

@@ -2,16 +2,21 @@ package plan_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/durationpb"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // lendingFleet returns a service that has borrowed all the 1500m that its node had free.
@@ -37,19 +42,25 @@ func TestLentCPUGivesWayToAPodThatWaits(t *testing.T) {
 		starts                  bool
 		keeps                   int64
 	}{
-		"unused, to any pod":                   {100, 1000, 0, nil, true, 1000},
-		"unused, to a Job":                     {100, 1000, 0, asJob, true, 1000},
-		"unused, to a lower priority":          {100, 1000, 0, lowPriority, true, 1000},
-		"in use, to a pod":                     {4000, 1000, 0, nil, true, 1000},
-		"in use, not to a Job":                 {4000, 1000, 0, asJob, false, 2000},
-		"in use, not to a lower priority":      {4000, 1000, 0, lowPriority, false, 2000},
-		"partly in use, not to a larger Job":   {1000, 1000, 0, asJob, false, 2000},
+		"unused, to any pod":                  {100, 1000, 0, nil, true, 1000},
+		"unused, to a Job":                    {100, 1000, 0, asJob, true, 1000},
+		"unused, to a lower priority":         {100, 1000, 0, lowPriority, true, 1000},
+		"in use, to a pod":                    {4000, 1000, 0, nil, true, 1000},
+		"in use, not to a Job":                {4000, 1000, 0, asJob, false, 2000},
+		"in use, not to a lower priority":     {4000, 1000, 0, lowPriority, false, 2000},
+		"partly in use, not to a larger Job":  {1000, 1000, 0, asJob, false, 2000},
+		"in use, not to a pod that runs once": {4000, 1000, 0, func(pod *corev1.Pod) { pod.Spec.RestartPolicy = corev1.RestartPolicyNever }, false, 2000},
+		"not to a pod that lacks only memory": {100, 0, 4096, nil, false, 2000},
+		"not to one that the node would not take": {100, 1000, 0, func(pod *corev1.Pod) {
+			pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "node-1"}
+		}, false, 2000},
 		"not if that is not enough":            {100, 1600, 0, nil, false, 2000},
 		"not if the pod also lacks memory":     {100, 1000, 4096, nil, false, 2000},
 		"not on a node that it may not run on": {100, 1000, 0, func(pod *corev1.Pod) { pod.Spec.NodeSelector = map[string]string{"gpu": "yes"} }, false, 2000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, web := lendingFleet(t)
+			f.addNode(500, 1024) // It is too small, so the scheduler says that CPU is lacking.
 			web.server.demand = test.demand
 			pod := f.addPod("", test.request, test.memory, test.change)
 			f.run(25 * time.Second)
@@ -141,6 +152,8 @@ func TestEventOfARefusedPodIsAClaim(t *testing.T) {
 		"of another controller":    {"ReplicaSet", "2", 1900, 0, true},
 		"an old one":               {"Job", "2", 100, time.Hour, false},
 		"for more than is lent":    {"Job", "4", 100, 0, false},
+		"for memory alone":         {"Job", "0,requests.memory=2", 100, 0, false},
+		"for a limit alone":        {"Job", "0,limits.cpu=2", 100, 0, false},
 		"with a hostile amount":    {"Job", "1e2147483647", 100, 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -258,4 +271,186 @@ func TestHeldServiceKeepsNoRoomFromOthers(t *testing.T) {
 	f.Delete("a person", leaving)
 	f.run(30 * time.Second)
 	require.Equal(t, []int64{1280}, db.memory())
+}
+
+func TestLentCPUGoesBackAsFarAsNeededAndKeepsThePodValid(t *testing.T) {
+	ratio := limitingCPU(corev1.LimitRangeItem{MaxLimitRequestRatio: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("2")}})
+	podWaits := func(db *service) { db.addPod("", 1000, 0, nil) }
+	limitsAreCut := func(db *service) { db.setQuota(db.namespace, simcluster.Size{CPULimit: 3000}) }
+	for name, test := range map[string]struct {
+		setup             func(*setup)
+		has, surge, keeps cpu
+		changes           []func(*service)
+	}{
+		"a Guaranteed pod":        {nil, half, two, one, steps(podWaits)},
+		"a pod without a limit":   {nil, cpu{500}, cpu{2000}, cpu{1000}, steps(podWaits)},
+		"its limit takes no room": {nil, cpu{500, 1000}, cpu{2000, 4000}, cpu{1000, 4000}, steps(podWaits)},
+		"a ratio of the two":      {nil, cpu{500, 1000}, cpu{2000, 4000}, cpu{1000, 2000}, steps(ratio, podWaits)},
+		"a quota of limits":       {nil, cpu{500, 1000}, cpu{2000, 3000}, cpu{1999, 2000}, steps(limitsAreCut, scaledByHand(2))},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := serviceWith(t, test.has, withReplicas(1), onNodes(4096), withSight, func(c *setup) { c.freeCPU = 2000 }, test.setup)
+			db.surge(test.has, test.surge)
+			db.run(15 * time.Second)
+			db.confirm()
+			db.do(test.changes...)
+			db.within(20*time.Second, func() bool { return cpuOf(db.pod(0)) != test.surge })
+			require.Equal(t, test.keeps, cpuOf(db.pod(0)))
+		})
+	}
+}
+
+func TestCPUThatTakesARestartIsNotReclaimed(t *testing.T) {
+	db := serviceWith(t, half, withReplicas(1), onNodes(4096), withSight, restartsForCPU, func(c *setup) { c.freeCPU = 2000 })
+	require.NoError(t, db.Resize(byAgent, db.pod(0), container, resources(2000, 2000, 1024, 1024)))
+	db.run(tick)
+	db.surge(two, two)
+	db.addPod("", 1000, 0, nil)
+	db.run(time.Minute)
+	require.Equal(t, two, cpuOf(db.pod(0)))
+}
+
+func TestBoostGivesWayWholeOrNotAtAll(t *testing.T) {
+	for name, test := range map[string]struct {
+		pod        func(*corev1.Pod)
+		hasStarted bool
+		keeps      cpu
+	}{
+		"to a pod":                      {nil, false, half},
+		"not to a Job while it starts":  {asJob, false, cpu{1500, 1500}},
+		"to a Job after it has started": {asJob, true, half},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := serviceWith(t, half, withReplicas(1), onNodes(4096), withSight, func(c *setup) { c.freeCPU = 1500 })
+			db.startBoosted(&tidemarkv1.StartupBoost{Factor: 3, Duration: durationpb.New(time.Hour)})
+			if test.hasStarted {
+				db.finishStart()
+			}
+			db.addPod("", 200, 0, test.pod)
+			db.run(30 * time.Second)
+			require.Equal(t, test.keeps, cpuOf(db.pod(0)))
+		})
+	}
+}
+
+func TestNobodyGivesWayToAPodThatRoomWouldNotHelp(t *testing.T) {
+	for name, change := range map[string]func(*driver, *corev1.Pod){
+		"it gets a node within seconds": func(f *driver, _ *corev1.Pod) { f.addNode(nodeCPU, nodeMemory) },
+		"it is being deleted": func(f *driver, pod *corev1.Pod) {
+			require.NoError(t, simcluster.Edit(f.Cluster, byPerson, pod, func(pod *corev1.Pod) { pod.DeletionTimestamp = new(metav1.NewTime(f.Now())) }))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, web := lendingFleet(t)
+			pod := f.addPod("", 1000, 0, nil)
+			f.run(tick)
+			change(f, pod)
+			f.run(30 * time.Second)
+			require.False(t, web.hasSaid("took back"))
+		})
+	}
+}
+
+func TestNodeThatAPodHasNotTakenIsNotTriedAgain(t *testing.T) {
+	f, web := lendingFleet(t)
+	f.addNode(500, 1024) // It is too small, so the scheduler goes on saying that CPU is lacking.
+	f.avoid("node-0")
+	f.addPod("", 1000, 0, nil)
+	f.run(90 * time.Second)
+	require.EqualValues(t, 2000, web.cpuRequest())
+	f.requireRest(2 * time.Minute)
+}
+
+func TestAfterOneNodeAllGiveUpUnusedCPUForAPodAtOnce(t *testing.T) {
+	for demand, giving := range map[int64]int{100: 3, 4000: 2} {
+		f := newFleet(t, 0)
+		var lenders []*service
+		for i := range 3 {
+			node := f.addNode(1500, 1024)
+			lenders = append(lenders, f.addApp("shop", fmt.Sprint("web", i), func(a *app) { a.demand = 4000 }))
+			require.Equal(t, node, lenders[i].pod(0).Spec.NodeName)
+		}
+		f.run(30 * time.Second)
+		countGiving := func() int {
+			return len(slices.DeleteFunc(slices.Clone(lenders), func(s *service) bool { return !s.hasSaid("took back") }))
+		}
+		for _, s := range lenders {
+			s.server.demand = demand
+		}
+		f.Scheduler.Filter = func(*corev1.Pod, *corev1.Node) string { return "Insufficient cpu" }
+		f.addPod("", 800, 0, nil)
+		f.run(25 * time.Second)
+		require.Equal(t, 1, countGiving())
+		f.run(30 * time.Second)
+		require.Equal(t, giving, countGiving())
+	}
+}
+
+func TestWithoutSightCPUInUseGivesWayToAPodOfAFollowedNamespace(t *testing.T) {
+	f := newFleet(t, 1)
+	f.seesAllPods = false
+	web := f.addApp("shop", "web", nil)
+	f.pack(1500, 4096)
+	web.server.demand = 1900
+	f.run(time.Minute)
+	api := f.addApp("shop", "api", nil)
+	f.within(30*time.Second, api.runs)
+	require.Greater(t, web.cpuRequest(), int64(500), "it keeps the rest")
+}
+
+func TestLentCPUGivesWayToTheDeferredResizeOfAnyPod(t *testing.T) {
+	f, web := lendingFleet(t)
+	filler := simcluster.List[*corev1.Pod](f.Cluster, foreign)[0]
+	more := simcluster.SizeOf(asked(filler))
+	more.CPURequest += 500
+	require.NoError(t, f.Resize(byPerson, filler, "other", more.Resources()))
+	f.run(30 * time.Second)
+	require.EqualValues(t, 1500, web.cpuRequest())
+}
+
+func TestNobodyGivesWayToARaiseThatIsForbiddenAnyway(t *testing.T) {
+	f, web := lendingFleet(t)
+	db := f.services[1]
+	db.do(limitingCPU(corev1.LimitRangeItem{Max: resources(700, 0, 0, 0).Requests}))
+	db.server = nil
+	db.recommend(1500, 1024, none)
+	f.run(time.Minute)
+	require.EqualValues(t, 700, db.cpuRequest())
+	require.EqualValues(t, 1800, web.cpuRequest())
+}
+
+func TestLentCPUGivesWayToADeploymentOnlyIfAQuotaRefusesItsPod(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*service)
+		keeps  int64
+	}{
+		"a quota":  {nil, 1500},
+		"a policy": {func(api *service) { api.refusePods("no root", anyPod) }, 2000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, 1)
+			web := f.addApp("shop", "web", func(a *app) { a.demand = 4000 })
+			api := f.addApp("shop", "api", func(a *app) { a.kind = pods.Deployment })
+			f.setQuota("shop", simcluster.Size{CPURequest: 2500})
+			f.run(30 * time.Second)
+			api.do(test.change, scaledByHand(2))
+			least := web.cpuRequest()
+			for range 8 {
+				f.run(tick)
+				least = min(least, web.cpuRequest())
+			}
+			require.Equal(t, test.keeps, least)
+		})
+	}
+}
+
+func TestScaleDownBeginsWhereARescueLacksRoom(t *testing.T) {
+	db := newService(t, onNodes(2048, 2048, 2048), withSight)
+	cache := db.addApp("search", "cache", func(a *app) { a.changePod = func(pod *corev1.Pod) { pod.Spec.NodeName = "node-2" } })
+	cache.server = nil
+	isDown(cache)
+	db.run(15 * time.Second)
+	lower(db)
+	db.run(tick)
+	require.Equal(t, []string{"db-2"}, db.resized())
 }

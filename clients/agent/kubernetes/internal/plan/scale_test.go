@@ -30,28 +30,29 @@ func TestReplicasChangeOnlyIfTheyAreTheAgentsAndNoDataIsLost(t *testing.T) {
 		replicas int
 		reason   string
 	}{
-		"fewer":                         {nil, steps(scalingTo(1)), 1, ""},
-		"more":                          {deletingVolumes, steps(scalingTo(5)), 5, ""},
-		"no number":                     {nil, steps(scalingTo(0)), 3, ""},
-		"volumes would be deleted":      {deletingVolumes, steps(scalingTo(1)), 3, "delete-volumes"},
-		"their owner allows that":       {deletingVolumes, steps(optIn, scalingTo(1)), 1, ""},
-		"an operator would delete them": {ofKind(postgres), steps(scalingTo(2)), 3, "delete-volumes"},
-		"a standby stays":               {ofKind(postgres), steps(optIn, scalingTo(1)), 2, "so that one can take over"},
-		"more instances":                {ofKind(postgres), steps(scalingTo(4)), 4, ""},
-		"brokers":                       {ofKind(kafka), steps(scalingTo(2)), 3, "one that has partitions cannot be removed"},
-		"a DaemonSet":                   {all(ofKind(pods.DaemonSet), onNodes(2048, 2048, 2048)), steps(scalingTo(1)), 3, ""},
-		"an owner":                      {ownedBy("Release"), steps(scalingTo(1)), 3, "it is managed by the Release db"},
-		"an autoscaler":                 {all(autoscaled(1, 9), deletingVolumes), steps(scalingTo(1)), 3, "controls its replicas"},
-		"an autoscaler that follows":    {nil, steps(followingAutoscaler, scalingTo(1)), 3, "left to `tidemark agent keda`"},
-		"constraints that are unknown":  {nil, steps(unknown, scalingTo(5)), 3, "constraints are unknown"},
-		"a rollout":                     {nil, steps(stuckRelease, scalingTo(1)), 3, "another rollout"},
-		"an operator that is paused":    {ofKind(postgres), steps(func(db *service) { db.annotate("cnpg.io/hibernation", "on") }, scalingTo(4)), 3, "is paused"},
-		"a person has added one since":  {nil, steps(scalingTo(1), scaledByHand(4)), 4, "was evaluated with 3"},
-		"a person's number is kept":     {nil, steps(raise, scaledByHand(4)), 4, ""},
-		"it has been scaled to zero":    {nil, steps(scalingTo(5), scaledByHand(0)), 0, "scaled to zero since"},
-		"a program undoes the change":   {nil, steps(scalingTo(2), undoneTo(3)), 3, "has undone a change of its replicas"},
-		"one undoes it for an operator": {ofKind(postgres), steps(scalingTo(4), undoneTo(3)), 3, "has undone a change of spec.instances"},
-		"its resource has an owner":     {ofKind(postgres), steps(ownResource, scalingTo(4)), 3, "is managed by the Stack shop"},
+		"fewer":                              {nil, steps(scalingTo(1)), 1, ""},
+		"more":                               {deletingVolumes, steps(scalingTo(5)), 5, ""},
+		"no number":                          {nil, steps(scalingTo(0)), 3, ""},
+		"volumes would be deleted":           {deletingVolumes, steps(scalingTo(1)), 3, "delete-volumes"},
+		"their owner allows that":            {deletingVolumes, steps(optIn, scalingTo(1)), 1, ""},
+		"an operator would delete them":      {ofKind(postgres), steps(scalingTo(2)), 3, "delete-volumes"},
+		"a standby stays":                    {ofKind(postgres), steps(optIn, scalingTo(1)), 2, "so that one can take over"},
+		"more instances":                     {ofKind(postgres), steps(scalingTo(4)), 4, ""},
+		"brokers":                            {ofKind(kafka), steps(scalingTo(2)), 3, "one that has partitions cannot be removed"},
+		"a DaemonSet":                        {all(ofKind(pods.DaemonSet), onNodes(2048, 2048, 2048)), steps(scalingTo(1)), 3, ""},
+		"an owner":                           {owned, steps(scalingTo(1)), 3, "it is managed by the Release db"},
+		"an autoscaler":                      {all(autoscaled(1, 9), deletingVolumes), steps(scalingTo(1)), 3, "controls its replicas"},
+		"an autoscaler that follows":         {nil, steps(followingAutoscaler, scalingTo(1)), 3, "left to `tidemark agent keda`"},
+		"constraints that are unknown":       {nil, steps(unknown, scalingTo(5)), 3, "constraints are unknown"},
+		"a rollout":                          {nil, steps(stuckRelease, scalingTo(1)), 3, "another rollout"},
+		"an operator that is paused":         {ofKind(postgres), steps(func(db *service) { db.annotate("cnpg.io/hibernation", "on") }, scalingTo(4)), 3, "is paused"},
+		"a person has added one since":       {nil, steps(scalingTo(1), scaledByHand(4)), 4, "was evaluated with 3"},
+		"a person's number is kept":          {nil, steps(raise, scaledByHand(4)), 4, ""},
+		"it has been scaled to zero":         {nil, steps(scalingTo(5), scaledByHand(0)), 0, "scaled to zero since"},
+		"a program undoes the change":        {nil, steps(scalingTo(2), undoneTo(3)), 3, "has undone a change of its replicas"},
+		"one undoes it for an operator":      {ofKind(postgres), steps(scalingTo(4), undoneTo(3)), 3, "has undone a change of spec.instances"},
+		"a person has added one before more": {nil, steps(scalingTo(5), scaledByHand(4)), 5, ""},
+		"its resource has an owner":          {ofKind(postgres), steps(ownResource, scalingTo(4)), 3, "is managed by the Stack shop"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, test.setup)
@@ -116,4 +117,12 @@ func TestScaleOutIsNotDoneUntilItsPodsExist(t *testing.T) {
 	db.do(scalingTo(4))
 	db.run(20 * time.Second)
 	require.Equal(t, plan.Wait, db.last.Outcome)
+}
+
+func TestRescueIsNotDoneWhileItsReplicasDiffer(t *testing.T) {
+	db := newService(t, ofKind(kafka))
+	db.rescue(0, 0, 1280, none)
+	db.recommendation.Target.Replicas = 2
+	db.run(20 * time.Second)
+	require.NotEqual(t, plan.Done, db.last.Outcome)
 }

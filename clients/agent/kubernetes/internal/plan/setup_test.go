@@ -281,6 +281,8 @@ func stoppingFor(seconds int64) func(*setup) {
 	return withPod(func(pod *corev1.Pod) { pod.Spec.TerminationGracePeriodSeconds = &seconds })
 }
 
+func preparing(prepare func(*service)) func(*setup) { return func(c *setup) { c.prepare = prepare } }
+
 func ordered(c *setup) { c.isOrdered = true }
 
 func withoutSight(c *setup) { c.seesAllPods = false }
@@ -289,7 +291,8 @@ func withSight(c *setup) { c.seesAllPods = true }
 
 func withoutWebhook(db *service) { db.agent.Webhook = plan.NoWebhook }
 
-func ownedBy(kind string) func(*setup) { return func(c *setup) { c.owner = kind } }
+// owned gives the workload a controller, so that the agent leaves its template and its replicas alone.
+func owned(c *setup) { c.owner = "Release" }
 
 func createdBy(manager string) func(*setup) { return func(c *setup) { c.manager = manager } }
 

@@ -1,6 +1,7 @@
 package plan_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -49,7 +50,7 @@ func autoscaled(least, most int32) func(*setup) {
 		MinReplicas: &least, MaxReplicas: most, Metrics: []autoscalingv2.MetricSpec{{Resource: metric}},
 	}}
 	hpa.Namespace, hpa.Name = "prod", "busy"
-	return func(c *setup) { c.prepare = func(db *service) { db.create(hpa) } }
+	return preparing(func(db *service) { db.create(hpa) })
 }
 
 var half, one, two = cpu{500, 500}, cpu{1000, 1000}, cpu{2000, 2000}
@@ -73,6 +74,8 @@ func TestTemporaryCPUComesAndGoesInPlace(t *testing.T) {
 		"pinned cores":           {func(c *setup) { c.kubelet.PinsCPUs = true }, one, two, one, "node node-0"},
 		"a restart":              {restartsForCPU, half, two, half, "resizePolicy"},
 		"a broker's limit":       {ofKind(kafka), cpu{500, 1000}, cpu{500, 2000}, cpu{500, 2000}, ""},
+		"a broker's request":     {ofKind(kafka), cpu{500, 1000}, cpu{1000, 2000}, cpu{500, 2000}, "KafkaNodePool db"},
+		"a LimitRange":           {preparing(limitingCPU(corev1.LimitRangeItem{Max: resources(800, 0, 0, 0).Requests})), half, two, cpu{800, 800}, "LimitRange cores"},
 		"an HPA that can act":    {autoscaled(1, 9), half, two, half, "HorizontalPodAutoscaler busy"},
 		"an HPA at its maximum":  {autoscaled(1, 3), half, two, two, ""},
 		"a limit under an HPA":   {autoscaled(1, 9), cpu{500, 1000}, cpu{500, 2000}, cpu{500, 2000}, ""},
@@ -273,4 +276,68 @@ func TestRequestMovesOnlyWhereItsAutoscalerCannotAct(t *testing.T) {
 		db.run(time.Minute)
 		db.requireCPU(cpu{int64(test.want)})
 	}
+}
+
+func TestSurgeThatTheAPIServerRefusesIsNamedAndHoldsUpNoOtherPod(t *testing.T) {
+	db := serviceWith(t, half)
+	db.reject = func(write plan.Write) error {
+		if resize, ok := write.(plan.ResizePod); ok && resize.Pod.Name != "db-0" {
+			return nil
+		}
+		return errors.New("forbidden") // That includes the note.
+	}
+	db.surge(half, two)
+	db.run(20 * time.Second)
+	require.Equal(t, []cpu{half, two, two}, []cpu{cpuOf(db.pod(0)), cpuOf(db.pod(1)), cpuOf(db.pod(2))})
+	require.Equal(t, "API server", db.last.Constraint)
+}
+
+func TestPodThatIsDownGetsNoTemporaryCPUButGivesItBack(t *testing.T) {
+	db := serviceWith(t, half)
+	db.need(0, 1100)
+	db.surge(half, two)
+	db.run(15 * time.Second)
+	require.Equal(t, half, cpuOf(db.pod(0)), "its cgroup would keep the limit")
+	require.Equal(t, plan.Wait, db.last.Outcome)
+
+	db.need(1, 1100)
+	db.surge(two, half)
+	db.run(15 * time.Second)
+	db.requireCPU(half)
+}
+
+func TestNodeThatHasRefusedASurgeKeepsNoOtherFromIt(t *testing.T) {
+	db := serviceWith(t, half, withReplicas(2))
+	db.addPod("node-0", largeNodeCPU-500, 0, nil)
+	db.surge(half, one)
+	db.run(15 * time.Second)
+	db.surge(half, two)
+	db.run(15 * time.Second)
+	require.Equal(t, []cpu{half, two}, []cpu{cpuOf(db.pod(0)), cpuOf(db.pod(1))})
+}
+
+func TestSurgeBeginsOnlyInItsTurn(t *testing.T) {
+	db := serviceWith(t, half)
+	db.surge(half, two)
+	db.isApplying = false // The agent limits the rate of changes.
+	db.run(15 * time.Second)
+	require.Empty(t, db.writes)
+}
+
+func TestTemporaryCPUIsGivenBackAfterTheRecommendationHasForgottenIt(t *testing.T) {
+	db := serviceWith(t, half)
+	db.surge(half, two)
+	db.run(15 * time.Second)
+	db.restart()
+	db.surge(half, half) // The source has never seen it.
+	db.run(30 * time.Second)
+	db.requireCPU(half)
+	require.False(t, db.describe().NoteOf(container).Temporary)
+}
+
+func TestOrdinaryPriorityBorrowsCPUWithoutSight(t *testing.T) {
+	db := serviceWith(t, half, withPod(func(pod *corev1.Pod) { pod.Spec.Priority = new(int32(1000)) }))
+	db.surge(half, two)
+	db.run(15 * time.Second)
+	db.requireCPU(two)
 }

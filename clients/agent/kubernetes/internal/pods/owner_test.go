@@ -1,4 +1,4 @@
-package plan_test
+package pods_test
 
 import (
 	"testing"
@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 func TestStrictOperatorIsToldFromToolsThatDeploy(t *testing.T) {
@@ -29,6 +30,8 @@ func TestStrictOperatorIsToldFromToolsThatDeploy(t *testing.T) {
 		{"helm", "cluster-name=db,app.kubernetes.io/managed-by=Helm", nil, ""},
 		{"kubectl-client-side-apply", "app.kubernetes.io/managed-by=cache-operator", nil, ""},
 		{"argocd-controller", "", nil, ""},
+		{"manager", "app.kubernetes.io/managed-by=flux-operator", nil, ""},
+		{"manager", "", owner("psmdb.percona.com/v1", "PerconaServerMongoDB"), ""},
 		{"helm-operator", "", nil, ""},
 		{"flux-operator", "", nil, ""},
 	} {
@@ -36,8 +39,16 @@ func TestStrictOperatorIsToldFromToolsThatDeploy(t *testing.T) {
 		set.Labels, _ = labels.ConvertSelectorToLabelsMap(test.labels)
 		set.OwnerReferences, set.ManagedFields = test.owners, []metav1.ManagedFieldsEntry{
 			{Manager: "backup-operator", FieldsV1: metav1.NewFieldsV1(`{"f:metadata": {"f:annotations": {}}}`)},
+			{Manager: "scale-operator", Subresource: "scale", FieldsV1: metav1.NewFieldsV1(`{"f:status": {"f:selector": {}}}`)},
 			{Manager: test.creator, FieldsV1: metav1.NewFieldsV1(`{"f:spec": {"f:selector": {}}}`)},
 		}
 		require.Equal(t, test.want, pods.NewWorkload(set).StrictOperator, "%+v", test)
 	}
+}
+
+func TestOnlyAStatefulSetBelongsToAResourceByItsLabels(t *testing.T) {
+	pooler := &appsv1.Deployment{Spec: appsv1.DeploymentSpec{Replicas: new(int32(1))}}
+	pooler.Labels = map[string]string{"application": "spilo", "cluster-name": "db"}
+	kind, _ := pods.NewWorkload(pooler).FindOwner(operator.BuiltIn())
+	require.Nil(t, kind)
 }

@@ -1,6 +1,7 @@
 package plan_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -11,8 +12,10 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -126,6 +129,7 @@ func TestBoostThatAKubeletKeepsIsNotGivenAgain(t *testing.T) {
 	db.finishStart()
 	db.run(time.Minute)
 	require.Nil(t, kube.Condition(db.pod(0), corev1.PodResizePending), "it would block a rescue")
+	require.Equal(t, []string{"node-0"}, db.lastWatch.Stake.FixedCPUNodes, "other services learn of the node")
 	db.startBoosted(threefold)
 	db.requireCPU(half)
 
@@ -163,7 +167,6 @@ func TestPodGetsNoBoostThatCouldKeepItFromStartingOrStayForGood(t *testing.T) {
 	}{
 		"Linux":                          {onSystem(corev1.Linux), nil, 1500},
 		"Windows":                        {onSystem(corev1.Windows), nil, 500},
-		"a node with Windows":            {selecting(corev1.LabelOSStable, "windows"), nil, 500},
 		"a pod that names its node":      {withPod(func(pod *corev1.Pod) { pod.Spec.NodeName = "node-0" }), nil, 500},
 		"a workload that opts out":       {nil, steps(func(db *service) { db.annotate(kube.OptOutAnnotation, "true") }), 500},
 		"a VPA":                          {nil, steps(reading(func(known *plan.Constraints) { known.Vertical = &kube.Autoscaler{} })), 500},
@@ -206,4 +209,37 @@ func TestBoostOfAPodThatWaitsForAnythingButRoomStays(t *testing.T) {
 	db.Cordon(db.Nodes()[0])
 	db.startBoosted(threefold)
 	require.Equal(t, cpu{1500, 1500}, cpuOf(db.pod(0)))
+}
+
+func TestPodGetsNoBoostThatTheAgentCouldNotTakeBack(t *testing.T) {
+	for name, test := range map[string]struct {
+		change    func(*plan.Snapshot, *corev1.Pod)
+		isBoosted bool
+	}{
+		"it could":               {func(*plan.Snapshot, *corev1.Pod) {}, true},
+		"of a CronJob":           {func(s *plan.Snapshot, _ *corev1.Pod) { s.Workload.Kind = pods.CronJob }, false},
+		"with a size of its own": {func(_ *plan.Snapshot, pod *corev1.Pod) { pod.Spec.Resources = &corev1.ResourceRequirements{} }, false},
+		"for a node with Windows": {func(s *plan.Snapshot, pod *corev1.Pod) {
+			s.Constraints.Nodes, pod.Spec.NodeSelector = nil, map[string]string{corev1.LabelOSStable: "windows"}
+		}, false},
+		"of an unknown resource": {func(s *plan.Snapshot, _ *corev1.Pod) {
+			s.Workload.Operated = &pods.Operated{Err: errors.New("forbidden")}
+		}, false},
+		"that a quota leaves nothing of": {func(s *plan.Snapshot, _ *corev1.Pod) {
+			s.Constraints.Quotas = []corev1.ResourceQuota{*simcluster.NewQuota("prod", "team", simcluster.Size{CPURequest: 500})}
+		}, false},
+	} {
+		db := serviceWith(t, half, withReplicas(1))
+		db.surge(half, half).StartupBoost = threefold
+		snapshot, pod := db.snapshot(plan.Watching), &corev1.Pod{Spec: *simcluster.TemplateOf(db.object()).Spec.DeepCopy()}
+		db.readConstraints(snapshot)
+		test.change(snapshot, pod)
+		require.Equal(t, test.isBoosted, plan.Boost(snapshot, pod, db.Now()) != nil, name)
+	}
+}
+
+func TestBoostIsNotReportedAsTheSizeOfAService(t *testing.T) {
+	db := serviceWith(t, half, withReplicas(1))
+	db.startBoosted(threefold)
+	require.EqualValues(t, 500, plan.SmallestSize(db.snapshot(plan.Watching)).GetCpuMillis())
 }

@@ -110,7 +110,7 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		"a pod that is down has no work to protect": {annotated("karpenter.sh/do-not-disrupt", "true"), rolling, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			db := onFullNode(t, test.setup)
+			db := onFullNode(t, owned, test.setup)
 			first := db.pod(0).UID
 			db.rescue(0, 1100, 1280, test.disruption)
 			db.run(time.Minute)
@@ -284,6 +284,16 @@ func TestKilledPodIsEvictedOnlyIfItGetsALargerSuccessorAtOnce(t *testing.T) {
 		}
 		db.drain(0)
 	}
+	firstDoesNotStart := func(since time.Duration) func(*service) {
+		return func(db *service) {
+			db.SetProgram("prod/db-0/prepare", simcluster.Program{Memory: 200 * mi})
+			db.nextInit()
+			db.Step(db.Now().Add(since))
+			db.offer(db.recommendation)
+		}
+	}
+	withInit := func(c *setup) { c.init = new(resources(100, 100, 100, 100)) }
+	volumeIsUnknown := reading(func(known *plan.Constraints) { known.Volumes["data-db-1"] = plan.Volume{Err: errors.New("timeout")} })
 	firstIsRefused := func(db *service) {
 		db.refusePods("no", func(pod *corev1.Pod) bool { return pod.Name == "db-0" })
 		db.drain(0)
@@ -306,7 +316,10 @@ func TestKilledPodIsEvictedOnlyIfItGetsALargerSuccessorAtOnce(t *testing.T) {
 		"a sibling in order is terminating": {all(ordered, withReplicas(3), onNodes(1024, 1024, 1024), stoppingFor(600)), func(db *service) { db.drain(2) }, "pods"},
 		"a later one in order is missing":   {all(ordered, withReplicas(3), onNodes(1024, 1024, 1024)), func(db *service) { db.drain(2) }, ""},
 		"a sibling is missing":              {nil, firstIsRefused, "it has 1 pods"},
-		"a sibling has not started":         {nil, firstIsPending, "there is no node for the pod db-0"},
+		"a sibling is starting":             {withInit, firstDoesNotStart(0), "another pod is being replaced"},
+		"one has been for long":             {withInit, firstDoesNotStart(20 * time.Minute), ""},
+		"its volume cannot be read":         {withStorage(simcluster.NetworkStorage), volumeIsUnknown, "cannot tell whether its volume data is local"},
+		"a sibling has no node":             {nil, firstIsPending, "there is no node for the pod db-0"},
 		"a LimitRange has been added":       {nil, func(db *service) { db.setLimitRange("prod", 0, 1100) }, "has a maximum of 1100Mi"},
 		"a quota has been added":            {nil, func(db *service) { db.setQuota("prod", simcluster.Size{MemoryRequest: 2100 * mi}) }, "ResourceQuota team"},
 		"a hold":                            {nil, (*service).hold, "node"},
@@ -385,4 +398,13 @@ func TestPodThatIsNotReadyIsProtectedOnlyWhileItsMainContainerHasWork(t *testing
 			require.Equal(t, []int64{test.memory}, db.memory())
 		})
 	}
+}
+
+func TestPodOnFargateThatServesBetweenItsKillsMovesAlthoughNoNodeIsLargeEnough(t *testing.T) {
+	db := onFullNode(t, onNodes(1024), annotated("CapacityProvisioned", "0.5vCPU 1.25GB"), owned)
+	db.crash(0)
+	db.crash(0)
+	db.rescue(0, 0, 1280, rolling)
+	db.run(15 * time.Second)
+	require.Equal(t, 1, db.evictions(), db.last.Reason)
 }

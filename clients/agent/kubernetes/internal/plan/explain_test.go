@@ -74,3 +74,39 @@ func TestResizeThatIsStuckIsAProblemOnlyIfThePodMayBeKilledForIt(t *testing.T) {
 		})
 	}
 }
+
+func TestChangeThatIsUnderWaySaysWhatWillCutIt(t *testing.T) {
+	db := newService(t, withQuota(3600))
+	raise(db)
+	require.Equal(t, "ResourceQuota team", db.step(plan.Applying).Remainder.Constraint)
+	db.run(15 * time.Second)
+	require.Equal(t, plan.Refuse, db.last.Outcome)
+	require.Nil(t, db.last.Remainder)
+}
+
+func TestReplicaThatIsDownIsLookedAfterSoonerThanOtherRefusals(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*service)
+		delay  time.Duration
+	}{
+		"a raise":           {wantsMore, plan.RefusedInterval},
+		"a rescue":          {isNearItsLimit, plan.BlockedInterval},
+		"a replica is down": {isDown, plan.DownInterval},
+	} {
+		db := newService(t, withReplicas(1), withQuota(1024), sized(resources(500, 500, 1024, 1024)))
+		test.change(db)
+		require.Equal(t, test.delay, db.step(plan.Applying).Delay, name)
+		require.Equal(t, test.delay == plan.DownInterval, db.snapshot(plan.Applying).HasKilledPod(), name)
+	}
+}
+
+func TestAgentThatOnlyAppliesRecommendationsWritesNoEventOfAFullNode(t *testing.T) {
+	db := onFullNode(t, withoutRoom)
+	db.agent = plan.Agent{}
+	db.rescue(0, 1100, 1280, rolling)
+	for range 3 {
+		require.Empty(t, db.step(plan.Applying).Notice)
+		db.Step(db.Now().Add(tick))
+	}
+	require.Zero(t, db.evictions())
+}

@@ -26,14 +26,12 @@ func (d *driver) installation() *unstructured.Unstructured {
 func newHosts(t *testing.T) (first, second *service) {
 	d := newDriver(t)
 	d.addNode(largeNodeCPU, 65536)
-	installation := &unstructured.Unstructured{}
-	require.NoError(t, installation.UnmarshalJSON([]byte(`{
+	d.create(parseObject(t, `{
 		"apiVersion": "clickhouse.altinity.com/v1", "kind": "ClickHouseInstallation", "metadata": {"namespace": "prod", "name": "logs", "uid": "owner"},
 		"spec": {"templates": {"podTemplates": [{"name": "host", "spec": {"containers": [
 			{"name": "postgres", "resources": {"requests": {"cpu": "500m", "memory": "1Gi"}, "limits": {"memory": "1Gi"}}}
 		]}}]}},
-		"status": {"status": "Completed"}}`)))
-	d.create(installation)
+		"status": {"status": "Completed"}}`))
 	add := func(name string) *service {
 		s := d.addWorkload("prod", name, manifest{
 			kind: pods.StatefulSet, replicas: 1, resources: resources(500, 0, 1024, 1024), manager: "helm", owner: clickHouse,

@@ -295,8 +295,9 @@ func TestReplicaMovesOnlyAfterASecondKill(t *testing.T) {
 			db.run(time.Minute)
 			require.Zero(t, db.evictions())
 
+			db.Step(db.Now().Add(2 * time.Hour))
 			db.need(0, 1100)
-			db.run(30 * time.Second)
+			db.step(plan.Watching)
 			require.Equal(t, 1, db.evictions())
 		})
 	}
@@ -460,4 +461,14 @@ func TestThrottledReplicaDoesNotMoveIfItsNodeIsNotWhatThrottlesIt(t *testing.T) 
 			require.Zero(t, db.evictions())
 		})
 	}
+}
+
+func TestHealthyPodIsNotRestartedForARequestThatFollowsItsLimit(t *testing.T) {
+	f, db, filler := packedFleet(t, 0, func(a *app) { a.resources, a.restartsFor = resources(250, 500, 1024, 1024), corev1.ResourceMemory })
+	db.starve()
+	f.run(30 * time.Second)
+	f.Delete("a person", filler)
+	f.run(time.Minute)
+	require.True(t, db.runs())
+	require.Zero(t, db.disruptions())
 }

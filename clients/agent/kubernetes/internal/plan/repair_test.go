@@ -153,6 +153,13 @@ func TestPodIsNotReplacedForItsCgroupBeforeItHasFailedWithItsNewLimit(t *testing
 	db.readConstraints(lagging)
 	lagging.Pods[0].ResourceVersion = "newer"
 	require.Empty(t, plan.Next(lagging, db.Now()).Writes, "the watch has not shown what has happened since")
+
+	waiting := db.snapshot(plan.Pending)
+	db.readConstraints(waiting)
+	waiting.Pods[0] = *waiting.Pods[0].DeepCopy()
+	waiting.Pods[0].Status.ContainerStatuses[0].RestartCount = 0
+	require.Empty(t, plan.Next(waiting, db.Now()).Writes, "the kubelet has not started it again")
+
 	require.Equal(t, plan.Replaced, db.step(plan.Pending).Event)
 }
 

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
 func TestChangeRightAfterARescueRestartsNoHealthyPod(t *testing.T) {
@@ -106,6 +107,10 @@ func TestRescueThatTakesNewPodsWaitsOnlyWhileAPodIsHealthy(t *testing.T) {
 			db.rescue(test.killed, 1100, 1280, restart)
 			db.run(15 * time.Second)
 			require.Equal(t, test.changes, db.templateChanges(), db.last.Reason)
+			if db.kind == pods.StatefulSet {
+				db.runLong(11 * time.Minute)
+				require.Equal(t, 1, db.templateChanges(), "it is an ordinary change by now")
+			}
 		})
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -302,6 +303,56 @@ func TestScaleDownSaysWhetherItHasTakenAnythingAway(t *testing.T) {
 			db.do(test.changes...)
 			db.within(tick, func() bool { return db.step(plan.Applying).Outcome == plan.Wait })
 			require.Equal(t, test.notStarted, db.step(plan.Applying).NotStarted)
+		})
+	}
+}
+
+func TestPodThatWaitsForANodeGetsNoRaise(t *testing.T) {
+	db := newService(t)
+	db.Cordon(db.Nodes()[0])
+	db.drain(0)
+	db.run(tick)
+	raise(db)
+	db.run(15 * time.Second)
+	require.Equal(t, []string{"db-1", "db-2"}, db.resized())
+}
+
+func TestCPUThatASourceHasRoundedUpIsNotResized(t *testing.T) {
+	for target, want := range map[int32]int64{8051: 8050, 8050: 8050, 9000: 9000} {
+		db := newService(t, withReplicas(1), sized(resources(8050, 0, 1024, 1024)))
+		db.recommend(target, 512, none).Current.CpuMillis = 8051
+		db.run(15 * time.Second)
+		require.Equal(t, pods.SizeOf(resources(want, 0, 512, 512)), pods.SizeOf(asked(db.pod(0))))
+	}
+}
+
+func TestScaleDownGoesOnWhereOnlyTheAgentHasChangedAPodSinceItsEvaluation(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*service)
+		gets   corev1.ResourceRequirements
+	}{
+		"the source reports no limits": {func(db *service) { db.recommend(500, 512, none).CurrentLimits = nil }, resources(500, 0, 512, 512)},
+		"an earlier one is halfway": {func(db *service) {
+			db.recommend(500, 800, none)
+			db.run(tick)
+			db.recommend(500, 512, none)
+		}, resources(500, 0, 512, 512)},
+		"CPU that follows the load has risen": {func(db *service) {
+			db.recommend(900, 1024, none)
+			db.run(tick)
+			db.recommend(300, 1024, none).Reasons = reasons(reason.FollowsLoad)
+		}, resources(300, 0, 1024, 1024)},
+		"other CPU has, so it waits": {func(db *service) {
+			db.recommend(900, 1024, none)
+			db.run(tick)
+			db.recommend(300, 1024, none)
+		}, resources(900, 0, 1024, 1024)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2))
+			test.change(db)
+			db.run(20 * time.Second)
+			require.Equal(t, pods.SizeOf(test.gets), pods.SizeOf(asked(db.pod(1))), db.last.Reason)
 		})
 	}
 }

@@ -268,3 +268,55 @@ func TestHealthyPodKeepsItsMemoryWhileAKilledOneHasNotFailedWithItsRaise(t *test
 	require.Equal(t, []int64{1200, 1360}, db.memory())
 	require.True(t, db.runs())
 }
+
+func TestHealthyPodsKeepTheirMemoryWhereGivingItUpIsNotKnownToHelp(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup  func(*setup)
+		change func(*service)
+	}{
+		"the killed pod runs again": {withQuota(2560), func(db *service) {
+			db.crash(0)
+			db.rescue(0, 0, 2048, none)
+		}},
+		"it is on another node": {onNodes(1280, 4096), func(db *service) { db.rescue(0, 1500, 2048, none) }},
+		"a pod has only just gone": {nil, func(db *service) {
+			db.setQuota(db.namespace, simcluster.Size{MemoryRequest: 2100 * mi})
+			db.drain(0)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2), sized(resources(500, 500, 1024, 1024)), test.setup)
+			db.change(500, 1280)
+			test.change(db)
+			db.run(15 * time.Second)
+			require.False(t, db.hasSaid("took back"))
+		})
+	}
+}
+
+func TestOnlyOneHealthyPodShrinksUntilTheQuotaHasCountedThat(t *testing.T) {
+	db := newService(t)
+	raised(db)
+	db.setQuota(db.namespace, simcluster.Size{MemoryRequest: 4500 * mi})
+	db.refusePods("not yet", anyPod)
+	db.drain(0)
+	db.run(tick)
+	lagging := list[corev1.ResourceQuota](db.driver, db.namespace)
+	db.do(reading(func(known *plan.Constraints) { known.Quotas = lagging }))
+	db.within(time.Minute, func() bool { return db.memory()[1] == 1024 })
+	db.run(10 * time.Second)
+	require.EqualValues(t, 2048, db.memory()[2])
+}
+
+func TestSizeStaysWhileAControllerHasYetToUseTheRoomThatLentCPUHasMade(t *testing.T) {
+	f := newFleet(t, 1)
+	web, api := f.addApp("shop", "web", func(a *app) { a.demand = 4000 }), f.addApp("shop", "api", nil)
+	f.setQuota("shop", simcluster.Size{CPURequest: 2500})
+	api.server = nil
+	api.change(500, 1280)
+	api.refusePods("not yet", anyPod) // This stands for the controller's backoff.
+	api.scale(2)
+	f.run(time.Minute)
+	require.EqualValues(t, 1500, web.cpuRequest())
+	require.EqualValues(t, 1280, api.nextMemory())
+}

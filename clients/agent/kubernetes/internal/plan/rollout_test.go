@@ -91,25 +91,30 @@ func TestTemplateChangesOnlyIfAllPodsMayBeReplaced(t *testing.T) {
 		changes []func(*service)
 		stays   string
 	}{
-		"a StatefulSet":                 {nil, nil, ""},
-		"a Deployment":                  {ofKind(pods.Deployment), nil, ""},
-		"no restarts":                   {nil, steps(allowing(none)), "allows no restart"},
-		"a single replica":              {all(withReplicas(1), onNodes(1500)), nil, "does not allow restarting a single replica"},
-		"a single one that may":         {all(withReplicas(1), onNodes(1500)), steps(allowing(restart)), ""},
-		"OnDelete":                      {onDelete, nil, "OnDelete replaces none"},
-		"a partition":                   {nil, steps(rollingUpdate(appsv1.RollingUpdateStatefulSetStrategy{Partition: new(int32(1))})), "partition 1"},
-		"all of a set at once":          {nil, steps(rollingUpdate(appsv1.RollingUpdateStatefulSetStrategy{MaxUnavailable: everyPod})), "all of them at once"},
-		"two of a set at once":          {nil, steps(rollingUpdate(appsv1.RollingUpdateStatefulSetStrategy{MaxUnavailable: new(intstr.FromInt32(2))})), ""},
-		"all of a Deployment at once":   {ofKind(pods.Deployment), steps(editDeployment(func(d *appsv1.DeploymentSpec) { d.Strategy.RollingUpdate.MaxUnavailable = everyPod })), "all of them at once"},
-		"a Deployment with Recreate":    {ofKind(pods.Deployment), steps(editDeployment(func(d *appsv1.DeploymentSpec) { d.Strategy = appsv1.DeploymentStrategy{Type: "Recreate"} })), "all of them at once"},
-		"a paused Deployment":           {ofKind(pods.Deployment), steps(editDeployment(func(d *appsv1.DeploymentSpec) { d.Paused = true })), "it is paused"},
-		"another rollout":               {nil, steps(allowing(restart), stuckRelease), "another rollout is in progress"},
-		"another of a Deployment":       {ofKind(pods.Deployment), steps(allowing(restart), stuckRelease), "another rollout is in progress"},
-		"an owner":                      {owned, nil, "it is managed by the Release db"},
-		"an owner that is overruled":    {owned, steps(forcingConflicts), ""},
-		"an operator that is unknown":   {createdBy("cache-operator"), steps(forcingConflicts), "it is managed by an operator (cache-operator)"},
-		"an operator's pods":            {ofKind(postgres), nil, "its custom resource is not changed"},
-		"a local volume":                {withStorage(simcluster.LocalStorage), nil, "no larger node helps"},
+		"a StatefulSet":               {nil, nil, ""},
+		"a Deployment":                {ofKind(pods.Deployment), nil, ""},
+		"no restarts":                 {nil, steps(allowing(none)), "allows no restart"},
+		"a single replica":            {all(withReplicas(1), onNodes(1500)), nil, "does not allow restarting a single replica"},
+		"a single one that may":       {all(withReplicas(1), onNodes(1500)), steps(allowing(restart)), ""},
+		"OnDelete":                    {onDelete, nil, "OnDelete replaces none"},
+		"a partition":                 {nil, steps(rollingUpdate(appsv1.RollingUpdateStatefulSetStrategy{Partition: new(int32(1))})), "partition 1"},
+		"all of a set at once":        {nil, steps(rollingUpdate(appsv1.RollingUpdateStatefulSetStrategy{MaxUnavailable: everyPod})), "all of them at once"},
+		"two of a set at once":        {nil, steps(rollingUpdate(appsv1.RollingUpdateStatefulSetStrategy{MaxUnavailable: new(intstr.FromInt32(2))})), ""},
+		"all of a Deployment at once": {ofKind(pods.Deployment), steps(editDeployment(func(d *appsv1.DeploymentSpec) { d.Strategy.RollingUpdate.MaxUnavailable = everyPod })), "all of them at once"},
+		"a Deployment with Recreate":  {ofKind(pods.Deployment), steps(editDeployment(func(d *appsv1.DeploymentSpec) { d.Strategy = appsv1.DeploymentStrategy{Type: "Recreate"} })), "all of them at once"},
+		"a paused Deployment":         {ofKind(pods.Deployment), steps(editDeployment(func(d *appsv1.DeploymentSpec) { d.Paused = true })), "it is paused"},
+		"another rollout":             {nil, steps(allowing(restart), stuckRelease), "another rollout is in progress"},
+		"another of a Deployment":     {ofKind(pods.Deployment), steps(allowing(restart), stuckRelease), "another rollout is in progress"},
+		"an owner":                    {owned, nil, "it is managed by the Release db"},
+		"an owner that is overruled":  {owned, steps(forcingConflicts), ""},
+		"an operator that is unknown": {createdBy("cache-operator"), steps(forcingConflicts), "it is managed by an operator (cache-operator)"},
+		"an operator's pods":          {ofKind(postgres), nil, "its custom resource is not changed"},
+		"a local volume":              {withStorage(simcluster.LocalStorage), nil, "no larger node helps"},
+		"a larger node for other pods": {nil, steps(func(db *service) {
+			db.editNode(3, func(node *corev1.Node) {
+				node.Spec.Taints = []corev1.Taint{{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}}
+			})
+		}), "which is not enough"},
 		"no larger node":                {nil, steps(func(db *service) { db.setNodeMemory(3, 1500) }), "which is not enough"},
 		"a budget":                      {nil, steps(withBudget("db", 0)), "allows no disruption now"},
 		"a budget that allows it":       {nil, steps(withBudget("db", 1)), ""},
@@ -357,4 +362,26 @@ func TestRolloutTakesNoFieldOfAnotherContainer(t *testing.T) {
 	lowerByRestart(db)
 	db.run(tick)
 	require.NotContains(t, string(db.marshal(db.writes[0])), sidecar)
+}
+
+func TestPodsThatCannotBeResizedAreNotReplacedIfTheirSuccessorsWouldNotFit(t *testing.T) {
+	for name, change := range map[string]func(*setup){
+		"on their node":                 onNodes(4096),
+		"under a quota, with the surge": all(ofKind(pods.Deployment), withQuota(4096)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, change)
+			db.do(rejecting[plan.ResizePod](apierrors.NewInvalid(schema.GroupKind{Kind: "Pod"}, "db-0", nil)), raise)
+			db.run(15 * time.Second)
+			require.Zero(t, db.templateChanges(), db.last.Reason)
+		})
+	}
+}
+
+func TestInjectedContainerStaysOutOfATemplateUnderOnDelete(t *testing.T) {
+	proxy := newService(t, injecting, onDelete, withReplicas(1)).follow(sidecar)
+	proxy.recommend(100, 256, none)
+	proxy.run(15 * time.Second)
+	require.Equal(t, plan.Done, proxy.last.Outcome)
+	require.Zero(t, proxy.templateChanges())
 }

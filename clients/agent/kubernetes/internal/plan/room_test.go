@@ -15,6 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -453,4 +454,74 @@ func TestScaleDownBeginsWhereARescueLacksRoom(t *testing.T) {
 	lower(db)
 	db.run(tick)
 	require.Equal(t, []string{"db-2"}, db.resized())
+}
+
+func TestCPUThatIsFreedGoesToALastingRaiseFirstAndToAnUrgentOneBeforeThat(t *testing.T) {
+	lasting := func(s *service) { s.recommend(900, 1024, none) }
+	urgent := func(s *service) {
+		s.recommend(900, 1024, none).Adjustments = []*tidemarkv1.Adjustment{{Resource: "cpu", Cause: reason.ScaleDownReverted, Urgent: true}}
+	}
+	surging := func(s *service) { s.surge(half, cpu{900, 900}) }
+	for name, test := range map[string]struct{ first, second needy }{
+		"urgent before lasting":  {urgent, lasting},
+		"lasting before a surge": {lasting, surging},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, 1)
+			second, first := f.addApp("shop", "a", nil), f.addApp("search", "b", nil)
+			first.server, second.server = nil, nil
+			leaving := f.addPod("node-0", 400, 0, nil)
+			f.pack(0, 0)
+			test.second(second)
+			test.first(first)
+			f.run(20 * time.Second)
+			f.Delete("a person", leaving)
+			f.run(30 * time.Second)
+			require.EqualValues(t, 900, first.cpuRequest())
+			require.Empty(t, second.resized())
+		})
+	}
+}
+
+func TestLentCPUGivesWayOnlyToAPodThatWaitsForIt(t *testing.T) {
+	waiting := func(message, nominated string) *corev1.Pod {
+		pod := &corev1.Pod{Spec: simcluster.NewPodSpec("other", simcluster.Size{CPURequest: 1000})}
+		pod.Status.NominatedNodeName = nominated
+		pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: message}}
+		return pod
+	}
+	f, web := lendingFleet(t)
+	for name, test := range map[string]struct {
+		pod      *corev1.Pod
+		givesWay bool
+	}{
+		"it lacks CPU":                  {waiting("Insufficient cpu", ""), true},
+		"it lacks something else":       {waiting("Insufficient nvidia.com/gpu", ""), false},
+		"the scheduler preempts for it": {waiting("Insufficient cpu", "node-0"), false},
+	} {
+		cluster := f.readContests()
+		cluster.Neighbours = append(cluster.Neighbours, room.NeighbourOf(test.pod))
+		require.Equal(t, test.givesWay, room.Share(cluster, f.Now()).TakesFrom(&web.remembers.stake), name)
+	}
+}
+
+func TestCPUOfAServiceThatIsAtItsLimitCountsAsInUseWhateverItsAverage(t *testing.T) {
+	f, web := lendingFleet(t)
+	f.addPod("", 1000, 0, asJob)
+	f.run(15 * time.Second)
+	for isAtLimit, givesWay := range map[bool]bool{true: false, false: true} {
+		cluster := f.readContests()
+		cluster.Usage[web.id()] = room.Usage{Millis: 100, IsAtLimit: isAtLimit}
+		require.Equal(t, givesWay, room.Share(cluster, f.Now()).TakesFrom(&web.remembers.stake))
+	}
+}
+
+func TestNobodyGivesWayToAPodThatAQuotaOfMemoryStops(t *testing.T) {
+	f := newFleet(t, 1)
+	web, api := f.addApp("shop", "web", func(a *app) { a.demand = 4000 }), f.addApp("shop", "api", nil)
+	f.setQuota("shop", simcluster.Size{CPURequest: 2500, MemoryRequest: 2048 * mi})
+	f.run(30 * time.Second)
+	api.scale(2)
+	f.run(30 * time.Second)
+	require.False(t, web.hasSaid("took back"))
 }

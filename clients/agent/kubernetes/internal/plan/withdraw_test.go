@@ -31,6 +31,10 @@ func TestResizeThatWaitsInTheKubeletIsWithdrawnOnlyIfNobodyWantsIt(t *testing.T)
 			r := db.recommend(500, 0, none)
 			r.Recommended, db.isApplying = &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 1024 * mi}, false
 		}, 2048},
+		"it is out of memory, and goes first": {func(db *service) {
+			db.rescue(0, 1100, 2048, none)
+			db.scale(2)
+		}, 2048},
 		"another replica needs the room": {func(db *service) { db.scale(2) }, 1024},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -122,4 +126,14 @@ func TestResizeThatTheAPIServerRefusesForOnePodOrResourceHoldsUpNoOther(t *testi
 	db.run(15 * time.Second)
 	require.Equal(t, []int64{1024, 2048, 2048}, db.memory())
 	require.Contains(t, db.last.Reason, "forbidden")
+}
+
+func TestNodeThatHasRefusedARaiseKeepsNoOtherFromIt(t *testing.T) {
+	db := newService(t, withReplicas(2), onNodes(2048, 4096), sized(resources(500, 500, 1024, 1024)))
+	db.addPod("node-0", 0, 900, nil)
+	db.recommend(500, 1500, none)
+	db.run(15 * time.Second)
+	db.recommend(500, 2000, none)
+	db.run(15 * time.Second)
+	require.Equal(t, []int64{1148, 2000}, db.memory())
 }

@@ -80,3 +80,17 @@ func TestKilledPodIsFirstAndTheLeaderLast(t *testing.T) {
 	}
 	require.Equal(t, []string{"db-2", "db-1", "db-0"}, names)
 }
+
+func TestDeploymentLacksAPodOnlyIfItSaysSo(t *testing.T) {
+	w := pods.NewWorkload(newDeployment())
+	require.False(t, pods.NewSet(w, "db", nil).LacksPod())
+	w.CreateError = "exceeded quota"
+	require.True(t, pods.NewSet(w, "db", nil).LacksPod())
+}
+
+func TestOrderedSetReplacesAReadyPodOnlyIfAllAreReady(t *testing.T) {
+	set := orderedSet(pod("db-0"), pod("db-1"), pod("db-2"))
+	require.False(t, set.WaitsForEarlierPod(set.Replicas[1]))
+	set = orderedSet(pod("db-0", unready), pod("db-1"), pod("db-2"))
+	require.True(t, set.WaitsForEarlierPod(set.Replicas[1]))
+}

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
@@ -57,4 +58,14 @@ func TestPodThatItsWorkloadHasJustLostTakesNoRoomFromItsSiblings(t *testing.T) {
 	s := newSite()
 	s.addPod("shop", 3000, func(pod *corev1.Pod) { pod.OwnerReferences = s.db.Replicas[0].OwnerReferences }) // The watch still has it.
 	require.Nil(t, s.findFull(4000, room.Absent{}))
+}
+
+func TestOccupantsAreThePodsThatRequestAResourceOfTheSameNode(t *testing.T) {
+	s := newSite()
+	beside := s.addPod("shop", 700)
+	s.addPod("shop", 0)
+	s.addPod("search", 900, func(pod *corev1.Pod) { pod.Spec.NodeName = "b" })
+	occupants, foreign := room.NewLedger(s.Inventory, s.db).OccupantsBeside(s.db.Replicas[0], pods.CPU)
+	require.Equal(t, []room.Occupant{{Namespace: "shop", Name: beside.Name, Request: 700}}, occupants)
+	require.Zero(t, foreign)
 }

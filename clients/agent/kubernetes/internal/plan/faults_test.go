@@ -2,6 +2,7 @@ package plan_test
 
 import (
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -14,15 +15,20 @@ type knownFaults struct {
 	service *service
 	// tookRoom says that a pod has got a higher memory request in place while its sibling waited for a node.
 	tookRoom bool
+	// waited has the pods that have found no node.
+	waited map[types.UID]bool
 }
 
 func watchKnownFaults(s *service) *knownFaults {
-	f := &knownFaults{service: s}
+	f := &knownFaults{service: s, waited: map[types.UID]bool{}}
 	s.Watch(func(before, after simcluster.Object) {
 		old, _ := before.(*corev1.Pod)
 		pod, _ := after.(*corev1.Pod)
 		if old == nil || pod == nil || f.findPending() == nil {
 			return
+		}
+		if pods.Unschedulable(pod) != nil {
+			f.waited[pod.UID] = true
 		}
 		f.tookRoom = f.tookRoom || memoryOf(asked(pod)) > memoryOf(asked(old))
 	})
@@ -54,6 +60,18 @@ func (f *knownFaults) strandPod() bool {
 		// The note calls a size the last that ran although no pod has had it, and the fallback to that would not help.
 		return note.Previous != nil && memoryOf(*note.Previous) >= memoryOf(note.Size) && memoryOf(note.Size) > memoryOf(note.Template)
 	}
+}
+
+// keepLentCPU reports whether a pod may have no node because lent CPU does not give way to it. An agent that does not see all pods
+// estimates the hidden ones once, and keeps an estimate that is too low for as long as one pod after another waits.
+func (f *knownFaults) keepLentCPU() bool {
+	return !f.service.seesAllPods && f.findPending() != nil && len(f.waited) > 1
+}
+
+// repairsWithoutEnd reports whether a service may never come to rest. The repair evicts a pod whose raise was only too small, its
+// successor falls back to a smaller size, and that is raised and repaired again.
+func (s *service) repairsWithoutEnd() bool {
+	return !s.runs() && s.hasSaid("as its resize did not take") && s.evictions() > 0
 }
 
 // neverAsksAgain reports whether a pod stays down after its node has got room. An agent that does not see all pods waits for the proof

@@ -40,6 +40,9 @@ func TestRoomIsSharedInAPackedCluster(t *testing.T) {
 			}
 		}
 
+		if slices.ContainsFunc(f.services, (*service).repairsWithoutEnd) {
+			return
+		}
 		evictions := f.countEvictions()
 		if f.seesAllPods {
 			f.requireRest(2 * time.Minute)

@@ -408,3 +408,30 @@ func TestPodOnFargateThatServesBetweenItsKillsMovesAlthoughNoNodeIsLargeEnough(t
 	db.run(15 * time.Second)
 	require.Equal(t, 1, db.evictions(), db.last.Reason)
 }
+
+func TestPodThatIsDownForAnotherReasonThanMemoryIsNotEvicted(t *testing.T) {
+	crashes := func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+		for i := range snapshot.Pods {
+			snapshot.Pods[i] = *snapshot.Pods[i].DeepCopy()
+			status := &snapshot.Pods[i].Status.ContainerStatuses[0]
+			for _, end := range []*corev1.ContainerStateTerminated{status.State.Terminated, status.LastTerminationState.Terminated} {
+				if end != nil {
+					end.Reason, end.ExitCode = "Error", 1
+				}
+			}
+		}
+		return plan.Next(snapshot, now)
+	}
+	for name, change := range map[string]func(*setup){
+		"its resize waits for room": all(withoutRoom, withoutSight),
+		"its resize has not taken":  all(withKubeletBug, onNodes(4096)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, change)
+			db.next = crashes
+			db.rescue(0, 1100, 1280, rolling)
+			db.run(40 * time.Second)
+			require.Zero(t, db.evictions())
+		})
+	}
+}

@@ -264,3 +264,24 @@ func TestMemoryFromWhichAnOperatorDerivesASettingFallsBackToTheTemplateAndNoFurt
 	db.change(200, 512)
 	require.Equal(t, pods.SizeOf(resources(200, 0, 1024, 1024)), pods.SizeOf(granted(db.pod(0))))
 }
+
+func TestFieldWaitsWhileAPodIsBeingResized(t *testing.T) {
+	db := newService(t, underPostgres, withReplicas(2), withSidecar, refusing(corev1.PodReasonError))
+	db.follow(sidecar).recommend(100, 256, none)
+	db.run(tick)
+	raise(db)
+	db.run(15 * time.Second)
+	require.Zero(t, db.templateChanges())
+}
+
+func TestRecordOfAFieldThatIsMalformedCountsAsNone(t *testing.T) {
+	for _, record := range []string{`{"to": {"limits": {"cpu": "1e100"}}, "time": "2026-01-05T12:01:00Z"}`, `{"time": 5}`} {
+		db := newService(t, underPostgres, withReplicas(2))
+		raise(db)
+		patch := db.step(plan.Applying).Writes[0].(plan.PatchField)
+		db.annotate(patch.Annotation, record)
+		db.setTemplate(resources(500, 0, 1024, 1024))
+		db.run(tick)
+		require.Equal(t, 2, db.templateChanges(), db.last.Reason)
+	}
+}

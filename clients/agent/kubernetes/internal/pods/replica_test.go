@@ -136,3 +136,11 @@ func TestPodIsUnreadySinceItsReadyConditionSaysSo(t *testing.T) {
 		require.Equal(t, want, pods.NewReplica(p, "db").UnreadyFor(start))
 	}
 }
+
+func TestOnlyARunningContainerRestartsAndOnlyForAResourceThatChanges(t *testing.T) {
+	moreMemory := pods.SizeOf(memory(2048))
+	moreCPU := pods.Size{pods.CPU: {Request: 900}, pods.Memory: pods.SizeOf(memory(1024))[pods.Memory]}
+	require.NotEmpty(t, pods.NewReplica(runningPod(restartsForMemory), "db").RestartReason(moreMemory))
+	require.Empty(t, pods.NewReplica(runningPod(restartsForMemory), "db").RestartReason(moreCPU))
+	require.Empty(t, pods.NewReplica(runningPod(restartsForMemory, killed), "db").RestartReason(moreMemory))
+}

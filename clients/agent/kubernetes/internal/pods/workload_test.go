@@ -172,3 +172,12 @@ func TestLastChangeOfAFieldIsThatOfTheLatestOtherManager(t *testing.T) {
 	require.Equal(t, "argocd", other)
 	require.Equal(t, at(3).Time, others)
 }
+
+func TestSettingIsDerivedFromTheMemoryAlsoUnderAnOperatorThatIsEnabled(t *testing.T) {
+	w := pods.NewWorkload(newStatefulSet())
+	mongo := &operator.Resource{Kind: operator.BuiltInFor("PerconaServerMongoDB")}
+	w.Operated = &pods.Operated{Resource: mongo, SizeFields: map[string]*operator.Field{"mongod": {}}}
+	w.OwnerReferences = []metav1.OwnerReference{{Kind: mongo.Kind.Kind, Controller: new(true)}}
+	require.Equal(t, "wiredTigerCacheSizeGB", w.DerivedSetting("mongod"))
+	require.Empty(t, w.DerivedSetting("backup-agent"))
+}

@@ -55,6 +55,8 @@ type agentProcess struct {
 	// writes counts the requests of all its runs that may have changed something. It crashes as soon as that reaches crashesAt.
 	writes, crashesAt atomic.Int64
 	hasCrashed        atomic.Bool
+	// beforeRequest may be set to see each request to the API server first. If it returns an error, the request is not sent.
+	beforeRequest atomic.Pointer[func(*http.Request) error]
 
 	certificateFile, keyFile string
 	authority                *x509.CertPool
@@ -138,6 +140,11 @@ type writeCounter struct {
 }
 
 func (c *writeCounter) RoundTrip(request *http.Request) (*http.Response, error) {
+	if hook := c.process.beforeRequest.Load(); hook != nil {
+		if err := (*hook)(request); err != nil {
+			return nil, err
+		}
+	}
 	response, err := c.RoundTripper.RoundTrip(request)
 	onlyAsks := request.Method == http.MethodGet || request.URL.Query().Has("dryRun") || strings.HasSuffix(request.URL.Path, "reviews")
 	if err != nil || onlyAsks || response.StatusCode != http.StatusOK {

@@ -64,6 +64,10 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		return corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: path}}
 	}
 	readOnly := withPod(func(pod *corev1.Pod) { pod.Spec.Containers[0].VolumeMounts[0].ReadOnly = true })
+	onlyInInit := withPod(func(pod *corev1.Pod) {
+		pod.Spec.InitContainers = []corev1.Container{{Name: "prepare", Resources: resources(100, 100, 100, 100), VolumeMounts: pod.Spec.Containers[0].VolumeMounts}}
+		pod.Spec.Containers[0].VolumeMounts = nil
+	})
 	withAffinity := func(operator corev1.NodeSelectorOperator, node string) func(*setup) {
 		selector := volumeOn(corev1.LabelHostname, node).Affinity
 		selector.NodeSelectorTerms[0].MatchExpressions[0].Operator = operator
@@ -108,6 +112,8 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		"an anti-affinity":                          {withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = simcluster.OnePerNode("db") }), rolling, ""},
 		"a policy without disruption":               {nil, none, "`disruption: none`"},
 		"a pod that is down has no work to protect": {annotated("karpenter.sh/do-not-disrupt", "true"), rolling, ""},
+		"an init container's emptyDir":              {all(mounting("data", "/data", emptyDir), onlyInInit), rolling, "would lose the data in its emptyDir data"},
+		"an init container's directory":             {all(mounting("data", "/data", hostPath("/mnt/db")), onlyInInit), restart, "its volume data is a directory of its node"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := onFullNode(t, owned, test.setup)

@@ -285,3 +285,59 @@ func TestRecordOfAFieldThatIsMalformedCountsAsNone(t *testing.T) {
 		require.Equal(t, 2, db.templateChanges(), db.last.Reason)
 	}
 }
+
+func TestStablePodOfACanaryKeepsMoreMemoryThanIsNoted(t *testing.T) {
+	db := newService(t, ofKind(postgres))
+	rescued(db)
+	db.release()
+	db.run(tick)
+	require.True(t, db.describe().RollingOut)
+	stable := &corev1.Container{Name: container, Resources: resources(200, 0, 2048, 2048)}
+	require.Equal(t, pods.SizeOf(stable.Resources), pods.SizeOf(db.describe().Admit(stable)))
+}
+
+func pauseOperator(db *service) { db.annotate("cnpg.io/reconciliationLoop", "disabled") }
+
+func TestFieldIsNotLoweredWhileItsOperatorIsPaused(t *testing.T) {
+	db := newService(t, underPostgres, withReplicas(2))
+	db.do(pauseOperator, lower)
+	db.run(10 * time.Second)
+	require.Zero(t, db.templateChanges())
+	require.Contains(t, db.last.Reason, "is paused")
+}
+
+func TestFieldThatWasChangedBeforeIsLeftToANewOwner(t *testing.T) {
+	db := newService(t, underPostgres, withReplicas(2))
+	raise(db)
+	db.run(30 * time.Second)
+	db.Step(db.Now().Add(2 * time.Hour))
+	db.setTemplate(resources(500, 0, 1024, 1024))
+	db.do(ownResource, raise)
+	db.run(time.Minute)
+	require.Equal(t, 1, db.templateChanges())
+	require.Contains(t, db.last.Reason, "is managed by the Stack shop")
+}
+
+func TestChangeOfReplicasAloneLeavesTheSizeInTheField(t *testing.T) {
+	db := newService(t, underPostgres, withReplicas(2))
+	db.change(500, 2048)
+	r := db.recommend(500, 2048, rolling)
+	r.Current.MemoryBytes, r.CurrentLimits, r.Target.Replicas = 2048*mi, r.GetTargetLimits(), 3
+	db.run(20 * time.Second)
+	require.Equal(t, 3, db.countReplicas())
+	require.EqualValues(t, 1024, memoryOf(db.template()))
+}
+
+func TestNewPodDoesNotShrinkWhileTheCustomResourceCannotBeRead(t *testing.T) {
+	db := newService(t, ofKind(mongo), withReplicas(1))
+	db.change(200, 1024)
+	require.Equal(t, cpu{200}, db.nextCPU())
+	db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+		snapshot.Workload.Operated = &pods.Operated{Err: errors.New("the resource is unreadable")}
+		return plan.Next(snapshot, now)
+	}
+	withoutWebhook(db)
+	db.drain(0)
+	db.run(30 * time.Second)
+	db.requireCPU(cpu{500})
+}

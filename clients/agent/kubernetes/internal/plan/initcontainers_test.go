@@ -227,3 +227,23 @@ func TestInitContainerDoesNotFollowASidecarOfItsSizeIntoTheTemplate(t *testing.T
 	require.Equal(t, 1, proxy.templateChanges())
 	require.Equal(t, pods.SizeOf(*proxy.init), lastInit(&simcluster.TemplateOf(proxy.object()).Spec))
 }
+
+func TestPodShrinksOnlyAsFarAsALimitRangeAdmitsItsSuccessor(t *testing.T) {
+	db := newService(t, withReplicas(1), withFollower) // The init container keeps the present pod above the minimum.
+	db.do(reading(func(known *plan.Constraints) {
+		known.LimitRanges = []corev1.LimitRange{{Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{
+			{Type: corev1.LimitTypePod, Min: resources(400, 0, 0, 0).Requests},
+		}}}}
+	}))
+	db.change(200, 1024)
+	db.requireCPU(cpu{400})
+}
+
+func TestInitContainerWithItsOwnSizeDoesNotFollowOnceTheFieldHasThatSize(t *testing.T) {
+	db := newService(t, underPostgres, withReplicas(2), func(c *setup) { c.init = new(resources(0, 0, 800, 800)) })
+	db.recommend(500, 800, rolling)
+	db.run(time.Minute)
+	require.EqualValues(t, 800, memoryOf(db.template()))
+	db.change(500, 512)
+	require.Equal(t, pods.SizeOf(resources(0, 0, 800, 800)), db.nextInit())
+}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
@@ -32,17 +33,18 @@ func newHosts(t *testing.T) (first, second *service) {
 			{"name": "postgres", "resources": {"requests": {"cpu": "500m", "memory": "1Gi"}, "limits": {"memory": "1Gi"}}}
 		]}}]}},
 		"status": {"status": "Completed"}}`))
-	add := func(name string) *service {
-		s := d.addWorkload("prod", name, manifest{
-			kind: pods.StatefulSet, replicas: 1, resources: resources(500, 0, 1024, 1024), manager: "helm", owner: clickHouse,
-			changePod: func(pod *corev1.Pod) { pod.Name = "host" },
-		}).follow(container)
-		s.serveShard("0")
-		return s
-	}
-	first, second = add("first"), add("second")
+	first, second = d.addHost("first"), d.addHost("second")
 	d.run(2 * tick)
 	return first, second
+}
+
+func (d *driver) addHost(name string) *service {
+	s := d.addWorkload("prod", name, manifest{
+		kind: pods.StatefulSet, replicas: 1, resources: resources(500, 0, 1024, 1024), manager: "helm", owner: clickHouse,
+		changePod: func(pod *corev1.Pod) { pod.Name = "host" },
+	}).follow(container)
+	s.serveShard("0")
+	return s
 }
 
 func (w *workload) serveShard(shard string) {
@@ -80,6 +82,11 @@ func TestSharedFieldRisesOnlyIfThePodsOfAllItsServicesMayBeReplaced(t *testing.T
 		"it need not be":                  {steps(staying, allowing(restart), func(s *service) { s.makeUnready(0) }), 2048, 1024},
 		"it asks not to be disrupted": {steps(staying, func(s *service) {
 			s.editPod(0, func(pod *corev1.Pod) { pod.Annotations = map[string]string{"karpenter.sh/do-not-disrupt": "true"} })
+		}), 1024, 2048},
+		"it is held, and a third is not": {steps(staying, (*service).hold, func(s *service) {
+			third := s.addHost("third")
+			s.run(2 * tick)
+			staying(third)
 		}), 1024, 2048},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -177,4 +184,52 @@ func TestHostsWithoutAShardDoNotStandInForEachOther(t *testing.T) {
 	raise(db)
 	db.run(tick)
 	require.EqualValues(t, 1024, db.sharedMemory())
+}
+
+func TestSharedFieldRisesToWhatAnotherServiceHasGotInPlace(t *testing.T) {
+	for name, change := range map[string]func(*service){
+		"only its note has that": func(s *service) { s.drain(0) },
+		"only its pod has that":  removeNote,
+	} {
+		t.Run(name, func(t *testing.T) {
+			db, other := newHosts(t)
+			other.change(500, 1280)
+			other.do(allowing(rolling), change)
+			db.run(3 * tick)
+			db.recommend(500, 1100, rolling)
+			db.run(tick)
+			require.EqualValues(t, 1280, db.sharedMemory(), db.last.Reason)
+		})
+	}
+}
+
+func TestPodThatGetsItsRaiseInPlaceKeepsWhatTheSharedFieldKeeps(t *testing.T) {
+	db, other := newHosts(t)
+	staying(other)
+	db.recommend(900, 512, rolling)
+	db.runLong(15 * time.Minute)
+	require.Equal(t, pods.SizeOf(resources(900, 0, 1024, 1024)), pods.SizeOf(asked(db.pod(0))))
+}
+
+func TestOperatorsTemplateUnderOnDeleteStaysAlsoIfConflictsAreForced(t *testing.T) {
+	db, _ := newHosts(t)
+	db.do(forcingConflicts, editStatefulSet(func(set *appsv1.StatefulSetSpec) {
+		set.UpdateStrategy = appsv1.StatefulSetUpdateStrategy{Type: appsv1.OnDeleteStatefulSetStrategyType}
+	}))
+	db.change(500, 2048)
+	require.Equal(t, []int64{2048}, db.memory())
+	require.Zero(t, db.templateChanges())
+}
+
+func TestFieldThatHasNoQuantityIsNotOverwritten(t *testing.T) {
+	db, other := newHosts(t)
+	broken := parseObject(t, `{"kind": "ClickHouseInstallation", "spec": {"templates": {"podTemplates": [{"name": "host", "spec": {"containers": [
+			{"name": "postgres", "resources": {"requests": {"cpu": "500m", "memory": "much"}}}
+		]}}]}}}`)
+	require.NoError(t, simcluster.Edit(db.Cluster, byPerson, db.installation(), func(object *unstructured.Unstructured) { object.Object["spec"] = broken.Object["spec"] }))
+	staying(other)
+	raise(db)
+	db.run(tick)
+	require.Empty(t, db.writes)
+	require.Contains(t, db.last.Reason, "is not a quantity")
 }

@@ -92,6 +92,7 @@ func TestWorkloadThatIsScaledToZeroGetsOnlyANote(t *testing.T) {
 		"a paused operator's":          {ofKind(postgres), steps(func(db *service) { db.annotate("cnpg.io/hibernation", "on") }, raise), 1024, plan.Wait, "is paused"},
 		"an autoscaler by utilization": {autoscaled(0, 9), steps(func(db *service) { db.recommend(900, 1024, none) }), 1024, plan.Refuse, "scales by the utilization"},
 		"a person has raised it since": {nil, steps(lower, func(db *service) { db.setTemplate(resources(500, 0, 1500, 1500)) }), 1500, plan.Refuse, "that were evaluated"},
+		"less than a setting needs":    {ofKind(mongo), steps(lower), 1024, plan.Refuse, "the operator derives"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, withReplicas(0), test.setup)
@@ -170,4 +171,11 @@ func TestNewPodsGetAScaleDownOnlyOnceAllPodsHaveIt(t *testing.T) {
 	db.run(30 * time.Second)
 	require.Equal(t, []int64{512, 512, 1024}, db.memory())
 	require.EqualValues(t, 1024, db.nextMemory())
+}
+
+func TestNewPodGetsNoRequestAboveALimitThatWasAddedToIt(t *testing.T) {
+	db := newService(t, withReplicas(1))
+	db.change(900, 1024)
+	gets := db.describe().Admit(&corev1.Container{Name: container, Resources: resources(500, 600, 1024, 1024)})
+	require.Equal(t, cpu{900, 900}, cpuIn(gets), "the API server would refuse the pod")
 }

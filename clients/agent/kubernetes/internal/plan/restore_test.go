@@ -283,6 +283,17 @@ func TestHealthyPodsKeepTheirMemoryWhereGivingItUpIsNotKnownToHelp(t *testing.T)
 			db.setQuota(db.namespace, simcluster.Size{MemoryRequest: 2100 * mi})
 			db.drain(0)
 		}},
+		"the killed pod lacks only CPU": {all(sized(resources(500, 0, 1024, 1024)), withCPUQuota(1600), (*setup).loadsData), func(db *service) {
+			db.rescue(0, 3000, 1500, none)
+			db.recommendation.Target.CpuMillis = 1000
+			db.run(time.Minute)
+		}},
+		"the kill is long ago": {withQuota(2560), func(db *service) {
+			db.crash(0)
+			db.Step(db.Now().Add(2 * time.Hour))
+			db.makeUnready(0)
+			db.recommend(500, 2048, none)
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, withReplicas(2), sized(resources(500, 500, 1024, 1024)), test.setup)
@@ -319,4 +330,66 @@ func TestSizeStaysWhileAControllerHasYetToUseTheRoomThatLentCPUHasMade(t *testin
 	f.run(time.Minute)
 	require.EqualValues(t, 1500, web.cpuRequest())
 	require.EqualValues(t, 1280, api.nextMemory())
+}
+
+func TestNewPodsGetASizeThatFoundNoNodeOnlyAsFarAsAKilledPodHasGotIt(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*service)
+		next   int64
+	}{
+		"it is scaled to zero": {func(db *service) {
+			db.scale(0)
+			db.run(tick)
+			db.setNodeMemory(0, 4096)
+			raise(db)
+		}, 1024},
+		"a killed pod gets a part": {func(db *service) { db.rescue(0, 1100, 2048, none) }, 1500},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(1), onNodes(4096))
+			raised(db)
+			db.setNodeMemory(0, 1500)
+			db.drain(0)
+			db.runLong(4 * time.Minute)
+			test.change(db)
+			db.run(20 * time.Second)
+			require.Equal(t, test.next, db.nextMemory(), db.last.Reason)
+		})
+	}
+}
+
+func TestNoteStaysIfAPodFindsNoNodeWithTheSizeFromAnotherWebhook(t *testing.T) {
+	db := newService(t, withReplicas(2), onNodes(8192))
+	raised(db)
+	db.Webhooks = append(db.Webhooks, simcluster.Webhook{Mutate: func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = resources(500, 0, 9000, 9000) }})
+	db.drain(0)
+	db.runLong(5 * time.Minute)
+	require.EqualValues(t, 2048, db.nextMemory())
+	require.Equal(t, []int64{0, 2048}, db.memory())
+}
+
+func TestPodWithoutANodeShrinksAlsoAfterItsFieldWasReverted(t *testing.T) {
+	db := newService(t, ofKind(kafka), withReplicas(2), onNodes(1500, 1500))
+	db.addNode(largeNodeCPU, 9000)
+	db.avoid("node-2")
+	db.reject = func(write plan.Write) error {
+		switch write.(type) {
+		case plan.ResizePod, plan.EvictPod:
+			return errors.New("timeout")
+		default:
+			return nil
+		}
+	}
+	raise(db)
+	db.within(3*time.Minute, func() bool { return db.templateChanges() == 2 })
+	db.reject = nil
+	db.within(time.Minute, db.runs)
+}
+
+func TestNewPodsDoNotTakeTheMemoryThatAHealthyPodHasGivenToItsSibling(t *testing.T) {
+	db := newService(t, withReplicas(2), withQuota(2560))
+	db.change(500, 1280)
+	db.rescue(0, 1500, 2048, none)
+	db.within(time.Minute, func() bool { return db.memory()[1] == 1024 })
+	require.EqualValues(t, 1024, db.nextMemory())
 }

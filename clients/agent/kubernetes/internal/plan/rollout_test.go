@@ -385,3 +385,63 @@ func TestInjectedContainerStaysOutOfATemplateUnderOnDelete(t *testing.T) {
 	require.Equal(t, plan.Done, proxy.last.Outcome)
 	require.Zero(t, proxy.templateChanges())
 }
+
+// withoutResizes has the API server refuse each resize in place, so that only new pods can have another size.
+func withoutResizes(db *service) {
+	db.do(rejecting[plan.ResizePod](apierrors.NewInvalid(schema.GroupKind{Kind: "Pod"}, "db-0", nil)))
+}
+
+func TestRolloutForARaiseTakesNothingAwayThatWasNotEvaluated(t *testing.T) {
+	db := newService(t, withReplicas(2))
+	db.resizeByHand(resources(500, 0, 2048, 2048), 1)
+	withoutResizes(db)
+	db.recommend(900, 512, rolling)
+	db.run(10 * time.Second)
+	require.Zero(t, db.templateChanges())
+	require.Contains(t, db.last.Reason, "that were evaluated")
+}
+
+func TestDeploymentWithASurgeIsRolledOutOnlyWithinItsLimitRange(t *testing.T) {
+	db := newService(t, ofKind(pods.Deployment), func(c *setup) { c.most = 1500 })
+	db.addNode(largeNodeCPU, 9000)
+	db.do(withoutResizes, raise)
+	db.run(10 * time.Second)
+	require.EqualValues(t, 1500, memoryOf(db.template()))
+}
+
+func TestRolloutAfterOneThatWasTakenBackGetsOnlyMemoryThatMayWork(t *testing.T) {
+	for name, test := range map[string]struct{ target, most, template int64 }{
+		"the size that failed":     {2048, 0, 1024},
+		"less, under a LimitRange": {1400, 1200, 1200},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2))
+			db.addNode(largeNodeCPU, 9000)
+			db.refusePods("no", func(pod *corev1.Pod) bool { return memoryOf(asked(pod)) > 1500 })
+			db.do(withoutResizes, raise)
+			db.within(2*time.Minute, func() bool { return db.templateChanges() == 2 && db.runs() })
+			db.Step(db.Now().Add(2 * time.Hour))
+			db.setLimitRange(db.namespace, 0, test.most)
+			db.recommend(900, test.target, rolling)
+			db.run(10 * time.Second)
+			require.Equal(t, pods.SizeOf(resources(900, 0, test.template, test.template)), pods.SizeOf(db.template()))
+		})
+	}
+}
+
+func TestSecondSizeOfARolloutIsTakenBackToTheSizeThatRan(t *testing.T) {
+	db := newService(t, withReplicas(2))
+	db.addNode(largeNodeCPU, 9000)
+	db.holdStart()
+	withoutResizes(db)
+	db.recommend(500, 2048, restart)
+	db.run(15 * time.Second)
+	db.recommend(500, 3000, restart).Revision = 2
+	db.run(tick)
+	require.EqualValues(t, 3000, memoryOf(db.template()))
+	db.confirm()
+	db.setLimitRange(db.namespace, 0, 1500)
+	db.drain(1)
+	db.run(40 * time.Second)
+	require.EqualValues(t, 1024, memoryOf(db.template()))
+}

@@ -53,6 +53,8 @@ func TestReplicasChangeOnlyIfTheyAreTheAgentsAndNoDataIsLost(t *testing.T) {
 		"one undoes it for an operator":      {ofKind(postgres), steps(scalingTo(4), undoneTo(3)), 3, "has undone a change of spec.instances"},
 		"a person has added one before more": {nil, steps(scalingTo(5), scaledByHand(4)), 5, ""},
 		"its resource has an owner":          {ofKind(postgres), steps(ownResource, scalingTo(4)), 3, "is managed by the Stack shop"},
+		"it has got an owner since":          {ofKind(postgres), steps(scalingTo(4), scaledBackLater, ownResource), 3, "is managed by the Stack shop"},
+		"a pause after a new size":           {underPostgres, steps(raisedByOperator, pauseOperator, func(db *service) { db.recommendation.Target.Replicas = 4 }), 3, "is paused"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, test.setup)
@@ -74,6 +76,21 @@ func undoneTo(replicas int) func(*service) {
 		db.scale(replicas)
 		db.offer(db.recommendation)
 	}
+}
+
+// scaledBackLater is like undoneTo, but so late that it counts as a person's change.
+func scaledBackLater(db *service) {
+	db.run(20 * time.Second)
+	db.Step(db.Now().Add(2 * time.Hour))
+	db.scale(3)
+	db.offer(db.recommendation)
+}
+
+// raisedByOperator has the operator replace all pods for a raise, of which the server has yet to learn.
+func raisedByOperator(db *service) {
+	raise(db)
+	db.within(2*time.Minute, func() bool { return !db.isApplying })
+	db.offer(db.recommendation)
 }
 
 func ownResource(db *service) {

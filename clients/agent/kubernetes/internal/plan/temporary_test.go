@@ -341,3 +341,35 @@ func TestOrdinaryPriorityBorrowsCPUWithoutSight(t *testing.T) {
 	db.run(15 * time.Second)
 	db.requireCPU(two)
 }
+
+func TestLastingCPULimitDoesNotOvercommitAFullNodeInARescue(t *testing.T) {
+	db := newService(t, withReplicas(1), withSight, sized(resources(500, 500, 1024, 2048)), func(c *setup) { c.freeCPU = 500 })
+	db.recommend(900, 1280, none).Reasons = reasons(reason.KilledForMemory)
+	db.run(15 * time.Second)
+	db.requireCPU(half)
+}
+
+func TestLastingScaleDownNeverTakesCPUThatASurgeNeeds(t *testing.T) {
+	db := serviceWith(t, one, withReplicas(1))
+	db.surge(one, cpu{800, 800}).LastingCpu.Target = half.toAPI()
+	db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+		require.GreaterOrEqual(t, cpuOf(db.pod(0))[0], int64(800))
+		return plan.Next(snapshot, now)
+	}
+	db.run(20 * time.Second)
+	db.requireCPU(cpu{800, 800})
+}
+
+func TestPodWithoutACPULimitLosesOnlyTheLentCPUThatAnotherNeeds(t *testing.T) {
+	db := newService(t, withSight, withReplicas(1), func(c *setup) { c.freeCPU = 2000 })
+	db.surge(cpu{500}, cpu{2000})
+	db.run(15 * time.Second)
+	db.confirm()
+	db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+		require.GreaterOrEqual(t, cpuOf(db.pod(0))[0], int64(1000))
+		return plan.Next(snapshot, now)
+	}
+	db.addPod("", 1000, 0, nil)
+	db.run(20 * time.Second)
+	db.requireCPU(cpu{1000})
+}

@@ -137,3 +137,43 @@ func TestNodeThatHasRefusedARaiseKeepsNoOtherFromIt(t *testing.T) {
 	db.run(15 * time.Second)
 	require.Equal(t, []int64{1148, 2000}, db.memory())
 }
+
+func TestRaiseThatOneKubeletFailsToMakeIsKeptFromNewPods(t *testing.T) {
+	for name, second := range map[string]string{"another makes it": "", "another has no room": corev1.PodReasonDeferred} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(1), onNodes(4096, 4096), func(c *setup) {
+				c.kubelet.Refuse = func(pod *corev1.Pod) string {
+					return map[string]string{"db-0": corev1.PodReasonError, "db-1": second}[pod.Name]
+				}
+			})
+			db.recommend(500, 2048, none)
+			db.run(15 * time.Second)
+			db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+				require.EqualValues(t, 1024, db.nextMemory())
+				return plan.Next(snapshot, now)
+			}
+			db.scale(2)
+			db.run(time.Minute)
+			require.EqualValues(t, 2048, memoryOf(asked(db.pod(1))))
+		})
+	}
+}
+
+func TestKilledPodNeverStopsAskingForTheSakeOfAReplicaWithoutANode(t *testing.T) {
+	db := onFullNode(t, withoutRoom, withoutSight)
+	db.rescue(0, 1100, 2048, none)
+	db.run(15 * time.Second)
+	db.scale(2)
+	db.run(40 * time.Second)
+	require.False(t, db.hasSaid("took back a resize"))
+}
+
+func TestKilledPodKeepsAskingForARaiseThatTheRuntimeFailsToMake(t *testing.T) {
+	db := newService(t, withReplicas(1), refusing(corev1.PodReasonError))
+	db.crash(0)
+	db.rescue(0, 0, 1280, none)
+	db.run(15 * time.Second)
+	db.confirm()
+	db.run(15 * time.Second)
+	require.EqualValues(t, 1280, memoryOf(asked(db.pod(0))))
+}

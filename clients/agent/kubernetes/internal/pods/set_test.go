@@ -94,3 +94,14 @@ func TestOrderedSetReplacesAReadyPodOnlyIfAllAreReady(t *testing.T) {
 	set = orderedSet(pod("db-0", unready), pod("db-1"), pod("db-2"))
 	require.True(t, set.WaitsForEarlierPod(set.Replicas[1]))
 }
+
+func TestOrderedSetCountsFromItsFirstOrdinal(t *testing.T) {
+	w := pods.NewWorkload(&appsv1.StatefulSet{
+		ObjectMeta: metav1.ObjectMeta{Name: "db", UID: "db"},
+		Spec:       appsv1.StatefulSetSpec{Replicas: new(int32(2)), Ordinals: &appsv1.StatefulSetOrdinals{Start: 5}},
+	})
+	set := pods.NewSet(w, "db", []corev1.Pod{pod("db-5", unready), pod("db-6", unready)})
+	for _, replica := range set.Replicas {
+		require.Equal(t, replica.Name == "db-6", set.WaitsForEarlierPod(replica), replica.Name)
+	}
+}

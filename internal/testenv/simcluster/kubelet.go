@@ -134,11 +134,12 @@ func (s *sandbox) useCPU(elapsed time.Duration) {
 
 func orUnlimited(limit int64) int64 { return cmp.Or(limit, math.MaxInt64) }
 
-// memoryFor returns the most that a running container can use: its own limit, or what the others leave of the pod's.
+// memoryFor returns the most that a running container can use: its own limit, or what the others leave of the pod's. One that does
+// not fit into the pod's by itself does not count, since the kernel kills that first.
 func (s *sandbox) memoryFor(c *container) int64 {
 	left := orUnlimited(s.cgroup.MemoryLimit)
 	for _, other := range s.containers {
-		if other != c {
+		if other != c && other.memoryInUse() < orUnlimited(s.cgroup.MemoryLimit) {
 			left -= other.memoryInUse()
 		}
 	}

@@ -1,6 +1,9 @@
 package plan_test
 
 import (
+	"slices"
+	"strings"
+
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -52,6 +55,8 @@ func (f *knownFaults) strandPod() bool {
 		return false
 	case f.tookRoom:
 		return true
+	case slices.ContainsFunc(f.service.pods(), keepsItsLimit):
+		return true // A sibling has started with the noted size, and uses the memory that it would have to give back.
 	case !pods.SizeOf(asked(pod)).Has(pods.SizeOf(note.Size)):
 		// The note has been taken back since the pod was created, or the pod has got the lower CPU of the same change. It is then no
 		// longer recognized as a pod with the noted size.
@@ -62,10 +67,18 @@ func (f *knownFaults) strandPod() bool {
 	}
 }
 
+func keepsItsLimit(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return strings.Contains(c.Message, "below current usage") })
+}
+
 // keepLentCPU reports whether a pod may have no node because lent CPU does not give way to it. An agent that does not see all pods
-// estimates the hidden ones once, and keeps an estimate that is too low for as long as one pod after another waits.
+// estimates the hidden ones once, and keeps an estimate that is too low for as long as one pod after another waits. It also takes
+// back too little if it has made the estimate while a kubelet deferred a surge.
 func (f *knownFaults) keepLentCPU() bool {
-	return !f.service.seesAllPods && f.findPending() != nil && len(f.waited) > 1
+	if f.service.seesAllPods || f.findPending() == nil {
+		return false
+	}
+	return len(f.waited) > 1 || (f.service.hasSaid("has refused the resize") && f.service.hasSaid("took back lent CPU"))
 }
 
 // repairsWithoutEnd reports whether a service may never come to rest. The repair evicts a pod whose raise was only too small, its

@@ -76,7 +76,11 @@ var changes = map[string]change{
 			w.rescue(db)
 			w.awaitNote(db, "ownInit")
 		},
-		finish: expectRescued,
+		finish: func(w *world, db sim.Object) error {
+			w.starve(db, needing(hungry, 1500*mi))
+			err := w.expectAll(db, "1500Mi or more", func(size sim.Size) bool { return size.MemoryLimit >= 1500*mi })
+			return cmp.Or(err, expect(w.sizesOfNewPod(db)["migrate"] == roomy, "the init container keeps its own size"))
+		},
 	},
 
 	// A full node.
@@ -113,6 +117,21 @@ var changes = map[string]change{
 		},
 		finish: func(w *world, db sim.Object) error {
 			return w.expectWithin(3*time.Minute, "it has a node again", func() bool { return w.hasNodes(db) })
+		},
+	},
+	"move-after-an-earlier-rescue": {
+		policy: defaultPolicy, workload: database(1, half), replacesPods: true,
+		begin: func(w *world, db sim.Object) {
+			node := w.addNode(4 * gi)
+			w.install(kubectl, db)
+			w.rescue(db)
+			w.fill(node, 0)
+			w.starve(db, needing(hungry, 1500*mi))
+			w.await("its successor is Pending", func() bool { return len(w.pods(db)) == 1 && !w.hasNodes(db) })
+		},
+		finish: func(w *world, db sim.Object) error {
+			err := w.expectWithin(3*time.Minute, "it has a node again", func() bool { return w.hasNodes(db) })
+			return cmp.Or(err, expect(grantedTo(w.pods(db)[0]).MemoryLimit > roomy.MemoryLimit-mi, "it has the last size that ran"))
 		},
 	},
 	"move-that-found-no-node": {
@@ -162,6 +181,45 @@ var changes = map[string]change{
 			w.await("a pod is replaced", func() bool { return len(w.records(db, sim.Created)) > 3 })
 		},
 		finish: expectRescued,
+	},
+	"rollout-that-finds-no-node": {
+		policy: "defaults: {min: {memory: 1280Mi}}", workload: database(2, equalMemory), replacesPods: true,
+		setUp: func(w *world) {
+			w.Kubelet.HasSwap, w.agent.forceConflicts = true, true
+			w.Scheduler.Filter = func(pod *corev1.Pod, _ *corev1.Node) string {
+				if sizeOf(&pod.Spec).MemoryRequest > gi {
+					return "Insufficient memory"
+				}
+				return ""
+			}
+		},
+		begin: func(w *world, db sim.Object) {
+			w.addNode(16 * gi)
+			w.setProgram(db, content)
+			w.create(db)
+			w.awaitNote(db, "rollback")
+			w.await("a new pod is Pending", func() bool { return len(w.pods(db)) == 2 && !w.hasNodes(db) })
+		},
+		finish: func(w *world, db sim.Object) error {
+			return w.expectWithin(5*time.Minute, "the template is restored, and all replicas serve", func() bool {
+				return w.isWell(db) && sizeOf(&sim.TemplateOf(sim.Latest(w.Cluster, db)).Spec) == equalMemory
+			})
+		},
+	},
+	"field-of-an-operator": {
+		policy: defaultPolicy, workload: sim.NewPostgres(shop, "pg", 2, half), replacesPods: true,
+		begin: func(w *world, pg sim.Object) {
+			w.installWithRoom(pg)
+			w.rescue(pg)
+			w.awaitNote(pg, "origin")
+			w.run(time.Minute)
+		},
+		finish: func(w *world, pg sim.Object) error {
+			err := w.commit(flux, pg) // Git still has the earlier size.
+			w.step()
+			return cmp.Or(err, expect(w.sizeOfNewPod(pg) == roomy, "a new pod keeps the rescue"),
+				w.expectFor(2*time.Minute, "no pod is killed", func() bool { return len(w.records(pg, sim.Killed)) == 0 }))
+		},
 	},
 	"rollout-by-an-operator": {policy: defaultPolicy, workload: sim.NewPostgres(shop, "pg", 3, half), replacesPods: true, finish: expectRescued, begin: func(w *world, pg sim.Object) {
 		w.installWithRoom(pg)
@@ -217,7 +275,9 @@ var changes = map[string]change{
 			w.replacePod(db)
 			w.awaitNote(db, "fixedCPU")
 		},
-		finish: func(w *world, db sim.Object) error { return expectSize(w.replacePod(db), half) },
+		finish: func(w *world, db sim.Object) error {
+			return expectSize(w.replacePod(db), half)
+		},
 	},
 }
 

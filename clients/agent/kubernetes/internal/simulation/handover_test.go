@@ -29,9 +29,9 @@ var recordsRelease = flag.String("record", "", "write what this agent leaves in 
 
 // handover is what a released agent has left in the middle of a change. The files in testdata are stored data, and never change.
 type handover struct {
-	// NewPod is the size that its webhook gave a new pod at that moment. It is absent if the agent was about to change that.
-	NewPod  *sim.Size     `json:"newPod,omitempty"`
-	Cluster *sim.Snapshot `json:"cluster"`
+	// NewPod has the sizes that its webhook gave the containers of a new pod at that moment. It is absent if the agent was about to change that.
+	NewPod  map[string]sim.Size `json:"newPod,omitempty"`
+	Cluster *sim.Snapshot       `json:"cluster"`
 	// The rest is what the server had stored. The sizes of the services follow from their recommendations.
 	HasPast         bool              `json:"hasPast"`
 	Signals         []model.Sample    `json:"signals"`
@@ -62,7 +62,7 @@ func (c change) takeOver(w *world, h *handover) {
 	c.configure(w)
 	w.step()
 	if h.NewPod != nil {
-		assert.Equal(w.t, *h.NewPod, w.sizeOfNewPod(c.workload), "the size of a new pod")
+		assert.Equal(w.t, h.NewPod, w.sizesOfNewPod(c.workload), "the sizes of a new pod")
 	}
 	require.NoError(w.t, c.finish(w, c.workload))
 	if !c.replacesPods {
@@ -70,14 +70,22 @@ func (c change) takeOver(w *world, h *handover) {
 	}
 }
 
-// sizeOfNewPod returns what the webhook gives one more pod of a workload.
+// sizeOfNewPod returns what the webhook gives the main container in one more pod of a workload.
 func (w *world) sizeOfNewPod(workload sim.Object) sim.Size {
+	return w.sizesOfNewPod(workload)[sim.TemplateOf(workload).Spec.Containers[0].Name]
+}
+
+func (w *world) sizesOfNewPod(workload sim.Object) map[string]sim.Size {
 	pods := w.PodsOf(workload)
 	pod := pods[len(pods)-1].DeepCopy()
 	template := sim.TemplateOf(sim.Latest(w.Cluster, workload)).DeepCopy()
 	pod.UID, pod.Annotations, pod.Spec, pod.Status = "", template.Annotations, template.Spec, corev1.PodStatus{}
 	_ = w.AdmitPod(pod) // It has its size also if a policy refuses it.
-	return sizeOf(&pod.Spec)
+	sizes := map[string]sim.Size{}
+	for _, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		sizes[container.Name] = sim.SizeOf(container.Resources)
+	}
+	return sizes
 }
 
 func (h *handover) restore(w *world, workload sim.Object) {
@@ -146,7 +154,7 @@ func (w *world) handOver(workload sim.Object) *handover {
 		h.Recommendations = append(h.Recommendations, text)
 	}
 	if !w.agent.hasCrashed.Load() {
-		h.NewPod = new(w.sizeOfNewPod(workload))
+		h.NewPod = w.sizesOfNewPod(workload)
 	}
 	return h
 }

@@ -158,11 +158,11 @@ cluster:
     kind: StatefulSet
     metadata:
       annotations:
-        size.tidemark.dev/app: '{"size":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"template":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"time":"2026-01-05T12:00:14Z","temporaryFailure":{"size":{"limits":{"cpu":"500m"},"requests":{"cpu":"500m"}},"reason":"the
+        size.tidemark.dev/app: '{"size":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"template":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"time":"2026-01-05T12:00:15Z","temporaryFailure":{"size":{"limits":{"cpu":"500m"},"requests":{"cpu":"500m"}},"reason":"the
           node of the pod db-0 has refused the resize (Resize is infeasible for Guaranteed
-          Pods alongside CPU Manager policy \"static\")","until":"2026-01-06T12:00:14Z","nodes":["node-0"]},"fixedCPU":{"size":{"limits":{"cpu":"500m"},"requests":{"cpu":"500m"}},"reason":"the
+          Pods alongside CPU Manager policy \"static\")","until":"2026-01-06T12:00:15Z","nodes":["node-0"]},"fixedCPU":{"size":{"limits":{"cpu":"500m"},"requests":{"cpu":"500m"}},"reason":"the
           node of the pod db-0 has refused the resize (Resize is infeasible for Guaranteed
-          Pods alongside CPU Manager policy \"static\")","until":"2026-02-04T12:00:14Z","nodes":["node-0"]}}'
+          Pods alongside CPU Manager policy \"static\")","until":"2026-02-04T12:00:15Z","nodes":["node-0"]}}'
       creationTimestamp: "2026-01-05T12:00:00Z"
       generation: 1
       managedFields:
@@ -206,7 +206,7 @@ cluster:
               f:size.tidemark.dev/app: {}
         manager: tidemark-agent-notes
         operation: Update
-        time: "2026-01-05T12:00:14Z"
+        time: "2026-01-05T12:00:15Z"
       name: db
       namespace: shop
       resourceVersion: "24"
@@ -261,10 +261,11 @@ cluster:
   version: 26
 hasPast: false
 newPod:
-  CPULimit: 500
-  CPURequest: 500
-  MemoryLimit: 1073741824
-  MemoryRequest: 1073741824
+  app:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1073741824
+    MemoryRequest: 1073741824
 recommendations:
 - current:
     cpuMillis: 500
@@ -324,7 +325,7 @@ recommendations:
     cpuMillis: 1999
     memoryBytes: "1073741824"
   disruption: DISRUPTION_ROLLING
-  evaluateTime: "2026-01-05T12:00:14.250Z"
+  evaluateTime: "2026-01-05T12:00:15.250Z"
   labels:
     kind: statefulset
   need:
@@ -344,7 +345,7 @@ recommendations:
   recommendedLimits:
     cpuMillis: 1999
     memoryBytes: "1073741824"
-  revision: "1767614414250000"
+  revision: "1767614415250000"
   service: shop/db
   sizesReplicas: false
   startupBoost:

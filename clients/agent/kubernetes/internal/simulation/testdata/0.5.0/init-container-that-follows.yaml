@@ -420,10 +420,16 @@ cluster:
   version: 46
 hasPast: false
 newPod:
-  CPULimit: 500
-  CPURequest: 500
-  MemoryLimit: 1342177280
-  MemoryRequest: 1342177280
+  bootstrap-controller:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
+  postgres:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
 recommendations:
 - current:
     cpuMillis: 500

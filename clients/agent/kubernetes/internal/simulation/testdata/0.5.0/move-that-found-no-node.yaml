@@ -507,10 +507,11 @@ cluster:
   version: 44
 hasPast: false
 newPod:
-  CPULimit: 500
-  CPURequest: 500
-  MemoryLimit: 1073741824
-  MemoryRequest: 1073741824
+  app:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1073741824
+    MemoryRequest: 1073741824
 recommendations:
 - current:
     cpuMillis: 500
@@ -685,9 +686,9 @@ recommendations:
   currentLimits:
     cpuMillis: 500
     memoryBytes: "1073741824"
-  dataTime: "2026-01-05T12:01:46.250Z"
+  dataTime: "2026-01-05T12:01:46.500Z"
   disruption: DISRUPTION_ROLLING
-  evaluateTime: "2026-01-05T12:01:46.250Z"
+  evaluateTime: "2026-01-05T12:01:46.500Z"
   labels:
     kind: statefulset
   need:
@@ -707,7 +708,7 @@ recommendations:
   recommendedLimits:
     cpuMillis: 500
     memoryBytes: "1342177280"
-  revision: "1767614506250000"
+  revision: "1767614506500000"
   scalingReport:
     agent: simulated
     message: 'StatefulSet shop/db: there is no node for the pod db-0: 0/1 nodes are

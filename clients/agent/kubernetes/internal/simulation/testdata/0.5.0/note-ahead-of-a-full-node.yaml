@@ -496,10 +496,11 @@ cluster:
   version: 28
 hasPast: false
 newPod:
-  CPULimit: 500
-  CPURequest: 500
-  MemoryLimit: 1342177280
-  MemoryRequest: 1342177280
+  app:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
 recommendations:
 - current:
     cpuMillis: 500

@@ -288,10 +288,11 @@ cluster:
   version: 20
 hasPast: false
 newPod:
-  CPULimit: 1000
-  CPURequest: 1000
-  MemoryLimit: 1342177280
-  MemoryRequest: 1342177280
+  app:
+    CPULimit: 1000
+    CPURequest: 1000
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
 recommendations:
 - adjustments:
   - cause: POLICY_SIZE

@@ -282,10 +282,11 @@ cluster:
   version: 24
 hasPast: false
 newPod:
-  CPULimit: 500
-  CPURequest: 500
-  MemoryLimit: 1342177280
-  MemoryRequest: 1342177280
+  app:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
 recommendations:
 - current:
     cpuMillis: 500

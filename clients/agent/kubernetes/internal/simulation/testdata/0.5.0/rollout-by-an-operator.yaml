@@ -287,7 +287,7 @@ cluster:
   - apiVersion: v1
     kind: Pod
     metadata:
-      creationTimestamp: "2026-01-05T12:11:08Z"
+      creationTimestamp: "2026-01-05T12:12:13Z"
       generateName: pg-
       generation: 1
       labels:
@@ -340,11 +340,11 @@ cluster:
     status:
       conditions:
       - lastProbeTime: null
-        lastTransitionTime: "2026-01-05T12:11:08Z"
+        lastTransitionTime: "2026-01-05T12:12:13Z"
         status: "True"
         type: PodScheduled
       - lastProbeTime: null
-        lastTransitionTime: "2026-01-05T12:11:08Z"
+        lastTransitionTime: "2026-01-05T12:12:13Z"
         status: "False"
         type: Ready
       containerStatuses:
@@ -367,7 +367,7 @@ cluster:
         restartCount: 0
         state:
           running:
-            startedAt: "2026-01-05T12:11:08Z"
+            startedAt: "2026-01-05T12:12:13Z"
       initContainerStatuses:
       - allocatedResources:
           cpu: 500m
@@ -390,13 +390,13 @@ cluster:
           terminated:
             containerID: containerd://run37
             exitCode: 0
-            finishedAt: "2026-01-05T12:11:08Z"
+            finishedAt: "2026-01-05T12:12:13Z"
             reason: Completed
-            startedAt: "2026-01-05T12:11:08Z"
+            startedAt: "2026-01-05T12:12:13Z"
       observedGeneration: 1
       phase: Running
       qosClass: Guaranteed
-      startTime: "2026-01-05T12:11:08Z"
+      startTime: "2026-01-05T12:12:13Z"
   - apiVersion: v1
     kind: Node
     metadata:
@@ -517,8 +517,8 @@ cluster:
     kind: Cluster
     metadata:
       annotations:
-        field.tidemark.dev/1377ac5c: '{"field":"spec.resources","from":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"to":{"limits":{"cpu":"500m","memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"time":"2026-01-05T12:11:05Z"}'
-        size.tidemark.dev/postgres: '{"size":{"limits":{"cpu":"500m","memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"template":{"limits":{"cpu":"500m","memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"origin":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"time":"2026-01-05T12:11:05Z","main":true}'
+        field.tidemark.dev/1377ac5c: '{"field":"spec.resources","from":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"to":{"limits":{"cpu":"500m","memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"time":"2026-01-05T12:12:10Z"}'
+        size.tidemark.dev/postgres: '{"size":{"limits":{"cpu":"500m","memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"template":{"limits":{"cpu":"500m","memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"origin":{"limits":{"cpu":"500m","memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"time":"2026-01-05T12:12:10Z","main":true}'
       creationTimestamp: "2026-01-05T12:00:00Z"
       generation: 2
       managedFields:
@@ -555,7 +555,7 @@ cluster:
                 f:memory: {}
         manager: tidemark-agent
         operation: Update
-        time: "2026-01-05T12:11:05Z"
+        time: "2026-01-05T12:12:10Z"
       - apiVersion: postgresql.cnpg.io/v1
         fieldsType: FieldsV1
         fieldsV1:
@@ -565,7 +565,7 @@ cluster:
               f:size.tidemark.dev/postgres: {}
         manager: tidemark-agent-notes
         operation: Update
-        time: "2026-01-05T12:11:05Z"
+        time: "2026-01-05T12:12:10Z"
       name: pg
       namespace: shop
       resourceVersion: "58"
@@ -591,14 +591,20 @@ cluster:
       Memory: 1153433600
       Starts: 2000000000
   serial: 38
-  time: "2026-01-05T12:11:08Z"
+  time: "2026-01-05T12:12:13Z"
   version: 62
 hasPast: false
 newPod:
-  CPULimit: 500
-  CPURequest: 500
-  MemoryLimit: 1342177280
-  MemoryRequest: 1342177280
+  bootstrap-controller:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
+  postgres:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
 recommendations:
 - current:
     cpuMillis: 500
@@ -774,9 +780,9 @@ recommendations:
   currentLimits:
     cpuMillis: 500
     memoryBytes: "1342177280"
-  dataTime: "2026-01-05T12:11:06.250Z"
+  dataTime: "2026-01-05T12:12:11.250Z"
   disruption: DISRUPTION_ROLLING
-  evaluateTime: "2026-01-05T12:11:06.250Z"
+  evaluateTime: "2026-01-05T12:12:11.250Z"
   labels:
     kind: cluster
     tidemark.dev/init-follows: bootstrap-controller
@@ -800,7 +806,7 @@ recommendations:
   recommendedLimits:
     cpuMillis: 500
     memoryBytes: "1342177280"
-  revision: "1767615066250000"
+  revision: "1767615131250000"
   scalingReport:
     agent: simulated
     outcome: SCALING_OUTCOME_APPLIED
@@ -826,17 +832,17 @@ recommendations:
     uid: uid-3
 signals:
 - Metric: memory_kill_bytes
-  Replica: pg-1
-  Service: shop/pg
-  Time: "2026-01-05T12:00:34Z"
-  Value: 1073741824
-- Metric: memory_kill_bytes
   Replica: pg-0
   Service: shop/pg
   Time: "2026-01-05T12:00:34Z"
   Value: 1073741824
 - Metric: memory_kill_bytes
   Replica: pg-2
+  Service: shop/pg
+  Time: "2026-01-05T12:00:34Z"
+  Value: 1073741824
+- Metric: memory_kill_bytes
+  Replica: pg-1
   Service: shop/pg
   Time: "2026-01-05T12:00:34Z"
   Value: 1073741824

@@ -502,10 +502,11 @@ cluster:
   version: 42
 hasPast: false
 newPod:
-  CPULimit: 0
-  CPURequest: 500
-  MemoryLimit: 1342177280
-  MemoryRequest: 1342177280
+  app:
+    CPULimit: 0
+    CPURequest: 500
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
 recommendations:
 - adjustments:
   - cause: POLICY_SIZE

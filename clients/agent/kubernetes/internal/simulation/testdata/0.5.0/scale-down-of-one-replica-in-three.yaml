@@ -475,10 +475,11 @@ cluster:
   version: 29
 hasPast: true
 newPod:
-  CPULimit: 2000
-  CPURequest: 2000
-  MemoryLimit: 4294967296
-  MemoryRequest: 4294967296
+  app:
+    CPULimit: 2000
+    CPURequest: 2000
+    MemoryLimit: 4294967296
+    MemoryRequest: 4294967296
 recommendations:
 - adjustments:
   - cause: NEEDS_LESS_CPU

@@ -292,10 +292,11 @@ cluster:
   version: 45
 hasPast: false
 newPod:
-  CPULimit: 500
-  CPURequest: 500
-  MemoryLimit: 1073741824
-  MemoryRequest: 1073741824
+  app:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1073741824
+    MemoryRequest: 1073741824
 recommendations:
 - current:
     cpuMillis: 500

@@ -247,10 +247,11 @@ cluster:
   version: 22
 hasPast: false
 newPod:
-  CPULimit: 1999
-  CPURequest: 1999
-  MemoryLimit: 1073741824
-  MemoryRequest: 1073741824
+  app:
+    CPULimit: 1999
+    CPURequest: 1999
+    MemoryLimit: 1073741824
+    MemoryRequest: 1073741824
 recommendations:
 - current:
     cpuMillis: 500

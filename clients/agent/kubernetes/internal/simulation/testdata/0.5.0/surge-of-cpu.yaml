@@ -279,10 +279,11 @@ cluster:
   version: 20
 hasPast: false
 newPod:
-  CPULimit: 500
-  CPURequest: 500
-  MemoryLimit: 1073741824
-  MemoryRequest: 1073741824
+  app:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1073741824
+    MemoryRequest: 1073741824
 recommendations:
 - current:
     cpuMillis: 500

@@ -527,10 +527,16 @@ cluster:
   version: 42
 hasPast: false
 newPod:
-  CPULimit: 500
-  CPURequest: 500
-  MemoryLimit: 1342177280
-  MemoryRequest: 1342177280
+  app:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
+  migrate:
+    CPULimit: 500
+    CPURequest: 500
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
 recommendations:
 - current:
     cpuMillis: 500
@@ -849,12 +855,12 @@ recommendations:
     uid: uid-3
 signals:
 - Metric: memory_kill_bytes
-  Replica: db-1
+  Replica: db-0
   Service: shop/db
   Time: "2026-01-05T12:00:36Z"
   Value: 1073741824
 - Metric: memory_kill_bytes
-  Replica: db-0
+  Replica: db-1
   Service: shop/db
   Time: "2026-01-05T12:00:36Z"
   Value: 1073741824

@@ -46,6 +46,17 @@ var admissionScenarios = map[string]scenario{
 		w.starve(db, hungry)
 		return w.expectWithin(2*time.Minute, "it serves with a higher limit", func() bool { return w.isWell(db) })
 	}},
+	"quota-kept-for-a-replica-on-a-full-node": {inPlaceOnly, func(w *world) error {
+		db := database(2, half)
+		db.Spec.Template.Spec.Affinity = sim.OnePerNode(db.Name)
+		w.addNode(4 * gi)
+		w.installOnFullNode(db)
+		w.create(sim.NewQuota(shop, "requests", sim.Size{MemoryRequest: 2*gi + 200*mi}))
+		w.run(10 * time.Second)
+		w.starve(db, needing(hungry, 1200*mi))
+		w.run(5 * time.Second)
+		return w.expectWithin(2*time.Minute, "the replica whose node has room gets what the quota has", func() bool { return !w.lacksMemory(w.pods(db)[0]) })
+	}},
 	"move-into-a-refusal": {defaultPolicy, func(w *world) error {
 		w.allowAtMost(1200*mi, "the house rule allows 1200Mi of memory at most")
 		db := database(1, half)

@@ -181,7 +181,10 @@ func (w *world) crashAfterNextWrite() {
 // review calls the webhook as the API server does. Its failurePolicy is Ignore, so the pod stays as it is if there is no answer.
 func (p *agentProcess) review(w *world, kind string, pod *corev1.Pod) {
 	webhook := p.webhook
-	if webhook == nil {
+	if webhook == nil || p.hasCrashed.Load() {
+		if kind == "Pod" && pod.Namespace == shop {
+			w.Narrate("the webhook does not answer")
+		}
 		return
 	}
 	object, err := json.Marshal(pod)

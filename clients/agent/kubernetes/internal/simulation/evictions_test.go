@@ -107,6 +107,12 @@ var evictionScenarios = map[string]scenario{
 			w.restartAgent()
 		})
 	}},
+	"commit-during-a-move": {defaultPolicy, func(w *world) error {
+		return w.expectMovedPodToComeBack(func(db sim.Object) {
+			sim.SetResources(db, sim.Guaranteed(600, gi).Resources())
+			require.NoError(w.t, w.commit(kubectl, db))
+		})
+	}},
 	"hold-during-a-move":    {defaultPolicy, func(w *world) error { return w.expectMovedPodToComeBack(w.hold) }},
 	"restart-during-a-move": {defaultPolicy, func(w *world) error { return w.expectMovedPodToComeBack(func(sim.Object) { w.restartAgent() }) }},
 

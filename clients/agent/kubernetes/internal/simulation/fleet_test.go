@@ -84,14 +84,14 @@ func drawFleet(d dice) fleet {
 	if d.oneIn(6) {
 		f.quota = pick[int64](d, 100*mi, 600*mi, 3*gi)
 	}
-	if d.oneIn(6) {
-		f.policyAllows, f.policyMessage = 1200*mi, pick(d, "the house rule allows 1200Mi at most", "the house rule allows 1200Mi of memory at most")
+	if d.oneIn(4) {
+		f.policyAllows, f.policyMessage = 1200*mi, "the house rule allows 1200Mi "+pick(d, "", "", "of memory ")+"at most"
 	}
-	isPacked := d.oneIn(3)
-	for i := range 1 + d.IntN(3) {
+	isPacked := d.oneIn(5)
+	for i := range pick(d, 1, 2, 2, 3) {
 		f.nodes = append(f.nodes, nodeTraits{
 			memory: pick[int64](d, 6*gi, 8*gi), zone: pick(d, "a", "a", "b"), isTainted: i > 0 && d.oneIn(6),
-			isFilled: d.oneIn(3) || isPacked, left: pick[int64](d, 0, 0, 100*mi, 300*mi),
+			isFilled: d.oneIn(2) || isPacked, left: pick[int64](d, 0, 0, 100*mi, 300*mi),
 		})
 	}
 	f.services = []serviceTraits{drawService(d, pick(d, statefulSet, statefulSet, statefulSet, webDeployment, webDeployment, postgres), len(f.nodes))}
@@ -112,7 +112,7 @@ func drawService(d dice, name string, nodes int) serviceTraits {
 	s.priority, s.hasSidecar, s.isOrdered = pick[int32](d, 0, 1000), d.oneIn(6), d.oneIn(2)
 	s.isApart = d.oneIn(2)
 	if s.isApart {
-		s.replicas = int32(nodes - d.IntN(min(nodes, 2)))
+		s.replicas = int32(max(1, nodes-pick(d, 0, 0, 0, 1)))
 	}
 	if d.oneIn(4) {
 		s.budget = new(pick[int32](d, 0, 1, 1))

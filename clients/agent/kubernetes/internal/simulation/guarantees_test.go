@@ -205,7 +205,7 @@ func (r *trial) namesObstacle(s *service, recommendation *tidemarkv1.Recommendat
 	return (report.GetMessage() != "" && report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED) || r.status(s.manifest) != ""
 }
 
-// noteEnd keeps what a team would notice of its service. Sizes are left out: a restart takes a second, in which one more kill may come.
+// noteEnd keeps what a team would notice of its service. Exact sizes are left out: a restart takes a second, in which one more kill may come.
 func (r *trial) noteEnd() {
 	for _, s := range r.services {
 		var placed, well int
@@ -218,6 +218,9 @@ func (r *trial) noteEnd() {
 			}
 		}
 		s.end = fmt.Sprintf("%d pods on nodes, of which %d have enough memory", placed, well)
+		if r.isWell(s.manifest) && r.sizeOfNewPod(s.manifest).MemoryLimit < s.program.Memory {
+			s.end += ", although a new one would not"
+		}
 		r.hasRescued = r.hasRescued || (r.isWell(s.manifest) && len(r.records(s.manifest, sim.Killed)) > 0)
 	}
 	r.endStory = r.Story(r.begin)

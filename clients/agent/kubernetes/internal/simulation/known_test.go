@@ -26,27 +26,32 @@ type rules []rule
 // first line that explains a violation gives it its name, so narrow conditions stand before wide ones.
 var knownFailures = []knownFailure{
 	// A pod that starts too small is not raised.
-	{"rollout-undo", rules{killedAgain}, func(e evidence) bool { return e.service.wasRolledBack && e.lagsBehind() && !e.wasResized() }},
+	{"rollout-undo", rules{killedAgain, reportsApplied, reportsWell}, func(e evidence) bool { return e.lagsBehind() && e.comesFromARollback() }},
 	{"crash-before-the-note", rules{killedAgain, dependsOnState, reportsApplied, reportsWell}, func(e evidence) bool {
-		return e.hasTold("crashed") && (!e.hasNote() || e.lagsBehind())
+		return e.hasTold("crashed") && (!e.hasNote() || e.lagsBehind() || slices.ContainsFunc(e.pods(e.service.manifest), e.hasStaleCgroup))
 	}},
-	{"commit-too-small-for-a-deployment", rules{killedAgain}, func(e evidence) bool { return e.service.name == webDeployment && e.lagsBehind() }},
-	{"commit-too-small-for-a-statefulset", rules{killedAgain, reportsApplied, reportsWell}, evidence.lagsBehind},
+	{"commit-too-small-for-a-deployment", rules{killedAgain, reportsApplied, reportsWell}, func(e evidence) bool {
+		return e.service.name == webDeployment && e.lagsBehind() && !e.comesFromARollback()
+	}},
+	{"commit-too-small-for-a-statefulset", rules{killedAgain, reportsApplied, reportsWell}, func(e evidence) bool {
+		return e.service.name != webDeployment && e.lagsBehind()
+	}},
 	{scenario: "commit-of-cpu-after-a-rescue"},
 	{scenario: "stripped-limit"},
-	{scenario: "drain-of-the-agents-node"},
+	{"drain-of-the-agents-node", rules{dependsOnState}, func(e evidence) bool { return e.hasTold("the webhook does not answer") }},
 
 	// A replica that cannot grow in place stays down.
 	{"swap-node", rules{killedAgain, keepsWriting}, func(e evidence) bool { return e.hasToldLately("with swap is not supported") }},
 	{"limit-alone-under-a-quota", rules{killedAgain}, func(e evidence) bool { return e.fleet.quota > 0 && e.pod.Status.QOSClass == corev1.PodQOSBurstable }},
+	{"quota-kept-for-a-replica-on-a-full-node", rules{killedAgain}, func(e evidence) bool { return e.fleet.quota > 0 && len(e.pods(e.service.manifest)) > 1 }},
 	{scenario: "database-outgrows-its-node"},
 	{scenario: "consolidated-without-disruption"},
 	{scenario: "throttled-beside-a-node-with-room"},
 	{scenario: "throttled-under-an-autoscaler"},
 
 	// The repair of a resize that did not take.
-	{"repair-of-a-raise-that-fills-the-node", rules{killedAgain}, func(e evidence) bool { return e.hasStaleCgroup() && e.hasTold("cannot decrease memory limits") }},
-	{"repair-after-many-in-vain", rules{killedAgain}, func(e evidence) bool { return e.hasStaleCgroup() && e.hasTold("runs for 0s") }},
+	{"repair-of-a-raise-that-fills-the-node", rules{killedAgain}, func(e evidence) bool { return e.hasStaleCgroup(e.pod) && e.hasTold("cannot decrease memory limits") }},
+	{"repair-after-many-in-vain", rules{killedAgain}, func(e evidence) bool { return e.hasStaleCgroup(e.pod) && e.hasTold("runs for 0s") }},
 	{scenario: "raise-too-small-on-a-fixed-kubelet"},
 	{scenario: "status-of-a-raise-that-took"},
 
@@ -56,6 +61,9 @@ var knownFailures = []knownFailure{
 	{"policy-and-a-request-that-is-cut", rules{keepsPodOut, keepsWriting}, func(e evidence) bool { return e.hasToldLately("as new pods were refused") }},
 	{"hold-and-a-size-that-never-ran", rules{keepsPodOut}, func(e evidence) bool { return e.service.isHeld }},
 	{"hold-and-restart-during-a-move", rules{losesNode}, func(e evidence) bool { return e.service.isHeld && e.hasTold("restarts") }},
+	{"commit-during-a-move", rules{keepsPodOut, losesNode, reportsWell}, func(e evidence) bool {
+		return e.hasToldLately("removed the note of its size") && !e.hasNodes(e.service.manifest)
+	}},
 	{"boost-on-a-full-node", rules{keepsPodOut}, func(e evidence) bool { return e.service.boosts }},
 	{"scale-out-beyond-the-burst-of-events", rules{takesMemoryInUse}, func(e evidence) bool { return e.hasToldLately("took back") || e.hasToldLately("restored") }},
 
@@ -89,7 +97,7 @@ var knownFailures = []knownFailure{
 	{"status-after-a-restart", rules{reportsWell}, func(e evidence) bool { return e.hasTold("restarts") }},
 
 	// CPU that is only lent.
-	{scenario: "boost-that-a-kubelet-keeps"},
+	{"boost-that-a-kubelet-keeps", rules{unnamedGap}, func(e evidence) bool { return e.Kubelet.PinsCPUs && e.service.boosts }},
 	{scenario: "surge-beside-a-pod-that-needs-a-gpu"},
 }
 
@@ -105,20 +113,22 @@ func explain(r *trial, v violation) string {
 		}
 	}
 	switch v.rule {
-	case unnamedGap, keepsWriting, reportsApplied, reportsWell:
-		return r.findEarlierFault()
-	case dependsOnState:
-		return cmp.Or(r.findEarlierFault(), r.plain.findEarlierFault())
+	case unnamedGap, reportsApplied, reportsWell:
+		return r.findEarlierFault(v.service)
+	case keepsWriting:
+		return r.findEarlierFault(r.services...)
+	case dependsOnState: // The services share their nodes, so a fault of one changes the end of another.
+		return cmp.Or(r.findEarlierFault(r.services...), r.plain.findEarlierFault(r.plain.services...))
 	default:
 		return ""
 	}
 }
 
-// findEarlierFault returns the first known failure that has left a pod down or missing, or "". What the agent then writes and reports
-// proves nothing more.
-func (r *trial) findEarlierFault() string {
+// findEarlierFault returns the first known failure that has left a pod of some services down or missing, or "". What the agent then
+// writes and reports proves nothing more.
+func (r *trial) findEarlierFault(services ...*service) string {
 	for _, v := range r.violations {
-		if v.explanation != "" && v.rule != keepsOurSize {
+		if v.explanation != "" && v.rule != keepsOurSize && slices.Contains(services, v.service) {
 			return v.explanation
 		}
 	}
@@ -164,11 +174,13 @@ func (e evidence) hasNote() bool {
 	return e.stored(e.service).GetAnnotations()[kube.NotePrefix+sim.TemplateOf(e.service.manifest).Spec.Containers[0].Name] != ""
 }
 
-func (e evidence) wasResized() bool { return e.pod.Generation > 1 }
+// comesFromARollback reports whether the service was rolled back, and the pod still has the size with which it was created.
+func (e evidence) comesFromARollback() bool { return e.service.wasRolledBack && e.pod.Generation <= 1 }
 
-func (e evidence) hasStaleCgroup() bool {
+// hasStaleCgroup reports whether a pod was killed below the limit in its spec.
+func (e evidence) hasStaleCgroup(pod *corev1.Pod) bool {
 	return slices.ContainsFunc(e.records(e.service.manifest, sim.Killed), func(kill sim.Record) bool {
-		return kill.Pod.UID == e.pod.UID && kill.Limit < sizeOf(&kill.Pod.Spec).MemoryLimit
+		return kill.Pod.UID == pod.UID && kill.Limit < sizeOf(&kill.Pod.Spec).MemoryLimit
 	})
 }
 

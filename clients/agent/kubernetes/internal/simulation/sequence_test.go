@@ -37,7 +37,11 @@ type sequence struct {
 
 func drawSequence(seed uint64) sequence {
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
-	return sequence{fleet: drawFleet(d), events: drawEvents(d), optsOut: d.oneIn(2), restartSeed: d.Uint64()}
+	s := sequence{fleet: drawFleet(d), events: drawEvents(d), optsOut: d.oneIn(2), restartSeed: d.Uint64()}
+	if s.fleet.services[0].name == webDeployment && d.oneIn(2) { // People answer an incident with a rollback.
+		s.events = append(s.events, event{wait: time.Minute, happen: drawRollback(d)})
+	}
+	return s
 }
 
 // trial is one play of a sequence.
@@ -167,6 +171,9 @@ func TestGuarantees(t *testing.T) {
 	testenv.Slow(t)
 	notExcused, err := regexp.Compile(cmp.Or(*failsFor, "^$"))
 	require.NoError(t, err)
+	isNamed := func(known knownFailure) bool { return known.when != nil && notExcused.MatchString(known.scenario) }
+	require.True(t, *failsFor == "" || slices.ContainsFunc(knownFailures, isNamed), "-fail-for matches no known failure that a sequence can meet")
+	require.Less(t, *firstSeed, *firstSeed+*sequences, "-seed and -sequences select no sequence")
 	isFatal := func(v violation) bool { return v.explanation == "" || notExcused.MatchString(v.explanation) }
 	var summary summary
 	for seed := *firstSeed; seed < *firstSeed+*sequences; seed++ {

@@ -18,6 +18,7 @@ import (
 
 // The agent runs a program for a service that was killed, unless it is paused, and the server hears what became of it.
 func TestAgentRunsAProgram(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	server := startServer(t)
 	server.Kill("prod/users")

@@ -53,6 +53,7 @@ func TestBacktestOfAFile(t *testing.T) {
 }
 
 func TestBacktestOfClickHouse(t *testing.T) {
+	testenv.Slow(t)
 	address := clickhousetest.Migrated(t)
 	db := address.Connect(t)
 	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{

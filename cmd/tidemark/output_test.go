@@ -106,6 +106,7 @@ func TestJSONAndYAMLKeepTextButHideNothing(t *testing.T) {
 }
 
 func TestCommandsGiveHints(t *testing.T) {
+	testenv.Slow(t)
 	fake := startServer(t)
 	for _, test := range []struct {
 		command, prints string

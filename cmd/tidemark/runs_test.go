@@ -77,6 +77,7 @@ func TestSavingsAreShown(t *testing.T) {
 }
 
 func TestSchedulesAreFollowed(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	startServer(t)
 	file := filepath.Join(t.TempDir(), "schedules.yaml")

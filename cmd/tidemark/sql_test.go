@@ -30,6 +30,7 @@ func stdoutOf(t *testing.T, args ...string) string {
 }
 
 func TestSQLPrintsEveryTypeSafely(t *testing.T) {
+	testenv.Slow(t)
 	useClickHouse(t, clickhousetest.Start(t))
 	for _, test := range []struct{ value, table, csv, json string }{
 		{`map('a/b', [1, NULL])`, `{'a/b':[1,NULL]}`, `"{'a/b':[1,NULL]}"`, `{"a/b":[1,null]}`},

@@ -39,6 +39,7 @@ func TestPollIsDueOnlyAfterAChangeOfItsTableOrInDoubt(t *testing.T) {
 }
 
 func TestRecentSignalsShowEachAtOnceAndUntilItIsOld(t *testing.T) {
+	testenv.Slow(t)
 	db, ctx := newTables(t), t.Context()
 	recent := db.RecentSignals()
 	for i, service := range []string{"a/1", "b/2", "c/3"} {

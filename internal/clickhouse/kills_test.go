@@ -63,6 +63,7 @@ func TestSignalsAtDifferentLimitsStayApart(t *testing.T) {
 }
 
 func TestMemoryPressureCallsForAnEvaluation(t *testing.T) {
+	testenv.Slow(t)
 	for _, metric := range []string{model.MetricMemoryNearLimit, model.MetricMemoryEviction} {
 		db := newTables(t)
 		require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{{Service: "a/b", Metric: metric, Time: time.Now(), Value: 1}}))

@@ -137,6 +137,7 @@ func TestInsertsAreNotAsynchronous(t *testing.T) {
 }
 
 func TestRepeatedInsertsAreKept(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	for _, memory := range []int64{4, 2, 4} {
 		require.NoError(t, db.sql.Exec(t.Context(), fmt.Sprintf("INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas) VALUES ('a/b', 1000, %d, 1)", memory<<30)))
@@ -157,6 +158,7 @@ func TestRepeatedInsertsAreKept(t *testing.T) {
 }
 
 func TestSamplesThatBecomeVisibleLateBecomeUsage(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	require.NoError(t, db.sql.Exec(t.Context(), "SYSTEM STOP VIEW missed_usage_view"))
 	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{{Service: "a/other", Metric: model.MetricCPU, Time: time.Now(), Value: 1}}))
@@ -178,6 +180,7 @@ func TestSamplesThatBecomeVisibleLateBecomeUsage(t *testing.T) {
 }
 
 func TestAFinishedDayBecomesOnePart(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	const table = "service_recommendation_history"
 	require.NoError(t, db.sql.Exec(t.Context(), "ALTER TABLE "+table+" MODIFY SETTING min_age_to_force_merge_seconds = 1"))

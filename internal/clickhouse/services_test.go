@@ -20,6 +20,7 @@ func gib(cpuMillis, gib, replicas int64) size.Size {
 }
 
 func TestServicesAreFollowed(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	now := time.Now()
 	save := func(service string, s size.Size, at time.Time) {

@@ -326,6 +326,7 @@ func TestOnlyTheNewestCrashesOfEverNewReplicasAreKept(t *testing.T) {
 }
 
 func TestServerStartsWhileItsProjectionIsTooSlow(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: gib(100, 2, 1)}}))
 	db.address.Addr = startProxy(t, backend{addr: db.address.Addr, queries: map[string]string{" ORDER BY service -- rows": " AND sleep(3) = 0 -- rows"}}).addr

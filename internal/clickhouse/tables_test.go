@@ -82,6 +82,7 @@ func TestViewsManualAndConsoleAgreeWithTheMetrics(t *testing.T) {
 
 // The tests of both sources check that they send only model.Metrics.
 func TestAllMetricsButSignalsShareInserts(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	db := newTables(t)
 	require.NoError(t, db.sql.Exec(t.Context(), "SYSTEM STOP MERGES prometheus_metrics"))

@@ -101,6 +101,7 @@ func TestUsageOfOddSamples(t *testing.T) {
 }
 
 func TestServicesOfAnyNameAreReadByTheIndex(t *testing.T) {
+	testenv.Slow(t)
 	tables := newTables(t)
 	require.NoError(t, tables.sql.Exec(t.Context(), `INSERT INTO service_usage (service, slot, cpu_replicas, cpu_millis)
 		SELECT concat('a/', toString(number)), toStartOfTenMinutes(now()), 1, 5 FROM numbers(50000)`))

@@ -35,8 +35,9 @@ only_matching  = -run '^($(subst $() ,|,$(call tests_matching,$1,$2)))$$'
 run_on = $(if $1,$2 $1 $(ARGS),true)
 
 # The tests of these packages run a whole server on real tables, which takes about two seconds for each. The three exceptions have many
-# quick tests too, and mark the others with testenv.Slow.
-STACK_PACKAGES = $(filter-out ./cmd/tidemark ./internal/clickhouse ./sources/prometheus $(KUBE_PACKAGES),$(call packages,testenv.stacktest))
+# quick tests too, and mark the others with testenv.Slow. The agent's simulation runs a whole server as well.
+STACK_PACKAGES = $(filter-out ./cmd/tidemark ./internal/clickhouse ./sources/prometheus $(KUBE_PACKAGES),$(call packages,testenv.stacktest)) \
+  $(filter %/simulation,$(OTHER_PACKAGES))
 
 # The packages that need Kubernetes or a whole server take long to link and have few quick tests, so they are left out unless PKG names them.
 QUICK_PACKAGES = $(if $(filter ./...,$(PKG)),$(filter-out $(STACK_PACKAGES),$(OTHER_PACKAGES)),$(call packages,.))

@@ -3,6 +3,7 @@ package leader_test
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -31,14 +32,18 @@ func stand(t *testing.T, cluster *kubetest.Cluster, lease, name string) *candida
 	require.NoError(t, err)
 	ctx, stop := context.WithCancel(context.Background())
 	c := &candidate{Elector: elector, leads: make(chan struct{}), stop: stop, ended: make(chan error, 1)}
-	go func() {
+	var running sync.WaitGroup
+	running.Go(func() {
 		c.ended <- elector.Run(ctx, func(ctx context.Context) error {
 			close(c.leads)
 			<-ctx.Done()
 			return nil
 		})
-	}()
-	t.Cleanup(stop)
+	})
+	t.Cleanup(func() {
+		stop()
+		running.Wait() // It still tries to give the lease back, which must not outlive the last test.
+	})
 	return c
 }
 

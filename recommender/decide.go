@@ -41,6 +41,8 @@ type Decision struct {
 	PartialLimits size.Limits
 	// SizesReplicas says that the policy decides the number of replicas, also if that stays as it is.
 	SizesReplicas bool
+	// KilledMemoryBytes is the highest capacity at which a replica was OOM-killed, of the kills that count. It is 0 without any.
+	KilledMemoryBytes int64
 
 	// Floors are those in force, by resource and the highest first.
 	Floors []Floor
@@ -162,6 +164,7 @@ func (s *stages) conclude(f *facts) Decision {
 	d.expireAtNextPlan(f.policy, f.history)
 	d.SizesReplicas, d.StartupBoost = f.sizesReplicas(), f.startupBoost()
 	d.NeedsRestart = d.needsRestart()
+	d.KilledMemoryBytes = f.history.killedMemory()
 	d.Reasons = append(d.Reasons, d.remarks...)
 	return d.Decision
 }

@@ -83,6 +83,16 @@ func (h *History) worstSignal() (worst Signal) {
 	return worst
 }
 
+// killedMemory returns the highest capacity at which a replica was killed, or 0.
+func (h *History) killedMemory() (highest int64) {
+	for _, signal := range h.Signals {
+		if signal.Kill {
+			highest = max(highest, h.MemoryAt(signal))
+		}
+	}
+	return highest
+}
+
 // afterRescue returns a floor at the memory that a service has just got. Its usage does not show yet what would be enough.
 func (f *facts) afterRescue(cause Reason, end time.Time) Floor {
 	return Floor{Resource: size.Memory, Amount: f.history.Current.MemoryBytes, Cause: cause, End: end, notable: true}

@@ -28,6 +28,13 @@ var (
 		recommender.DisruptionRolling: tidemarkv1.Disruption_DISRUPTION_ROLLING,
 		recommender.DisruptionRestart: tidemarkv1.Disruption_DISRUPTION_RESTART,
 	}
+	modes = map[recommender.Mode]tidemarkv1.Mode{
+		"":                          tidemarkv1.Mode_MODE_ENFORCE,
+		recommender.ModeEnforce:     tidemarkv1.Mode_MODE_ENFORCE,
+		recommender.ModeUpOnly:      tidemarkv1.Mode_MODE_UP_ONLY,
+		recommender.ModeObserveOnly: tidemarkv1.Mode_MODE_OBSERVE_ONLY,
+		recommender.ModeOff:         tidemarkv1.Mode_MODE_OFF,
+	}
 	apiTriggers = map[queue.Trigger]tidemarkv1.Trigger{
 		queue.Periodic: tidemarkv1.Trigger_TRIGGER_PERIODIC,
 		queue.Manual:   tidemarkv1.Trigger_TRIGGER_MANUAL,
@@ -46,6 +53,7 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		NeedsRestart: d.NeedsRestart, RecommendedLimits: model.LimitsToAPI(d.RecommendedLimits),
 		Withheld: withheldToAPI(d.Withheld), SizesReplicas: new(d.SizesReplicas), Adjustments: adjustmentsToAPI(d),
 		LastingCpu: model.LastingToAPI(d.Lasting), MeanReplicas: savings.MeanReplicas(&h.History), MovesWhenShort: p.MoveWhenShort,
+		Modes: modesToAPI(p.Modes), KilledMemoryBytes: d.KilledMemoryBytes,
 	}
 	if boost := d.StartupBoost; boost != (recommender.StartupBoost{}) {
 		r.StartupBoost = &tidemarkv1.StartupBoost{Factor: boost.Factor, CpuMillis: int32(boost.CPUMillis), Duration: durationpb.New(boost.Duration)}
@@ -102,6 +110,15 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 	}
 	r.State = cmp.Or(states[d.State], r.GetState())
 	return true
+}
+
+// modesToAPI returns nil if CPU and memory are both enforced, which keeps most stored recommendations smaller.
+func modesToAPI(m recommender.Modes) *tidemarkv1.Modes {
+	cpu, memory := modes[m.CPU], modes[m.Memory]
+	if cpu == tidemarkv1.Mode_MODE_ENFORCE && memory == tidemarkv1.Mode_MODE_ENFORCE {
+		return nil
+	}
+	return &tidemarkv1.Modes{Cpu: cpu, Memory: memory}
 }
 
 func withheldToAPI(withheld [3]bool) (keys []string) {

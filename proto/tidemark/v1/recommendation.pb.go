@@ -23,6 +23,66 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Mode is a policy's `mode` for one resource.
+type Mode int32
+
+const (
+	Mode_MODE_UNSPECIFIED Mode = 0
+	// The resource is raised and lowered.
+	Mode_MODE_ENFORCE Mode = 1
+	// It is only raised.
+	Mode_MODE_UP_ONLY Mode = 2
+	// Changes are recommended, but never become a target.
+	Mode_MODE_OBSERVE_ONLY Mode = 3
+	// It is not sized, and new replicas should get what their manifest says.
+	Mode_MODE_OFF Mode = 4
+)
+
+// Enum value maps for Mode.
+var (
+	Mode_name = map[int32]string{
+		0: "MODE_UNSPECIFIED",
+		1: "MODE_ENFORCE",
+		2: "MODE_UP_ONLY",
+		3: "MODE_OBSERVE_ONLY",
+		4: "MODE_OFF",
+	}
+	Mode_value = map[string]int32{
+		"MODE_UNSPECIFIED":  0,
+		"MODE_ENFORCE":      1,
+		"MODE_UP_ONLY":      2,
+		"MODE_OBSERVE_ONLY": 3,
+		"MODE_OFF":          4,
+	}
+)
+
+func (x Mode) Enum() *Mode {
+	p := new(Mode)
+	*p = x
+	return p
+}
+
+func (x Mode) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Mode) Descriptor() protoreflect.EnumDescriptor {
+	return file_tidemark_v1_recommendation_proto_enumTypes[0].Descriptor()
+}
+
+func (Mode) Type() protoreflect.EnumType {
+	return &file_tidemark_v1_recommendation_proto_enumTypes[0]
+}
+
+func (x Mode) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Mode.Descriptor instead.
+func (Mode) EnumDescriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{0}
+}
+
 // RecommendationState is how the latest evaluation ended.
 type RecommendationState int32
 
@@ -75,11 +135,11 @@ func (x RecommendationState) String() string {
 }
 
 func (RecommendationState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tidemark_v1_recommendation_proto_enumTypes[0].Descriptor()
+	return file_tidemark_v1_recommendation_proto_enumTypes[1].Descriptor()
 }
 
 func (RecommendationState) Type() protoreflect.EnumType {
-	return &file_tidemark_v1_recommendation_proto_enumTypes[0]
+	return &file_tidemark_v1_recommendation_proto_enumTypes[1]
 }
 
 func (x RecommendationState) Number() protoreflect.EnumNumber {
@@ -88,7 +148,7 @@ func (x RecommendationState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RecommendationState.Descriptor instead.
 func (RecommendationState) EnumDescriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{0}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{1}
 }
 
 // Disruption is what a change may do to a service. An agent must not do more.
@@ -131,11 +191,11 @@ func (x Disruption) String() string {
 }
 
 func (Disruption) Descriptor() protoreflect.EnumDescriptor {
-	return file_tidemark_v1_recommendation_proto_enumTypes[1].Descriptor()
+	return file_tidemark_v1_recommendation_proto_enumTypes[2].Descriptor()
 }
 
 func (Disruption) Type() protoreflect.EnumType {
-	return &file_tidemark_v1_recommendation_proto_enumTypes[1]
+	return &file_tidemark_v1_recommendation_proto_enumTypes[2]
 }
 
 func (x Disruption) Number() protoreflect.EnumNumber {
@@ -144,7 +204,7 @@ func (x Disruption) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Disruption.Descriptor instead.
 func (Disruption) EnumDescriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{1}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{2}
 }
 
 // Trigger is why a service is evaluated. Signals and people go first.
@@ -188,11 +248,11 @@ func (x Trigger) String() string {
 }
 
 func (Trigger) Descriptor() protoreflect.EnumDescriptor {
-	return file_tidemark_v1_recommendation_proto_enumTypes[2].Descriptor()
+	return file_tidemark_v1_recommendation_proto_enumTypes[3].Descriptor()
 }
 
 func (Trigger) Type() protoreflect.EnumType {
-	return &file_tidemark_v1_recommendation_proto_enumTypes[2]
+	return &file_tidemark_v1_recommendation_proto_enumTypes[3]
 }
 
 func (x Trigger) Number() protoreflect.EnumNumber {
@@ -201,7 +261,7 @@ func (x Trigger) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Trigger.Descriptor instead.
 func (Trigger) EnumDescriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{2}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{3}
 }
 
 // ScalingOutcome is what became of a recommendation.
@@ -248,11 +308,11 @@ func (x ScalingOutcome) String() string {
 }
 
 func (ScalingOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_tidemark_v1_recommendation_proto_enumTypes[3].Descriptor()
+	return file_tidemark_v1_recommendation_proto_enumTypes[4].Descriptor()
 }
 
 func (ScalingOutcome) Type() protoreflect.EnumType {
-	return &file_tidemark_v1_recommendation_proto_enumTypes[3]
+	return &file_tidemark_v1_recommendation_proto_enumTypes[4]
 }
 
 func (x ScalingOutcome) Number() protoreflect.EnumNumber {
@@ -261,7 +321,7 @@ func (x ScalingOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ScalingOutcome.Descriptor instead.
 func (ScalingOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{3}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
 }
 
 // Size is how big a service is or should be. CPU and memory are the requests of each replica. 0 means unknown.
@@ -542,9 +602,15 @@ type Recommendation struct {
 	// The policy asks to move a replica that still runs to another node, if it stays short on its own for ten minutes.
 	MovesWhenShort bool `protobuf:"varint,32,opt,name=moves_when_short,json=movesWhenShort,proto3" json:"moves_when_short,omitempty"`
 	// Present if the policy has minimums for certain hours, or a pin with an end is in force.
-	Planned       *PlannedSizes `protobuf:"bytes,33,opt,name=planned,proto3" json:"planned,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Planned *PlannedSizes `protobuf:"bytes,33,opt,name=planned,proto3" json:"planned,omitempty"`
+	// The modes in force, with the settings of the service's team. They do not depend on a hold, or on whether anything would change.
+	// Absent if both are MODE_ENFORCE, if the service has not been evaluated, and from releases up to 0.5.0.
+	Modes *Modes `protobuf:"bytes,34,opt,name=modes,proto3" json:"modes,omitempty"`
+	// The highest memory limit at which a replica was OOM-killed, or its request if it had no known limit. It is set in every mode, and
+	// is 0 if no kill counts. A kill counts for 90 days, unless the policy's `signals` only observe it or a forced pin overrules it.
+	KilledMemoryBytes int64 `protobuf:"varint,35,opt,name=killed_memory_bytes,json=killedMemoryBytes,proto3" json:"killed_memory_bytes,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Recommendation) Reset() {
@@ -808,6 +874,73 @@ func (x *Recommendation) GetPlanned() *PlannedSizes {
 	return nil
 }
 
+func (x *Recommendation) GetModes() *Modes {
+	if x != nil {
+		return x.Modes
+	}
+	return nil
+}
+
+func (x *Recommendation) GetKilledMemoryBytes() int64 {
+	if x != nil {
+		return x.KilledMemoryBytes
+	}
+	return 0
+}
+
+// Modes say what may be done with the CPU and the memory of a service.
+type Modes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cpu           Mode                   `protobuf:"varint,1,opt,name=cpu,proto3,enum=tidemark.v1.Mode" json:"cpu,omitempty"`
+	Memory        Mode                   `protobuf:"varint,2,opt,name=memory,proto3,enum=tidemark.v1.Mode" json:"memory,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Modes) Reset() {
+	*x = Modes{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Modes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Modes) ProtoMessage() {}
+
+func (x *Modes) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Modes.ProtoReflect.Descriptor instead.
+func (*Modes) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Modes) GetCpu() Mode {
+	if x != nil {
+		return x.Cpu
+	}
+	return Mode_MODE_UNSPECIFIED
+}
+
+func (x *Modes) GetMemory() Mode {
+	if x != nil {
+		return x.Memory
+	}
+	return Mode_MODE_UNSPECIFIED
+}
+
 // PlannedSizes are the sizes of a service for what outlasts this minute. They do not depend on the time of day, and they have neither
 // temporary CPU nor a pin that ends.
 type PlannedSizes struct {
@@ -824,7 +957,7 @@ type PlannedSizes struct {
 
 func (x *PlannedSizes) Reset() {
 	*x = PlannedSizes{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -836,7 +969,7 @@ func (x *PlannedSizes) String() string {
 func (*PlannedSizes) ProtoMessage() {}
 
 func (x *PlannedSizes) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -849,7 +982,7 @@ func (x *PlannedSizes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedSizes.ProtoReflect.Descriptor instead.
 func (*PlannedSizes) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PlannedSizes) GetManifest() *Size {
@@ -893,7 +1026,7 @@ type LastingCpu struct {
 
 func (x *LastingCpu) Reset() {
 	*x = LastingCpu{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -905,7 +1038,7 @@ func (x *LastingCpu) String() string {
 func (*LastingCpu) ProtoMessage() {}
 
 func (x *LastingCpu) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -918,7 +1051,7 @@ func (x *LastingCpu) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastingCpu.ProtoReflect.Descriptor instead.
 func (*LastingCpu) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LastingCpu) GetCurrent() *Cpu {
@@ -954,7 +1087,7 @@ type Cpu struct {
 
 func (x *Cpu) Reset() {
 	*x = Cpu{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -966,7 +1099,7 @@ func (x *Cpu) String() string {
 func (*Cpu) ProtoMessage() {}
 
 func (x *Cpu) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -979,7 +1112,7 @@ func (x *Cpu) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cpu.ProtoReflect.Descriptor instead.
 func (*Cpu) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Cpu) GetRequestMillis() int32 {
@@ -1011,7 +1144,7 @@ type StartupBoost struct {
 
 func (x *StartupBoost) Reset() {
 	*x = StartupBoost{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1023,7 +1156,7 @@ func (x *StartupBoost) String() string {
 func (*StartupBoost) ProtoMessage() {}
 
 func (x *StartupBoost) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1036,7 +1169,7 @@ func (x *StartupBoost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartupBoost.ProtoReflect.Descriptor instead.
 func (*StartupBoost) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StartupBoost) GetFactor() float64 {
@@ -1077,7 +1210,7 @@ type Adjustment struct {
 
 func (x *Adjustment) Reset() {
 	*x = Adjustment{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1089,7 +1222,7 @@ func (x *Adjustment) String() string {
 func (*Adjustment) ProtoMessage() {}
 
 func (x *Adjustment) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,7 +1235,7 @@ func (x *Adjustment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adjustment.ProtoReflect.Descriptor instead.
 func (*Adjustment) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Adjustment) GetResource() string {
@@ -1159,7 +1292,7 @@ type Floor struct {
 
 func (x *Floor) Reset() {
 	*x = Floor{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1304,7 @@ func (x *Floor) String() string {
 func (*Floor) ProtoMessage() {}
 
 func (x *Floor) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1317,7 @@ func (x *Floor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Floor.ProtoReflect.Descriptor instead.
 func (*Floor) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Floor) GetResource() string {
@@ -1265,7 +1398,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1277,7 +1410,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1423,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Group) GetName() string {
@@ -1355,7 +1488,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1500,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1513,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Reason) GetCode() string {
@@ -1417,7 +1550,7 @@ type ScalingReport struct {
 
 func (x *ScalingReport) Reset() {
 	*x = ScalingReport{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1562,7 @@ func (x *ScalingReport) String() string {
 func (*ScalingReport) ProtoMessage() {}
 
 func (x *ScalingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1575,7 @@ func (x *ScalingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScalingReport.ProtoReflect.Descriptor instead.
 func (*ScalingReport) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ScalingReport) GetRevision() int64 {
@@ -1516,7 +1649,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1661,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1674,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Step) GetName() string {
@@ -1584,7 +1717,7 @@ type StepLine struct {
 
 func (x *StepLine) Reset() {
 	*x = StepLine{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1729,7 @@ func (x *StepLine) String() string {
 func (*StepLine) ProtoMessage() {}
 
 func (x *StepLine) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1742,7 @@ func (x *StepLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepLine.ProtoReflect.Descriptor instead.
 func (*StepLine) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StepLine) GetText() string {
@@ -1637,7 +1770,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1782,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1795,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{15}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Value) GetName() string {
@@ -1699,7 +1832,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xcf\r\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xa9\x0e\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -1737,11 +1870,16 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\rstartup_boost\x18\x1e \x01(\v2\x19.tidemark.v1.StartupBoostR\fstartupBoost\x12#\n" +
 	"\rmean_replicas\x18\x1f \x01(\x01R\fmeanReplicas\x12(\n" +
 	"\x10moves_when_short\x18  \x01(\bR\x0emovesWhenShort\x123\n" +
-	"\aplanned\x18! \x01(\v2\x19.tidemark.v1.PlannedSizesR\aplanned\x1a9\n" +
+	"\aplanned\x18! \x01(\v2\x19.tidemark.v1.PlannedSizesR\aplanned\x12(\n" +
+	"\x05modes\x18\" \x01(\v2\x12.tidemark.v1.ModesR\x05modes\x12.\n" +
+	"\x13killed_memory_bytes\x18# \x01(\x03R\x11killedMemoryBytes\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +
-	"\x0f_sizes_replicas\"\xef\x01\n" +
+	"\x0f_sizes_replicas\"W\n" +
+	"\x05Modes\x12#\n" +
+	"\x03cpu\x18\x01 \x01(\x0e2\x11.tidemark.v1.ModeR\x03cpu\x12)\n" +
+	"\x06memory\x18\x02 \x01(\x0e2\x11.tidemark.v1.ModeR\x06memory\"\xef\x01\n" +
 	"\fPlannedSizes\x12-\n" +
 	"\bmanifest\x18\x01 \x01(\v2\x11.tidemark.v1.SizeR\bmanifest\x12<\n" +
 	"\x0fmanifest_limits\x18\x02 \x01(\v2\x13.tidemark.v1.LimitsR\x0emanifestLimits\x124\n" +
@@ -1810,7 +1948,13 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x06amount\x18\x02 \x01(\x03R\x06amount\"1\n" +
 	"\x05Value\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value*\xfe\x01\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value*e\n" +
+	"\x04Mode\x12\x14\n" +
+	"\x10MODE_UNSPECIFIED\x10\x00\x12\x10\n" +
+	"\fMODE_ENFORCE\x10\x01\x12\x10\n" +
+	"\fMODE_UP_ONLY\x10\x02\x12\x15\n" +
+	"\x11MODE_OBSERVE_ONLY\x10\x03\x12\f\n" +
+	"\bMODE_OFF\x10\x04*\xfe\x01\n" +
 	"\x13RecommendationState\x12$\n" +
 	" RECOMMENDATION_STATE_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cRECOMMENDATION_STATE_PENDING\x10\x01\x12\x1b\n" +
@@ -1850,82 +1994,87 @@ func file_tidemark_v1_recommendation_proto_rawDescGZIP() []byte {
 	return file_tidemark_v1_recommendation_proto_rawDescData
 }
 
-var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_tidemark_v1_recommendation_proto_goTypes = []any{
-	(RecommendationState)(0),      // 0: tidemark.v1.RecommendationState
-	(Disruption)(0),               // 1: tidemark.v1.Disruption
-	(Trigger)(0),                  // 2: tidemark.v1.Trigger
-	(ScalingOutcome)(0),           // 3: tidemark.v1.ScalingOutcome
-	(*Size)(nil),                  // 4: tidemark.v1.Size
-	(*Limits)(nil),                // 5: tidemark.v1.Limits
-	(*Workload)(nil),              // 6: tidemark.v1.Workload
-	(*Recommendation)(nil),        // 7: tidemark.v1.Recommendation
-	(*PlannedSizes)(nil),          // 8: tidemark.v1.PlannedSizes
-	(*LastingCpu)(nil),            // 9: tidemark.v1.LastingCpu
-	(*Cpu)(nil),                   // 10: tidemark.v1.Cpu
-	(*StartupBoost)(nil),          // 11: tidemark.v1.StartupBoost
-	(*Adjustment)(nil),            // 12: tidemark.v1.Adjustment
-	(*Floor)(nil),                 // 13: tidemark.v1.Floor
-	(*Group)(nil),                 // 14: tidemark.v1.Group
-	(*Reason)(nil),                // 15: tidemark.v1.Reason
-	(*ScalingReport)(nil),         // 16: tidemark.v1.ScalingReport
-	(*Step)(nil),                  // 17: tidemark.v1.Step
-	(*StepLine)(nil),              // 18: tidemark.v1.StepLine
-	(*Value)(nil),                 // 19: tidemark.v1.Value
-	nil,                           // 20: tidemark.v1.Recommendation.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
+	(Mode)(0),                     // 0: tidemark.v1.Mode
+	(RecommendationState)(0),      // 1: tidemark.v1.RecommendationState
+	(Disruption)(0),               // 2: tidemark.v1.Disruption
+	(Trigger)(0),                  // 3: tidemark.v1.Trigger
+	(ScalingOutcome)(0),           // 4: tidemark.v1.ScalingOutcome
+	(*Size)(nil),                  // 5: tidemark.v1.Size
+	(*Limits)(nil),                // 6: tidemark.v1.Limits
+	(*Workload)(nil),              // 7: tidemark.v1.Workload
+	(*Recommendation)(nil),        // 8: tidemark.v1.Recommendation
+	(*Modes)(nil),                 // 9: tidemark.v1.Modes
+	(*PlannedSizes)(nil),          // 10: tidemark.v1.PlannedSizes
+	(*LastingCpu)(nil),            // 11: tidemark.v1.LastingCpu
+	(*Cpu)(nil),                   // 12: tidemark.v1.Cpu
+	(*StartupBoost)(nil),          // 13: tidemark.v1.StartupBoost
+	(*Adjustment)(nil),            // 14: tidemark.v1.Adjustment
+	(*Floor)(nil),                 // 15: tidemark.v1.Floor
+	(*Group)(nil),                 // 16: tidemark.v1.Group
+	(*Reason)(nil),                // 17: tidemark.v1.Reason
+	(*ScalingReport)(nil),         // 18: tidemark.v1.ScalingReport
+	(*Step)(nil),                  // 19: tidemark.v1.Step
+	(*StepLine)(nil),              // 20: tidemark.v1.StepLine
+	(*Value)(nil),                 // 21: tidemark.v1.Value
+	nil,                           // 22: tidemark.v1.Recommendation.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
 }
 var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
-	4,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
-	4,  // 1: tidemark.v1.Recommendation.need:type_name -> tidemark.v1.Size
-	4,  // 2: tidemark.v1.Recommendation.recommended:type_name -> tidemark.v1.Size
-	4,  // 3: tidemark.v1.Recommendation.target:type_name -> tidemark.v1.Size
-	0,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
-	15, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
-	1,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
-	20, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
-	2,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
-	21, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
-	21, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
-	16, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
-	6,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
-	5,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
-	5,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
-	21, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
-	5,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	14, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
-	4,  // 18: tidemark.v1.Recommendation.provisional:type_name -> tidemark.v1.Size
-	4,  // 19: tidemark.v1.Recommendation.partial:type_name -> tidemark.v1.Size
-	5,  // 20: tidemark.v1.Recommendation.partial_limits:type_name -> tidemark.v1.Limits
-	12, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
-	9,  // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
-	11, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
-	8,  // 24: tidemark.v1.Recommendation.planned:type_name -> tidemark.v1.PlannedSizes
-	4,  // 25: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
-	5,  // 26: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
-	4,  // 27: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
-	4,  // 28: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
-	10, // 29: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
-	10, // 30: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
-	10, // 31: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
-	22, // 32: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
-	15, // 33: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
-	21, // 34: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
-	4,  // 35: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	4,  // 36: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	4,  // 37: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	21, // 38: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	3,  // 39: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	21, // 40: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	19, // 41: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	18, // 42: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	5,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
+	5,  // 1: tidemark.v1.Recommendation.need:type_name -> tidemark.v1.Size
+	5,  // 2: tidemark.v1.Recommendation.recommended:type_name -> tidemark.v1.Size
+	5,  // 3: tidemark.v1.Recommendation.target:type_name -> tidemark.v1.Size
+	1,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
+	17, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
+	2,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
+	22, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
+	3,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
+	23, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
+	23, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
+	18, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
+	7,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
+	6,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
+	6,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
+	23, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
+	6,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
+	16, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
+	5,  // 18: tidemark.v1.Recommendation.provisional:type_name -> tidemark.v1.Size
+	5,  // 19: tidemark.v1.Recommendation.partial:type_name -> tidemark.v1.Size
+	6,  // 20: tidemark.v1.Recommendation.partial_limits:type_name -> tidemark.v1.Limits
+	14, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
+	11, // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	13, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
+	10, // 24: tidemark.v1.Recommendation.planned:type_name -> tidemark.v1.PlannedSizes
+	9,  // 25: tidemark.v1.Recommendation.modes:type_name -> tidemark.v1.Modes
+	0,  // 26: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
+	0,  // 27: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
+	5,  // 28: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
+	6,  // 29: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
+	5,  // 30: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
+	5,  // 31: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
+	12, // 32: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
+	12, // 33: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
+	12, // 34: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
+	24, // 35: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
+	17, // 36: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
+	23, // 37: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
+	5,  // 38: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	5,  // 39: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	5,  // 40: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	23, // 41: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	4,  // 42: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	23, // 43: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	21, // 44: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	20, // 45: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -1939,8 +2088,8 @@ func file_tidemark_v1_recommendation_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_proto_rawDesc), len(file_tidemark_v1_recommendation_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   17,
+			NumEnums:      5,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

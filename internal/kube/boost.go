@@ -3,6 +3,7 @@ package kube
 import (
 	"bytes"
 	"encoding/json"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -10,7 +11,21 @@ import (
 // BoostPrefix and the name of a container form the annotation of a pod that holds the container's Boost.
 const BoostPrefix = "boost.tidemark.dev/"
 
+// BoostKeptAnnotation is on a pod whose kubelet has refused to change the CPU of a boost. Its value is the time, in RFC 3339, before
+// which the agent does not ask again. It is about the whole pod, as a kubelet accepts all of a pod's resizes or none. No container
+// can have a dot in its name.
+const BoostKeptAnnotation = BoostPrefix + "kept.until"
+
+// BoostKeptUntil returns the time in a pod's BoostKeptAnnotation, and whether there is a well-formed one.
+func BoostKeptUntil(annotations map[string]string) (time.Time, bool) {
+	until, err := time.Parse(time.RFC3339, annotations[BoostKeptAnnotation])
+	return until, err == nil
+}
+
 // Boost records the CPU that the webhook has given a container for its start, in millicores. It is no part of the service's size.
+//
+// The webhook writes the annotation. The agent removes it once the kubelet has granted other CPU, or adds BoostKeptAnnotation if
+// the kubelet refuses that.
 type Boost struct {
 	// Request and Limit are what the container would have had without the boost. A limit of 0 is none.
 	Request int64 `json:"request"`
@@ -41,13 +56,17 @@ func (b *Boost) IsIn(r Resources) bool {
 	return b != nil && r.CPURequest == b.BoostedRequest && r.CPULimit == b.BoostedLimit
 }
 
-// ActiveBoost returns the boost in the spec of a pod's container, or nil. The annotation outlasts the boost, and a surge may bring
-// the same amounts again, so a boost is over once anybody has resized the container's CPU.
+// ActiveBoost returns the boost in the spec of a pod's container, or nil.
 func ActiveBoost(pod *corev1.Pod, container *corev1.Container) *Boost {
 	boost := ReadBoost(pod.Annotations, container.Name)
 	if boost == nil || !boost.IsIn(ResourcesOf(&container.Resources)) {
 		return nil
 	}
+	if _, isKept := BoostKeptUntil(pod.Annotations); isKept {
+		return boost
+	}
+	// An agent of 0.5.0, or one that may not patch pods, records neither the end of a boost nor a refusal. A surge may have brought
+	// the same amounts again, so such a boost counts as over once anybody has resized the container's CPU.
 	for _, entry := range pod.ManagedFields {
 		if entry.Subresource != "resize" || entry.FieldsV1 == nil {
 			continue

@@ -43,6 +43,7 @@ const (
 	claims           = "volumes"
 	failingInits     = "failures of init containers"
 	startingPods     = "starting pods"
+	keptBoosts       = "pods that keep a boost"
 	sizedByVPA       = "pods that VPA has sized"
 	annotatedObjects = "annotations"
 	pinningNodes     = "pods on nodes that pin cores"
@@ -92,6 +93,7 @@ func (f *fleet) queries() map[string]string {
 		duplicates:       duplicatesQuery(f.scrape),
 		startingPods:     startingPodsQuery(f.scrape),
 		sizedByVPA:       "max by ($pod) (" + current(`kube_pod_annotations{annotation_vpa_updates=~".*memory request.*"}`) + ")",
+		keptBoosts:       keptBoostsQuery(f.scrape),
 		annotatedObjects: annotationsQuery(f.scrape),
 		pinningNodes:     fmt.Sprintf("max by ($pod) (%s and on (cluster, node) %s > 0)", current("kube_pod_info"), inWindow("kubelet_cpu_manager_pinning_requests_total")),
 		deploymentOwners: "max by (cluster, namespace, deployment, owner_name) (" + declared("kube_deployment_owner") + ")",
@@ -196,6 +198,7 @@ type pod struct {
 	listed              bool      // kube_pod_container_info names its containers
 	wasRaised           bool      // its CPU, in place; known only while it starts
 	containers          map[string]*kube.Container
+	boosted             []string         // the containers whose kubelet keeps their startup boost
 	inits               []kube.Container // those that run once
 	facts               kube.PodFacts
 	earlier             map[string][]kube.Container // of the pods that had its name before, by their UID; known only in history
@@ -253,6 +256,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	f.addFacts(answers)
 	f.addAnnotations(answers[annotatedObjects], p.Metadata)
 	f.markBoosts(answers[startingPods], p.catalog.getPresent())
+	f.hideKeptBoosts(answers[keptBoosts])
 	f.merged = f.findMergedClusters(answers[duplicates])
 	if err := p.countPods(ctx, f); err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 	prommodel "github.com/prometheus/common/model"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -40,6 +41,27 @@ func (f *fleet) markBoosts(starting prommodel.Matrix, before *fleet) {
 		}
 		for _, c := range p.containers {
 			c.MayBeBoosted = !p.wasRaised
+		}
+	})
+}
+
+// keptBoostsQuery returns all annotations of the few pods that have kube.BoostKeptAnnotation. It leaves out a pod whose name another
+// has taken since.
+func keptBoostsQuery(scrape scrapeInterval) string {
+	kept := `kube_pod_annotations{annotation_boost_tidemark_dev_kept_until!=""}`
+	return fmt.Sprintf("%s or (last_over_time(%s[$window]) unless on ($pod) %s)", scrape.current(kept), kept, scrape.current("kube_pod_owner"))
+}
+
+// hideKeptBoosts gives each container whose kubelet keeps its startup boost the CPU that it would have without that.
+func (f *fleet) hideKeptBoosts(kept prommodel.Matrix) {
+	f.eachPod(kept, func(p *pod, series *prommodel.SampleStream) {
+		exported := annotationsIn(series.Metric)
+		for name, c := range p.containers {
+			key := kube.BoostPrefix + name
+			if boost := kube.ReadBoost(map[string]string{key: exported[labelname.ViaPrometheus(key)]}, name); boost.IsIn(c.Resources) {
+				c.CPURequest, c.CPULimit = boost.Request, boost.Limit
+				p.boosted = append(p.boosted, name)
+			}
 		}
 	})
 }
@@ -90,6 +112,9 @@ func (r *surgeReader) follow(f *fleet) {
 		p := f.pods[id.pod]
 		if s.yielded || s.workload.RunsJobs() || p == nil || !p.live || p.containers[id.name] == nil {
 			continue
+		}
+		if slices.Contains(p.boosted, id.name) {
+			continue // Its usage would look like a shortage at the size without the boost.
 		}
 		c := p.containers[id.name]
 		if c.MayBeBoosted && c.HasMoreCPU(recommender.CPU{RequestMillis: s.Size.CPUMillis, LimitMillis: s.Limits.CPUMillis}) {

@@ -297,6 +297,9 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 func (k *Controller) describe(s *plan.Snapshot) {
 	s.Cgroups, s.Shares = k.cgroups.Stale(s.Pods, time.Now()), k.sharer.shares.Load()
 	s.Agent.Started, s.Agent.Pause = k.status()
+	if n := k.namespace(s.Workload.Namespace); n != nil {
+		s.Agent.MayPatchPods = n.mayPatchPods.Load()
+	}
 	if k.admission != nil {
 		s.Agent.Webhook = plan.WebhookStarting
 	}

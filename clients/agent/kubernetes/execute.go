@@ -78,7 +78,9 @@ func (a *Actuator) record(ctx context.Context, w *pods.Workload, reason plan.Eve
 		return
 	}
 	a.Logger.InfoContext(ctx, "changed a workload", "workload", w.String(), "change", message)
-	a.createEvent(ctx, w, reason, message)
+	if reason != plan.RecordedBoost {
+		a.createEvent(ctx, w, reason, message)
+	}
 }
 
 // warnings are the reasons of the Events whose type is Warning.
@@ -116,6 +118,8 @@ func (s *step) write(ctx context.Context, write plan.Write) error {
 		return s.resizePod(ctx, write)
 	case plan.EvictPod:
 		return s.evictPod(ctx, write)
+	case plan.AnnotatePod:
+		return s.annotatePod(ctx, write)
 	case plan.SetNote:
 		return s.setNote(ctx, write.Note)
 	case plan.SetTemplate:
@@ -163,6 +167,23 @@ func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
 		if container.Name == write.Container && !pods.SizeOf(container.Resources).Has(pods.SizeOf(write.Resources)) {
 			return refuse("the pod %s did not get the requested size: a webhook changed it", pod.Name)
 		}
+	}
+	return nil
+}
+
+// annotatePod counts every failure as a rejection, so that the step goes on. Other webhooks see this write and not a resize, and one
+// that is down must not hold up a rescue.
+func (s *step) annotatePod(ctx context.Context, write plan.AnnotatePod) error {
+	pod := write.Pod
+	patch, err := json.Marshal(object{"metadata": object{"uid": pod.UID, "annotations": object{write.Name: write.Value}}})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
+	defer cancel()
+	if _, err := s.actuator.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.MergePatchType, patch, s.options(noteManager)); err != nil {
+		s.actuator.Logger.WarnContext(ctx, "cannot annotate a pod", "workload", s.Workload.String(), "pod", pod.Name, "error", err)
+		return refuse("annotate the pod %s: %w", pod.Name, err)
 	}
 	return nil
 }

@@ -37,6 +37,9 @@ func (r right) String() string {
 	return r.verb + " " + r.resource
 }
 
+// patchPods is the right to record on a pod what has become of its startup boost.
+var patchPods = right{"patch", "", "pods"}
+
 // rights returns the permissions that the agent checks.
 func (k *Controller) rights() []right {
 	rights := podKind.rights()
@@ -44,6 +47,7 @@ func (k *Controller) rights() []right {
 		rights = append(rights, builtInKinds[kind].rights()...)
 	}
 	rights = append(rights, []right{
+		patchPods,
 		{"patch", "", "pods/resize"},
 		{"create", "", "pods/eviction"},
 		{"list", "", "limitranges"},
@@ -106,6 +110,8 @@ type namespace struct {
 	setStarted func()
 	caches     atomic.Pointer[caches] // nil until they are synced
 	admitted   atomic.Int64           // when the webhook was last called for it, in Unix seconds
+
+	mayPatchPods atomic.Bool
 }
 
 // follow makes sure that a namespace is watched.
@@ -197,6 +203,7 @@ func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, 
 	serve := sync.OnceFunc(func() { running.Go(func() { c.serve(ctx, n) }) })
 	for ctx.Err() == nil {
 		missing = k.findMissing(ctx, n.name, missing, n.setStarted)
+		n.mayPatchPods.Store(!slices.Contains(missing, patchPods))
 		if c == nil {
 			c = k.startCaches(ctx, &running, n.name, missing)
 		}

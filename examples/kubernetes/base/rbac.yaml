@@ -21,10 +21,10 @@ rules:
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [get]
-  # Resizes pods in place.
+  # Resizes pods in place, and records on a pod whether it still has its startup boost.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [list, watch]
+    verbs: [list, watch, patch]
   - apiGroups: [""]
     resources: [pods/resize]
     verbs: [patch]

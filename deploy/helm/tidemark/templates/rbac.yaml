@@ -35,6 +35,8 @@
 - {apiGroups: [batch], resources: [jobs], verbs: [get]}
 - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
 - {apiGroups: [""], resources: [pods/resize], verbs: [patch]}
+# Records on a pod whether it still has its startup boost.
+- {apiGroups: [""], resources: [pods], verbs: [patch]}
 # Replaces a pod that is down because a resize did not take, or because its node is full.
 - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
 # Records what it does, and sees when a cluster autoscaler adds a node for a pod.

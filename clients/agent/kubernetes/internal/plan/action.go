@@ -44,6 +44,7 @@ const (
 	TookBackResize  Event = "TookBackResize"
 	SizedNewPod     Event = "SizedNewPod"
 	EndedBoost      Event = "EndedBoost"
+	RecordedBoost   Event = "RecordedBoost" // It changes no size, so it is only logged.
 	GaveWay         Event = "GaveWay"
 	Moved           Event = "Moved"
 	NodeFull        Event = "NodeFull" // of Action.Notice
@@ -143,6 +144,13 @@ type EvictPod struct {
 	NeedsWebhook bool // the API server must be known to call the webhook, or the successor would have the wrong size
 }
 
+// AnnotatePod sets an annotation of a pod. A nil value removes it.
+type AnnotatePod struct {
+	Pod   *corev1.Pod
+	Name  string
+	Value *string
+}
+
 // SetNote replaces the note of the container. A nil note removes it.
 type SetNote struct{ Note *kube.Note }
 
@@ -182,6 +190,9 @@ func (w ResizePod) ID() string {
 
 // ID implements Write.
 func (w EvictPod) ID() string { return "evict " + w.Pod.Name }
+
+// ID implements Write.
+func (w AnnotatePod) ID() string { return "annotate " + w.Name }
 
 // ID implements Write.
 func (SetNote) ID() string { return "note" }

@@ -100,6 +100,11 @@ func (p *planner) endBoost() *Action {
 		if pod.Boost == nil {
 			return nil
 		}
+		if pod.IsBoostKept {
+			until, _ := kube.BoostKeptUntil(pod.Annotations)
+			p.revisitAfter(until.Sub(p.now))
+			return nil
+		}
 		end, why := pod.boostEnd()
 		switch {
 		case pod.FindsNoRoom():
@@ -115,4 +120,50 @@ func (p *planner) endBoost() *Action {
 		reason := fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change)
 		return write(EndedBoost, NextStepDelay, reason, pod.resizeCPU(pod.Size[pods.CPU]))
 	})
+}
+
+// recordBoosts writes on the next pod what its kubelet has made of a resize of its boost. It has to come before the rule that withdraws
+// a refused resize, after which nothing else would tell the boost from a size. A rejection is no obstacle to any size.
+func (p *planner) recordBoosts() *Action {
+	for _, pod := range p.pods {
+		if action := pod.recordBoost(p.now); action != nil && action.Rejection(p.Rejections) == nil {
+			return action
+		}
+	}
+	return nil
+}
+
+func (r *replica) recordBoost(now time.Time) *Action {
+	boost := kube.ReadBoost(r.Annotations, r.Container.Name)
+	if boost == nil || r.ContainerStatus.Resources == nil {
+		return nil
+	}
+	boosted := pods.Amount{Request: boost.BoostedRequest, Limit: boost.BoostedLimit}
+	switch {
+	case r.CPU == boosted: // Nobody asks for other CPU.
+		return nil
+	case r.GrantedCPU() != boosted:
+		removal := AnnotatePod{Pod: r.Pod, Name: kube.BoostPrefix + r.Container.Name}
+		return write(RecordedBoost, NextStepDelay, "recorded that the startup boost of the pod "+r.Name+" is over", removal)
+	case r.Obstacle() == nil: // The kubelet has not answered yet.
+		return nil
+	}
+	delay := r.boostRetryDelay()
+	if until, isRecorded := kube.BoostKeptUntil(r.Annotations); isRecorded && (delay == 0 || until.After(now)) {
+		return nil
+	}
+	mark := AnnotatePod{Pod: r.Pod, Name: kube.BoostKeptAnnotation, Value: new(now.Add(delay).UTC().Format(time.RFC3339))}
+	return write(RecordedBoost, NextStepDelay, "recorded that the pod "+r.Name+" still has its startup boost", mark)
+}
+
+// boostRetryDelay returns how long to leave the CPU of a boosted pod alone after its kubelet has not made a resize.
+func (r *replica) boostRetryDelay() time.Duration {
+	switch {
+	case !r.IsBlocked(), !r.IsSeen(), r.Obstacle().Reason != corev1.PodReasonInfeasible: // Nothing says that the boost cannot end.
+		return 0
+	case r.CPU.Exceeds(r.GrantedCPU()), r.Size[pods.Memory] != r.Granted[pods.Memory]: // The refusal may be about those.
+		return retryFullNode
+	default:
+		return retryFixedCPU
+	}
 }

@@ -123,6 +123,44 @@ func TestBoostIsNoPartOfAnotherChange(t *testing.T) {
 	}
 }
 
+func TestBoostThatHasEndedIsRemovedFromThePodIfTheAgentMay(t *testing.T) {
+	for _, mayPatch := range []bool{true, false} {
+		db := serviceWith(t, half)
+		db.agent.MayPatchPods = mayPatch
+		db.startBoosted(threefold)
+		db.finishStart()
+		db.run(time.Minute)
+		require.Equal(t, mayPatch, kube.ReadBoost(db.pod(0).Annotations, container) == nil)
+		db.surge(half, cpu{1500, 1500})
+		db.run(time.Minute)
+		db.requireCPU(cpu{1500, 1500})
+	}
+}
+
+func TestBoostThatAKubeletKeepsIsNoSizeAndIsLeftAlone(t *testing.T) {
+	for name, change := range map[string]func(*service){
+		"a scale-down":      func(db *service) { db.recommend(300, 1024, rolling) },
+		"a raise within it": func(db *service) { db.recommend(700, 1024, rolling) },
+		"a raise beyond it": func(db *service) { db.recommend(1700, 1024, rolling) },
+		"a surge":           func(db *service) { db.surge(half, cpu{1700, 1700}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := serviceWith(t, half, withReplicas(1), refusing(corev1.PodReasonInfeasible))
+			db.startBoosted(threefold)
+			db.finishStart()
+			db.run(time.Minute)
+			require.EqualValues(t, 500, plan.SmallestSize(db.snapshot(plan.Watching)).GetCpuMillis())
+			generation := db.pod(0).Generation
+			change(db)
+			db.run(5 * time.Minute)
+			require.Equal(t, plan.Refuse, db.last.Outcome)
+			require.Contains(t, db.last.Reason, "the node of the pod db-0")
+			require.Equal(t, generation, db.pod(0).Generation, "the kubelet is not asked again")
+			require.Equal(t, half, db.nextCPU())
+		})
+	}
+}
+
 func TestBoostThatAKubeletKeepsIsNotGivenAgain(t *testing.T) {
 	db := serviceWith(t, half, refusing(corev1.PodReasonInfeasible))
 	db.startBoosted(threefold)

@@ -75,7 +75,7 @@ func newDriver(t testingT) *driver {
 	start := time.Date(2026, 1, 5, 12, 0, 0, 0, time.UTC)
 	d := &driver{
 		Cluster: simcluster.New(start), t: t, cgroups: pods.NewCgroups(), next: plan.Next, share: room.Share, boost: plan.Boost,
-		neighbourOf: map[types.UID]*room.Neighbour{}, agent: plan.Agent{Started: start.Add(-time.Hour), Webhook: plan.WebhookRegistered},
+		neighbourOf: map[types.UID]*room.Neighbour{}, agent: plan.Agent{Started: start.Add(-time.Hour), Webhook: plan.WebhookRegistered, MayPatchPods: true},
 	}
 	d.Kubelet.HasCgroupFix = true
 	d.Webhooks = []simcluster.Webhook{{Mutate: d.admit}}

@@ -121,7 +121,7 @@ func (p *planner) sizeNewPod() *Action {
 		}
 		want := pod.Size.Overlaid(pods.SizeOf(p.note.Size))
 		size, obstacle := p.fitPod(pod, want)
-		if pod.Boost != nil && !size[pods.CPU].Exceeds(pod.CPU) {
+		if pod.IsBoostKept || (pod.Boost != nil && !size[pods.CPU].Exceeds(pod.CPU)) {
 			size[pods.CPU] = pod.Size[pods.CPU]
 		}
 		if why := pod.RestartReason(size); why != "" {

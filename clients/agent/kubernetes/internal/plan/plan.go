@@ -79,6 +79,7 @@ type Agent struct {
 	Webhook        Webhook
 	ForceConflicts bool
 	DryRun         bool
+	MayPatchPods   bool      // in the namespace of the workload
 	LargestNode    pods.Size // what a cluster autoscaler can add, as requests; empty if it is not stated
 }
 
@@ -186,6 +187,7 @@ func Next(s *Snapshot, now time.Time) Action {
 		applies bool
 		decide  func() *Action
 	}{
+		{awake && !s.Agent.DryRun && s.Agent.MayPatchPods, p.recordBoosts},
 		{awake && !s.Agent.DryRun, p.endBoost},
 		{s.Mode == Applying, p.checkVerticalAutoscaler},
 		{s.Mode == Applying && !awake, p.noteNextPods},
@@ -301,7 +303,7 @@ func (p *planner) mayWrite(action *Action) bool {
 		return false
 	}
 	switch action.Event {
-	case EndedBoost: // It needs no server.
+	case EndedBoost, RecordedBoost: // They need no server.
 		return true
 	case Restored, GaveWay: // Nor do these, but a new agent first waits to hear of holds.
 		return p.Recommendation != nil || !p.isStarting()

@@ -48,6 +48,9 @@ func (p *planner) loanOf(pod *replica) (wants pods.Amount, ok bool) {
 	if pods.RestartsFor(pod.Container, pods.CPU) {
 		return pods.Amount{}, false // Reclaiming the CPU would restart the container.
 	}
+	if pod.IsBoostKept {
+		return pods.Amount{}, false // Others must not count on CPU that the kubelet does not take back.
+	}
 	wants = pod.CPU
 	if p.history.lacksTemporaryCPU && p.temporary.isWanted {
 		wants = wants.AtLeast(wants.MovedTo(p.temporary.target))

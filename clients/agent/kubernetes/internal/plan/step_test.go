@@ -198,6 +198,10 @@ func (s *service) write(write plan.Write) error {
 		return err
 	case plan.EvictPod:
 		return s.Evict(byAgent, write.Pod)
+	case plan.AnnotatePod:
+		patch := s.marshal(map[string]any{"metadata": map[string]any{"annotations": map[string]any{write.Name: write.Value}}})
+		_, err := s.Patch(byAgent, write.Pod, types.MergePatchType, patch)
+		return err
 	case plan.SetNote:
 		return s.setNote(write.Note)
 	case plan.SetTemplate:

@@ -50,6 +50,8 @@ func (p *planner) hideExtraCPU(r *tidemarkv1.Recommendation) {
 	for _, pod := range p.pods {
 		if pod.Boost != nil {
 			pod.SetLastingCPU(pods.Amount{Request: pod.Boost.Request, Limit: pod.Boost.Limit})
+			until, _ := kube.BoostKeptUntil(pod.Annotations)
+			pod.IsBoostKept = until.After(p.now)
 			continue
 		}
 		if lasting := pod.CPU.MovedTo(t.lasting); p.hasTemporaryCPU(pod, lasting) {
@@ -124,7 +126,8 @@ func (p *planner) chooseCPU(pod *replica, want pods.Amount) pods.Amount {
 	switch {
 	case !pod.HasExtraCPU && p.temporary.isWanted: // A scale-down stops at what the surge needs.
 		return want.AtLeast(pod.CPU.AtMost(p.temporary.target))
-	case !pod.HasExtraCPU || want.Exceeds(pod.CPU):
+	case !pod.HasExtraCPU:
+	case want.Exceeds(pod.CPU) && !pod.IsBoostKept:
 	case pod.Boost == nil: // The change is covered by what the pod has, and only has to be noted.
 		pod.SetLastingCPU(want)
 	case want != pod.Size[pods.CPU]:
@@ -135,6 +138,9 @@ func (p *planner) chooseCPU(pod *replica, want pods.Amount) pods.Amount {
 }
 
 func (p *planner) awaitStart(pod *replica) *Action {
+	if pod.IsBoostKept {
+		return constrain("kubelet", "the node of the pod %s does not resize its CPU, so it keeps its startup boost until it is replaced", pod.Name)
+	}
 	return wait(p.pollSince(p.Recommendation.GetEvaluateTime().AsTime()), "the pod %s gets its CPU once it has started", pod.Name)
 }
 

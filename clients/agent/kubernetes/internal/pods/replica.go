@@ -31,6 +31,7 @@ type Replica struct {
 	CPU         Amount      // in its spec
 	HasExtraCPU bool        // a part of that is temporary or a boost, and is left out of the sizes above
 	Boost       *kube.Boost // nil unless it still has one
+	IsBoostKept bool        // its kubelet has refused to change that CPU, and is not asked again yet
 
 	// These say when the agent, and when anybody else, last resized the container in place. A time is zero if nothing of such a resize
 	// is left.

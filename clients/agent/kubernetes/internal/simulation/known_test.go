@@ -97,7 +97,6 @@ var knownFailures = []knownFailure{
 	{"status-after-a-restart", rules{reportsWell}, func(e evidence) bool { return e.hasTold("restarts") }},
 
 	// CPU that is only lent.
-	{"boost-that-a-kubelet-keeps", rules{unnamedGap}, func(e evidence) bool { return e.Kubelet.PinsCPUs && e.service.boosts }},
 	{scenario: "surge-beside-a-pod-that-needs-a-gpu"},
 }
 

@@ -23,7 +23,7 @@ import (
 
 const (
 	fieldManager = kube.AgentFieldManager
-	// noteManager writes notes. It differs from fieldManager, whose times say when templates and replicas were changed.
+	// noteManager writes notes. It differs from fieldManager, whose times say when an agent up to 0.5.0 changed templates and replicas.
 	noteManager = "tidemark-agent-notes"
 	// eventTimeout is short, as the next step for the workload waits meanwhile, and that may be a rescue.
 	eventTimeout = 2 * time.Second
@@ -217,7 +217,7 @@ func (s *step) evict(ctx context.Context, pod *corev1.Pod, dryRun []string) erro
 
 func (s *step) setTemplate(ctx context.Context, write plan.SetTemplate) error {
 	w, options := s.Workload, s.options(fieldManager)
-	options.Force = &s.actuator.ForceConflicts
+	options.Force = new(s.actuator.ForceConflicts || w.TemplateResources(s.Container).IsHandedOver())
 	metadata := object{"name": w.Name, "namespace": w.Namespace, "uid": w.UID}
 	if write.Annotations != nil {
 		metadata["annotations"] = write.Annotations
@@ -225,7 +225,7 @@ func (s *step) setTemplate(ctx context.Context, write plan.SetTemplate) error {
 	err := s.patchWorkload(ctx, types.ApplyPatchType,
 		object{"apiVersion": w.APIVersion, "kind": w.Kind, "metadata": metadata, "spec": object{"template": write.Template}}, options)
 	if apierrors.HasStatusCause(err, metav1.CauseTypeFieldManagerConflict) {
-		return refuse("%w: remove the resources from its manifest, or start the agent with --force-conflicts", err)
+		return refuse("%w: change the resources in its manifest, or hand them over with the annotation `%s: resources`", err, pods.HandOverAnnotation)
 	}
 	return err
 }

@@ -45,8 +45,8 @@ type Actuator struct {
 	// Container is resized where there are several and the pod template does not say which is the service, by the annotation
 	// kubectl.kubernetes.io/default-container. The container of a recommendation's workload takes precedence.
 	Container string
-	// ForceConflicts changes a template or a number of replicas also where somebody else has set it, such as helm or an
-	// operator.
+	// ForceConflicts changes a template, a custom resource or a number of replicas also where somebody else has set it, such as Helm
+	// or an operator. The annotation tidemark.dev/hand-over does that for the applied fields of one object.
 	ForceConflicts bool
 	// DryRun has the API server check changes without making them.
 	DryRun bool

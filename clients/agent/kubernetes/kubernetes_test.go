@@ -289,7 +289,7 @@ func TestRefusals(t *testing.T) {
 			},
 			before: infeasible, change: force, want: "partition 1",
 		},
-		"made by helm": {before: infeasible, want: "start the agent with --force-conflicts"},
+		"made by helm": {before: infeasible, want: "tidemark.dev/hand-over: resources"},
 		"made by an operator": {
 			set: func(s *appsv1.StatefulSet) {
 				s.OwnerReferences = []metav1.OwnerReference{{APIVersion: "db.example/v1", Kind: "Database", Name: "orders", UID: "1", Controller: new(true)}}

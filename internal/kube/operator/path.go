@@ -1,11 +1,14 @@
 package operator
 
 import (
+	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // The variables that a path may select list items by.
@@ -59,6 +62,68 @@ func (p Path) String() string {
 		}
 	}
 	return strings.TrimPrefix(text.String(), ".")
+}
+
+// Child returns the path that goes on through some keys of maps.
+func (p Path) Child(keys ...string) Path {
+	p = slices.Clone(p)
+	for _, key := range keys {
+		p = append(p, step{key: key})
+	}
+	return p
+}
+
+// Item returns the path to the item of a list that has a value under a key.
+func (p Path) Item(key, value string) Path { return append(slices.Clone(p), step{key, value}) }
+
+// UpToList returns the path to the first list that the path leads through, or all of it if there is none.
+func (p Path) UpToList() Path {
+	if i := slices.IndexFunc(p, func(s step) bool { return s.value != "" }); i >= 0 {
+		return p[:i]
+	}
+	return p
+}
+
+// IsSetIn reports whether an object has a value at the path.
+func (p Path) IsSetIn(object map[string]any) bool {
+	value, _, _ := p.find(object)
+	return value != nil
+}
+
+// IsManagedBy reports whether a field manager owns the value at the path, or the whole of a list that the path leads through.
+func (p Path) IsManagedBy(entry metav1.ManagedFieldsEntry) bool {
+	var fields map[string]any
+	if entry.FieldsV1 == nil || json.Unmarshal(entry.FieldsV1.GetRawBytes(), &fields) != nil {
+		return false
+	}
+	return p.isIn(fields)
+}
+
+// isIn reports whether the path is in a set of fields in the format FieldsV1.
+func (p Path) isIn(fields map[string]any) bool {
+	if len(p) == 0 {
+		return true
+	}
+	next, rest := p[0], p[1:]
+	if next.value == "" {
+		child, ok := fields["f:"+next.key].(map[string]any)
+		return ok && rest.isIn(child)
+	}
+	if len(fields) == 0 {
+		return true // The list is atomic, as those of custom resources are by default.
+	}
+	for name, value := range fields {
+		var keys map[string]any
+		if err := json.Unmarshal([]byte(strings.TrimPrefix(name, "k:")), &keys); err != nil {
+			continue // It is ".", the list itself.
+		}
+		// If the schema tells items apart by another key than the path does, any item may be the one.
+		mayMatch := keys[next.key] == nil || textAt(keys, next.key) == next.value
+		if item, ok := value.(map[string]any); ok && mayMatch && rest.isIn(item) {
+			return true
+		}
+	}
+	return false
 }
 
 // index returns the first step that uses a variable, or -1.

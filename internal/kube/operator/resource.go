@@ -2,7 +2,6 @@ package operator
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"math"
@@ -12,7 +11,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -181,22 +179,8 @@ func (f *Field) Setting() string {
 	return f.setting.path[len(f.setting.path)-1].key
 }
 
-// IsManagedBy reports whether a manager owns the field, any part of it, or a list that has it.
-func (f *Field) IsManagedBy(entry metav1.ManagedFieldsEntry) bool {
-	var fields map[string]any
-	if entry.FieldsV1 == nil || json.Unmarshal(entry.FieldsV1.GetRawBytes(), &fields) != nil {
-		return false
-	}
-	for _, step := range f.Path {
-		if step.value != "" {
-			return true
-		}
-		if fields, _ = fields["f:"+step.key].(map[string]any); fields == nil {
-			return false
-		}
-	}
-	return true
-}
+// SettingPath returns the path of that setting, or nil.
+func (f *Field) SettingPath() Path { return f.setting.path }
 
 // Count returns the number in the field. It is 1 if there is none, as for the replicas of a Deployment.
 func (f *Field) Count() (int32, error) {

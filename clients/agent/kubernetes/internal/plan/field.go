@@ -113,6 +113,9 @@ func (p *planner) chooseRoute() {
 	}
 	if obstacle := p.checkFieldRoute(f); obstacle != nil || p.isRescue() || p.followsLoad() {
 		p.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
+		if _, err := pods.HandedOver(f.Object); err != nil && !p.isRescue() {
+			p.remainder = refuse("%s stays: %v", f, err) // Its owner wants something else, and has to learn why that does not happen.
+		}
 		return
 	}
 	has := p.fieldSize(f)
@@ -135,16 +138,16 @@ func (p *planner) chooseRoute() {
 	}
 }
 
-// gitOpsManagers are the field managers of Argo CD and Flux.
-var gitOpsManagers = []string{"argocd-controller", "argocd-application-controller", "kustomize-controller", "helm-controller"}
-
-// checkFieldRoute refuses if the operator must not replace the pods, or if a GitOps tool owns the field. Its next sync would have
-// them replaced once more.
+// checkFieldRoute refuses if the operator must not replace the pods, or if a deployer has applied the field or that of a follower.
 func (p *planner) checkFieldRoute(f *field) *Action {
-	for _, entry := range f.Object.GetManagedFields() {
-		if slices.Contains(gitOpsManagers, entry.Manager) && !p.Agent.ForceConflicts && f.IsManagedBy(entry) {
-			return refuse("%s owns %s: set the size in Git, or have it ignore the field and start the agent with --force-conflicts", entry.Manager, f)
+	obstacle := p.checkTake(pods.ResourcesIn(f.Field))
+	for _, container := range p.followerNames() {
+		if other := p.Workload.Operated.SizeFields[container]; other != nil {
+			obstacle = cmp.Or(obstacle, p.checkTake(pods.ResourcesIn(other)))
 		}
+	}
+	if obstacle != nil {
+		return obstacle
 	}
 	return p.checkReplaced(p)
 }

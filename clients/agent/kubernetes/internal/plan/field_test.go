@@ -30,7 +30,7 @@ func TestFieldFollowsARescueOnlyWhereAnOrdinaryChangeWouldChangeIt(t *testing.T)
 		change func(*service)
 	}{
 		"no switchover": {func(c *setup) { c.switchover = false }, func(*service) {}},
-		"Flux":          {createdBy("kustomize-controller"), func(*service) {}},
+		"Flux":          {appliedBy("kustomize-controller"), func(*service) {}},
 		"no restarts":   {nil, func(db *service) { db.recommendation.Disruption = none }},
 		"observe-only":  {nil, func(db *service) { db.recommendation.Reasons = reasons(reason.ObserveOnly) }},
 		"a hold":        {nil, (*service).hold},
@@ -117,7 +117,7 @@ func TestFieldChangesOnlyIfTheOperatorMayReplaceThePods(t *testing.T) {
 		"a single instance":             {withReplicas(1), nil, 1024, 2048},
 		"an outage that is allowed":     {func(c *setup) { c.switchover = false }, steps(allowing(restart)), 2048, 2048},
 		"a pod that is protected":       {annotated("karpenter.sh/do-not-disrupt", "true"), nil, 1024, 2048},
-		"GitOps that is overruled":      {createdBy("argocd-controller"), steps(forcingConflicts), 2048, 2048},
+		"GitOps that is overruled":      {appliedBy("argocd-controller"), steps(forcingConflicts), 2048, 2048},
 		"GitOps that owns a label":      {nil, steps(labelledByArgoCD), 2048, 2048},
 		"an owner":                      {nil, steps(ownResource), 1024, 1024},
 		"an owner that is overruled":    {nil, steps(ownResource, forcingConflicts), 2048, 2048},

@@ -22,6 +22,14 @@ func (p *planner) checkController() *Action {
 		owner.Kind, owner.Name, HowToEnable(owner.Kind))
 }
 
+// checkTake refuses if a field belongs to a deployer, such as Helm.
+func (p *planner) checkTake(field pods.SpecField) *Action {
+	if err := field.CheckTake(p.Agent.ForceConflicts); err != nil {
+		return refuse("%v", err)
+	}
+	return nil
+}
+
 // HowToEnable tells how the agent can resize the pods of a kind of custom resource.
 func HowToEnable(kind string) string {
 	if builtIn := operator.BuiltInFor(kind); builtIn != nil {

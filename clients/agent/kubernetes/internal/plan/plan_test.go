@@ -75,7 +75,7 @@ func TestDecisions(t *testing.T) {
 		"a derived setting is a floor":     {ofKind(mongo), lower, []int64{1024, 1024, 1024}, 1024, "derives wiredTigerCacheSizeGB", 0},
 		"a primary is not deleted":         {ofKind(postgres), raise, []int64{2048, 2048, 2048}, 2048, "", 0},
 		"a primary may be switched over":   {underPostgres, raise, []int64{2048, 2048, 2048}, 2048, "", 3},
-		"a field that Argo CD owns stays":  {all(underPostgres, createdBy("argocd-controller")), raise, []int64{2048, 2048, 2048}, 2048, "", 0},
+		"a field that Argo CD owns stays":  {all(underPostgres, appliedBy("argocd-controller")), raise, []int64{2048, 2048, 2048}, 2048, "", 0},
 		"the operator refuses less memory": {all(underPostgres, func(c *setup) { c.sharedBuffers = 900 }), lower, []int64{1024, 1024, 1024}, 1024, "shared_buffers", 0},
 		"a broker's limit is not lowered in place": {
 			ofKind(kafka), func(db *service) { db.recommend(500, 512, none) },

@@ -99,7 +99,7 @@ func TestRescueThatTakesNewPodsWaitsOnlyWhileAPodIsHealthy(t *testing.T) {
 		"a template, all killed":        {nil, everyReplica, 1},
 		"a field, one pod killed":       {ofKind(kafka), 1, 0},
 		"a field, all killed":           {ofKind(kafka), everyReplica, 1},
-		"a field of GitOps, all killed": {all(ofKind(kafka), createdBy("argocd-controller")), everyReplica, 0},
+		"a field of GitOps, all killed": {all(ofKind(kafka), appliedBy("argocd-controller")), everyReplica, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, withReplicas(2), test.setup)

@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -67,6 +68,7 @@ func (p *planner) rollOut(why string) *Action {
 		}
 	}
 	obstacle := cmp.Or(p.checkTemplateKept(), p.checkScaleDown(), p.checkController(), checkStrategy(w, why), p.checkRestart(need), p.checkRescueOver(need))
+	obstacle = cmp.Or(obstacle, p.checkTake(p.templateResources()))
 	if !w.RollingOut && p.set.CountReady() > 0 { // Otherwise the budgets have nothing to protect.
 		obstacle = cmp.Or(obstacle, p.checkDisruptionBudgets(need))
 	}
@@ -108,12 +110,28 @@ func (p *planner) updateTemplate() *Action {
 		return nil
 	case p.note.IsAhead(): // No pod has run with that size, and it may be withdrawn.
 		return nil
+	case p.checkTake(p.templateResources()) != nil:
+		return nil
+	case p.templateResources().Deployer() != "" && (!p.allows(rolling) || p.Agent.Webhook != NoWebhook):
+		return nil // The size is meant to stay in Git, or new pods get it anyway. The deployer would only see drift.
 	}
 	has, gets := pods.SizeOf(declared.Resources), p.nextSize()
 	if has == gets {
 		return nil
 	}
 	return p.unlessRejected(write(ChangedTemplate, NextStepDelay, "gave the template the size of its pods: "+has.DescribeChange(gets), p.changeTemplate(gets)...))
+}
+
+// templateResources returns what changeTemplate sets.
+func (p *planner) templateResources() pods.SpecField {
+	return p.Workload.TemplateResources(append(p.followerNames(), p.Container)...)
+}
+
+// followerNames returns the init containers whose size changes with that of the container.
+func (p *planner) followerNames() []string {
+	following := p.ownFollowers()
+	maps.DeleteFunc(following, func(_ string, follows [2]bool) bool { return follows == [2]bool{} })
+	return slices.Sorted(maps.Keys(following))
 }
 
 func (p *planner) revision() string { return strconv.FormatInt(p.Recommendation.GetRevision(), 10) }
@@ -137,7 +155,7 @@ func (p *planner) changeTemplate(gets pods.Size) []Write {
 		note.Previous, note.Rollback = p.note.Previous, p.note.Rollback
 	}
 	template := p.setTemplate(gets.ApplyTo(had), p.revision())
-	template.Annotations = map[string]string{sizeAnnotation: sizeText(gets)}
+	template.Annotations = pods.RecordChange(sizeAnnotation, sizeText(gets), p.now)
 	return []Write{template, p.setNote(note)}
 }
 
@@ -155,9 +173,8 @@ func (p *planner) setTemplate(gets corev1.ResourceRequirements, revision string)
 		} else if pods.SameResources(has, container.Resources) && !slices.ContainsFunc(p.Workload.ManagedFields, isOwn) {
 			continue
 		}
-		has.Claims = nil
 		list, _ := pods.ContainerPath(spec, container.Name)
-		lists[list] = append(lists[list], map[string]any{"name": container.Name, "resources": has})
+		lists[list] = append(lists[list], map[string]any{"name": container.Name, "resources": pods.PartToApply(has)})
 	}
 	template := map[string]any{"spec": lists}
 	if revision != "" {

@@ -31,6 +31,13 @@ func (p *planner) chooseReplicas() {
 	if len(p.constraints().Horizontal) > 0 { // It is scale that says why the agent leaves them alone.
 		return
 	}
+	if obstacle := p.checkTakeReplicas(); obstacle != nil && target != w.Replicas {
+		p.replicas, p.remainder = w.Replicas, obstacle
+		if target > w.Replicas {
+			p.keepOnlyRaises() // Smaller pods count on more replicas.
+		}
+		return
+	}
 	deletesVolumes, least, isAllowed := w.DeletesVolumes, int32(1), kube.MayDeleteVolumes(w.Annotations)
 	if resource := w.Resource(); resource != nil {
 		if field, _ := resource.Replicas(w.Operated.WorkloadObject); field != nil {
@@ -48,6 +55,21 @@ func (p *planner) chooseReplicas() {
 	case target > w.Replicas:
 		p.fitReplicas(target)
 	}
+}
+
+// checkTakeReplicas refuses if a deployer has applied the number of replicas. Where handing that over would not help, it is scale
+// that says why.
+func (p *planner) checkTakeReplicas() *Action {
+	w := p.Workload
+	if w.Operated == nil && p.checkController() == nil {
+		return p.checkTake(w.ReplicaCount())
+	}
+	if resource := w.Resource(); resource != nil {
+		if field, fixed := resource.Replicas(w.Operated.WorkloadObject); fixed == "" {
+			return p.checkTake(pods.ReplicaCountIn(field))
+		}
+	}
+	return nil
 }
 
 // fitReplicas adds only replicas that the quotas admit. Smaller pods count on all of them, so without those nothing is lowered.
@@ -101,7 +123,7 @@ func (p *planner) scale() *Action {
 	case w.Operated != nil:
 		return p.scaleWithOperator(replicas, change)
 	}
-	action := write(Scaled, PollInterval, "scaled "+change+" replicas", SetReplicas{replicas, map[string]string{replicasAnnotation: change}})
+	action := write(Scaled, PollInterval, "scaled "+change+" replicas", SetReplicas{replicas, pods.RecordChange(replicasAnnotation, change, p.now)})
 	if w.Annotations[replicasAnnotation] == change {
 		return cmp.Or(checkNotUndone(w, "replicas", replicasAnnotation), action)
 	}

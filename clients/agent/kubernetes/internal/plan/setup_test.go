@@ -296,6 +296,10 @@ func owned(c *setup) { c.owner = "Release" }
 
 func createdBy(manager string) func(*setup) { return func(c *setup) { c.manager = manager } }
 
+func appliedBy(manager string) func(*setup) {
+	return func(c *setup) { c.manager, c.isApplied = manager, true }
+}
+
 func sized(has corev1.ResourceRequirements) func(*setup) { return func(c *setup) { c.resources = has } }
 
 // do makes some changes to a service. A change may be nil.

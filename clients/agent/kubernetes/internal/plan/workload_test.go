@@ -46,6 +46,7 @@ type manifest struct {
 	replicas  int
 	resources corev1.ResourceRequirements
 	manager   string // who creates it
+	isApplied bool   // by a server-side apply
 	owner     string // the kind of its controller, if it has one
 
 	init        *corev1.ResourceRequirements // of the init container "prepare"
@@ -161,7 +162,11 @@ const everyReplica = -1
 
 func (d *driver) addWorkload(namespace, name string, m manifest) *workload {
 	w := &workload{driver: d, manifest: m, namespace: namespace, name: name, needs: map[int]int64{}}
-	require.NoError(d.t, d.Create(simcluster.Writer{Manager: m.manager}, m.build(namespace, name)))
+	create := d.Create
+	if m.isApplied {
+		create = d.Apply
+	}
+	require.NoError(d.t, create(simcluster.Writer{Manager: m.manager}, m.build(namespace, name)))
 	if m.isOperated() {
 		complete := func(pod *corev1.Pod) {
 			if w.includes(pod) {

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
@@ -291,18 +290,4 @@ func (w *Workload) CheckOwnership() error {
 	default:
 		return nil
 	}
-}
-
-// LastChanges returns when the agent last changed a field of the spec, which it notes in an annotation, and who else did, and when.
-func (w *Workload) LastChanges(field, annotation string) (own time.Time, other string, others time.Time) {
-	for _, entry := range w.ManagedFields {
-		switch {
-		case entry.Time == nil || entry.Subresource == "status": // which has replicas, too
-		case entry.Manager == kube.AgentFieldManager && Manages(entry, annotation):
-			own = entry.Time.Time
-		case entry.Manager != kube.AgentFieldManager && Manages(entry, field) && entry.Time.After(others):
-			other, others = entry.Manager, entry.Time.Time
-		}
-	}
-	return own, other, others
 }

@@ -157,6 +157,7 @@ func TestLastChangeOfAFieldIsThatOfTheLatestOtherManager(t *testing.T) {
 	at := func(minute int64) *metav1.Time { return new(metav1.Unix(60*minute, 0)) }
 	owning := func(field string) *metav1.FieldsV1 { return metav1.NewFieldsV1(`{"f:` + field + `": {}}`) }
 	w := pods.NewWorkload(newStatefulSet())
+	w.Annotations = map[string]string{"record": "without a time, as release 0.5.0 wrote it"}
 	w.ManagedFields = []metav1.ManagedFieldsEntry{
 		{Manager: kube.AgentFieldManager, Time: at(1), FieldsV1: owning("record")},
 		{Manager: "argocd", Time: at(3), FieldsV1: owning("replicas")},

@@ -209,7 +209,7 @@ var changes = map[string]change{
 	"field-of-an-operator": {
 		policy: defaultPolicy, workload: sim.NewPostgres(shop, "pg", 2, half), replacesPods: true,
 		begin: func(w *world, pg sim.Object) {
-			w.installWithRoom(pg)
+			w.installWithRoom(handingOver(pg, "resources"))
 			w.rescue(pg)
 			w.awaitNote(pg, "origin")
 			w.run(time.Minute)
@@ -222,7 +222,7 @@ var changes = map[string]change{
 		},
 	},
 	"rollout-by-an-operator": {policy: defaultPolicy, workload: sim.NewPostgres(shop, "pg", 3, half), replacesPods: true, finish: expectRescued, begin: func(w *world, pg sim.Object) {
-		w.installWithRoom(pg)
+		w.installWithRoom(handingOver(pg, "resources"))
 		w.rescue(pg)
 		w.await("a pod is replaced", func() bool { return len(w.records(pg, sim.Created)) > 3 })
 	}},

@@ -2,7 +2,11 @@ package simulation
 
 import (
 	"cmp"
+	"strings"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
@@ -14,7 +18,7 @@ var deployerScenarios = map[string]scenario{
 	}},
 	"helm-upgrade-of-a-statefulset": {defaultPolicy, func(w *world) error { return w.expectUpgradeAfterARescue(database(2, half)) }},
 
-	"helm-upgrade-after-more-replicas": {"defaults: {min: {replicas: 3}, mode: {replicas: enforce}}", func(w *world) error {
+	"helm-upgrade-after-more-replicas": {threeReplicas, func(w *world) error {
 		w.addNode(16 * gi)
 		web := deployment("web", 2, half)
 		w.install(helm, web)
@@ -29,6 +33,70 @@ var deployerScenarios = map[string]scenario{
 		return w.expectRescueToSurviveASync()
 	}},
 	"template-in-git": {inPlaceOnly, (*world).expectRescueToSurviveASync},
+	"template-that-the-webhook-makes-needless": {defaultPolicy, func(w *world) error {
+		w.agent.forceConflicts = true
+		return w.expectUpgradeAfterARescue(updatedOnDelete(database(2, half)))
+	}},
+
+	"replicas-that-helm-has-applied": {threeReplicas, func(w *world) error {
+		return w.expectRefusal(deployment("web", 2, half), "helm has applied the replicas of the Deployment web")
+	}},
+	"instances-that-helm-has-applied": {threeReplicas, func(w *world) error {
+		return w.expectRefusal(handingOver(sim.NewPostgres(shop, "pg", 2, half), "resources"), "`tidemark.dev/hand-over: resources,replicas`")
+	}},
+	"rescue-beside-replicas-that-helm-has-applied": {threeReplicas, func(w *world) error {
+		web := deployment("web", 1, half)
+		w.addNode(16 * gi)
+		w.install(helm, web)
+		w.rescue(web)
+		return expectSize(w.replacePod(web), roomy)
+	}},
+	"replicas-that-are-handed-over": {threeReplicas, func(w *world) error {
+		web := handingOver(deployment("web", 2, half), "replicas")
+		w.addNode(16 * gi)
+		w.install(helm, web)
+		return w.expectWithin(time.Minute, "it has three pods", func() bool { return len(w.pods(web)) == 3 })
+	}},
+	"template-that-helm-has-applied": {moreMemory, func(w *world) error {
+		w.Kubelet.HasSwap = true // So the memory can only be changed through the template.
+		return w.expectRefusal(database(2, equalMemory), "helm has applied the resources of the StatefulSet db")
+	}},
+	"template-that-is-handed-over": {moreMemory, func(w *world) error {
+		w.Kubelet.HasSwap = true
+		db := handingOver(database(2, equalMemory), "resources")
+		declared := &sim.TemplateOf(db).Spec.Containers[0].Resources
+		declared.Limits[corev1.ResourceEphemeralStorage] = resource.MustParse("1Gi")
+		w.addNode(16 * gi)
+		w.install(helm, db)
+		err := expectRescued(w, db)
+		// All but the CPU and the memory is still Helm's to change.
+		*declared = corev1.ResourceRequirements{Limits: corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("2Gi")}}
+		return cmp.Or(err, w.commit(helm, db))
+	}},
+	"hand-over-with-a-mistake": {moreMemory, func(w *world) error {
+		return w.expectRefusal(handingOver(sim.NewPostgres(shop, "pg", 2, half), "memory"), `names the unknown field "memory"`)
+	}},
+}
+
+const (
+	threeReplicas = "defaults: {min: {replicas: 3}, mode: {replicas: enforce}}"
+	moreMemory    = "defaults: {min: {memory: 1280Mi}}"
+)
+
+func handingOver(workload sim.Object, fields string) sim.Object {
+	workload.SetAnnotations(map[string]string{"tidemark.dev/hand-over": fields})
+	return workload
+}
+
+// expectRefusal has Helm install a workload. The agent has to refuse its change with some words, and the next upgrade has to succeed.
+func (w *world) expectRefusal(workload sim.Object, words string) error {
+	w.addNode(16 * gi)
+	w.install(helm, workload)
+	err := w.expectWithin(5*time.Minute, "the agent reports: "+words, func() bool {
+		return strings.Contains(w.recommendation(workload).GetScalingReport().GetMessage(), words)
+	})
+	sim.SetImage(workload, "image:2")
+	return cmp.Or(err, w.commit(helm, workload))
 }
 
 // expectUpgradeAfterARescue waits for as long as it takes a rescue to reach the field of a custom resource.

@@ -89,9 +89,6 @@ var knownFailures = []knownFailure{
 
 	// A workload is not given back, or its deployer is in the way.
 	{"turned-off", rules{keepsOurSize}, func(e evidence) bool { return e.stored(e.service).GetAnnotations()[kube.OptOutAnnotation] == "" }},
-	{scenario: "helm-upgrade-after-more-replicas"},
-	{scenario: "helm-upgrade-of-a-custom-resource"},
-	{scenario: "template-in-git-with-force-conflicts"},
 
 	// The status.
 	{"status-after-a-restart", rules{reportsWell}, func(e evidence) bool { return e.hasTold("restarts") }},

@@ -24,7 +24,7 @@ import (
 type agentKubernetesCmd struct {
 	Workload          string            `default:"{tenant}/{name}" placeholder:"NAMESPACE/NAME" help:"StatefulSet or Deployment of a service, if it is not the one that the source reports. {tenant} and {name} are the parts of the service's name."`
 	Container         string            `placeholder:"NAME" help:"Container to resize in pods that have several and no annotation kubectl.kubernetes.io/default-container, unless the source reports one."`
-	ForceConflicts    bool              `help:"Also change templates and replicas that are managed by something else, such as Helm or an operator."`
+	ForceConflicts    bool              `help:"Also change sizes and replicas that Helm, an operator or another tool manages, which can break its next release. For one object, use the annotation tidemark.dev/hand-over."`
 	Operator          []string          `placeholder:"NAME|FILE" help:"Resize the pods of an operator through its custom resource: altinity-clickhouse, argo-rollouts, cloudnative-pg, percona-mongodb, strimzi, tidb, zalando-postgres, or a YAML file that describes another kind."`
 	LargestNode       nodeSize          `placeholder:"CPU,MEMORY" help:"Allocatable CPU and memory of the largest node that a cluster autoscaler can add, such as 16,60Gi. By default the present nodes count as the largest."`
 	DryRun            bool              `help:"Only log changes, after the API server has validated them."`

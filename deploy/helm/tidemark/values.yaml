@@ -166,7 +166,7 @@ agent:
     caBundle: ""
     annotations: {}
   metricsPort: 8435
-  extraArgs: [] # [--force-conflicts, --max-changes-per-minute=10]
+  extraArgs: [] # [--max-changes-per-minute=10]
   resources:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 512Mi}

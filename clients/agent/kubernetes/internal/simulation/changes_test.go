@@ -72,7 +72,10 @@ var changes = map[string]change{
 		policy: defaultPolicy, workload: withInitContainer(updatedOnDelete(database(2, half)), roomy),
 		setUp: func(w *world) { w.agent.forceConflicts = true },
 		begin: func(w *world, db sim.Object) {
-			w.installWithRoom(db)
+			w.addNode(16 * gi)
+			w.setProgram(db, content)
+			w.create(db) // The agent would leave a template that was applied.
+			w.run(time.Minute)
 			w.rescue(db)
 			w.awaitNote(db, "ownInit")
 		},

@@ -65,7 +65,7 @@ var deployerScenarios = map[string]scenario{
 		w.Kubelet.HasSwap = true
 		db := handingOver(database(2, equalMemory), "resources")
 		declared := &sim.TemplateOf(db).Spec.Containers[0].Resources
-		declared.Limits[corev1.ResourceEphemeralStorage] = resource.MustParse("1Gi")
+		declared.Limits[corev1.ResourceEphemeralStorage] = resource.MustParse("0") // The nodes have none.
 		w.addNode(16 * gi)
 		w.install(helm, db)
 		err := expectRescued(w, db)

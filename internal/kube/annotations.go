@@ -9,13 +9,17 @@ import (
 // AgentFieldManager is the name under which the Kubernetes agent writes. Sources use it to tell its changes from those of people.
 const AgentFieldManager = "tidemark-agent"
 
-// OptOutAnnotation on a workload keeps the agent away from it, unless its value is "false".
+// OptOutAnnotation on a workload keeps the agent away from it, unless its value is "false". It also counts as a label.
 const OptOutAnnotation = "tidemark.dev/opt-out"
 
-// OptsOut reports whether the annotations of an object forbid changes.
-func OptsOut(annotations map[string]string) bool {
-	value, ok := annotations[OptOutAnnotation]
-	return ok && value != "false"
+// OptsOut reports whether any of some annotations or labels forbid changes.
+func OptsOut(metadata ...map[string]string) bool {
+	for _, values := range metadata {
+		if value, ok := values[OptOutAnnotation]; ok && value != "false" {
+			return true
+		}
+	}
+	return false
 }
 
 // VPAWorkloadAnnotation on a VerticalPodAutoscaler names the workload as KIND/NAME, where targetRef is a custom resource that owns it.

@@ -17,7 +17,7 @@ type TeamSettings struct {
 
 // otherAnnotations have labelname.OwnPrefix, but say nothing about the policy. Any further one is taken for a misspelled setting.
 var otherAnnotations = []string{
-	"opt-out", "memory-setting", "follow-memory", "delete-volumes", "workload", "service", // People write these.
+	"memory-setting", "follow-memory", "delete-volumes", "workload", "service", // People write these.
 	"copy", "replicas", "revision", "template-size", // The agent writes these.
 }
 
@@ -31,11 +31,15 @@ func TeamSettingsIn(annotations map[string]string) TeamSettings {
 	for key, value := range annotations {
 		name, isOwn := strings.CutPrefix(key, labelname.OwnPrefix)
 		switch {
+		case key == OptOutAnnotation:
+			known = append(known, key)
+		case value != "" && labelname.HasWrongDomain(key):
+			unknown = append(unknown, key)
 		case !isOwn, value == "", slices.Contains(otherAnnotations, name):
 		case slices.Contains(labelname.TeamSettings, name):
-			known = append(known, name)
+			known = append(known, key)
 		default:
-			unknown = append(unknown, name)
+			unknown = append(unknown, key)
 		}
 	}
 	settings := TeamSettings{IsKnown: true}
@@ -44,11 +48,29 @@ func TeamSettingsIn(annotations map[string]string) TeamSettings {
 	}
 	slices.Sort(unknown)
 	settings.Values = map[string]string{}
-	for _, name := range slices.Concat(known, unknown[:min(len(unknown), maxUnknownSettings)]) {
-		settings.Values[name] = model.ValidText(annotations[labelname.OwnPrefix+name], model.MaxNameLength)
+	for _, key := range slices.Concat(known, unknown[:min(len(unknown), maxUnknownSettings)]) {
+		settings.Values[strings.TrimPrefix(key, labelname.OwnPrefix)] = model.ValidText(annotations[key], model.MaxNameLength)
+	}
+	if OptsOut(annotations) { // An empty one counts too, and would get lost as a label.
+		settings.Values[labelname.OptOut] = "true"
 	}
 	return settings
 }
+
+// TeamSettingsOf is TeamSettingsIn for an object whose labels do not become those of a service. It adds an opt-out among those.
+func TeamSettingsOf(annotations, labels map[string]string) TeamSettings {
+	settings := TeamSettingsIn(annotations)
+	if OptsOut(labels) {
+		if settings.Values == nil {
+			settings.Values = map[string]string{}
+		}
+		settings.Values[labelname.OptOut] = "true"
+	}
+	return settings
+}
+
+// OptsOut reports whether the object has opted out.
+func (s TeamSettings) OptsOut() bool { return s.Values[labelname.OptOut] == "true" }
 
 // AddTo adds the settings to the labels of a service.
 func (s TeamSettings) AddTo(labels map[string]string, origin labelname.Origin) {
@@ -78,7 +100,7 @@ func (w *Workload) teamLabels(previous *tidemarkv1.Allocation) map[string]string
 	add(labelname.OnWorkload, w.Team)
 	add(labelname.OnPods, w.PodsTeam())
 	add(labelname.OnNamespace, w.NamespaceTeam)
-	if len(labels) > 0 || hasTeamLabel(w.Labels) {
+	if hasTeamLabel(labels) || hasTeamLabel(w.Labels) {
 		labels[labelname.HasTeamSettings] = "true"
 	}
 	labels[labelname.AnnotationsMissing] = w.AnnotationsMissing

@@ -3,6 +3,8 @@ package labelname
 import (
 	"slices"
 	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 )
 
 // An Origin is a place where a team can write its settings. Its value begins the names of the labels in which they travel.
@@ -46,15 +48,50 @@ var TeamSettings = []string{
 // TeamSettingKinds are the first words of TeamSettings.
 var TeamSettingKinds = []string{"policy", "profile", "mode", "disruption", "min", "max"}
 
-// CutTeamSetting returns the origin and the name of the setting in a label, if it has one. The name may be misspelled.
+// OptOut is the name of the opt-out, without OwnPrefix. It travels like a setting, but no policy has to allow it.
+const OptOut = "opt-out"
+
+// FindOptOut returns where a service has opted out, if it has. Any value but "false" counts. That value cancels only the opt-out of the
+// namespace, as the Kubernetes agent heeds each one that it sees on a workload.
+func FindOptOut(labels map[string]string) (Origin, bool) {
+	isCanceled := false
+	for _, origin := range Origins {
+		switch value, ok := labels[string(origin)+OptOut]; {
+		case !ok:
+		case value == "false":
+			isCanceled = true
+		case origin != OnNamespace || !isCanceled:
+			return origin, true
+		}
+	}
+	return "", false
+}
+
+// HasWrongDomain reports whether the name of an annotation or a label is that of a setting under a misspelling of our domain, such as
+// tidemark.io/min-memory.
+func HasWrongDomain(key string) bool {
+	domain, name, _ := strings.Cut(key, "/")
+	if name != OptOut && !slices.Contains(TeamSettings, name) {
+		return false
+	}
+	if strings.HasPrefix(key, OwnPrefix) {
+		return false
+	}
+	// The agent's own annotations, such as boost.tidemark.dev/CONTAINER, begin with another word.
+	first, _, _ := strings.Cut(strings.ToLower(domain), ".")
+	return yamlfile.Nearest(first, []string{"tidemark", "tidemark-dev"}) != ""
+}
+
+// CutTeamSetting returns the origin and the name of the setting in a label, if it has one. The name may be misspelled, and it has
+// its domain if that is.
 func CutTeamSetting(label string) (origin Origin, name string, ok bool) {
 	own, ok := strings.CutPrefix(label, OwnPrefix)
 	if !ok {
-		return "", "", false
+		return InLabel, label, HasWrongDomain(label)
 	}
 	for _, origin := range []Origin{OnWorkload, OnPods, OnNamespace} {
 		if name, ok := strings.CutPrefix(label, string(origin)); ok {
-			return origin, name, true
+			return origin, name, name != OptOut
 		}
 	}
 	// Sources and people have other labels with our prefix, so only those count that begin or end like a setting.
@@ -65,7 +102,7 @@ func CutTeamSetting(label string) (origin Origin, name string, ok bool) {
 
 // IsDerived reports whether sources compute a label anew for each container, so that it is none of the workload's own.
 func IsDerived(label string) bool {
-	if origin, _, ok := CutTeamSetting(label); ok {
+	if origin, name, ok := CutTeamSetting(label); ok || name == OptOut {
 		return origin != InLabel
 	}
 	return slices.Contains(derived, label)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -125,6 +126,14 @@ func (s *Services) all(w Workload) []*tidemarkv1.Recommendation {
 	}
 	slices.SortFunc(found, func(a, b *tidemarkv1.Recommendation) int { return strings.Compare(a.GetService(), b.GetService()) })
 	return found
+}
+
+// CheckOptOut returns an error if the workload of a recommendation has opted out.
+func CheckOptOut(r *tidemarkv1.Recommendation) error {
+	if _, ok := labelname.FindOptOut(r.GetLabels()); ok {
+		return fmt.Errorf("the workload's %s forbids changes", labelname.OwnPrefix+labelname.OptOut)
+	}
+	return nil
 }
 
 // Wait returns an error that says what a change is waiting for.

@@ -23,13 +23,15 @@ type adaptation struct {
 	policy   *recommender.Policy // shared, if there are no settings
 	settings []*setting
 	setBy    map[string]*setting // by field
+	optOut   *setting            // nil unless one holds the targets
 }
 
 // adapt finds the policy of a service, and applies the settings of its team.
 func (s *Set) adapt(service, container string, labels map[string]string) adaptation {
 	central := s.find(service, container, labels)
 	a := adaptation{set: s, central: central, base: central, policy: &central.policy, settings: s.readSettings(labels)}
-	if len(a.settings) == 0 {
+	a.optOut = findOptOut(labels)
+	if len(a.settings) == 0 && a.optOut == nil {
 		return a
 	}
 	a.policy, a.setBy = new(central.policy), map[string]*setting{}
@@ -38,11 +40,35 @@ func (s *Set) adapt(service, container string, labels map[string]string) adaptat
 	a.apply(a.setProfile, "profile")
 	a.apply(a.setMode, "mode")
 	a.apply(a.setDisruption, "disruption")
+	a.applyOptOut(a.policy)
 	a.policy.Central = new(*a.policy)
 	a.rejectCrossedBounds()
 	a.apply(a.setBound, "min", "max")
 	a.policy.Remarks = teamReasons(a.settings)
 	return a
+}
+
+// findOptOut returns the opt-out that keeps a service from getting targets, or nil. An annotation of the workload itself does not:
+// the agents for Kubernetes heed that themselves, and releases have promised that a user's own agent still gets the targets.
+func findOptOut(labels map[string]string) *setting {
+	origin, ok := labelname.FindOptOut(labels)
+	if !ok || origin == labelname.OnWorkload {
+		return nil
+	}
+	return &setting{TeamSetting{Name: labelname.OwnPrefix + labelname.OptOut, Origin: origin.String()}, origin, labelname.OptOut}
+}
+
+// applyOptOut lets a policy only observe if the service has opted out. The mode off would also keep it out of exports.
+func (a *adaptation) applyOptOut(p *recommender.Policy) {
+	if a.optOut == nil {
+		return
+	}
+	for r, mode := range []*recommender.Mode{size.CPU: &p.Modes.CPU, size.Memory: &p.Modes.Memory, size.Replicas: &p.Modes.Replicas} {
+		if *mode != recommender.ModeOff {
+			*mode = recommender.ModeObserveOnly
+			p.ModeMessages[r] = fmt.Sprintf("%s forbids changes of %s, until it is removed", a.optOut, size.Resource(r))
+		}
+	}
 }
 
 // onlyLabels are easily taken for annotations.
@@ -57,6 +83,9 @@ func (a *adaptation) checkRights() {
 			s.conclude(TeamIgnored, "is ignored, as the policy %s has no teams.may_set", a.central.policy.Name)
 		case slices.Contains(onlyLabels, s.shortName):
 			s.conclude(TeamInvalid, "has no effect: write it as a label of the workload")
+		case labelname.HasWrongDomain(s.Name):
+			_, name, _ := strings.Cut(s.Name, "/")
+			s.conclude(TeamInvalid, "is unknown: did you mean %s?", labelname.OwnPrefix+name)
 		case !s.isKnown():
 			s.conclude(TeamInvalid, "is unknown: %s", yamlfile.Suggest(s.shortName, labelname.TeamSettings))
 		case !slices.Contains(rules.maySet, s.kind()):
@@ -265,6 +294,9 @@ func (a *adaptation) source(field string) string {
 	top, _, _ := strings.Cut(field, ".")
 	if top == "teams" {
 		return source(a.set.places, a.central.path, field)
+	}
+	if top == "mode" && a.optOut != nil {
+		return "opt-out, " + a.optOut.Origin
 	}
 	if s := cmp.Or(a.setBy[field], a.setBy[top]); s != nil {
 		return "team, " + s.Origin

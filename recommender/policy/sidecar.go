@@ -28,6 +28,7 @@ func (s *Set) ForSidecar(service, container string, labels map[string]string) *r
 		}
 	}
 	adapted.restrain(&p)
+	adapted.applyOptOut(&p)
 	if main.Traits().FollowsLoad { // a restart for the sidecar would restart the main container too
 		p.Disruption = recommender.DisruptionNone
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -294,5 +295,44 @@ func requireWithinBounds(t require.TestingT, set *policy.Set, service string, la
 		require.NotContains(t, setting.Message, "gives way to <nil>")
 		require.Less(t, len(setting.Message), 1000)
 		require.True(t, utf8.ValidString(setting.Name+setting.Value+setting.Message))
+	}
+}
+
+func TestOptOutCountsWhereverASettingDoesAndNeedsNoRight(t *testing.T) {
+	set, err := policy.Parse("policy.yaml", []byte("policies: [{name: logs, containers: log, mode: enforce}]"))
+	require.NoError(t, err)
+	for settings, want := range map[string]recommender.Mode{
+		"opt-out=true":                                  recommender.ModeObserveOnly,
+		"pod.opt-out=true":                              recommender.ModeObserveOnly,
+		"namespace.opt-out=true":                        recommender.ModeObserveOnly,
+		"pod.opt-out=true workload.opt-out=false":       recommender.ModeObserveOnly,
+		"namespace.opt-out=true workload.opt-out=false": recommender.ModeEnforce,
+		"workload.opt-out=true":                         recommender.ModeEnforce, // A user's own agent still gets targets.
+	} {
+		labels := teamLabels(settings)
+		require.Equal(t, want, set.ForMain("shop/db", "db", labels).Modes.Memory, settings)
+		require.Equal(t, want, set.ForSidecar("shop/db", "log", labels).Modes.Memory, settings)
+		require.Empty(t, set.TeamSettings("shop/db", "db", labels), settings)
+	}
+}
+
+func TestSettingUnderAMisspelledDomainIsInvalid(t *testing.T) {
+	set := parseTeams(t)
+	for name, isInvalid := range map[string]bool{
+		"tidemark.io/min-memory": true, "tidmark.dev/mode": true, "tidemark/opt-out": true, "tidemark-dev/max-cpu": true,
+		"example.com/mode": false, "boost.tidemark.dev/policy": false, "tidemark.io/owner": false,
+	} {
+		asLabel, asAnnotation := map[string]string{name: "2"}, map[string]string{}
+		kube.TeamSettingsIn(asLabel).AddTo(asAnnotation, labelname.OnWorkload)
+		for _, labels := range []map[string]string{asLabel, asAnnotation} {
+			settings := set.TeamSettings("shop/db", "db", labels)
+			if !isInvalid {
+				require.Empty(t, settings, name)
+				continue
+			}
+			require.Len(t, settings, 1, name)
+			require.Equal(t, policy.TeamInvalid, settings[0].Outcome)
+			require.Contains(t, settings[0].Message, name+" is unknown: did you mean tidemark.dev/")
+		}
 	}
 }

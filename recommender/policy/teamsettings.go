@@ -71,7 +71,11 @@ func (s *Set) readSettings(labels map[string]string) (all []*setting) {
 			continue // The policy file has given this label a meaning of its own.
 		}
 		name, value = shorten(name), shorten(value)
-		all = append(all, &setting{TeamSetting{Name: labelname.OwnPrefix + name, Origin: origin.String(), Value: value}, origin, name})
+		fullName := labelname.OwnPrefix + name
+		if labelname.HasWrongDomain(name) {
+			fullName = name
+		}
+		all = append(all, &setting{TeamSetting{Name: fullName, Origin: origin.String(), Value: value}, origin, name})
 	}
 	slices.SortFunc(all, func(a, b *setting) int {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(b.Name, a.Name)) // So mode-cpu comes before mode.

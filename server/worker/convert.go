@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -57,6 +58,9 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 	}
 	if boost := d.StartupBoost; boost != (recommender.StartupBoost{}) {
 		r.StartupBoost = &tidemarkv1.StartupBoost{Factor: boost.Factor, CpuMillis: int32(boost.CPUMillis), Duration: durationpb.New(boost.Duration)}
+	}
+	if _, isOptedOut := labelname.FindOptOut(h.Labels); isOptedOut { // New pods get their manifest, while exports go on.
+		r.Modes, r.StartupBoost = &tidemarkv1.Modes{Cpu: tidemarkv1.Mode_MODE_OFF, Memory: tidemarkv1.Mode_MODE_OFF}, nil
 	}
 	if d.Provisional != (size.Size{}) {
 		r.Provisional = model.SizeToAPI(d.Provisional)

@@ -133,15 +133,15 @@ func (s *source) strip(object any) any {
 		if owner := c.controllerOf(o); owner.Kind != "" {
 			return &controller{ref: c.ref(o, "ReplicaSet", o.Name), owner: owner, replicas: *o.Spec.Replicas}
 		}
-		return c.stripController(o, "ReplicaSet", *o.Spec.Replicas, &o.Spec.Template.Spec)
+		return c.stripController(o, "ReplicaSet", *o.Spec.Replicas, &o.Spec.Template)
 	case *appsv1.Deployment:
-		return c.stripController(o, "Deployment", *o.Spec.Replicas, &o.Spec.Template.Spec)
+		return c.stripController(o, "Deployment", *o.Spec.Replicas, &o.Spec.Template)
 	case *appsv1.StatefulSet:
-		return c.stripController(o, "StatefulSet", *o.Spec.Replicas, &o.Spec.Template.Spec)
+		return c.stripController(o, "StatefulSet", *o.Spec.Replicas, &o.Spec.Template)
 	case *appsv1.DaemonSet:
-		return c.stripController(o, "DaemonSet", o.Status.DesiredNumberScheduled, &o.Spec.Template.Spec)
+		return c.stripController(o, "DaemonSet", o.Status.DesiredNumberScheduled, &o.Spec.Template)
 	case *batchv1.CronJob:
-		cronJob := c.stripController(o, cronJobKind, 0, &o.Spec.JobTemplate.Spec.Template.Spec)
+		cronJob := c.stripController(o, cronJobKind, 0, &o.Spec.JobTemplate.Spec.Template)
 		cronJob.suspended = o.Spec.Suspend != nil && *o.Spec.Suspend
 		return cronJob
 	case *batchv1.Job:
@@ -149,7 +149,7 @@ func (s *source) strip(object any) any {
 	case *autoscalingv2.HorizontalPodAutoscaler:
 		return c.stripAutoscaler(o)
 	case *corev1.Namespace:
-		return &namespace{name: o.Name, team: kube.TeamSettingsIn(o.Annotations)}
+		return &namespace{name: o.Name, team: kube.TeamSettingsOf(o.Annotations, o.Labels)}
 	case *corev1.Node:
 		release, err := version.ParseGeneric(o.Status.NodeInfo.KubeletVersion)
 		return &node{name: o.Name, address: c.kubeletAddress(o), isOld: err == nil && release.LessThan(version.MajorMinor(1, 33))}
@@ -171,14 +171,15 @@ func (c *Config) controllerOf(object metav1.Object) ownerRef {
 	return ownerRef{Ref: c.ref(object, owner.Kind, owner.Name), uid: string(owner.UID), watched: group == "apps" || group == "batch"}
 }
 
-func (c *Config) stripController(object metav1.Object, kind string, replicas int32, template *corev1.PodSpec) *controller {
+func (c *Config) stripController(object metav1.Object, kind string, replicas int32, template *corev1.PodTemplateSpec) *controller {
 	manager, _ := lastChangeOfResources(object, "")
 	stripped := &controller{
 		ref: c.ref(object, kind, object.GetName()), uid: string(object.GetUID()), labels: object.GetLabels(), replicas: replicas,
-		optedOut: kube.OptsOut(object.GetAnnotations()), template: kube.ContainersOf(template), templateByAgent: manager == kube.AgentFieldManager,
+		template: kube.ContainersOf(&template.Spec), templateByAgent: manager == kube.AgentFieldManager,
 		notes: map[string]note{}, deleted: object.GetDeletionTimestamp() != nil, isOwned: metav1.GetControllerOfNoCopy(object) != nil,
-		memorySetting: object.GetAnnotations()[labelname.MemorySetting], templateInits: kube.InitsOf(template),
-		team: kube.TeamSettingsIn(object.GetAnnotations()),
+		memorySetting: object.GetAnnotations()[labelname.MemorySetting], templateInits: kube.InitsOf(&template.Spec),
+		optedOut: kube.OptsOut(object.GetAnnotations(), object.GetLabels(), template.Annotations, template.Labels),
+		team:     kube.TeamSettingsIn(object.GetAnnotations()),
 	}
 	for _, container := range stripped.template {
 		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {

@@ -70,7 +70,7 @@ func (s *source) stripResource(kind *operator.Kind, object runtime.Object) any {
 	if !ok {
 		return nil
 	}
-	config := &engineConfig{s.ref(o, kind.Kind, o.GetName()), map[string]*engines.ConfigMap{}, kube.TeamSettingsIn(o.GetAnnotations())}
+	config := &engineConfig{s.ref(o, kind.Kind, o.GetName()), map[string]*engines.ConfigMap{}, kube.TeamSettingsOf(o.GetAnnotations(), o.GetLabels())}
 	for container, settings := range kind.Settings(o.Object) {
 		config.byContainer[container] = s.engines.ReadConfigMap(settings, nil)
 	}

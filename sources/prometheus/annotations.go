@@ -25,7 +25,7 @@ func annotationSeries(kind string) string { return "kube_" + strings.ToLower(kin
 // annotationsQuery returns a series for each workload, pod and namespace whose annotations are exported. It leaves out those of
 // others, which can be whole manifests.
 func annotationsQuery(scrape scrapeInterval) string {
-	wanted := "annotation_tidemark_dev_memory_setting"
+	wanted := "annotation_tidemark_dev_memory_setting, annotation_tidemark_dev_opt_out"
 	for _, name := range labelname.TeamSettings {
 		wanted += ", annotation_tidemark_dev_" + strings.ReplaceAll(name, "-", "_")
 	}
@@ -40,26 +40,26 @@ func annotationsQuery(scrape scrapeInterval) string {
 // addAnnotations gives workloads and pods what their annotations and those of their namespaces say. What Kubernetes itself has said
 // wins, as it is complete.
 func (f *fleet) addAnnotations(matrix prommodel.Matrix, known []Metadata) {
-	byObject := map[kube.Ref]map[string]string{}
+	byObject := map[kube.Ref]Metadata{}
 	for _, series := range matrix {
-		byObject[f.annotatedBy(series.Metric)] = annotationsIn(series.Metric)
+		byObject[f.annotatedBy(series.Metric)] = Metadata{Annotations: annotationsIn(series.Metric)}
 	}
 	if cluster, ok := f.onlyCluster(); ok {
 		for _, m := range known {
-			byObject[kube.Ref{Cluster: cluster, Namespace: m.Namespace, Kind: m.Kind, Name: m.Name}] = m.Annotations
+			byObject[kube.Ref{Cluster: cluster, Namespace: m.Namespace, Kind: m.Kind, Name: m.Name}] = m
 		}
 	}
 	for _, w := range f.workloads {
-		if annotations, ok := byObject[w.Ref]; ok {
-			w.MemorySetting, w.Team = annotations[labelname.MemorySetting], kube.TeamSettingsIn(annotations)
+		if m, ok := byObject[w.Ref]; ok {
+			w.MemorySetting, w.Team = m.Annotations[labelname.MemorySetting], kube.TeamSettingsIn(m.Annotations)
 		}
-		if annotations, ok := byObject[kube.Ref{Cluster: w.Cluster, Kind: namespaceKind, Name: w.Namespace}]; ok {
-			w.NamespaceTeam = kube.TeamSettingsIn(annotations)
+		if m, ok := byObject[kube.Ref{Cluster: w.Cluster, Kind: namespaceKind, Name: w.Namespace}]; ok {
+			w.NamespaceTeam = kube.TeamSettingsOf(m.Annotations, m.Labels)
 		}
 		for _, id := range w.pods {
-			if annotations, ok := byObject[kube.Ref{Cluster: w.Cluster, Namespace: w.Namespace, Kind: podKind, Name: id.name}]; ok {
+			if m, ok := byObject[kube.Ref{Cluster: w.Cluster, Namespace: w.Namespace, Kind: podKind, Name: id.name}]; ok {
 				facts := &f.pods[id].facts
-				facts.MemorySetting, facts.Team = annotations[labelname.MemorySetting], kube.TeamSettingsIn(annotations)
+				facts.MemorySetting, facts.Team = m.Annotations[labelname.MemorySetting], kube.TeamSettingsOf(m.Annotations, m.Labels)
 			}
 		}
 	}

@@ -264,6 +264,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	f.findMissing(answers)
 	for _, w := range f.workloads {
 		f.addPods(w)
+		w.OptedOut = w.Team.OptsOut() || w.PodsTeam().OptsOut() || kube.OptsOut(w.Labels)
 		w.AnnotationsMissing = w.findMissingAnnotations()
 	}
 	return f, nil

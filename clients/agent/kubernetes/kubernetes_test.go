@@ -250,7 +250,7 @@ func TestRefusals(t *testing.T) {
 	}{
 		"opted out": {
 			set:  func(s *appsv1.StatefulSet) { s.Annotations = map[string]string{"tidemark.dev/opt-out": "true"} },
-			want: "its annotation tidemark.dev/opt-out forbids changes",
+			want: "its annotation or label tidemark.dev/opt-out forbids changes",
 		},
 		"another service": {
 			set:  func(s *appsv1.StatefulSet) { s.Annotations = map[string]string{"tidemark.dev/service": "prod/orders"} },

@@ -249,7 +249,8 @@ func (s *Scaler) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	isOurs := s.Put(service, r) && len(s.autoscalers.Of(relay.WorkloadOf(r))) > 0
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if begun, ok := s.changes[service]; ok && isOurs && begun.to == changeOf(r).to && !changeOf(r).isEmpty() {
+	mayGoOn := isOurs && relay.CheckOptOut(r) == nil
+	if begun, ok := s.changes[service]; ok && mayGoOn && begun.to == changeOf(r).to && !changeOf(r).isEmpty() {
 		s.changes[service] = changeOf(r)
 	} else {
 		delete(s.changes, service)
@@ -267,7 +268,7 @@ func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidema
 	if _, err := s.Of(w); err != nil {
 		return nil, relay.Refuse("%s: %w", a, err)
 	}
-	if err := s.check(a); err != nil {
+	if err := cmp.Or(relay.CheckOptOut(r), s.check(a)); err != nil {
 		return nil, relay.Refuse("%s: %w", a, err)
 	}
 	current, err := s.replicasOf(a)

@@ -269,3 +269,13 @@ func TestNoVolumeIsDeletedWithoutAnOptIn(t *testing.T) {
 	l.AwaitReport("REFUSED", "the volumes of the others would be deleted")
 	l.await(2)
 }
+
+func TestOptOutWithdrawsAChange(t *testing.T) {
+	l := newLab(t, "Deployment")
+	l.Advise(relaytest.Service, size.Size{Replicas: 4})
+	l.AddScaledObjectAutoscaler("orders", "Deployment", metric, 5)
+	l.await(4)
+	l.Patch("/apis/apps/v1/namespaces/"+l.Namespace+"/deployments/db", `{"metadata": {"annotations": {"tidemark.dev/opt-out": "true"}}}`)
+	l.AwaitReport("REFUSED", "opt-out forbids changes")
+	l.await(2)
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/relay"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -136,6 +137,9 @@ func (c *container) step(d dimension) (step, error) {
 	r := c.recommendation
 	wanted := step{d.of(r.GetCurrent()), d.of(r.GetTarget())}
 	s := step{wanted.from, c.allowed(d, wanted.to)}
+	if err := relay.CheckOptOut(r); err != nil {
+		return s, err
+	}
 	limit := d.of(r.GetCurrentLimits())
 	keepsLimit := c.policy.ControlledValues == "RequestsOnly"
 	switch {

@@ -314,3 +314,21 @@ func TestKubernetesAgentKeepsItsHandsOffAndIsSilent(t *testing.T) {
 	l.RunUntilDelegated(&kubernetes.Actuator{Client: l.Client, Logger: l.RelayConfig().Logger})
 	l.AwaitPods("1 1Gi", "1 1Gi")
 }
+
+func TestOptOutWithdrawsAChange(t *testing.T) {
+	l := newLab(t, "Deployment")
+	l.setSpec(adopt)
+	l.Advise(relaytest.Service, size.Size{MemoryBytes: 2 * gib})
+	l.await("db: cpu=1 memory=2Gi>=2Gi", sidecar)
+	l.Patch("/apis/apps/v1/namespaces/"+l.Namespace+"/deployments/db", `{"metadata": {"annotations": {"tidemark.dev/opt-out": "true"}}}`)
+	l.AwaitReport("REFUSED", "opt-out forbids changes")
+	l.await("db: cpu=1 memory=1Gi", sidecar)
+
+	l.Patch("/apis/apps/v1/namespaces/"+l.Namespace+"/deployments/db", `{"metadata": {"annotations": {"tidemark.dev/opt-out": null}}}`)
+	l.Patch("/api/v1/namespaces/"+l.Namespace, `{"metadata": {"labels": {"tidemark.dev/opt-out": "true"}}}`)
+	l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {
+		assert.Equal(t, r.GetCurrent().String(), r.GetTarget().String())
+		assert.Equal(t, tidemarkv1.Mode_MODE_OFF, r.GetModes().GetMemory())
+		assert.Empty(t, r.GetWithheld(), "exports go on")
+	})
+}

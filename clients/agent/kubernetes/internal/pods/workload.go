@@ -272,17 +272,26 @@ func (w *Workload) Owns(pod *corev1.Pod) bool {
 	return pod.Namespace == w.Namespace && kind == w.Kind && name == w.Name && (metav1.GetControllerOfNoCopy(pod).Kind != kind || metav1.IsControlledBy(pod, w))
 }
 
-// OptedOut reports whether the workload or its custom resource has the annotation.
+// OptedOut reports whether the workload or its custom resource has the annotation or the label, or the pod template has.
+// The agent learns of a namespace's opt-out from the modes of the recommendation.
 func (w *Workload) OptedOut() bool {
-	r := w.Resource()
-	return kube.OptsOut(w.Annotations) || r != nil && (kube.OptsOut(r.GetAnnotations()) || r.Template != nil && kube.OptsOut(r.Template.GetAnnotations()))
+	switch r := w.Resource(); {
+	case kube.OptsOut(w.Annotations, w.Labels, w.Template.Annotations, w.Template.Labels):
+		return true
+	case r == nil:
+		return false
+	case r.Template != nil && kube.OptsOut(r.Template.GetAnnotations(), r.Template.GetLabels()):
+		return true
+	default:
+		return kube.OptsOut(r.GetAnnotations(), r.GetLabels())
+	}
 }
 
 // CheckOwnership returns an error if the workload is not the agent's to change.
 func (w *Workload) CheckOwnership() error {
 	switch {
 	case w.OptedOut():
-		return fmt.Errorf("its annotation %s forbids changes", kube.OptOutAnnotation)
+		return fmt.Errorf("its annotation or label %s forbids changes", kube.OptOutAnnotation)
 	case w.DeletionTimestamp != nil || w.Resource() != nil && w.Resource().GetDeletionTimestamp() != nil:
 		return errors.New("it is being deleted")
 	case w.Template.Spec.Resources != nil:

@@ -182,3 +182,13 @@ func TestSettingIsDerivedFromTheMemoryAlsoUnderAnOperatorThatIsEnabled(t *testin
 	require.Equal(t, "wiredTigerCacheSizeGB", w.DerivedSetting("mongod"))
 	require.Empty(t, w.DerivedSetting("backup-agent"))
 }
+
+func TestWorkloadOptsOutByALabelOrItsPodTemplate(t *testing.T) {
+	w := &pods.Workload{}
+	for _, place := range []*map[string]string{&w.Labels, &w.Template.Annotations, &w.Template.Labels} {
+		*place = map[string]string{kube.OptOutAnnotation: "true"}
+		require.True(t, w.OptedOut())
+		*place = map[string]string{kube.OptOutAnnotation: "false"}
+		require.False(t, w.OptedOut())
+	}
+}

@@ -148,6 +148,7 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		"reservedByInit": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 6, 2), happens: func(h history) {
 			h.Pods.Reserved[size.Memory] = recommender.Reservation{InitContainer: "restore", Amount: 6 * gib}
 		}},
+		"placeholder":    {policy: policy{Rule: fixed(has(2, 3, 2))}, target: usual, happens: func(h history) { makePlaceholder(h) }},
 		"copiedTemplate": {policy: policy{Rule: fixed(has(2, 3, 2))}, target: usual, happens: func(h history) { h.Pods.CopiedTo = "web-primary" }},
 		"uselessRefusals": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "SETTING_TOO_SMALL", happens: func(h history) {
 			h.Settings = []recommender.Setting{{LastSeen: noon, Bytes: gib, Mode: recommender.SettingFixed}}

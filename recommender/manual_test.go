@@ -94,6 +94,7 @@ func manualCases() map[string]manualCase {
 		"A setting is unknown":       {8 * gib, 0, func(c *container) { c.Pods = recommender.Pods{Known: true, Engine: "Redis"} }},
 		"A replica waits for direct": {8 * gib, 0, func(c *container) { c.addTrouble(recommender.TroubleDirectReads, "", 0) }},
 		"An init container":          {6 * gib, 0, func(c *container) { c.Pods.Reserved[size.Memory].Amount = 6 * gib }},
+		"A placeholder":              {4000, 0, func(c *container) { makePlaceholder(&c.History) }},
 		"A canary":                   {4000, 0, func(c *container) { c.Pods.CopiedTo = "web-primary" }},
 		"A setting is a share":       {4 * gib, 0, func(c *container) { c.report(setting{Bytes: 4 * gib, Mode: "follows"}) }},
 		"An engine has refused":      {8 * gib, 0, func(c *container) { c.report(setting{Bytes: gib, Mode: "fixed"}); c.refuse() }},

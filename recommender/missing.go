@@ -90,6 +90,8 @@ func (h *History) missing(r size.Resource) string {
 			r, c.fewest, c.replicas, int64(c.silent)*slotSeconds/60, Date(time.Unix(c.firstSilent, 0)))
 	case c.seen < minCoverage*c.expected:
 		return fmt.Sprintf("only %.0f %% of its %s usage in the last %s is known", 100*c.seen/c.expected, r, h.DescribeWindow(Window))
+	case h.isPlaceholder(): // It really uses nearly nothing.
+		return ""
 	case r == size.Memory && float64(h.memoryPeakInWindow) < leastMemory*float64(h.Current.MemoryBytes):
 		return notInBytes
 	default:

@@ -36,6 +36,9 @@ type Pods struct {
 	// Reserved is, for CPU and for memory, the request below which a pod would reserve no less.
 	Reserved [2]Reservation
 
+	LowPriority     bool // their priority is negative, or may be
+	UnknownPriority bool // they have a PriorityClass whose value the source cannot see
+
 	CopiedTo string // the name of a workload that gets this one's template, and so its size
 }
 
@@ -65,6 +68,42 @@ func copiedTemplate(f *facts) (floors []Floor) {
 			message := fmt.Sprintf("its template is copied to the workload %.253q, as after a canary, so it waits for you to give it the size "+
 				"that is recommended for that one", copied)
 			floors = append(floors, f.holdLasting(r, Reason{reason.TemplateCopied, message}, time.Time{}))
+		}
+	}
+	return floors
+}
+
+// A pause container or a sleeping shell uses no more than this. A program that does any work hardly stays below both.
+const (
+	idleMemoryBytes = 8 << 20
+	idleCPUMillis   = 5
+)
+
+// isPlaceholder reports whether the pods seem to exist only to be preempted, which is how users of node autoscalers keep spare room.
+// Batch work often has a negative priority too, but uses what it requests.
+func (h *History) isPlaceholder() bool {
+	if !h.Pods.LowPriority {
+		return false
+	}
+	if h.memoryPeakInWindow == 0 || h.memoryPeakInWindow > idleMemoryBytes {
+		return false
+	}
+	use := h.CPU(h.Now.Add(-Window))
+	return len(use) == 0 || Percentile(use, 0.95) <= idleCPUMillis
+}
+
+// placeholder keeps the size of pods whose requests are their purpose.
+func placeholder(f *facts) (floors []Floor) {
+	if !f.history.isPlaceholder() {
+		return nil
+	}
+	message := "its pods have a negative priority and use nearly nothing, so they count as placeholders that keep room free for others"
+	if f.history.Pods.UnknownPriority {
+		message = "its pods use nearly nothing and have a priority that its source cannot see, so they may be placeholders that keep room free for others"
+	}
+	for _, r := range size.Resources {
+		if f.ruleSizes(r) {
+			floors = append(floors, f.holdLasting(r, Reason{reason.Placeholder, message + "; it stays until you change it"}, time.Time{}))
 		}
 	}
 	return floors

@@ -40,3 +40,47 @@ func TestSideEffectsOfAChangeAreNamed(t *testing.T) {
 	require.Contains(t, reasons(c.decide()), `"GOMAXPROCS" keeps its value until a restart`)
 	require.NotContains(t, reasons(c.decide()), "prepare")
 }
+
+// makePlaceholder gives a service a negative priority, and the usage of a pause container.
+func makePlaceholder(h *recommender.History) {
+	h.Pods.LowPriority = true
+	for i := range h.Usage {
+		h.Usage[i].CPUMillis, h.Usage[i].CPUTotalMillis, h.Usage[i].MemoryBytes = 1, 1, mib/2
+	}
+}
+
+func TestPlaceholderKeepsItsSizeAndSaysWhy(t *testing.T) {
+	for _, memory := range []int64{400, 4096} {
+		for _, isUnknown := range []bool{false, true} {
+			c := newDatabase(memory, 1, 0)
+			makePlaceholder(&c.History)
+			c.Pods.UnknownPriority = isUnknown
+			d := c.decide()
+			require.Equal(t, d.Current, d.Recommended)
+			require.Contains(t, reasons(d), "placeholders")
+			require.NotContains(t, reasons(d), "bytes")
+		}
+	}
+}
+
+func TestOnlyIdlePodsOfLowPriorityArePlaceholders(t *testing.T) {
+	for name, change := range map[string]func(*container, *recommender.Slot){
+		"it uses memory":          func(_ *container, slot *recommender.Slot) { slot.MemoryBytes = 100 * mib },
+		"it uses CPU":             func(_ *container, slot *recommender.Slot) { slot.CPUMillis = 200 },
+		"it has no such priority": func(c *container, _ *recommender.Slot) { c.Pods.LowPriority = false },
+	} {
+		c := newDatabase(400, 1, 0)
+		makePlaceholder(&c.History)
+		for i := range c.Usage {
+			change(c, &c.Usage[i])
+		}
+		require.Less(t, c.decide().Target.MemoryBytes, c.Current.MemoryBytes, name)
+	}
+}
+
+func TestKilledPodOfNegativePriorityIsRescuedHoweverIdleItSeems(t *testing.T) {
+	c := newDatabase(400, 1, 0)
+	makePlaceholder(&c.History)
+	c.Signals = []recommender.Signal{{Time: c.Now, Kill: true, MemoryBytes: 400 * mib}}
+	require.Greater(t, c.decide().Target.MemoryBytes, c.Current.MemoryBytes)
+}

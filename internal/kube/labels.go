@@ -20,11 +20,13 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 	var facts PodFacts
 	if !w.hasRealPods() {
 		facts.Stateful = previous[labelname.Stateful] == "true"
+		facts.Priority = previous[labelname.Priority]
 	}
 	for _, p := range w.Pods {
 		facts.Stateful, facts.PodLevelResources = facts.Stateful || p.Stateful, facts.PodLevelResources || p.PodLevelResources
 		facts.KilledInit, facts.CrashingInit = max(facts.KilledInit, p.KilledInit), max(facts.CrashingInit, p.CrashingInit)
 		facts.MemorySetting = cmp.Or(p.MemorySetting, facts.MemorySetting)
+		facts.Priority = cmp.Or(p.Priority, facts.Priority)
 	}
 	all = map[string]string{labelname.CopiedTo: w.CopiedTo}
 	if facts.Stateful && w.Kind != "StatefulSet" { // which needs no label
@@ -34,7 +36,7 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 		all[labelname.PodLevelResources] = "true"
 	}
 	return all, map[string]string{
-		labelname.InitKilled: facts.KilledInit, labelname.InitCrashing: facts.CrashingInit,
+		labelname.InitKilled: facts.KilledInit, labelname.InitCrashing: facts.CrashingInit, labelname.Priority: facts.Priority,
 		labelname.MemorySetting: model.ValidText(cmp.Or(w.MemorySetting, facts.MemorySetting), model.MaxNameLength),
 	}
 }

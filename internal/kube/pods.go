@@ -171,6 +171,9 @@ func FactsOf(o *corev1.Pod, controllerKind string) PodFacts {
 	facts.Stateful = facts.Stateful || slices.ContainsFunc(o.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
 	facts.PodLevelResources = o.Spec.Resources != nil && len(o.Spec.Resources.Limits)+len(o.Spec.Resources.Requests) > 0
 	facts.MemorySetting, facts.Team = o.Annotations[labelname.MemorySetting], TeamSettingsOf(o.Annotations, o.Labels)
+	if o.Spec.Priority != nil && *o.Spec.Priority < 0 {
+		facts.Priority = labelname.NegativePriority
+	}
 	longRunning := LongRunning(&o.Spec)
 	for _, status := range o.Status.InitContainerStatuses {
 		end := cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)

@@ -60,6 +60,7 @@ type PodFacts struct {
 	Stateful                 bool // see HasData
 	HasCustomOwner           bool // its own controller is a custom resource
 	PodLevelResources        bool
+	Priority                 string // the value of labelname.Priority
 	MemorySetting            string // its annotation labelname.MemorySetting
 	KilledInit, CrashingInit string // an init container that keeps it from starting
 	Team                     TeamSettings

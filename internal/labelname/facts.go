@@ -41,6 +41,8 @@ const (
 
 	// Stateful is "true" if the pods of a workload that is no StatefulSet have data.
 	Stateful = OwnPrefix + "stateful"
+	// Priority is "negative" if that of a pod is, or "unknown" if one has a PriorityClass whose value the source cannot see.
+	Priority = OwnPrefix + "pod-priority"
 	// InitContainer is "true" for a sidecar that is listed among the init containers of its pods.
 	InitContainer = OwnPrefix + "init-container"
 	// PodLevelResources is "true" if the pods have requests or limits as a whole.
@@ -79,13 +81,19 @@ const (
 // PinnedCores is the value of SlowCPUResize for a container that has cores of its own.
 const PinnedCores = "pinned-cores"
 
+// The values of Priority.
+const (
+	NegativePriority = "negative"
+	UnknownPriority  = "unknown"
+)
+
 // derived are the labels with fixed names for which IsDerived holds.
 var derived = []string{
 	Autoscaler, AutoscaledBy, AutoscalerFollows, CPUDataMissing, MemoryDataMissing, SharedDataMissing, PressureDataMissing,
 	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer,
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
-	SettingInRequest, HasTeamSettings, AnnotationsMissing,
+	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority,
 }
 
 // OfAutoscaler are those that tell of a service's autoscaler.
@@ -110,6 +118,7 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 		Engine: labels[Engine], SettingIsDefault: labels[SettingIsDefault] == "true", StatedSetting: labels[MemorySetting], CopiedTo: labels[CopiedTo],
 		SettingInRequest: labels[SettingInRequest] == "true",
 		PinnedCores:      labels[SlowCPUResize] == PinnedCores, CPUReadAtStart: labels[CPUReadAtStart], FollowingInit: labels[InitFollows],
+		LowPriority: labels[Priority] != "", UnknownPriority: labels[Priority] == UnknownPriority,
 		Reserved: [2]recommender.Reservation{reservation(labels[InitReservesCPU]), reservation(labels[InitReservesMemory])},
 	}
 }

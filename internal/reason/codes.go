@@ -86,6 +86,7 @@ var Groups = []Group{
 			Name: SettingUnknown, resource: memory, traits: objects,
 			Meaning: "The container has data or shows signs of an engine, and its memory setting is unknown.",
 		},
+		{Name: Placeholder, traits: objects, Meaning: "The pods seem to keep room free for others, so their usage does not size them."},
 		{Name: TemplateCopied, traits: objects, Meaning: "The workload runs as a canary, and its template is copied to another one."},
 		{Name: NewService, traits: objects, Meaning: "The history is too short for a scale-down."},
 		{Name: SizeUnknown, traits: objects, Meaning: "No source has reported the current size."},

@@ -70,6 +70,7 @@ const (
 	LargestChange  = "LARGEST_CHANGE"
 	MissingData    = "MISSING_DATA"
 	SettingUnknown = "SETTING_UNKNOWN"
+	Placeholder    = "PLACEHOLDER"
 	TemplateCopied = "TEMPLATE_COPIED"
 	NewService     = "NEW_SERVICE"
 	SizeUnknown    = "SIZE_UNKNOWN"

@@ -38,8 +38,8 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 			`kube_namespace_annotations{annotation_tidemark_dev_mode="up-only"}`:                                 1,
 		})),
 		database("pinned", func(w *workload) { w.CPULimit, w.Without = 1, []string{"container_cpu_cfs_throttled_periods_total"} },
-			withSeries(map[string]float64{`kube_pod_info{node="a"}`: 1, `kubelet_cpu_manager_pinning_requests_total{node="a"}`: 2})),
-		database("shared", func(w *workload) { w.CPULimit = 1 }, withSeries(map[string]float64{`kube_pod_info{node="b"}`: 1})),
+			withSeries(map[string]float64{`kube_pod_info{node="a",priority_class="system-node-critical"}`: 1, `kubelet_cpu_manager_pinning_requests_total{node="a"}`: 2})),
+		database("shared", func(w *workload) { w.CPULimit = 1 }, withSeries(map[string]float64{`kube_pod_info{node="b",priority_class="spare"}`: 1})),
 		database("init", withSeries(map[string]float64{
 			`kube_pod_init_container_info{container="restore"}`: 1, `kube_pod_init_container_resource_requests{container="restore",resource="cpu"}`: 1,
 			`kube_pod_init_container_resource_requests{container="restore",resource="memory"}`: 100 * mib,
@@ -50,6 +50,10 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 			`kube_pod_init_container_resource_limits{container="migrate",resource="memory"}`:                128 * mib,
 			`kube_pod_init_container_status_last_terminated_reason{container="migrate",reason="OOMKilled"}`: 1,
 			`kube_pod_init_container_status_last_terminated_timestamp{container="migrate"}`:                 float64(time.Now().Add(-time.Minute).Unix()),
+		})),
+		database("boosted", withSeries(map[string]float64{
+			`kube_pod_annotations{annotation_boost_tidemark_dev_kept_until="2030-01-01T00:00:00Z",` +
+				`annotation_boost_tidemark_dev_db="{\"request\":250,\"boostedRequest\":1000}"}`: 1,
 		})),
 		database("swapping", withSeries(map[string]float64{`container_memory_swap{container="db"}`: 40 * mib})),
 		database("web", deployment), database("web-primary", deployment),
@@ -75,6 +79,8 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 		{"pod", labelname.MemorySetting, "none"},
 		{"pinned", labelname.SlowCPUResize, labelname.PinnedCores},
 		{"pinned", labelname.CPUDataMissing, ""},
+		{"shared", labelname.Priority, labelname.UnknownPriority},
+		{"pinned", labelname.Priority, ""},
 		{"shared", labelname.SlowCPUResize, ""},
 		{"init", labelname.InitFollows, "restore"},
 		{"init", labelname.InitReservesMemory, "restore=104857600"},
@@ -84,6 +90,7 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 	} {
 		assert.Equal(t, want[2], sizes["shop/"+want[0]].Labels[want[1]], want)
 	}
+	assert.EqualValues(t, 250, sizes["shop/boosted"].Size.CPUMillis, "a boost that the kubelet keeps is no size")
 	slot := s.history("shop/swapping").Usage[1]
 	assert.Equal(t, [2]int64{104 * mib, 0}, [2]int64{slot.MemoryBytes, slot.CacheBytes})
 

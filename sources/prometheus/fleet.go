@@ -46,6 +46,7 @@ const (
 	keptBoosts       = "pods that keep a boost"
 	sizedByVPA       = "pods that VPA has sized"
 	annotatedObjects = "annotations"
+	priorityClasses  = "pods with a priority class"
 	pinningNodes     = "pods on nodes that pin cores"
 	deploymentOwners = "owners of Deployments"
 	anyRequests      = "clusters with requests"
@@ -96,6 +97,7 @@ func (f *fleet) queries() map[string]string {
 		keptBoosts:       keptBoostsQuery(f.scrape),
 		annotatedObjects: annotationsQuery(f.scrape),
 		pinningNodes:     fmt.Sprintf("max by ($pod) (%s and on (cluster, node) %s > 0)", current("kube_pod_info"), inWindow("kubelet_cpu_manager_pinning_requests_total")),
+		priorityClasses:  latest("$pod", `kube_pod_info{priority_class!="", priority_class!~"system-.*"}`),
 		deploymentOwners: "max by (cluster, namespace, deployment, owner_name) (" + declared("kube_deployment_owner") + ")",
 		claims:           `max by ($pod) (last_over_time(kube_pod_spec_volumes_persistentvolumeclaims_info[$window]))`,
 		failingInits: fmt.Sprintf(`max by ($container, reason) ((%s == 1 or %s == 1 or (%s == 1 and on ($container) %s >= %d)) unless on ($container) %s == 1)`,
@@ -403,6 +405,8 @@ func (f *fleet) markInitContainers(matrix prommodel.Matrix) {
 // addFacts notes which pods have a persistent volume, sizes from VPA, pinned cores, or an init container that keeps them from starting.
 func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 	f.eachPod(answers[claims], func(p *pod, _ *prommodel.SampleStream) { p.facts.Stateful = true })
+	// kube-state-metrics has only the name of a class. Those that Kubernetes brings along are known to be high.
+	f.eachPod(answers[priorityClasses], func(p *pod, _ *prommodel.SampleStream) { p.facts.Priority = labelname.UnknownPriority })
 	f.eachPod(answers[sizedByVPA], func(p *pod, _ *prommodel.SampleStream) {
 		for _, c := range p.containers {
 			c.SlowCPUResize = kube.ResizeByVPA

@@ -292,6 +292,9 @@ func (l *changeList) add(rows sizeRows, begin time.Time) {
 	}
 	for i := first; i < len(allocations); i++ {
 		h.AddChange(l.toChange(&allocations[i], rows.details))
+		if len(h.Changes) > 1 { // The first size has followed no target.
+			l.targets.AddArrival(time.UnixMilli(allocations[i].since), time.UnixMilli(allocations[i].arrived))
+		}
 	}
 	l.changes = h.Changes
 }

@@ -45,6 +45,8 @@ type Step struct {
 	ByOwner  bool // its source knows that a person or their tools have made it
 	// Undone is when the service next had From again. It may be zero if that was not within EarlyStep.
 	Undone time.Time
+	// Arrived is when the step was stored, if that was more than EarlyStep after its time. No clock of a source has a part in it.
+	Arrived time.Time
 }
 
 // Match says which target a step has followed. The zero value means none.
@@ -77,7 +79,7 @@ func (m *Matcher) match(step Step, targets Targets) Match {
 	if m.same(step.From, step.To) && !step.ByOwner {
 		return m.last // It is the same size again, as a source has converted it.
 	}
-	if t := m.findOffered(step, targets.Offered); t != nil {
+	if t := cmp.Or(m.findOffered(step, targets.Offered), m.findByArrival(step, targets.Offered)); t != nil {
 		m.followed = t.Time
 		if m.same(step.To, t.Goal) {
 			m.reached = t.Time
@@ -127,6 +129,23 @@ func (m *Matcher) findOffered(step Step, targets []Target) *Target {
 			return t
 		}
 		break
+	}
+	return nil
+}
+
+// findByArrival returns the target that a step has followed if the clock of its source is far behind, or nil. Imported history arrives
+// late too, so the target must have started from the size that the step leaves, or be one that is already being followed.
+func (m *Matcher) findByArrival(step Step, targets []Target) *Target {
+	if step.Arrived.IsZero() {
+		return nil
+	}
+	step.Time, step.Undone = step.Arrived, time.Time{}
+	for _, t := range m.findOpen(step, targets) {
+		isNext := m.same(t.Current, step.From) || t.Time.Equal(m.followed)
+		isTowardsGoal := m.same(step.To, t.Goal) || (!step.ByOwner && m.approaches(step, t))
+		if isNext && isTowardsGoal && !t.Time.After(step.Arrived) {
+			return t
+		}
 	}
 	return nil
 }

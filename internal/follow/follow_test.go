@@ -45,6 +45,7 @@ type step struct {
 	lasting int64
 	byOwner bool
 	undone  int // the minute, or 0
+	arrived int // likewise
 }
 
 type scenario struct {
@@ -61,6 +62,9 @@ func check(t *testing.T, scenarios map[string]scenario) {
 				next := follow.Step{Time: at(s.minute), From: from, To: s.to, ByOwner: s.byOwner}
 				if s.undone != 0 {
 					next.Undone = at(s.undone)
+				}
+				if s.arrived != 0 {
+					next.Arrived = at(s.arrived)
 				}
 				match := matcher.Next(next, follow.Targets{Offered: test.offered, Recommended: test.recommended})
 				require.Equal(t, s.cause, match.Cause, "minute %d", s.minute)
@@ -245,4 +249,21 @@ func TestSkippedStepEndsTemporaryCPU(t *testing.T) {
 	require.Equal(t, follow.Match{Cause: "surge", Time: at(0), Goal: both(4000), Lasting: both(2000)}, match)
 	matcher.Skip()
 	require.Zero(t, matcher.Next(follow.Step{Time: at(2), From: both(4000), To: both(3000)}, offered))
+}
+
+func TestStepFromASlowClockIsMatchedByItsArrival(t *testing.T) {
+	check(t, map[string]scenario{
+		"two raises": {offered: targets{up, offer(5, "again", both(3500), both(6000))}, steps: []step{
+			{minute: -300, arrived: 1, to: both(3500), cause: "up"}, {minute: -295, arrived: 6, to: both(6000), cause: "again"},
+		}},
+		"in parts": {offered: targets{up}, steps: []step{
+			{minute: -300, arrived: 1, to: both(2500), cause: "up"}, {minute: -299, arrived: 2, to: both(3500), cause: "up"},
+		}},
+		"a surge":           {offered: targets{surge}, steps: []step{{minute: -300, arrived: 1, undone: -295, to: both(4000), cause: "surge", lasting: 2000}}},
+		"a person's size":   {offered: targets{up}, steps: []step{{minute: -300, arrived: 1, to: both(9000)}}},
+		"before its target": {offered: targets{up}, steps: []step{{minute: -300, arrived: -1, to: both(3500)}}},
+		"an import from another size": {
+			offered: targets{offer(0, "up", both(1000), both(3500))}, steps: []step{{minute: -day, arrived: 1, to: both(3500)}},
+		},
+	})
 }

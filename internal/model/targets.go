@@ -16,6 +16,19 @@ type Targets struct {
 	ByResource [3]follow.Targets
 	// CompleteAfter is the time after which no target is missing, or zero if any may be.
 	CompleteAfter time.Time
+
+	lateArrivals map[int64]time.Time // by the time of a change, in Unix milliseconds
+}
+
+// AddArrival notes when the size of a time was stored. That tells which targets it can have followed if its source's clock is wrong.
+func (t *Targets) AddArrival(changed, arrived time.Time) {
+	if _, isKnown := t.lateArrivals[changed.UnixMilli()]; isKnown || arrived.Sub(changed) <= follow.EarlyStep {
+		return
+	}
+	if t.lateArrivals == nil {
+		t.lateArrivals = map[int64]time.Time{}
+	}
+	t.lateArrivals[changed.UnixMilli()] = arrived
 }
 
 // TargetOf returns what a change of the recommendation asks of a resource, and whether that has to be stored. It has no cause if it
@@ -87,6 +100,7 @@ func (s *Causes) match(r size.Resource, changes []recommender.Change, targets *T
 	before, c, matcher := &changes[0], &changes[1], &s.matchers[r]
 	matcher.Resource = r
 	step := follow.Step{Time: c.Time, From: s.had[r], To: follow.AmountOf(r, c.Size, c.Limits), ByOwner: c.Origin == recommender.OriginOwner}
+	step.Arrived = targets.lateArrivals[c.Time.UnixMilli()]
 	const maxLookAhead = 20 // changes, so that a flood of them costs no more than in proportion
 	for _, next := range changes[2:min(len(changes), 2+maxLookAhead)] {
 		if next.Time.Sub(c.Time) > follow.EarlyStep {

@@ -430,3 +430,15 @@ func TestContractHoldsOnShards(t *testing.T) {
 		t.Run("", test)
 	}
 }
+
+func TestRaiseThatASlowClockHasDatedIsOurs(t *testing.T) {
+	contract(t, func(t *testing.T, s storage) {
+		c := change("a/slow", time.Now().Add(-time.Minute), cores(8))
+		c.Recommendation.Adjustments = []*tidemarkv1.Adjustment{{Resource: "cpu", Cause: "NEEDS_MORE_CPU"}}
+		require.NoError(t, s.SaveRecommendations(t.Context(), []model.Change{c}))
+		require.NoError(t, s.SaveSizes(t.Context(), []model.Service{
+			{Name: "a/slow", Size: cores(4), Time: hoursAgo(6)}, {Name: "a/slow", Size: cores(8), Time: hoursAgo(5)},
+		}))
+		require.Equal(t, "NEEDS_MORE_CPU", history(t, s, "a/slow").Changes[1].CPUCause)
+	})
+}

@@ -164,6 +164,9 @@ func (t *Tables) Histories(ctx context.Context, services []string, now time.Time
 				found[service] = rows.history(now)
 				targets := cmp.Or(t.recommendations[service], &recommendationRows{}).targets
 				targets.CompleteAfter = time.Unix(1, 0)
+				for _, row := range rows.sizes[1:] {
+					targets.AddArrival(row.Time, row.arrival)
+				}
 				new(model.Causes).Add(found[service].Changes, &targets)
 			}
 		}

@@ -134,12 +134,16 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 		r.Monitor.SetWarning("missing series", r.series.check(ctx, f))
 	}
 	r.catalog.assign(f)
+	resized, err := r.readResizeTimes(ctx, f)
+	if err != nil { // The query may be too large for Prometheus, and sizes and kills must not depend on it.
+		r.Logger.WarnContext(ctx, "cannot read the times of resizes in place, so they may be dated too early", "error", err)
+	}
 	r.series.hold(f)
 	r.holdWithoutAutoscalers(f)
 	kills := r.queueSignals(f, signals)
 	for name, s := range f.services {
 		if s.workload.exists {
-			r.queueSize(f, s, kills[name])
+			r.queueSize(f, s, kills[name], resized[name])
 		}
 		if s.workload.exists || r.seen[name] == nil {
 			r.seen[name] = &sighting{Service: s.Service, pods: s.workload.pods, isHistory: f.isHistory}
@@ -189,8 +193,8 @@ func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill
 	return kills
 }
 
-// queueSize queues the size of a service if it has changed.
-func (r *stateReader) queueSize(f *fleet, s *service, kills []kill) {
+// queueSize queues the size of a service if it has changed. The time of its last resize in place is zero if that is unknown.
+func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time.Time) {
 	stored := r.catalog.size(s.Name)
 	if s.yielded {
 		if !f.isHistory && !r.serverSeesConflict(stored, s) {
@@ -225,13 +229,13 @@ func (r *stateReader) queueSize(f *fleet, s *service, kills []kill) {
 		then.Size.MemoryBytes, then.Limits.MemoryBytes = kill.memory.Request, kill.memory.Limit
 		switch {
 		case kill.memory.Limit == s.Limits.MemoryBytes:
-			r.queueWithReplicas(replicas, s.Service, earlier(since, kill.time))
+			r.queueWithReplicas(replicas, s.Service, earlier(later(since, resized), kill.time))
 		case (f.isHistory || !stored.Exists()) && kill.memory.Request > 0 && kill.time.After(stored.Time):
 			r.queueWithReplicas(replicas, then, earlier(since, kill.time))
 		}
 		since = later(since, kill.time.Add(time.Second))
 	}
-	r.queueWithReplicas(replicas, s.Service, since)
+	r.queueWithReplicas(replicas, s.Service, later(since, resized))
 	r.queueWithReplicas(replicas, s.Service, f.to)
 	r.queueRow(s.Service, f.to)
 }

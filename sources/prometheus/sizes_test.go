@@ -205,3 +205,32 @@ func TestKubernetesSourceOwnsSizesAndKills(t *testing.T) {
 		require.Equal(t, "source kubernetes watched", s.sizes()["shop/watched"].Source)
 	})
 }
+
+func TestImportedResizeInPlaceHasItsOwnTime(t *testing.T) {
+	t.Parallel()
+	resized := time.Now().Add(-100 * time.Minute)
+	changes := map[string]func(*workload){
+		"memory": func(w *workload) { w.Memory, w.MemoryLimit = 2*w.Memory, 2*w.MemoryLimit },
+		"limit":  func(w *workload) { w.MemoryLimit *= 2 },
+		"cpu":    func(w *workload) { w.CPU *= 2 },
+	}
+	var workloads []workload
+	for name, change := range changes {
+		workloads = append(workloads, database(name, func(w *workload) {
+			w.Started, w.MeasureEvery, w.DescribeEvery = time.Now().Add(-24*time.Hour), 5*time.Minute, time.Minute
+			w.At = func(w *workload, now time.Time) {
+				if now.After(resized) {
+					change(w)
+				}
+			}
+		}))
+	}
+	prom := prometheustest.Start(t, prometheustest.NewCluster(workloads...), prometheustest.Config{History: 11 * time.Hour})
+	s := newSite(t)
+	s.start(prom.URL, func(p *prometheus.Prometheus) { p.Backfill = 10 * time.Hour })
+	s.awaitServices("shop/cpu", "shop/limit", "shop/memory")
+	for name := range changes {
+		eventually(t, "the resize", func() bool { return len(s.history("shop/"+name).Changes) > 1 })
+		require.WithinDuration(t, resized, s.history("shop/" + name).Changes[1].Time, 3*time.Minute, name)
+	}
+}

@@ -1,0 +1,73 @@
+package prometheus
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// readResizeTimes returns when each service whose size differs from the stored one was last resized in place. A span of history is hours
+// long, and no new pod tells the time of such a change.
+func (r *stateReader) readResizeTimes(ctx context.Context, f *fleet) (map[string]time.Time, error) {
+	times := map[string]time.Time{}
+	if f.to.Sub(f.from) < 2*replicaResolution {
+		return times, nil
+	}
+	var namespaces, pods []string
+	for _, s := range f.services {
+		if r.hasChanged(s, size.CPU) || r.hasChanged(s, size.Memory) {
+			namespaces = append(namespaces, s.workload.Namespace)
+			for _, pod := range s.workload.Pods {
+				pods = append(pods, pod.Name)
+			}
+		}
+	}
+	if len(namespaces) == 0 {
+		return times, nil
+	}
+	const mostSelectors = 8
+	matcher := fmt.Sprintf(`{resource=~"cpu|memory", namespace=~%q, pod=~%q}`, anyOf(namespaces), anyOf(pods))
+	if len(matcher) > maxMatcherBytes/mostSelectors {
+		matcher = `{resource=~"cpu|memory"}`
+	}
+	queries := map[string]string{}
+	for _, list := range []string{"requests", "limits"} {
+		series := "kube_pod_container_resource_" + list + matcher
+		queries["changes of "+list] = withInit(fmt.Sprintf("(max by ($container, uid, resource) (%s) != max by ($container, uid, resource) (%s))",
+			f.scrape.current(series), f.scrape.currentAt(series, " offset $step")))
+	}
+	answers, err := r.ask(ctx, queries, promapi.Range{Start: f.from.Add(replicaResolution), End: f.to, Step: replicaResolution}, 0)
+	if err != nil {
+		return nil, err
+	}
+	for _, matrix := range answers {
+		for _, series := range matrix {
+			resource := size.Memory
+			if string(series.Metric["resource"]) == model.ResourceKey(size.CPU) {
+				resource = size.CPU
+			}
+			// Temporary CPU that has come and gone says nothing about a change of memory.
+			if s := f.byContainer[containerOf(series.Metric)]; s != nil && r.hasChanged(s, resource) {
+				for _, point := range series.Values {
+					times[s.Name] = later(times[s.Name], point.Timestamp.Time())
+				}
+			}
+		}
+	}
+	return times, nil
+}
+
+// hasChanged reports whether a service of this source has another request or limit of a resource than is stored.
+func (r *stateReader) hasChanged(s *service, resource size.Resource) bool {
+	stored := r.catalog.size(s.Name)
+	if s.yielded || !stored.Exists() {
+		return false
+	}
+	hasOtherLimit := stored.Limits.Known && s.Limits.Known && stored.Limits.Get(resource) != s.Limits.Get(resource)
+	return hasOtherLimit || stored.Size.Get(resource) != s.Size.Get(resource)
+}

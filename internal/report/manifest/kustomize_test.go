@@ -111,6 +111,10 @@ func TestABlockThatServesOthersStays(t *testing.T) {
 			files: withBase("resources: KEPT", two), leftOut: 1,
 			says: []string{"base/web.yaml:10 also serves the Deployment prod/web (prod/kustomization.yaml)", "add this patch to shop/kustomization.yaml"},
 		},
+		"a base that a service without an overlay may be deployed from": {
+			services: all(service("shop/web"), service("prod/web")), leftOut: 2,
+			files: withBase("resources: KEPT", files{"shop/kustomization.yaml": overlay("shop", "")}), says: []string{"as the manifest of prod/web"},
+		},
 		"the base of a CronJob": {
 			services: all(service("shop/web", workload("CronJob", "app"))), leftOut: 1, says: []string{"also serves the CronJob prod/web", "jobTemplate:"},
 			files: files{

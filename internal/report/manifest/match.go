@@ -204,8 +204,14 @@ func (m *matcher) narrowToDirectory(found []match) []match {
 type matching struct {
 	matches   map[string]match     // by service
 	obstacles map[string]*obstacle // for the other services
-	// claimed are the objects of included kustomizations that a service is deployed from.
-	claimed map[gitops.ID]bool
+	// claimed has the services that are deployed from each object of an included kustomization.
+	claimed map[gitops.ID][]string
+}
+
+func (m matching) addClaim(o *gitops.Object, e Entry) {
+	if !slices.Contains(m.claimed[o.ID()], e.GetService()) {
+		m.claimed[o.ID()] = append(m.claimed[o.ID()], e.GetService())
+	}
 }
 
 // claim is a block that a service may have its size from.
@@ -216,7 +222,7 @@ type claim struct {
 
 // matchAll finds the block of each chosen service. The fleet has all services, which may be deployed from the same blocks.
 func (m *matcher) matchAll(fleet, chosen []Entry) matching {
-	result := matching{matches: map[string]match{}, obstacles: map[string]*obstacle{}, claimed: map[gitops.ID]bool{}}
+	result := matching{matches: map[string]match{}, obstacles: map[string]*obstacle{}, claimed: map[gitops.ID][]string{}}
 	narrowed, wanted := map[string][]match{}, map[*gitops.Object]bool{}
 	for _, e := range chosen {
 		narrowed[e.GetService()] = m.choose(e)
@@ -236,7 +242,7 @@ func (m *matcher) matchAll(fleet, chosen []Entry) matching {
 		}
 		for _, c := range found {
 			if c.object.IsIncluded && m.isEvident(e, c) {
-				result.claimed[c.object.ID()] = true
+				result.addClaim(c.object, e)
 			}
 			for _, block := range append(slices.Clip(c.inDoubt), c.block) {
 				// With several candidates, the service is presumably deployed from another one. One object may serve it all the same.
@@ -254,7 +260,7 @@ func (m *matcher) matchAll(fleet, chosen []Entry) matching {
 			continue
 		}
 		result.matches[e.GetService()] = found[0]
-		result.claimed[found[0].object.ID()] = true
+		result.addClaim(found[0].object, e)
 	}
 	return result
 }

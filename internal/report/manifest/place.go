@@ -177,7 +177,7 @@ func (r *round) newPlanner(ctx context.Context, matching matching) (*planner, er
 	traced, err := newTrace(ctx, r.files, slices.Sorted(maps.Keys(names)))
 	return &planner{
 		trace: traced, repository: r.repository, problems: r.files.rendering.Problems, marked: r.markers.maps(),
-		isDeployed: func(o *gitops.Object) bool { return !o.IsIncluded || matching.claimed[o.ID()] },
+		isDeployed: func(o *gitops.Object) bool { return !o.IsIncluded || len(matching.claimed[o.ID()]) > 0 }, claimed: matching.claimed,
 	}, err
 }
 

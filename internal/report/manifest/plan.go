@@ -28,6 +28,7 @@ type planner struct {
 	problems   []gitops.Problem
 	marked     map[*yaml.Node]string // the service of each marked block, by the maps in it
 	isDeployed func(*gitops.Object) bool
+	claimed    map[gitops.ID][]string // see matching
 }
 
 // home is a map in a file that becomes a part of a rendered object.
@@ -167,7 +168,11 @@ func (p *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landin
 	if len(others) > 0 {
 		var names []string
 		for _, l := range others {
-			names = append(names, l.describe(o))
+			name := l.describe(o)
+			if l.object.IsIncluded && l.object != o { // A base counts only because of these services, which its own name does not tell.
+				name += " as the manifest of " + listSome(slices.Clone(p.claimed[l.object.ID()]))
+			}
+			names = append(names, name)
 		}
 		return withOwnPatch(fmt.Sprintf("%s also serves %s", at, listSome(names)), u, o, others)
 	}

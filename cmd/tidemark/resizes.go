@@ -102,7 +102,11 @@ func describeCauses(resize *tidemarkv1.Resize) (causes []string) {
 				isExplained = true
 			}
 		}
-		if !isExplained {
+		switch {
+		case isExplained:
+		case change.GetCause() == reason.CPUGivenBack: // The agent does that without a recommendation.
+			add("it gave temporary CPU back; if another pod needed the room, the workload's Event GaveWay and the agent's log name it")
+		default:
 			add(change.GetCause())
 		}
 	}

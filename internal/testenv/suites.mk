@@ -90,6 +90,11 @@ test-race-core: ## Run test-race on the queue, the state and the workers.
 test-kube: engine controlplane ## Run the tests that need an API server, on a released Kubernetes from conda-forge.
 	@$(call run_on,$(KUBE_PACKAGES),$(ON_RELEASED_KUBERNETES) $(call go_test,kube) -shuffle=on -timeout 30m -parallel=8)
 
+.PHONY: test-deployers
+test-deployers: engine controlplane $(HELM) ## Run releases and rollbacks of the real Helm and kubectl beside the server, the source and the agent.
+	@PATH="$(dir $(HELM)):$$PATH" $(ON_RELEASED_KUBERNETES) $(call go_test,deployers) -v -count=1 -timeout 20m -parallel=6 \
+	  ./clients/agent/kubernetes -run '^Test(Helm|ClientSideApply|PodThatStartsTooSmall|PodThatAPolicyRefuses)' $(ARGS)
+
 .PHONY: test-kubedev
 test-kubedev: engine $(KUBEDEV) ## Run them on a newer Kubernetes with more controllers, and with the race detector.
 	@$(call run_on,$(KUBE_PACKAGES),$(call race_test,kubedev) -parallel=8)

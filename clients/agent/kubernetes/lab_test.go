@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
 	registrationv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -24,6 +25,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -36,7 +38,13 @@ const (
 	patience = 2 * time.Minute
 )
 
-func TestMain(m *testing.M) { kubetest.Main(m) }
+func TestMain(m *testing.M) {
+	if os.Getenv("TIDEMARK_SUITE") == "deployers" { // Only this suite has a ClickHouse to stop. Its API server ends with the process.
+		clickhousetest.Main(m, goleak.IgnoreTopFunction("internal/poll.runtime_pollWait"))
+		return
+	}
+	kubetest.Main(m)
+}
 
 // lab is a namespace of a real API server, in which the service "db" is. The agent has the rights of examples/kubernetes.
 type lab struct {

@@ -42,6 +42,14 @@ func (a *Agent) ReportMove(r *tidemarkv1.Recommendation, replica, why string) {
 	a.reports.add(report)
 }
 
+// ReportState tells the server how a service is doing that needs no change. The error is like that of an Actuator, and nil once the
+// service has its size again. It does not block.
+func (a *Agent) ReportState(r *tidemarkv1.Recommendation, err error) {
+	report, _ := explain(err)
+	report.Service, report.Revision, report.Agent = r.GetService(), r.GetRevision(), a.Name
+	a.reports.add(report)
+}
+
 // isHurried reports whether Hurry was called during the last attempt for a service.
 func (a *Agent) isHurried(name string) bool {
 	a.mu.Lock()

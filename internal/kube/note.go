@@ -1,11 +1,14 @@
 package kube
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // NotePrefix and the name of a container form the annotation of a workload that holds the container's Note.
@@ -15,10 +18,11 @@ const NotePrefix = "size.tidemark.dev/"
 // the webhook has made that container follow the main one, as in "cpu,memory".
 const InitPrefix = "init.tidemark.dev/"
 
-// Note records the size that the agent has applied to a container, so that new pods get it too.
+// Note records the size that the agent has applied to a container, so that new pods get it too. This is only its format: the agent's
+// package note makes all changes. Arrays of two have CPU first, and then memory.
 type Note struct {
 	Size corev1.ResourceRequirements `json:"size"`
-	// Template is what the pod template had at the time. The note is void once the template has something else.
+	// Template is what the pod template had at the time. See HoldsFor.
 	Template corev1.ResourceRequirements `json:"template"`
 	// Origin is what an operator's field had before the agent raised it to Template. The note also holds while it has that again.
 	Origin *corev1.ResourceRequirements `json:"origin,omitempty"`
@@ -45,10 +49,34 @@ type Note struct {
 	LimitAlone bool `json:"limitAlone,omitempty"`
 	// Refusal is a raise in place that some kubelets had no room for. It holds only for their nodes, and only briefly.
 	Refusal *Failure `json:"refusal,omitempty"`
+
+	// Edited has the resources that were changed in the template, while pods from before that may be left.
+	Edited [2]bool `json:"edited,omitzero"`
+	// Lowering has the requests of a scale-down that has not reached all pods, in millicores and bytes.
+	Lowering [2]int64 `json:"lowering,omitzero"`
+	// Earlier has what new pods have got from the last few sizes, the latest first.
+	Earlier []corev1.ResourceRequirements `json:"earlier,omitempty"`
+	// Admitted is the last size before Size with which a pod was created.
+	Admitted *corev1.ResourceRequirements `json:"admitted,omitempty"`
+	Denial   *Denial                      `json:"denial,omitempty"`
+	Moves    []Move                       `json:"moves,omitempty"`
 }
 
-// IsAhead returns Ahead, or false for nil.
-func (n *Note) IsAhead() bool { return n != nil && n.Ahead }
+// Denial says that the API server has refused new pods with a size, for a cause that the agent cannot see.
+type Denial struct {
+	Size corev1.ResourceRequirements `json:"size"`
+	// Instead is what new pods start with. It is nil if no other size has helped, so that Size was not the cause.
+	Instead *corev1.ResourceRequirements `json:"instead,omitempty"`
+	Reason  string                       `json:"reason"`
+	Time    metav1.Time                  `json:"time"`
+	Until   metav1.Time                  `json:"until"`
+}
+
+// Move is an eviction by the agent. It names the node if that had no room for the pod.
+type Move struct {
+	Time metav1.Time `json:"time"`
+	Node string      `json:"node,omitempty"`
+}
 
 // Rollback is what the pod template had before a rollout of the agent that has not finished.
 type Rollback struct {
@@ -71,7 +99,9 @@ type Failure struct {
 
 // checkedNote has all places of a Note that hold quantities. Anybody who owns a workload can write its annotations.
 type checkedNote struct {
-	Size, Template, Origin, Previous             CheckedResources
+	Size, Template, Origin, Previous, Admitted   CheckedResources
+	Earlier                                      []CheckedResources
+	Denial                                       struct{ Size, Instead CheckedResources }
 	Rollback                                     struct{ Resources CheckedResources }
 	Failure, TemporaryFailure, FixedCPU, Refusal struct{ Size CheckedResources }
 }
@@ -95,16 +125,18 @@ func ReadNote(annotations map[string]string, container string) *Note {
 	return &note
 }
 
-// FromTemplate reports whether a pod's container has the resources of the noted template. What the template leaves out does not
-// count, as the API server or a LimitRange may have filled it in.
-func (n *Note) FromTemplate(has corev1.ResourceRequirements) bool {
-	contains := func(all, part corev1.ResourceList) bool {
-		for name, amount := range part {
-			if !amount.Equal(all[name]) {
-				return false
-			}
+// HoldsFor reports in which resources the note applies to a container that is declared so. One that a person has changed is theirs
+// again. A template that only goes back to Origin, as by a sync from Git, leaves the note in force.
+func (n *Note) HoldsFor(declared corev1.ResourceRequirements) (holds [2]bool) {
+	has := ResourcesOf(&declared)
+	for _, template := range []*corev1.ResourceRequirements{&n.Template, cmp.Or(n.Origin, &n.Template)} {
+		had := ResourcesOf(template)
+		if had.CPURequest == has.CPURequest && had.CPULimit == has.CPULimit {
+			holds[size.CPU] = true
 		}
-		return true
+		if had.MemoryRequest == WithoutNudges(has.MemoryRequest) && had.MemoryLimit == WithoutNudges(has.MemoryLimit) {
+			holds[size.Memory] = true
+		}
 	}
-	return contains(has.Requests, n.Template.Requests) && contains(has.Limits, n.Template.Limits)
+	return holds
 }

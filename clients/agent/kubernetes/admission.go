@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -30,9 +31,9 @@ import (
 const (
 	admissionTimeout = 10 * time.Second
 	maxReviewBytes   = 8 << 20
-	// maxBoostRefusal is how long boosted pods may fail to be created until the next one gets no boost. That covers what the agent
+	// maxCreation is how long after the webhook's answer a pod that does not appear counts as refused. That covers what the agent
 	// cannot check, such as the rules of a policy engine.
-	maxBoostRefusal = 5 * time.Second
+	maxCreation = 5 * time.Second
 )
 
 // admission is the mutating webhook that gives new pods the noted size and their startup boost. It does not call Tidemark's
@@ -127,16 +128,24 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 			delete(pod.Annotations, kube.BoostPrefix+container.Name)
 		}
 	}
-	w.AdmitPod(&pod)
+	note.AdmitPod(w, &pod, time.Now())
 	boosting, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if err := a.boost(boosting, w, &pod); err != nil {
 		a.actuator.Logger.WarnContext(ctx, "a pod starts without its boost", "workload", w.String(), "error", err)
 	}
-	if len(boostedContainers(&pod)) > 0 && (request.DryRun == nil || !*request.DryRun) {
-		a.boosted.LoadOrStore(key, time.Now())
+	isReal := request.DryRun == nil || !*request.DryRun
+	if isReal && (w.IsCustom() || len(boostedContainers(&pod)) > 0) {
+		a.awaitedPods.LoadOrStore(key, time.Now())
 	}
 	return patchBetween(before, &pod)
+}
+
+// hasLostPod reports whether the API server has not created the last pods of a workload that the webhook has seen. It knows that for pods
+// with a boost, and for those of operators, which tell nobody of a refusal.
+func (k *Controller) hasLostPod(w *pods.Workload) bool {
+	since, ok := k.awaitedPods.Load(keyOf(w))
+	return ok && time.Since(since.(time.Time)) > maxCreation
 }
 
 // wantsBoost reports whether a container of a workload has a startup boost in its recommendation.
@@ -147,7 +156,7 @@ func (a *admission) wantsBoost(key workloadKey) bool {
 
 // boost adds the startup boosts to a new pod, if the agent watches its workload and so can take them back.
 func (a *admission) boost(ctx context.Context, w *pods.Workload, pod *corev1.Pod) error {
-	if since, ok := a.boosted.Load(keyOf(w)); ok && time.Since(since.(time.Time)) > maxBoostRefusal {
+	if a.hasLostPod(w) {
 		return errors.New("the API server has not created the last pods that had one")
 	}
 	recommendations := a.recommendationsOf(w)
@@ -217,7 +226,7 @@ func (k *Controller) mayHaveNotes(key workloadKey) bool {
 		w := pods.NewWorkload(object.(runtime.Object), enabled...)
 		k.actuator.addNotes(w)
 		owner, _ := w.FindOwner(enabled)
-		return len(w.NotedContainers()) > 0 || owner != nil && w.StrictOperator != "" // The caches lack custom resources.
+		return len(note.Containers(w)) > 0 || owner != nil && w.StrictOperator != "" // The caches lack custom resources.
 	})
 }
 

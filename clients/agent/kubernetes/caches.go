@@ -127,7 +127,7 @@ func (c *caches) OnAdd(object any, isInitial bool) {
 	pod, isPod := object.(*corev1.Pod)
 	if isPod && !isInitial {
 		c.controller.admission.checkCalled(pod)
-		c.controller.boosted.Delete(c.keyOf(pod))
+		c.controller.awaitedPods.Delete(c.keyOf(pod))
 	}
 	isBoosted := isPod && len(boostedContainers(pod)) > 0
 	if isBoosted && c.controller.Covers(pod.Namespace) {
@@ -190,6 +190,10 @@ func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*pods.Worklo
 
 func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, error) {
 	objects, err := c.informers[podKind].ByIndex(byWorkload, keyOf(w).path())
+	for _, job := range w.ActiveJobs {
+		more, _ := c.informers[podKind].ByIndex(byWorkload, w.Namespace+"/"+job) // It fails only for an unknown index.
+		objects = append(objects, more...)
+	}
 	found := make([]corev1.Pod, len(objects))
 	for i, object := range objects {
 		found[i] = *object.(*corev1.Pod)

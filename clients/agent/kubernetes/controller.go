@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/util/workqueue"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/monitor"
@@ -66,8 +67,10 @@ type Controller struct {
 	options  Options
 
 	recommendations cache.ThreadSafeStore // the latest of each service
+	warned          sync.Map              // the services that have got the warning for their opt-out
+	outages         sync.Map              // by service, the revision for which a lack of pods was reported
 	retargeted      sync.Map              // the revision at which the target of a service last changed
-	boosted         sync.Map              // by workloadKey, since when the webhook has boosted pods of which none was created
+	awaitedPods     sync.Map              // by workloadKey, since when the webhook has seen pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
 	groups          workqueue.TypedDelayingInterface[string] // services that have any
 	cgroups         *pods.Cgroups
@@ -225,7 +228,9 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 		if old := k.latest(service); old != nil {
 			k.recommendations.Delete(service)
 			k.retargeted.Delete(service)
-			k.boosted.Delete(k.actuator.locate(old))
+			k.warned.Delete(service)
+			k.outages.Delete(service)
+			k.awaitedPods.Delete(k.actuator.locate(old))
 			k.enqueue(k.actuator.locate(old))
 		}
 		return false
@@ -295,8 +300,9 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 
 // describe adds what only a Controller knows to a snapshot.
 func (k *Controller) describe(s *plan.Snapshot) {
-	s.Cgroups, s.Shares = k.cgroups.Stale(s.Pods, time.Now()), k.sharer.shares.Load()
+	s.Cgroups, s.Shares = k.staleCgroups(s.Pods), k.sharer.shares.Load()
 	s.Agent.Started, s.Agent.Pause = k.status()
+	s.HasLostPod = k.hasLostPod(s.Workload)
 	if n := k.namespace(s.Workload.Namespace); n != nil {
 		s.Agent.MayPatchPods = n.mayPatchPods.Load()
 	}
@@ -406,6 +412,9 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 		if err != nil {
 			failures, action.Delay = errors.Join(failures, err), 5*plan.PollInterval
 		}
+		if err == nil && s.Mode == plan.Watching {
+			k.reportOutage(s, action.Outage)
+		}
 		again = min(again, action.Delay)
 		problems, warnings = s.join(problems, action.Problem), s.join(warnings, action.Warning)
 	}
@@ -439,12 +448,13 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 	case err != nil:
 		return nil, err
 	}
-	if isOurs := w.CheckOwnership() == nil; !isOurs || w.IsAsleep() {
+	k.warnIfOptedOut(ctx, w)
+	if w.CheckOwnership() != nil {
 		return nil, nil
 	}
 	found, err := from.listPods(ctx, w)
 	recommendations := k.recommendationsOf(w)
-	containers := slices.AppendSeq(w.NotedContainers(), maps.Keys(recommendations))
+	containers := slices.AppendSeq(note.Containers(w), maps.Keys(recommendations))
 	for i := range found {
 		containers = append(containers, boostedContainers(&found[i])...)
 	}

@@ -78,13 +78,13 @@ func (a *Actuator) record(ctx context.Context, w *pods.Workload, reason plan.Eve
 		return
 	}
 	a.Logger.InfoContext(ctx, "changed a workload", "workload", w.String(), "change", message)
-	if reason != plan.RecordedBoost {
+	if reason != plan.Recorded {
 		a.createEvent(ctx, w, reason, message)
 	}
 }
 
 // warnings are the reasons of the Events whose type is Warning.
-var warnings = []plan.Event{plan.Restored, plan.TookBackResize, plan.Moved, plan.NodeFull}
+var warnings = []plan.Event{plan.Restored, plan.TookBackResize, plan.Moved, plan.NodeFull, plan.TemplateTooSmall}
 
 func (a *Actuator) createEvent(ctx context.Context, w *pods.Workload, reason plan.Event, message string) {
 	event := &corev1.Event{

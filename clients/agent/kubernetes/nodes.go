@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
@@ -26,6 +28,8 @@ type nodeCache struct{ last atomic.Pointer[nodeList] }
 type nodeList struct {
 	items []corev1.Node // nil if the agent may not list them
 	names map[string]bool
+	// fixed has those whose kubelet also updates the cgroup of a pod that is down.
+	fixed map[string]bool
 	time  time.Time
 }
 
@@ -51,9 +55,12 @@ func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifeti
 	if err != nil {
 		return last.items, err
 	}
-	fresh := &nodeList{items: []corev1.Node{}, names: map[string]bool{}, time: time.Now()}
+	fresh := &nodeList{items: []corev1.Node{}, names: map[string]bool{}, fixed: map[string]bool{}, time: time.Now()}
 	for _, node := range list.Items {
 		fresh.names[node.Name] = true
+		if kubelet, err := version.ParseGeneric(node.Status.NodeInfo.KubeletVersion); err == nil && kubelet.AtLeast(firstFixedKubelet) {
+			fresh.fixed[node.Name] = true
+		}
 		fresh.items = append(fresh.items, corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: node.Name, Labels: node.Labels, CreationTimestamp: node.CreationTimestamp},
 			Spec:       corev1.NodeSpec{Taints: node.Spec.Taints, Unschedulable: node.Spec.Unschedulable},
@@ -62,6 +69,22 @@ func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifeti
 	}
 	c.last.Store(fresh)
 	return fresh.items, nil
+}
+
+// firstFixedKubelet is the first release in which every patch has kubernetes/kubernetes#140387.
+var firstFixedKubelet = version.MajorMinor(1, 37)
+
+// staleCgroups returns the cgroups of those pods whose memory limit may not be in force.
+func (k *Controller) staleCgroups(all []corev1.Pod) map[types.UID]pods.Cgroup {
+	stale := k.cgroups.Stale(all, time.Now())
+	if nodes := k.nodes.last.Load(); nodes != nil {
+		for i := range all {
+			if nodes.fixed[all[i].Spec.NodeName] {
+				delete(stale, all[i].UID)
+			}
+		}
+	}
+	return stale
 }
 
 // readNodes reads the nodes, and the pods beside the workload's that the agent can see.

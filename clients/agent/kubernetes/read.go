@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -70,10 +71,13 @@ func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*pods.Work
 }
 
 func (a *Actuator) listPods(ctx context.Context, w *pods.Workload) ([]corev1.Pod, error) {
-	if w.Kind == pods.CronJob {
-		return nil, nil
-	}
 	var options metav1.ListOptions
+	if w.Kind == pods.CronJob {
+		if len(w.ActiveJobs) == 0 {
+			return nil, nil
+		}
+		options.LabelSelector = batchv1.JobNameLabel + " in (" + strings.Join(w.ActiveJobs, ",") + ")"
+	}
 	if w.Selector != nil {
 		options.LabelSelector = metav1.FormatLabelSelector(w.Selector)
 	}
@@ -112,10 +116,10 @@ func (s *step) readCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	afterPods := s.readConstraints(ctx, s.readQuotasAgain, s.readNodes, s.readScaleUps, s.readFailedCreates)
 	if s.controller != nil {
-		s.Cgroups = s.controller.cgroups.Stale(s.Pods, time.Now())
+		s.Cgroups = s.controller.staleCgroups(s.Pods)
 	}
-	afterPods := s.readConstraints(ctx, s.readQuotasAgain, s.readNodes, s.readScaleUps)
 	if err := errors.Join(beforePods, afterPods); err != nil {
 		if !model.IsRescue(s.Recommendation) {
 			return err
@@ -258,6 +262,19 @@ func (s *step) readScaleUps(ctx context.Context) error {
 		}
 	}
 	s.Constraints.ScaleUps = scaleUps
+	return nil
+}
+
+// readFailedCreates finds the Events in which controllers quote the API server's refusal of a pod.
+func (s *step) readFailedCreates(ctx context.Context) error {
+	if s.Workload.CreateError != "" || !pods.NewSet(s.Workload, s.Container, s.Pods).LacksPod() {
+		return nil
+	}
+	list, err := s.actuator.Client.CoreV1().Events(s.Workload.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=FailedCreate"})
+	if err != nil {
+		return unlessForbidden(err)
+	}
+	s.Constraints.FailedCreates = list.Items
 	return nil
 }
 

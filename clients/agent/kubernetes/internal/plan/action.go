@@ -38,23 +38,24 @@ const (
 type Event string
 
 // The events. Their values are released, so some keep an older word for the rule that has them: GaveWay is from reclaimLentCPU,
-// TookBackResize from withdrawResize, and Restored from shrinkForSibling, unblockNewPods and revertFieldRaise.
+// TookBackResize from withdrawResize, and Restored from shrinkForSibling, unblockRefusedPods, unblockPendingPods and revertField.
 const (
-	ResizedPod      Event = "Resized"
-	TookBackResize  Event = "TookBackResize"
-	SizedNewPod     Event = "SizedNewPod"
-	EndedBoost      Event = "EndedBoost"
-	RecordedBoost   Event = "RecordedBoost" // It changes no size, so it is only logged.
-	GaveWay         Event = "GaveWay"
-	Moved           Event = "Moved"
-	NodeFull        Event = "NodeFull" // of Action.Notice
-	Nudged          Event = "Nudged"
-	Replaced        Event = "Replaced"
-	Restored        Event = "Restored"
-	Noted           Event = "Noted"
-	ChangedTemplate Event = "ChangedTemplate"
-	ChangedField    Event = "ChangedField"
-	Scaled          Event = "Scaled"
+	ResizedPod       Event = "Resized"
+	TookBackResize   Event = "TookBackResize"
+	SizedNewPod      Event = "SizedNewPod"
+	EndedBoost       Event = "EndedBoost"
+	Recorded         Event = "Recorded" // It changes no size, so it is only logged.
+	GaveWay          Event = "GaveWay"
+	Moved            Event = "Moved"
+	NodeFull         Event = "NodeFull" // of Action.Notice
+	Nudged           Event = "Nudged"
+	Replaced         Event = "Replaced"
+	Restored         Event = "Restored"
+	Noted            Event = "Noted"
+	ChangedTemplate  Event = "ChangedTemplate"
+	ChangedField     Event = "ChangedField"
+	Scaled           Event = "Scaled"
+	TemplateTooSmall Event = "TemplateTooSmall"
 )
 
 // Action is one step. Checks return a nil *Action if nothing stands in the way, so cmp.Or picks the first obstacle.
@@ -68,6 +69,7 @@ type Action struct {
 	Constraint string       // what has cut the target, such as "LimitRange small"
 	budget     *room.Budget // if that is one
 	cut        *cut         // what it has cut
+	isRescue   bool         // the writes give memory to a pod that was OOM-killed
 	lacksRoom  bool         // it is a node or a quota
 	fullNode   string       // it is this node
 	Remainder  *Action      // the refusal with a Constraint in which a change that is under way will end, or nil
@@ -75,6 +77,7 @@ type Action struct {
 	Delegated  bool         // see agent.Error
 	NotStarted bool         // likewise
 	Size       pods.Size    // what the service has
+	Outage     string       // why the workload lacks a pod
 	MovedPod   string       // the pod that the writes evict for want of room
 
 	Problem, Warning string // what people should know of the service between changes

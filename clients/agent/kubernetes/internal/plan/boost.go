@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -53,7 +55,7 @@ func (p *planner) mayBoost(pod *replica) bool {
 		return false
 	case pod.Spec.NodeName != "": // Without the scheduler, a pod that does not fit fails instead of waiting.
 		return false
-	case pods.RestartsFor(pod.Container, pods.CPU), p.hasWholeCores(), p.extraFailure() != nil:
+	case pods.RestartsFor(pod.Container, pods.CPU), p.hasWholeCores(), p.note.ExtraCPUFailure() != nil:
 		return false
 	case pod.IsGuaranteed() && p.mayRunOnFixedCPU(pod): // It would keep the boost for its whole life.
 		return false
@@ -66,16 +68,13 @@ func (p *planner) mayBoost(pod *replica) bool {
 	}
 }
 
-// fixedCPU returns the nodes that have kept a boost of the service, or nil.
-func (p *planner) fixedCPU() *kube.Failure { return p.recent(cmp.Or(p.note, &kube.Note{}).FixedCPU) }
-
 // mayRunOnFixedCPU reports whether a pod may get a node whose kubelet has kept the boost of any service.
 func (p *planner) mayRunOnFixedCPU(pod *replica) bool {
-	own := cmp.Or(p.fixedCPU(), &kube.Failure{})
+	own := p.note.FixedCPUNodes()
 	if p.constraints().Nodes == nil {
-		return len(own.Nodes) > 0
+		return len(own) > 0
 	}
-	return p.ledger().MayRunOnAny(pod.Replica, func(node string) bool { return own.IsOn(node) || p.Shares.HasFixedCPU(node) })
+	return p.ledger().MayRunOnAny(pod.Replica, func(node string) bool { return slices.Contains(own, node) || p.Shares.HasFixedCPU(node) })
 }
 
 // longestStart is how long a pod that does not become ready counts as starting. A standby may never be ready, by design.
@@ -144,7 +143,7 @@ func (r *replica) recordBoost(now time.Time) *Action {
 		return nil
 	case r.GrantedCPU() != boosted:
 		removal := AnnotatePod{Pod: r.Pod, Name: kube.BoostPrefix + r.Container.Name}
-		return write(RecordedBoost, NextStepDelay, "recorded that the startup boost of the pod "+r.Name+" is over", removal)
+		return write(Recorded, NextStepDelay, "recorded that the startup boost of the pod "+r.Name+" is over", removal)
 	case r.Obstacle() == nil: // The kubelet has not answered yet.
 		return nil
 	}
@@ -153,7 +152,7 @@ func (r *replica) recordBoost(now time.Time) *Action {
 		return nil
 	}
 	mark := AnnotatePod{Pod: r.Pod, Name: kube.BoostKeptAnnotation, Value: new(now.Add(delay).UTC().Format(time.RFC3339))}
-	return write(RecordedBoost, NextStepDelay, "recorded that the pod "+r.Name+" still has its startup boost", mark)
+	return write(Recorded, NextStepDelay, "recorded that the pod "+r.Name+" still has its startup boost", mark)
 }
 
 // boostRetryDelay returns how long to leave the CPU of a boosted pod alone after its kubelet has not made a resize.
@@ -164,6 +163,17 @@ func (r *replica) boostRetryDelay() time.Duration {
 	case r.CPU.Exceeds(r.GrantedCPU()), r.Size[pods.Memory] != r.Granted[pods.Memory]: // The refusal may be about those.
 		return retryFullNode
 	default:
-		return retryFixedCPU
+		return note.RetryFixedCPU
 	}
+}
+
+// endBoosts needs no recommendation, and no hold stops it.
+func (p *planner) endBoosts() *Action {
+	if p.Agent.DryRun {
+		return nil
+	}
+	if !p.Agent.MayPatchPods {
+		return p.endBoost()
+	}
+	return first(p.recordBoosts, p.endBoost)
 }

@@ -1,18 +1,17 @@
 package plan
 
 import (
-	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 const (
@@ -23,39 +22,21 @@ const (
 	maxPending = time.Minute
 	// maxNodeStart is how long such a node may take. It is the Cluster Autoscaler's --max-node-provision-time.
 	maxNodeStart = 15 * time.Minute
-
-	// How long a size that was taken back is not tried again.
-	retryNote    = time.Hour
-	retryRollout = 24 * time.Hour // each attempt restarts pods
-	retryLimit   = 24 * time.Hour
+	// maxJobBackoff is the longest time until the controller of a Job tries again. Other controllers do so when the note changes.
+	maxJobBackoff = time.Minute
+	// maxRefusalLength is how many characters of a refusal are quoted.
+	maxRefusalLength = 600
 )
 
-func (p *planner) newFailure(size pods.Size, why string, retryAfter time.Duration) *kube.Failure {
-	return &kube.Failure{Size: size.Requirements(), Reason: why, Until: metav1.NewTime(p.now.Add(retryAfter))}
-}
-
-// recent returns nil in place of a failure that is over.
-func (p *planner) recent(failure *kube.Failure) *kube.Failure {
-	if failure == nil || p.now.After(failure.Until.Time) {
-		return nil
+// reviewFailure ends a failure for want of a node as soon as one has room. The caches cannot tell that.
+func (p *planner) reviewFailure() {
+	failure := p.note.Failure()
+	if failure == nil || failure.NoNodeSince == nil || p.Constraints == nil {
+		return
 	}
-	return failure
-}
-
-// failure returns the size that was taken back recently, or nil. A failure for want of a node is over as soon as one has room. The
-// caches cannot tell that, so a snapshot from them still has it.
-func (p *planner) failure() *kube.Failure {
-	failure := p.recent(cmp.Or(p.note, &kube.Note{}).Failure)
-	if failure == nil || failure.NoNodeSince == nil {
-		return failure
+	if p.hasFoundRoom(failure) {
+		p.note = p.note.RecordFailureOver()
 	}
-	if p.failureIsOver == nil {
-		p.failureIsOver = new(p.Constraints != nil && p.hasFoundRoom(failure))
-	}
-	if *p.failureIsOver {
-		return nil
-	}
-	return failure
 }
 
 // hasFoundRoom reports whether there is room by now for a size with which a pod found no node.
@@ -76,57 +57,6 @@ func (p *planner) hasFoundRoom(failure *kube.Failure) bool {
 	return p.findNodeWithRoom(pod, failed, func(node *corev1.Node) bool { return canTell || !node.CreationTimestamp.Time.Before(since) }) != nil
 }
 
-func describeFailure(restored corev1.ResourceRequirements, failure *kube.Failure) string {
-	until := failure.Until.UTC().Format(time.RFC3339)
-	if failure.NoNodeSince != nil {
-		until = "a node has room, or " + until
-	}
-	return fmt.Sprintf("restored %s, as %s; %s is not tried again until %s", pods.SizeOf(restored), failure.Reason, pods.SizeOf(failure.Size), until)
-}
-
-// checkNotFailed refuses an amount that goes at least as far as one that was taken back. The pod is nil for new pods.
-func (p *planner) checkNotFailed(pod *replica, r pods.Resource, want pods.Amount) *Action {
-	failure := p.failure()
-	if failure == nil {
-		return nil
-	}
-	failed := pods.SizeOf(failure.Size)[r].Request
-	direction := cmp.Compare(failed, pods.SizeOf(p.note.Size)[r].Request)
-	if failed == 0 || direction == 0 {
-		return nil
-	}
-	if cmp.Compare(want.Request, failed) == -direction {
-		return nil // It stops short of what has failed.
-	}
-	raisesMemory := r == pods.Memory && direction > 0
-	if raisesMemory && p.mayTryInPlace(pod, failure) {
-		return nil
-	}
-	return constrain("earlier failure", "%s", describeFailure(p.note.Size, failure))
-}
-
-// mayTryInPlace reports whether a pod is so short of memory that it tries a raise which has failed elsewhere. The pod may be nil.
-func (p *planner) mayTryInPlace(pod *replica, failure *kube.Failure) bool {
-	if pod == nil {
-		return false
-	}
-	return p.isShort(pod) && !failure.IsOn(pod.Spec.NodeName)
-}
-
-// lastSize returns the last size that ran before the noted one, and whether there is one that new pods can be given.
-func (p *planner) lastSize() (pods.Size, bool) {
-	switch note := p.note; {
-	case note == nil:
-		return pods.Size{}, false
-	case note.Rollback != nil:
-		return pods.SizeOf(*cmp.Or(note.Previous, &note.Rollback.Resources)), true
-	case note.Previous != nil && pods.SizeOf(*note.Previous) != pods.SizeOf(note.Size):
-		return pods.SizeOf(*note.Previous), pods.SizeOf(note.Template) != pods.SizeOf(note.Size)
-	default:
-		return pods.SizeOf(note.Template), pods.SizeOf(note.Template) != pods.SizeOf(note.Size)
-	}
-}
-
 // observeMissingPod keeps track of how long a pod has been missing. No event says that it still is, or that it is still Pending.
 func (p *planner) observeMissingPod() {
 	switch {
@@ -135,15 +65,20 @@ func (p *planner) observeMissingPod() {
 	case p.history.missingSince.IsZero() && p.Agent.watches():
 		p.history.missingSince = p.now
 	}
-	mayBeOurFault := p.note != nil || p.Workload.Operated != nil
-	cannotStart := p.set.LacksPod() || p.findPod((*replica).FindsNoRoom) != nil
-	if mayBeOurFault && cannotStart {
+	if p.set.LacksPod() {
+		p.revisitAfter(min(BlockedInterval, max(2*PollInterval, p.since(p.history.missingSince)/10)))
+	}
+	mayBeOurFault := p.note.IsStored() || p.Workload.Operated != nil
+	if mayBeOurFault && p.findPod((*replica).FindsNoRoom) != nil {
 		p.revisitAfter(2 * PollInterval)
 	}
 }
 
 // isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
 func (p *planner) isPodOverdue(changed time.Time) bool {
+	if p.Workload.Kind == pods.CronJob && p.since(changed) < maxMissing+maxJobBackoff {
+		return false
+	}
 	return p.set.LacksPod() && min(p.since(p.history.missingSince), p.since(changed)) > maxMissing+time.Duration(p.Workload.MinReadySeconds)*time.Second
 }
 
@@ -163,130 +98,119 @@ func (p *planner) isStranded(pod *replica, from time.Time) bool {
 	return p.since(scaleUps[pod.UID]) > maxNodeStart
 }
 
-// helpReplicaStart helps a replica that cannot start. Lent CPU has been reclaimed before (reclaim.go). New pods get the last size that
-// ran. If that is not enough, running pods shrink to that size (sibling.go), and only then do new pods get the size of the template.
-func (p *planner) helpReplicaStart() *Action {
-	return cmp.Or(p.unlessRejected(p.revertFieldRaise()), p.shrinkForSibling(), p.unlessRejected(p.unblockNewPods()))
-}
-
-var namesSize = regexp.MustCompile(`(?i)cpu|memory|resources`)
-
-// whyNewPodsCannotStart says why new pods have to get the last size that ran, or nothing. The pod is one that finds no room, or nil.
-func (p *planner) whyNewPodsCannotStart() (string, *replica) {
-	if why := p.whyNewPodsAreRefused(); why != "" {
-		return "new pods were refused (" + why + ")", nil
+// findRefusal says why the API server refuses a pod that is overdue, in its own words where those are known. It returns "" if the pod may
+// only be late.
+func (p *planner) findRefusal() string {
+	if words := p.set.FindRefusal(p.constraints().FailedCreates); words != "" {
+		return model.ValidText(strings.Join(strings.Fields(words), " "), maxRefusalLength)
 	}
-	if pod := p.findPod(p.isStrandedByNote); pod != nil {
-		return pod.DescribeNoRoom(), pod
-	}
-	return "", nil
-}
-
-// whyNewPodsAreRefused says why the API server refuses pods, if the noted size may be the cause.
-func (p *planner) whyNewPodsAreRefused() string {
-	fallback, ok := p.lastSize()
-	if !ok || !p.isPodOverdue(p.note.Time.Time) {
+	switch obstacle := p.checkNewPod(p.nextSize()); {
+	case obstacle != nil:
+		return obstacle.Reason
+	case p.Workload.Kind == pods.CronJob: // Its Job may be suspended.
 		return ""
-	}
-	if p.note.Rollback == nil && p.Agent.Webhook != WebhookRegistered {
-		return "" // New pods do not start with the noted size.
-	}
-	obstacle := p.checkNewPod(p.nextSize())
-	why := cmp.Or(p.Workload.CreateError, obstacle.reason(), "see the events of the "+p.Workload.Kind)
-	hasOtherCause := p.Workload.CreateError != "" && !namesSize.MatchString(why) // such as Pod Security
-	switch {
-	case obstacle == nil && p.Workload.IsCustom(): // An operator may take minutes to make a pod.
+	case !p.Workload.IsCustom():
+		return "see the events of the " + p.Workload.Kind
+	case p.HasLostPod:
+		return "see the log of its operator"
+	default: // An operator may take minutes to make a pod.
 		return ""
-	case obstacle == nil && hasOtherCause:
-		return ""
-	case strings.Contains(strings.ToLower(why), "quota") && !fallback.IsBelow(p.nextSize()): // A larger pod would not get in either.
-		return ""
-	case obstacle == nil && p.Shares.KeepsQuotaFor(p.Workload): // Lent CPU has been reclaimed, and the controller has yet to try again.
-		return ""
-	default:
-		return why
 	}
 }
 
-// isStrandedByNote reports whether a pod finds no node with a size from the agent, and there is a smaller one that has run.
-func (p *planner) isStrandedByNote(pod *replica) bool {
-	if p.note == nil || !pod.FindsNoRoom() {
-		return false
+// unblockRefusedPods gives new pods an earlier size while they are refused with the agent's. The words of a refusal are free text, so
+// only trying tells whether the size is the cause.
+func (p *planner) unblockRefusedPods() *Action {
+	fallbacks, changed := p.note.Fallbacks(), p.note.Changed()
+	if denial := p.note.Denial(); denial != nil && denial.Time.After(changed) {
+		changed = denial.Time.Time
 	}
-	failure, noted := p.failure(), pods.SizeOf(p.note.Size)
-	hasFailedSize := failure != nil && pod.Size.Has(pods.SizeOf(failure.Size))
-	if hasFailedSize && noted.IsBelow(pod.Size) {
-		return p.isStranded(pod, time.Time{})
-	}
-	if fallback, ok := p.lastSize(); !ok || !fallback.IsBelow(pod.Size) {
-		return false
-	}
-	if !pod.Size.Has(noted) {
-		return p.hasEarlierFullSize(pod) && p.isStranded(pod, time.Time{})
-	}
-	if failure != nil { // The restored size gets its own chance.
-		return p.isStranded(pod, p.note.Time.Time)
-	}
-	return p.isStranded(pod, time.Time{})
-}
-
-// hasEarlierFullSize reports whether a pod was created with a noted size that no node had room for, and that has changed since.
-func (p *planner) hasEarlierFullSize(pod *replica) bool {
-	return p.note.Ahead && pods.SizeOf(p.note.Template).IsBelow(pod.Size)
-}
-
-// unblockNewPods gives the last size that ran to new and Pending pods, if they cannot start with the noted one.
-func (p *planner) unblockNewPods() *Action {
-	why, stranded := p.whyNewPodsCannotStart()
-	if why == "" {
+	if len(fallbacks) == 0 || !p.isPodOverdue(changed) {
 		return nil
 	}
-	var writes []Write
-	note := p.note
-	if failure := p.failure(); failure == nil || !stranded.hasFailedSize(failure) {
-		note, writes = p.restoreLastSize(why, stranded)
+	if !p.note.IsRollingOut() && p.Agent.Webhook != WebhookRegistered {
+		return nil // New pods do not start with the noted size.
+	}
+	why, obstacle := p.findRefusal(), p.checkNewPod(p.nextSize())
+	switch {
+	case why == "":
+		return nil
+	case obstacle == nil && p.Shares.KeepsQuotaFor(p.Workload): // Lent CPU has been reclaimed, and the controller has yet to try again.
+		return nil
+	case obstacle == nil && !p.note.IsRollingOut():
+		return p.unlessRejected(p.tryAdmittedSize(why))
+	case obstacle != nil && obstacle.budget != nil && !fallbacks[0].IsBelow(p.note.Size()): // A quota admits no larger pod either.
+		return nil
+	default: // A quota or a LimitRange forbids the size in place too.
+		return p.unlessRejected(p.restoreSize(note.CannotStart{Failed: p.note.Size(), Fallback: fallbacks[0], Reason: "new pods were refused (" + why + ")"}))
+	}
+}
+
+// tryAdmittedSize has new pods start with the next size that may get in. The service keeps its size, so they are resized in place.
+func (p *planner) tryAdmittedSize(why string) *Action {
+	n := p.note.RecordDenial(why, func(size pods.Size) bool { return p.checkNewPod(size) == nil })
+	switch n.SizeAtStart() {
+	case p.nextSize():
+		return nil
+	case n.Size():
+		return write(Restored, PollInterval, fmt.Sprintf("new pods get %s again, as they are refused with other sizes too (%s)", n.Size(), why), p.setNote(n))
+	default:
+		return write(Restored, PollInterval, describeDenial(n), p.setNote(n))
+	}
+}
+
+func describeDenial(n note.Note) string {
+	return fmt.Sprintf("new pods were refused (%s), so they start with %s instead of %s until %s",
+		n.Denial().Reason, n.SizeAtStart(), n.Size(), n.Denial().Until.UTC().Format(time.RFC3339))
+}
+
+// unblockPendingPods gives less to the next pod that finds no node with a size from the agent: what new pods get by now, then the last
+// size that ran, and last that of the template. Before that last step, running pods shrink for it (sibling.go).
+func (p *planner) unblockPendingPods() *Action {
+	return p.firstAction(func(pod *replica) *Action {
+		if p.hasGivenMoreThan(pod, p.nextSize()) && p.isStranded(pod, time.Time{}) {
+			why := fmt.Sprintf("gave the pod %s the %s of new pods, as %s", pod.Name, p.nextSize(), pod.DescribeNoRoom())
+			return write(Restored, PollInterval, why, p.shrinkPending(pod, p.nextSize()))
+		}
+		fallbacks := p.note.Fallbacks()
+		i := slices.IndexFunc(fallbacks, func(size pods.Size) bool { return p.hasGivenMoreThan(pod, size) })
+		if i < 0 || !p.isStranded(pod, pod.OwnResize) { // Each size gets its own chance.
+			return nil
+		}
+		failed := p.note.Size().AtMost(pod.Size)
+		return p.restoreSize(note.CannotStart{
+			Failed: failed, Fallback: failed.AtMost(fallbacks[i]), Reason: pod.DescribeNoRoom(),
+			FoundNoNode: true, SeemedToFit: p.hasRoomElsewhere(pod, failed),
+		})
+	})
+}
+
+// hasGivenMoreThan reports whether a pod finds no node, and requests more than a size because of the agent.
+func (p *planner) hasGivenMoreThan(pod *replica, size pods.Size) bool {
+	return pod.FindsNoRoom() && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
+		return pod.Size[r].Request > size[r].Request && p.note.HasGiven(r, pod.Size[r])
+	})
+}
+
+// restoreSize puts an earlier size in force: in the note, in the template if the agent has changed that, and in pods without a node.
+func (p *planner) restoreSize(failure note.CannotStart) *Action {
+	n := p.note.RecordCannotStart(failure)
+	writes := []Write{p.setNote(n)}
+	if rollback := p.note.Rollback(); rollback != nil {
+		writes = []Write{p.setTemplate(rollback.Resources, rollback.Revision), p.setNote(n)}
 	}
 	for _, pod := range p.pods {
-		if !pod.FindsNoRoom() || !pod.hasFailedSize(note.Failure) {
-			continue
-		}
-		if pods.SizeOf(note.Size).IsBelow(pod.Size) {
-			writes = append(writes, p.shrinkPending(pod, pods.SizeOf(note.Size)))
+		if p.hasGivenMoreThan(pod, n.Size()) {
+			writes = append(writes, p.shrinkPending(pod, n.Size()))
 		}
 	}
-	return write(Restored, PollInterval, describeFailure(note.Size, note.Failure), append(writes, p.withdrawAllResizes(note)...)...)
-}
-
-// hasFailedSize reports whether the pod, which may be nil, has the size of a failure.
-func (r *replica) hasFailedSize(failure *kube.Failure) bool {
-	return r != nil && r.Size.Has(pods.SizeOf(failure.Size))
-}
-
-// restoreLastSize returns a note with the last size that ran, and the writes that put it in force. The pod is one that finds no node,
-// or nil.
-func (p *planner) restoreLastSize(why string, stranded *replica) (note *kube.Note, writes []Write) {
-	size, _ := p.lastSize()
-	failed := pods.SizeOf(p.note.Size)
-	if stranded != nil && !stranded.Size.Has(failed) {
-		failed = stranded.Size
-	}
-	note = &kube.Note{Size: size.Requirements(), Template: p.note.Template, Failure: p.newFailure(failed, why, retryNote), LimitAlone: p.note.LimitAlone}
-	if p.note.Previous != nil && pods.SizeOf(*p.note.Previous) == size { // Running pods shrink no further for a sibling.
-		note.Previous = p.note.Previous
-	}
-	if rollback := p.note.Rollback; rollback != nil {
-		note.Template, note.Failure = pods.CPUAndMemory(rollback.Resources), p.newFailure(failed, why, retryRollout)
-		writes = append(writes, p.setTemplate(rollback.Resources, rollback.Revision))
-	} else if stranded != nil {
-		note.Failure.NoNodeSince, note.Failure.SeemedToFit = new(metav1.NewTime(p.now)), p.hasRoomElsewhere(stranded, failed)
-	}
-	return note, append(writes, p.setNote(note))
+	return write(Restored, PollInterval, n.DescribeFailure(), append(writes, p.askForGranted()...)...)
 }
 
 // shrinkPending gives less to a pod that has no node. Requests cannot be removed in place, nor those of init containers changed.
 // Such a pod has never run, so it may also be evicted.
 func (p *planner) shrinkPending(pod *replica, size pods.Size) Write {
-	size = pod.Size.Overlaid(size)
+	size = pod.Size.AtMost(pod.Size.Resized(size))
 	keepsMore := func(r pods.Resource) bool {
 		return pod.Total(r, size[r]).Request > p.successor(pod).Total(r, size[r]).Request
 	}
@@ -299,36 +223,46 @@ func (p *planner) shrinkPending(pod *replica, size pods.Size) Write {
 	return EvictPod{Pod: pod.Pod}
 }
 
-// revertFieldRaise reverts a recent raise of the field with which a new pod is refused or finds no node.
-func (p *planner) revertFieldRaise() *Action {
+// revertField reverts a recent change of the field with which a new pod is refused or finds no node.
+func (p *planner) revertField() *Action {
 	f, _ := p.findField()
 	if f == nil || !f.isAsRecorded() {
 		return nil
 	}
-	if p.since(f.last.Time.Time) > retryRollout {
+	if p.since(f.last.Time.Time) > note.RetryRollout {
 		return nil // The size has run for a day, so something else is wrong.
 	}
-	good, bad, failure := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To), p.recent(f.last.Failure)
-	if failure != nil {
-		good, bad = bad, pods.SizeOf(failure.Size)
+	good, bad, isReverted := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To), f.last.IsRecentRevert(p.now)
+	if isReverted {
+		good, bad = bad, pods.SizeOf(f.last.Failure.Size)
 	}
 	var why string
 	var writes []Write
-	isOverdue := failure == nil && p.isPodOverdue(f.last.Time.Time)
 	switch pod := p.findPod(func(pod *replica) bool { return pod.Size.Has(bad) && p.isStranded(pod, time.Time{}) }); {
-	case !bad.IsAbove(good):
-		return nil
-	case pod != nil: // Operators wait for a Pending pod rather than replace it.
+	case pod != nil && bad.IsAbove(good): // Operators wait for a Pending pod rather than replace it.
 		why, writes = pod.DescribeNoRoom(), []Write{p.shrinkPending(pod, good)}
-	case isOverdue && p.checkNewPod(bad) != nil:
-		why = "new pods were refused (" + p.checkNewPod(bad).Reason + ")"
+	case !isReverted && p.isRefusedFor(f):
+		why = "new pods were refused (" + p.findRefusal() + ")"
 	default:
 		return nil
 	}
-	if failure == nil {
-		failure = p.newFailure(bad, why, retryRollout)
-		restored := record{From: bad.Requirements(), To: good.Requirements(), Failure: failure}
-		writes = append([]Write{p.patchField(f.Field, p.setFields(f, good), restored)}, writes...)
+	revert := *f.last
+	if !isReverted {
+		revert = f.last.Reverted(why, p.now)
+		writes = append([]Write{p.patchField(f.Field, p.setFields(f, good), revert)}, writes...)
 	}
-	return write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, describeFailure(good.Requirements(), failure)), writes...)
+	return p.unlessRejected(write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, revert.DescribeFailure()), writes...))
+}
+
+// isRefusedFor reports whether the last change of a field may be why a pod is refused. A revert replaces pods, so it is no mere trial.
+func (p *planner) isRefusedFor(f *field) bool {
+	from, to := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To)
+	if !p.isPodOverdue(f.last.Time.Time) {
+		return false
+	}
+	if p.checkNewPod(to) != nil {
+		return to.IsAbove(from)
+	}
+	wasAdmitted := p.findPod(func(pod *replica) bool { return pod.CreationTimestamp.After(f.last.Time.Time) }) != nil
+	return !wasAdmitted && p.findRefusal() != ""
 }

@@ -29,6 +29,8 @@ type Constraints struct {
 	Volumes                  map[string]Volume // by the name of their claim; see Action.NeedsVolumes
 	// ScaleUps says when a cluster autoscaler began to add a node, by the pod that waits for it. It is nil if that is unknown.
 	ScaleUps map[types.UID]time.Time
+	// FailedCreates are the Events by which controllers say that a pod was refused. They are read only if the workload lacks one.
+	FailedCreates []corev1.Event
 
 	DisruptionBudgets    []policyv1.PodDisruptionBudget
 	DisruptionBudgetsErr error // why they are unknown

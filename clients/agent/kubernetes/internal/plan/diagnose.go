@@ -13,7 +13,7 @@ import (
 const maxRepair = 30 * time.Second
 
 // diagnose returns what people should know. Too little for a container is a problem; a scale-down that fails is a warning.
-func (p *planner) diagnose() (problem, warning string) {
+func (p *planner) diagnose(outage string) (problem, warning string) {
 	report := func(has, lacks pods.Size, text string) {
 		if has.IsBelow(lacks) {
 			problem = text
@@ -44,23 +44,46 @@ func (p *planner) diagnose() (problem, warning string) {
 			if isOverdue(cgroup.Since) {
 				problem = fmt.Sprintf("the resize of the pod %s did not take, so it still has its earlier memory limit%s", pod.Name, cause)
 			}
-		case p.awaitsNote(pod) && pod.HasStarted():
+		case p.owedMemory(pod).Capacity() > pod.Wanted[pods.Memory].Capacity() && !pod.IsReady():
+			isSettled = false
+			problem = fmt.Sprintf("the pod %s was OOM-killed with less memory than its service has%s", pod.Name, cause)
+		case p.notedSize(pod) != pod.Size && pod.HasStarted():
 			if isOverdue(pod.CreationTimestamp.Time) {
-				warning = fmt.Sprintf("the pod %s does not have the noted size of %s yet%s", pod.Name, pods.SizeOf(p.note.Size), cause)
+				warning = fmt.Sprintf("the pod %s does not have the noted size of %s yet%s", pod.Name, p.note.Size(), cause)
 			}
 		}
-	}
-	if why, _ := p.whyNewPodsCannotStart(); why != "" && IsHeld(p.Recommendation) {
-		problem = why + ", but a hold prevents restoring the last size that ran"
 	}
 	if isSettled {
 		p.history.obstacle = ""
 	}
-	if failure := p.failure(); failure != nil {
+	if failure := p.note.Failure(); failure != nil {
 		p.revisitAfter(failure.Until.Sub(p.now))
-		report(pods.SizeOf(p.note.Size), pods.SizeOf(failure.Size), describeFailure(p.note.Size, failure))
+		report(p.note.Size(), pods.SizeOf(failure.Size), p.note.DescribeFailure())
 	}
-	return problem, cmp.Or(warning, p.describeLastHolders())
+	if p.nextSize() != p.note.Size() {
+		p.revisitAfter(p.note.Denial().Until.Sub(p.now))
+		warning = describeDenial(p.note)
+	}
+	if p.note.IsStored() {
+		return cmp.Or(outage, problem), cmp.Or(warning, p.describeLastHolders())
+	}
+	return problem, cmp.Or(outage, warning, p.describeLastHolders()) // New pods have no size from the agent.
+}
+
+// describeOutage quotes the API server for a pod that is refused, or the scheduler for one that finds no node with the agent's size.
+// Otherwise it returns "".
+func (p *planner) describeOutage() string {
+	if p.isPodOverdue(time.Time{}) {
+		if why := p.findRefusal(); why != "" {
+			return "it lacks a pod, which the API server refuses: " + why
+		}
+	}
+	for _, pod := range p.pods {
+		if p.hasGivenMoreThan(pod, p.note.Template()) && p.since(pod.CreationTimestamp.Time) > maxMissing {
+			return "it lacks a pod, as " + pod.DescribeNoRoom()
+		}
+	}
+	return ""
 }
 
 // describeLastHolders returns who held the room on a full node at the last attempt, for as long as a pod still lacks that room.

@@ -216,12 +216,16 @@ func (p *planner) hasWorkToLose(pod *replica) bool {
 
 // evictionOf returns the write that has a pod replaced by one with the noted size.
 func (p *planner) evictionOf(pod *replica) EvictPod {
-	return EvictPod{Pod: pod.Pod, NeedsWebhook: p.note != nil && pods.SizeOf(p.note.Template) != pods.SizeOf(p.note.Size)}
+	return EvictPod{Pod: pod.Pod, NeedsWebhook: p.nextSize() != p.note.Template()}
 }
 
 // whyNeverEvicted says what forbids evicting a pod whenever it is down, or nothing.
 func (p *planner) whyNeverEvicted(pod *replica) string {
 	switch data := findEphemeralData(pod); {
+	case IsHeld(p.Recommendation):
+		return "its changes are on hold"
+	case !p.isSized(pods.Memory) && p.isShort(pod):
+		return "its policy does not size its memory"
 	case !p.allows(rolling):
 		return "its policy says `disruption: none`"
 	case data != "" && !p.allows(restart):

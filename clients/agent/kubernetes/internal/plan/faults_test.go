@@ -49,21 +49,16 @@ func (f *knownFaults) findPending() *corev1.Pod {
 
 // strandPod reports whether a pod has no node because of one of them.
 func (f *knownFaults) strandPod() bool {
-	pod, note := f.findPending(), f.service.describe().NoteOf(container)
+	pod := f.findPending()
 	switch {
-	case pod == nil, note == nil:
+	case pod == nil:
 		return false
 	case f.tookRoom:
 		return true
 	case slices.ContainsFunc(f.service.pods(), keepsItsLimit):
 		return true // A sibling has started with the noted size, and uses the memory that it would have to give back.
-	case !pods.SizeOf(asked(pod)).Has(pods.SizeOf(note.Size)):
-		// The note has been taken back since the pod was created, or the pod has got the lower CPU of the same change. It is then no
-		// longer recognized as a pod with the noted size.
-		return true
 	default:
-		// The note calls a size the last that ran although no pod has had it, and the fallback to that would not help.
-		return note.Previous != nil && memoryOf(*note.Previous) >= memoryOf(note.Size) && memoryOf(note.Size) > memoryOf(note.Template)
+		return false
 	}
 }
 

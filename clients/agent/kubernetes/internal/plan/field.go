@@ -2,16 +2,14 @@ package plan
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/json"
 	"fmt"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
@@ -26,47 +24,11 @@ type field struct {
 	*operator.Field
 
 	declared corev1.ResourceRequirements
-	last     *record // nil if the agent has not changed the field
+	last     *note.FieldChange // nil if the agent has not changed the field
 }
 
-// record is the agent's last change of a field. It is an annotation beside the field.
-type record struct {
-	Field    string                      `json:"field"`
-	From     corev1.ResourceRequirements `json:"from,omitzero"`
-	To       corev1.ResourceRequirements `json:"to,omitzero"`
-	Replicas string                      `json:"replicas,omitempty"`
-	Time     metav1.Time                 `json:"time"`
-	Failure  *kube.Failure               `json:"failure,omitempty"`
-}
-
-// recordAnnotation returns the annotation of a field's record. A path is too long for a name.
-func recordAnnotation(field *operator.Field) string {
-	hash := sha256.Sum256([]byte(field.Path.String()))
-	return fmt.Sprintf("field.tidemark.dev/%x", hash[:4])
-}
-
-// recordOf returns nil if there is no well-formed record.
-func recordOf(o *pods.Operated, field *operator.Field) *record {
-	annotation := recordAnnotation(field)
-	text := []byte(cmp.Or(o.Remembered[annotation], field.Object.GetAnnotations()[annotation]))
-	var checked struct {
-		From, To kube.CheckedResources
-		Failure  struct{ Size kube.CheckedResources }
-	}
-	if err := json.Unmarshal(text, &checked); err != nil {
-		return nil
-	}
-	var last record
-	if err := json.Unmarshal(text, &last); err != nil {
-		return nil
-	}
-	return &last
-}
-
-func (p *planner) patchField(field *operator.Field, patch []operator.Operation, change record) Write {
-	change.Field, change.Time = field.Path.String(), metav1.NewTime(p.now)
-	text, _ := json.Marshal(change) // It has only strings, times and quantities.
-	return PatchField{Field: field, Patch: patch, Annotation: recordAnnotation(field), Record: string(text)}
+func (p *planner) patchField(field *operator.Field, patch []operator.Operation, change note.FieldChange) Write {
+	return PatchField{Field: field, Patch: patch, Annotation: note.FieldAnnotation(field), Record: change.Encode(field, p.now)}
 }
 
 // isAsRecorded reports whether the field still has what the agent gave it.
@@ -91,7 +53,7 @@ func (p *planner) findField() (*field, *Action) {
 	if err != nil {
 		return nil, refuse("%v", err)
 	}
-	return &field{Field: o.SizeFields[p.Container], declared: declared, last: recordOf(o, o.SizeFields[p.Container])}, nil
+	return &field{Field: o.SizeFields[p.Container], declared: declared, last: note.ReadFieldChange(o, o.SizeFields[p.Container])}, nil
 }
 
 // chooseRoute decides whether the target goes into the field, or to the pods in place.
@@ -214,47 +176,31 @@ func (p *planner) changeField(f *field) *Action {
 	if has.IsAbove(gets) && p.replicas > p.Workload.Replicas {
 		return p.scale() // Smaller pods count on them.
 	}
-	patch := p.patchField(f.Field, p.setFields(f, gets), record{From: has.Requirements(), To: gets.Requirements()})
-	return write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods: %s", f, has.DescribeChange(gets)),
-		slices.Concat(p.probes(has, gets), []Write{patch}, p.carryNote(has, gets))...)
-}
-
-// carryNote keeps memory that was added in place in the note when the field gets it too. If the field is ever reverted, new pods
-// would otherwise have the size that was killed.
-func (p *planner) carryNote(has, gets pods.Size) []Write {
-	note := cmp.Or(p.note, &kube.Note{})
-	origin, size := cmp.Or(note.Origin, &note.Template), pods.SizeOf(note.Size)
-	switch {
-	case p.note != nil && gets[pods.Memory].Exceeds(pods.SizeOf(*origin)[pods.Memory]):
-	case len(p.findOwnInit(gets.Requirements())) > 0: // Only a note can say that they do not follow.
-		return []Write{p.setNote(&kube.Note{Size: gets.Requirements(), Template: gets.Requirements()})}
-	case p.note != nil:
-		return []Write{SetNote{}}
-	default:
-		return nil
+	patch := p.patchField(f.Field, p.setFields(f, gets), note.FieldChange{From: has.Requirements(), To: gets.Requirements()})
+	writes := append(p.probes(has, gets), patch)
+	if p.note.IsStored() || len(p.findOwnInit(gets.Requirements())) > 0 { // Only a note can say that init containers do not follow.
+		writes = append(writes, p.setNote(p.note.RecordField(has, gets)))
 	}
-	for _, r := range pods.Resources {
-		if gets[r] != has[r] {
-			size[r] = gets[r]
-		}
-	}
-	return []Write{p.setNote(&kube.Note{Size: size.Requirements(), Template: gets.Requirements(), Origin: origin})}
+	return write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods: %s", f, has.DescribeChange(gets)), writes...)
 }
 
 // followRescue gives the field the raise that the pods have got in place, once that is an ordinary change and allowed. It does
 // not repeat that after a revert.
 func (p *planner) followRescue() *Action {
 	f, _ := p.findField()
-	if f == nil || p.note == nil || !p.allows(rolling) || HasReason(p.Recommendation, reason.Off, reason.ObserveOnly) {
+	if f == nil || !p.note.IsStored() || p.Mode != Watching {
 		return nil
 	}
-	noted, declared := pods.SizeOf(p.note.Size), pods.SizeOf(f.declared)
-	isReverted := p.note.Origin != nil && pods.SizeOf(*p.note.Origin) == declared
+	if !p.allows(rolling) || !p.isSized(pods.Memory) || HasReason(p.Recommendation, reason.Off, reason.ObserveOnly) {
+		return nil
+	}
+	noted, declared := p.note.Size(), pods.SizeOf(f.declared)
+	isReverted := p.note.IsOrigin(declared)
 	isRaised := noted[pods.Memory].Request > declared[pods.Memory].Request || noted[pods.CPU].Request > declared[pods.CPU].Request && !p.followsLoad()
 	if !isRaised || isReverted || !noted.Has(p.current) || !noted.Has(p.target) {
 		return nil
 	}
-	if remaining := rescueDelay - p.since(p.note.Time.Time); remaining > 0 {
+	if remaining := rescueDelay - p.since(p.note.Changed()); remaining > 0 {
 		p.revisitAfter(remaining)
 		return nil
 	}
@@ -291,8 +237,8 @@ func (p *planner) checkField(f *field, has, gets pods.Size) *Action {
 	if f.last != nil && !f.isAsRecorded() {
 		obstacle = cmp.Or(obstacle, checkFieldNotUndone(p.Workload.Operated, f.Field, f.last))
 	}
-	if f.last != nil && p.recent(f.last.Failure) != nil && !pods.SizeOf(f.last.Failure.Size).IsAbove(gets) {
-		obstacle = cmp.Or(obstacle, refuse("%s: %s", f, describeFailure(f.last.To, f.last.Failure)))
+	if f.last != nil && !f.last.MayTry(gets, p.now) {
+		obstacle = cmp.Or(obstacle, refuse("%s: %s", f, f.last.DescribeFailure()))
 	}
 	return cmp.Or(obstacle, p.checkMembersQuiet(f, has, gets))
 }
@@ -311,7 +257,7 @@ func (p *planner) checkResourceOwner(field *operator.Field) *Action {
 }
 
 // checkFieldNotUndone is like checkNotUndone, for a field that no longer has what was recorded.
-func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *record) *Action {
+func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *note.FieldChange) *Action {
 	other := ""
 	for _, entry := range field.Object.GetManagedFields() {
 		if entry.Manager == kube.AgentFieldManager || entry.Time == nil {
@@ -328,7 +274,7 @@ func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *record) 
 	}
 	remedy := "restart the agent, or wait a day"
 	if o.Kind.Annotate {
-		remedy = "remove the annotation " + recordAnnotation(field)
+		remedy = "remove the annotation " + note.FieldAnnotation(field)
 	}
 	return refuse("%s has undone a change of %s: configure it to ignore that field, and then %s", other, field, remedy)
 }

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -80,7 +81,7 @@ func TestStablePodOfACanaryGetsTheRescuedMemory(t *testing.T) {
 	db.run(time.Minute)
 	db.release() // Pods of two templates run.
 	db.run(tick)
-	gets := db.describe().Admit(&corev1.Container{Name: container, Resources: resources(200, 0, 900, 900)})
+	gets := note.Admit(db.describe(), &corev1.Container{Name: container, Resources: resources(200, 0, 900, 900)}, db.Now())
 	require.Equal(t, pods.SizeOf(resources(200, 0, 1280, 1280)), pods.SizeOf(gets))
 }
 
@@ -293,7 +294,7 @@ func TestStablePodOfACanaryKeepsMoreMemoryThanIsNoted(t *testing.T) {
 	db.run(tick)
 	require.True(t, db.describe().RollingOut)
 	stable := &corev1.Container{Name: container, Resources: resources(200, 0, 2048, 2048)}
-	require.Equal(t, pods.SizeOf(stable.Resources), pods.SizeOf(db.describe().Admit(stable)))
+	require.Equal(t, pods.SizeOf(stable.Resources), pods.SizeOf(note.Admit(db.describe(), stable, db.Now())))
 }
 
 func pauseOperator(db *service) { db.annotate("cnpg.io/reconciliationLoop", "disabled") }

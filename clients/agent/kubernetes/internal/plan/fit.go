@@ -38,7 +38,9 @@ func (p *planner) fitAmount(pod *replica, r pods.Resource, has, want pods.Amount
 		if pod == nil || !p.mayRaiseLimitAlone(pod, r) {
 			return false
 		}
-		return obstacle.isOnFullNode() || has.Limit > has.Request
+		// Under a quota, the limit leaves the request only for the pod that was killed.
+		isLastResort := obstacle.lacksRoom && p.isShort(pod) && pod.WasKilledSinceResize()
+		return obstacle.isOnFullNode() || isLastResort || has.Limit > has.Request
 	}
 	fits := func(a pods.Amount) bool {
 		if a.Limit > 0 && a.Request > a.Limit {
@@ -115,12 +117,12 @@ func (p *planner) checkAllowed(pod *replica, r pods.Resource, want, amount pods.
 		p.checkInPlace(pod, r, pod.Size[r], amount))
 }
 
-// fitNote cuts the size that new pods get from the note to what any pod could be replaced with.
-func (p *planner) fitNote(has, want pods.Size) (pods.Size, *Action) {
+// fitNote cuts the size that new pods get from the note to what any pod could be replaced with. The last argument is that of newPodSize.
+func (p *planner) fitNote(has, want, asked pods.Size) (pods.Size, *Action) {
 	pod := p.model()
 	return p.fit(nil, has, want, func(r pods.Resource, amount pods.Amount) *Action {
 		tried := want[r]
-		if r == pods.Memory && p.findPod(p.isShort) != nil {
+		if r == pods.Memory && asked[r].Request > 0 && p.findPod(p.isShort) != nil {
 			tried = amount // A pod that is short gets what its node has, whatever has failed, and its successor must not have less.
 		}
 		return cmp.Or(p.checkNotFailed(nil, r, tried), p.checkLimitRanges(pod, r, amount), p.checkInPlace(pod, r, has[r], amount),
@@ -137,8 +139,11 @@ func (p *planner) fitSuccessors(replicas []*pods.Replica, has, want pods.Size) (
 		if p.Workload.NeedsSurge && amount.Exceeds(has[r]) {
 			obstacle = cmp.Or(obstacle, p.checkQuotas(replicas, p.set.CountMissing()+1, raise))
 		}
-		if failure := p.failure(); failure != nil && len(failure.Nodes) == 0 {
+		if failure := p.note.Failure(); failure != nil && len(failure.Nodes) == 0 {
 			obstacle = cmp.Or(p.checkNotFailed(nil, r, want[r]), obstacle)
+		}
+		if p.note.IsDenied(r, amount) {
+			obstacle = constrain("API server", "new pods were refused with such a size (%s)", p.note.Denial().Reason)
 		}
 		if amount.Request < has[r].Request {
 			obstacle = cmp.Or(obstacle, p.checkProbe(r))

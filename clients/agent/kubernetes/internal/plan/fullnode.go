@@ -5,12 +5,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // What a full node cannot grant is still noted for new pods, which may run elsewhere, and a limit may rise there without its request.
-// The rules of this file keep the note in step with both.
 
 // maxVolumeSamples is of how many pods the agent reads the volumes, to tell whether a workload is bound to its nodes. Replicas nearly
 // always have volumes of one kind.
@@ -18,7 +17,7 @@ const maxVolumeSamples = 5
 
 // mayRunElsewhere reports whether new pods may get a size that the nodes of the present ones cannot grant.
 func (p *planner) mayRunElsewhere() bool {
-	if len(p.set.Nodes()) == 0 || p.failure() != nil { // They have recently found no node with such a size.
+	if len(p.set.Nodes()) == 0 || p.note.Failure() != nil { // They have recently found no node with such a size.
 		return false
 	}
 	if p.findPod((*replica).IsRefusedForGood) != nil {
@@ -89,122 +88,22 @@ func (p *planner) checkGranted(r pods.Resource, has, amount pods.Amount) *Action
 	if !amount.Exceeds(has) {
 		return nil
 	}
-	pod := p.findPod(func(pod *replica) bool {
-		isRefused := pod.IsBlocked() && pod.Size[r] != pod.Granted[r]
-		return isRefused && amount.Exceeds(pod.Granted[r])
-	})
+	pod := cmp.Or(p.findUngranted(r, amount), p.findPod(func(pod *replica) bool { return p.checkNotRefused(pod, r, amount) != nil }))
 	if pod == nil {
 		return nil
 	}
 	return wait(BlockedInterval, "the node of the pod %s has not granted it", pod.Name)
 }
 
-// noteFullSize notes the target although a node has no room for it.
-func (p *planner) noteFullSize() *Action {
-	return p.firstAction(func(pod *replica) *Action {
-		if !pod.constraint.isOnFullNode() {
-			return nil
-		}
-		return p.noteAhead(pod, pod.allowed)
-	})
+// findUngranted returns a pod whose kubelet refuses it a raise, and has granted less than an amount. It returns nil if there is none.
+func (p *planner) findUngranted(r pods.Resource, amount pods.Amount) *replica {
+	isUngranted := func(pod *replica) bool {
+		return pod.IsBlocked() && pod.Size[r].Exceeds(pod.Granted[r]) && amount.Exceeds(pod.Granted[r])
+	}
+	return cmp.Or(p.findPod(func(pod *replica) bool { return isUngranted(pod) && !pod.IsDeferred() }), p.findPod(isUngranted))
 }
 
-// noteAhead notes as much of a size as new pods can have, because the node of a pod has no room for it. It returns nil if the note
-// has that already.
-func (p *planner) noteAhead(pod *replica, want pods.Size) *Action {
-	if p.isRollingOutNote() {
-		return nil // The template has the size.
-	}
-	note := p.draftRaise(pod.Granted)
-	before := pods.SizeOf(note.Size)
-	if note.Ahead && !before.IsBelow(want) {
-		return nil
-	}
-	size, _ := p.fitNote(before, before.GrownTo(want))
-	if size == before && note.Ahead {
-		return nil
-	}
-	if !pod.Granted.IsBelow(size) || !p.mayRunElsewhere() {
-		return nil
-	}
-	if size != before && !note.Ahead {
-		note.Previous = new(before.Requirements())
-	}
-	note.Size, note.Ahead = size.Requirements(), true
-	return write(Noted, NextStepDelay, "noted "+size.String()+" for new pods, although the node "+pod.Spec.NodeName+" has no room for that", p.setNote(note))
-}
-
-// noteRefusedSize deals with a raise that a kubelet has not granted. New pods get it if they may run elsewhere, and if only room is
-// lacking. Otherwise they are kept from it, as they could not start.
-func (p *planner) noteRefusedSize() *Action {
-	if p.note == nil || p.isRollingOutNote() {
-		return nil
-	}
-	return p.firstAction(func(pod *replica) *Action {
-		if !pod.IsBlocked() {
-			return nil
-		}
-		noted := pods.SizeOf(p.note.Size)
-		granted := noted
-		for _, r := range pods.Resources {
-			if pod.Size[r].Exceeds(pod.Granted[r]) && noted[r].Exceeds(pod.Granted[r]) {
-				granted[r] = pod.Granted[r]
-			}
-		}
-		switch {
-		case !pod.IsDeferred():
-		case p.note.Ahead && !noted.IsBelow(pod.Size):
-			return nil
-		case granted == noted && !p.isShort(pod):
-			return nil // That saves reading the cluster for as long as the resize waits.
-		case p.mayRunElsewhere():
-			return p.noteAhead(pod, pod.Size)
-		}
-		if granted == noted {
-			return nil
-		}
-		note := *p.note
-		lowerNoteToGranted(&note, granted)
-		return write(Noted, NextStepDelay, "noted "+granted.String()+" for new pods, as the node of the pod "+pod.Name+" has granted no more", p.setNote(&note))
-	})
-}
-
-// reviewFullSize takes back a noted size that no pod has and that is no longer recommended, as after a pin. It also removes the note's
-// mark once all pods have caught up.
-func (p *planner) reviewFullSize() *Action {
-	if !p.note.IsAhead() || len(p.pods) == 0 {
-		return nil
-	}
-	r, note, noted := p.Recommendation, *p.note, pods.SizeOf(p.note.Size)
-	var wanted pods.Size
-	for _, pod := range p.pods {
-		recommended := pod.Granted.Resized(pods.SizeFromAPI(r.GetRecommended(), r.GetRecommendedLimits()))
-		for _, size := range []pods.Size{pod.Granted, p.resized(pod.Granted, p.target), recommended} {
-			wanted = pods.Size{pods.CPU: wanted[pods.CPU].AtLeast(size[pods.CPU]), pods.Memory: wanted[pods.Memory].AtLeast(size[pods.Memory])}
-		}
-	}
-	size := noted
-	for _, r := range pods.Resources {
-		isWithdrawn := wanted[r].Request < noted[r].Request
-		if r == pods.Memory && note.LimitAlone { // The server knows nothing of a request that has yet to follow its limit.
-			wanted[r].Request, isWithdrawn = wanted[r].Limit, wanted[r].Limit < noted[r].Limit
-		}
-		if isWithdrawn {
-			size[r] = wanted[r].AtMost(noted[r])
-		}
-	}
-	if size != noted {
-		lowerNote(&note, size)
-		return p.unlessRejected(write(Noted, NextStepDelay, "noted "+size.String()+" for new pods, as more is no longer recommended", p.setNote(&note)))
-	}
-	if p.set.CountMissing() > 0 || p.findPod(func(pod *replica) bool { return pod.Spec.NodeName == "" || pod.Granted.IsBelow(noted) }) != nil {
-		return nil
-	}
-	note.Ahead = false
-	return p.unlessRejected(write(Noted, NextStepDelay, "all of its pods have the noted size of "+noted.String(), SetNote{&note}))
-}
-
-// mayRaiseLimitAlone reports whether a pod's limit may rise above a request that it equals, where the node has no room for that. No
+// mayRaiseLimitAlone reports whether a pod's limit may rise above a request that it equals, where its node or quota has no room for that. No
 // kubelet defers it. It overcommits the node, so it is only for a pod that suffers.
 func (p *planner) mayRaiseLimitAlone(pod *replica, r pods.Resource) bool {
 	if pod.IsGuaranteedBut(r) {
@@ -219,20 +118,10 @@ func (p *planner) mayRaiseLimitAlone(pod *replica, r pods.Resource) bool {
 	return p.isShort(pod) || p.isRescue()
 }
 
-// markLimitAlone records in a note that a pod's memory limit leaves its request. It reports whether that is news.
-func markLimitAlone(note *kube.Note, has, gets pods.Size) bool {
-	leavesRequest := has[pods.Memory].Limit == has[pods.Memory].Request && gets[pods.Memory].Limit > gets[pods.Memory].Request
-	if note.LimitAlone || !leavesRequest {
-		return false
-	}
-	note.LimitAlone = true
-	return true
-}
-
 // keepLimitAndRequestEqual gives a raise of memory a request that equals its limit, while the two are apart only because of a full
 // node. The server sees a limit above the request, and would keep it so for good.
 func (p *planner) keepLimitAndRequestEqual() {
-	if p.note == nil || !p.note.LimitAlone {
+	if !p.note.HasLimitAlone() {
 		return
 	}
 	if target := &p.target[pods.Memory]; p.raises(pods.Memory) {
@@ -240,64 +129,29 @@ func (p *planner) keepLimitAndRequestEqual() {
 	}
 }
 
-// completeRequest has the memory request of the next pod follow a limit that rose alone, as far as there is room by now.
-func (p *planner) completeRequest() *Action {
-	if p.note == nil || !p.note.LimitAlone {
-		return nil
+// attempt describes a change to the note. The pod is nil for new pods.
+func (p *planner) attempt(pod *replica, r pods.Resource, amount pods.Amount) note.Attempt {
+	if pod == nil {
+		return note.Attempt{Resource: r, To: amount}
 	}
-	isApart := func(pod *replica) bool { return pod.Granted[pods.Memory].Limit > pod.Granted[pods.Memory].Request }
-	if p.findPod(func(pod *replica) bool { return isApart(pod) || pod.IsResizing() }) == nil {
-		note, size := *p.note, pods.SizeOf(p.note.Size)
-		size[pods.Memory].Request = size[pods.Memory].Capacity()
-		note.Size, note.LimitAlone = size.Requirements(), false
-		return p.unlessRejected(write(Noted, NextStepDelay, "the memory requests of its pods have followed their limits", SetNote{&note}))
-	}
-	p.revisitAfter(BlockedInterval) // No event of the workload says that there is room.
-	return p.firstAction(func(pod *replica) *Action {
-		if !isApart(pod) || pod.IsResizing() {
-			return nil
-		}
-		if _, isStale := p.staleCgroup(pod); isStale || !pod.IsRunning() {
-			return nil // Its limit has to come into force first.
-		}
-		want := pod.Size
-		want[pods.Memory].Request = want[pods.Memory].Limit
-		size, _ := p.fitPod(pod, want)
-		if size == pod.Size || pod.RestartReason(size) != "" {
-			return nil
-		}
-		return write(ResizedPod, NextStepDelay, "resized the pod "+pod.Name+" in place: "+pod.Size.DescribeChange(size), pod.resize(size))
-	})
-}
-
-// refusal returns the recent refusal of a kubelet for lack of room, or nil if there is none on a pod's node.
-func (p *planner) refusal(pod *replica) *kube.Failure {
-	if p.note == nil || p.note.Refusal == nil {
-		return nil
-	}
-	if !p.note.Refusal.IsOn(pod.Spec.NodeName) {
-		return nil
-	}
-	if _, isStale := p.staleCgroup(pod); isStale {
-		return p.note.Refusal // Another resize that waits would hold up the repair of the one that was granted.
-	}
-	return p.recent(p.note.Refusal)
+	_, isStale := p.staleCgroup(pod)
+	return note.Attempt{Resource: r, From: pod.Size[r], To: amount, Node: pod.Spec.NodeName, IsShort: p.isShort(pod), AwaitsRepair: isStale}
 }
 
 // checkNotRefused keeps a pod from asking its kubelet again at once for a request that it had no room for.
 func (p *planner) checkNotRefused(pod *replica, r pods.Resource, amount pods.Amount) *Action {
-	refusal := p.refusal(pod)
-	if refusal == nil || pods.SizeOf(refusal.Size)[r].Request == 0 {
+	if why := p.note.WhyNoRoom(p.attempt(pod, r, amount)); why != "" {
+		return lackRoom(pod, "%s", why)
+	}
+	return nil
+}
+
+// checkNotFailed refuses an amount that goes at least as far as one that was taken back. The pod is nil for new pods.
+func (p *planner) checkNotFailed(pod *replica, r pods.Resource, want pods.Amount) *Action {
+	if p.note.MayTry(p.attempt(pod, r, want)) {
 		return nil
 	}
-	has := pod.Size[r].Request
-	if amount.Request <= has && pods.SizeOf(refusal.Size)[r].Request > has {
-		return nil // The limit alone has not been refused.
-	}
-	if !amount.Exceeds(pod.Size[r]) {
-		return nil
-	}
-	return lackRoom(pod, "%s", refusal.Reason)
+	return constrain("earlier failure", "%s", p.note.DescribeFailure())
 }
 
 // lackRoom returns the constraint that the node of a pod is full.

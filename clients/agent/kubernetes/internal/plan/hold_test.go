@@ -37,12 +37,12 @@ func TestHoldsAndPausesStopWhatTheAgentDoesOnItsOwn(t *testing.T) {
 			withoutWebhook(db)
 			db.drain(0)
 		}, 15 * time.Second, []string{"nothing"}},
-		"a pod without a node gets the last size": {nil, strand, 80 * time.Second, []string{"nothing", "outage", "reconnect"}},
+		"a pod without a node gets the last size": {nil, strand, 80 * time.Second, []string{"nothing", "hold", "outage", "reconnect"}},
 		"a cgroup is repaired": {all(withKubeletBug, withSidecar), func(db *service) {
 			rescue(db)
 			db.run(tick)
 			db.confirm()
-		}, 15 * time.Second, []string{"nothing", "reconnect"}},
+		}, 15 * time.Second, []string{"nothing", "hold", "reconnect"}},
 		"a boost ends": {nil, func(db *service) {
 			db.startBoosted(threefold)
 			db.finishStart()
@@ -65,14 +65,6 @@ func TestHoldsAndPausesStopWhatTheAgentDoesOnItsOwn(t *testing.T) {
 			})
 		}
 	}
-}
-
-func TestHoldThatKeepsAPodFromItsNodeIsAProblem(t *testing.T) {
-	db := newService(t)
-	strand(db)
-	db.hold()
-	db.run(80 * time.Second)
-	require.Contains(t, db.lastWatch.Problem, "a hold prevents restoring the last size that ran")
 }
 
 func TestNewAgentWaitsToHearOfHoldsBeforeItRestoresASize(t *testing.T) {

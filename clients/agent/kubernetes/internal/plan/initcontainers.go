@@ -16,7 +16,7 @@ import (
 // same default.
 func (p *planner) isMain() bool {
 	if p.Recommendation == nil {
-		return p.note != nil && p.note.Main
+		return p.note.IsMain()
 	}
 	_, isSidecar := model.MainService(p.Recommendation.GetService(), p.Recommendation.GetWorkload())
 	return !isSidecar
@@ -113,10 +113,10 @@ func (p *planner) shrinkFollowers() *Action {
 // replaceKilledInit evicts a pod that does not start because a follower is OOM-killed, once its successor would give that more. The pod
 // has never served, so it has nothing to lose.
 func (p *planner) replaceKilledInit() *Action {
-	if p.note == nil {
+	if !p.note.IsStored() || IsHeld(p.Recommendation) || !p.isSized(pods.Memory) {
 		return nil
 	}
-	if p.note.Ahead && !p.allows(rolling) {
+	if p.note.IsAhead() && !p.allows(rolling) {
 		return nil // Its successor would not fit where it is, so that would be a move.
 	}
 	return p.firstAction(func(pod *replica) *Action {
@@ -124,19 +124,28 @@ func (p *planner) replaceKilledInit() *Action {
 		if eviction.NeedsWebhook && p.Agent.Webhook != WebhookRegistered {
 			return nil
 		}
-		if pod.HasStarted() || pod.CreationTimestamp.After(p.note.Time.Time) {
+		if pod.CreationTimestamp.After(p.note.Changed()) {
+			return nil // It has not got the noted size, so its successor would not either.
+		}
+		init := p.findKilledFollower(pod)
+		if init == nil || pods.SizeOf(init.Resources)[pods.Memory].Limit >= p.nextSize()[pods.Memory].Limit {
 			return nil
 		}
-		for _, init := range pod.Spec.InitContainers {
-			if pods.KillTime(kube.StatusOf(pod.Pod, init.Name)).IsZero() || !p.ownFollowers()[init.Name][pods.Memory] {
-				continue
-			}
-			if pods.SizeOf(init.Resources)[pods.Memory].Limit < pods.SizeOf(p.note.Size)[pods.Memory].Limit {
-				return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", whose init container "+init.Name+" was OOM-killed", eviction)
-			}
-		}
-		return nil
+		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", whose init container "+init.Name+" was OOM-killed", eviction)
 	})
+}
+
+// findKilledFollower returns an init container that keeps a pod from starting, as it is OOM-killed with the service's memory, or nil.
+func (p *planner) findKilledFollower(pod *replica) *corev1.Container {
+	if pod.HasStarted() {
+		return nil
+	}
+	for _, init := range pod.Spec.InitContainers {
+		if !pods.KillTime(kube.StatusOf(pod.Pod, init.Name)).IsZero() && p.ownFollowers()[init.Name][pods.Memory] {
+			return &init
+		}
+	}
+	return nil
 }
 
 // refuseForInit names the init container whose own request a pod reserves anyway.

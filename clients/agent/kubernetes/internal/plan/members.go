@@ -115,8 +115,8 @@ func (p *planner) checkFieldEvaluated(has, gets pods.Size) *Action {
 
 // givenInPlace returns the highest request that the agent has given the member without the field, or 0.
 func (p *planner) givenInPlace(r pods.Resource) (request int64) {
-	if p.note != nil {
-		request = pods.SizeOf(p.note.Size)[r].Request
+	if p.note.Size()[r] != p.note.Template()[r] {
+		request = p.note.Size()[r].Request
 	}
 	for _, pod := range p.pods {
 		if pod.IsOwnResize() {

@@ -24,23 +24,7 @@ const (
 	sidecarOutage = 30 * time.Second
 	// shortageTime is how long a replica that runs has to stay short until it moves, and also the time between two such moves.
 	shortageTime = 10 * time.Minute
-
-	// A workload has movesPerReplica moves for each replica within moveWindow, so that no fault of the cluster makes a pod move for ever.
-	movesPerReplica = 3
-	moveWindow      = time.Hour
-	// retryLeftNode is how long no healthy pod leaves a node again. The scheduler may have put the successor back there.
-	retryLeftNode = 24 * time.Hour
 )
-
-// move is an eviction for want of room.
-type move struct {
-	time time.Time
-	node string
-}
-
-func (p *planner) movesWithin(window time.Duration) []move {
-	return slices.DeleteFunc(slices.Clone(p.history.moves), func(m move) bool { return p.since(m.time) > window })
-}
 
 // moveKilledPod evicts the next pod that was OOM-killed again because its node has no room for more memory.
 func (p *planner) moveKilledPod() *Action {
@@ -52,14 +36,14 @@ func (p *planner) moveKilledPod() *Action {
 			return nil
 		}
 		p.revisitAfter(DownInterval)
-		if p.since(p.note.Time.Time) < makeRoomTime || p.hasRoomInPlace(pod) {
+		if p.since(p.note.Changed()) < makeRoomTime || p.hasRoomInPlace(pod) {
 			return nil
 		}
 		if why := p.whyNotMoved(pod); why != "" {
 			p.history.obstacle = "it is not moved: " + why
 			return nil
 		}
-		if pod.IsReady() && !p.hasRoomElsewhere(pod, pods.SizeOf(p.note.Size)) {
+		if pod.IsReady() && !p.hasRoomElsewhere(pod, p.nextSize()) {
 			return nil // It serves between its kills, which is better than to wait for a node that may never come.
 		}
 		has := pods.Memory.Quantity(pod.Granted[pods.Memory].Capacity())
@@ -72,7 +56,7 @@ func (p *planner) lacksNotedMemory(pod *replica) bool {
 	if !p.note.IsAhead() {
 		return false
 	}
-	return pods.SizeOf(p.note.Size)[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()
+	return p.nextSize()[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()
 }
 
 // isKilledAgain reports whether a pod has just been OOM-killed although it had got all that there was for it.
@@ -85,7 +69,7 @@ func (p *planner) isKilledAgain(pod *replica) bool {
 		return false // It has got past what killed it.
 	case !pod.WasKilledSinceResize() && !pod.IsDeferred():
 		return false // It has got more since, which may be enough.
-	case killed.After(p.note.Time.Time):
+	case killed.After(p.note.Changed()):
 		return true
 	}
 	// The agent may have come late. It does not wait for one more kill then, as the kubelet backs off for up to five minutes.
@@ -101,7 +85,7 @@ func (p *planner) hasRoomInPlace(pod *replica) bool {
 	if pod.IsDeferred() {
 		return false
 	}
-	gets, _ := p.fitPod(pod, pod.Size.GrownTo(pods.SizeOf(p.note.Size)))
+	gets, _ := p.fitPod(pod, pod.Size.GrownTo(p.nextSize()))
 	return gets[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
 }
 
@@ -121,10 +105,10 @@ func (p *planner) whyNotMoved(pod *replica) string {
 			return "its main container runs, and the pod has been unready for less than 30 seconds"
 		}
 	}
-	if len(p.movesWithin(moveWindow)) >= movesPerReplica*int(p.Workload.Replicas) {
+	if p.note.Moves().AreUsedUp(p.Workload.Replicas) {
 		return "its earlier moves have not helped"
 	}
-	if p.lacksNotedMemory(pod) && pod.CreationTimestamp.After(p.note.Time.Time) {
+	if p.lacksNotedMemory(pod) && pod.CreationTimestamp.After(p.note.Changed()) {
 		return "it is a new pod, and has not got the noted size, so its successor would not either"
 	}
 	if why := p.whyNotEvictedNow(pod); why != "" {
@@ -153,35 +137,21 @@ func (p *planner) whyNotLeftPending(pod *replica) string {
 	}
 }
 
-// move evicts a pod. If its successor finds no node, it falls back to the size that the pod has now, as that fits where the pod was.
+// move evicts a pod. The move is counted afterwards, because a budget may refuse it again and again.
 func (p *planner) move(pod *replica, why string) *Action {
-	var writes []Write
-	if previous, _ := p.lastSize(); p.note.IsAhead() && previous != pod.Granted {
-		note := *p.note
-		note.Previous = new(pod.Granted.Requirements())
-		writes = append(writes, SetNote{&note})
-	}
+	n := p.note.RecordLeaving(pod.Granted)
+	writes := slices.Concat(p.setNoteIfChanged(n), []Write{p.evictionOf(pod), p.setNote(n.RecordMove(pod.Spec.NodeName))})
 	reason := fmt.Sprintf("evicted the pod %s, as %s; its successor gets %s", pod.Name, why, p.nextSize())
-	action := write(Moved, PollInterval, reason, append(writes, p.evictionOf(pod))...)
+	action := write(Moved, PollInterval, reason, writes...)
 	action.MovedPod = pod.Name
-	action.fullNode = pod.Spec.NodeName
 	return action
-}
-
-// finishMove gives the earlier size to a successor that finds no node, although the service has been put on hold since. The move is
-// not over until its replica runs again, and whoever holds a service does not want it left without one.
-func (p *planner) finishMove() *Action {
-	if len(p.movesWithin(moveWindow)) == 0 {
-		return nil
-	}
-	return p.unlessRejected(p.unblockNewPods())
 }
 
 // moveShortPod evicts a pod that runs but has stayed short on its node, if the policy asks for that. The pod serves, so it goes only
 // if another node is known to have room, and only as far as a restart is allowed.
 func (p *planner) moveShortPod() *Action {
 	short := slices.DeleteFunc(slices.Clone(p.pods), func(pod *replica) bool { return !p.suffersOnItsNode(pod) })
-	if len(short) == 0 {
+	if len(short) == 0 || !p.looksAfterPods() {
 		p.history.shortSince = time.Time{}
 		return nil
 	}
@@ -211,7 +181,7 @@ func (p *planner) suffersOnItsNode(pod *replica) bool {
 		return false
 	}
 	if isThrottled {
-		return pods.SizeOf(p.note.Size)[pods.CPU].Capacity() > pod.Granted[pods.CPU].Capacity()
+		return p.nextSize()[pods.CPU].Capacity() > pod.Granted[pods.CPU].Capacity()
 	}
 	return p.rankOf(pod) <= room.RankRescue && p.lacksNotedMemory(pod)
 }
@@ -224,10 +194,10 @@ func (p *planner) whyStaysShort(pod *replica) string {
 			return obstacle.Reason
 		}
 	}
-	if len(p.movesWithin(shortageTime)) > 0 {
+	if p.note.Moves().CountWithin(shortageTime) > 0 {
 		return "another pod has moved within ten minutes"
 	}
-	if slices.ContainsFunc(p.movesWithin(retryLeftNode), func(m move) bool { return m.node == pod.Spec.NodeName }) {
+	if p.note.Moves().HaveLeft(pod.Spec.NodeName) {
 		return "a pod has left that node today already"
 	}
 	if why := p.whyNotMoved(pod); why != "" {

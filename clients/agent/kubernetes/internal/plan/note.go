@@ -2,223 +2,142 @@ package plan
 
 import (
 	"cmp"
+	"fmt"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-func (p *planner) setNote(note *kube.Note) Write {
-	note.Time, note.Main, note.OwnInit = metav1.NewTime(p.now), p.isMain(), p.findOwnInit(note.Template)
-	if p.note != nil {
-		note.Temporary, note.TemporaryFailure, note.FixedCPU = p.note.Temporary, p.extraFailure(), p.fixedCPU()
+// readNote returns the note of the service, completed by what only its pods tell.
+func (p *planner) readNote() note.Note {
+	n := p.note
+	if n.IsStored() {
+		return n
 	}
-	return SetNote{note}
-}
-
-// draftNote returns a copy of the note, or a new one for a container that has had a size so far.
-func (p *planner) draftNote(had pods.Size) *kube.Note {
-	if p.note != nil {
-		return new(*p.note)
+	if p.set.Declared() == nil && len(p.pods) > 0 {
+		return n.AssumeTemplate(p.pods[0].Size.Resized(p.current).Requirements())
 	}
-	note := &kube.Note{Size: had.Requirements(), Template: had.Requirements()}
-	if declared := p.set.Declared(); declared != nil {
-		note.Template = pods.CPUAndMemory(declared.Resources)
-	}
-	return note
-}
-
-// draftRaise is draftNote for a note whose size is about to rise.
-func (p *planner) draftRaise(had pods.Size) *kube.Note {
-	note := p.draftNote(had)
-	note.Failure = p.failure()
-	if p.note == nil && p.set.HasOutdatedPods() { // A person may just have given the template more.
-		note.Size = had.Overlaid(pods.SizeOf(note.Template)).Requirements()
-	}
-	return note
-}
-
-// isRollingOutNote reports whether the agent has given the noted size to the template, and not all pods run with it yet.
-func (p *planner) isRollingOutNote() bool { return p.note != nil && p.note.Rollback != nil }
-
-// noteRaise notes what rises in the target when the first pod gets more of it.
-func (p *planner) noteRaise(pod *replica, gets pods.Size) []Write {
-	target := p.target
 	for _, r := range pods.Resources {
-		if gets[r] == pod.Size[r] {
-			target[r] = pods.Amount{}
+		if p.mayHaveEarlierPods(r) {
+			n = n.RecordEdit(r)
 		}
 	}
-	note := p.draftRaise(pod.Size)
-	before, isMarked := pods.SizeOf(note.Size), markLimitAlone(note, pod.Size, gets)
-	size, _ := p.fitNote(before, before.GrownTo(p.resized(before, target)))
-	if size == before && !isMarked {
-		return nil
-	}
-	isUntried := note.Previous != nil && pod.Granted.Has(pods.SizeOf(*note.Previous)) // A size that no node has granted has not run.
-	hasRun := !isUntried && !note.Ahead
-	if size != before && hasRun {
-		note.Previous = new(before.Requirements())
-	}
-	note.Size = size.Requirements()
-	return []Write{p.setNote(note)}
+	return n
 }
 
-// noteTarget notes the size of the pods when the kubelets have granted it to all, so a scale-down counts from the last.
-func (p *planner) noteTarget() *Action {
-	pod := p.findPod((*replica).IsOwnResize)
-	lacksTarget := func(pod *replica) bool { return !pod.Size.Has(p.target) && pod.constraint == nil }
-	switch {
-	case pod == nil, p.findPod(lacksTarget) != nil:
-		return nil
-	case p.note == nil && p.set.HasOutdatedPods(): // A person may just have given the template another size.
-		return nil
-	case p.note != nil && pods.SizeOf(p.note.Size).Has(p.target):
+// mayHaveEarlierPods reports whether a pod may have a resource from an earlier template. Not every operator says which are outdated.
+func (p *planner) mayHaveEarlierPods(r pods.Resource) bool {
+	if !p.set.HasOutdatedPods() && !p.Workload.IsCustom() {
+		return false
+	}
+	declared := p.note.Template()[r]
+	return p.findPod(func(pod *replica) bool { return pod.Size[r].MovedTo(declared) != pod.Size[r] }) != nil
+}
+
+// setNote returns the write that stores a note.
+func (p *planner) setNote(n note.Note) Write {
+	return SetNote{n.ToStore(note.Followers{IsMain: p.isMain(), Own: p.findOwnInit(n.Template().Requirements())})}
+}
+
+// setNoteIfChanged returns no write for a note that is stored already, or that the API server does not take. The pods do without it then.
+func (p *planner) setNoteIfChanged(n note.Note) []Write {
+	if !n.NeedsWrite() || p.Rejections[SetNote{}.ID()] != nil {
 		return nil
 	}
-	note := p.draftNote(pod.Size.Resized(p.current))
-	before, want := pods.SizeOf(note.Size), pod.Size
+	return []Write{p.setNote(n)}
+}
+
+// nextSize returns what the container gets in a new pod at the moment.
+func (p *planner) nextSize() pods.Size { return p.note.SizeAtStart() }
+
+// nextNote returns the note as it should be, and why its size differs. The argument is that of newPodSize.
+func (p *planner) nextNote(asked pods.Size) (note.Note, string) {
+	size, why := p.newPodSize(asked)
+	n := p.note.RecordSize(p.note.Template().Overlaid(size), p.set.Replicas)
+	if n.Size() != p.note.Size() && p.wasResizedByHand() {
+		n = n.RecordFailureOver()
+	}
+	lacksSize := func(pod *replica) bool { return pod.Granted.IsBelow(n.Size()) }
+	full := p.findPod(func(pod *replica) bool { return pod.constraint.isOnFullNode() && lacksSize(pod) })
+	switch {
+	case full != nil && !n.IsAhead() && !n.IsRollingOut() && p.mayRunElsewhere():
+		n, why = n.RecordAhead(), "they may run elsewhere than on the node "+full.Spec.NodeName+", which has no room for that"
+	case p.set.CountMissing() == 0 && p.allPods(func(pod *replica) bool { return pod.Spec.NodeName != "" && !lacksSize(pod) }):
+		n = n.RecordCaughtUp()
+	}
+	return n, why
+}
+
+// endFinishedStates records in a note what is over.
+func (p *planner) endFinishedStates(n note.Note) note.Note {
 	for _, r := range pods.Resources {
-		if note.Ahead && !p.lowers(r) { // New pods keep what this one's node has no room for.
-			want[r] = want[r].AtLeast(before[r])
+		if !p.mayHaveEarlierPods(r) {
+			n = n.RecordEditRolledOut(r)
+		}
+		isWithdrawn := !p.lowers(r) && p.target[r].Request > n.ScaleDown(r)
+		if _, isDone := p.loweredAmount(r); isDone || isWithdrawn {
+			n = n.RecordScaleDown(r, 0)
 		}
 	}
-	size, _ := p.fitNote(before, want)
-	if size == before {
-		return nil
+	if p.Mode != Pending && !p.set.HasOutdatedPods() && p.checkAllReady() == nil {
+		n = n.RecordRolledOut()
 	}
-	if note.Ahead { // The size before has not run.
-		lowerNote(note, size)
-	} else {
-		note.Size, note.Previous = size.Requirements(), new(note.Size)
+	if !p.set.LacksPod() {
+		n = n.RecordAdmitted()
 	}
-	return write(Noted, NextStepDelay, "noted "+size.String()+" for new pods", p.setNote(note))
+	if p.findPod((*replica).IsResizing) != nil {
+		return n
+	}
+	if n.HasLimitAlone() && len(p.pods) > 0 && p.allPods(func(pod *replica) bool { return pod.Granted[pods.Memory].IsGuaranteed() }) {
+		n = n.RecordRequestsFollowed()
+	}
+	isSurgeOver := !p.temporary.isWanted && p.temporary.current == p.temporary.target
+	if isSurgeOver && p.findPod(func(pod *replica) bool { return pod.HasExtraCPU }) == nil {
+		n = n.RecordCPUReturned()
+	}
+	return n
 }
 
-// awaitsNote reports whether a pod was created without the noted size, and nobody has resized it since.
-func (p *planner) awaitsNote(pod *replica) bool {
+// updateNote writes the note whenever it differs from what it should be, and removes one that has nothing left to say.
+func (p *planner) updateNote() *Action {
+	n, why := p.nextNote(pods.Size{})
+	n = p.endFinishedStates(n)
+	if n.Size() != p.note.Size() || (n.IsAhead() && !p.note.IsAhead()) {
+		action := write(Noted, NextStepDelay, fmt.Sprintf("noted %s for new pods, as %s", n.Size(), why), p.setNote(n))
+		if warning := DescribeKilledTemplate(p.note, p.Recommendation); warning != "" && p.isOff(pods.Memory) {
+			action.Event, action.Reason = TemplateTooSmall, warning
+		}
+		if p.Mode == Applying && p.findPod(p.isShort) == nil {
+			return action // The change fails if this is rejected, because its next pod would undo it.
+		}
+		return p.unlessRejected(action)
+	}
+	_, isAnnotated := p.Workload.Annotations[kube.NotePrefix+p.Container]
+	hasTemplate := func(pod *replica) bool { return pod.Size.Has(n.Template()) && pod.HasStarted() }
+	isEdited := n.IsEdited(pods.CPU) || n.IsEdited(pods.Memory)
 	switch {
-	case p.note == nil, p.isRollingOutNote(), pod.WasResized():
-		return false
-	case pod.Size.Has(pods.SizeOf(p.note.Size)):
-		return false
-	case p.note.Ahead && !pod.CreationTimestamp.After(p.note.Time.Time):
-		return false // It is no new pod, and its change waits for room.
-	case p.note.FromTemplate(pod.Size.ApplyTo(pod.Container.Resources)):
-		return true
+	case p.Agent.DryRun: // It shows only the first write, which should be a change of a size.
+		return nil
+	case isAnnotated && n.IsEmpty() && !isEdited && p.allPods(hasTemplate):
+		return p.unlessRejected(write(Noted, NextStepDelay, "removed the note of its size, as its pods have that of the template", SetNote{}))
+	case n.NeedsWrite():
+		return p.unlessRejected(write(Recorded, NextStepDelay, "brought the note of its size up to date", p.setNote(n)))
 	default:
-		return p.note.Previous != nil && pod.Size == pods.SizeOf(*p.note.Previous)
-	}
-}
-
-// sizeNewPod gives a new pod the noted size. Before it has started, a resize would not reach its cgroup. Pods that shrink or restart
-// go one at a time.
-func (p *planner) sizeNewPod() *Action {
-	return p.firstAction(func(pod *replica) *Action {
-		if !p.awaitsNote(pod) || !pod.HasStarted() {
-			return nil
-		}
-		want := pod.Size.Overlaid(pods.SizeOf(p.note.Size))
-		size, obstacle := p.fitPod(pod, want)
-		if pod.IsBoostKept || (pod.Boost != nil && !size[pods.CPU].Exceeds(pod.CPU)) {
-			size[pods.CPU] = pod.Size[pods.CPU]
-		}
-		if why := pod.RestartReason(size); why != "" {
-			if p.since(p.note.Time.Time) < rescueDelay || cmp.Or(p.checkRestart(why), p.checkSteady()) != nil {
-				return nil
-			}
-			if blocked := p.checkDisruptionBudgets(why, pod); blocked != nil {
-				size, obstacle = pod.Size, blocked
-			}
-		}
-		p.history.obstacle = cmp.Or(obstacle.reason(), p.history.obstacle)
-		if size == pod.Size {
-			return nil
-		}
-		if !pod.Size.IsBelow(size) && p.checkSteady() != nil {
-			return nil
-		}
-		writes := []Write{pod.resize(size)}
-		if note := new(*p.note); want[pods.Memory].IsGuaranteed() && markLimitAlone(note, pod.Size, size) {
-			writes = append(writes, SetNote{note})
-		}
-		if pod.CreationTimestamp.Before(&p.note.Time) { // It is another replica of a change that is under way.
-			return write(ResizedPod, NextStepDelay, "resized the pod "+pod.Name+" in place: "+pod.Size.DescribeChange(size), writes...)
-		}
-		return write(SizedNewPod, NextStepDelay, "gave the new pod "+pod.Name+" the noted size of "+size.String(), writes...)
-	})
-}
-
-// adoptSize notes a size that the pods have got without the note.
-func (p *planner) adoptSize() *Action {
-	pod := p.unnotedPod()
-	if pod == nil {
 		return nil
 	}
-	wasRemoved := p.note == nil && p.history.wasNoted
-	wasInMemory := p.Workload.StrictOperator != "" && p.Workload.Resource() == nil
-	if wasRemoved && !wasInMemory {
-		return nil // Somebody wants new pods to have the size of the template.
-	}
-	note := p.draftNote(pod.Size)
-	if !note.Ahead {
-		note.Previous = new(note.Size)
-	}
-	note.Size, note.Failure, note.Ahead, note.LimitAlone = pod.Size.Requirements(), nil, false, false
-	return p.unlessRejected(write(Noted, NextStepDelay, "noted "+pod.Size.String()+" for new pods, as the pod "+pod.Name+" has that", p.setNote(note)))
 }
 
-// unnotedPod returns a pod whose size the note should have, or nil: a person has resized all pods alike since the note, or an
-// agent that wrote no note has resized this one.
-func (p *planner) unnotedPod() *replica {
-	declared := p.set.Declared()
-	switch {
-	case len(p.pods) == 0 || p.set.HasOutdatedPods():
-		return nil
-	case p.note != nil:
-		size := p.pods[0].Size
-		differs := func(pod *replica) bool {
-			if pod.OtherResize.Before(p.note.Time.Time) {
-				return true
-			}
-			return pod.ContainerStatus.Resources == nil || pod.Granted != size
-		}
-		if size == pods.SizeOf(p.note.Size) || p.findPod(differs) != nil {
-			return nil
-		}
-		return p.pods[0]
-	case declared == nil || p.Workload.IsCustom(): // Such a pod has got the size of its field, and waits to be replaced.
-		return nil
+// DescribeKilledTemplate returns the warning for a service whose sizing is turned off, if its new pods lose a rescue by that. Otherwise it
+// returns "".
+func DescribeKilledTemplate(n note.Note, r *tidemarkv1.Recommendation) string {
+	declared, killed := n.Template()[pods.Memory].Capacity(), r.GetKilledMemoryBytes()
+	if declared == 0 || declared > killed || n.Size()[pods.Memory].Capacity() <= declared {
+		return ""
 	}
-	return p.findPod(func(pod *replica) bool {
-		if !pod.IsOwnResize() || pod.IsResizing() {
-			return false
-		}
-		if !pod.Size.Has(p.current) || pods.SizeOf(declared.Resources).Has(pod.Size) {
-			return false
-		}
-		// A scale-down that was withdrawn halfway must not reach the other pods through the note.
-		return p.findPod(func(other *replica) bool { return other.Size.IsAbove(pod.Size) }) == nil
-	})
-}
-
-func (p *planner) removeVoidNote() *Action {
-	if _, ok := p.Workload.Annotations[kube.NotePrefix+p.Container]; !ok || p.note != nil {
-		return nil
-	}
-	return p.unlessRejected(write(Noted, NextStepDelay, "removed the note of its size, as its template has changed", SetNote{}))
-}
-
-// nextSize returns what the container gets in a new pod.
-func (p *planner) nextSize() (size pods.Size) {
-	if declared := p.set.Declared(); declared != nil {
-		size = pods.SizeOf(declared.Resources)
-	}
-	if p.note == nil {
-		return size
-	}
-	return size.Overlaid(pods.SizeOf(p.note.Size))
+	return fmt.Sprintf("its sizing is turned off, so new pods get the %s of memory in its template, although it was OOM-killed at %s: set %s there",
+		pods.Memory.Quantity(declared), pods.Memory.Quantity(kube.WithoutNudges(killed)), pods.Memory.Describe(n.Size()[pods.Memory]))
 }
 
 // noteNextPods notes the target for the next pods of a workload that has none. It changes neither the template nor the replicas.
@@ -226,20 +145,15 @@ func (p *planner) noteNextPods() *Action {
 	if obstacle := cmp.Or(checkOperatorIdle(p.Workload), p.checkNoteReachesPods()); obstacle != nil { // Some operators restart a pod by scaling to zero.
 		return obstacle
 	}
-	has := p.nextSize()
-	gets, constraint := p.fitNote(has, has.Resized(p.target))
+	has := p.note.Size()
+	gets, constraint := p.fitNote(has, has.Resized(p.target), pods.Size{})
 	switch {
 	case gets == has:
 		return constraint
 	case has.IsAbove(gets) && !has.Has(p.current):
 		return cmp.Or(constraint, refuse("it is not scaled down, as its next pods (%s) do not get the requests that were evaluated", has))
 	}
-	note := p.draftNote(has)
-	note.Size = gets.Requirements()
-	if note.Rollback == nil {
-		note.Previous = new(has.Requirements())
-	}
-	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.DescribeChange(gets), append(p.probes(has, gets), p.setNote(note))...)
+	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.DescribeChange(gets), append(p.probes(has, gets), p.setNote(p.note.RecordSize(gets, nil)))...)
 }
 
 func (p *planner) checkNoteReachesPods() *Action {

@@ -8,6 +8,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -38,7 +39,7 @@ func TestPodThatTheWebhookHasMissedGetsTheNotedSizeWithoutHarm(t *testing.T) {
 		}), 1024},
 		"after another webhook has sized it": {nil, 2048, steps(func(db *service) {
 			db.Webhooks = append(db.Webhooks, simcluster.Webhook{Mutate: func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = resources(500, 0, 1500, 1500) }})
-		}), 1500},
+		}), 2048},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, withReplicas(2), test.setup)
@@ -106,14 +107,6 @@ func TestWorkloadThatIsScaledToZeroGetsOnlyANote(t *testing.T) {
 	}
 }
 
-func TestNoteReachesNoPodOfAnotherTemplate(t *testing.T) {
-	db := newService(t, ofKind(pods.Deployment))
-	raised(db)
-	stable := &corev1.Container{Name: container, Resources: resources(200, 0, 900, 900)}
-	stuckRelease(db)
-	require.Equal(t, pods.SizeOf(stable.Resources), pods.SizeOf(db.describe().Admit(stable)))
-}
-
 func TestReportedSizeIsTheSmallestThatIsNotAboutToGrow(t *testing.T) {
 	db := newService(t)
 	raised(db)
@@ -176,6 +169,6 @@ func TestNewPodsGetAScaleDownOnlyOnceAllPodsHaveIt(t *testing.T) {
 func TestNewPodGetsNoRequestAboveALimitThatWasAddedToIt(t *testing.T) {
 	db := newService(t, withReplicas(1))
 	db.change(900, 1024)
-	gets := db.describe().Admit(&corev1.Container{Name: container, Resources: resources(500, 600, 1024, 1024)})
+	gets := note.Admit(db.describe(), &corev1.Container{Name: container, Resources: resources(500, 600, 1024, 1024)}, db.Now())
 	require.Equal(t, cpu{900, 900}, cpuIn(gets), "the API server would refuse the pod")
 }

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -87,7 +88,7 @@ func TestNewPodsFollowWhatPeopleDoAfterARaise(t *testing.T) {
 		}), 2048, true},
 		"they change the template":  {steps(func(db *service) { db.setTemplate(larger) }), 3000, false},
 		"they release an image":     {steps((*service).release), 2048, true},
-		"they remove the note":      {steps(removeNote), 1024, false},
+		"they remove the note":      {steps(removeNote), 2048, true},
 		"an agent has written none": {steps(removeNote, func(db *service) { db.restart() }), 2048, true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -96,7 +97,7 @@ func TestNewPodsFollowWhatPeopleDoAfterARaise(t *testing.T) {
 			db.do(test.changes...)
 			db.run(40 * time.Second)
 			require.Equal(t, test.next, db.nextMemory())
-			require.Equal(t, test.hasNote, len(db.describe().NotedContainers()) > 0)
+			require.Equal(t, test.hasNote, len(note.Containers(db.describe())) > 0)
 		})
 	}
 }
@@ -207,26 +208,14 @@ func TestPodsAreNotReplacedForAScaleDownThatAPersonsResizeHasOvertaken(t *testin
 	require.Zero(t, db.templateChanges(), db.last.Reason)
 }
 
-func TestNoteThatAPersonRemovesRightAfterItWasWrittenStaysRemoved(t *testing.T) {
-	for name, begin := range map[string]func(*service){
-		"by this agent": func(db *service) {
-			raise(db)
-			db.step(plan.Applying)
-			db.Step(db.Now().Add(tick))
-			db.confirm()
-		},
-		"by an earlier one": func(db *service) {
-			raised(db)
-			db.restart()
-			db.run(tick)
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			db := newService(t, withReplicas(1))
-			db.do(begin, removeNote)
-			db.run(15 * time.Second)
-			require.EqualValues(t, 1024, db.nextMemory())
-		})
+func TestRemovedNoteOfAScaleDownStaysRemoved(t *testing.T) {
+	db := newService(t, withReplicas(1))
+	db.change(500, 512)
+	removeNote(db)
+	for range 2 {
+		db.run(15 * time.Second)
+		require.EqualValues(t, 1024, db.nextMemory())
+		db.restart()
 	}
 }
 

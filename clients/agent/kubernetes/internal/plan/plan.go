@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -53,7 +54,9 @@ type Snapshot struct {
 	Main       string                    // the workload's main container, if it is known
 	IsReported bool                      // a source reports the service's size, so the agent does not
 	Cgroups    map[types.UID]pods.Cgroup // of the pods whose memory limit may not be in force
-	Shares     *room.Shares              // the latest result of room.Share, or nil
+	// HasLostPod says that the webhook has seen a new pod of the workload, which the API server has not created.
+	HasLostPod bool
+	Shares     *room.Shares // the latest result of room.Share, or nil
 	// Constraints is nil in a snapshot from the agent's caches. See Action.NeedsConstraints.
 	Constraints *Constraints
 	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
@@ -95,9 +98,6 @@ const (
 
 func (a Agent) watches() bool { return !a.Started.IsZero() }
 
-// looksAfterPods reports whether the agent does more than apply recommendations.
-func (a Agent) looksAfterPods() bool { return a.watches() && !a.DryRun }
-
 // IsStopped reports whether a person has paused the agent.
 func IsStopped(pause agent.Pause) bool {
 	return pause == agent.PausedByToggle || pause == agent.PausedByStopFile
@@ -106,9 +106,6 @@ func IsStopped(pause agent.Pause) bool {
 // History is what the agent remembers of a service between steps. Losing it only repeats a wait or an attempt.
 type History struct {
 	missingSince time.Time // since when a pod is missing
-	wasNoted     bool
-	replaced     int32     // how many pods were replaced
-	replacedFor  time.Time // for the note of this time
 	obstacle     string    // what last kept the agent from giving a pod its size
 
 	// These are from the last step that applied a recommendation.
@@ -117,8 +114,7 @@ type History struct {
 	holders           string                  // who holds the room on a full node, with the names of all namespaces
 
 	shortSince time.Time // since when a pod suffers on a full node
-	moves      []move
-	notice     string // the last Action.Notice
+	notice     string    // the last Action.Notice
 	noticed    time.Time
 }
 
@@ -130,7 +126,7 @@ type planner struct {
 	*Snapshot
 
 	now  time.Time
-	note *kube.Note // nil if there is none, or it is void
+	note note.Note
 	set  *pods.Set
 	pods []*replica // those of the set, in its order
 
@@ -146,7 +142,6 @@ type planner struct {
 
 	cachedLedger  *room.Ledger  // see ledger
 	cachedAccount *room.Account // see account
-	failureIsOver *bool         // see failure
 	holders       string        // see History
 
 	history History
@@ -156,103 +151,110 @@ type planner struct {
 	needsVolumes                   []string
 }
 
-// Next returns what to do for a service now. The first rule that has an action decides. These hold for every kind of workload:
-//
-//  1. No step costs a replica. Quotas and nodes are shared out among all pods, the missing ones first (room.go, cannotstart.go).
-//  2. A rescue restarts no healthy pod. It is made in place; what needs a restart follows later, as an ordinary change.
-//  3. A target gets as much as is allowed, each resource on its own, and the rest is named (constraints.go).
-//  4. A resize in place is no way around the owner or the kubelet (checkInPlace, checkGranted).
-//  5. No volume is deleted unless the user has opted in (chooseReplicas).
-//  6. Temporary CPU and startup boosts stay in running pods, and restart nothing (temporary.go, boost.go).
-//  7. They are only lent, and are reclaimed for the lasting needs of any pod (reclaim.go, room.Share).
-//  8. A replica that is down for lack of memory gets it wherever there is some (fullnode.go, move.go).
+// Next returns what to do for a service now. The first phase that has an action decides.
 func Next(s *Snapshot, now time.Time) Action {
 	p := newPlanner(s, now)
 	p.observeMissingPod()
-	if s.Mode == Applying && !p.temporary.isAlone {
+	p.reviewFailure()
+	if p.isChanging() {
 		p.chooseTarget()
 	}
-	var (
-		awake    = !s.Workload.IsAsleep()
-		applying = s.Mode == Applying && awake
-		lasting  = applying && !p.temporary.isAlone
-		inPlace  = lasting && p.field == nil
-		between  = s.Mode != Applying && awake
-		watching = between && !IsHeld(s.Recommendation)
-		known    = watching && s.Recommendation != nil
-		keepsUp  = applying && s.Agent.looksAfterPods()
-		upkeep   = known || keepsUp
-	)
-	for _, rule := range []struct {
-		applies bool
-		decide  func() *Action
-	}{
-		{awake && !s.Agent.DryRun && s.Agent.MayPatchPods, p.recordBoosts},
-		{awake && !s.Agent.DryRun, p.endBoost},
-		{s.Mode == Applying, p.checkVerticalAutoscaler},
-		{s.Mode == Applying && !awake, p.noteNextPods},
+	if s.Workload.IsAsleep() {
+		return p.conclude(p.sizeNextPods())
+	}
+	p.choosePodSizes()
+	if s.Recommendation == nil { // The service may be on hold, or another agent's.
+		return p.conclude(first(p.endBoosts, p.unblock))
+	}
+	return p.conclude(first(p.endBoosts, p.checkVerticalAutoscaler, p.unblock, p.grow, p.updateNote, p.revive, p.applyTemporaryCPU, p.finish))
+}
 
-		// A replica that cannot start is worse than any wrong size, and a resize that is stuck blocks all others of its pod.
-		{applying || watching, p.reclaimLentCPU},
-		{applying || watching, p.helpReplicaStart},
-		{between && !watching, p.finishMove},
-		{applying || known, p.withdrawBlockedResizes},
-
-		// More is safe at any time, and may be what a rollout or a pod that is down waits for.
-		{inPlace, p.grow},
-
-		// The note follows what kubelets and people do, and the pods follow the note. Temporary CPU comes on top.
-		{inPlace, p.noteFullSize},
-		{applying || known, p.noteRefusedSize},
-		{applying || known, p.reviewFullSize},
-		{upkeep, p.moveKilledPod},
-		{upkeep, p.adoptSize},
-		{upkeep, p.sizeNewPod},
-		{applying || known, p.applyTemporaryCPU},
-		{upkeep && p.temporary.isActive, p.noteLastingCPU},
-		{upkeep, p.replaceKilledInit},
-		{upkeep, p.repairCgroup},
-		{upkeep, p.completeRequest},
-		{upkeep, p.removeVoidNote},
-		{applying || known, p.endRollout},
-
-		// The rest takes something away or restarts pods, so it waits until nothing else happens to the workload.
-		{known && s.Mode == Watching, p.followRescue},
-		{lasting, p.awaitConstraints},
-		{keepsUp, p.moveShortPod},
-		{lasting && !inPlace, func() *Action { return p.changeField(p.field) }},
-		{inPlace && !p.isRescued(), p.checkQuiet},
-		{inPlace, p.addReplicasFirst},
-		{inPlace, p.awaitResizes},
-		{inPlace, p.shrink},
-		{inPlace, p.noteTarget},
-		{inPlace, p.shrinkFollowers},
-		{lasting, p.awaitCgroups},
-		{inPlace, p.moveToLargerNodes},
-		{inPlace, p.updateTemplate},
-		{lasting, p.scale},
-		{inPlace && !p.isRescued(), p.awaitPods},
-		{applying && p.temporary.isActive, p.awaitTemporaryCPU},
-		{s.Mode == Applying, p.explainRemainder},
-	} {
-		if !rule.applies {
-			continue
-		}
-		if action := rule.decide(); action != nil {
-			return p.conclude(*action)
+// first returns the action of the first rule that has one, or nil.
+func first(rules ...func() *Action) *Action {
+	for _, decide := range rules {
+		if action := decide(); action != nil {
+			return action
 		}
 	}
-	return p.conclude(Action{Outcome: Done, Delay: Never})
+	return nil
+}
+
+// sizeNextPods is all that there is to do for a CronJob, or a workload that is scaled to zero.
+func (p *planner) sizeNextPods() *Action {
+	switch {
+	case p.Mode == Applying:
+		return first(p.checkVerticalAutoscaler, p.noteNextPods, p.explainRemainder)
+	case p.Recommendation == nil:
+		return p.unblockRefusedPods()
+	default:
+		return first(p.unblockRefusedPods, p.updateNote)
+	}
+}
+
+// unblock comes first, because a replica that cannot start is worse than any wrong size, and a resize that is stuck blocks all others
+// of its pod.
+func (p *planner) unblock() *Action {
+	if IsHeld(p.Recommendation) { // Pods that run keep what they have.
+		return first(p.revertField, p.unblockPendingPods, p.unblockRefusedPods, p.withdrawBlockedResizes)
+	}
+	return first(p.reclaimLentCPU, p.revertField, p.shrinkForSibling, p.unblockPendingPods, p.unblockRefusedPods, p.withdrawBlockedResizes)
+}
+
+// revive helps the pods that are still down after all that a resize could give them.
+func (p *planner) revive() *Action {
+	if !p.looksAfterPods() {
+		return nil
+	}
+	return first(p.moveKilledPod, p.replaceKilledInit, p.repairCgroup)
+}
+
+// finish takes something away or restarts pods, so it waits until nothing else happens to the workload.
+func (p *planner) finish() *Action {
+	switch {
+	case IsHeld(p.Recommendation):
+		return nil
+	case p.Mode != Applying:
+		return first(p.shrinkLaggingPod, p.followRescue)
+	case p.temporary.isAlone:
+		return first(p.moveShortPod, p.awaitTemporaryCPU, p.explainRemainder)
+	case p.field != nil:
+		changeField := func() *Action { return p.changeField(p.field) }
+		return first(p.awaitConstraints, p.moveShortPod, changeField, p.awaitCgroups, p.scale, p.awaitTemporaryCPU, p.explainRemainder)
+	default:
+		return first(p.awaitConstraints, p.moveShortPod, p.finishInPlace, p.awaitTemporaryCPU, p.explainRemainder)
+	}
+}
+
+func (p *planner) finishInPlace() *Action {
+	if p.isRescued() {
+		return first(p.awaitResizes, p.shrinkFollowers, p.awaitCgroups, p.updateTemplate)
+	}
+	return first(p.checkQuiet, p.addReplicasFirst, p.awaitResizes, p.shrink, p.shrinkFollowers, p.awaitCgroups,
+		p.moveToLargerNodes, p.updateTemplate, p.scale, p.awaitPods)
+}
+
+// looksAfterPods reports whether the agent does more for the service than apply its recommendation.
+func (p *planner) looksAfterPods() bool {
+	return p.Agent.watches() && !p.Agent.DryRun && p.Recommendation != nil
+}
+
+// isChanging reports whether this step may begin a lasting change.
+func (p *planner) isChanging() bool { return p.Mode == Applying && !p.temporary.isAlone }
+
+// isResizingInPlace reports whether that change goes to the pods, and not through a custom resource.
+func (p *planner) isResizingInPlace() bool { return p.isChanging() && p.field == nil }
+
+func (p *planner) allPods(matches func(*replica) bool) bool {
+	return p.findPod(func(pod *replica) bool { return !matches(pod) }) == nil
 }
 
 func newPlanner(s *Snapshot, now time.Time) *planner {
 	lasting, r := *s, model.Lasting(s.Recommendation)
 	lasting.Recommendation = r
 	p := &planner{
-		Snapshot: &lasting, now: now, note: s.Workload.NoteOf(s.Container), history: s.History, revisit: Never, replicas: s.Workload.Replicas,
+		Snapshot: &lasting, now: now, note: note.Read(s.Workload, s.Container, now), history: s.History, revisit: Never, replicas: s.Workload.Replicas,
 		current: pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
 	}
-	p.history.wasNoted = p.history.wasNoted || p.note != nil
 	p.set = pods.NewSet(s.Workload, s.Container, s.Pods)
 	for _, pod := range p.set.Replicas {
 		p.pods = append(p.pods, newReplica(pod))
@@ -260,21 +262,23 @@ func newPlanner(s *Snapshot, now time.Time) *planner {
 	p.hideExtraCPU(s.Recommendation)
 	p.roundCPU()
 	p.keepLimitAndRequestEqual()
+	p.note = p.readNote()
 	return p
 }
 
 // conclude adds what the agent has to report and to remember.
-func (p *planner) conclude(action Action) Action {
+func (p *planner) conclude(decided *Action) Action {
+	action := *cmp.Or(decided, &Action{Outcome: Done, Delay: Never})
 	if p.Mode == Applying {
 		p.concludeChange(&action)
 	} else {
 		if len(action.Writes) > 0 && !p.mayWrite(&action) {
 			action = *wait(PollInterval, "the agent is paused")
 		}
-		action.Problem, action.Warning = p.diagnose()
+		action.Outage = p.describeOutage()
+		action.Problem, action.Warning = p.diagnose(action.Outage)
 		action.Delay = min(action.Delay, p.revisit)
 	}
-	p.remember(&action)
 	action.Stake, action.History = p.stake(), p.history
 	action.NeedsConstraints, action.NeedsAllPods, action.NeedsVolumes = p.needsConstraints, p.needsAllPods, p.needsVolumes
 	return action
@@ -303,14 +307,14 @@ func (p *planner) mayWrite(action *Action) bool {
 		return false
 	}
 	switch action.Event {
-	case EndedBoost, RecordedBoost: // They need no server.
+	case EndedBoost, Recorded: // They need no server.
 		return true
 	case Restored, GaveWay: // Nor do these, but a new agent first waits to hear of holds.
 		return p.Recommendation != nil || !p.isStarting()
 	default:
 	}
 	if p.Agent.Pause == agent.PausedByReconnect { // Repairs go on for as long as rescues do.
-		return action.Event == Moved || p.findPod(p.needsRepair) != nil
+		return action.isRescue || action.Event == Moved || p.findPod(p.needsRepair) != nil
 	}
 	return p.Agent.Pause == agent.NotPaused
 }
@@ -320,29 +324,12 @@ func (p *planner) isStarting() bool {
 	return p.Agent.watches() && p.since(p.Agent.Started) < BlockedInterval
 }
 
-func (p *planner) remember(action *Action) {
-	for _, write := range action.Writes {
-		if set, ok := write.(SetNote); ok && set.Note != nil { // A person may remove it before the informer shows it.
-			p.history.wasNoted = true
-		}
-	}
-	if action.Event == Moved {
-		p.history.moves = append(p.movesWithin(retryLeftNode), move{p.now, action.fullNode})
-	}
-	if action.Event == Replaced {
-		if !p.history.replacedFor.Equal(p.note.Time.Time) {
-			p.history.replacedFor, p.history.replaced = p.note.Time.Time, 0
-		}
-		p.history.replaced++
-	}
-}
-
 // hasBegunScaleDown reports whether the workload may have lost any CPU, memory or replica.
 func (p *planner) hasBegunScaleDown() bool {
 	if p.findPod(func(pod *replica) bool { return pod.Size.IsBelow(p.current) }) != nil {
 		return true
 	}
-	if p.hasLoweredField() || p.isRollingOutNote() {
+	if p.hasLoweredField() || p.note.IsRollingOut() {
 		return true // Its pods are being replaced by smaller ones.
 	}
 	return p.Workload.Replicas < p.Recommendation.GetCurrent().GetReplicas()
@@ -352,7 +339,7 @@ func (p *planner) hasBegunScaleDown() bool {
 func (p *planner) resultingSize() pods.Size {
 	switch {
 	case p.Workload.IsAsleep() && p.set.Declared() != nil:
-		return p.nextSize().Requests()
+		return p.note.Size().Requests()
 	case len(p.pods) == 0:
 		return p.target.Requests()
 	default:

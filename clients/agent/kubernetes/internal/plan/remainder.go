@@ -156,7 +156,7 @@ func (p *planner) describeRescueMove(pod *replica) string {
 		return "its limit has risen alone, and its request follows when there is room"
 	}
 	why := cmp.Or(p.whyNeverEvicted(pod), p.whyBound(pod))
-	switch failure := p.failure(); {
+	switch failure := p.note.Failure(); {
 	case why != "":
 	case failure != nil:
 		why = "its last successor could not start with that size; it tries again when a node has room, or else at " + failure.Until.UTC().Format(time.RFC3339)
@@ -177,7 +177,7 @@ func (p *planner) describeRemedy(pod *replica, r pods.Resource) string {
 		return "on Fargate only a new pod gets a larger machine, so delete the pod"
 	}
 	remedy := fmt.Sprintf("to make room, move another pod off the node or lower its %s request", r)
-	successorGetsMore := p.note.IsAhead() && pods.SizeOf(p.note.Size)[r].Exceeds(pod.Granted[r])
+	successorGetsMore := p.note.IsAhead() && p.note.Size()[r].Exceeds(pod.Granted[r])
 	if successorGetsMore && p.isSafeToDelete(pod) {
 		remedy += ", or delete the pod " + pod.Name
 	}

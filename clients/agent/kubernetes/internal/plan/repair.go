@@ -52,9 +52,13 @@ func (p *planner) repair(pod *replica) *Action {
 	isDue := cgroup.Nudges < nudgeBurst || p.since(cgroup.Nudged) > nudgeInterval
 	mayNudge := !pod.IsResizing() && isDue
 	if running := pod.ContainerStatus.State.Running; running != nil {
-		if hasSurvived := min(p.since(running.StartedAt.Time), p.since(cgroup.Nudged)) > BlockedInterval; mayNudge || hasSurvived {
+		// Earlier runs may have used up the nudges by dying at once. One that lasts is the chance that they did not give.
+		isNewChance := p.since(running.StartedAt.Time) >= PollInterval && cgroup.Nudged.Before(running.StartedAt.Time)
+		hasSurvived := min(p.since(running.StartedAt.Time), p.since(cgroup.Nudged)) > BlockedInterval
+		if mayNudge || isNewChance || hasSurvived {
 			return p.nudge(pod, pod.Container)
 		}
+		p.revisitAfter(PollInterval)
 		return nil
 	}
 	if pods.CountRestarts(pod.Pod) <= cgroup.Restarts {
@@ -68,7 +72,8 @@ func (p *planner) repair(pod *replica) *Action {
 	}
 	why := p.whyNotReplaced(pod)
 	if why == "" {
-		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", which was down, as its resize did not take", p.evictionOf(pod))
+		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", which was down, as its resize did not take",
+			p.evictionOf(pod), p.setNote(p.note.RecordMove("")))
 	}
 	p.history.obstacle = "it is not replaced: " + why
 	if !mayNudge {
@@ -87,27 +92,31 @@ func (p *planner) repair(pod *replica) *Action {
 func (p *planner) nudge(pod *replica, containers ...*corev1.Container) *Action {
 	action := write(Nudged, PollInterval, "resized the pod "+pod.Name+" again to bring its memory limit into force")
 	for _, container := range containers {
-		by := func(nudge func(int64) int64) ResizePod {
-			gets := *container.Resources.DeepCopy()
-			for _, list := range []corev1.ResourceList{gets.Requests, gets.Limits} {
-				if bytes := pods.Memory.In(list); bytes > 0 {
-					list[corev1.ResourceMemory] = *pods.Memory.Quantity(nudge(bytes))
-				}
-			}
-			return ResizePod{pod.Pod, container.Name, gets}
-		}
-		resize := by(kube.Nudge)
+		same := ResizePod{pod.Pod, container.Name, container.Resources}
+		resize := same.nudgedBy(kube.Nudge)
 		if p.Rejections[resize.ID()] != nil || p.fillsNode(pod) {
-			resize = by(kube.NudgeDown)
+			resize = same.nudgedBy(kube.NudgeDown)
 		}
 		action.Writes = append(action.Writes, resize)
 	}
 	return action
 }
 
+// nudgedBy returns the resize with a slightly different memory request and limit.
+func (w ResizePod) nudgedBy(nudge func(int64) int64) ResizePod {
+	w.Resources = *w.Resources.DeepCopy()
+	for _, list := range []corev1.ResourceList{w.Resources.Requests, w.Resources.Limits} {
+		if bytes := pods.Memory.In(list); bytes > 0 {
+			list[corev1.ResourceMemory] = *pods.Memory.Quantity(nudge(bytes))
+		}
+	}
+	return w
+}
+
 // fillsNode reports whether the kubelet would defer even a nudge of a pod.
 func (p *planner) fillsNode(pod *replica) bool {
-	return p.refusal(pod) != nil || p.account().HasLessThan(pod.Replica, pods.Memory, p.unit(pods.Memory))
+	more := pod.Size[pods.Memory].Plus(pods.Amount{Request: kube.NudgeBytes})
+	return p.checkNotRefused(pod, pods.Memory, more) != nil || p.account().HasLessThan(pod.Replica, pods.Memory, p.unit(pods.Memory))
 }
 
 // whyNotReplaced says what forbids evicting a pod that is down, or nothing if its successor will start with the new size.
@@ -119,11 +128,11 @@ func (p *planner) whyNotReplaced(pod *replica) string {
 		return p.whyNeverEvicted(pod)
 	case p.Main == "" || kube.StatusOf(pod.Pod, p.Main).State.Running != nil:
 		return "its main container is not down"
-	case p.note == nil || pods.SizeOf(p.note.Size)[pods.Memory].Capacity() < pod.Size[pods.Memory].Capacity():
+	case p.nextSize()[pods.Memory].Capacity() < pod.Size[pods.Memory].Capacity():
 		return "a new pod would not get its size"
 	case p.isLargerThanItsRoom(pod):
 		return "its successor would request more than its node has room for, and no other node is known to have that"
-	case p.history.replacedFor.Equal(p.note.Time.Time) && p.history.replaced >= p.Workload.Replicas:
+	case p.note.Moves().HaveReplacedAll(p.Workload.Replicas, p.note.Changed()):
 		return "replacing its predecessor did not help"
 	default:
 		return p.whyNotEvictedNow(pod)
@@ -132,8 +141,8 @@ func (p *planner) whyNotReplaced(pod *replica) string {
 
 // isLargerThanItsRoom reports whether the successor of a pod might find no node, although the pod has all that it needs where it is.
 func (p *planner) isLargerThanItsRoom(pod *replica) bool {
-	noted := pods.SizeOf(p.note.Size)
-	if !p.note.Ahead || !pod.Size.IsBelow(noted) {
+	noted := p.note.Size()
+	if !p.note.IsAhead() || !pod.Size.IsBelow(noted) {
 		return false
 	}
 	return !p.hasRoomElsewhere(pod, noted)

@@ -1,7 +1,10 @@
 package plan
 
 import (
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // replica is a pod of the service, with what the planner has found out about it in this step.
@@ -27,4 +30,25 @@ func (r *replica) resize(size pods.Size) ResizePod {
 		size[pods.CPU] = size[pods.CPU].AtLeast(r.CPU)
 	}
 	return ResizePod{r.Pod, r.Container.Name, size.ApplyTo(r.Container.Resources)}
+}
+
+// raisedTo returns the amount of the pod with at least that of another. The other may be from a template of another QoS class, which no
+// resize can change.
+func (r *replica) raisedTo(resource pods.Resource, least pods.Amount) pods.Amount {
+	has := r.Size[resource]
+	gets := has.AtLeast(has.MovedTo(least))
+	switch {
+	case !r.IsGuaranteedBut(resource), has.IsGuaranteed() == gets.IsGuaranteed():
+	case has.IsGuaranteed():
+		gets.Request = gets.Limit
+	default:
+		gets.Request = has.Request
+	}
+	return gets
+}
+
+// wasReadyBeforeResize reports whether the pod has served without a break since before the agent resized it.
+func (r *replica) wasReadyBeforeResize() bool {
+	ready := kube.Condition(r.Pod, corev1.PodReady)
+	return ready != nil && ready.LastTransitionTime.Time.Before(r.OwnResize)
 }

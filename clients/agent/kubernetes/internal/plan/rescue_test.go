@@ -43,7 +43,7 @@ func TestChangeRightAfterARescueRestartsNoHealthyPod(t *testing.T) {
 }
 
 func TestPodThatIsKilledAgainGetsWhatHealthyOnesWereGiven(t *testing.T) {
-	db := newService(t, withQuota(3584), (*setup).loadsData)
+	db := newService(t, withQuota(3584), sized(resources(500, 500, 1024, 1024)), (*setup).loadsData)
 	db.rescue(1, 1100, 1280, none)
 	db.run(time.Minute)
 	require.Equal(t, []int64{1152, 1280, 1152}, db.memory())

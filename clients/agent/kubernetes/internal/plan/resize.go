@@ -25,7 +25,7 @@ func (p *planner) grow() *Action {
 			continue // With more it would fit on fewer nodes.
 		}
 		action := p.resizePod(pod, size, NextStepDelay)
-		if action.Rejection(p.Rejections) == nil {
+		if p.unlessRejected(action) != nil {
 			return action
 		}
 		rejected = cmp.Or(rejected, action)
@@ -35,6 +35,10 @@ func (p *planner) grow() *Action {
 		}
 	}
 	if rejected == nil {
+		return nil
+	}
+	if !p.isResizingInPlace() { // Only a recommendation has pods replaced.
+		p.revisitAfter(BlockedInterval)
 		return nil
 	}
 	if action := p.applyTemporaryCPU(); action != nil { // It does not wait for what follows.
@@ -74,7 +78,7 @@ func (p *planner) sizeAtOnce(pod *replica) pods.Size {
 
 // mayShrinkAtOnce reports whether a pod also gets its decreases now. One that is not ready has nothing to lose by them.
 func (p *planner) mayShrinkAtOnce(pod *replica) bool {
-	if pod.IsReady() || p.Recommendation.GetNeedsRestart() {
+	if !p.isResizingInPlace() || pod.IsReady() || p.Recommendation.GetNeedsRestart() {
 		return false
 	}
 	return p.checkQuiet() == nil && p.checkScaleDown() == nil
@@ -113,6 +117,22 @@ func (p *planner) shrink() *Action {
 	return action
 }
 
+// shrinkLaggingPod is shrink between two changes, for a pod that has started without the noted size.
+func (p *planner) shrinkLaggingPod() *Action {
+	return p.firstAction(func(pod *replica) *Action {
+		if pod.Size == pod.Wanted || p.checkSteady() != nil {
+			return nil
+		}
+		if why := pod.RestartReason(pod.Wanted); why != "" {
+			if obstacle := cmp.Or(p.checkRestart(why), p.checkRescueOver(why), p.checkDisruptionBudgets(why, pod)); obstacle != nil {
+				p.history.obstacle = obstacle.Reason
+				return nil
+			}
+		}
+		return p.resizePod(pod, pod.Wanted, NextStepDelay)
+	})
+}
+
 // shrinkOrder puts the leader last. Of the others, a pod that asks not to be disrupted does not hold up the rest, and one on a node
 // where a rescue lacks room goes first.
 func (p *planner) shrinkOrder(a, b *replica) int {
@@ -129,10 +149,38 @@ func (p *planner) shrinkOrder(a, b *replica) int {
 	return cmp.Or(pods.LeaderLast(a.Replica, b.Replica), cmp.Compare(place(a), place(b)))
 }
 
-// resizePod asks for another size of a pod in place, and notes a raise for new pods.
+// resizePod asks for another size of a pod in place. A raise is noted afterwards, so that nothing holds it up. A scale-down is recorded
+// before, because a pod that is below the note for no known reason is raised again.
 func (p *planner) resizePod(pod *replica, size pods.Size, delay time.Duration) *Action {
-	writes := slices.Concat(p.probes(pod.Size, size), []Write{pod.resize(size)}, p.noteRaise(pod, size))
-	return write(ResizedPod, delay, fmt.Sprintf("resized the pod %s in place: %s", pod.Name, pod.Size.DescribeChange(size)), writes...)
+	var raised pods.Size
+	for _, r := range pods.Resources {
+		if size[r].Exceeds(pod.Size[r]) {
+			raised[r] = size[r]
+		}
+	}
+	after, _ := p.nextNote(raised)
+	before := p.note
+	for _, r := range pods.Resources {
+		if p.isResizingInPlace() && p.lowers(r) && size[r].Request < pod.Size[r].Request {
+			before, after = before.RecordScaleDown(r, size[r].Request), after.RecordScaleDown(r, size[r].Request)
+		}
+	}
+	resize := pod.resize(size)
+	isCutRescue := raised[pods.Memory].Request > 0 && size[pods.Memory] != pod.allowed[pods.Memory]
+	if isCutRescue && pod.IsDown() && p.looksAfterPods() {
+		// The resize may have to be repaired, and a kubelet lowers no limit of a container that has just started. So it leaves a page for that.
+		resize = resize.nudgedBy(kube.NudgeDown)
+	}
+	writes := slices.Concat(p.probes(pod.Size, size), p.setNoteIfChanged(before), []Write{resize})
+	if raised != (pods.Size{}) {
+		writes = slices.Concat(p.probes(pod.Size, size), []Write{resize}, p.setNoteIfChanged(after.RecordResize(pod.Size, size)))
+	}
+	action := write(ResizedPod, delay, fmt.Sprintf("resized the pod %s in place: %s", pod.Name, pod.Size.DescribeChange(size)), writes...)
+	if size == p.notedSize(pod) && !pod.CreationTimestamp.Time.Before(p.note.Changed()) {
+		action.Event, action.Reason = SizedNewPod, "gave the new pod "+pod.Name+" the noted size of "+size.String()
+	}
+	action.isRescue = p.isShort(pod) && raised[pods.Memory].Request > 0
+	return action
 }
 
 // isImpossibleInPlace reports whether the API server refuses a resize that a new pod could have.
@@ -217,7 +265,7 @@ func (p *planner) replaceOrWithdraw(why string) *Action {
 		action = &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
 	}
 	if action.isRefusal() {
-		action.Event, action.Writes = TookBackResize, p.withdrawAllResizes(p.note)
+		action.Event, action.Writes = TookBackResize, p.withdrawAllResizes()
 	}
 	return action
 }

@@ -236,10 +236,11 @@ func TestScaleDownWaitsUntilTheControllerHasSeenAChange(t *testing.T) {
 
 func TestOnlyOnePodShrinksAtATime(t *testing.T) {
 	db := newService(t, withSidecar)
-	db.follow(sidecar).recommend(100, 64, none)
+	proxy := db.follow(sidecar)
+	proxy.recommend(100, 64, none)
 	lower(db)
 	db.run(tick)
-	require.Equal(t, 1, db.countWrites(), "the two services of a pod take turns")
+	require.Len(t, append(db.resized(), proxy.resized()...), 1, "the two services of a pod take turns")
 }
 
 func TestLimitRangeCutsAChangeToWhatItAllows(t *testing.T) {

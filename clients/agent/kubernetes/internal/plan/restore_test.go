@@ -33,6 +33,7 @@ func TestQuotaThatRefusesAPodDoesNotUndoAScaleDown(t *testing.T) {
 
 func TestRefusedPodGetsTheLastSizeOnlyIfItsSizeMayBeTheCause(t *testing.T) {
 	refusing := func(message string) func(*service) { return func(db *service) { db.refusePods(message, anyPod) } }
+	withoutEvents := reading(func(known *plan.Constraints) { known.FailedCreates = nil })
 	limitRange := func(db *service) { db.setLimitRange(db.namespace, 0, 1500) }
 	for name, test := range map[string]struct {
 		setup   func(*setup)
@@ -42,7 +43,9 @@ func TestRefusedPodGetsTheLastSizeOnlyIfItsSizeMayBeTheCause(t *testing.T) {
 		"a StatefulSet does not say why":    {nil, steps(refusing("no root")), 1024},
 		"a Deployment names the memory":     {ofKind(pods.Deployment), steps(refusing("too much memory")), 1024},
 		"a Deployment names a LimitRange":   {ofKind(pods.Deployment), steps(limitRange), 1024},
-		"an operator may be slow":           {ofKind(postgres), steps(refusing("no root")), 2048},
+		"an operator may be slow":           {ofKind(postgres), steps(refusing("no root"), withoutEvents), 2048},
+		"an operator is refused":            {ofKind(postgres), steps(refusing("no root")), 1024},
+		"a Deployment names something else": {ofKind(pods.Deployment), steps(refusing("house rule 7")), 1024},
 		"an operator meets a LimitRange":    {ofKind(postgres), steps(limitRange), 1024},
 		"new pods do not have the size":     {nil, steps(withoutWebhook, refusing("no root")), 2048},
 		"the pod is still terminating":      {stoppingFor(600), nil, 2048},
@@ -237,15 +240,6 @@ func TestPodWithoutANodeIsNotGivenALargerSizeBack(t *testing.T) {
 	require.EqualValues(t, 512, db.nextMemory())
 }
 
-func TestDeploymentThatAPolicyRefusesForAnotherReasonKeepsItsSize(t *testing.T) {
-	db := newService(t, ofKind(pods.Deployment))
-	raised(db)
-	db.refusePods("no root", anyPod)
-	db.drain(0)
-	db.run(40 * time.Second)
-	require.EqualValues(t, 2048, db.nextMemory())
-}
-
 func TestPodThatIsMissingForAMomentTwiceIsNotRefused(t *testing.T) {
 	db := newService(t)
 	raised(db)
@@ -387,7 +381,7 @@ func TestPodWithoutANodeShrinksAlsoAfterItsFieldWasReverted(t *testing.T) {
 }
 
 func TestNewPodsDoNotTakeTheMemoryThatAHealthyPodHasGivenToItsSibling(t *testing.T) {
-	db := newService(t, withReplicas(2), withQuota(2560))
+	db := newService(t, withReplicas(2), withQuota(2560), sized(resources(500, 500, 1024, 1024)))
 	db.change(500, 1280)
 	db.rescue(0, 1500, 2048, none)
 	db.within(time.Minute, func() bool { return db.memory()[1] == 1024 })

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -43,7 +44,7 @@ func (p *planner) rollOut(why string) *Action {
 	}
 	has := pods.SizeOf(declared.Resources)
 	from := p.model().Size // It has the limits of the pods, which may come from a LimitRange.
-	if p.isRollingOutNote() {
+	if p.note.IsRollingOut() {
 		from = has
 	}
 	gets, constraint := p.fitSuccessors(p.set.Replicas, from, from.Resized(p.target))
@@ -63,7 +64,7 @@ func (p *planner) rollOut(why string) *Action {
 			return wait(BlockedInterval, "its pods are being replaced: %d of %d are new, and %d are ready", w.Updated, w.Replicas, p.set.CountReady())
 		}
 		// Not again for every recommendation: each time, replicas would be missing for minutes.
-		if own, _, _ := w.LastChanges("template", sizeAnnotation); p.since(own) < retryRollout {
+		if own, _, _ := w.LastChanges("template", sizeAnnotation); p.since(own) < note.RetryRollout {
 			return refuse("its pods were replaced, but do not have the size of the template: no node had room, or a webhook changes them")
 		}
 	}
@@ -144,19 +145,10 @@ func sizeText(size pods.Size) string {
 // changeTemplate gives the template's container a size, and notes how to take that back.
 func (p *planner) changeTemplate(gets pods.Size) []Write {
 	had := p.set.Declared().Resources
-	note := &kube.Note{
-		Size: gets.Requirements(), Template: gets.Requirements(),
-		Rollback: &kube.Rollback{Resources: had, Revision: p.Workload.Template.Annotations[revisionAnnotation]},
-	}
-	if len(p.pods) > 0 {
-		note.Previous = new(p.pods[0].Granted.Requirements())
-	}
-	if p.isRollingOutNote() { // The last rollout has not finished.
-		note.Previous, note.Rollback = p.note.Previous, p.note.Rollback
-	}
+	n := p.note.RecordRollout(gets, p.model().Granted, kube.Rollback{Resources: had, Revision: p.Workload.Template.Annotations[revisionAnnotation]})
 	template := p.setTemplate(gets.ApplyTo(had), p.revision())
 	template.Annotations = pods.RecordChange(sizeAnnotation, sizeText(gets), p.now)
-	return []Write{template, p.setNote(note)}
+	return []Write{template, p.setNote(n)}
 }
 
 // setTemplate returns the agent's part of the template: the container and its followers. It repeats the other containers that the agent
@@ -191,19 +183,6 @@ func (p *planner) isOwnRollout() bool {
 		return false
 	}
 	return sizeText(pods.SizeOf(declared.Resources)) == p.Workload.Annotations[sizeAnnotation]
-}
-
-// endRollout forgets how to take back a change of the template once all replicas run with it.
-func (p *planner) endRollout() *Action {
-	if p.Mode == Pending || !p.isRollingOutNote() {
-		return nil
-	}
-	if p.set.HasOutdatedPods() || p.checkAllReady() != nil {
-		return nil
-	}
-	note := *p.note
-	note.Rollback = nil
-	return p.unlessRejected(write(Noted, NextStepDelay, "all of its pods run with the size of the template", p.setNote(&note)))
 }
 
 // allows reports whether the recommendation allows a disruption.

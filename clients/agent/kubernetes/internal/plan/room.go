@@ -49,7 +49,10 @@ func (p *planner) checkRoom(pod *replica, raise room.Raise) *Action {
 		Missing: room.Absent{Count: p.set.CountMissing(), Size: p.nextSize()}, Pending: p.returningPods(pod),
 	}
 	if raise.Resource == pods.Memory && p.isShort(pod) {
-		resize.SharesWith = func(other *pods.Replica) bool { return isShort(other, p.now) }
+		resize.SharesWith = func(other *pods.Replica) bool {
+			isOnFullNode := other.Spec.NodeName != pod.Spec.NodeName && p.account().HasLessThan(other, pods.Memory, p.unit(pods.Memory))
+			return isShort(other, p.now) && !isOnFullNode // That one could not use its share of a quota.
+		}
 	} else if obstacle := p.checkRoomForAll(p.set.Replicas, raise); obstacle != nil {
 		return obstacle
 	}
@@ -59,16 +62,16 @@ func (p *planner) checkRoom(pod *replica, raise room.Raise) *Action {
 // returningPods returns the replicas for which a pod leaves room on its node. A full size keeps them from that node, and they come back
 // with the size from before if no other takes them.
 func (p *planner) returningPods(beside *replica) room.Absent {
-	fallback, ok := p.lastSize()
-	if !ok {
+	fallbacks := p.note.Fallbacks()
+	if len(fallbacks) == 0 {
 		return room.Absent{}
 	}
-	if len(p.movesWithin(maxNodeStart)) > 0 && !beside.IsReady() {
+	if p.note.Moves().CountWithin(maxNodeStart) > 0 && !beside.IsReady() {
 		return room.Absent{} // A replica that the agent has moved for lack of memory would only be killed again, so this one goes first.
 	}
-	returning := room.Absent{Size: fallback}
+	returning := room.Absent{Size: fallbacks[0]}
 	for _, pod := range p.pods {
-		if pod.Spec.NodeName == "" && fallback.IsBelow(pod.Size) {
+		if pod.Spec.NodeName == "" && returning.Size.IsBelow(pod.Size) {
 			returning.Count++
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -153,10 +154,10 @@ func (p *planner) scaleWithOperator(replicas int32, change string) *Action {
 			obstacle = cmp.Or(obstacle, refuse("%s also sets the replicas of the %s: leave replicas out of its policy", field, w))
 		}
 	}
-	if last := recordOf(o, field); last != nil && last.Replicas == change {
+	if last := note.ReadFieldChange(o, field); last != nil && last.Replicas == change {
 		obstacle = cmp.Or(obstacle, checkFieldNotUndone(o, field, last))
 	}
-	patch := p.patchField(field, field.SetCount(replicas), record{Replicas: change})
+	patch := p.patchField(field, field.SetCount(replicas), note.FieldChange{Replicas: change})
 	return cmp.Or(obstacle, write(Scaled, PollInterval, fmt.Sprintf("changed %s %s", field, change), patch))
 }
 

@@ -9,6 +9,9 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
+// schedulerBackoff is how long the scheduler may take to try a pod again that has become smaller.
+const schedulerBackoff = 10 * time.Second
+
 // shrinkForSibling returns the next healthy pod to the last size that ran, in the resource that a replica lacks.
 func (p *planner) shrinkForSibling() *Action {
 	previous, ok := p.previousSize()
@@ -32,13 +35,8 @@ func (p *planner) shrinkForSibling() *Action {
 			return nil
 		}
 		writes := []Write{pod.resize(size)}
-		if noted := p.nextSize(); p.note != nil && noted[r].Exceeds(size[r]) {
-			note := *p.note
-			noted[r] = size[r]
-			note.Size = noted.Requirements()
-			if !p.note.Ahead || b.Node() == "" { // A node that is full is no reason to give new pods less.
-				writes = append(writes, p.setNote(&note))
-			}
+		if !p.note.IsAhead() || b.Node() == "" { // A node that is full is no reason to give new pods less.
+			writes = append(p.setNoteIfChanged(p.note.RecordShrunkForSibling(r, size[r])), writes...)
 		}
 		return write(Restored, PollInterval, fmt.Sprintf("took back %s of the pod %s, as %s", pod.Size.DescribeChange(size), pod.Name, why), writes...)
 	})
@@ -46,21 +44,24 @@ func (p *planner) shrinkForSibling() *Action {
 
 // previousSize returns the size that ran before the agent's last raise, and whether there is one.
 func (p *planner) previousSize() (pods.Size, bool) {
-	hasPrevious := p.note != nil && p.note.Previous != nil
-	if hasPrevious && p.note.Rollback == nil {
-		return pods.SizeOf(*p.note.Previous), true
+	if previous, ok := p.note.Previous(); ok && !p.note.IsRollingOut() {
+		return previous, true
 	}
 	f, _ := p.findField()
 	if f == nil || !f.isAsRecorded() {
 		return pods.Size{}, false
 	}
-	return pods.SizeOf(f.declared), p.recent(f.last.Failure) != nil
+	return pods.SizeOf(f.declared), f.last.IsRecentRevert(p.now)
 }
 
 // mayShrinkForSibling reports whether a pod can return to a size without harm. The kubelet lowers no limit below what is in use.
 func (p *planner) mayShrinkForSibling(pod *replica, r pods.Resource, size pods.Size) bool {
 	switch {
 	case !pod.IsReady(), !pod.KillTime().IsZero(): // It needs what it has.
+		return false
+	case r == pods.Memory && p.wasKilledAt(size[r]) && !pod.wasReadyBeforeResize(): // Nothing says that it would fare better than the others.
+		return false
+	case !p.isSized(r), p.note.IsEdited(r) && !p.Workload.IsCustom(): // The size is its owner's business.
 		return false
 	case !pod.OtherResize.IsZero(): // A person has chosen its size.
 		return false
@@ -80,7 +81,7 @@ func (p *planner) findShortage(previous pods.Size) (*room.Budget, string) {
 		}
 	}
 	for _, pod := range p.pods {
-		if !previous.IsBelow(pod.Size) && p.isStranded(pod, time.Time{}) {
+		if !previous.IsBelow(pod.Size) && p.since(pod.OwnResize) > schedulerBackoff && p.isStranded(pod, time.Time{}) {
 			r := pods.CPU
 			if strings.Contains(pod.Unschedulable().Message, "Insufficient memory") {
 				r = pods.Memory

@@ -14,13 +14,11 @@ import (
 // stake returns the service's loans and claims.
 func (p *planner) stake() room.Stake {
 	stake := room.Stake{Service: p.Recommendation.GetService(), Namespace: p.Workload.Namespace}
-	if p.set.LacksPod() && mayLackRoom(p.Workload) {
+	if p.set.LacksPod() && !p.Workload.IsAsleep() && mayLackRoom(p.Workload) {
 		next := p.model()
 		stake.AddMissingPods(p.Workload, next.Replica, room.Absent{Count: max(1, p.set.CountMissing()), Size: next.Size.Overlaid(p.nextSize())})
 	}
-	if fixed := p.fixedCPU(); fixed != nil {
-		stake.FixedCPUNodes = fixed.Nodes
-	}
+	stake.FixedCPUNodes = p.note.FixedCPUNodes()
 	if IsHeld(p.Recommendation) || IsStopped(p.Agent.Pause) {
 		return stake // It will neither give nor take, so others must not count on that.
 	}
@@ -29,7 +27,7 @@ func (p *planner) stake() room.Stake {
 			continue // Share finds it among the neighbours.
 		}
 		if wants, ok := p.loanOf(pod); ok {
-			stake.AddLoan(pod.Replica, wants, p.extraFailure())
+			stake.AddLoan(pod.Replica, wants, p.note.ExtraCPUFailure())
 		}
 		if needs, ok := p.claimOf(pod); ok {
 			stake.AddRaise(p.Workload, pod.Replica, needs, p.rankOf(pod))
@@ -72,6 +70,9 @@ func (p *planner) rememberClaims() {
 // claimOf returns what a pod lacks of its lasting target for want of room.
 func (p *planner) claimOf(pod *replica) (needs pods.Size, ok bool) {
 	allowed, ok := p.history.allowed[pod.UID]
+	if !ok && pod.constraint != nil { // It lags behind its service.
+		allowed, ok = pod.allowed, true
+	}
 	if !ok {
 		return pods.Size{}, false
 	}

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
@@ -111,6 +112,7 @@ func (s *service) readConstraints(snapshot *plan.Snapshot) {
 		Nodes: list[corev1.Node](s.driver, ""), Neighbours: s.neighbours(), HasAllNodes: s.kind == pods.DaemonSet, SeesAllPods: s.seesAllPods,
 		Quotas: list[corev1.ResourceQuota](s.driver, s.namespace), LimitRanges: list[corev1.LimitRange](s.driver, s.namespace),
 		DisruptionBudgets: list[policyv1.PodDisruptionBudget](s.driver, s.namespace),
+		FailedCreates:     s.events("FailedCreate"),
 		ScaleUps:          map[types.UID]time.Time{}, Volumes: map[string]plan.Volume{},
 	}
 	if !known.HasAllNodes {
@@ -262,7 +264,7 @@ func (d *driver) admit(pod *corev1.Pod) {
 		return
 	}
 	if w := services[0].describe(); !w.OptedOut() {
-		w.AdmitPod(pod)
+		note.AdmitPod(w, pod, d.Now())
 	}
 	for _, s := range services {
 		if s.recommendation.GetStartupBoost() == nil {

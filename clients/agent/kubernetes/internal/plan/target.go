@@ -13,26 +13,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// chooseTarget decides which part of the recommendation is applied, by which route, and what each pod should get.
+// chooseTarget decides which part of the recommendation is applied, and by which route.
 func (p *planner) chooseTarget() {
 	p.keepAutoscaled()
 	if p.Workload.Operated != nil && !p.Workload.IsAsleep() {
 		p.chooseRoute()
 	}
 	p.chooseReplicas()
-	if p.field != nil {
-		return
-	}
-	for _, pod := range p.pods {
-		want := p.resized(pod.Size, p.targetOf(pod))
-		want[pods.CPU] = p.chooseCPU(pod, want[pods.CPU])
-		pod.Wanted, pod.constraint = p.fitPod(pod, want)
-		pod.allowed = pod.Wanted
-		if pod.constraint != nil {
-			pod.allowed = p.fitAllowed(pod, want)
-		}
-		pod.constraint = cmp.Or(pod.constraint, deferral(pod))
-	}
 }
 
 // resized is Size.Resized, and also completes a limit that was cut when its request rose.
@@ -70,7 +57,7 @@ func (p *planner) isRescue() bool { return model.IsRescue(p.Recommendation) }
 // take until a person promotes it: new pods get the size from the note.
 func (p *planner) isRescued() bool {
 	switch {
-	case !p.isRescue(), p.note == nil:
+	case !p.isRescue(), !p.note.IsStored():
 		return false
 	case p.set.CountMissing() > 0, p.replicas != p.Workload.Replicas, p.isOwnRollout():
 		return false
@@ -82,7 +69,7 @@ func (p *planner) isRescued() bool {
 // isRecovering reports whether an ordinary change comes right after the raise for an OOM kill. The age of the note counts too, or a
 // workload that keeps being killed could never be given a larger size by a restart.
 func (p *planner) isRecovering() bool {
-	if p.isRescue() || p.note == nil || p.since(p.note.Time.Time) >= rescueDelay {
+	if p.isRescue() || !p.note.IsStored() || p.since(p.note.Changed()) >= rescueDelay {
 		return false
 	}
 	return p.findPod(func(pod *replica) bool { return p.since(pod.KillTime()) < rescueDelay }) != nil
@@ -144,6 +131,9 @@ func (p *planner) roundCPU() {
 // checkVerticalAutoscaler refuses if a VerticalPodAutoscaler resizes the pods. It would replace them whenever the agent has resized
 // them.
 func (p *planner) checkVerticalAutoscaler() *Action {
+	if p.Mode != Applying {
+		return nil
+	}
 	switch vertical := p.constraints().Vertical; {
 	case vertical == nil:
 		return nil
@@ -203,7 +193,8 @@ func (p *planner) targetOf(pod *replica) pods.Size {
 	}
 	target := p.target
 	for _, r := range pods.Resources {
-		isPersons := target[r].Request == p.current[r].Request && !pod.OtherResize.IsZero()
+		// A change of one resource says nothing about the other, which a person or a new template may have set.
+		isPersons := target[r].Request == p.current[r].Request && (!pod.OtherResize.IsZero() || p.note.IsEdited(r))
 		mayKeepMore := p.IsReported && !p.lowers(r) // Only a scale-down takes anything away.
 		keepsMore := mayKeepMore && pod.Size[r].Request > target[r].Request
 		if isPersons || keepsMore {
@@ -215,7 +206,7 @@ func (p *planner) targetOf(pod *replica) pods.Size {
 
 // hasEvaluatedSize reports whether each request of a pod is the recommendation's current one, or already its target.
 func (p *planner) hasEvaluatedSize(pod *replica) bool {
-	if p.awaitsNote(pod) && pods.SizeOf(p.note.Size).Has(p.current) {
+	if p.awaitsNote(pod) && p.note.Size().Has(p.current) {
 		return true
 	}
 	if pod.Size.Has(p.current) {
@@ -238,7 +229,7 @@ func (p *planner) hasEvaluatedSize(pod *replica) bool {
 	if matches(pods.CPU) {
 		return true
 	}
-	hasNotedCPU := p.note != nil && pods.SizeOf(p.note.Size)[pods.CPU].Request == pod.Size[pods.CPU].Request
+	hasNotedCPU := p.note.IsStored() && p.note.Size()[pods.CPU].Request == pod.Size[pods.CPU].Request
 	hasOwnCPU := pod.IsOwnResize() || hasNotedCPU
 	return p.followsLoad() && hasOwnCPU
 }
@@ -257,4 +248,22 @@ func (p *planner) checkScaleDown() *Action {
 		return p.checkEvaluated()
 	}
 	return nil
+}
+
+// modeOf returns the mode of a resource. It is unspecified if both are enforced.
+func (p *planner) modeOf(r pods.Resource) tidemarkv1.Mode {
+	modes := p.Recommendation.GetModes()
+	return [...]tidemarkv1.Mode{pods.CPU: modes.GetCpu(), pods.Memory: modes.GetMemory()}[r]
+}
+
+func (p *planner) isOff(r pods.Resource) bool { return p.modeOf(r) == tidemarkv1.Mode_MODE_OFF }
+
+// isSized reports whether the policy lets a resource rise.
+func (p *planner) isSized(r pods.Resource) bool {
+	return !p.isOff(r) && p.modeOf(r) != tidemarkv1.Mode_MODE_OBSERVE_ONLY
+}
+
+// wasKilledAt reports whether the server knows of an OOM kill with at least an amount of memory.
+func (p *planner) wasKilledAt(memory pods.Amount) bool {
+	return memory.Capacity() > 0 && memory.Capacity() <= kube.WithoutNudges(p.Recommendation.GetKilledMemoryBytes())
 }

@@ -3,11 +3,11 @@ package plan
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -24,10 +24,6 @@ const (
 	// retryFullNode is how long a node that had no room is not asked again, and retrySeenNode the same for an agent that sees all pods.
 	retryFullNode = 2 * time.Minute
 	retrySeenNode = 15 * time.Second
-	// retryFixedCPU is how long a node that has kept a boost counts as one that resizes no CPU. It may get another configuration.
-	retryFixedCPU = 30 * 24 * time.Hour
-	// maxFixedCPUNodes bounds the note of a workload whose pods have been on many such nodes.
-	maxFixedCPUNodes = 20
 )
 
 // temporaryCPU is the CPU of a recommendation with its temporary part.
@@ -65,7 +61,7 @@ func (p *planner) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 	t.current, t.target = pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[pods.CPU], pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits())[pods.CPU]
 	movesOnlyLimit := model.CPULimitChange(r) != 0 && t.target.Request == t.current.Request
 	raisesOnlyLimit := movesOnlyLimit && t.target.Exceeds(t.current)
-	isStated, isNoted := r.GetLastingCpu() != nil || movesOnlyLimit, p.note != nil && p.note.Temporary
+	isStated, isNoted := r.GetLastingCpu() != nil || movesOnlyLimit, p.note.HasLentCPU()
 	t.isActive = isStated || isNoted
 	t.isWanted = t.target != p.target[pods.CPU] || raisesOnlyLimit
 	t.isAlone = isStated && !model.Differs(p.Recommendation.GetCurrent(), p.Recommendation.GetTarget())
@@ -87,11 +83,11 @@ func (p *planner) declaredCPU() pods.Amount {
 // findLastingCPU returns what the pods return to. Temporary CPU hides lasting changes from the source, so the agent may know better
 // than the recommendation.
 func (p *planner) findLastingCPU(r *tidemarkv1.Recommendation) pods.Amount {
-	t, next, current, target := &p.temporary, p.nextSize()[pods.CPU], p.current[pods.CPU], p.target[pods.CPU]
+	t, next, current, target := &p.temporary, p.note.Size()[pods.CPU], p.current[pods.CPU], p.target[pods.CPU]
 	if r == nil {
 		return next
 	}
-	isFromTemplate := p.note != nil && next == p.declaredCPU()
+	isFromTemplate := p.note.IsStored() && next == p.declaredCPU()
 	isWithinSurge := current.Request < next.Request && next.Request < t.current.AtLeast(t.target).Request
 	if isFromTemplate && isWithinSurge {
 		return next // The template was raised during the surge.
@@ -186,6 +182,9 @@ func (p *planner) wantedCPU(pod *replica) pods.Amount {
 
 // applyTemporaryCPU gives the next pod its temporary CPU, or takes that back. It waits for neither rollouts nor other pods.
 func (p *planner) applyTemporaryCPU() *Action {
+	if IsHeld(p.Recommendation) {
+		return nil
+	}
 	var actual *planner
 	for i, pod := range p.pods {
 		want := p.wantedCPU(pod)
@@ -213,11 +212,8 @@ func (p *planner) applyTemporaryCPU() *Action {
 			pod.temporaryConstraint = constrain("API server", "the pod %s cannot be resized in place: %v", pod.Name, err)
 			continue
 		}
-		note := p.draftLastingNote(pod)
-		needsMark := want.Exceeds(pod.CPU) && !note.Temporary
-		if needsMark && p.Rejections[SetNote{}.ID()] == nil {
-			note.Temporary = true
-			action.Writes = slices.Insert(action.Writes, 0, Write(SetNote{note}))
+		if want.Exceeds(pod.CPU) {
+			action.Writes = append(p.setNoteIfChanged(p.note.RecordLentCPU()), action.Writes...)
 		}
 		return action
 	}
@@ -225,20 +221,6 @@ func (p *planner) applyTemporaryCPU() *Action {
 		p.history.lacksTemporaryCPU = p.findPod(func(pod *replica) bool { return pod.temporaryConstraint != nil && pod.temporaryConstraint.lacksRoom }) != nil
 	}
 	return nil
-}
-
-// draftLastingNote returns a note that changes nothing for new pods. It keeps its time, which is that of the last lasting change.
-func (p *planner) draftLastingNote(pod *replica) *kube.Note {
-	had := pod.Size
-	if pod.HasExtraCPU {
-		had[pods.CPU] = had[pods.CPU].MovedTo(p.temporary.lasting)
-	}
-	if p.set.HasOutdatedPods() {
-		had = had.Overlaid(p.nextSize())
-	}
-	note := p.draftNote(had)
-	note.Time.Time = cmp.Or(note.Time.Time, p.now)
-	return note
 }
 
 // checkTemporaryCPU returns what keeps a pod from an amount. The pod is one of actual, which is from withExtraCPU.
@@ -249,7 +231,7 @@ func (p *planner) checkTemporaryCPU(actual *planner, pod *replica, amount pods.A
 	if !amount.Exceeds(pod.CPU) {
 		return p.checkLimitRanges(pod, pods.CPU, amount)
 	}
-	if failure := p.extraFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) {
+	if failure := p.note.ExtraCPUFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) {
 		return lackRoom(pod, "%s", failure.Reason)
 	}
 	if amount.Request > pod.CPU.Request {
@@ -284,6 +266,9 @@ func (p *planner) checkTemporaryRequest(pod *replica, request int64) *Action {
 
 // awaitTemporaryCPU waits until the kubelets have applied what they were asked for, and then names what has cut that.
 func (p *planner) awaitTemporaryCPU() *Action {
+	if !p.temporary.isActive {
+		return nil
+	}
 	for _, pod := range p.pods {
 		isResizing := pod.AwaitsOwnResize() && pod.GrantedCPU() != pod.CPU
 		if pod.IsRunning() && isResizing {
@@ -307,55 +292,6 @@ func (p *planner) awaitTemporaryCPU() *Action {
 	return nil
 }
 
-// noteLastingCPU gives the note CPU that has become lasting without a resize, and removes its mark when none is temporary.
-func (p *planner) noteLastingCPU() *Action {
-	t := &p.temporary
-	switch {
-	case p.note == nil, p.isRollingOutNote():
-		return nil
-	case p.raises(pods.CPU), p.lowers(pods.CPU): // The rules for a lasting change note it.
-		return nil
-	}
-	note, noted := *p.note, pods.SizeOf(p.note.Size)
-	if gets := p.withLastingCPU(noted); gets != noted {
-		note.Size, note.Previous = gets.Requirements(), new(note.Size)
-		return p.unlessRejected(write(Noted, NextStepDelay, "noted "+gets.String()+" for new pods", p.setNote(&note)))
-	}
-	switch {
-	case !note.Temporary, t.isWanted, t.current != t.target:
-		return nil
-	case p.findPod(func(pod *replica) bool { return pod.HasExtraCPU || pod.IsResizing() }) != nil:
-		return nil
-	}
-	note.Temporary = false
-	return p.unlessRejected(write(Noted, NextStepDelay, "none of its pods has temporary CPU any more", SetNote{&note}))
-}
-
-// withLastingCPU returns a noted size with the lasting CPU, if all pods have that and new ones can have it.
-func (p *planner) withLastingCPU(noted pods.Size) pods.Size {
-	t := &p.temporary
-	want := pods.Size{pods.CPU: noted[pods.CPU].MovedTo(t.lasting), pods.Memory: noted[pods.Memory]}
-	if want == noted || len(p.pods) == 0 {
-		return noted
-	}
-	mayFall := t.current == t.target && !p.note.Ahead
-	if !mayFall && noted[pods.CPU].Exceeds(want[pods.CPU]) {
-		return noted
-	}
-	if p.findPod(func(pod *replica) bool {
-		return pod.Size[pods.CPU] != pod.Size[pods.CPU].MovedTo(t.lasting) || pod.IsResizing()
-	}) != nil {
-		return noted
-	}
-	gets, _ := p.fitNote(noted, want)
-	return gets
-}
-
-// extraFailure returns the recent refusal of a kubelet to add or remove extra CPU, or nil.
-func (p *planner) extraFailure() *kube.Failure {
-	return p.recent(cmp.Or(p.note, &kube.Note{}).TemporaryFailure)
-}
-
 // keepsBoost reports whether the kubelet of a blocked pod has refused for good to take back its boost.
 func (p *planner) keepsBoost(pod *replica) bool {
 	if pod.Obstacle().Reason != corev1.PodReasonInfeasible || pod.GrantedCPU() == pod.CPU {
@@ -374,26 +310,23 @@ func (p *planner) settleExtraCPU(pod *replica) *Action {
 		return nil
 	}
 	why := fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
-	note, gets, retryAfter := p.draftLastingNote(pod), has, retryFullNode
+	refusal := note.Refusal{Node: pod.Spec.NodeName, Size: pods.Size{pods.CPU: pod.CPU}, Reason: why, RetryAfter: retryFullNode}
+	n, gets := p.note, has
 	switch {
 	case !pod.IsSeen(): // The condition is about an earlier resize.
 		return wait(PollInterval, "the pod %s is being resized", pod.Name)
 	case room.ShortageOf(pod.Replica).IsOf(pods.CPU):
 		gets = p.withExtraCPU().fitKubelet(pod, pods.Size{pods.CPU: has}, pods.Size{pods.CPU: pod.CPU})[pods.CPU]
 		if p.constraints().SeesAllPods {
-			retryAfter = retrySeenNode
+			refusal.RetryAfter = retrySeenNode
 		}
 	case pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && !p.isShort(pod): // Memory that can wait is in the way.
-		return p.settleFor(pod, pod.Granted, why, retryNote)
+		return p.settleFor(pod, pod.Granted, why, note.RetrySize)
 	case keepsBoost:
-		retryAfter = retryLimit
-		note.FixedCPU = p.joinFailure(p.fixedCPU(), pod, p.newFailure(pods.Size{pods.CPU: pod.CPU}, why, retryFixedCPU))
-		if len(note.FixedCPU.Nodes) > maxFixedCPUNodes {
-			note.FixedCPU.Nodes = []string{pod.Spec.NodeName}
-		}
+		refusal.RetryAfter = retryLimit
+		n = n.RecordKeptBoost(refusal)
 	case obstacle.Reason == corev1.PodReasonInfeasible:
-		retryAfter = retryNote
+		refusal.RetryAfter = note.RetrySize
 	}
-	note.TemporaryFailure = p.joinFailure(p.extraFailure(), pod, p.newFailure(pods.Size{pods.CPU: pod.CPU}, why, retryAfter))
-	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s of cpu, as %s", pods.CPU.Describe(gets), why), pod.resizeCPU(gets), SetNote{note})
+	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s of cpu, as %s", pods.CPU.Describe(gets), why), pod.resizeCPU(gets), p.setNote(n.RecordExtraCPURefusal(refusal)))
 }

@@ -332,7 +332,7 @@ func TestTemporaryCPUIsGivenBackAfterTheRecommendationHasForgottenIt(t *testing.
 	db.surge(half, half) // The source has never seen it.
 	db.run(30 * time.Second)
 	db.requireCPU(half)
-	require.False(t, db.describe().NoteOf(container).Temporary)
+	require.False(t, db.note().HasLentCPU())
 }
 
 func TestOrdinaryPriorityBorrowsCPUWithoutSight(t *testing.T) {

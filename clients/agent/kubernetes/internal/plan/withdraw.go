@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -15,6 +16,8 @@ import (
 const (
 	// maxLimitError is how long the kubelet may fail to lower a memory limit until the agent gives up.
 	maxLimitError = 5 * time.Minute
+	// retryLimit is how long such a limit is not tried again.
+	retryLimit = 24 * time.Hour
 	// retryShortPod is how long a pod that was OOM-killed keeps to what its node had room for, until it asks for the rest again.
 	retryShortPod = 15 * time.Second
 )
@@ -24,7 +27,7 @@ func (p *planner) withdrawBlockedResizes() *Action { return p.firstAction(p.with
 // withdrawResize replaces a resize that the kubelet does not make by as much of it as it will. The kubelet accepts all of a pod's
 // resizes or none, so until then the pod gets nothing, not even after an OOM kill.
 func (p *planner) withdrawResize(pod *replica) *Action {
-	if !pod.IsBlocked() {
+	if !pod.IsBlocked() || p.Recommendation == nil {
 		return nil
 	}
 	if action := p.settleExtraCPU(pod); action != nil {
@@ -34,94 +37,89 @@ func (p *planner) withdrawResize(pod *replica) *Action {
 		return p.keepLimit(pod)
 	}
 	obstacle := pod.Obstacle()
-	noRoom := fmt.Sprintf("the node of the pod %s had no room (%s)", pod.Name, obstacle.Message)
+	why := fmt.Sprintf("the node of the pod %s had no room (%s)", pod.Name, obstacle.Message)
+	if !pod.IsDeferred() {
+		why = fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
+	}
 	raisesBoth := pod.Size[pods.CPU].Exceeds(pod.Granted[pods.CPU]) && pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory])
 	switch {
 	case raisesBoth && obstacle.Reason != corev1.PodReasonError: // Memory cannot wait for CPU.
-		return p.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, noRoom, retryNote)
+		return p.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, why, note.RetrySize)
 	case p.Workload.RestartsStuckResizes() && pod.Size != pod.Granted:
-		return p.settleFor(pod, pod.Granted, noRoom+", and the operator restarts such a pod", retryNote)
+		return p.settleFor(pod, pod.Granted, why+", and the operator restarts such a pod", note.RetrySize)
 	case obstacle.Reason == corev1.PodReasonError:
 		return nil
 	case p.shouldStopAsking(pod):
-		return write(TookBackResize, NextStepDelay, "took back a resize, as "+noRoom, p.withdrawAllResizes(p.note)...)
-	case !pod.IsDeferred() && !p.isShort(pod): // The next change may replace the pods.
+		return write(TookBackResize, NextStepDelay, "took back a resize, as "+why, p.withdrawAllResizes()...)
+	case !pod.IsDeferred() && !p.isShort(pod) && p.Mode != Watching: // The change may replace the pods.
 		return nil
 	}
 	if free := p.fitKubelet(pod, pod.Granted, pod.Size); free != pod.Granted {
-		return p.settleFor(pod, free, noRoom, retryNote)
+		return p.settleFor(pod, free, why, note.RetrySize)
 	}
-	if p.Mode == Watching && !pod.IsDeferred() {
-		return write(TookBackResize, NextStepDelay, "took back a resize, as "+noRoom, p.withdrawAllResizes(p.note)...)
+	if p.Mode == Watching && !pod.IsDeferred() { // No change is under way that could replace the pod.
+		return p.settleFor(pod, pod.Granted, why, note.RetrySize)
 	}
 	return nil
 }
 
 // shouldStopAsking reports whether a pod should stop asking for a raise that its kubelet has refused.
 func (p *planner) shouldStopAsking(pod *replica) bool {
-	if p.Mode != Pending && p.isUnwanted(pod) {
+	if (p.Mode != Pending || IsHeld(p.Recommendation)) && p.isUnwanted(pod) {
 		return true
 	}
 	if p.isShort(pod) {
 		return false
 	}
-	if p.Mode == Watching && pod.Obstacle().Reason == corev1.PodReasonInfeasible {
-		return true // No change is under way that could replace the pod.
-	}
 	return p.findPod((*replica).FindsNoRoom) != nil // The scheduler keeps the room for the resize, and another replica needs it more.
 }
 
-// isUnwanted reports whether a pod asks for more than both its target and what it has.
+// isUnwanted reports whether a pod asks for more than it has, and more than anything calls for.
 func (p *planner) isUnwanted(pod *replica) bool {
-	wanted := p.target
-	if recommended := p.Recommendation.GetRecommended().GetMemoryBytes(); wanted[pods.Memory].Request > 0 { // A cool-down may only delay it.
-		wanted[pods.Memory].Request = max(wanted[pods.Memory].Request, recommended)
+	wanted := p.current
+	if !IsHeld(p.Recommendation) {
+		wanted = p.target
 	}
-	if p.note != nil && p.note.LimitAlone {
-		wanted[pods.Memory].Request = max(wanted[pods.Memory].Request, pod.Granted[pods.Memory].Limit)
+	memory := &wanted[pods.Memory].Request
+	if !IsHeld(p.Recommendation) && p.isSized(pods.Memory) { // A cool-down may only delay it.
+		*memory = max(*memory, p.Recommendation.GetRecommended().GetMemoryBytes())
 	}
-	if p.note != nil && !p.note.Ahead { // A new pod may be getting the size that the others have.
-		wanted[pods.Memory] = wanted[pods.Memory].AtLeast(pods.SizeOf(p.note.Size)[pods.Memory])
+	if p.note.HasLimitAlone() {
+		*memory = max(*memory, pod.Granted[pods.Memory].Limit)
 	}
+	*memory = max(*memory, p.owedMemory(pod).Capacity())
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		return p.target[r].Request > 0 && pod.Size[r].Request > max(wanted[r].Request, pod.Granted[r].Request)
+		most := max(wanted[r].Request, pod.Granted[r].Request)
+		if p.note.IsStored() { // It may be catching up with the others.
+			most = max(most, p.stillWanted(r).Request)
+		}
+		return p.target[r].Request > 0 && pod.Size[r].Request > most
 	})
 }
 
 // settleFor has a pod ask for less of a change. The rest is not tried again on its node for a while.
 func (p *planner) settleFor(pod *replica, size pods.Size, why string, retryAfter time.Duration) *Action {
-	note := p.draftNote(pod.Granted)
-	markLimitAlone(note, pod.Granted, size)
-	noted, failed := pods.SizeOf(note.Size), pods.Size{}
+	refusal := note.Refusal{Node: pod.Spec.NodeName, Reason: why, RetryAfter: retryAfter}
 	for _, r := range pods.Resources {
-		if size[r] == pod.Size[r] {
-			continue
-		}
-		failed[r] = pod.Size[r]
-		if noted[r].Exceeds(size[r]) == pod.Size[r].Exceeds(size[r]) { // The note goes further than what is left.
-			noted[r] = size[r]
+		if size[r] != pod.Size[r] {
+			refusal.Size[r] = pod.Size[r]
 		}
 	}
 	resize := pod.resize(size)
 	if size == pod.Granted { // with its nudges
 		resize.Resources = *pod.ContainerStatus.Resources
 	}
+	n, _ := p.nextNote(pods.Size{})
+	n = n.RecordResize(pod.Granted, size)
 	if !pod.IsDeferred() {
-		lowerNoteToGranted(note, noted)
-		note.Failure = p.joinFailure(p.failure(), pod, p.newFailure(failed, why, retryAfter))
-		return write(TookBackResize, NextStepDelay, describeFailure(note.Size, note.Failure), resize, p.setNote(note))
+		n = n.RecordRefusal(refusal)
+		return write(TookBackResize, NextStepDelay, n.DescribeFailure(), resize, p.setNote(n))
 	}
-	if p.mayRunElsewhere() {
-		note.Ahead = true
-	} else {
-		lowerNoteToGranted(note, noted)
-	}
-	refusal := p.newFailure(failed, pod.describeDeferral(), p.retryRefusal(pod))
+	refusal.Reason, refusal.RetryAfter = pod.describeDeferral(), p.retryRefusal(pod)
 	if p.Workload.RestartsStuckResizes() {
 		refusal.Reason += ", and the operator restarts such a pod"
 	}
-	note.Refusal = p.joinFailure(p.recent(note.Refusal), pod, refusal)
-	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s, as %s", size, why), resize, p.setNote(note))
+	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s, as %s", size, why), resize, p.setNote(n.RecordNoRoom(refusal)))
 }
 
 // retryRefusal returns how long a pod does not ask again for what its kubelet had no room for. The next resize waits in the kubelet, which
@@ -131,36 +129,11 @@ func (p *planner) retryRefusal(pod *replica) time.Duration {
 	case p.constraints().SeesAllPods: // The agent has only been late, and will not ask for more than is free.
 		return retrySeenNode
 	case p.Workload.RestartsStuckResizes(): // Each attempt may cost a restart.
-		return retryNote
+		return note.RetrySize
 	case p.isShort(pod):
 		return retryShortPod
 	default:
 		return retryFullNode
-	}
-}
-
-// joinFailure gives a failure the node of a pod, and what other nodes have refused before. Otherwise two failures would take turns.
-func (p *planner) joinFailure(earlier *kube.Failure, pod *replica, failure *kube.Failure) *kube.Failure {
-	failure.Nodes = []string{pod.Spec.NodeName}
-	if earlier == nil || len(earlier.Nodes) == 0 {
-		return failure
-	}
-	failure.Size = pods.SizeOf(earlier.Size).Overlaid(pods.SizeOf(failure.Size)).Requirements()
-	failure.Nodes = slices.Compact(slices.Sorted(slices.Values(append(failure.Nodes, earlier.Nodes...))))
-	return failure
-}
-
-// lowerNoteToGranted gives a note a size that the kubelets have granted.
-func lowerNoteToGranted(note *kube.Note, size pods.Size) {
-	lowerNote(note, size)
-	note.Ahead = false
-}
-
-// lowerNote keeps the last size that ran, so that pods can shrink to that for a sibling.
-func lowerNote(note *kube.Note, size pods.Size) {
-	note.Size = size.Requirements()
-	if note.Previous != nil && size.IsBelow(pods.SizeOf(*note.Previous)) {
-		note.Previous = new(note.Size)
 	}
 }
 
@@ -183,19 +156,18 @@ func (p *planner) fitKubelet(pod *replica, has, asked pods.Size) pods.Size {
 	return size
 }
 
-// withdrawAllResizes makes pods ask for what they have, where their nodes have not granted more, and takes that size out of a note.
-func (p *planner) withdrawAllResizes(note *kube.Note) (writes []Write) {
+// withdrawAllResizes is askForGranted with the note. That comes first, as afterwards no pod shows what the kubelets have refused.
+func (p *planner) withdrawAllResizes() []Write {
+	n, _ := p.nextNote(pods.Size{})
+	return append(p.setNoteIfChanged(n), p.askForGranted()...)
+}
+
+// askForGranted makes pods ask for what they have, where their nodes have not granted more.
+func (p *planner) askForGranted() (writes []Write) {
 	for _, pod := range p.pods {
-		if !pod.AwaitsOwnResize() {
-			continue
+		if pod.AwaitsOwnResize() {
+			writes = append(writes, ResizePod{pod.Pod, p.Container, *pod.ContainerStatus.Resources})
 		}
-		isInPlace := note != nil && note.Rollback == nil
-		if isInPlace && pod.Size.Has(pods.SizeOf(note.Size)) {
-			note = new(*note)
-			lowerNoteToGranted(note, pod.Granted)
-			writes = append(writes, p.setNote(note))
-		}
-		writes = append(writes, ResizePod{pod.Pod, p.Container, *pod.ContainerStatus.Resources})
 	}
 	return writes
 }

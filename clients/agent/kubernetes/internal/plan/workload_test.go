@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -393,7 +394,7 @@ func (w *workload) template() corev1.ResourceRequirements {
 
 // newPod returns what the main container of a new pod would get, without a boost.
 func (w *workload) newPod() corev1.ResourceRequirements {
-	return w.describe().Admit(&simcluster.TemplateOf(w.object()).Spec.Containers[0])
+	return note.Admit(w.describe(), &simcluster.TemplateOf(w.object()).Spec.Containers[0], w.Now())
 }
 
 func (w *workload) nextMemory() int64 { return memoryOf(w.newPod()) }
@@ -440,3 +441,5 @@ func (w *workload) disruptions() int {
 func (w *workload) evictions() int {
 	return w.countRecords(func(r simcluster.Record) bool { return r.Kind == simcluster.Evicted && r.Actor == byAgent.Manager })
 }
+
+func (w *workload) note() note.Note { return note.Read(w.describe(), container, w.Now()) }

@@ -2,12 +2,11 @@
 //
 //   - An Amount is a request with its limit, and a Size has one for each Resource: CPU in millicores, and memory in bytes.
 //   - A Workload is a StatefulSet, Deployment, DaemonSet, CronJob or custom resource, without the differences between those.
-//     Workload.AdmitPod gives a new pod the size that is noted on its workload.
 //   - A Replica is a pod of a workload, seen from the one container that is the service: what it asks for, what the kubelet has granted,
 //     and who resized it last. Replica.Total converts from that container to the whole pod, which is what nodes and quotas count.
 //   - A Set is all replicas of a workload. It knows how many are ready or missing.
 //   - Followers are the init containers that get the size of the main container.
 //   - Cgroups tracks the pods whose memory limit may not be in force although the kubelet says so. Only this type has a memory.
 //
-// The package room builds on this one, and the package plan on both.
+// The packages room and note build on this one, and the package plan on all three.
 package pods

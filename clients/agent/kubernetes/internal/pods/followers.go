@@ -42,7 +42,8 @@ func (w *Workload) FollowersOf(container string, pod *corev1.Pod) Followers {
 	if declared == nil {
 		return nil
 	}
-	note := cmp.Or(w.NoteOf(container), &kube.Note{})
+	stored := cmp.Or(kube.ReadNote(w.Annotations, container), &kube.Note{})
+	isNoted := stored.HoldsFor(declared.Resources)
 	for _, init := range w.DeclaredInit(pod) {
 		has, wanted := SizeOf(init.Resources), SizeOf(declared.Resources)
 		if actual := FindContainer(&pod.Spec, container); w.IsCustom() && actual != nil {
@@ -55,7 +56,8 @@ func (w *Workload) FollowersOf(container string, pod *corev1.Pod) Followers {
 		follows := FollowsIn(init.Resources, wanted.Requirements())
 		for _, r := range Resources {
 			hasFollowed := strings.Contains(pod.Annotations[kube.InitPrefix+init.Name], r.String())
-			isDeclaredAlike := follows[r] && !note.OwnInit[init.Name][r]
+			hasOwnSize := isNoted[r] && stored.OwnInit[init.Name][r]
+			isDeclaredAlike := follows[r] && !hasOwnSize
 			follows[r] = hasFollowed || isDeclaredAlike
 		}
 		found[init.Name] = follows

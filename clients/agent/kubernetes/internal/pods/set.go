@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -21,13 +22,18 @@ type Set struct {
 	Others int
 	// All has the pods of the workload in any state, also those that have finished.
 	All []*corev1.Pod
+	// idleJobs are the active Jobs of a CronJob that have no pod. The pods of Jobs are no replicas, as the agent leaves them alone.
+	idleJobs []string
 }
 
 // NewSet describes those of some pods that a workload owns.
 func NewSet(w *Workload, container string, candidates []corev1.Pod) *Set {
-	s := &Set{Workload: w, Container: container}
+	s := &Set{Workload: w, Container: container, idleJobs: slices.Clone(w.ActiveJobs)}
 	for i := range candidates {
 		pod := &candidates[i]
+		if kind, name := OwnerOf(pod); kind == Job && pod.Status.Phase != corev1.PodFailed {
+			s.idleJobs = slices.DeleteFunc(s.idleJobs, func(job string) bool { return job == name })
+		}
 		if !w.Owns(pod) {
 			continue
 		}
@@ -71,10 +77,31 @@ func (s *Set) LacksPod() bool {
 	if s.Workload.Kind == Deployment {
 		return s.Workload.CreateError != ""
 	}
+	if s.Workload.Kind == CronJob {
+		return len(s.idleJobs) > 0
+	}
 	if s.Others > 0 || len(s.Replicas) >= int(s.Workload.Replicas) {
 		return false
 	}
 	return !s.Workload.Ordered || s.firstUnready() == nil
+}
+
+// FindRefusal returns the API server's last answer to a pod that the workload lacks, or "". The Events have the reason FailedCreate.
+func (s *Set) FindRefusal(events []corev1.Event) string {
+	if s.Workload.CreateError != "" {
+		return s.Workload.CreateError
+	}
+	var refusal string
+	var latest time.Time
+	for i := range events {
+		event := &events[i]
+		isOfJob := event.InvolvedObject.Kind == Job && slices.Contains(s.idleJobs, event.InvolvedObject.Name)
+		isOwn := isOfJob || event.InvolvedObject.UID == s.Workload.UID
+		if isOwn && !event.LastTimestamp.Time.Before(latest) {
+			refusal, latest = event.Message, event.LastTimestamp.Time
+		}
+	}
+	return refusal
 }
 
 // WaitsForEarlierPod reports whether an ordered StatefulSet would not replace a pod, as one before it is missing or not ready.

@@ -89,6 +89,22 @@ func CPUAndMemory(has corev1.ResourceRequirements) corev1.ResourceRequirements {
 	return part
 }
 
+// With returns the size with another amount of one resource.
+func (s Size) With(r Resource, amount Amount) Size {
+	s[r] = amount
+	return s
+}
+
+// AtMost returns the size with the amounts of another, where that has less.
+func (s Size) AtMost(other Size) Size {
+	for _, r := range Resources {
+		if other[r].Request <= s[r].Request && s[r].Exceeds(other[r]) {
+			s[r] = other[r]
+		}
+	}
+	return s
+}
+
 // Requests returns the size without its limits.
 func (s Size) Requests() Size {
 	return Size{CPU: {Request: s[CPU].Request}, Memory: {Request: s[Memory].Request}}

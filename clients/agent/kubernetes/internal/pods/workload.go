@@ -56,8 +56,9 @@ type Workload struct {
 	NeedsSurge      bool  // a rollout takes away no pod before it has made one more
 	Ordered         bool  // a pod is created only when those with lower ordinals are ready
 	FirstOrdinal    int32
-	MinReadySeconds int32  // how long they must have been ready
-	CreateError     string // why its controller cannot create pods; StatefulSets do not say
+	MinReadySeconds int32    // how long they must have been ready
+	CreateError     string   // why its controller cannot create pods; only a Deployment says
+	ActiveJobs      []string // of a CronJob
 }
 
 // Operated is the custom resource that a workload is or belongs to.
@@ -113,6 +114,9 @@ func NewWorkload(object runtime.Object, enabled ...*operator.Kind) *Workload {
 	case *batchv1.CronJob:
 		w := newWorkload(CronJob, o.ObjectMeta, nil, o.Spec.JobTemplate.Spec.Template)
 		w.APIVersion = "batch/v1"
+		for _, job := range o.Status.Active {
+			w.ActiveJobs = append(w.ActiveJobs, job.Name)
+		}
 		return w
 	default:
 		return nil

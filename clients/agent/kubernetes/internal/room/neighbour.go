@@ -32,7 +32,18 @@ type Neighbour struct {
 type waitingPod struct {
 	since     time.Time
 	lacksCPU  bool
-	placement *corev1.Pod // with only its node selector, affinity and tolerations
+	requests  corev1.ResourceList // of every kind, such as GPUs
+	placement *corev1.Pod         // with only its node selector, affinity and tolerations
+}
+
+// isTooLargeFor reports whether the pod would not fit on a node even if that were empty.
+func (w *waitingPod) isTooLargeFor(node *corev1.Node) bool {
+	for name, request := range w.requests {
+		if request.Cmp(node.Status.Allocatable[name]) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // class is what decides the standing of a pod in a contest for room, and which quotas count it.
@@ -76,6 +87,7 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 		spec := corev1.PodSpec{NodeSelector: pod.Spec.NodeSelector, Affinity: pod.Spec.Affinity, Tolerations: pod.Spec.Tolerations}
 		n.waiting = &waitingPod{
 			since: condition.LastTransitionTime.Time, lacksCPU: strings.Contains(condition.Message, "Insufficient cpu"), placement: &corev1.Pod{Spec: spec},
+			requests: podresource.PodRequests(pod, podresource.PodResourcesOptions{}),
 		}
 	}
 	return n

@@ -119,7 +119,7 @@ func (s *sharing) nextTrial(pod *Neighbour, c *claim, lenders []*corev1.Node) tr
 	var offers []offer
 	takesPod := schedulingFilter(pod.waiting.placement)
 	for _, node := range lenders {
-		if _, hasFailed := next.failed[node.Name]; hasFailed || !takesPod(node) {
+		if _, hasFailed := next.failed[node.Name]; hasFailed || !takesPod(node) || pod.waiting.isTooLargeFor(node) {
 			continue
 		}
 		if o, ok := s.offerOf(node.Name, c, pod); ok {

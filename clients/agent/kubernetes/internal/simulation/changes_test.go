@@ -159,7 +159,7 @@ var changes = map[string]change{
 			w.rescue(web)
 			w.setProgram(web, content)
 			w.Delete(kubectl.Manager, w.pods(web)[0])
-			w.awaitNote(web, "failure")
+			w.awaitNote(web, "denial")
 			w.await("it is back", func() bool { return w.isWell(web) })
 		},
 		finish: func(w *world, web sim.Object) error {

@@ -208,3 +208,46 @@ func (SetReplicas) ID() string { return "replicas" }
 
 // ID implements Write.
 func (w PatchField) ID() string { return "patch " + w.Annotation }
+
+// constrain refuses because of something that status and list name, such as "LimitRange small".
+func constrain(name, format string, args ...any) *Action {
+	action := refuse(format, args...)
+	action.Constraint = name
+	return action
+}
+
+func unreadable(err error) *Action {
+	return &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
+}
+
+// lackRoom returns the constraint that the node of a pod is full.
+func lackRoom(pod *replica, format string, args ...any) *Action {
+	action := constrain("node "+pod.Spec.NodeName, format, args...)
+	action.lacksRoom, action.fullNode = true, pod.Spec.NodeName
+	return action
+}
+
+// refuseForBudget returns the constraint that a node or a quota is full, or nil if the budget is nil.
+func refuseForBudget(b *room.Budget) *Action {
+	if b == nil {
+		return nil
+	}
+	action := constrain(b.Name, "the %s has %s, which is not enough for all of its pods", b.Name, b.Capacity())
+	action.budget, action.lacksRoom, action.fullNode = b, true, b.Node()
+	return action
+}
+
+// cut says how much of a resource a constraint has kept from a pod.
+type cut struct {
+	resource pods.Resource
+	wanted   pods.Amount
+	cause    string
+}
+
+// cutTo returns the constraint of a change that an obstacle has cut.
+func cutTo(obstacle *Action, r pods.Resource, gets, wanted pods.Amount) *Action {
+	constraint := *obstacle
+	constraint.cut = &cut{r, wanted, obstacle.Reason}
+	constraint.Reason = fmt.Sprintf("it gets %s of %s instead of %s: %s", r.Describe(gets), r, r.Describe(wanted), obstacle.Reason)
+	return &constraint
+}

@@ -16,22 +16,25 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// booster gives new pods their startup boost, and takes it back.
+type booster struct{ *facts }
+
 // Boost returns as much of the recommendation's startup boost as the container can have in a pod that is being admitted. It returns
 // nil if that is nothing, or if the boost could not be taken back in place.
 func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
-	p, pod, policy := newPlanner(s, now), newReplica(pods.NewReplica(admitted, s.Container)), s.Recommendation.GetStartupBoost()
+	p, pod, policy := newPlanner(loadFacts(s, now)), newReplica(pods.NewReplica(admitted, s.Container)), s.Recommendation.GetStartupBoost()
 	newPods := max(1, p.set.CountMissing())
 	p.set, p.pods, p.isBorrowing = p.set.With(pod.Replica), []*replica{pod}, true
-	if !p.mayBoost(pod) {
+	if !p.booster.mayBoost(pod) {
 		return nil
 	}
 	boosted := func(millis int64) int64 {
 		return int64(min(math.Round(float64(millis)*max(1, policy.GetFactor()))+float64(policy.GetCpuMillis()), float64(size.MaxCPUMillis)))
 	}
 	p.target = pods.Size{pods.CPU: pod.CPU.MovedTo(pods.Amount{Request: boosted(pod.CPU.Request), Limit: boosted(pod.CPU.Limit)})}
-	fitting, _ := p.fit(nil, pods.Size{pods.CPU: pod.CPU}, p.target, func(_ pods.Resource, amount pods.Amount) *Action {
-		return cmp.Or(p.checkLimitRanges(pod, pods.CPU, amount), p.checkQuotas(nil, newPods, room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}),
-			p.checkLargestNode(pods.Size{pods.CPU: amount, pods.Memory: pod.Size[pods.Memory]}, nil))
+	fitting, _ := p.fitter.fit(nil, pods.Size{pods.CPU: pod.CPU}, p.target, func(_ pods.Resource, amount pods.Amount) *Action {
+		return cmp.Or(p.budgets.checkLimitRanges(pod, pods.CPU, amount), p.budgets.checkQuotas(nil, newPods, room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}),
+			p.placement.checkLargestNode(pods.Size{pods.CPU: amount, pods.Memory: pod.Size[pods.Memory]}, nil))
 	})
 	gets := fitting[pods.CPU]
 	if pod.IsGuaranteed() && gets.Request%pods.Core == 0 { // The kubelet might pin whole cores, and would not give them back.
@@ -46,35 +49,35 @@ func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
 	}
 }
 
-func (p *planner) mayBoost(pod *replica) bool {
-	w := p.Workload
+func (b *booster) mayBoost(pod *replica) bool {
+	w := b.Workload
 	switch {
-	case IsHeld(p.Recommendation): // The end of a boost is a resize, and a hold stops those.
+	case IsHeld(b.Recommendation): // The end of a boost is a resize, and a hold stops those.
 		return false
-	case pod.CPU.Request == 0, w.Kind == pods.CronJob, w.CheckOwnership() != nil, pod.Spec.Resources != nil, p.constraints().Vertical != nil:
+	case pod.CPU.Request == 0, w.Kind == pods.CronJob, w.CheckOwnership() != nil, pod.Spec.Resources != nil, b.requireConstraints().Vertical != nil:
 		return false
 	case pod.Spec.NodeName != "": // Without the scheduler, a pod that does not fit fails instead of waiting.
 		return false
-	case pods.RestartsFor(pod.Container, pods.CPU), p.hasWholeCores(), p.note.ExtraCPUFailure() != nil:
+	case pods.RestartsFor(pod.Container, pods.CPU), b.hasWholeCores(), b.note.ExtraCPUFailure() != nil:
 		return false
-	case pod.IsGuaranteed() && p.mayRunOnFixedCPU(pod): // It would keep the boost for its whole life.
+	case pod.IsGuaranteed() && b.mayRunOnFixedCPU(pod): // It would keep the boost for its whole life.
 		return false
 	case pod.Spec.OS != nil && pod.Spec.OS.Name == corev1.Windows, pod.Spec.NodeSelector[corev1.LabelOSStable] == string(corev1.Windows):
 		return false
 	case w.Operated != nil && w.Resource() == nil: // Nobody knows what its operator does about a resize.
 		return false
 	default:
-		return !p.Workload.RestartsStuckResizes()
+		return !b.Workload.RestartsStuckResizes()
 	}
 }
 
 // mayRunOnFixedCPU reports whether a pod may get a node whose kubelet has kept the boost of any service.
-func (p *planner) mayRunOnFixedCPU(pod *replica) bool {
-	own := p.note.FixedCPUNodes()
-	if p.constraints().Nodes == nil {
+func (b *booster) mayRunOnFixedCPU(pod *replica) bool {
+	own := b.note.FixedCPUNodes()
+	if b.requireConstraints().Nodes == nil {
 		return len(own) > 0
 	}
-	return p.ledger().MayRunOnAny(pod.Replica, func(node string) bool { return slices.Contains(own, node) || p.Shares.HasFixedCPU(node) })
+	return b.ledger().MayRunOnAny(pod.Replica, func(node string) bool { return slices.Contains(own, node) || b.Shares.HasFixedCPU(node) })
 }
 
 // longestStart is how long a pod that does not become ready counts as starting. A standby may never be ready, by design.
@@ -94,14 +97,14 @@ func (r *replica) boostEnd() (end time.Time, why string) {
 
 // endBoost takes back the boost of the next pod that has started, takes too long for that, or finds no node with it. The pod's
 // annotation has all that it takes, so this needs no recommendation.
-func (p *planner) endBoost() *Action {
-	return p.firstAction(func(pod *replica) *Action {
+func (b *booster) endBoost() *Action {
+	return b.firstAction(func(pod *replica) *Action {
 		if pod.Boost == nil {
 			return nil
 		}
 		if pod.IsBoostKept {
 			until, _ := kube.BoostKeptUntil(pod.Annotations)
-			p.revisitAfter(until.Sub(p.now))
+			b.revisitAfter(until.Sub(b.now))
 			return nil
 		}
 		end, why := pod.boostEnd()
@@ -110,11 +113,11 @@ func (p *planner) endBoost() *Action {
 			why = pod.DescribeNoRoom()
 		case end.IsZero():
 			return nil
-		case end.After(p.now):
-			p.revisitAfter(end.Sub(p.now))
+		case end.After(b.now):
+			b.revisitAfter(end.Sub(b.now))
 			return nil
 		}
-		p.revisitAfter(BlockedInterval) // in case the API server rejects it
+		b.revisitAfter(BlockedInterval) // in case the API server rejects it
 		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: pod.Size[pods.CPU]})
 		reason := fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change)
 		return write(EndedBoost, NextStepDelay, reason, pod.resizeCPU(pod.Size[pods.CPU]))
@@ -123,9 +126,9 @@ func (p *planner) endBoost() *Action {
 
 // recordBoosts writes on the next pod what its kubelet has made of a resize of its boost. It has to come before the rule that withdraws
 // a refused resize, after which nothing else would tell the boost from a size. A rejection is no obstacle to any size.
-func (p *planner) recordBoosts() *Action {
-	for _, pod := range p.pods {
-		if action := pod.recordBoost(p.now); action != nil && action.Rejection(p.Rejections) == nil {
+func (b *booster) recordBoosts() *Action {
+	for _, pod := range b.pods {
+		if action := pod.recordBoost(b.now); action != nil && action.Rejection(b.Rejections) == nil {
 			return action
 		}
 	}
@@ -168,12 +171,12 @@ func (r *replica) boostRetryDelay() time.Duration {
 }
 
 // endBoosts needs no recommendation, and no hold stops it.
-func (p *planner) endBoosts() *Action {
-	if p.Agent.DryRun {
+func (b *booster) endBoosts() *Action {
+	if b.Agent.DryRun {
 		return nil
 	}
-	if !p.Agent.MayPatchPods {
-		return p.endBoost()
+	if !b.Agent.MayPatchPods {
+		return b.endBoost()
 	}
-	return first(p.recordBoosts, p.endBoost)
+	return first(b.recordBoosts, b.endBoost)
 }

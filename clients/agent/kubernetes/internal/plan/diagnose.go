@@ -12,8 +12,17 @@ import (
 // maxRepair is how long a resize may fail to take effect until it is a problem.
 const maxRepair = 30 * time.Second
 
+// diagnoser says what is wrong with a service between two changes.
+type diagnoser struct {
+	*facts
+
+	podSizer *podSizer
+	starter  *starter
+	claimant *claimant
+}
+
 // diagnose returns what people should know. Too little for a container is a problem; a scale-down that fails is a warning.
-func (p *planner) diagnose(outage string) (problem, warning string) {
+func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 	report := func(has, lacks pods.Size, text string) {
 		if has.IsBelow(lacks) {
 			problem = text
@@ -24,18 +33,18 @@ func (p *planner) diagnose(outage string) (problem, warning string) {
 	isSettled := true
 	isOverdue := func(since time.Time) bool {
 		isSettled = false
-		p.revisitAfter(5 * PollInterval)
-		return p.since(since) > maxRepair
+		d.revisitAfter(5 * PollInterval)
+		return d.since(since) > maxRepair
 	}
-	cause := strings.TrimSuffix(": "+p.history.obstacle, ": ")
-	for _, pod := range p.pods {
-		switch cgroup, isStale := p.staleCgroup(pod); {
+	cause := strings.TrimSuffix(": "+d.history.obstacle, ": ")
+	for _, pod := range d.pods {
+		switch cgroup, isStale := d.staleCgroup(pod); {
 		case pod.IsDeferred() && pod.Granted[pods.Memory].Limit >= pod.Size[pods.Memory].Limit: // It suffers no OOM kill for that.
-			if p.since(pod.Obstacle().LastTransitionTime.Time) > maxRepair {
+			if d.since(pod.Obstacle().LastTransitionTime.Time) > maxRepair {
 				warning = fmt.Sprintf("the resize of the pod %s waits for room on its node: %s", pod.Name, pod.Obstacle().Message)
 			}
 			isSettled = false
-			p.revisitAfter(BlockedInterval)
+			d.revisitAfter(BlockedInterval)
 		case pod.IsBlocked():
 			if isOverdue(pod.Obstacle().LastTransitionTime.Time) {
 				report(pod.Granted, pod.Size, fmt.Sprintf("the resize of the pod %s did not take: %s%s", pod.Name, pod.Obstacle().Message, cause))
@@ -44,42 +53,42 @@ func (p *planner) diagnose(outage string) (problem, warning string) {
 			if isOverdue(cgroup.Since) {
 				problem = fmt.Sprintf("the resize of the pod %s did not take, so it still has its earlier memory limit%s", pod.Name, cause)
 			}
-		case p.owedMemory(pod).Capacity() > pod.Wanted[pods.Memory].Capacity() && !pod.IsReady():
+		case d.podSizer.owedMemory(pod).Capacity() > pod.Wanted[pods.Memory].Capacity() && !pod.IsReady():
 			isSettled = false
 			problem = fmt.Sprintf("the pod %s was OOM-killed with less memory than its service has%s", pod.Name, cause)
-		case p.notedSize(pod) != pod.Size && pod.HasStarted():
+		case d.podSizer.notedSize(pod) != pod.Size && pod.HasStarted():
 			if isOverdue(pod.CreationTimestamp.Time) {
-				warning = fmt.Sprintf("the pod %s does not have the noted size of %s yet%s", pod.Name, p.note.Size(), cause)
+				warning = fmt.Sprintf("the pod %s does not have the noted size of %s yet%s", pod.Name, d.note.Size(), cause)
 			}
 		}
 	}
 	if isSettled {
-		p.history.obstacle = ""
+		d.history.obstacle = ""
 	}
-	if failure := p.note.Failure(); failure != nil {
-		p.revisitAfter(failure.Until.Sub(p.now))
-		report(p.note.Size(), pods.SizeOf(failure.Size), p.note.DescribeFailure())
+	if failure := d.note.Failure(); failure != nil {
+		d.revisitAfter(failure.Until.Sub(d.now))
+		report(d.note.Size(), pods.SizeOf(failure.Size), d.note.DescribeFailure())
 	}
-	if p.nextSize() != p.note.Size() {
-		p.revisitAfter(p.note.Denial().Until.Sub(p.now))
-		warning = describeDenial(p.note)
+	if d.nextSize() != d.note.Size() {
+		d.revisitAfter(d.note.Denial().Until.Sub(d.now))
+		warning = describeDenial(d.note)
 	}
-	if p.note.IsStored() {
-		return cmp.Or(outage, problem), cmp.Or(warning, p.describeLastHolders())
+	if d.note.IsStored() {
+		return cmp.Or(outage, problem), cmp.Or(warning, d.describeLastHolders())
 	}
-	return problem, cmp.Or(outage, warning, p.describeLastHolders()) // New pods have no size from the agent.
+	return problem, cmp.Or(outage, warning, d.describeLastHolders()) // New pods have no size from the agent.
 }
 
 // describeOutage quotes the API server for a pod that is refused, or the scheduler for one that finds no node with the agent's size.
 // Otherwise it returns "".
-func (p *planner) describeOutage() string {
-	if p.isPodOverdue(time.Time{}) {
-		if why := p.findRefusal(); why != "" {
+func (d *diagnoser) describeOutage() string {
+	if d.starter.isPodOverdue(time.Time{}) {
+		if why := d.starter.findRefusal(); why != "" {
 			return "it lacks a pod, which the API server refuses: " + why
 		}
 	}
-	for _, pod := range p.pods {
-		if p.hasGivenMoreThan(pod, p.note.Template()) && p.since(pod.CreationTimestamp.Time) > maxMissing {
+	for _, pod := range d.pods {
+		if d.starter.hasGivenMoreThan(pod, d.note.Template()) && d.since(pod.CreationTimestamp.Time) > maxMissing {
 			return "it lacks a pod, as " + pod.DescribeNoRoom()
 		}
 	}
@@ -87,14 +96,14 @@ func (p *planner) describeOutage() string {
 }
 
 // describeLastHolders returns who held the room on a full node at the last attempt, for as long as a pod still lacks that room.
-func (p *planner) describeLastHolders() string {
+func (d *diagnoser) describeLastHolders() string {
 	isLacking := func(pod *replica) bool {
-		_, hasClaim := p.claimOf(pod)
-		wants, hasLoan := p.loanOf(pod)
+		_, hasClaim := d.claimant.claimOf(pod)
+		wants, hasLoan := d.claimant.loanOf(pod)
 		return hasClaim || (hasLoan && wants != pod.CPU)
 	}
-	if p.history.holders == "" || p.findPod(isLacking) == nil {
+	if d.history.holders == "" || d.findPod(isLacking) == nil {
 		return ""
 	}
-	return p.history.holders
+	return d.history.holders
 }

@@ -3,15 +3,13 @@ package plan
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/reason"
 )
@@ -27,8 +25,19 @@ type field struct {
 	last     *note.FieldChange // nil if the agent has not changed the field
 }
 
-func (p *planner) patchField(field *operator.Field, patch []operator.Operation, change note.FieldChange) Write {
-	return PatchField{Field: field, Patch: patch, Annotation: note.FieldAnnotation(field), Record: change.Encode(field, p.now)}
+// fieldChanger changes the size in a custom resource, whose operator then replaces the pods.
+type fieldChanger struct {
+	*facts
+
+	guard       *guard
+	budgets     *budgets
+	fitter      *fitter
+	scaler      *scaler
+	sharedField *sharedField
+}
+
+func patchField(now time.Time, field *operator.Field, patch []operator.Operation, change note.FieldChange) Write {
+	return PatchField{Field: field, Patch: patch, Annotation: note.FieldAnnotation(field), Record: change.Encode(field, now)}
 }
 
 // isAsRecorded reports whether the field still has what the agent gave it.
@@ -36,189 +45,152 @@ func (f *field) isAsRecorded() bool {
 	return f.last != nil && pods.SizeOf(f.last.To) == pods.SizeOf(f.declared)
 }
 
-func unreadable(err error) *Action {
-	return &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
-}
-
-// findField returns the field that sets the service's size, or why that cannot be read. Both are nil if there is none.
-func (p *planner) findField() (*field, *Action) {
-	o := p.Workload.Operated
-	switch {
-	case o != nil && o.Err != nil:
-		return nil, unreadable(o.Err)
-	case o == nil || o.SizeFields[p.Container] == nil:
-		return nil, nil
-	}
-	declared, err := o.SizeFields[p.Container].Resources()
-	if err != nil {
-		return nil, refuse("%v", err)
-	}
-	return &field{Field: o.SizeFields[p.Container], declared: declared, last: note.ReadFieldChange(o, o.SizeFields[p.Container])}, nil
-}
-
 // chooseRoute decides whether the target goes into the field, or to the pods in place.
-func (p *planner) chooseRoute() {
-	f, obstacle := p.findField()
+func (c *fieldChanger) chooseRoute() {
+	f, obstacle := c.findField()
 	switch {
 	case obstacle != nil:
-		p.raiseInPlace(obstacle)
-		if !p.isRescue() {
-			p.target, p.remainder = pods.Size{}, obstacle
+		c.raiseInPlace(obstacle)
+		if !c.isRescue() {
+			c.target, c.remainder = pods.Size{}, obstacle
 		}
 		return
 	case f == nil:
-		p.whyInPlace = fmt.Sprintf("the %s has no field for the container %s", p.Workload.Resource(), p.Container)
+		c.whyInPlace = fmt.Sprintf("the %s has no field for the container %s", c.Workload.Resource(), c.Container)
 		return
-	case p.current.Has(p.target): // Only the replicas change.
-		p.target = pods.Size{}
+	case c.current.Has(c.target): // Only the replicas change.
+		c.target = pods.Size{}
 		return
 	}
-	if obstacle := p.checkFieldRoute(f); obstacle != nil || p.isRescue() || p.followsLoad() {
-		p.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
-		if _, err := pods.HandedOver(f.Object); err != nil && !p.isRescue() {
-			p.remainder = refuse("%s stays: %v", f, err) // Its owner wants something else, and has to learn why that does not happen.
+	if obstacle := c.checkFieldRoute(f); obstacle != nil || c.isRescue() || c.followsLoad() {
+		c.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
+		if _, err := pods.HandedOver(f.Object); err != nil && !c.isRescue() {
+			c.remainder = refuse("%s stays: %v", f, err) // Its owner wants something else, and has to learn why that does not happen.
 		}
 		return
 	}
-	has := p.fieldSize(f)
-	shared := p.sharedTarget(has)
-	gets, kept := has.Resized(shared), p.explainKept(f, shared)
+	has := c.fieldSize(f)
+	shared := c.sharedField.sharedTarget(has)
+	gets, kept := has.Resized(shared), c.sharedField.explainKept(f, shared)
 	switch {
-	case kept != nil && !p.current.IsBelow(p.target):
-		p.raiseInPlace(kept)
-	case gets != has && p.checkMembers(f).isRefusal():
-		p.raiseInPlace(p.checkMembers(f))
-	case p.checkSuccessorNodes(pods.Memory, has, gets) != nil:
-		p.whyInPlace = "its new pods would find no node"
-	case gets != has && !has.IsAbove(gets) && p.isRecovering():
-		p.whyInPlace = "a pod is recovering from an OOM kill" // followRescue changes the field later.
+	case kept != nil && !c.current.IsBelow(c.target):
+		c.raiseInPlace(kept)
+	case gets != has && c.sharedField.checkMembers(f).isRefusal():
+		c.raiseInPlace(c.sharedField.checkMembers(f))
+	case c.budgets.checkSuccessorNodes(pods.Memory, has, gets) != nil:
+		c.whyInPlace = "its new pods would find no node"
+	case gets != has && !has.IsAbove(gets) && c.isRecovering():
+		c.whyInPlace = "a pod is recovering from an OOM kill" // followRescue changes the field later.
 	case gets != has:
-		p.field = f
+		c.field = f
 	default:
-		p.followField(f, shared)
-		p.remainder = cmp.Or(kept, p.remainder)
+		c.followField(f, shared)
+		c.remainder = cmp.Or(kept, c.remainder)
 	}
 }
 
 // checkFieldRoute refuses if the operator must not replace the pods, or if a deployer has applied the field or that of a follower.
-func (p *planner) checkFieldRoute(f *field) *Action {
-	obstacle := p.checkTake(pods.ResourcesIn(f.Field))
-	for _, container := range p.followerNames() {
-		if other := p.Workload.Operated.SizeFields[container]; other != nil {
-			obstacle = cmp.Or(obstacle, p.checkTake(pods.ResourcesIn(other)))
+func (c *fieldChanger) checkFieldRoute(f *field) *Action {
+	obstacle := c.guard.checkTake(pods.ResourcesIn(f.Field))
+	for _, container := range c.followerNames() {
+		if other := c.Workload.Operated.SizeFields[container]; other != nil {
+			obstacle = cmp.Or(obstacle, c.guard.checkTake(pods.ResourcesIn(other)))
 		}
 	}
 	if obstacle != nil {
 		return obstacle
 	}
-	return p.checkReplaced(p)
+	return c.sharedField.checkReplaced(newPlanner(c.facts))
 }
 
 // raiseInPlace applies what rises without the field. If anything should fall, the change ends with the obstacle.
-func (p *planner) raiseInPlace(obstacle *Action) {
-	p.whyInPlace = obstacle.Reason
-	if p.lowers(pods.CPU) || p.lowers(pods.Memory) {
-		p.remainder = obstacle
+func (c *fieldChanger) raiseInPlace(obstacle *Action) {
+	c.whyInPlace = obstacle.Reason
+	if c.lowers(pods.CPU) || c.lowers(pods.Memory) {
+		c.remainder = obstacle
 	}
-	p.keepOnlyRaises()
-}
-
-func (p *planner) keepOnlyRaises() {
-	for _, r := range pods.Resources {
-		if !p.raises(r) {
-			p.target[r] = pods.Amount{}
-		}
-	}
+	c.keepOnlyRaises()
 }
 
 // followField narrows the target to what a field that needs no change gives. The pods are resized in place if the operator has no
 // reason to replace them, as after earlier resizes in place.
-func (p *planner) followField(f *field, shared pods.Size) {
+func (c *fieldChanger) followField(f *field, shared pods.Size) {
 	for _, r := range pods.Resources {
 		switch {
-		case p.lowers(r) && shared[r].Request < p.current[r].Request:
-			p.target[r].Request = shared[r].Request
-		case !p.raises(r):
-			p.target[r] = pods.Amount{}
+		case c.lowers(r) && shared[r].Request < c.current[r].Request:
+			c.target[r].Request = shared[r].Request
+		case !c.raises(r):
+			c.target[r] = pods.Amount{}
 		}
 	}
-	p.whyInPlace = f.String() + " needs no change"
-	isRolling := checkOperatorIdle(p.Workload) != nil || p.Workload.RollingOut
-	if f.isAsRecorded() && (isRolling || p.since(f.last.Time.Time) < maxOperatorDelay) {
-		p.field = f
+	c.whyInPlace = f.String() + " needs no change"
+	isRolling := checkOperatorIdle(c.Workload) != nil || c.Workload.RollingOut
+	if f.isAsRecorded() && (isRolling || c.since(f.last.Time.Time) < maxOperatorDelay) {
+		c.field = f
 	}
-}
-
-// fieldSize returns the size in a field. What it leaves out comes from the pods, which got it from a default.
-func (p *planner) fieldSize(f *field) pods.Size {
-	var defaults pods.Size
-	if len(p.pods) > 0 {
-		defaults = p.pods[0].Size.Resized(p.current)
-	}
-	return defaults.Overlaid(pods.SizeOf(f.declared))
 }
 
 // changeField gives the field as much of the target as its new pods can have, and then waits for the operator.
-func (p *planner) changeField(f *field) *Action {
+func (c *fieldChanger) changeField(f *field) *Action {
 	var replicas []*pods.Replica
-	for _, m := range p.members() {
+	for _, m := range c.sharedField.members() {
 		replicas = append(replicas, m.set.Replicas...)
 	}
-	has := p.fieldSize(f)
-	gets, constraint := p.fitSuccessors(replicas, has, has.Resized(p.sharedTarget(has)))
+	has := c.fieldSize(f)
+	gets, constraint := c.fitter.fitSuccessors(replicas, has, has.Resized(c.sharedField.sharedTarget(has)))
 	if gets == has {
-		p.remainder = cmp.Or(constraint, p.remainder)
-		return p.awaitOperator(f, has)
+		c.remainder = cmp.Or(constraint, c.remainder)
+		return c.awaitOperator(f, has)
 	}
-	if obstacle := cmp.Or(p.checkMembers(f), p.checkField(f, has, gets), p.checkRescueOver("the operator would replace its pods")); obstacle != nil {
+	if obstacle := cmp.Or(c.sharedField.checkMembers(f), c.checkField(f, has, gets), c.guard.checkRescueOver("the operator would replace its pods")); obstacle != nil {
 		return obstacle
 	}
-	if has.IsAbove(gets) && p.replicas > p.Workload.Replicas {
-		return p.scale() // Smaller pods count on them.
+	if has.IsAbove(gets) && c.replicas > c.Workload.Replicas {
+		return c.scaler.scale() // Smaller pods count on them.
 	}
-	patch := p.patchField(f.Field, p.setFields(f, gets), note.FieldChange{From: has.Requirements(), To: gets.Requirements()})
-	writes := append(p.probes(has, gets), patch)
-	if p.note.IsStored() || len(p.findOwnInit(gets.Requirements())) > 0 { // Only a note can say that init containers do not follow.
-		writes = append(writes, p.setNote(p.note.RecordField(has, gets)))
+	patch := patchField(c.now, f.Field, c.setFields(f, gets), note.FieldChange{From: has.Requirements(), To: gets.Requirements()})
+	writes := append(c.fitter.probes(has, gets), patch)
+	if c.note.IsStored() || len(c.findOwnInit(gets.Requirements())) > 0 { // Only a note can say that init containers do not follow.
+		writes = append(writes, c.setNote(c.note.RecordField(has, gets)))
 	}
 	return write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods: %s", f, has.DescribeChange(gets)), writes...)
 }
 
 // followRescue gives the field the raise that the pods have got in place, once that is an ordinary change and allowed. It does
 // not repeat that after a revert.
-func (p *planner) followRescue() *Action {
-	f, _ := p.findField()
-	if f == nil || !p.note.IsStored() || p.Mode != Watching {
+func (c *fieldChanger) followRescue() *Action {
+	f, _ := c.findField()
+	if f == nil || !c.note.IsStored() || c.Mode != Watching {
 		return nil
 	}
-	if !p.allows(rolling) || !p.isSized(pods.Memory) || HasReason(p.Recommendation, reason.Off, reason.ObserveOnly) {
+	if !c.allows(rolling) || !c.isSized(pods.Memory) || HasReason(c.Recommendation, reason.Off, reason.ObserveOnly) {
 		return nil
 	}
-	noted, declared := p.note.Size(), pods.SizeOf(f.declared)
-	isReverted := p.note.IsOrigin(declared)
-	isRaised := noted[pods.Memory].Request > declared[pods.Memory].Request || noted[pods.CPU].Request > declared[pods.CPU].Request && !p.followsLoad()
-	if !isRaised || isReverted || !noted.Has(p.current) || !noted.Has(p.target) {
+	noted, declared := c.note.Size(), pods.SizeOf(f.declared)
+	isReverted := c.note.IsOrigin(declared)
+	isRaised := noted[pods.Memory].Request > declared[pods.Memory].Request || noted[pods.CPU].Request > declared[pods.CPU].Request && !c.followsLoad()
+	if !isRaised || isReverted || !noted.Has(c.current) || !noted.Has(c.target) {
 		return nil
 	}
-	if remaining := rescueDelay - p.since(p.note.Changed()); remaining > 0 {
-		p.revisitAfter(remaining)
+	if remaining := rescueDelay - c.since(c.note.Changed()); remaining > 0 {
+		c.revisitAfter(remaining)
 		return nil
 	}
-	action := cmp.Or(p.checkFieldRoute(f), p.changeField(f))
+	action := cmp.Or(c.checkFieldRoute(f), c.changeField(f))
 	if action != nil && action.Outcome != Change {
-		p.revisitAfter(max(action.Delay, BlockedInterval))
+		c.revisitAfter(max(action.Delay, BlockedInterval))
 		return nil
 	}
-	return p.unlessRejected(action)
+	return c.unlessRejected(action)
 }
 
 // awaitOperator waits until all pods run with the size of the field, or at least as close to the target.
-func (p *planner) awaitOperator(f *field, size pods.Size) *Action {
-	done, all := 0, max(len(p.pods), int(p.Workload.Replicas))
-	for _, pod := range p.pods {
+func (c *fieldChanger) awaitOperator(f *field, size pods.Size) *Action {
+	done, all := 0, max(len(c.pods), int(c.Workload.Replicas))
+	for _, pod := range c.pods {
 		lacks := func(r pods.Resource) bool {
-			has, target := pod.Size[r].Request, p.target[r].Request
-			return p.raises(r) && has < min(target, size[r].Request) || p.lowers(r) && has > max(target, size[r].Request)
+			has, target := pod.Size[r].Request, c.target[r].Request
+			return c.raises(r) && has < min(target, size[r].Request) || c.lowers(r) && has > max(target, size[r].Request)
 		}
 		if !lacks(pods.CPU) && !lacks(pods.Memory) && pod.IsGranted() {
 			done++
@@ -227,60 +199,37 @@ func (p *planner) awaitOperator(f *field, size pods.Size) *Action {
 	if done == all || f.last == nil {
 		return nil
 	}
-	state := cmp.Or(p.Workload.Resource().Paused(), p.Workload.Resource().Rolling(), "its status is ready")
-	return wait(p.pollSince(f.last.Time.Time), "%d of %d pods have the size in %s, and the operator has to replace the others (%s)", done, all, f, state)
+	state := cmp.Or(c.Workload.Resource().Paused(), c.Workload.Resource().Rolling(), "its status is ready")
+	return wait(c.pollSince(f.last.Time.Time), "%d of %d pods have the size in %s, and the operator has to replace the others (%s)", done, all, f, state)
 }
 
 // checkField returns what keeps the field from getting another size now.
-func (p *planner) checkField(f *field, has, gets pods.Size) *Action {
-	obstacle := p.checkResourceOwner(f.Field)
+func (c *fieldChanger) checkField(f *field, has, gets pods.Size) *Action {
+	obstacle := c.guard.checkResourceOwner(f.Field)
 	if f.last != nil && !f.isAsRecorded() {
-		obstacle = cmp.Or(obstacle, checkFieldNotUndone(p.Workload.Operated, f.Field, f.last))
+		obstacle = cmp.Or(obstacle, checkFieldNotUndone(c.Workload.Operated, f.Field, f.last))
 	}
-	if f.last != nil && !f.last.MayTry(gets, p.now) {
+	if f.last != nil && !f.last.MayTry(gets, c.now) {
 		obstacle = cmp.Or(obstacle, refuse("%s: %s", f, f.last.DescribeFailure()))
 	}
-	return cmp.Or(obstacle, p.checkMembersQuiet(f, has, gets))
-}
-
-// checkResourceOwner refuses if the object with a field is not the agent's to change.
-func (p *planner) checkResourceOwner(field *operator.Field) *Action {
-	object := field.Object
-	if owner := metav1.GetControllerOfNoCopy(object); owner != nil && !p.Agent.ForceConflicts {
-		return refuse("the %s %s is managed by the %s %s, which would undo the change: set the size there, or start the agent with --force-conflicts",
-			object.GetKind(), object.GetName(), owner.Kind, owner.Name)
-	}
-	if replicas, _, _ := unstructured.NestedInt64(object.Object, "spec", "replicas"); object == p.Workload.Resource().Template && replicas > 0 {
-		return refuse("its template is that of the Deployment %s, whose own pods would restart too: scale that to zero", object.GetName())
-	}
-	return nil
-}
-
-// checkFieldNotUndone is like checkNotUndone, for a field that no longer has what was recorded.
-func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *note.FieldChange) *Action {
-	other := ""
-	for _, entry := range field.Object.GetManagedFields() {
-		if entry.Manager == kube.AgentFieldManager || entry.Time == nil {
-			continue
-		}
-		since := entry.Time.Sub(last.Time.Time)
-		// Without a status subresource, the operator shows up here each time it writes the status.
-		if pods.Manages(entry, "spec") && since >= 0 && since <= soonestRelease && (other == "" || !pods.Manages(entry, "status")) {
-			other = entry.Manager
-		}
-	}
-	if other == "" {
-		return nil
-	}
-	remedy := "restart the agent, or wait a day"
-	if o.Kind.Annotate {
-		remedy = "remove the annotation " + note.FieldAnnotation(field)
-	}
-	return refuse("%s has undone a change of %s: configure it to ignore that field, and then %s", other, field, remedy)
+	return cmp.Or(obstacle, c.sharedField.checkMembersQuiet(f, has, gets))
 }
 
 // hasLoweredField reports whether the agent has given the field less than was evaluated.
-func (p *planner) hasLoweredField() bool {
-	f, _ := p.findField()
-	return f != nil && f.isAsRecorded() && pods.SizeOf(f.last.From).IsAbove(pods.SizeOf(f.last.To)) && p.current.IsAbove(pods.SizeOf(f.declared))
+func (c *fieldChanger) hasLoweredField() bool {
+	f, _ := c.findField()
+	return f != nil && f.isAsRecorded() && pods.SizeOf(f.last.From).IsAbove(pods.SizeOf(f.last.To)) && c.current.IsAbove(pods.SizeOf(f.declared))
+}
+
+// setFields returns the patch that gives a size to a field, and to the fields of the init containers that follow it.
+func (c *fieldChanger) setFields(f *field, size pods.Size) []operator.Operation {
+	patch, following := f.SetResources(size.Requirements()), c.ownFollowers()
+	for _, init := range c.Workload.DeclaredInit(c.model().Pod) {
+		other, gets := c.Workload.Operated.SizeFields[init.Name], pods.Follow(init.Resources, size.Requirements(), following[init.Name])
+		hasOwnField := other != nil && !slices.Equal(other.Path, f.Path)
+		if hasOwnField && !pods.SameResources(gets, init.Resources) {
+			patch = append(patch, other.SetResources(gets)[1:]...)
+		}
+	}
+	return patch
 }

@@ -26,50 +26,60 @@ const (
 	shortageTime = 10 * time.Minute
 )
 
+// mover evicts the pods that cannot get their size on their nodes.
+type mover struct {
+	*facts
+
+	guard     *guard
+	placement *placement
+	fitter    *fitter
+	evictor   *evictor
+}
+
 // moveKilledPod evicts the next pod that was OOM-killed again because its node has no room for more memory.
-func (p *planner) moveKilledPod() *Action {
-	return p.firstAction(func(pod *replica) *Action {
-		if !p.lacksNotedMemory(pod) || !p.isKilledAgain(pod) {
+func (m *mover) moveKilledPod() *Action {
+	return m.firstAction(func(pod *replica) *Action {
+		if !m.lacksNotedMemory(pod) || !m.isKilledAgain(pod) {
 			return nil
 		}
-		if p.whyNeverEvicted(pod) != "" {
+		if m.evictor.whyNeverEvicted(pod) != "" {
 			return nil
 		}
-		p.revisitAfter(DownInterval)
-		if p.since(p.note.Changed()) < makeRoomTime || p.hasRoomInPlace(pod) {
+		m.revisitAfter(DownInterval)
+		if m.since(m.note.Changed()) < makeRoomTime || m.hasRoomInPlace(pod) {
 			return nil
 		}
-		if why := p.whyNotMoved(pod); why != "" {
-			p.history.obstacle = "it is not moved: " + why
+		if why := m.whyNotMoved(pod); why != "" {
+			m.history.obstacle = "it is not moved: " + why
 			return nil
 		}
-		if pod.IsReady() && !p.hasRoomElsewhere(pod, p.nextSize()) {
+		if pod.IsReady() && !m.placement.hasRoomElsewhere(pod, m.nextSize()) {
 			return nil // It serves between its kills, which is better than to wait for a node that may never come.
 		}
 		has := pods.Memory.Quantity(pod.Granted[pods.Memory].Capacity())
-		return p.move(pod, fmt.Sprintf("it was OOM-killed again at %s, and its node %s has no room for more", has, pod.Spec.NodeName))
+		return m.move(pod, fmt.Sprintf("it was OOM-killed again at %s, and its node %s has no room for more", has, pod.Spec.NodeName))
 	})
 }
 
 // lacksNotedMemory reports whether a successor of a pod would have more memory, because its node could not grant that.
-func (p *planner) lacksNotedMemory(pod *replica) bool {
-	if !p.note.IsAhead() {
+func (m *mover) lacksNotedMemory(pod *replica) bool {
+	if !m.note.IsAhead() {
 		return false
 	}
-	return p.nextSize()[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()
+	return m.nextSize()[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()
 }
 
 // isKilledAgain reports whether a pod has just been OOM-killed although it had got all that there was for it.
-func (p *planner) isKilledAgain(pod *replica) bool {
+func (m *mover) isKilledAgain(pod *replica) bool {
 	killed := pod.KillTime()
 	switch {
 	case killed.IsZero():
 		return false
-	case pod.IsRunning() && p.since(killed) > restartTime:
+	case pod.IsRunning() && m.since(killed) > restartTime:
 		return false // It has got past what killed it.
 	case !pod.WasKilledSinceResize() && !pod.IsDeferred():
 		return false // It has got more since, which may be enough.
-	case killed.After(p.note.Changed()):
+	case killed.After(m.note.Changed()):
 		return true
 	}
 	// The agent may have come late. It does not wait for one more kill then, as the kubelet backs off for up to five minutes.
@@ -81,56 +91,56 @@ func (p *planner) isKilledAgain(pod *replica) bool {
 }
 
 // hasRoomInPlace reports whether a pod can get more memory on its node by now. The next step of its change gives it that.
-func (p *planner) hasRoomInPlace(pod *replica) bool {
+func (m *mover) hasRoomInPlace(pod *replica) bool {
 	if pod.IsDeferred() {
 		return false
 	}
-	gets, _ := p.fitPod(pod, pod.Size.GrownTo(p.nextSize()))
+	gets, _ := m.fitter.fitPod(pod, pod.Size.GrownTo(m.nextSize()))
 	return gets[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
 }
 
 // whyNotMoved says what keeps a pod that lacks the noted size on its node, or nothing.
-func (p *planner) whyNotMoved(pod *replica) string {
-	if why := p.whyNeverEvicted(pod); why != "" {
+func (m *mover) whyNotMoved(pod *replica) string {
+	if why := m.evictor.whyNeverEvicted(pod); why != "" {
 		return why
 	}
-	if why := p.whyBound(pod); why != "" {
+	if why := m.placement.whyBound(pod); why != "" {
 		return why
 	}
-	if p.hasWorkToLose(pod) {
-		if obstacle := p.checkUnprotected("it runs", pod); obstacle != nil {
+	if m.guard.hasWorkToLose(pod) {
+		if obstacle := m.guard.checkUnprotected("it runs", pod); obstacle != nil {
 			return obstacle.Reason
 		}
-		if !p.isMain() && pod.UnreadyFor(p.now) < sidecarOutage {
+		if !m.isMain() && pod.UnreadyFor(m.now) < sidecarOutage {
 			return "its main container runs, and the pod has been unready for less than 30 seconds"
 		}
 	}
-	if p.note.Moves().AreUsedUp(p.Workload.Replicas) {
+	if m.note.Moves().AreUsedUp(m.Workload.Replicas) {
 		return "its earlier moves have not helped"
 	}
-	if p.lacksNotedMemory(pod) && pod.CreationTimestamp.After(p.note.Changed()) {
+	if m.lacksNotedMemory(pod) && pod.CreationTimestamp.After(m.note.Changed()) {
 		return "it is a new pod, and has not got the noted size, so its successor would not either"
 	}
-	if why := p.whyNotEvictedNow(pod); why != "" {
+	if why := m.evictor.whyNotEvictedNow(pod); why != "" {
 		return why
 	}
-	return p.whyNotLeftPending(pod)
+	return m.whyNotLeftPending(pod)
 }
 
 // whyNotLeftPending says why the successor of a pod must not wait for a node, unless one is known to have room. The pod has to be able
 // to come back if none arrives, and must not take the place of a healthy one.
-func (p *planner) whyNotLeftPending(pod *replica) string {
-	size := pod.Size.Overlaid(p.nextSize())
-	if p.hasRoomElsewhere(pod, size) {
+func (m *mover) whyNotLeftPending(pod *replica) string {
+	size := pod.Size.Overlaid(m.nextSize())
+	if m.placement.hasRoomElsewhere(pod, size) {
 		return ""
 	}
 	const noRoom = "no other node is known to have room, and "
 	switch {
-	case !p.ledger().MayReturn(pod.Replica):
+	case !m.ledger().MayReturn(pod.Replica):
 		return noRoom + "its own takes no new pods"
-	case p.ledger().HasRivalFor(pod.Replica):
+	case m.ledger().HasRivalFor(pod.Replica):
 		return noRoom + "another pod waits for the room that it would leave"
-	case p.ledger().MayPreempt(pod.Replica):
+	case m.ledger().MayPreempt(pod.Replica):
 		return noRoom + "its successor would preempt pods of lower priority"
 	default:
 		return ""
@@ -138,10 +148,10 @@ func (p *planner) whyNotLeftPending(pod *replica) string {
 }
 
 // move evicts a pod. The move is counted afterwards, because a budget may refuse it again and again.
-func (p *planner) move(pod *replica, why string) *Action {
-	n := p.note.RecordLeaving(pod.Granted)
-	writes := slices.Concat(p.setNoteIfChanged(n), []Write{p.evictionOf(pod), p.setNote(n.RecordMove(pod.Spec.NodeName))})
-	reason := fmt.Sprintf("evicted the pod %s, as %s; its successor gets %s", pod.Name, why, p.nextSize())
+func (m *mover) move(pod *replica, why string) *Action {
+	n := m.note.RecordLeaving(pod.Granted)
+	writes := slices.Concat(m.setNoteIfChanged(n), []Write{m.evictor.evictionOf(pod), m.setNote(n.RecordMove(pod.Spec.NodeName))})
+	reason := fmt.Sprintf("evicted the pod %s, as %s; its successor gets %s", pod.Name, why, m.nextSize())
 	action := write(Moved, PollInterval, reason, writes...)
 	action.MovedPod = pod.Name
 	return action
@@ -149,65 +159,65 @@ func (p *planner) move(pod *replica, why string) *Action {
 
 // moveShortPod evicts a pod that runs but has stayed short on its node, if the policy asks for that. The pod serves, so it goes only
 // if another node is known to have room, and only as far as a restart is allowed.
-func (p *planner) moveShortPod() *Action {
-	short := slices.DeleteFunc(slices.Clone(p.pods), func(pod *replica) bool { return !p.suffersOnItsNode(pod) })
-	if len(short) == 0 || !p.looksAfterPods() {
-		p.history.shortSince = time.Time{}
+func (m *mover) moveShortPod() *Action {
+	short := slices.DeleteFunc(slices.Clone(m.pods), func(pod *replica) bool { return !m.suffersOnItsNode(pod) })
+	if len(short) == 0 || !m.looksAfterPods() {
+		m.history.shortSince = time.Time{}
 		return nil
 	}
-	if p.history.shortSince.IsZero() {
-		p.history.shortSince = p.now
+	if m.history.shortSince.IsZero() {
+		m.history.shortSince = m.now
 	}
-	hasLasted := p.since(p.history.shortSince) >= shortageTime || HasReason(p.Recommendation, reason.CPUShortage)
-	if !p.Recommendation.GetMovesWhenShort() || !hasLasted {
+	hasLasted := m.since(m.history.shortSince) >= shortageTime || HasReason(m.Recommendation, reason.CPUShortage)
+	if !m.Recommendation.GetMovesWhenShort() || !hasLasted {
 		return nil
 	}
 	slices.SortStableFunc(short, func(a, b *replica) int { return pods.LeaderLast(a.Replica, b.Replica) })
 	for _, pod := range short {
-		if p.whyStaysShort(pod) == "" {
-			return p.unlessRejected(p.move(pod, fmt.Sprintf("it has stayed short for ten minutes, and its node %s has no room for more", pod.Spec.NodeName)))
+		if m.whyStaysShort(pod) == "" {
+			return m.unlessRejected(m.move(pod, fmt.Sprintf("it has stayed short for ten minutes, and its node %s has no room for more", pod.Spec.NodeName)))
 		}
 	}
 	return nil
 }
 
 // suffersOnItsNode reports whether a pod is throttled or running out of memory, and its node has no room for the raise that would end that.
-func (p *planner) suffersOnItsNode(pod *replica) bool {
-	isThrottled := HasReason(p.Recommendation, reason.CPUShortage)
+func (m *mover) suffersOnItsNode(pod *replica) bool {
+	isThrottled := HasReason(m.Recommendation, reason.CPUShortage)
 	if pod.temporaryConstraint.isOnFullNode() {
 		return isThrottled
 	}
-	if !pod.constraint.isOnFullNode() || !p.note.IsAhead() {
+	if !pod.constraint.isOnFullNode() || !m.note.IsAhead() {
 		return false
 	}
 	if isThrottled {
-		return p.nextSize()[pods.CPU].Capacity() > pod.Granted[pods.CPU].Capacity()
+		return m.nextSize()[pods.CPU].Capacity() > pod.Granted[pods.CPU].Capacity()
 	}
-	return p.rankOf(pod) <= room.RankRescue && p.lacksNotedMemory(pod)
+	return m.rankOf(pod) <= room.RankRescue && m.lacksNotedMemory(pod)
 }
 
 // whyStaysShort says what keeps a pod that serves on its node, although the policy would have it moved. It says nothing if it may move.
-func (p *planner) whyStaysShort(pod *replica) string {
+func (m *mover) whyStaysShort(pod *replica) string {
 	const why = "it would restart"
-	for _, obstacle := range []*Action{p.checkRestart(why), p.checkQuiet(), p.checkAllReady(), p.checkDisruptionBudgets(why, pod)} {
+	for _, obstacle := range []*Action{m.guard.checkRestart(why), m.guard.checkQuiet(), m.guard.checkAllReady(), m.guard.checkDisruptionBudgets(why, pod)} {
 		if obstacle != nil {
 			return obstacle.Reason
 		}
 	}
-	if p.note.Moves().CountWithin(shortageTime) > 0 {
+	if m.note.Moves().CountWithin(shortageTime) > 0 {
 		return "another pod has moved within ten minutes"
 	}
-	if p.note.Moves().HaveLeft(pod.Spec.NodeName) {
+	if m.note.Moves().HaveLeft(pod.Spec.NodeName) {
 		return "a pod has left that node today already"
 	}
-	if why := p.whyNotMoved(pod); why != "" {
+	if why := m.whyNotMoved(pod); why != "" {
 		return why
 	}
-	needs := pod.Size.Overlaid(p.nextSize())
-	if p.temporary.isWanted {
-		needs[pods.CPU] = needs[pods.CPU].AtLeast(p.temporary.target)
+	needs := pod.Size.Overlaid(m.nextSize())
+	if m.temporary.isWanted {
+		needs[pods.CPU] = needs[pods.CPU].AtLeast(m.temporary.target)
 	}
-	if !p.hasRoomElsewhere(pod, needs) {
+	if !m.placement.hasRoomElsewhere(pod, needs) {
 		return "no other node is known to have room for it"
 	}
 	return ""

@@ -10,120 +10,88 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// readNote returns the note of the service, completed by what only its pods tell.
-func (p *planner) readNote() note.Note {
-	n := p.note
-	if n.IsStored() {
-		return n
-	}
-	if p.set.Declared() == nil && len(p.pods) > 0 {
-		return n.AssumeTemplate(p.pods[0].Size.Resized(p.current).Requirements())
-	}
-	for _, r := range pods.Resources {
-		if p.mayHaveEarlierPods(r) {
-			n = n.RecordEdit(r)
-		}
-	}
-	return n
-}
+// noteKeeper keeps the stored note equal to the answer of the newPodSizer.
+type noteKeeper struct {
+	*facts
 
-// mayHaveEarlierPods reports whether a pod may have a resource from an earlier template. Not every operator says which are outdated.
-func (p *planner) mayHaveEarlierPods(r pods.Resource) bool {
-	if !p.set.HasOutdatedPods() && !p.Workload.IsCustom() {
-		return false
-	}
-	declared := p.note.Template()[r]
-	return p.findPod(func(pod *replica) bool { return pod.Size[r].MovedTo(declared) != pod.Size[r] }) != nil
+	guard       *guard
+	placement   *placement
+	fitter      *fitter
+	newPodSizer *newPodSizer
 }
-
-// setNote returns the write that stores a note.
-func (p *planner) setNote(n note.Note) Write {
-	return SetNote{n.ToStore(note.Followers{IsMain: p.isMain(), Own: p.findOwnInit(n.Template().Requirements())})}
-}
-
-// setNoteIfChanged returns no write for a note that is stored already, or that the API server does not take. The pods do without it then.
-func (p *planner) setNoteIfChanged(n note.Note) []Write {
-	if !n.NeedsWrite() || p.Rejections[SetNote{}.ID()] != nil {
-		return nil
-	}
-	return []Write{p.setNote(n)}
-}
-
-// nextSize returns what the container gets in a new pod at the moment.
-func (p *planner) nextSize() pods.Size { return p.note.SizeAtStart() }
 
 // nextNote returns the note as it should be, and why its size differs. The argument is that of newPodSize.
-func (p *planner) nextNote(asked pods.Size) (note.Note, string) {
-	size, why := p.newPodSize(asked)
-	n := p.note.RecordSize(p.note.Template().Overlaid(size), p.set.Replicas)
-	if n.Size() != p.note.Size() && p.wasResizedByHand() {
+func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
+	size, why := k.newPodSizer.newPodSize(asked)
+	n := k.note.RecordSize(k.note.Template().Overlaid(size), k.set.Replicas)
+	if n.Size() != k.note.Size() && k.newPodSizer.wasResizedByHand() {
 		n = n.RecordFailureOver()
 	}
 	lacksSize := func(pod *replica) bool { return pod.Granted.IsBelow(n.Size()) }
-	full := p.findPod(func(pod *replica) bool { return pod.constraint.isOnFullNode() && lacksSize(pod) })
+	full := k.findPod(func(pod *replica) bool { return pod.constraint.isOnFullNode() && lacksSize(pod) })
 	switch {
-	case full != nil && !n.IsAhead() && !n.IsRollingOut() && p.mayRunElsewhere():
+	case full != nil && !n.IsAhead() && !n.IsRollingOut() && k.placement.mayRunElsewhere():
 		n, why = n.RecordAhead(), "they may run elsewhere than on the node "+full.Spec.NodeName+", which has no room for that"
-	case p.set.CountMissing() == 0 && p.allPods(func(pod *replica) bool { return pod.Spec.NodeName != "" && !lacksSize(pod) }):
+	case k.set.CountMissing() == 0 && k.allPods(func(pod *replica) bool { return pod.Spec.NodeName != "" && !lacksSize(pod) }):
 		n = n.RecordCaughtUp()
 	}
 	return n, why
 }
 
 // endFinishedStates records in a note what is over.
-func (p *planner) endFinishedStates(n note.Note) note.Note {
+func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
 	for _, r := range pods.Resources {
-		if !p.mayHaveEarlierPods(r) {
+		if !k.mayHaveEarlierPods(r) {
 			n = n.RecordEditRolledOut(r)
 		}
-		isWithdrawn := !p.lowers(r) && p.target[r].Request > n.ScaleDown(r)
-		if _, isDone := p.loweredAmount(r); isDone || isWithdrawn {
+		isWithdrawn := !k.lowers(r) && k.target[r].Request > n.ScaleDown(r)
+		if _, isDone := k.newPodSizer.loweredAmount(r); isDone || isWithdrawn {
 			n = n.RecordScaleDown(r, 0)
 		}
 	}
-	if p.Mode != Pending && !p.set.HasOutdatedPods() && p.checkAllReady() == nil {
+	if k.Mode != Pending && !k.set.HasOutdatedPods() && k.guard.checkAllReady() == nil {
 		n = n.RecordRolledOut()
 	}
-	if !p.set.LacksPod() {
+	if !k.set.LacksPod() {
 		n = n.RecordAdmitted()
 	}
-	if p.findPod((*replica).IsResizing) != nil {
+	if k.findPod((*replica).IsResizing) != nil {
 		return n
 	}
-	if n.HasLimitAlone() && len(p.pods) > 0 && p.allPods(func(pod *replica) bool { return pod.Granted[pods.Memory].IsGuaranteed() }) {
+	if n.HasLimitAlone() && len(k.pods) > 0 && k.allPods(func(pod *replica) bool { return pod.Granted[pods.Memory].IsGuaranteed() }) {
 		n = n.RecordRequestsFollowed()
 	}
-	isSurgeOver := !p.temporary.isWanted && p.temporary.current == p.temporary.target
-	if isSurgeOver && p.findPod(func(pod *replica) bool { return pod.HasExtraCPU }) == nil {
+	isSurgeOver := !k.temporary.isWanted && k.temporary.current == k.temporary.target
+	if isSurgeOver && k.findPod(func(pod *replica) bool { return pod.HasExtraCPU }) == nil {
 		n = n.RecordCPUReturned()
 	}
 	return n
 }
 
 // updateNote writes the note whenever it differs from what it should be, and removes one that has nothing left to say.
-func (p *planner) updateNote() *Action {
-	n, why := p.nextNote(pods.Size{})
-	n = p.endFinishedStates(n)
-	if n.Size() != p.note.Size() || (n.IsAhead() && !p.note.IsAhead()) {
-		action := write(Noted, NextStepDelay, fmt.Sprintf("noted %s for new pods, as %s", n.Size(), why), p.setNote(n))
-		if warning := DescribeKilledTemplate(p.note, p.Recommendation); warning != "" && p.isOff(pods.Memory) {
+func (k *noteKeeper) updateNote() *Action {
+	n, why := k.nextNote(pods.Size{})
+	n = k.endFinishedStates(n)
+	if n.Size() != k.note.Size() || (n.IsAhead() && !k.note.IsAhead()) {
+		action := write(Noted, NextStepDelay, fmt.Sprintf("noted %s for new pods, as %s", n.Size(), why), k.setNote(n))
+		if warning := DescribeKilledTemplate(k.note, k.Recommendation); warning != "" && k.isOff(pods.Memory) {
 			action.Event, action.Reason = TemplateTooSmall, warning
 		}
-		if p.Mode == Applying && p.findPod(p.isShort) == nil {
+		if k.Mode == Applying && k.findPod(k.isShort) == nil {
 			return action // The change fails if this is rejected, because its next pod would undo it.
 		}
-		return p.unlessRejected(action)
+		return k.unlessRejected(action)
 	}
-	_, isAnnotated := p.Workload.Annotations[kube.NotePrefix+p.Container]
+	_, isAnnotated := k.Workload.Annotations[kube.NotePrefix+k.Container]
 	hasTemplate := func(pod *replica) bool { return pod.Size.Has(n.Template()) && pod.HasStarted() }
 	isEdited := n.IsEdited(pods.CPU) || n.IsEdited(pods.Memory)
 	switch {
-	case p.Agent.DryRun: // It shows only the first write, which should be a change of a size.
+	case k.Agent.DryRun: // It shows only the first write, which should be a change of a size.
 		return nil
-	case isAnnotated && n.IsEmpty() && !isEdited && p.allPods(hasTemplate):
-		return p.unlessRejected(write(Noted, NextStepDelay, "removed the note of its size, as its pods have that of the template", SetNote{}))
+	case isAnnotated && n.IsEmpty() && !isEdited && k.allPods(hasTemplate):
+		return k.unlessRejected(write(Noted, NextStepDelay, "removed the note of its size, as its pods have that of the template", SetNote{}))
 	case n.NeedsWrite():
-		return p.unlessRejected(write(Recorded, NextStepDelay, "brought the note of its size up to date", p.setNote(n)))
+		return k.unlessRejected(write(Recorded, NextStepDelay, "brought the note of its size up to date", k.setNote(n)))
 	default:
 		return nil
 	}
@@ -141,38 +109,38 @@ func DescribeKilledTemplate(n note.Note, r *tidemarkv1.Recommendation) string {
 }
 
 // noteNextPods notes the target for the next pods of a workload that has none. It changes neither the template nor the replicas.
-func (p *planner) noteNextPods() *Action {
-	if obstacle := cmp.Or(checkOperatorIdle(p.Workload), p.checkNoteReachesPods()); obstacle != nil { // Some operators restart a pod by scaling to zero.
+func (k *noteKeeper) noteNextPods() *Action {
+	if obstacle := cmp.Or(checkOperatorIdle(k.Workload), k.checkNoteReachesPods()); obstacle != nil { // Some operators restart a pod by scaling to zero.
 		return obstacle
 	}
-	has := p.note.Size()
-	gets, constraint := p.fitNote(has, has.Resized(p.target), pods.Size{})
+	has := k.note.Size()
+	gets, constraint := k.fitter.fitNote(has, has.Resized(k.target), pods.Size{})
 	switch {
 	case gets == has:
 		return constraint
-	case has.IsAbove(gets) && !has.Has(p.current):
+	case has.IsAbove(gets) && !has.Has(k.current):
 		return cmp.Or(constraint, refuse("it is not scaled down, as its next pods (%s) do not get the requests that were evaluated", has))
 	}
-	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.DescribeChange(gets), append(p.probes(has, gets), p.setNote(p.note.RecordSize(gets, nil)))...)
+	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.DescribeChange(gets), append(k.fitter.probes(has, gets), k.setNote(k.note.RecordSize(gets, nil)))...)
 }
 
-func (p *planner) checkNoteReachesPods() *Action {
+func (k *noteKeeper) checkNoteReachesPods() *Action {
 	state, outlook := "it is scaled to zero", "it is resized once it has pods"
-	if p.Workload.Kind == pods.CronJob {
+	if k.Workload.Kind == pods.CronJob {
 		state, outlook = "it is a CronJob", "set the size in its jobTemplate"
 	}
 	switch {
-	case p.Recommendation.GetCurrent().GetReplicas() > 0 && p.Workload.Kind != pods.CronJob:
+	case k.Recommendation.GetCurrent().GetReplicas() > 0 && k.Workload.Kind != pods.CronJob:
 		return refuse("it has been scaled to zero since it was evaluated")
-	case p.Workload.IsCustom():
+	case k.Workload.IsCustom():
 		return refuse("%s: %s", state, outlook)
-	case p.set.Declared() == nil:
-		return refuse("%s, and the container %s is not in its template: %s", state, p.Container, outlook)
-	case p.Agent.Webhook == WebhookRegistered:
+	case k.set.Declared() == nil:
+		return refuse("%s, and the container %s is not in its template: %s", state, k.Container, outlook)
+	case k.Agent.Webhook == WebhookRegistered:
 		return nil
-	case p.Agent.watches() && p.Agent.DryRun: // A dry run serves no webhook, and shows what an agent with one would do.
+	case k.Agent.watches() && k.Agent.DryRun: // A dry run serves no webhook, and shows what an agent with one would do.
 		return nil
-	case p.Agent.Webhook == WebhookStarting && p.isStarting():
+	case k.Agent.Webhook == WebhookStarting && k.isStarting():
 		return wait(PollInterval, "%s, and the admission webhook is not registered yet", state)
 	default:
 		return refuse("%s, and only the admission webhook (--admission-listen) can give its next pods a size: %s", state, outlook)

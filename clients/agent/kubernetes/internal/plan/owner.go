@@ -4,18 +4,21 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 // checkController refuses if something else makes the workload, and would change back its template or replicas.
-func (p *planner) checkController() *Action {
-	if name := p.Workload.StrictOperator; name != "" {
+func (g *guard) checkController() *Action {
+	if name := g.Workload.StrictOperator; name != "" {
 		return refuse("it is managed by an operator (%s), which would undo the change: set the size in its custom resource, or %s", name, HowToEnable(name))
 	}
-	owner := metav1.GetControllerOfNoCopy(p.Workload)
-	if owner == nil || p.Agent.ForceConflicts {
+	owner := metav1.GetControllerOfNoCopy(g.Workload)
+	if owner == nil || g.Agent.ForceConflicts {
 		return nil
 	}
 	return refuse("it is managed by the %s %s, which would undo the change: set the size there, %s, or start the agent with --force-conflicts",
@@ -23,8 +26,8 @@ func (p *planner) checkController() *Action {
 }
 
 // checkTake refuses if a field belongs to a deployer, such as Helm.
-func (p *planner) checkTake(field pods.SpecField) *Action {
-	if err := field.CheckTake(p.Agent.ForceConflicts); err != nil {
+func (g *guard) checkTake(field pods.SpecField) *Action {
+	if err := field.CheckTake(g.Agent.ForceConflicts); err != nil {
 		return refuse("%v", err)
 	}
 	return nil
@@ -63,4 +66,40 @@ func checkNotUndone(w *pods.Workload, field, annotation string) *Action {
 		return nil
 	}
 	return refuse("%s has undone a change of its %s: configure it to ignore that field, and then remove the annotation %s", other, field, annotation)
+}
+
+// checkResourceOwner refuses if the object with a field is not the agent's to change.
+func (g *guard) checkResourceOwner(field *operator.Field) *Action {
+	object := field.Object
+	if owner := metav1.GetControllerOfNoCopy(object); owner != nil && !g.Agent.ForceConflicts {
+		return refuse("the %s %s is managed by the %s %s, which would undo the change: set the size there, or start the agent with --force-conflicts",
+			object.GetKind(), object.GetName(), owner.Kind, owner.Name)
+	}
+	if replicas, _, _ := unstructured.NestedInt64(object.Object, "spec", "replicas"); object == g.Workload.Resource().Template && replicas > 0 {
+		return refuse("its template is that of the Deployment %s, whose own pods would restart too: scale that to zero", object.GetName())
+	}
+	return nil
+}
+
+// checkFieldNotUndone is like checkNotUndone, for a field that no longer has what was recorded.
+func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *note.FieldChange) *Action {
+	other := ""
+	for _, entry := range field.Object.GetManagedFields() {
+		if entry.Manager == kube.AgentFieldManager || entry.Time == nil {
+			continue
+		}
+		since := entry.Time.Sub(last.Time.Time)
+		// Without a status subresource, the operator shows up here each time it writes the status.
+		if pods.Manages(entry, "spec") && since >= 0 && since <= soonestRelease && (other == "" || !pods.Manages(entry, "status")) {
+			other = entry.Manager
+		}
+	}
+	if other == "" {
+		return nil
+	}
+	remedy := "restart the agent, or wait a day"
+	if o.Kind.Annotate {
+		remedy = "remove the annotation " + note.FieldAnnotation(field)
+	}
+	return refuse("%s has undone a change of %s: configure it to ignore that field, and then %s", other, field, remedy)
 }

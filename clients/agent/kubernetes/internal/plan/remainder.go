@@ -11,8 +11,6 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
-// This file says what a service has not got of its target, why, and what would help.
-
 const (
 	// maxHolders is how many pods are named as holding a node.
 	maxHolders = 3
@@ -20,34 +18,28 @@ const (
 	noticeInterval = time.Minute
 )
 
-// cut says how much of a resource a constraint has kept from a pod.
-type cut struct {
-	resource pods.Resource
-	wanted   pods.Amount
-	cause    string
-}
+// explainer says what a service has not got of its target, why, and what would help.
+type explainer struct {
+	*facts
 
-// cutTo returns the constraint of a change that an obstacle has cut.
-func cutTo(obstacle *Action, r pods.Resource, gets, wanted pods.Amount) *Action {
-	constraint := *obstacle
-	constraint.cut = &cut{r, wanted, obstacle.Reason}
-	constraint.Reason = fmt.Sprintf("it gets %s of %s instead of %s: %s", r.Describe(gets), r, r.Describe(wanted), obstacle.Reason)
-	return &constraint
+	placement *placement
+	evictor   *evictor
+	mover     *mover
 }
 
 // explainRemainder ends a change that has got all that is allowed with what stands in the way of the rest.
-func (p *planner) explainRemainder() *Action {
-	remainder := p.remainder
-	if pod := p.findConstrained(func(pod *replica) *Action { return pod.constraint }); pod != nil {
-		remainder = p.explain(pod, pod.constraint)
+func (e *explainer) explainRemainder() *Action {
+	remainder := e.remainder
+	if pod := e.findConstrained(func(pod *replica) *Action { return pod.constraint }); pod != nil {
+		remainder = e.explain(pod, pod.constraint)
 	}
 	if remainder == nil || remainder.Constraint == "" {
 		return remainder
 	}
-	if p.isRescue() { // Another pod may be the next to be killed.
+	if e.isRescue() { // Another pod may be the next to be killed.
 		remainder.Delay = BlockedInterval
 	}
-	if p.rank() == room.RankDown {
+	if e.rank() == room.RankDown {
 		remainder.Delay = DownInterval
 	}
 	return remainder
@@ -55,13 +47,13 @@ func (p *planner) explainRemainder() *Action {
 
 // findConstrained returns the pod whose constraint people should read of, or nil. Pods are ordered by their last OOM kill, which would
 // give the replicas of a crash loop turns, and each new text is another report.
-func (p *planner) findConstrained(constraintOf func(*replica) *Action) (found *replica) {
-	for _, pod := range p.pods {
+func (e *explainer) findConstrained(constraintOf func(*replica) *Action) (found *replica) {
+	for _, pod := range e.pods {
 		switch {
 		case constraintOf(pod) == nil:
 		case found == nil:
 			found = pod
-		case p.isShort(pod) == p.isShort(found) && pod.Name < found.Name:
+		case e.isShort(pod) == e.isShort(found) && pod.Name < found.Name:
 			found = pod
 		}
 	}
@@ -69,24 +61,24 @@ func (p *planner) findConstrained(constraintOf func(*replica) *Action) (found *r
 }
 
 // explain returns a pod's constraint with what all pods get, and with the remedy if a node is full.
-func (p *planner) explain(pod *replica, constraint *Action) *Action {
+func (e *explainer) explain(pod *replica, constraint *Action) *Action {
 	explained, c := *constraint, constraint.cut
 	if c == nil {
 		return &explained
 	}
-	explained.Reason = fmt.Sprintf("%s of %s instead of %s: %s", p.describeAmounts(c.resource), c.resource, c.resource.Describe(c.wanted), c.cause)
+	explained.Reason = fmt.Sprintf("%s of %s instead of %s: %s", e.describeAmounts(c.resource), c.resource, c.resource.Describe(c.wanted), c.cause)
 	if constraint.fullNode != pod.Spec.NodeName || constraint.fullNode == "" {
 		return &explained
 	}
-	parts := []string{explained.Reason, p.describeHolders(pod, c.resource), p.describeMove(pod, c.resource), p.describeRemedy(pod, c.resource)}
+	parts := []string{explained.Reason, e.describeHolders(pod, c.resource), e.describeMove(pod, c.resource), e.describeRemedy(pod, c.resource)}
 	explained.Reason = strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 	return &explained
 }
 
 // describeAmounts says how much of a resource the pods have once they have got what is allowed, temporary CPU included.
-func (p *planner) describeAmounts(r pods.Resource) string {
+func (e *explainer) describeAmounts(r pods.Resource) string {
 	var amounts []pods.Amount
-	for _, pod := range p.pods {
+	for _, pod := range e.pods {
 		amount := pod.Wanted[r]
 		if r == pods.CPU && pod.HasExtraCPU {
 			amount = amount.AtLeast(pod.ReportedSize()[pods.CPU])
@@ -108,12 +100,12 @@ func (p *planner) describeAmounts(r pods.Resource) string {
 
 // describeHolders says who holds the room on a pod's node. The text reaches everybody who may read the service, so it names only pods
 // of its namespace. The agent's own warning names the others, as only tokens for all tenants see that.
-func (p *planner) describeHolders(pod *replica, r pods.Resource) string {
-	if !p.constraints().SeesAllPods {
+func (e *explainer) describeHolders(pod *replica, r pods.Resource) string {
+	if !e.requireConstraints().SeesAllPods {
 		return "the agent may not see the pods of other namespaces there"
 	}
 	var named, all []string
-	holders, foreign := p.ledger().OccupantsBeside(pod.Replica, r)
+	holders, foreign := e.ledger().OccupantsBeside(pod.Replica, r)
 	for i, holder := range holders {
 		amount := r.Quantity(holder.Request)
 		if i < maxHolders {
@@ -125,8 +117,8 @@ func (p *planner) describeHolders(pod *replica, r pods.Resource) string {
 	}
 	if foreign > 0 {
 		named = append(named, fmt.Sprintf("pods of other namespaces (%s)", r.Quantity(foreign)))
-		p.holders = fmt.Sprintf("the node %s has no %s left for the pod %s; the largest requests there are those of %s; %s",
-			pod.Spec.NodeName, r, pod.Name, strings.Join(all, ", "), p.describeRemedy(pod, r))
+		e.holders = fmt.Sprintf("the node %s has no %s left for the pod %s; the largest requests there are those of %s; %s",
+			pod.Spec.NodeName, r, pod.Name, strings.Join(all, ", "), e.describeRemedy(pod, r))
 	}
 	if len(named) == 0 {
 		return ""
@@ -135,35 +127,35 @@ func (p *planner) describeHolders(pod *replica, r pods.Resource) string {
 }
 
 // describeMove says whether a pod will leave its full node, and what new pods get.
-func (p *planner) describeMove(pod *replica, r pods.Resource) string {
-	if r == pods.Memory && p.isShort(pod) {
-		return p.describeRescueMove(pod)
+func (e *explainer) describeMove(pod *replica, r pods.Resource) string {
+	if r == pods.Memory && e.isShort(pod) {
+		return e.describeRescueMove(pod)
 	}
-	if p.Recommendation.GetMovesWhenShort() && p.suffersOnItsNode(pod) {
-		if why := p.whyStaysShort(pod); why != "" {
+	if e.Recommendation.GetMovesWhenShort() && e.mover.suffersOnItsNode(pod) {
+		if why := e.mover.whyStaysShort(pod); why != "" {
 			return fmt.Sprintf("the pod %s is not moved, as %s", pod.Name, why)
 		}
 		return fmt.Sprintf("the pod %s moves if it stays short for ten minutes", pod.Name)
 	}
-	if p.note.IsAhead() {
-		return "new pods get " + p.nextSize().String()
+	if e.note.IsAhead() {
+		return "new pods get " + e.nextSize().String()
 	}
 	return ""
 }
 
-func (p *planner) describeRescueMove(pod *replica) string {
+func (e *explainer) describeRescueMove(pod *replica) string {
 	if pod.Granted[pods.Memory].Limit >= pod.allowed[pods.Memory].Capacity() {
 		return "its limit has risen alone, and its request follows when there is room"
 	}
-	why := cmp.Or(p.whyNeverEvicted(pod), p.whyBound(pod))
-	switch failure := p.note.Failure(); {
+	why := cmp.Or(e.evictor.whyNeverEvicted(pod), e.placement.whyBound(pod))
+	switch failure := e.note.Failure(); {
 	case why != "":
 	case failure != nil:
 		why = "its last successor could not start with that size; it tries again when a node has room, or else at " + failure.Until.UTC().Format(time.RFC3339)
-	case !p.lacksNotedMemory(pod):
+	case !e.mover.lacksNotedMemory(pod):
 		why = "a new pod could not have more either"
-	case p.isKilledAgain(pod):
-		why = p.whyNotMoved(pod)
+	case e.mover.isKilledAgain(pod):
+		why = e.mover.whyNotMoved(pod)
 	}
 	if why == "" {
 		return fmt.Sprintf("the pod %s is evicted if it is OOM-killed again, as far as its PodDisruptionBudgets allow", pod.Name)
@@ -172,37 +164,37 @@ func (p *planner) describeRescueMove(pod *replica) string {
 }
 
 // describeRemedy says what a person can do about a full node.
-func (p *planner) describeRemedy(pod *replica, r pods.Resource) string {
+func (e *explainer) describeRemedy(pod *replica, r pods.Resource) string {
 	if pod.IsOnFargate() {
 		return "on Fargate only a new pod gets a larger machine, so delete the pod"
 	}
 	remedy := fmt.Sprintf("to make room, move another pod off the node or lower its %s request", r)
-	successorGetsMore := p.note.IsAhead() && p.note.Size()[r].Exceeds(pod.Granted[r])
-	if successorGetsMore && p.isSafeToDelete(pod) {
+	successorGetsMore := e.note.IsAhead() && e.note.Size()[r].Exceeds(pod.Granted[r])
+	if successorGetsMore && e.isSafeToDelete(pod) {
 		remedy += ", or delete the pod " + pod.Name
 	}
 	return remedy
 }
 
 // isSafeToDelete reports whether a pod would get a successor, and lose no data.
-func (p *planner) isSafeToDelete(pod *replica) bool {
-	if p.set.WaitsForEarlierPod(pod.Replica) {
+func (e *explainer) isSafeToDelete(pod *replica) bool {
+	if e.set.WaitsForEarlierPod(pod.Replica) {
 		return false
 	}
-	return findEphemeralData(pod) == "" && p.ledger().FindExceededQuota(pod.Replica) == ""
+	return findEphemeralData(pod) == "" && e.ledger().FindExceededQuota(pod.Replica) == ""
 }
 
 // notice returns the text of an Event for a change that a full node has cut, unless that has been said already.
-func (p *planner) notice(action *Action) string {
+func (e *explainer) notice(action *Action) string {
 	if !action.isRefusal() || action.fullNode == "" {
 		return ""
 	}
-	if !p.Agent.watches() {
+	if !e.Agent.watches() {
 		return "" // It has no history, and would repeat the Event with each attempt.
 	}
-	if action.Reason == p.history.notice || p.since(p.history.noticed) < noticeInterval {
+	if action.Reason == e.history.notice || e.since(e.history.noticed) < noticeInterval {
 		return ""
 	}
-	p.history.notice, p.history.noticed = action.Reason, p.now
+	e.history.notice, e.history.noticed = action.Reason, e.now
 	return action.Reason
 }

@@ -15,18 +15,19 @@ const (
 	nudgeInterval = 5 * time.Minute
 )
 
-// staleCgroup reports whether the agent has raised the container's memory limit in a pod, and that is not known to be in force.
-func (p *planner) staleCgroup(pod *replica) (pods.Cgroup, bool) {
-	cgroup, ok := p.Cgroups[pod.UID]
-	if !ok || !pod.IsOwnResize() {
-		return cgroup, false
-	}
-	return cgroup, pod.Size[pods.Memory].Limit > cgroup.Limits[p.Container]
+// repairer helps a pod that is still killed with less memory than it was given.
+type repairer struct {
+	*facts
+
+	placement *placement
+	fitter    *fitter
+	evictor   *evictor
+	explainer *explainer
 }
 
 // needsRepair reports whether a pod's memory limit may not be in force, and the container runs or dies for lack of memory.
-func (p *planner) needsRepair(pod *replica) bool {
-	if _, isStale := p.staleCgroup(pod); !isStale {
+func (r *repairer) needsRepair(pod *replica) bool {
+	if _, isStale := r.staleCgroup(pod); !isStale {
 		return false
 	}
 	if !pod.IsRunning() {
@@ -36,29 +37,29 @@ func (p *planner) needsRepair(pod *replica) bool {
 	return !pod.IsResizing() && !wouldRestart
 }
 
-func (p *planner) repairCgroup() *Action { return p.firstAction(p.repair) }
+func (r *repairer) repairCgroup() *Action { return r.firstAction(r.repair) }
 
 // repair takes the next step to bring a memory limit into force. In order of preference, it nudges the container while it runs,
 // nudges a running container beside it, replaces the pod, or nudges the container as it starts.
-func (p *planner) repair(pod *replica) *Action {
-	cgroup, _ := p.staleCgroup(pod)
-	if !p.needsRepair(pod) {
+func (r *repairer) repair(pod *replica) *Action {
+	cgroup, _ := r.staleCgroup(pod)
+	if !r.needsRepair(pod) {
 		return nil
 	}
 	isUnderWay := pod.IsResizing() && pod.Obstacle() == nil
 	if cgroup.Version != pod.ResourceVersion || isUnderWay {
 		return nil // The next event of the pod tells more.
 	}
-	isDue := cgroup.Nudges < nudgeBurst || p.since(cgroup.Nudged) > nudgeInterval
+	isDue := cgroup.Nudges < nudgeBurst || r.since(cgroup.Nudged) > nudgeInterval
 	mayNudge := !pod.IsResizing() && isDue
 	if running := pod.ContainerStatus.State.Running; running != nil {
 		// Earlier runs may have used up the nudges by dying at once. One that lasts is the chance that they did not give.
-		isNewChance := p.since(running.StartedAt.Time) >= PollInterval && cgroup.Nudged.Before(running.StartedAt.Time)
-		hasSurvived := min(p.since(running.StartedAt.Time), p.since(cgroup.Nudged)) > BlockedInterval
+		isNewChance := r.since(running.StartedAt.Time) >= PollInterval && cgroup.Nudged.Before(running.StartedAt.Time)
+		hasSurvived := min(r.since(running.StartedAt.Time), r.since(cgroup.Nudged)) > BlockedInterval
 		if mayNudge || isNewChance || hasSurvived {
-			return p.nudge(pod, pod.Container)
+			return r.nudge(pod, pod.Container)
 		}
-		p.revisitAfter(PollInterval)
+		r.revisitAfter(PollInterval)
 		return nil
 	}
 	if pods.CountRestarts(pod.Pod) <= cgroup.Restarts {
@@ -67,34 +68,34 @@ func (p *planner) repair(pod *replica) *Action {
 	for _, other := range kube.LongRunning(&pod.Spec) {
 		canBeNudged := kube.StatusOf(pod.Pod, other.Name).State.Running != nil && !pods.RestartsFor(other, pods.Memory)
 		if mayNudge && canBeNudged {
-			return p.nudge(pod, other, pod.Container) // The second ends its backoff.
+			return r.nudge(pod, other, pod.Container) // The second ends its backoff.
 		}
 	}
-	why := p.whyNotReplaced(pod)
+	why := r.whyNotReplaced(pod)
 	if why == "" {
 		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", which was down, as its resize did not take",
-			p.evictionOf(pod), p.setNote(p.note.RecordMove("")))
+			r.evictor.evictionOf(pod), r.setNote(r.note.RecordMove("")))
 	}
-	p.history.obstacle = "it is not replaced: " + why
+	r.history.obstacle = "it is not replaced: " + why
 	if !mayNudge {
 		return nil
 	}
 	// Nudges come in pairs: the first starts the container, and the second is waiting when the kubelet next looks at it. The kubelet
 	// looks once a second, so it is important that the agent adds jitter to the delay between pairs.
-	if pause := 2*PollInterval - p.since(cgroup.Nudged); cgroup.Nudges%2 == 0 && pause > 0 {
-		p.revisitAfter(pause)
+	if pause := 2*PollInterval - r.since(cgroup.Nudged); cgroup.Nudges%2 == 0 && pause > 0 {
+		r.revisitAfter(pause)
 		return nil
 	}
-	return p.nudge(pod, pod.Container)
+	return r.nudge(pod, pod.Container)
 }
 
 // nudge changes the memory of some containers by a page: upwards, or downwards if a quota or a LimitRange allows no more.
-func (p *planner) nudge(pod *replica, containers ...*corev1.Container) *Action {
+func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action {
 	action := write(Nudged, PollInterval, "resized the pod "+pod.Name+" again to bring its memory limit into force")
 	for _, container := range containers {
 		same := ResizePod{pod.Pod, container.Name, container.Resources}
 		resize := same.nudgedBy(kube.Nudge)
-		if p.Rejections[resize.ID()] != nil || p.fillsNode(pod) {
+		if r.Rejections[resize.ID()] != nil || r.fillsNode(pod) {
 			resize = same.nudgedBy(kube.NudgeDown)
 		}
 		action.Writes = append(action.Writes, resize)
@@ -114,54 +115,79 @@ func (w ResizePod) nudgedBy(nudge func(int64) int64) ResizePod {
 }
 
 // fillsNode reports whether the kubelet would defer even a nudge of a pod.
-func (p *planner) fillsNode(pod *replica) bool {
+func (r *repairer) fillsNode(pod *replica) bool {
 	more := pod.Size[pods.Memory].Plus(pods.Amount{Request: kube.NudgeBytes})
-	return p.checkNotRefused(pod, pods.Memory, more) != nil || p.account().HasLessThan(pod.Replica, pods.Memory, p.unit(pods.Memory))
+	return r.fitter.checkNotRefused(pod, pods.Memory, more) != nil || r.account().HasLessThan(pod.Replica, pods.Memory, r.unit(pods.Memory))
 }
 
 // whyNotReplaced says what forbids evicting a pod that is down, or nothing if its successor will start with the new size.
-func (p *planner) whyNotReplaced(pod *replica) string {
+func (r *repairer) whyNotReplaced(pod *replica) string {
 	switch {
 	case pod.Obstacle() != nil && pod.Obstacle().Reason == corev1.PodReasonDeferred:
 		return "its resize only waits for room on its node"
-	case p.whyNeverEvicted(pod) != "":
-		return p.whyNeverEvicted(pod)
-	case p.Main == "" || kube.StatusOf(pod.Pod, p.Main).State.Running != nil:
+	case r.evictor.whyNeverEvicted(pod) != "":
+		return r.evictor.whyNeverEvicted(pod)
+	case r.Main == "" || kube.StatusOf(pod.Pod, r.Main).State.Running != nil:
 		return "its main container is not down"
-	case p.nextSize()[pods.Memory].Capacity() < pod.Size[pods.Memory].Capacity():
+	case r.nextSize()[pods.Memory].Capacity() < pod.Size[pods.Memory].Capacity():
 		return "a new pod would not get its size"
-	case p.isLargerThanItsRoom(pod):
+	case r.isLargerThanItsRoom(pod):
 		return "its successor would request more than its node has room for, and no other node is known to have that"
-	case p.note.Moves().HaveReplacedAll(p.Workload.Replicas, p.note.Changed()):
+	case r.note.Moves().HaveReplacedAll(r.Workload.Replicas, r.note.Changed()):
 		return "replacing its predecessor did not help"
 	default:
-		return p.whyNotEvictedNow(pod)
+		return r.evictor.whyNotEvictedNow(pod)
 	}
 }
 
 // isLargerThanItsRoom reports whether the successor of a pod might find no node, although the pod has all that it needs where it is.
-func (p *planner) isLargerThanItsRoom(pod *replica) bool {
-	noted := p.note.Size()
-	if !p.note.IsAhead() || !pod.Size.IsBelow(noted) {
+func (r *repairer) isLargerThanItsRoom(pod *replica) bool {
+	noted := r.note.Size()
+	if !r.note.IsAhead() || !pod.Size.IsBelow(noted) {
 		return false
 	}
-	return !p.hasRoomElsewhere(pod, noted)
+	return !r.placement.hasRoomElsewhere(pod, noted)
 }
 
 // awaitCgroups waits until the memory limits of all pods are in force.
-func (p *planner) awaitCgroups() *Action {
-	for _, pod := range p.pods {
-		cgroup, isStale := p.staleCgroup(pod)
+func (r *repairer) awaitCgroups() *Action {
+	for _, pod := range r.pods {
+		cgroup, isStale := r.staleCgroup(pod)
 		if !isStale {
 			continue
 		}
-		action := wait(p.pollSince(cgroup.Since), "the pod %s was resized while it was down, and the new memory limit is not in force yet", pod.Name)
+		action := wait(r.pollSince(cgroup.Since), "the pod %s was resized while it was down, and the new memory limit is not in force yet", pod.Name)
 		// A container that dies at once with a part of its target may never prove that limit. What it needs then is the rest.
 		if pod.constraint != nil {
-			action.Reason += "; " + p.explain(pod, pod.constraint).Reason
+			action.Reason += "; " + r.explainer.explain(pod, pod.constraint).Reason
 			action.Delay = min(action.Delay, DownInterval)
 		}
 		return action
 	}
 	return nil
+}
+
+// replaceKilledInit evicts a pod that does not start because a follower is OOM-killed, once its successor would give that more. The pod
+// has never served, so it has nothing to lose.
+func (r *repairer) replaceKilledInit() *Action {
+	if !r.note.IsStored() || IsHeld(r.Recommendation) || !r.isSized(pods.Memory) {
+		return nil
+	}
+	if r.note.IsAhead() && !r.allows(rolling) {
+		return nil // Its successor would not fit where it is, so that would be a move.
+	}
+	return r.firstAction(func(pod *replica) *Action {
+		eviction := r.evictor.evictionOf(pod)
+		if eviction.NeedsWebhook && r.Agent.Webhook != WebhookRegistered {
+			return nil
+		}
+		if pod.CreationTimestamp.After(r.note.Changed()) {
+			return nil // It has not got the noted size, so its successor would not either.
+		}
+		init := r.findKilledFollower(pod)
+		if init == nil || pods.SizeOf(init.Resources)[pods.Memory].Limit >= r.nextSize()[pods.Memory].Limit {
+			return nil
+		}
+		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", whose init container "+init.Name+" was OOM-killed", eviction)
+	})
 }

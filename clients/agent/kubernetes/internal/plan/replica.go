@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
@@ -51,4 +53,35 @@ func (r *replica) raisedTo(resource pods.Resource, least pods.Amount) pods.Amoun
 func (r *replica) wasReadyBeforeResize() bool {
 	ready := kube.Condition(r.Pod, corev1.PodReady)
 	return ready != nil && ready.LastTransitionTime.Time.Before(r.OwnResize)
+}
+
+// deferral returns the constraint of a pod whose resize waits for room, or nil.
+func deferral(pod *replica) *Action {
+	if !pod.IsDeferred() {
+		return nil
+	}
+	for _, r := range pods.Resources {
+		if pod.Size[r].Request > pod.Granted[r].Request {
+			return cutTo(lackRoom(pod, "%s", pod.describeDeferral()), r, pod.Granted[r], pod.Wanted[r])
+		}
+	}
+	return nil
+}
+
+// describeDeferral leaves out the kubelet's numbers. They change with each pod on the node, and each new text is another report.
+func (r *replica) describeDeferral() string {
+	return "the node " + r.Spec.NodeName + " has no room, as the kubelet says"
+}
+
+// findMounted returns the name of a volume that a container of the pod mounts in a way that meets a condition, or "".
+func (r *replica) findMounted(meets func(*corev1.Volume, *corev1.VolumeMount) bool) string {
+	for _, container := range slices.Concat(r.Spec.InitContainers, r.Spec.Containers) {
+		for _, mount := range container.VolumeMounts {
+			i := slices.IndexFunc(r.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == mount.Name })
+			if i >= 0 && meets(&r.Spec.Volumes[i], &mount) {
+				return mount.Name
+			}
+		}
+	}
+	return ""
 }

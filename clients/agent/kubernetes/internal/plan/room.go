@@ -2,7 +2,6 @@ package plan
 
 import (
 	"cmp"
-	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -10,67 +9,45 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
-// This file asks the package room whether a size fits, and turns the answers into constraints.
+// budgets asks the package room whether a size fits, and turns the answers into constraints.
+type budgets struct {
+	*facts
 
-// ledger returns what is free on nodes and under quotas. Like constraints, it has Next called again if the snapshot is from the caches.
-func (p *planner) ledger() *room.Ledger {
-	known := p.constraints()
-	if p.cachedLedger == nil {
-		p.cachedLedger = room.NewLedger(room.Inventory{Nodes: known.Nodes, Quotas: known.Quotas, Neighbours: known.Neighbours, SeesAllPods: known.SeesAllPods}, p.set)
-	}
-	return p.cachedLedger
-}
-
-// account returns the part of the ledger that the service can draw on.
-func (p *planner) account() *room.Account {
-	if p.cachedAccount == nil {
-		p.cachedAccount = p.ledger().Account(p.model().Replica, p.rank(), p.Shares)
-	}
-	return p.cachedAccount
-}
-
-// refuseForBudget returns the constraint that a node or a quota is full, or nil if the budget is nil.
-func refuseForBudget(b *room.Budget) *Action {
-	if b == nil {
-		return nil
-	}
-	action := constrain(b.Name, "the %s has %s, which is not enough for all of its pods", b.Name, b.Capacity())
-	action.budget, action.lacksRoom, action.fullNode = b, true, b.Node()
-	return action
+	placement *placement
 }
 
 // checkRoom stops a raise of a pod in place that would take what another replica needs.
 //
 // A pod that is short of memory shares what is free with others that are, after the missing replicas that can start. Any other pod
 // gets only what all pods can have.
-func (p *planner) checkRoom(pod *replica, raise room.Raise) *Action {
+func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 	resize := room.Resize{
-		Raise: raise, Pod: pod.Replica, Successor: p.successor(pod).Replica,
-		Missing: room.Absent{Count: p.set.CountMissing(), Size: p.nextSize()}, Pending: p.returningPods(pod),
+		Raise: raise, Pod: pod.Replica, Successor: b.successor(pod).Replica,
+		Missing: room.Absent{Count: b.set.CountMissing(), Size: b.nextSize()}, Pending: b.returningPods(pod),
 	}
-	if raise.Resource == pods.Memory && p.isShort(pod) {
+	if raise.Resource == pods.Memory && b.isShort(pod) {
 		resize.SharesWith = func(other *pods.Replica) bool {
-			isOnFullNode := other.Spec.NodeName != pod.Spec.NodeName && p.account().HasLessThan(other, pods.Memory, p.unit(pods.Memory))
-			return isShort(other, p.now) && !isOnFullNode // That one could not use its share of a quota.
+			isOnFullNode := other.Spec.NodeName != pod.Spec.NodeName && b.account().HasLessThan(other, pods.Memory, b.unit(pods.Memory))
+			return isShort(other, b.now) && !isOnFullNode // That one could not use its share of a quota.
 		}
-	} else if obstacle := p.checkRoomForAll(p.set.Replicas, raise); obstacle != nil {
+	} else if obstacle := b.checkRoomForAll(b.set.Replicas, raise); obstacle != nil {
 		return obstacle
 	}
-	return refuseForBudget(p.account().FindFullBudget(resize))
+	return refuseForBudget(b.account().FindFullBudget(resize))
 }
 
 // returningPods returns the replicas for which a pod leaves room on its node. A full size keeps them from that node, and they come back
 // with the size from before if no other takes them.
-func (p *planner) returningPods(beside *replica) room.Absent {
-	fallbacks := p.note.Fallbacks()
+func (b *budgets) returningPods(beside *replica) room.Absent {
+	fallbacks := b.note.Fallbacks()
 	if len(fallbacks) == 0 {
 		return room.Absent{}
 	}
-	if p.note.Moves().CountWithin(maxNodeStart) > 0 && !beside.IsReady() {
+	if b.note.Moves().CountWithin(maxNodeStart) > 0 && !beside.IsReady() {
 		return room.Absent{} // A replica that the agent has moved for lack of memory would only be killed again, so this one goes first.
 	}
 	returning := room.Absent{Size: fallbacks[0]}
-	for _, pod := range p.pods {
+	for _, pod := range b.pods {
 		if pod.Spec.NodeName == "" && returning.Size.IsBelow(pod.Size) {
 			returning.Count++
 		}
@@ -79,85 +56,73 @@ func (p *planner) returningPods(beside *replica) room.Absent {
 }
 
 // checkRoomForAll stops a raise unless the quotas allow it for some pods and the missing ones, and all replicas have found a node.
-func (p *planner) checkRoomForAll(replicas []*pods.Replica, raise room.Raise) *Action {
+func (b *budgets) checkRoomForAll(replicas []*pods.Replica, raise room.Raise) *Action {
 	if !raise.To.Exceeds(raise.From) {
 		return nil
 	}
-	if pod := p.findPod((*replica).FindsNoRoom); pod != nil {
+	if pod := b.findPod((*replica).FindsNoRoom); pod != nil {
 		return wait(BlockedInterval, "%s", pod.DescribeNoRoom())
 	}
-	return p.checkQuotas(replicas, p.set.CountMissing(), raise)
+	return b.checkQuotas(replicas, b.set.CountMissing(), raise)
 }
 
 // checkQuotas refuses unless some pods and a number of new ones can all have a raise.
-func (p *planner) checkQuotas(replicas []*pods.Replica, newPods int64, raise room.Raise) *Action {
-	return refuseForBudget(p.account().FindFullQuota(raise, replicas, newPods))
+func (b *budgets) checkQuotas(replicas []*pods.Replica, newPods int64, raise room.Raise) *Action {
+	return refuseForBudget(b.account().FindFullQuota(raise, replicas, newPods))
 }
 
 // checkNewPod refuses if the API server would not admit one more pod of a size.
-func (p *planner) checkNewPod(size pods.Size) (obstacle *Action) {
+func (b *budgets) checkNewPod(size pods.Size) (obstacle *Action) {
 	for _, r := range pods.Resources {
-		obstacle = cmp.Or(obstacle, p.checkLimitRanges(p.model(), r, size[r]), p.checkQuotas(nil, 1, room.Raise{Resource: r, To: size[r]}))
+		obstacle = cmp.Or(obstacle, b.checkLimitRanges(b.model(), r, size[r]), b.checkQuotas(nil, 1, room.Raise{Resource: r, To: size[r]}))
 	}
 	return obstacle
 }
 
 // checkNodes stops a raise unless all pods can have it where they run. Without any pod, a node has to be large enough for the whole
 // target: one that is cut to the size of a node would find no room beside that node's other pods.
-func (p *planner) checkNodes(r pods.Resource, has, amount pods.Amount, want pods.Size) *Action {
+func (b *budgets) checkNodes(r pods.Resource, has, amount pods.Amount, want pods.Size) *Action {
 	if amount.Request <= has.Request {
 		return nil
 	}
-	if len(p.set.Nodes()) == 0 {
-		return p.checkLargestNode(want, nil)
+	if len(b.set.Nodes()) == 0 {
+		return b.placement.checkLargestNode(want, nil)
 	}
-	return refuseForBudget(p.account().FindFullNode(r, amount))
+	return refuseForBudget(b.account().FindFullNode(r, amount))
 }
 
 // checkSuccessorNodes stops a raise for which pods are replaced, unless there is another node for them or their own have room for all
 // of it. It is never cut to fill a node: the agent may not know all pods there, and a successor that does not fit is a lost replica.
-func (p *planner) checkSuccessorNodes(r pods.Resource, has, want pods.Size) *Action {
-	if p.checkLargestNode(want, p.set.Nodes()) == nil {
+func (b *budgets) checkSuccessorNodes(r pods.Resource, has, want pods.Size) *Action {
+	if b.placement.checkLargestNode(want, b.set.Nodes()) == nil {
 		return nil
 	}
-	return p.checkNodes(r, has[r], want[r], want)
+	return b.checkNodes(r, has[r], want[r], want)
 }
 
-// checkLargestNode refuses unless there is a node that is large enough for a pod with a size, or an autoscaler can add one. Some nodes
-// may be left out, such as those that the pods have to leave.
-func (p *planner) checkLargestNode(size pods.Size, leftOut map[string]bool) *Action {
-	pod := p.model()
-	needs := pod.TotalSize(size)
-	if p.constraints().Nodes == nil || !p.Agent.LargestNode.IsBelow(needs) {
-		return nil
+func (b *budgets) checkLimitRanges(pod *replica, r pods.Resource, amount pods.Amount) *Action {
+	for _, limitRange := range b.requireConstraints().LimitRanges {
+		for _, item := range limitRange.Spec.Limits {
+			gets := pods.Amount{Request: cmp.Or(amount.Request, r.In(item.DefaultRequest)), Limit: cmp.Or(amount.Limit, r.In(item.Default))}
+			if item.Type == corev1.LimitTypePod {
+				gets = pod.Total(r, amount)
+			}
+			var violation string
+			exceedsLimit := gets.Limit > 0 && gets.Request > gets.Limit
+			switch least, most, ratio := r.In(item.Min), r.In(item.Max), item.MaxLimitRequestRatio[r.Name()]; {
+			case gets.Request < least:
+				violation = "has a minimum of " + r.Quantity(least).String()
+			case most > 0 && max(gets.Request, gets.Limit) > most:
+				violation = "has a maximum of " + r.Quantity(most).String()
+			case item.Type == corev1.LimitTypeContainer && exceedsLimit:
+				violation = "has a default limit of " + r.Quantity(gets.Limit).String()
+			case !ratio.IsZero() && float64(gets.Limit) > float64(gets.Request)*ratio.AsApproximateFloat64():
+				violation = "allows a limit of at most " + ratio.String() + " times the request"
+			default:
+				continue
+			}
+			return constrain("LimitRange "+limitRange.Name, "the LimitRange %s %s for each %s", limitRange.Name, violation, item.Type)
+		}
 	}
-	if pod.IsOnFargate() {
-		return nil // Each pod gets a node of its size.
-	}
-	name, has := p.ledger().FindLargestNode(pod.Replica, needs, leftOut)
-	if !has.IsBelow(needs) {
-		return nil
-	}
-	description := "there is no node for it"
-	if name != "" {
-		description = fmt.Sprintf("no suitable node has that much: the largest, %s, has %s", name, has)
-	}
-	return constrain("largest node", "a pod would need %s, but %s; if an autoscaler adds larger nodes, pass --largest-node", needs, description)
-}
-
-// findNodeWithRoom returns a node that meets a condition, reaches the volumes of a pod and would take its successor with a size, or nil.
-func (p *planner) findNodeWithRoom(pod *replica, size pods.Size, meets func(*corev1.Node) bool) *corev1.Node {
-	p.needsAllPods = p.needsAllPods || !p.constraints().HasAllNodes
-	return p.ledger().FindNodeWithRoom(pod.Replica, p.successor(pod).TotalSize(size), func(node *corev1.Node) bool {
-		return meets(node) && p.reachesVolumes(pod, node)
-	})
-}
-
-// hasRoomElsewhere reports whether another node is known to have room for a successor of a pod with a size.
-func (p *planner) hasRoomElsewhere(pod *replica, size pods.Size) bool {
-	if pod.IsOnFargate() {
-		return true
-	}
-	isOther := func(node *corev1.Node) bool { return node.Name != pod.Spec.NodeName }
-	return p.constraints().SeesAllPods && p.findNodeWithRoom(pod, size, isOther) != nil
+	return nil
 }

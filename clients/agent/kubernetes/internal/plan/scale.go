@@ -14,10 +14,18 @@ import (
 // replicasAnnotation on a workload says how the agent last changed its number of replicas.
 const replicasAnnotation = "tidemark.dev/replicas"
 
+// scaler changes the number of replicas.
+type scaler struct {
+	*facts
+
+	guard     *guard
+	explainer *explainer
+}
+
 // chooseReplicas decides how many replicas the workload gets: as many of the target as the quotas admit, and no fewer at the cost
 // of volumes. If the recommendation does not change them, they stay.
-func (p *planner) chooseReplicas() {
-	r, w := p.Recommendation, p.Workload
+func (s *scaler) chooseReplicas() {
+	r, w := s.Recommendation, s.Workload
 	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
 	target := r.GetTarget().GetReplicas()
 	switch {
@@ -28,14 +36,14 @@ func (p *planner) chooseReplicas() {
 	case w.Kind == pods.DaemonSet, w.IsAsleep():
 		return
 	}
-	p.replicas = target
-	if len(p.constraints().Horizontal) > 0 { // It is scale that says why the agent leaves them alone.
+	s.replicas = target
+	if len(s.requireConstraints().Horizontal) > 0 { // It is scale that says why the agent leaves them alone.
 		return
 	}
-	if obstacle := p.checkTakeReplicas(); obstacle != nil && target != w.Replicas {
-		p.replicas, p.remainder = w.Replicas, obstacle
+	if obstacle := s.checkTakeReplicas(); obstacle != nil && target != w.Replicas {
+		s.replicas, s.remainder = w.Replicas, obstacle
 		if target > w.Replicas {
-			p.keepOnlyRaises() // Smaller pods count on more replicas.
+			s.keepOnlyRaises() // Smaller pods count on more replicas.
 		}
 		return
 	}
@@ -49,82 +57,82 @@ func (p *planner) chooseReplicas() {
 	keepsVolumes := deletesVolumes && !isAllowed
 	switch {
 	case target < w.Replicas && keepsVolumes:
-		p.replicas, p.remainder = w.Replicas, constrain("volumes", "%s", kube.DescribeKeptVolumes(w.Replicas, target))
+		s.replicas, s.remainder = w.Replicas, constrain("volumes", "%s", kube.DescribeKeptVolumes(w.Replicas, target))
 	case target < min(least, w.Replicas):
-		p.replicas = min(least, w.Replicas)
-		p.remainder = constrain(w.Resource().String(), "it keeps %d replicas instead of %d, so that one can take over", p.replicas, target)
+		s.replicas = min(least, w.Replicas)
+		s.remainder = constrain(w.Resource().String(), "it keeps %d replicas instead of %d, so that one can take over", s.replicas, target)
 	case target > w.Replicas:
-		p.fitReplicas(target)
+		s.fitReplicas(target)
 	}
 }
 
 // checkTakeReplicas refuses if a deployer has applied the number of replicas. Where handing that over would not help, it is scale
 // that says why.
-func (p *planner) checkTakeReplicas() *Action {
-	w := p.Workload
-	if w.Operated == nil && p.checkController() == nil {
-		return p.checkTake(w.ReplicaCount())
+func (s *scaler) checkTakeReplicas() *Action {
+	w := s.Workload
+	if w.Operated == nil && s.guard.checkController() == nil {
+		return s.guard.checkTake(w.ReplicaCount())
 	}
 	if resource := w.Resource(); resource != nil {
 		if field, fixed := resource.Replicas(w.Operated.WorkloadObject); fixed == "" {
-			return p.checkTake(pods.ReplicaCountIn(field))
+			return s.guard.checkTake(pods.ReplicaCountIn(field))
 		}
 	}
 	return nil
 }
 
 // fitReplicas adds only replicas that the quotas admit. Smaller pods count on all of them, so without those nothing is lowered.
-func (p *planner) fitReplicas(target int32) {
-	size := p.nextSize().GrownTo(p.model().Size.Resized(p.target))
-	fitting, quota := p.account().FitReplicas(target, size)
+func (s *scaler) fitReplicas(target int32) {
+	size := s.nextSize().GrownTo(s.model().Size.Resized(s.target))
+	fitting, quota := s.account().FitReplicas(target, size)
 	if quota == nil {
 		return
 	}
-	p.replicas, p.remainder = fitting, refuseForBudget(quota)
-	p.remainder.Reason = fmt.Sprintf("it gets %d replicas instead of %d: %s", fitting, target, p.remainder.Reason)
-	p.keepOnlyRaises()
+	s.replicas, s.remainder = fitting, refuseForBudget(quota)
+	s.remainder.Reason = fmt.Sprintf("it gets %d replicas instead of %d: %s", fitting, target, s.remainder.Reason)
+	s.keepOnlyRaises()
 }
 
 // addReplicasFirst scales out before the pods change, if those get smaller or a single one may have to restart.
-func (p *planner) addReplicasFirst() *Action {
-	isAlone := p.Workload.Replicas == 1 && p.Recommendation.GetDisruption() == rolling
-	countsOnThem := isAlone || p.findPod(func(pod *replica) bool { return pod.Size.IsAbove(pod.Wanted) }) != nil
-	if p.replicas > p.Workload.Replicas && countsOnThem {
-		return p.scale()
+func (s *scaler) addReplicasFirst() *Action {
+	isAlone := s.Workload.Replicas == 1 && s.Recommendation.GetDisruption() == rolling
+	countsOnThem := isAlone || s.findPod(func(pod *replica) bool { return pod.Size.IsAbove(pod.Wanted) }) != nil
+	if s.replicas > s.Workload.Replicas && countsOnThem {
+		return s.scale()
 	}
 	return nil
 }
 
 // scale changes the number of replicas.
-func (p *planner) scale() *Action {
-	w, replicas := p.Workload, p.replicas
+func (s *scaler) scale() *Action {
+	w, replicas := s.Workload, s.replicas
 	if replicas == w.Replicas {
 		return nil
 	}
-	autoscalers := p.constraints().Horizontal
+	autoscalers := s.requireConstraints().Horizontal
 	independent := slices.IndexFunc(autoscalers, func(a kube.Autoscaler) bool { return !a.Follows })
-	change, evaluated := fmt.Sprintf("from %d to %d", w.Replicas, replicas), p.Recommendation.GetCurrent().GetReplicas()
-	isCut := p.explainRemainder() != nil && p.findPod(func(pod *replica) bool { return pod.Size.IsBelow(p.target) }) != nil
+	change, evaluated := fmt.Sprintf("from %d to %d", w.Replicas, replicas), s.Recommendation.GetCurrent().GetReplicas()
+	isCut := s.explainer.explainRemainder() != nil && s.findPod(func(pod *replica) bool { return pod.Size.IsBelow(s.target) }) != nil
 	switch {
-	case p.checkQuiet() != nil:
-		return p.checkQuiet()
-	case p.constraints().Err != nil: // An autoscaler may control the replicas.
-		return wait(PollInterval, "its replicas stay while its constraints are unknown: %v", p.constraints().Err)
+	case s.guard.checkQuiet() != nil:
+		return s.guard.checkQuiet()
+	case s.requireConstraints().Err != nil: // An autoscaler may control the replicas.
+		return wait(PollInterval, "its replicas stay while its constraints are unknown: %v", s.requireConstraints().Err)
 	case len(autoscalers) > 0 && independent < 0:
 		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", autoscalers[0].Name)
 	case replicas < w.Replicas && evaluated != w.Replicas:
 		return wait(BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.Replicas, evaluated)
 	case replicas < w.Replicas && isCut:
-		return p.explainRemainder() // Fewer replicas count on being larger.
-	case w.Operated == nil && p.checkController() != nil:
-		return p.checkController()
+		return s.explainer.explainRemainder() // Fewer replicas count on being larger.
+	case w.Operated == nil && s.guard.checkController() != nil:
+		return s.guard.checkController()
 	case independent >= 0:
 		return refuse("the HorizontalPodAutoscaler %s controls its replicas, which the recommendation changes %s: leave replicas out of its policy",
 			autoscalers[independent].Name, change)
 	case w.Operated != nil:
-		return p.scaleWithOperator(replicas, change)
+		return s.scaleWithOperator(replicas, change)
 	}
-	action := write(Scaled, PollInterval, "scaled "+change+" replicas", SetReplicas{replicas, pods.RecordChange(replicasAnnotation, change, p.now)})
+	action := write(Scaled, PollInterval, "scaled "+change+" replicas", SetReplicas{replicas, pods.RecordChange(replicasAnnotation, change, s.now)})
 	if w.Annotations[replicasAnnotation] == change {
 		return cmp.Or(checkNotUndone(w, "replicas", replicasAnnotation), action)
 	}
@@ -132,8 +140,8 @@ func (p *planner) scale() *Action {
 }
 
 // scaleWithOperator changes the number of replicas in the custom resource.
-func (p *planner) scaleWithOperator(replicas int32, change string) *Action {
-	o := p.Workload.Operated
+func (s *scaler) scaleWithOperator(replicas int32, change string) *Action {
+	o := s.Workload.Operated
 	if o.Err != nil {
 		return unreadable(o.Err)
 	}
@@ -145,11 +153,11 @@ func (p *planner) scaleWithOperator(replicas int32, change string) *Action {
 	switch {
 	case err != nil:
 		return refuse("%v", err)
-	case count != p.Workload.Replicas:
-		return wait(PollInterval, "%s is %d, and the operator has made %d so far", field, count, p.Workload.Replicas)
+	case count != s.Workload.Replicas:
+		return wait(PollInterval, "%s is %d, and the operator has made %d so far", field, count, s.Workload.Replicas)
 	}
-	obstacle := p.checkResourceOwner(field)
-	for _, w := range p.constraints().Siblings { // Their recommendations may differ.
+	obstacle := s.guard.checkResourceOwner(field)
+	for _, w := range s.requireConstraints().Siblings { // Their recommendations may differ.
 		if other, _ := w.Operated.Replicas(w.Operated.WorkloadObject); other != nil && slices.Equal(other.Path, field.Path) {
 			obstacle = cmp.Or(obstacle, refuse("%s also sets the replicas of the %s: leave replicas out of its policy", field, w))
 		}
@@ -157,14 +165,14 @@ func (p *planner) scaleWithOperator(replicas int32, change string) *Action {
 	if last := note.ReadFieldChange(o, field); last != nil && last.Replicas == change {
 		obstacle = cmp.Or(obstacle, checkFieldNotUndone(o, field, last))
 	}
-	patch := p.patchField(field, field.SetCount(replicas), note.FieldChange{Replicas: change})
+	patch := patchField(s.now, field, field.SetCount(replicas), note.FieldChange{Replicas: change})
 	return cmp.Or(obstacle, write(Scaled, PollInterval, fmt.Sprintf("changed %s %s", field, change), patch))
 }
 
 // awaitPods waits until the workload has as many pods as replicas.
-func (p *planner) awaitPods() *Action {
-	if len(p.pods) == int(p.Workload.Replicas) || p.Agent.DryRun {
+func (s *scaler) awaitPods() *Action {
+	if len(s.pods) == int(s.Workload.Replicas) || s.Agent.DryRun {
 		return nil
 	}
-	return wait(PollInterval, "it has %d pods, and should have %d", len(p.pods), p.Workload.Replicas)
+	return wait(PollInterval, "it has %d pods, and should have %d", len(s.pods), s.Workload.Replicas)
 }

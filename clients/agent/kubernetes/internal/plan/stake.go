@@ -7,30 +7,31 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
-	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// claimant says what the service has borrowed and what it lacks, for room.Share.
+type claimant struct{ *facts }
+
 // stake returns the service's loans and claims.
-func (p *planner) stake() room.Stake {
-	stake := room.Stake{Service: p.Recommendation.GetService(), Namespace: p.Workload.Namespace}
-	if p.set.LacksPod() && !p.Workload.IsAsleep() && mayLackRoom(p.Workload) {
-		next := p.model()
-		stake.AddMissingPods(p.Workload, next.Replica, room.Absent{Count: max(1, p.set.CountMissing()), Size: next.Size.Overlaid(p.nextSize())})
+func (c *claimant) stake() room.Stake {
+	stake := room.Stake{Service: c.Recommendation.GetService(), Namespace: c.Workload.Namespace}
+	if c.set.LacksPod() && !c.Workload.IsAsleep() && mayLackRoom(c.Workload) {
+		next := c.model()
+		stake.AddMissingPods(c.Workload, next.Replica, room.Absent{Count: max(1, c.set.CountMissing()), Size: next.Size.Overlaid(c.nextSize())})
 	}
-	stake.FixedCPUNodes = p.note.FixedCPUNodes()
-	if IsHeld(p.Recommendation) || IsStopped(p.Agent.Pause) {
+	stake.FixedCPUNodes = c.note.FixedCPUNodes()
+	if IsHeld(c.Recommendation) || IsStopped(c.Agent.Pause) {
 		return stake // It will neither give nor take, so others must not count on that.
 	}
-	for _, pod := range p.pods {
+	for _, pod := range c.pods {
 		if pod.Spec.NodeName == "" {
 			continue // Share finds it among the neighbours.
 		}
-		if wants, ok := p.loanOf(pod); ok {
-			stake.AddLoan(pod.Replica, wants, p.note.ExtraCPUFailure())
+		if wants, ok := c.loanOf(pod); ok {
+			stake.AddLoan(pod.Replica, wants, c.note.ExtraCPUFailure())
 		}
-		if needs, ok := p.claimOf(pod); ok {
-			stake.AddRaise(p.Workload, pod.Replica, needs, p.rankOf(pod))
+		if needs, ok := c.claimOf(pod); ok {
+			stake.AddRaise(c.Workload, pod.Replica, needs, c.rankOf(pod))
 		}
 	}
 	return stake
@@ -42,7 +43,7 @@ func mayLackRoom(w *pods.Workload) bool {
 }
 
 // loanOf returns the CPU that a pod has or would like to have, and whether a part of that is only lent.
-func (p *planner) loanOf(pod *replica) (wants pods.Amount, ok bool) {
+func (c *claimant) loanOf(pod *replica) (wants pods.Amount, ok bool) {
 	if pods.RestartsFor(pod.Container, pods.CPU) {
 		return pods.Amount{}, false // Reclaiming the CPU would restart the container.
 	}
@@ -50,26 +51,26 @@ func (p *planner) loanOf(pod *replica) (wants pods.Amount, ok bool) {
 		return pods.Amount{}, false // Others must not count on CPU that the kubelet does not take back.
 	}
 	wants = pod.CPU
-	if p.history.lacksTemporaryCPU && p.temporary.isWanted {
-		wants = wants.AtLeast(wants.MovedTo(p.temporary.target))
+	if c.history.lacksTemporaryCPU && c.temporary.isWanted {
+		wants = wants.AtLeast(wants.MovedTo(c.temporary.target))
 	}
 	return wants, wants != pod.LastingCPU()
 }
 
 // rememberClaims records what each pod would get if there were room. Only a step that applies a recommendation knows the other
 // constraints, and no CPU should be reclaimed for a raise that those forbid anyway.
-func (p *planner) rememberClaims() {
-	p.history.allowed = map[types.UID]pods.Size{}
-	for _, pod := range p.pods {
+func (c *claimant) rememberClaims() {
+	c.history.allowed = map[types.UID]pods.Size{}
+	for _, pod := range c.pods {
 		if pod.constraint != nil {
-			p.history.allowed[pod.UID] = pod.allowed
+			c.history.allowed[pod.UID] = pod.allowed
 		}
 	}
 }
 
 // claimOf returns what a pod lacks of its lasting target for want of room.
-func (p *planner) claimOf(pod *replica) (needs pods.Size, ok bool) {
-	allowed, ok := p.history.allowed[pod.UID]
+func (c *claimant) claimOf(pod *replica) (needs pods.Size, ok bool) {
+	allowed, ok := c.history.allowed[pod.UID]
 	if !ok && pod.constraint != nil { // It lags behind its service.
 		allowed, ok = pod.allowed, true
 	}
@@ -77,37 +78,9 @@ func (p *planner) claimOf(pod *replica) (needs pods.Size, ok bool) {
 		return pods.Size{}, false
 	}
 	has := pods.Size{pods.CPU: pod.GrantedCPU(), pods.Memory: pod.Granted[pods.Memory]}
-	target := p.resized(pod.Granted, p.target) // The recommendation may have changed since.
+	target := c.resized(pod.Granted, c.target) // The recommendation may have changed since.
 	for _, r := range pods.Resources {
 		needs[r] = pod.Total(r, allowed[r].AtMost(target[r])).Beyond(pod.Total(r, has[r]))
 	}
 	return needs, needs != pods.Size{}
-}
-
-// rankOf returns the rank of a lasting raise of a pod.
-func (p *planner) rankOf(pod *replica) room.Rank {
-	switch {
-	case p.isShort(pod) && !pod.IsReady():
-		return room.RankDown
-	case p.isShort(pod), model.IsUrgent(p.Recommendation, size.CPU):
-		return room.RankRescue
-	case p.findPod(p.isShort) != nil: // The rescue is for another replica.
-		return room.RankRaise
-	case p.isRescue():
-		return room.RankRescue
-	default:
-		return room.RankRaise
-	}
-}
-
-// rank returns the rank of what the planner asks for: that of its neediest pod.
-func (p *planner) rank() room.Rank {
-	if p.isBorrowing {
-		return room.RankLent
-	}
-	best := room.RankRaise
-	for _, pod := range p.pods {
-		best = min(best, p.rankOf(pod))
-	}
-	return best
 }

@@ -22,19 +22,29 @@ const (
 	retryShortPod = 15 * time.Second
 )
 
-func (p *planner) withdrawBlockedResizes() *Action { return p.firstAction(p.withdrawResize) }
+// withdrawer takes back the resizes that a kubelet does not make.
+type withdrawer struct {
+	*facts
+
+	fitter      *fitter
+	podSizer    *podSizer
+	newPodSizer *newPodSizer
+	noteKeeper  *noteKeeper
+}
+
+func (w *withdrawer) withdrawBlockedResizes() *Action { return w.firstAction(w.withdrawResize) }
 
 // withdrawResize replaces a resize that the kubelet does not make by as much of it as it will. The kubelet accepts all of a pod's
 // resizes or none, so until then the pod gets nothing, not even after an OOM kill.
-func (p *planner) withdrawResize(pod *replica) *Action {
-	if !pod.IsBlocked() || p.Recommendation == nil {
+func (w *withdrawer) withdrawResize(pod *replica) *Action {
+	if !pod.IsBlocked() || w.Recommendation == nil {
 		return nil
 	}
-	if action := p.settleExtraCPU(pod); action != nil {
+	if action := w.settleExtraCPU(pod); action != nil {
 		return action
 	}
-	if p.cannotLowerLimit(pod) {
-		return p.keepLimit(pod)
+	if w.cannotLowerLimit(pod) {
+		return w.keepLimit(pod)
 	}
 	obstacle := pod.Obstacle()
 	why := fmt.Sprintf("the node of the pod %s had no room (%s)", pod.Name, obstacle.Message)
@@ -44,61 +54,61 @@ func (p *planner) withdrawResize(pod *replica) *Action {
 	raisesBoth := pod.Size[pods.CPU].Exceeds(pod.Granted[pods.CPU]) && pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory])
 	switch {
 	case raisesBoth && obstacle.Reason != corev1.PodReasonError: // Memory cannot wait for CPU.
-		return p.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, why, note.RetrySize)
-	case p.Workload.RestartsStuckResizes() && pod.Size != pod.Granted:
-		return p.settleFor(pod, pod.Granted, why+", and the operator restarts such a pod", note.RetrySize)
+		return w.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, why, note.RetrySize)
+	case w.Workload.RestartsStuckResizes() && pod.Size != pod.Granted:
+		return w.settleFor(pod, pod.Granted, why+", and the operator restarts such a pod", note.RetrySize)
 	case obstacle.Reason == corev1.PodReasonError:
 		return nil
-	case p.shouldStopAsking(pod):
-		return write(TookBackResize, NextStepDelay, "took back a resize, as "+why, p.withdrawAllResizes()...)
-	case !pod.IsDeferred() && !p.isShort(pod) && p.Mode != Watching: // The change may replace the pods.
+	case w.shouldStopAsking(pod):
+		return write(TookBackResize, NextStepDelay, "took back a resize, as "+why, w.withdrawAllResizes()...)
+	case !pod.IsDeferred() && !w.isShort(pod) && w.Mode != Watching: // The change may replace the pods.
 		return nil
 	}
-	if free := p.fitKubelet(pod, pod.Granted, pod.Size); free != pod.Granted {
-		return p.settleFor(pod, free, why, note.RetrySize)
+	if free := w.fitter.fitKubelet(pod, pod.Granted, pod.Size); free != pod.Granted {
+		return w.settleFor(pod, free, why, note.RetrySize)
 	}
-	if p.Mode == Watching && !pod.IsDeferred() { // No change is under way that could replace the pod.
-		return p.settleFor(pod, pod.Granted, why, note.RetrySize)
+	if w.Mode == Watching && !pod.IsDeferred() { // No change is under way that could replace the pod.
+		return w.settleFor(pod, pod.Granted, why, note.RetrySize)
 	}
 	return nil
 }
 
 // shouldStopAsking reports whether a pod should stop asking for a raise that its kubelet has refused.
-func (p *planner) shouldStopAsking(pod *replica) bool {
-	if (p.Mode != Pending || IsHeld(p.Recommendation)) && p.isUnwanted(pod) {
+func (w *withdrawer) shouldStopAsking(pod *replica) bool {
+	if (w.Mode != Pending || IsHeld(w.Recommendation)) && w.isUnwanted(pod) {
 		return true
 	}
-	if p.isShort(pod) {
+	if w.isShort(pod) {
 		return false
 	}
-	return p.findPod((*replica).FindsNoRoom) != nil // The scheduler keeps the room for the resize, and another replica needs it more.
+	return w.findPod((*replica).FindsNoRoom) != nil // The scheduler keeps the room for the resize, and another replica needs it more.
 }
 
 // isUnwanted reports whether a pod asks for more than it has, and more than anything calls for.
-func (p *planner) isUnwanted(pod *replica) bool {
-	wanted := p.current
-	if !IsHeld(p.Recommendation) {
-		wanted = p.target
+func (w *withdrawer) isUnwanted(pod *replica) bool {
+	wanted := w.current
+	if !IsHeld(w.Recommendation) {
+		wanted = w.target
 	}
 	memory := &wanted[pods.Memory].Request
-	if !IsHeld(p.Recommendation) && p.isSized(pods.Memory) { // A cool-down may only delay it.
-		*memory = max(*memory, p.Recommendation.GetRecommended().GetMemoryBytes())
+	if !IsHeld(w.Recommendation) && w.isSized(pods.Memory) { // A cool-down may only delay it.
+		*memory = max(*memory, w.Recommendation.GetRecommended().GetMemoryBytes())
 	}
-	if p.note.HasLimitAlone() {
+	if w.note.HasLimitAlone() {
 		*memory = max(*memory, pod.Granted[pods.Memory].Limit)
 	}
-	*memory = max(*memory, p.owedMemory(pod).Capacity())
+	*memory = max(*memory, w.podSizer.owedMemory(pod).Capacity())
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
 		most := max(wanted[r].Request, pod.Granted[r].Request)
-		if p.note.IsStored() { // It may be catching up with the others.
-			most = max(most, p.stillWanted(r).Request)
+		if w.note.IsStored() { // It may be catching up with the others.
+			most = max(most, w.newPodSizer.stillWanted(r).Request)
 		}
-		return p.target[r].Request > 0 && pod.Size[r].Request > most
+		return w.target[r].Request > 0 && pod.Size[r].Request > most
 	})
 }
 
 // settleFor has a pod ask for less of a change. The rest is not tried again on its node for a while.
-func (p *planner) settleFor(pod *replica, size pods.Size, why string, retryAfter time.Duration) *Action {
+func (w *withdrawer) settleFor(pod *replica, size pods.Size, why string, retryAfter time.Duration) *Action {
 	refusal := note.Refusal{Node: pod.Spec.NodeName, Reason: why, RetryAfter: retryAfter}
 	for _, r := range pods.Resources {
 		if size[r] != pod.Size[r] {
@@ -109,64 +119,45 @@ func (p *planner) settleFor(pod *replica, size pods.Size, why string, retryAfter
 	if size == pod.Granted { // with its nudges
 		resize.Resources = *pod.ContainerStatus.Resources
 	}
-	n, _ := p.nextNote(pods.Size{})
+	n, _ := w.noteKeeper.nextNote(pods.Size{})
 	n = n.RecordResize(pod.Granted, size)
 	if !pod.IsDeferred() {
 		n = n.RecordRefusal(refusal)
-		return write(TookBackResize, NextStepDelay, n.DescribeFailure(), resize, p.setNote(n))
+		return write(TookBackResize, NextStepDelay, n.DescribeFailure(), resize, w.setNote(n))
 	}
-	refusal.Reason, refusal.RetryAfter = pod.describeDeferral(), p.retryRefusal(pod)
-	if p.Workload.RestartsStuckResizes() {
+	refusal.Reason, refusal.RetryAfter = pod.describeDeferral(), w.retryRefusal(pod)
+	if w.Workload.RestartsStuckResizes() {
 		refusal.Reason += ", and the operator restarts such a pod"
 	}
-	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s, as %s", size, why), resize, p.setNote(n.RecordNoRoom(refusal)))
+	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s, as %s", size, why), resize, w.setNote(n.RecordNoRoom(refusal)))
 }
 
 // retryRefusal returns how long a pod does not ask again for what its kubelet had no room for. The next resize waits in the kubelet, which
 // makes it as soon as there is room.
-func (p *planner) retryRefusal(pod *replica) time.Duration {
+func (w *withdrawer) retryRefusal(pod *replica) time.Duration {
 	switch {
-	case p.constraints().SeesAllPods: // The agent has only been late, and will not ask for more than is free.
+	case w.requireConstraints().SeesAllPods: // The agent has only been late, and will not ask for more than is free.
 		return retrySeenNode
-	case p.Workload.RestartsStuckResizes(): // Each attempt may cost a restart.
+	case w.Workload.RestartsStuckResizes(): // Each attempt may cost a restart.
 		return note.RetrySize
-	case p.isShort(pod):
+	case w.isShort(pod):
 		return retryShortPod
 	default:
 		return retryFullNode
 	}
 }
 
-// fitKubelet cuts a blocked resize to the requests that the kubelet says it has room for. If it names no amount, only limits are sure
-// to be granted. If that cuts nothing, the result is the size before.
-func (p *planner) fitKubelet(pod *replica, has, asked pods.Size) pods.Size {
-	shortage := room.ShortageOf(pod.Replica)
-	size, _ := p.fit(pod, has, asked, func(r pods.Resource, amount pods.Amount) *Action {
-		if amount.Request <= has[r].Request {
-			return nil
-		}
-		if shortage.Allows(r, amount) {
-			return nil
-		}
-		return lackRoom(pod, "the node has no room")
-	})
-	if size == asked {
-		return has
-	}
-	return size
-}
-
 // withdrawAllResizes is askForGranted with the note. That comes first, as afterwards no pod shows what the kubelets have refused.
-func (p *planner) withdrawAllResizes() []Write {
-	n, _ := p.nextNote(pods.Size{})
-	return append(p.setNoteIfChanged(n), p.askForGranted()...)
+func (w *withdrawer) withdrawAllResizes() []Write {
+	n, _ := w.noteKeeper.nextNote(pods.Size{})
+	return append(w.setNoteIfChanged(n), w.askForGranted()...)
 }
 
 // askForGranted makes pods ask for what they have, where their nodes have not granted more.
-func (p *planner) askForGranted() (writes []Write) {
-	for _, pod := range p.pods {
+func (w *withdrawer) askForGranted() (writes []Write) {
+	for _, pod := range w.pods {
 		if pod.AwaitsOwnResize() {
-			writes = append(writes, ResizePod{pod.Pod, p.Container, *pod.ContainerStatus.Resources})
+			writes = append(writes, ResizePod{pod.Pod, w.Container, *pod.ContainerStatus.Resources})
 		}
 	}
 	return writes
@@ -174,12 +165,12 @@ func (p *planner) askForGranted() (writes []Write) {
 
 // cannotLowerLimit reports whether to give up on a lower memory limit of a blocked pod. The kubelet refuses one below the usage
 // including page cache, which may never fall.
-func (p *planner) cannotLowerLimit(pod *replica) bool {
+func (w *withdrawer) cannotLowerLimit(pod *replica) bool {
 	if pod.Obstacle().Reason != corev1.PodReasonError || pods.Memory.In(pod.Container.Resources.Limits) >= pods.GrantedLimit(pod.ContainerStatus) {
 		return false
 	}
 	since := pod.Obstacle().LastTransitionTime.Time
-	if p.since(since) > maxLimitError {
+	if w.since(since) > maxLimitError {
 		return true
 	}
 	// The error holds up all other resizes of the pod.
@@ -192,18 +183,57 @@ func (p *planner) cannotLowerLimit(pod *replica) bool {
 }
 
 // keepLimit withdraws a lower memory limit. The request stays lower unless it has to equal the limit.
-func (p *planner) keepLimit(pod *replica) *Action {
+func (w *withdrawer) keepLimit(pod *replica) *Action {
 	why := fmt.Sprintf("the node of the pod %s could not lower the memory limit (%s)", pod.Name, pod.Obstacle().Message)
 	size := pod.Size
 	size[pods.Memory].Limit = pod.Granted[pods.Memory].Limit
 	if pod.Size[pods.Memory].Request == pod.Size[pods.Memory].Limit && size != pod.Size {
 		size[pods.Memory] = pod.Granted[pods.Memory]
-		return p.settleFor(pod, size, why, retryLimit)
+		return w.settleFor(pod, size, why, retryLimit)
 	}
-	resize := ResizePod{pod.Pod, p.Container, *pod.Container.Resources.DeepCopy()}
+	resize := ResizePod{pod.Pod, w.Container, *pod.Container.Resources.DeepCopy()}
 	resize.Resources.Limits[corev1.ResourceMemory] = *pod.ContainerStatus.Resources.Limits.Memory()
 	if size == pod.Size { // It was a nudge.
 		resize.Resources = *pod.ContainerStatus.Resources
 	}
 	return write(TookBackResize, PollInterval, "kept the limit, as "+why, resize)
+}
+
+// keepsBoost reports whether the kubelet of a blocked pod has refused for good to take back its boost.
+func (w *withdrawer) keepsBoost(pod *replica) bool {
+	if pod.Obstacle().Reason != corev1.PodReasonInfeasible || pod.GrantedCPU() == pod.CPU {
+		return false
+	}
+	return kube.ReadBoost(pod.Annotations, w.Container).IsIn(kube.ResourcesOf(pod.ContainerStatus.Resources))
+}
+
+// settleExtraCPU is withdrawResize for a blocked pod that asks for extra CPU, or to lose its boost.
+func (w *withdrawer) settleExtraCPU(pod *replica) *Action {
+	obstacle, has, keepsBoost := pod.Obstacle(), pod.GrantedCPU(), w.keepsBoost(pod)
+	if !keepsBoost && !pod.AwaitsExtraCPU() {
+		return nil
+	}
+	if obstacle.Reason == corev1.PodReasonError {
+		return nil
+	}
+	why := fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
+	refusal := note.Refusal{Node: pod.Spec.NodeName, Size: pods.Size{pods.CPU: pod.CPU}, Reason: why, RetryAfter: retryFullNode}
+	n, gets := w.note, has
+	switch {
+	case !pod.IsSeen(): // The condition is about an earlier resize.
+		return wait(PollInterval, "the pod %s is being resized", pod.Name)
+	case room.ShortageOf(pod.Replica).IsOf(pods.CPU):
+		gets = newPlanner(w.withExtraCPU()).fitter.fitKubelet(pod, pods.Size{pods.CPU: has}, pods.Size{pods.CPU: pod.CPU})[pods.CPU]
+		if w.requireConstraints().SeesAllPods {
+			refusal.RetryAfter = retrySeenNode
+		}
+	case pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && !w.isShort(pod): // Memory that can wait is in the way.
+		return w.settleFor(pod, pod.Granted, why, note.RetrySize)
+	case keepsBoost:
+		refusal.RetryAfter = retryLimit
+		n = n.RecordKeptBoost(refusal)
+	case obstacle.Reason == corev1.PodReasonInfeasible:
+		refusal.RetryAfter = note.RetrySize
+	}
+	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s of cpu, as %s", pods.CPU.Describe(gets), why), pod.resizeCPU(gets), w.setNote(n.RecordExtraCPURefusal(refusal)))
 }

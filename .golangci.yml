@@ -79,7 +79,7 @@ linters:
             - {pkg: github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan, desc: plan builds on room and room on pods}
             - {pkg: github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room, desc: plan builds on room and room on pods}
         room:
-          files: ["**/clients/agent/kubernetes/internal/room/**"]
+          files: ["**/clients/agent/kubernetes/internal/room/**", "**/clients/agent/kubernetes/internal/note/**"]
           deny:
             - {pkg: github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan, desc: plan builds on room and room on pods}
         server:

@@ -25,6 +25,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -121,6 +122,9 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	if err != nil || w.OptedOut() || !isJob && !w.Owns(&pod) {
 		return nil, err
 	}
+	if a.isJustTurnedOff(w) {
+		return nil, nil
+	}
 	before := pod.DeepCopy()
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		if boost := kube.ActiveBoost(&pod, container); boost != nil { // The webhook is called again after another has changed the pod.
@@ -139,6 +143,23 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 		a.awaitedPods.LoadOrStore(key, time.Now())
 	}
 	return patchBetween(before, &pod)
+}
+
+// isJustTurnedOff reports whether a team has set the mode off, and the server has not said yet whether that counts. People restart their
+// pods right after that, or in the same commit, and the first new pod is there before the next recommendation.
+func (a *admission) isJustTurnedOff(w *pods.Workload) bool {
+	const mode = labelname.OwnPrefix + "mode"
+	if cmp.Or(w.Annotations[mode], w.Template.Annotations[mode], w.Labels[mode]) != "off" {
+		return false
+	}
+	for _, r := range a.recommendationsOf(w) {
+		hasSeen := slices.ContainsFunc(labelname.Origins, func(origin labelname.Origin) bool { return r.GetLabels()[string(origin)+"mode"] == "off" })
+		isOff := r.GetModes().GetCpu() == tidemarkv1.Mode_MODE_OFF && r.GetModes().GetMemory() == tidemarkv1.Mode_MODE_OFF
+		if hasSeen && !isOff {
+			return false
+		}
+	}
+	return true
 }
 
 // hasLostPod reports whether the API server has not created the last pods of a workload that the webhook has seen. It knows that for pods

@@ -3,6 +3,7 @@ package simulation
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -18,6 +19,22 @@ var admissionScenarios = map[string]scenario{
 		return w.expectReplicaBehindPolicy("the house rule allows 1200Mi of memory at most")
 	}},
 
+	"policy-about-something-else": {defaultPolicy, func(w *world) error {
+		db := database(2, half)
+		w.installWithRoom(db)
+		w.rescue(db)
+		w.allowAtMost(0, "images must be signed")
+		w.Delete(kubectl.Manager, w.pods(db)[1])
+		w.run(time.Minute)
+		if !strings.Contains(w.status(db), "images must be signed") || w.isReportedApplied(db) {
+			return fmt.Errorf("expected the refusal in the status and the report, but the status is %q", w.status(db))
+		}
+		w.restartAgent()
+		w.AdmissionPolicies = nil
+		return w.expectWithin(3*time.Minute, "the pod comes back with its size, and nothing is named any more", func() bool {
+			return w.isWell(db) && w.pods(db)[1].Generation == 1 && w.status(db) == ""
+		})
+	}},
 	"policy-and-an-operator": {defaultPolicy, func(w *world) error {
 		w.addNode(16 * gi)
 		pg := sim.NewPostgres(shop, "pg", 1, half)

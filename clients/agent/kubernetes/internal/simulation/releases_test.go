@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -45,6 +46,49 @@ var releaseScenarios = map[string]scenario{
 
 	"turned-off": {teamPolicy, func(w *world) error { return w.expectManifestAfter(modeAnnotation, "off") }},
 	"opted-out":  {teamPolicy, func(w *world) error { return w.expectManifestAfter(kube.OptOutAnnotation, "true") }},
+
+	"turned-off-after-a-rescue": {teamPolicy, func(w *world) error { return w.expectOneWarningAfter(modeAnnotation, "off") }},
+	"opted-out-after-a-rescue":  {teamPolicy, func(w *world) error { return w.expectOneWarningAfter(kube.OptOutAnnotation, "true") }},
+	"turned-off-just-before-a-restart": {teamPolicy, func(w *world) error {
+		web := w.installWeb()
+		w.rescue(web)
+		w.annotate(web, modeAnnotation, "off")
+		return expect(w.sizeOfNewPod(web) == half, "a new pod has the size of its manifest")
+	}},
+	"turned-off-by-a-team-that-may-not": {defaultPolicy, func(w *world) error {
+		web := w.installWeb()
+		w.rescue(web)
+		w.annotate(web, modeAnnotation, "off")
+		w.run(time.Minute)
+		return expectSize(w.replacePod(web), roomy)
+	}},
+	"killed-while-off":      {teamPolicy, func(w *world) error { return w.expectManifestAfterAKill("off") }},
+	"killed-while-observed": {teamPolicy, func(w *world) error { return w.expectManifestAfterAKill("observe-only") }},
+}
+
+func (w *world) expectOneWarningAfter(annotation, value string) error {
+	web := w.installWeb()
+	w.rescue(web)
+	w.annotate(web, annotation, value)
+	w.run(time.Minute)
+	w.replacePod(web)
+	w.run(time.Minute)
+	warnings := slices.DeleteFunc(sim.List[*corev1.Event](w.Cluster, shop), func(event *corev1.Event) bool {
+		return event.Type != corev1.EventTypeWarning || !strings.Contains(event.Message, "although it was OOM-killed at 1Gi")
+	})
+	return expect(len(warnings) == 1, "one Event warns of the size in the manifest")
+}
+
+func (w *world) expectManifestAfterAKill(mode string) error {
+	w.addNode(16 * gi)
+	web := deployment("web", 1, large)
+	w.installOversized(web)
+	w.annotate(web, modeAnnotation, mode)
+	w.run(time.Minute)
+	w.starve(web, needing(hungry, 3*gi))
+	return w.expectWithin(30*time.Second, "it serves with the memory of its manifest", func() bool {
+		return w.isWell(web) && w.sizeOfNewPod(web).MemoryLimit == large.MemoryLimit
+	})
 }
 
 // roomy is enough for a hungry program.

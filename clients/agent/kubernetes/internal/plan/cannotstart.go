@@ -56,7 +56,7 @@ func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 	if s.findPod(func(pod *replica) bool { return pod.Size.Has(failed) && pod.FindsNoRoom() }) != nil {
 		return false // The scheduler says that there is none.
 	}
-	hasGotIt := func(pod *replica) bool { return pod.OwnResize.After(since) && !pod.Granted.IsBelow(failed) }
+	hasGotIt := func(pod *replica) bool { return pod.OwnResize.After(since) && pod.IsGranted() && !pod.Granted.IsBelow(failed) }
 	if s.findPod(hasGotIt) != nil {
 		return true
 	}

@@ -172,7 +172,8 @@ func TestWaitingStepObeysAHoldThatKeepsItsTarget(t *testing.T) {
 			w.await("the server knows the size", func() bool { return w.recommendation(db).GetCurrent().GetMemoryBytes() == 2*gi })
 			happen(w, db)
 		})
-		return sizeOf(&w.replacePod(db).Spec) != large // All that was left to do is the note for new pods.
+		require.NotEqual(w.t, large, sizeOf(&w.replacePod(db).Spec), "new pods get the size of the running ones, also under a hold")
+		return w.isReportedApplied(db)
 	})
 }
 

@@ -1,6 +1,7 @@
 package recommender
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -17,6 +18,8 @@ type guesser struct {
 	chosen     []int64       // the capacities of memory that somebody chose, oldest first
 	beforePlan follow.Amount // what the service had before the plan that is under way; zero if none is
 	owners     CPU
+	beforeOurs follow.Amount // what the service had before our changes; zero if somebody else has changed it since
+	lastAuthor Author
 }
 
 func (g *guesser) guess(s step) Author {
@@ -25,6 +28,10 @@ func (g *guesser) guess(s step) Author {
 		return AuthorPlan
 	case s.resource == size.Memory && g.isFallback(s):
 		return AuthorTemplate
+	case g.returnsToManifest(s):
+		return AuthorTemplate
+	case g.restoresRescue(s):
+		return AuthorTidemark
 	case s.author() == AuthorPerson:
 		return AuthorPerson
 	case s.resource == size.CPU && s.raises():
@@ -42,6 +49,13 @@ func (g *guesser) note(s step) {
 		g.beforePlan = follow.Amount{}
 	case g.beforePlan == follow.Amount{}:
 		g.beforePlan = s.from
+	}
+	g.lastAuthor = s.author()
+	switch s.author() {
+	case AuthorTidemark:
+		g.beforeOurs = cmp.Or(g.beforeOurs, s.from)
+	case AuthorPerson, AuthorUnknown:
+		g.beforeOurs = follow.Amount{}
 	}
 	if len(g.chosen) == 0 {
 		g.chosen, g.owners = append(g.chosen, s.from.Capacity()), cpuFrom(s.from).atLeast(g.history.Original.cpu())
@@ -69,6 +83,34 @@ func (g *guesser) isFallback(s step) bool {
 	}
 	return capacity < before && slices.ContainsFunc(h.Signals, func(kill Signal) bool {
 		return kill.Time.Before(s.change.Time) && capacity <= h.MemoryAt(kill)
+	})
+}
+
+// returnsToManifest reports whether a step only takes our own changes back. That happens without a target when sizing is turned off, and
+// when an agent that may no longer size a service gives a killed pod the memory of its manifest.
+func (g *guesser) returnsToManifest(s step) bool {
+	if s.resource == size.Replicas || s.to != g.beforeOurs {
+		return false
+	}
+	return g.policy.Modes.Of(s.resource) == ModeOff || g.raisesKilledMemory(s)
+}
+
+// restoresRescue reports whether a step gives back memory that new pods had lost by falling back to a size that was killed. An agent does
+// that without waiting for a target.
+func (g *guesser) restoresRescue(s step) bool {
+	if g.lastAuthor != AuthorTemplate || !g.raisesKilledMemory(s) {
+		return false
+	}
+	return s.to.Capacity() <= g.chosen[len(g.chosen)-1]
+}
+
+// raisesKilledMemory reports whether a step raises memory from a capacity at which a replica has run out of it.
+func (g *guesser) raisesKilledMemory(s step) bool {
+	if s.resource != size.Memory || !s.raises() {
+		return false
+	}
+	return slices.ContainsFunc(g.history.Signals, func(kill Signal) bool {
+		return kill.Time.Before(s.change.Time.Add(resizeTime)) && nearly(g.history.MemoryAt(kill), s.from.Capacity())
 	})
 }
 

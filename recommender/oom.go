@@ -167,27 +167,47 @@ func oomCap(d *draft) {
 	}
 }
 
-// changeNotApplied says that a replica was killed with less memory than the service is said to have had for a while. It gets no
-// more for that, as it has enough, so a person has to see it.
+// changeNotApplied says that a replica was killed with less memory than the service has. The service gets no more for that, as it has
+// enough, so an agent or a person has to raise that replica.
 func changeNotApplied(d *draft) {
 	h := d.history
+	signal, ok := h.lastSignalBelowSize()
+	if !ok {
+		return
+	}
+	replica := "a replica"
+	if h.Pods.Undersized != "" {
+		replica = fmt.Sprintf("the pod %.253s", h.Pods.Undersized)
+	}
+	d.held = slices.Insert(d.held, 0, Reason{ReasonChangeNotApplied, fmt.Sprintf(
+		"%s ran out of memory with %s on %s, although the service should have %s",
+		replica, Amount(size.Memory, h.MemoryAt(signal)), Date(signal.Time), Amount(size.Memory, h.capacity(size.Memory)))})
+}
+
+// lastSignalBelowSize returns the latest kill or refusal of a replica that seems to have less memory than the service even now.
+func (h *History) lastSignalBelowSize() (_ Signal, ok bool) {
 	grace, lifetime := time.Hour, 24*time.Hour
 	if h.Limits.Known {
 		grace, lifetime = resizeTime, restartTime
 	}
 	last, capacity := h.lastCapacityChange(), h.capacity(size.Memory)
 	for _, signal := range slices.Backward(h.Signals) {
-		if signal.Time.Before(last.Add(grace)) || h.Now.Sub(signal.Time) > lifetime {
-			return
+		if h.Now.Sub(signal.Time) > lifetime {
+			break
 		}
-		isGuess := signal.MemoryBytes < leastLimit && signal.Time.Before(last.Add(rolloutTime))
-		if had := h.MemoryAt(signal); had < capacity && !nearly(had, capacity) && !isGuess {
-			d.held = slices.Insert(d.held, 0, Reason{ReasonChangeNotApplied, fmt.Sprintf(
-				"a replica ran out of memory with %s on %s, although the service should have %s",
-				Amount(size.Memory, had), Date(signal.Time), Amount(size.Memory, capacity))})
-			return
+		had := h.MemoryAt(signal)
+		switch {
+		case had >= capacity, nearly(had, capacity):
+		case h.Pods.Undersized != "": // The source sees the pod, so nothing has to be concluded from times.
+			return signal, true
+		case !signal.Time.After(h.Pods.UndersizedUntil): // The pod has been raised or removed since.
+		case signal.Time.Before(last.Add(grace)): // The last raise may have been on its way to the replica.
+		case signal.MemoryBytes < leastLimit && signal.Time.Before(last.Add(rolloutTime)): // Its limit is only a guess.
+		default:
+			return signal, true
 		}
 	}
+	return Signal{}, false
 }
 
 // crashLoop names a service that is killed again and again at the size that it still has, whatever keeps it from getting more.

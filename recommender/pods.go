@@ -29,6 +29,9 @@ type Pods struct {
 	PinnedCores    bool   // the kubelet has given the container cores of its own, which it would lose with a fraction
 	CPUReadAtStart string // a variable that tells the program its cores, and keeps its value until a restart
 
+	Undersized      string    // the name of a pod that was OOM-killed, and has less memory than the service
+	UndersizedUntil time.Time // when the last such pod was raised or removed; zero if that is unknown
+
 	PodLevelResources bool   // the pod has requests or limits as a whole
 	FailingInit       string // the name of an init container that keeps a pod from starting
 	InitKilled        bool   // that container was OOM-killed

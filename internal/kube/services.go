@@ -104,8 +104,9 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 			service, main = name+":"+container, nil
 		}
 		before := previous(service)
-		labels := w.withFacts(common, main, w.containerLabels(containers, container, before.GetLabels()), initLabels(&newest, container, names[0], followsMain))
 		r := w.currentResources(containers, container, before)
+		labels := w.withFacts(common, main, w.undersizedLabels(container, r, before.GetLabels()),
+			w.containerLabels(containers, container, before.GetLabels()), initLabels(&newest, container, names[0], followsMain))
 		allocations[i] = &tidemarkv1.Allocation{
 			Service: service, Workload: w.ToAPI(container), Labels: labels, Asleep: w.Replicas == 0, Conflict: conflict,
 			Size:   &tidemarkv1.Size{CpuMillis: int32(min(r.CPURequest, size.MaxCPUMillis)), MemoryBytes: r.MemoryRequest, Replicas: w.Replicas},

@@ -36,6 +36,8 @@ type Workload struct {
 	MemorySetting string      // its annotation labelname.MemorySetting
 	CopiedTo      string      // the name of its Ref.Copy, if it has one
 
+	Killed []KilledContainer // also of live pods that are left out of Pods
+
 	SettingsInRequest []string // the containers whose memory request its operator compares with the setting of their engine
 
 	Team, NamespaceTeam TeamSettings // from its own annotations, and from those of its namespace

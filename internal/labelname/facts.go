@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -51,6 +52,11 @@ const (
 	InitKilled   = OwnPrefix + "init-killed"
 	InitCrashing = OwnPrefix + "init-crashing"
 
+	// UndersizedPod names a pod that was OOM-killed, and has less memory than the service.
+	UndersizedPod = OwnPrefix + "undersized-pod"
+	// UndersizedUntil is when the last such pod was raised or removed, in the format of RFC 3339.
+	UndersizedUntil = OwnPrefix + "undersized-until"
+
 	// InitFollows lists the init containers that were declared with the container's size.
 	InitFollows = OwnPrefix + "init-follows"
 	// InitReservesCPU and InitReservesMemory are the name of another init container, "=", and the millicores or bytes below which a
@@ -90,7 +96,7 @@ const (
 // derived are the labels with fixed names for which IsDerived holds.
 var derived = []string{
 	Autoscaler, AutoscaledBy, AutoscalerFollows, CPUDataMissing, MemoryDataMissing, SharedDataMissing, PressureDataMissing,
-	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer,
+	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer, UndersizedPod, UndersizedUntil,
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
 	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority,
@@ -120,6 +126,10 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 		PinnedCores:      labels[SlowCPUResize] == PinnedCores, CPUReadAtStart: labels[CPUReadAtStart], FollowingInit: labels[InitFollows],
 		LowPriority: labels[Priority] != "", UnknownPriority: labels[Priority] == UnknownPriority,
 		Reserved: [2]recommender.Reservation{reservation(labels[InitReservesCPU]), reservation(labels[InitReservesMemory])},
+	}
+	h.Pods.Undersized = labels[UndersizedPod]
+	if until := labels[UndersizedUntil]; until != "" {
+		h.Pods.UndersizedUntil, _ = time.Parse(time.RFC3339, until) // It is zero if the label is no time.
 	}
 }
 

@@ -262,6 +262,9 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 		if m := result[r.uid]; m != nil && m.has.includes(memoryLimitSeries) {
 			r.limits.check(int64(m.memoryLimit), k.began)
 		}
+		if r.forgetStaleLimits() {
+			s.cluster.touch(r.controller.Ref)
+		}
 		for i, c := range r.containers {
 			m := result.container(c.running.id)
 			hasDied := m != nil && m.isDead()

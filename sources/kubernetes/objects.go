@@ -96,8 +96,9 @@ type controller struct {
 	notes           map[string]note // by container
 }
 
-// note is the size that the agent gives to new pods, as long as they come from a template.
-type note struct{ template, size kube.Resources }
+// note is the size that the agent gives to new pods. It holds for each resource in which their template has the amounts of template or
+// of origin.
+type note struct{ template, origin, size kube.Resources }
 
 // ownerRef refers to the controller of a pod, a ReplicaSet or a Job.
 type ownerRef struct {
@@ -183,7 +184,9 @@ func (c *Config) stripController(object metav1.Object, kind string, replicas int
 	}
 	for _, container := range stripped.template {
 		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {
-			stripped.notes[container.Name] = note{template: kube.ResourcesOf(&n.Template), size: kube.ResourcesOf(&n.Size)}
+			stripped.notes[container.Name] = note{
+				template: kube.ResourcesOf(&n.Template), origin: kube.ResourcesOf(cmp.Or(n.Origin, &n.Template)), size: kube.ResourcesOf(&n.Size),
+			}
 		}
 	}
 	return stripped

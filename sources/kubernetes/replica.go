@@ -1,6 +1,8 @@
 package kubernetes
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -31,6 +33,7 @@ type containerState struct {
 	cpu        cpuState
 	lastKill   time.Time
 	lastCrash  time.Time
+	staleLimit int64  // at which a run was killed that had started with more in its spec; 0 once a higher limit is in force
 	childKills string // the last run in which a child process was killed
 	meter      meter
 	coverage   coverage
@@ -106,6 +109,7 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 			signals = append(signals, &signal{replica: r, container: i, metric: model.MetricMemoryEviction, time: p.evicted, value: c.evictedUsage})
 		}
 	}
+	r.forgetStaleLimits()
 	r.sawEviction = !p.evicted.IsZero()
 	return signals
 }
@@ -180,7 +184,36 @@ func (r *replica) crash(container int, crashed crash) []*signal {
 func (s *signal) decide() {
 	s.replica.limits.assume(*s.killed, fastResize)
 	s.value, _ = s.replica.limits.at(s.container, s.time)
+	if s.value < s.replica.limits.requestedAt(s.container, s.killed.started) {
+		s.replica.states[s.container].staleLimit = s.value
+	}
 	s.killed = nil
+}
+
+// forgetStaleLimits drops the stale limits that are no longer in force, and reports whether there were any.
+func (r *replica) forgetStaleLimits() (changed bool) {
+	for i := range r.states {
+		state := &r.states[i]
+		if state.staleLimit == 0 {
+			continue
+		}
+		if limit, _ := r.limits.at(i, time.Now()); limit != state.staleLimit {
+			state.staleLimit, changed = 0, true
+		}
+	}
+	return changed
+}
+
+// killedContainers returns the containers that have run out of memory, with the limits that they have now.
+func (r *replica) killedContainers() (killed []kube.KilledContainer) {
+	for i, c := range r.containers {
+		state := &r.states[i]
+		hasFilledHeap := slices.ContainsFunc(c.crashes, func(crashed crash) bool { return crashed.outOfMemory })
+		if !state.lastKill.IsZero() || state.childKills != "" || hasFilledHeap {
+			killed = append(killed, kube.KilledContainer{Pod: r.name, Container: c.Name, MemoryLimit: cmp.Or(state.staleLimit, state.resources.MemoryLimit)})
+		}
+	}
+	return killed
 }
 
 // indexOf returns the position of a container in the pod, or -1.

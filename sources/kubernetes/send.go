@@ -175,6 +175,7 @@ func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 func (s *source) addSignalsLocked(signals []*signal) {
 	for _, signal := range signals {
 		signal.seen = time.Now()
+		s.cluster.touch(signal.replica.controller.Ref) // The kill of a child process changes nothing in its pod.
 		if k := s.cluster.kubelets[signal.replica.node]; k != nil && signal.killed != nil {
 			k.urgent = true
 			wake(s.scrapeWanted)
@@ -248,6 +249,7 @@ func (s *source) nextSignals() (map[*signal]model.Sample, map[string]*tidemarkv1
 		}
 		if signal.killed != nil {
 			signal.decide()
+			s.cluster.touch(signal.replica.controller.Ref)
 		}
 		name := known.allocation.GetService()
 		samples[signal] = model.Sample{

@@ -34,7 +34,7 @@ type service struct {
 	changed    time.Time              // when the allocation was last replaced by a different one
 	wasStored  bool                   // the server had it when the source started
 	isReported bool                   // the allocation is from the cluster, not from the server
-	template   kube.Resources         // what the template said when the pods last followed it, or when it was first seen
+	template   kube.Resources         // by resource: what the template said when the pods last followed it or its note, or at first
 	setting    *model.Setting         // of its engine, as last queued; nil without one
 }
 

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/sources/kubernetes"
@@ -109,6 +110,9 @@ func TestResizeWhileDownCountsOnlyIfThePodsCgroupHasIt(t *testing.T) {
 			l.setPodCgroup(cgroup)
 			l.setStates(killed("b", in(4), in(5)))
 			l.wantSamples("prod/db", kills, 128*mib, float64(cgroup))
+			if cgroup < 192*mib {
+				l.wantLabel("prod/db", labelname.UndersizedPod, "db-0")
+			}
 
 			l.stop()
 			l.start()
@@ -121,6 +125,7 @@ func TestResizeWhileDownCountsOnlyIfThePodsCgroupHasIt(t *testing.T) {
 			l.setStates(running("c", started))
 			l.setStates(killed("c", started, in(7)))
 			l.wantSamples("prod/db", kills, 128*mib, float64(cgroup), float64(cgroup), 192*mib)
+			l.wantLabel("prod/db", labelname.UndersizedPod, "")
 			l.wantMemory("prod/db", 192*mib)
 		})
 	}

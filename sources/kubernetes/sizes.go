@@ -12,6 +12,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // agentGrace is how long the agent has to resize a new pod before its size is reported.
@@ -22,6 +23,7 @@ const agentGrace = time.Minute
 func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workload, hasAll bool) {
 	top, replicas := s.cluster.controllers[w.Ref], s.cluster.liveReplicas(w.Ref)
 	for _, r := range replicas {
+		w.Killed = append(w.Killed, r.killedContainers()...)
 		if p := r.toPod(); !top.awaitsAgent(p) {
 			if k := s.cluster.kubelets[r.node]; k != nil && k.isOld {
 				r.markRestarts(p)
@@ -82,21 +84,49 @@ func (set *serviceSet) servicesOf(w *kube.Workload) map[string]*service {
 // nextResources returns what a container of the template gets in the next pod. Its service, which may be nil, tells what a
 // LimitRange fills in.
 func (c *controller) nextResources(declared kube.Container, known *service) kube.Resources {
-	next := declared.Resources
-	if noted, ok := c.notedSize(declared.Name); ok {
-		next = noted
-	}
+	next := c.withNote(declared)
 	if known != nil && (!known.isReported || known.template == declared.Resources) {
 		return filled(next, resourcesOf(known.allocation))
 	}
 	return next
 }
 
-// notedSize returns the size that the agent gives to a container of new pods, if there is one.
-func (c *controller) notedSize(container string) (kube.Resources, bool) {
-	n, ok := c.notes[container]
-	isValid := slices.ContainsFunc(c.template, func(c kube.Container) bool { return c.Name == container && c.Resources == n.template })
-	return n.size, ok && isValid && !c.optedOut
+// withNote returns the resources of a container of the template, after the agent has applied its note.
+func (c *controller) withNote(declared kube.Container) kube.Resources {
+	next := declared.Resources
+	for _, r := range containerResources {
+		if noted, ok := c.notedAmounts(declared, r); ok {
+			next = withAmounts(next, r, noted)
+		}
+	}
+	return next
+}
+
+// notedAmounts returns the request and the limit that the agent gives to a container of new pods, if its note holds for the resource.
+func (c *controller) notedAmounts(declared kube.Container, r size.Resource) (_ kube.Resources, ok bool) {
+	n, ok := c.notes[declared.Name]
+	if !ok || c.optedOut {
+		return kube.Resources{}, false
+	}
+	template := amountsOf(declared.Resources, r)
+	return amountsOf(n.size, r), template == amountsOf(n.template, r) || template == amountsOf(n.origin, r)
+}
+
+var containerResources = []size.Resource{size.CPU, size.Memory}
+
+// amountsOf returns only the request and the limit of one resource.
+func amountsOf(all kube.Resources, r size.Resource) kube.Resources {
+	return withAmounts(kube.Resources{}, r, all)
+}
+
+// withAmounts returns resources in which the request and the limit of one are taken from others.
+func withAmounts(all kube.Resources, r size.Resource, from kube.Resources) kube.Resources {
+	if r == size.CPU {
+		all.CPURequest, all.CPULimit = from.CPURequest, from.CPULimit
+	} else {
+		all.MemoryRequest, all.MemoryLimit = from.MemoryRequest, from.MemoryLimit
+	}
+	return all
 }
 
 func resourcesOf(a *tidemarkv1.Allocation) kube.Resources {
@@ -129,8 +159,11 @@ func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, 
 			known.changed = time.Now() // not for repeating what the server had
 		}
 	}
-	if template, isFollowed := s.cluster.controllers[ref].templateOf(a); isFollowed || !known.isReported {
-		known.template = template
+	top := s.cluster.controllers[ref]
+	for _, r := range containerResources {
+		if template, isFollowed := top.templateOf(a, r); isFollowed || top.hasNoted(a, r) || !known.isReported {
+			known.template = withAmounts(known.template, r, template)
+		}
 	}
 	known.allocation, known.isReported = a, true
 }
@@ -157,40 +190,74 @@ func (s *source) originLocked(known *service, a *tidemarkv1.Allocation, ref kube
 			resizer = r.resizer
 		}
 	}
-	top := s.cluster.controllers[ref]
-	template, isFollowed := top.templateOf(a)
-	switch {
-	case resizer != "" && resizer != kube.AgentFieldManager:
+	if resizer != "" && resizer != kube.AgentFieldManager {
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
-	case resizer != "" || !isFollowed || !known.isReported:
+	}
+	if resizer != "" || !known.isReported {
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
-	case a.GetAsleep() && top.hasNoted(a):
+	}
+	top := s.cluster.controllers[ref]
+	cpu, memory := top.originOf(known, a, size.CPU), top.originOf(known, a, size.Memory)
+	keeps := func(r size.Resource) bool {
+		return amountsOf(resourcesOf(a), r) == amountsOf(resourcesOf(known.allocation), r)
+	}
+	switch {
+	case keeps(size.Memory):
+		return cpu
+	case keeps(size.CPU), cpu == memory, memory == tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER:
+		return memory
+	default:
+		// A size has one origin. That of its CPU would make a person the author of memory that has only fallen back, so the server
+		// has to judge each resource by its history.
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
-	case template == known.template:
-		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE
-	case top.templateByAgent:
+	}
+}
+
+// originOf tells who gave new pods their amounts of one resource.
+func (c *controller) originOf(known *service, a *tidemarkv1.Allocation, r size.Resource) tidemarkv1.SizeOrigin {
+	template, isFollowed := c.templateOf(a, r)
+	switch {
+	case !isFollowed, a.GetAsleep() && c.hasNoted(a, r):
+		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
+	case template != amountsOf(known.template, r) && c.templateByAgent:
+		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
+	case template != amountsOf(known.template, r):
+		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
+	case c.hasNoted(a, r): // The agent has chosen what the template has too, or what it leaves out.
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
 	default:
-		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
+		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE
 	}
 }
 
-// templateOf returns a service's resources in the template, and whether it has them. The controller is nil for a custom resource.
-func (c *controller) templateOf(a *tidemarkv1.Allocation) (template kube.Resources, isFollowed bool) {
+// declared returns a container of the template. The controller is nil for a custom resource.
+func (c *controller) declared(name string) (_ kube.Container, ok bool) {
 	if c == nil {
-		return template, false
+		return kube.Container{}, false
 	}
-	i := slices.IndexFunc(c.template, func(c kube.Container) bool { return c.Name == a.GetWorkload().GetContainer() })
+	i := slices.IndexFunc(c.template, func(c kube.Container) bool { return c.Name == name })
 	if i < 0 {
-		return template, false
+		return kube.Container{}, false
 	}
-	return c.template[i].Resources, follows(resourcesOf(a), c.template[i].Resources)
+	return c.template[i], true
 }
 
-// hasNoted reports whether the agent has given a service its size.
-func (c *controller) hasNoted(a *tidemarkv1.Allocation) bool {
-	noted, ok := c.notedSize(a.GetWorkload().GetContainer())
-	return ok && noted.Matches(a)
+// templateOf returns a service's amounts of a resource in the template, and whether it has them.
+func (c *controller) templateOf(a *tidemarkv1.Allocation, r size.Resource) (template kube.Resources, isFollowed bool) {
+	declared, ok := c.declared(a.GetWorkload().GetContainer())
+	template = amountsOf(declared.Resources, r)
+	return template, ok && follows(resourcesOf(a), template)
+}
+
+// hasNoted reports whether the agent has given a service its amounts of a resource.
+func (c *controller) hasNoted(a *tidemarkv1.Allocation, r size.Resource) bool {
+	declared, ok := c.declared(a.GetWorkload().GetContainer())
+	if !ok {
+		return false
+	}
+	noted, ok := c.notedAmounts(declared, r)
+	noted.MemoryRequest, noted.MemoryLimit = kube.WithoutNudges(noted.MemoryRequest), kube.WithoutNudges(noted.MemoryLimit)
+	return ok && noted == amountsOf(resourcesOf(a), r)
 }
 
 // follows reports whether a container has the resources of a template. A LimitRange may fill in what that leaves out.
@@ -207,7 +274,7 @@ func filled(template, defaults kube.Resources) kube.Resources {
 // awaitsAgent reports whether a pod has just started with the template's size, and is about to get the noted one.
 func (c *controller) awaitsAgent(p kube.Pod) bool {
 	return c != nil && time.Since(p.Created) < agentGrace && slices.ContainsFunc(p.Containers, func(container kube.Container) bool {
-		n, ok := c.notes[container.Name]
-		return ok && follows(container.Resources, n.template) && !follows(container.Resources, n.size)
+		declared, ok := c.declared(container.Name)
+		return ok && follows(container.Resources, declared.Resources) && !follows(container.Resources, c.withNote(declared))
 	})
 }

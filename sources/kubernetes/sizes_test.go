@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -81,4 +82,47 @@ func TestDeletedWorkloadIsDeletedAlsoIfItWasAsleep(t *testing.T) {
 	require.NoError(t, sets.Delete(t.Context(), "b", metav1.DeleteOptions{}))
 	l.start()
 	l.wantListed("prod/c")
+}
+
+func TestNoteHoldsForTheResourceThatACommitLeavesAlone(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet("db")
+	l.patchStatefulSet("db", noteOf("192Mi"))
+	l.patchStatefulSet("db", `{"spec": {"replicas": 0}}`)
+	l.start()
+	l.wantStored("prod/db", 0, 192*mib)
+
+	l.patchStatefulSet("db", `{"spec": {"template": {"spec": {"containers": [{"name": "db", "resources": {"requests": {"cpu": "2"}}}]}}}}`)
+	require.Eventually(t, func() bool { return l.lastSize("prod/db").GetSize().GetCpuMillis() == 2000 }, timeout, tick)
+	assert.Equal(t, tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER, l.wantStored("prod/db", 0, 192*mib).GetOrigin())
+
+	l.patchStatefulSet("db", `{"metadata": {"annotations": null}}`)
+	assert.Equal(t, tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE, l.wantStored("prod/db", 0, 128*mib).GetOrigin(), "nobody has chosen that memory")
+
+	l.patchStatefulSet("db", noteOf("256Mi"))
+	l.wantStored("prod/db", 0, 256*mib)
+	l.patchStatefulSet("db", `{"metadata": {"annotations": null},
+		"spec": {"template": {"spec": {"containers": [{"name": "db", "resources": {"requests": {"cpu": "3"}}}]}}}}`)
+	assert.Zero(t, l.wantStored("prod/db", 0, 128*mib).GetOrigin(), "only the CPU is a person's")
+}
+
+func TestPodThatIsKilledBelowItsServiceIsNamedUntilItIsRaised(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet("db")
+	l.resize("tidemark-agent", 192*mib)
+	l.patchStatefulSet("db", noteOf("192Mi"))
+	l.start()
+	l.wantMemory("prod/db", 192*mib)
+	require.NoError(t, l.Client.CoreV1().Pods(l.namespace).Delete(t.Context(), "db-0", metav1.DeleteOptions{}))
+
+	l.setStates(killed("a", in(-1), in(0)))
+	l.wantSamples("prod/db", kills, 128*mib)
+	l.wantLabel("prod/db", labelname.UndersizedPod, "db-0")
+
+	l.resize("tidemark-agent", 192*mib)
+	l.setStates(running("b", in(0)))
+	l.wantLabel("prod/db", labelname.UndersizedPod, "")
+	assert.NotEmpty(t, l.wantMemory("prod/db", 192*mib).GetLabels()[labelname.UndersizedUntil])
 }

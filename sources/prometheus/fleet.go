@@ -42,6 +42,7 @@ const (
 	duplicates       = "duplicates of workloads"
 	claims           = "volumes"
 	failingInits     = "failures of init containers"
+	killedContainers = "OOM-killed containers"
 	startingPods     = "starting pods"
 	keptBoosts       = "pods that keep a boost"
 	sizedByVPA       = "pods that VPA has sized"
@@ -113,6 +114,11 @@ func (f *fleet) queries() map[string]string {
 func livePodsQuery(scrape scrapeInterval) string {
 	return fmt.Sprintf("max by ($pod) (%s unless on ($pod, uid) (%s == 1 or %s))", scrape.current(`kube_pod_owner{pod!=""}`),
 		scrape.current(`kube_pod_status_phase{phase=~"Failed|Succeeded"}`), scrape.current("kube_pod_deletion_timestamp"))
+}
+
+// killedContainersQuery returns the containers whose last run has ended in an OOM kill.
+func killedContainersQuery(scrape scrapeInterval) string {
+	return "max by ($container) (" + withInit(scrape.current(`kube_pod_container_status_last_terminated_reason{reason="OOMKilled"}`)) + ") == 1"
 }
 
 // earlierPodsQuery returns the memory request of each container of the pods whose name another pod has taken since, as in a
@@ -202,6 +208,7 @@ type pod struct {
 	containers          map[string]*kube.Container
 	boosted             []string         // the containers whose kubelet keeps their startup boost
 	inits               []kube.Container // those that run once
+	killed              []string         // the containers whose last run has ended in an OOM kill; unknown in history
 	facts               kube.PodFacts
 	earlier             map[string][]kube.Container // of the pods that had its name before, by their UID; known only in history
 }
@@ -222,6 +229,8 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	queries := f.queries()
 	if f.isHistory {
 		queries[earlierPods] = earlierPodsQuery(f.scrape)
+	} else {
+		queries[killedContainers] = killedContainersQuery(f.scrape)
 	}
 	if len(p.Namespaces) > 0 { // That these have no requests or limits does not mean that the series are missing.
 		queries[anyRequests] = "count by (cluster) (" + f.scrape.current("kube_pod_container_resource_requests") + ")"
@@ -402,7 +411,7 @@ func (f *fleet) markInitContainers(matrix prommodel.Matrix) {
 	})
 }
 
-// addFacts notes which pods have a persistent volume, sizes from VPA, pinned cores, or an init container that keeps them from starting.
+// addFacts notes which pods have a persistent volume, sizes from VPA, pinned cores, an OOM kill, or an init container that keeps them from starting.
 func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 	f.eachPod(answers[claims], func(p *pod, _ *prommodel.SampleStream) { p.facts.Stateful = true })
 	// kube-state-metrics has only the name of a class. Those that Kubernetes brings along are known to be high.
@@ -418,6 +427,9 @@ func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 				c.SlowCPUResize = labelname.PinnedCores
 			}
 		}
+	})
+	f.eachPod(answers[killedContainers], func(p *pod, series *prommodel.SampleStream) {
+		p.killed = append(p.killed, string(series.Metric["container"]))
 	})
 	f.eachPod(answers[failingInits], func(p *pod, series *prommodel.SampleStream) {
 		switch name := string(series.Metric["container"]); {
@@ -439,6 +451,7 @@ func (f *fleet) addPods(w *workload) {
 		slices.SortFunc(p.inits, func(a, b kube.Container) int { return cmp.Compare(a.Name, b.Name) })
 		if p.live {
 			live = append(live, replica)
+			w.Killed = append(w.Killed, f.killedContainersOf(id)...)
 		} else if len(replica.Containers) > 0 {
 			ended = append(ended, replica)
 		}
@@ -454,6 +467,17 @@ func (f *fleet) addPods(w *workload) {
 	hasRun := f.isHistory && w.HasJobs
 	hasPods := w.hasLivePods || hasRun
 	w.exists = isDescribed || hasPods
+}
+
+// killedContainersOf returns the OOM-killed containers of a pod, with the limits that they have now.
+func (f *fleet) killedContainersOf(id podID) (killed []kube.KilledContainer) {
+	p := f.pods[id]
+	for _, name := range p.killed {
+		if c := p.containers[f.leaderOf(containerID{id, name}).name]; c != nil {
+			killed = append(killed, kube.KilledContainer{Pod: id.name, Container: c.Name, MemoryLimit: c.MemoryLimit})
+		}
+	}
+	return killed
 }
 
 func byCreation(a, b kube.Pod) int { return a.Created.Compare(b.Created) }

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
@@ -123,6 +124,43 @@ func TestKillCountsAtTheLimitInForce(t *testing.T) {
 			assert.Equal(t, test.want, counted, "%s, as the server counts it", name)
 		}
 	})
+}
+
+func TestPodThatIsKilledBelowItsServiceIsNamedUntilItIsRaised(t *testing.T) {
+	t.Parallel()
+	ofOperator := func(w *workload) { w.Operator, w.Memory = "graph", 80*mib }
+	setLimit := func(bytes float64) func(*workload) { return func(w *workload) { w.MemoryLimit = bytes } }
+	cluster := prometheustest.NewCluster(database("graph-1", ofOperator), database("graph-2", ofOperator))
+	prom := prometheustest.Start(t, cluster, prometheustest.Config{})
+	s := newSite(t)
+	s.start(prom.URL)
+	s.awaitServices("shop/graph")
+	label := func(name string) string { return s.sizes()["shop/graph"].Labels[name] }
+	isNamed := func() bool { return model.HasReason(s.evaluate("shop/graph"), "CHANGE_NOT_APPLIED") }
+
+	cluster.Change(1, func(w *workload) { // Its successor is killed before the first scrape.
+		w.Started = time.Now()
+		setLimit(96 * mib)(w)
+		oomKill(w.Started)(w)
+	})
+	s.awaitKills("shop/graph", 1)
+	require.Equal(t, []float64{96 * mib}, s.kills("shop/graph"))
+	eventually(t, "the pod's name", func() bool { return label(labelname.UndersizedPod) == "graph-2-0" })
+	require.True(t, isNamed())
+	cluster.Change(1, setLimit(128*mib))
+	eventually(t, "the raise", func() bool { return label(labelname.UndersizedUntil) != "" })
+	require.False(t, isNamed())
+
+	cluster.Change(0, setLimit(96*mib))
+	s.awaitRounds("shop/graph")
+	time.Sleep(2 * time.Second)           // Kills are dated in whole seconds.
+	cluster.Change(0, func(w *workload) { // An agent is faster than the next scrape.
+		oomKill(time.Now())(w)
+		setLimit(128 * mib)(w)
+	})
+	s.awaitKills("shop/graph", 2)
+	require.Equal(t, []float64{96 * mib, 96 * mib}, s.kills("shop/graph"))
+	require.False(t, isNamed())
 }
 
 func TestCrashLoopIsRescuedWhileUsageQueriesFail(t *testing.T) {

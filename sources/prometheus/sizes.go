@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	metrics "github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/sizing"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -186,11 +188,27 @@ func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill
 			} else if had := signal.timeline.memoryAt(signal.earliest, r.catalog.size(s.Name)); had.Limit > 0 {
 				sample.Value = float64(had.Limit)
 				kills[s.Name] = append(kills[s.Name], kill{signal.time, had})
+				r.noteRaisedPod(f, s, signal)
 			}
 			r.pendingSignals = append(r.pendingSignals, sample)
 		}
 	}
 	return kills
+}
+
+// noteRaisedPod labels a service whose pod was killed below the service's size, and has been raised before the source saw it down. An
+// agent is usually faster than a scrape, and the server would otherwise name the service until the kill is ten minutes old.
+func (r *stateReader) noteRaisedPod(f *fleet, s *service, killed signal) {
+	if f.isHistory || s.Labels[labelname.UndersizedPod] != "" {
+		return
+	}
+	if r.catalog.size(s.Name).Limits.MemoryBytes != s.Limits.MemoryBytes {
+		return // The whole service has been resized.
+	}
+	if killed.timeline.wasRaisedAfter(killed.earliest, s.Limits.MemoryBytes) {
+		s.Labels = maps.Clone(s.Labels) // Services share them.
+		s.Labels[labelname.UndersizedUntil] = f.to.UTC().Format(time.RFC3339)
+	}
 }
 
 // queueSize queues the size of a service if it has changed. The time of its last resize in place is zero if that is unknown.

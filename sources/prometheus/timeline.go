@@ -291,8 +291,12 @@ func (t *timeline) memoryAt(killed time.Time, stored model.Service) sizing.Amoun
 		return sizing.Amount{}
 	}
 	inForce := scrapes[0].memory
-	// Before the first scrape, only a new pod of a service that no agent knew is sure to have had the same size.
-	if first := scrapes[0]; first.time.After(killed) && (stored.Size.Replicas > 0 || first.time.Sub(first.podCreated) > maxScrapeDelay) {
+	// Before the first scrape, only a new pod of a service that no agent knew is sure to have had the same size. A new pod that is
+	// smaller than its service has had no more than it shows, and a kill without a limit would count at the service's.
+	first := scrapes[0]
+	isNew := first.time.Sub(first.podCreated) <= maxScrapeDelay
+	mayBeRaised := stored.Size.Replicas > 0 && first.memory.Limit >= stored.Limits.MemoryBytes
+	if first.time.After(killed) && (mayBeRaised || !isNew) {
 		return sizing.Amount{}
 	}
 	for i, s := range scrapes[1:] {
@@ -308,6 +312,17 @@ func (t *timeline) memoryAt(killed time.Time, stored model.Service) sizing.Amoun
 		inForce = sizing.Amount{Request: min(inForce.Request, limit), Limit: limit}
 	}
 	return sizing.Amount{Request: kube.WithoutNudges(inForce.Request), Limit: kube.WithoutNudges(inForce.Limit)}
+}
+
+// wasRaisedAfter reports whether the spec of a killed pod has got a limit only after the last scrape before the kill.
+func (t *timeline) wasRaisedAfter(killed time.Time, limit int64) bool {
+	scrapes := t.scrapesOfPod(killed)
+	for i, s := range slices.Backward(scrapes) {
+		if s.memory.Limit < limit {
+			return i+1 < len(scrapes) && scrapes[i+1].time.After(killed)
+		}
+	}
+	return false
 }
 
 // scrapesOfPod returns the recent scrapes that show the limit of the killed pod, and not of another with the same name.

@@ -65,7 +65,10 @@ var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
 
 // agentsObjection returns the message with which an agent has turned down or deferred the present target, or a part of it.
 func agentsObjection(r *tidemarkv1.Recommendation) string {
-	report := r.GetScalingReport()
+	report := model.AsReported(r.GetScalingReport())
+	if model.LacksReplicas(r) {
+		return orDash(report.GetMessage())
+	}
 	isDeferred := report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED
 	hasObjected := isDeferred || model.IsRejection(report.GetOutcome()) || model.Refusal(r) != nil
 	if !hasObjected || report.GetRevision() != r.GetRevision() {

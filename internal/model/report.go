@@ -3,6 +3,9 @@ package model
 import (
 	"cmp"
 	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -116,9 +119,33 @@ func Constraint(r *tidemarkv1.Recommendation) string {
 	return r.GetScalingReport().GetConstraint()
 }
 
+// followUpLifetime is for how long new revisions inherit a follow-up report. Its agent may be gone, and would then never end it.
+const followUpLifetime = time.Hour
+
+// LacksReplicas reports whether an agent says that a replica is missing, or cannot get the size that the service has.
+func LacksReplicas(r *tidemarkv1.Recommendation) bool {
+	report := AsReported(r.GetScalingReport())
+	if !report.GetFollowUp() || report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
+		return false
+	}
+	return time.UnixMicro(r.GetRevision()).Sub(report.GetReportTime().AsTime()) < followUpLifetime
+}
+
+// AsReported returns a report with the outcome that its agent has sent, also if the server has overruled that.
+func AsReported(report *tidemarkv1.ScalingReport) *tidemarkv1.ScalingReport {
+	if !report.GetOverruled() {
+		return report
+	}
+	report = proto.CloneOf(report)
+	report.Outcome, report.Overruled = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED, false
+	return report
+}
+
 // Refusal returns the reason for which an agent has applied only a part of a recommendation, or none of it. It is nil otherwise.
 func Refusal(r *tidemarkv1.Recommendation) *tidemarkv1.Reason {
 	switch report := r.GetScalingReport(); {
+	case LacksReplicas(r):
+		return &tidemarkv1.Reason{Code: reason.ReplicasNotAtSize, Message: cmp.Or(report.GetMessage(), "the agent gave no reason")}
 	case Constraint(r) != "":
 		return &tidemarkv1.Reason{Code: reason.Constrained, Message: report.GetMessage()}
 	case report.GetRevision() == r.GetRevision() && report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED:

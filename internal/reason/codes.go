@@ -119,8 +119,8 @@ var Groups = []Group{
 			Meaning: "Scale-ups for OOM kills have reached eight times the size.",
 		},
 		{
-			Name: ChangeNotApplied, resource: memory, traits: endsUnnoticed, risk: "OOM kills", problem: "resize did not take",
-			Meaning: "A replica was OOM-killed with less memory than it should have by now.",
+			Name: ChangeNotApplied, resource: memory, traits: endsUnnoticed, risk: "OOM kills", problem: "a replica is smaller than its service",
+			Meaning: "A replica was OOM-killed with less memory than its service has, because it started too small or a resize did not reach it.",
 		},
 		{
 			Name: CrashLoop, resource: memory, traits: outOfMemory | endsUnnoticed | crashes, risk: "OOM kills", problem: "crash loop",
@@ -149,6 +149,10 @@ var Groups = []Group{
 		{
 			Name: Crashing, traits: endsUnnoticed | crashes, risk: "crashes", problem: "crash loop",
 			Meaning: "A replica keeps crashing, without an OOM kill.",
+		},
+		{
+			Name: ReplicasNotAtSize, problem: "not all replicas run at its size",
+			Meaning: "The service has its size, but a replica is missing or cannot get that size. It comes from the agent's report.",
 		},
 		{
 			Name: CPUShortage, resource: cpu, traits: shortage | endsUnnoticed, problem: "short of CPU",

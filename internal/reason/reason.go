@@ -100,6 +100,7 @@ const (
 	MemoryCap          = "MEMORY_CAP"
 	InitContainerFails = "INIT_CONTAINER_FAILS"
 	Crashing           = "CRASHING"
+	ReplicasNotAtSize  = "REPLICAS_NOT_AT_SIZE"
 	CPUShortage        = "CPU_SHORTAGE"
 	HoldInvalid        = "HOLD_INVALID"
 	TeamSettingInvalid = "TEAM_SETTING_INVALID"

@@ -182,8 +182,10 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 
 // agentStep says why an agent has not applied a recommendation, or only a part of it. It returns nil if no agent objects or waits.
 func agentStep(r *tidemarkv1.Recommendation) *tidemarkv1.Step {
-	report := r.GetScalingReport()
+	report := model.AsReported(r.GetScalingReport()) // The reasons already say why one is overruled.
 	switch {
+	case model.LacksReplicas(r):
+		return &tidemarkv1.Step{Name: "agent", Text: "not all replicas run at this size: " + model.Refusal(r).GetMessage()}
 	case report.GetRevision() != r.GetRevision():
 		return nil
 	case model.Constraint(r) != "":
@@ -298,7 +300,9 @@ func (r *Recommendations) ReportScaling(
 	if err := r.saveGroups(ctx, request, recommendation); err != nil {
 		return nil, err
 	}
-	if request.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED || request.GetSize() != nil {
+	followsUp := isFollowUp(request, recommendation)
+	hasApplied := request.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED && !followsUp
+	if hasApplied || request.GetSize() != nil {
 		if err := r.saveSize(ctx, request, recommendation); err != nil {
 			return nil, err
 		}
@@ -306,6 +310,7 @@ func (r *Recommendations) ReportScaling(
 	err = r.State.Report(ctx, request.GetService(), &tidemarkv1.ScalingReport{
 		Revision: request.GetRevision(), Outcome: request.GetOutcome(), Message: request.GetMessage(), Agent: request.GetAgent(),
 		NotStarted: request.GetNotStarted(), Constraint: request.GetConstraint(), MovedReplica: request.GetMovedReplica(), ReportTime: timestamppb.Now(),
+		FollowUp: followsUp,
 	})
 	if err != nil {
 		return nil, err
@@ -321,6 +326,29 @@ func (r *Recommendations) ReportScaling(
 		_, _, err = r.Queue.Enqueue(request.GetService(), trigger) // an urgent raise is offered again without the scale-down
 	}
 	return &tidemarkv1.ReportScalingResponse{}, err
+}
+
+// isFollowUp reports whether a report is about no change, but says that replicas lack the size that the service already had, or that
+// they have it again.
+func isFollowUp(request *tidemarkv1.ReportScalingRequest, r *tidemarkv1.Recommendation) bool {
+	const applied = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED
+	last := model.AsReported(r.GetScalingReport())
+	switch {
+	case model.Differs(r.GetCurrent(), request.GetSize()), len(request.GetGroups()) > 0, request.GetMovedReplica() != "":
+		return false // Something has changed.
+	case request.GetConstraint() != "":
+		return false // Agents repeat during a cool-down what has cut the change before it.
+	case request.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED:
+		return false // The status names failed attempts in its own way.
+	case request.GetOutcome() == applied && !last.GetFollowUp():
+		return false // There is nothing to end.
+	case request.GetRevision() == r.GetRevision() && !model.HasChange(r) && !model.ChangesGroups(r):
+		return true
+	case request.GetRevision() != last.GetRevision(), request.GetAgent() != last.GetAgent():
+		return false // This is the agent's first word on a change.
+	default:
+		return last.GetOutcome() == applied || last.GetFollowUp()
+	}
 }
 
 // saveSize stores what a report changes. The rest comes from the stored row, which may be newer than the recommendation.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/gather"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/storage"
 )
@@ -98,4 +101,28 @@ func (s *State) reportChanges(batch []*pendingReport) (changes []storage.Change)
 		changes = append(changes, storage.Change{Recommendation: r, OnlyReport: !old.pending && !s.isUnsaved(pending.service)})
 	}
 	return changes
+}
+
+// shownReport returns the report to show with a recommendation. An agent's word that a size is applied does not stand while replicas are
+// down for lack of memory, since that agent may not watch them, or may be gone.
+func shownReport(r *tidemarkv1.Recommendation) *tidemarkv1.ScalingReport {
+	report := model.AsReported(r.GetScalingReport())
+	if report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED || !isBeingKilled(r) {
+		return report
+	}
+	if report.GetRevision() == r.GetRevision() && isChanging(r) {
+		return report // The change is newer than the reasons, and an agent that restarts would make it again.
+	}
+	report = proto.CloneOf(report)
+	report.Outcome, report.Overruled = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, true
+	return report
+}
+
+// isBeingKilled reports whether a replica is killed below the size of its service, or again and again at that size.
+func isBeingKilled(r *tidemarkv1.Recommendation) bool {
+	if model.HasReason(r, reason.ChangeNotApplied) {
+		return true
+	}
+	capacity := cmp.Or(r.GetCurrentLimits().GetMemoryBytes(), r.GetCurrent().GetMemoryBytes())
+	return model.HasReason(r, reason.CrashLoop) && r.GetKilledMemoryBytes() >= capacity
 }

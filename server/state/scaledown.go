@@ -68,7 +68,7 @@ func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown 
 	if d != nil && d.Open && open && !d.hasLost(model.SizeWithGroups(model.Lasting(r))) {
 		next.Since, next.Begun = d.Since, d.Begun
 	}
-	if report := r.GetScalingReport(); open && report.GetRevision() == r.GetRevision() {
+	if report := r.GetScalingReport(); open && report.GetRevision() == r.GetRevision() && !report.GetFollowUp() {
 		next.Refused = report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED
 		next.Begun = next.Begun || report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && mayHaveChanged(report)
 	}
@@ -120,6 +120,9 @@ func countFor(r *tidemarkv1.Recommendation, length time.Duration) {
 }
 
 func mayHaveChanged(report *tidemarkv1.ScalingReport) bool {
+	if report.GetFollowUp() {
+		return false
+	}
 	return report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && !model.IsNotStarted(report)
 }
 

@@ -288,6 +288,7 @@ func (s *State) encodeAndSave(ctx context.Context, changes []storage.Change) (er
 			c.Recommendation.Revision = s.nextRevision()
 			s.mu.Unlock()
 		}
+		c.Recommendation.ScalingReport = shownReport(c.Recommendation)
 		if c.Encoded, err = proto.Marshal(c.Recommendation); err != nil {
 			return fmt.Errorf("encode the recommendation of %s: %w", c.Recommendation.GetService(), err)
 		}

@@ -1,7 +1,7 @@
 // What the console calls the values of the API's enums and codes.
 import { Attention } from "../gen/tidemark/v1/fleet_service_pb";
 import { RecommendationState, type Reason, type Recommendation } from "../gen/tidemark/v1/recommendation_pb";
-import { sentence } from "./format";
+import { seconds, sentence } from "./format";
 import reasonResources from "./reason-resources.json";
 import reasonGroups from "./reasons.json";
 
@@ -109,3 +109,10 @@ export const obstacles = ({ state, reasons }: Recommendation): Reason[] =>
   reasons.filter(
     (reason, i) => isWait(reason) || isProblem(reason) || isLimit(reason) || (i === 0 && state === RecommendationState.HELD),
   );
+
+/** Returns what an agent says about the present revision. A follow-up also holds for the revisions of the next hour. */
+export function presentReport({ revision, scalingReport: report }: Recommendation): Recommendation["scalingReport"] {
+  if (!report || report.overruled) return undefined; // The reasons say why the server has overruled it.
+  const isInherited = report.followUp && Number(revision) / 1e6 - seconds(report.reportTime) < 3600;
+  return isInherited || report.revision === revision ? report : undefined;
+}

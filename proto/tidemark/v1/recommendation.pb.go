@@ -1543,7 +1543,13 @@ type ScalingReport struct {
 	// See ReportScalingRequest.
 	Constraint string `protobuf:"bytes,7,opt,name=constraint,proto3" json:"constraint,omitempty"`
 	// See ReportScalingRequest.
-	MovedReplica  string `protobuf:"bytes,8,opt,name=moved_replica,json=movedReplica,proto3" json:"moved_replica,omitempty"`
+	MovedReplica string `protobuf:"bytes,8,opt,name=moved_replica,json=movedReplica,proto3" json:"moved_replica,omitempty"`
+	// The agent has reported the revision as applied, but replicas are being OOM-killed, as the recommendation's reasons say. The server
+	// shows the outcome as deferred until that is over.
+	Overruled bool `protobuf:"varint,9,opt,name=overruled,proto3" json:"overruled,omitempty"`
+	// The report is about no change, but about a size that the service already had. If it is deferred or refused, a replica is missing
+	// or cannot get that size. That holds until the next report, also for the revisions of the following hour.
+	FollowUp      bool `protobuf:"varint,10,opt,name=follow_up,json=followUp,proto3" json:"follow_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1632,6 +1638,20 @@ func (x *ScalingReport) GetMovedReplica() string {
 		return x.MovedReplica
 	}
 	return ""
+}
+
+func (x *ScalingReport) GetOverruled() bool {
+	if x != nil {
+		return x.Overruled
+	}
+	return false
+}
+
+func (x *ScalingReport) GetFollowUp() bool {
+	if x != nil {
+		return x.FollowUp
+	}
+	return false
 }
 
 // Step is one step of the way to a recommendation, in words and numbers.
@@ -1924,7 +1944,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"changeTime\"6\n" +
 	"\x06Reason\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"\xb5\x02\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\xf0\x02\n" +
 	"\rScalingReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x125\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x1b.tidemark.v1.ScalingOutcomeR\aoutcome\x12\x18\n" +
@@ -1937,7 +1957,10 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\n" +
 	"constraint\x18\a \x01(\tR\n" +
 	"constraint\x12#\n" +
-	"\rmoved_replica\x18\b \x01(\tR\fmovedReplica\"\x87\x01\n" +
+	"\rmoved_replica\x18\b \x01(\tR\fmovedReplica\x12\x1c\n" +
+	"\toverruled\x18\t \x01(\bR\toverruled\x12\x1b\n" +
+	"\tfollow_up\x18\n" +
+	" \x01(\bR\bfollowUp\"\x87\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12*\n" +

@@ -260,7 +260,10 @@ func (s *Service) addRecommendationsAndReports(ctx context.Context, q query, res
 		if i+1 == len(records) || records[i+1].GetRevision() > max(record.GetRevision(), q.start.UnixMicro()) {
 			all = append(all, toPast(record, q.end))
 		}
-		report := record.GetScalingReport()
+		report := model.AsReported(record.GetScalingReport())
+		if report.GetFollowUp() {
+			continue // It is about no change.
+		}
 		if at := report.GetReportTime().AsTime(); !at.Before(q.start) && !at.After(q.horizon) {
 			reports = append(reports, report)
 		}

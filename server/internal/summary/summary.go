@@ -84,6 +84,8 @@ func (s *Summary) addRefusal(r *tidemarkv1.Recommendation) {
 	switch {
 	case s.Alert == nil, refusal == nil:
 	case s.Alert.GetCode() == refusal.GetCode():
+	case refusal.GetCode() == reason.ReplicasNotAtSize:
+		s.Alert.Message += "; its agent says: " + refusal.GetMessage()
 	case refusal.GetCode() == reason.Constrained:
 		s.Alert.Message += "; it is constrained (" + model.Constraint(r) + "): " + refusal.GetMessage()
 	default:
@@ -127,7 +129,7 @@ func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attent
 		return tidemarkv1.Attention_ATTENTION_CRASH_LOOP
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
 		return tidemarkv1.Attention_ATTENTION_FAILED
-	case model.IsRejection(outcomeOf(r)), has(reason.ChangeNotApplied):
+	case model.IsRejection(outcomeOf(r)), has(reason.ChangeNotApplied), has(reason.ReplicasNotAtSize):
 		return tidemarkv1.Attention_ATTENTION_NOT_APPLIED
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_LIMITED:
 		return tidemarkv1.Attention_ATTENTION_LIMITED

@@ -15,6 +15,7 @@
     isLimit,
     isOutOfMemory,
     isProblem,
+    presentReport,
     reasonText,
   } from "../../lib/labels";
   import { Query } from "../../lib/query.svelte";
@@ -47,8 +48,9 @@
 
   function describe({ attention, recommendation: r, outOfMemoryTime }: ServiceSummary): { text: string; time: number } {
     const reasons = r?.reasons ?? [];
-    if (attention === Attention.NOT_APPLIED && r?.scalingReport?.message) {
-      return { text: sentence(r.scalingReport.message), time: seconds(r.scalingReport.reportTime) };
+    const report = r && presentReport(r);
+    if (attention === Attention.NOT_APPLIED && report?.message) {
+      return { text: sentence(report.message), time: seconds(report.reportTime) };
     }
     if (attention === Attention.OUT_OF_MEMORY) {
       const reason = reasons.find(isOutOfMemory);

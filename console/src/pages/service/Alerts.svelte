@@ -4,7 +4,7 @@
   import Notice from "../../components/Notice.svelte";
   import { ScalingOutcome, type Reason, type Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
   import { duration, seconds, sentence } from "../../lib/format";
-  import { byValue, inOneText, isLimit, isProblem, reasonTitle } from "../../lib/labels";
+  import { byValue, inOneText, isLimit, isProblem, presentReport, reasonTitle } from "../../lib/labels";
   import { describeReturn, memory } from "../../lib/resources";
   import { route } from "../../lib/router.svelte";
   import { oomKill, outcomes, surge, type Event } from "./events";
@@ -19,7 +19,7 @@
   );
   const returns = $derived(describeReturn(latest.current, latest.currentLimits, latest.lastingCpu?.current));
   const lastSurge = $derived(events.find(({ title }) => title === surge));
-  const report = $derived(latest.scalingReport?.revision === latest.revision ? latest.scalingReport : undefined);
+  const report = $derived(presentReport(latest));
 </script>
 
 <!-- The chart's time range may leave out the latest kill. -->
@@ -45,10 +45,9 @@
   <Notice {tone} title="{tone === 'info' ? 'Held back: ' : ''}{reasonTitle(code)}">{inOneText(same)}</Notice>
 {/each}
 {#if report && report.outcome !== ScalingOutcome.APPLIED}
-  <Notice
-    tone={report.outcome === ScalingOutcome.DEFERRED ? "info" : "warn"}
-    title={report.movedReplica ? "Replica moved" : `Resize ${byValue(outcomes, report.outcome).key}`}
-  >
+  {const tone = $derived(report.outcome === ScalingOutcome.DEFERRED ? "info" : "warn")}
+  {const title = $derived(report.movedReplica ? "Replica moved" : `Resize ${byValue(outcomes, report.outcome).key}`)}
+  <Notice tone={report.followUp ? "bad" : tone} title={report.followUp ? reasonTitle("REPLICAS_NOT_AT_SIZE") : title}>
     {sentence(report.message)} <span class="muted">(agent {report.agent}, <Ago time={seconds(report.reportTime)} />)</span>
   </Notice>
 {/if}

@@ -316,6 +316,24 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+// Without a webhook, only the template can size new pods.
+func TestAppliedTemplateWithOnDeleteStaysUnlessRestartsAreAllowed(t *testing.T) {
+	for disruption, memory := range map[tidemarkv1.Disruption]string{none: "2Gi", rolling: "4Gi"} {
+		t.Run(disruption.String(), func(t *testing.T) {
+			t.Parallel()
+			l := newLab(t)
+			l.addStatefulSet(2, func(set *appsv1.StatefulSet) {
+				set.Annotations = map[string]string{"meta.helm.sh/release-name": "db"}
+				set.Spec.UpdateStrategy.Type = appsv1.OnDeleteStatefulSetStrategyType
+			})
+			require.NoError(t, l.apply(l.advice(disruption, 2000, 4, 2, 2), force))
+			set, err := l.Client.AppsV1().StatefulSets(l.namespace).Get(t.Context(), "db", metav1.GetOptions{})
+			require.NoError(t, err)
+			require.Equal(t, memory, set.Spec.Template.Spec.Containers[1].Resources.Requests.Memory().String())
+		})
+	}
+}
+
 // What an autoscaler changes or measures by is left to it, and everything else is changed.
 func TestAutoscalersAreNotFought(t *testing.T) {
 	utilization := func(name corev1.ResourceName) func(l *lab) {

@@ -51,6 +51,12 @@ var deployerScenarios = map[string]scenario{
 		w.rescue(web)
 		return expectSize(w.replacePod(web), roomy)
 	}},
+	"smaller-pods-that-count-on-applied-replicas": {threeReplicas, func(w *world) error {
+		web := deployment("web", 2, large)
+		w.tables.setPast(serviceOf(web), 2, content.CPU, content.Memory)
+		err := w.expectRefusal(web, "helm has applied the replicas")
+		return cmp.Or(err, expect(w.recommendation(web).GetTarget().GetMemoryBytes() < large.MemoryRequest, "less memory is due"), expectSize(w.pods(web)[0], large))
+	}},
 	"replicas-that-are-handed-over": {threeReplicas, func(w *world) error {
 		web := handingOver(deployment("web", 2, half), "replicas")
 		w.addNode(16 * gi)

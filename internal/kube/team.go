@@ -17,7 +17,7 @@ type TeamSettings struct {
 
 // otherAnnotations have labelname.OwnPrefix, but say nothing about the policy. Any further one is taken for a misspelled setting.
 var otherAnnotations = []string{
-	"memory-setting", "follow-memory", "delete-volumes", "workload", "service", // People write these.
+	"memory-setting", "follow-memory", "delete-volumes", "hand-over", "workload", "service", // People write these.
 	"copy", "replicas", "revision", "template-size", // The agent writes these.
 }
 

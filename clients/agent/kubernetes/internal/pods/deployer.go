@@ -169,12 +169,13 @@ func (f SpecField) isInLastApplied() bool {
 	})
 }
 
-// timeSuffix makes the name of the annotation that says when the change in another annotation was made.
-const timeSuffix = "-time"
+// timePrefix makes the name of the annotation that says when the change in another annotation was made. It gives that a domain of its
+// own, because sources take an unknown name under tidemark.dev/ for a team's misspelled setting.
+const timePrefix = "time."
 
 // RecordChange returns the annotations that store a change of a workload's spec by the agent, and its time.
 func RecordChange(annotation, change string, now time.Time) map[string]string {
-	return map[string]string{annotation: change, annotation + timeSuffix: now.UTC().Format(time.RFC3339)}
+	return map[string]string{annotation: change, timePrefix + annotation: now.UTC().Format(time.RFC3339)}
 }
 
 // LastChanges returns when the agent last changed a field of the spec, as RecordChange has stored it, and who else did, and when.
@@ -193,7 +194,7 @@ func (w *Workload) changeTime(annotation string) time.Time {
 	if w.Annotations[annotation] == "" {
 		return time.Time{} // People remove it to let the agent try again.
 	}
-	if stored, err := time.Parse(time.RFC3339, w.Annotations[annotation+timeSuffix]); err == nil {
+	if stored, err := time.Parse(time.RFC3339, w.Annotations[timePrefix+annotation]); err == nil {
 		return stored
 	}
 	// The change is from release 0.5.0 or earlier, which left its time only in the managed fields.

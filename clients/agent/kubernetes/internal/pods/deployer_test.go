@@ -122,3 +122,9 @@ func TestTimeOfTheAgentsChangeOutlastsTheManagedFields(t *testing.T) {
 	own, _, _ = w.LastChanges("replicas", "record")
 	require.Zero(t, own)
 }
+
+func TestAnnotationsAboutFieldsAreNoMisspelledSettings(t *testing.T) {
+	annotations := pods.RecordChange("tidemark.dev/replicas", "from 2 to 3", time.Time{})
+	annotations[pods.HandOverAnnotation] = "replicas"
+	require.Empty(t, kube.TeamSettingsIn(annotations).Values, "those would hold all scale-downs")
+}

@@ -142,7 +142,25 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	if isReal && (w.IsCustom() || len(boostedContainers(&pod)) > 0) {
 		a.awaitedPods.LoadOrStore(key, time.Now())
 	}
+	if isReal {
+		a.rememberGiven(w)
+	}
 	return patchBetween(before, &pod)
+}
+
+// rememberGiven keeps what the webhook has given a pod while sizes are being tried. See plan.Snapshot.LastGiven.
+func (a *admission) rememberGiven(w *pods.Workload) {
+	given := map[string]pods.Size{}
+	for _, container := range note.Containers(w) {
+		if n := note.Read(w, container, time.Now()); n.Denial() != nil {
+			given[container] = n.SizeAtStart()
+		}
+	}
+	if len(given) == 0 {
+		a.lastGiven.Delete(keyOf(w))
+		return
+	}
+	a.lastGiven.Store(keyOf(w), given)
 }
 
 // isJustTurnedOff reports whether a team has set the mode off, and the server has not said yet whether that counts. People restart their

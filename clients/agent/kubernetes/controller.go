@@ -70,6 +70,7 @@ type Controller struct {
 	warned          sync.Map              // the services that have got the warning for their opt-out
 	outages         sync.Map              // by service, the revision for which a lack of pods was reported
 	retargeted      sync.Map              // the revision at which the target of a service last changed
+	lastGiven       sync.Map              // by workloadKey, see rememberGiven
 	awaitedPods     sync.Map              // by workloadKey, since when the webhook has seen pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
 	groups          workqueue.TypedDelayingInterface[string] // services that have any
@@ -230,6 +231,7 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 			k.retargeted.Delete(service)
 			k.warned.Delete(service)
 			k.outages.Delete(service)
+			k.lastGiven.Delete(k.actuator.locate(old))
 			k.awaitedPods.Delete(k.actuator.locate(old))
 			k.enqueue(k.actuator.locate(old))
 		}
@@ -303,6 +305,9 @@ func (k *Controller) describe(s *plan.Snapshot) {
 	s.Cgroups, s.Shares = k.staleCgroups(s.Pods), k.sharer.shares.Load()
 	s.Agent.Started, s.Agent.Pause = k.status()
 	s.HasLostPod = k.hasLostPod(s.Workload)
+	if given, ok := k.lastGiven.Load(keyOf(s.Workload)); ok {
+		s.LastGiven = given.(map[string]pods.Size)[s.Container]
+	}
 	if n := k.namespace(s.Workload.Namespace); n != nil {
 		s.Agent.MayPatchPods = n.mayPatchPods.Load()
 	}

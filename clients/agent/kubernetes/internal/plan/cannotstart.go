@@ -22,8 +22,6 @@ const (
 	maxPending = time.Minute
 	// maxNodeStart is how long such a node may take. It is the Cluster Autoscaler's --max-node-provision-time.
 	maxNodeStart = 15 * time.Minute
-	// maxJobBackoff is the longest time until the controller of a Job tries again. Other controllers do so when the note changes.
-	maxJobBackoff = time.Minute
 	// maxRefusalLength is how many characters of a refusal are quoted.
 	maxRefusalLength = 600
 )
@@ -56,7 +54,9 @@ func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 	if s.findPod(func(pod *replica) bool { return pod.Size.Has(failed) && pod.FindsNoRoom() }) != nil {
 		return false // The scheduler says that there is none.
 	}
-	hasGotIt := func(pod *replica) bool { return pod.OwnResize.After(since) && pod.IsGranted() && !pod.Granted.IsBelow(failed) }
+	hasGotIt := func(pod *replica) bool {
+		return pod.OwnResize.After(since) && pod.IsGranted() && !pod.Granted.IsBelow(failed)
+	}
 	if s.findPod(hasGotIt) != nil {
 		return true
 	}
@@ -87,9 +87,6 @@ func (s *starter) observeMissingPod() {
 
 // isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
 func (s *starter) isPodOverdue(changed time.Time) bool {
-	if s.Workload.Kind == pods.CronJob && s.since(changed) < maxMissing+maxJobBackoff {
-		return false
-	}
 	return s.set.LacksPod() && min(s.since(s.history.missingSince), s.since(changed)) > maxMissing+time.Duration(s.Workload.MinReadySeconds)*time.Second
 }
 
@@ -159,6 +156,9 @@ func (s *starter) unblockRefusedPods() *Action {
 
 // tryAdmittedSize has new pods start with the next size that may get in. The service keeps its size, so they are resized in place.
 func (s *starter) tryAdmittedSize(why string) *Action {
+	if s.nextSize() != s.note.Size() && s.LastGiven != s.nextSize() {
+		return nil // The present size has not had its try. The controller of a Job or an old ReplicaSet keeps its backoff when the note changes.
+	}
 	n := s.note.RecordDenial(why, func(size pods.Size) bool { return s.budgets.checkNewPod(size) == nil })
 	switch n.SizeAtStart() {
 	case s.nextSize():

@@ -65,6 +65,7 @@ type driver struct {
 type serviceMemory struct {
 	history     plan.History
 	stake       room.Stake
+	lastGiven   pods.Size
 	isPending   bool // a change has begun, and has no outcome yet
 	applyAt     time.Time
 	reconcileAt time.Time

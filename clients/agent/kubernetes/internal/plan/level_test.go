@@ -308,8 +308,11 @@ func TestNextPodsOfACronJobFollowTheSameRules(t *testing.T) {
 			Agent:   plan.Agent{Started: now, Webhook: plan.WebhookRegistered}, Constraints: &plan.Constraints{FailedCreates: test.events},
 		}
 		snapshot.History = plan.Next(snapshot, now).History
-		for _, write := range plan.Next(snapshot, now.Add(time.Minute)).Writes {
-			store(write.(plan.SetNote).Note)
+		for _, later := range []time.Duration{time.Minute, 2 * time.Minute} { // Its Job does not try again meanwhile.
+			for _, write := range plan.Next(snapshot, now.Add(later)).Writes {
+				store(write.(plan.SetNote).Note)
+			}
+			snapshot.Workload = pods.NewWorkload(job)
 		}
 		require.Equal(t, test.next, memoryOf(note.Admit(pods.NewWorkload(job), &spec.Containers[0], now)), name)
 	}

@@ -51,7 +51,9 @@ type Snapshot struct {
 	Cgroups    map[types.UID]pods.Cgroup // of the pods whose memory limit may not be in force
 	// HasLostPod says that the webhook has seen a new pod of the workload, which the API server has not created.
 	HasLostPod bool
-	Shares     *room.Shares // the latest result of room.Share, or nil
+	// LastGiven is the size that the webhook has given the last new pod. It is known only while the note has a denial.
+	LastGiven pods.Size
+	Shares    *room.Shares // the latest result of room.Share, or nil
 	// Constraints is nil in a snapshot from the agent's caches. See Action.NeedsConstraints.
 	Constraints *Constraints
 	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next

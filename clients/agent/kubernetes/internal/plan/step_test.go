@@ -67,6 +67,7 @@ func (s *service) snapshot(mode plan.Mode) *plan.Snapshot {
 	snapshot := &plan.Snapshot{
 		Service: s.read(), Mode: mode, Agent: s.agent, History: s.remembers.history, IsReported: true, Shares: s.shares, Rejections: map[string]error{},
 	}
+	snapshot.LastGiven = s.remembers.lastGiven
 	snapshot.Cgroups = s.cgroups.Stale(snapshot.Pods, s.Now())
 	for _, other := range s.services {
 		_, isSidecar := model.MainService(other.id(), other.recommendation.GetWorkload())
@@ -267,6 +268,7 @@ func (d *driver) admit(pod *corev1.Pod) {
 		note.AdmitPod(w, pod, d.Now())
 	}
 	for _, s := range services {
+		s.remembers.lastGiven = note.Read(s.describe(), s.container, d.Now()).SizeAtStart()
 		if s.recommendation.GetStartupBoost() == nil {
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // This file has what happens in a sequence.
@@ -19,7 +20,6 @@ type service struct {
 
 	manifest, previous sim.Object // what Git has, and what it had before the last commit, if there was one
 	program            sim.Program
-	wasRolledBack      bool // by kubectl
 	isHeld             bool
 	// end describes its pods once the agent has settled.
 	end string
@@ -110,7 +110,6 @@ func drawRollback(d dice) func(*trial) {
 	return onService(d, func(r *trial, s *service) {
 		if web, ok := s.manifest.(*appsv1.Deployment); ok {
 			r.Narrate("a person runs kubectl rollout undo for %s", s.name)
-			s.wasRolledBack = true
 			_ = r.UndoRollout(kubectl, web) // It may have no history.
 			return
 		}
@@ -212,7 +211,9 @@ func drawNeighbour(d dice) func(*trial) {
 			r.Delete(kubectl.Manager, neighbour)
 			return
 		}
-		r.addNeighbour(node, 0)
+		if added := r.addNeighbour(node, 0); added != nil {
+			r.neighbours = append(r.neighbours, sizeOf(&added.Spec.Template.Spec))
+		}
 	})
 }
 

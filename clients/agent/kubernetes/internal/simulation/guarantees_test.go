@@ -12,6 +12,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // The six guarantees are judged by what the simulated cluster knows, and never by what the agent believes. Three have files of
@@ -230,6 +231,9 @@ func (r *trial) noteEnd() {
 func (r *trial) checkForgetsNothing() {
 	if r.plain == nil || r.hasFailed() {
 		return
+	}
+	if !slices.Equal(r.neighbours, r.plain.neighbours) {
+		return // The two trials had different events.
 	}
 	for i, s := range r.services {
 		if other := r.plain.services[i]; s.end != other.end {

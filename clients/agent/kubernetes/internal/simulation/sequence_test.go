@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
 var (
@@ -64,6 +65,8 @@ type trial struct {
 	// These are from the moment when the agent has settled: the story, and whether a service was killed and is well again.
 	endStory   string
 	hasRescued bool
+	// neighbours has the sizes of those that came during the trial. Each asks for what is free in that second.
+	neighbours []sim.Size
 }
 
 // play returns a trial that is over. If it gets an earlier one to compare the end with, the agent restarts at random.

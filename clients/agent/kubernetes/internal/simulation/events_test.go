@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
-	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // This file has what happens in a sequence.

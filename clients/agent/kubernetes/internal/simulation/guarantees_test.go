@@ -12,7 +12,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // The six guarantees are judged by what the simulated cluster knows, and never by what the agent believes. Three have files of

@@ -320,7 +320,7 @@ func TestSettingUnderAMisspelledDomainIsInvalid(t *testing.T) {
 	set := parseTeams(t)
 	for name, isInvalid := range map[string]bool{
 		"tidemark.io/min-memory": true, "tidmark.dev/mode": true, "tidemark/opt-out": true, "tidemark-dev/max-cpu": true,
-		"example.com/mode": false, "boost.tidemark.dev/policy": false, "tidemark.io/owner": false,
+		"example.com/mode": false, "boost.tidemark.dev/policy": false, "tidemark.io/owner": false, "tidemark.dev/hand-over": false,
 	} {
 		asLabel, asAnnotation := map[string]string{name: "2"}, map[string]string{}
 		kube.TeamSettingsIn(asLabel).AddTo(asAnnotation, labelname.OnWorkload)

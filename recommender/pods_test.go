@@ -45,7 +45,7 @@ func TestSideEffectsOfAChangeAreNamed(t *testing.T) {
 func makePlaceholder(h *recommender.History) {
 	h.Pods.LowPriority = true
 	for i := range h.Usage {
-		h.Usage[i].CPUMillis, h.Usage[i].CPUTotalMillis, h.Usage[i].MemoryBytes = 1, 1, mib/2
+		h.Usage[i].CPUMillis, h.Usage[i].CPUTotalMillis, h.Usage[i].MemoryBytes = 0, 0, mib/2
 	}
 }
 
@@ -59,6 +59,7 @@ func TestPlaceholderKeepsItsSizeAndSaysWhy(t *testing.T) {
 			require.Equal(t, d.Current, d.Recommended)
 			require.Contains(t, reasons(d), "placeholders")
 			require.NotContains(t, reasons(d), "bytes")
+			require.NotContains(t, reasons(d), "no running service")
 		}
 	}
 }

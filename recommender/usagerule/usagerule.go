@@ -52,6 +52,10 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	if lasting > used {
 		used, why = lasting, "throughout the last hour it used at least "+recommender.Cores(lasting)
 	}
+	if used == 0 && h.Pods.LowPriority { // A placeholder really uses none.
+		need.Set(size.CPU, 0, "it uses no CPU, which gives nothing to size it by")
+		return
+	}
 	if used == 0 {
 		need.Set(size.CPU, 0, "its CPU usage is reported as 0, which no running service has")
 		return

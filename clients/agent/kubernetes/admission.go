@@ -165,12 +165,12 @@ func (a *admission) rememberGiven(w *pods.Workload) {
 
 // isJustTurnedOff reports whether a team has set the mode off, and the server has not said yet whether that counts. People restart their
 // pods right after that, or in the same commit, and the first new pod is there before the next recommendation.
-func (a *admission) isJustTurnedOff(w *pods.Workload) bool {
+func (k *Controller) isJustTurnedOff(w *pods.Workload) bool {
 	const mode = labelname.OwnPrefix + "mode"
 	if cmp.Or(w.Annotations[mode], w.Template.Annotations[mode], w.Labels[mode]) != "off" {
 		return false
 	}
-	for _, r := range a.recommendationsOf(w) {
+	for _, r := range k.recommendationsOf(w) {
 		hasSeen := slices.ContainsFunc(labelname.Origins, func(origin labelname.Origin) bool { return r.GetLabels()[string(origin)+"mode"] == "off" })
 		isOff := r.GetModes().GetCpu() == tidemarkv1.Mode_MODE_OFF && r.GetModes().GetMemory() == tidemarkv1.Mode_MODE_OFF
 		if hasSeen && !isOff {

@@ -183,8 +183,8 @@ func TestPeopleWin(t *testing.T) {
 		"resize back": {func(s *site) { s.resizeByHand("db-0", "2Gi") }, 2048, 2048},
 		"pause":       {func(s *site) { s.running.TogglePause() }, 3072, 2048},
 		"opt-out":     {func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"tidemark.dev/opt-out": "true"}}}`) }, 3072, 2048},
-		"no note":     {func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": null}}}`) }, 3072, 2048},
-		"broken note": {func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": "{"}}}`) }, 3072, 2048},
+		"no note":     {func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": null}}}`) }, 3072, 3072},
+		"broken note": {func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": "{"}}}`) }, 3072, 3072},
 		"new image": {func(s *site) {
 			s.patchStatefulSet(`{"spec": {"template": {"spec": {"containers": [{"name": "db", "image": "db:2"}]}}}}`)
 		}, 3072, 3072},

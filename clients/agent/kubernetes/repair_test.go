@@ -134,7 +134,7 @@ func TestPodThatDiesAtOnceIsReplaced(t *testing.T) {
 	}
 }
 
-func TestRepairSurvivesARestartAndWaitsForAHold(t *testing.T) {
+func TestRepairSurvivesARestartAndAHold(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	l.crash(1, nil)
@@ -144,15 +144,13 @@ func TestRepairSurvivesARestartAndWaitsForAHold(t *testing.T) {
 	dry := l.newSite()
 	dry.actuator.DryRun = true
 	dry.start().events <- l.memoryAdvice("db", 3072, 3072)
+	dry.awaitIdle()
+	require.EqualValues(t, 2, l.pods()[0].Generation)
+
 	s := l.newSite().withWebhook().start()
 	held := l.memoryAdvice("db", 3072, 3072)
 	held.Reasons = []*tidemarkv1.Reason{{Code: "HOLD"}}
 	s.events <- held
-	dry.awaitIdle()
-	s.awaitIdle()
-	require.EqualValues(t, 2, l.pods()[0].Generation)
-
-	s.events <- l.memoryAdvice("db", 3072, 3072)
 	l.awaitPods(1)
 }
 

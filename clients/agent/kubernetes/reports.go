@@ -15,13 +15,9 @@ import (
 
 // This file has what the Controller tells people between two changes.
 
-// missingPod is the constraint in the report of a workload that lacks a pod.
-const missingPod = "missing pod"
-
 // reportOutage keeps a service from reading as applied while it lacks a pod, and ends that when the reason is empty.
 func (k *Controller) reportOutage(s *step, why string) {
 	host, r := k.sharer.host.Load(), s.Recommendation
-	last := r.GetScalingReport()
 	if host == nil || r == nil || model.HasChange(r) {
 		return // The steps of a change have their own reports.
 	}
@@ -30,10 +26,10 @@ func (k *Controller) reportOutage(s *step, why string) {
 	switch {
 	case why != "" && reported != r.GetRevision():
 		k.outages.Store(r.GetService(), r.GetRevision())
-		host.ReportState(r, &agent.Error{Err: fmt.Errorf("%s: %s", s.Workload, why), Outcome: refused, Constraint: missingPod})
+		host.ReportState(r, &agent.Error{Err: fmt.Errorf("%s: %s", s.Workload, why), Outcome: refused})
 	case why != "", reported == over:
 	case pods.NewSet(s.Workload, s.Container, s.Pods).LacksPod(): // An agent that has just started cannot tell yet for how long.
-	case isKnown, last.GetConstraint() == missingPod: // The second is from an earlier agent.
+	case isKnown, model.LacksReplicas(r): // The second is from an earlier agent.
 		k.outages.Store(r.GetService(), over)
 		host.ReportState(r, nil)
 	}

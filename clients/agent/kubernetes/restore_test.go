@@ -63,7 +63,7 @@ func TestLastSizeThatRanIsRestored(t *testing.T) {
 	}
 }
 
-func TestHoldStopsARestore(t *testing.T) {
+func TestHoldStopsNoRestore(t *testing.T) {
 	t.Parallel()
 	s := newLab(t).newSite().withWebhook().start()
 	s.addStatefulSet(1, nil)
@@ -74,10 +74,6 @@ func TestHoldStopsARestore(t *testing.T) {
 	s.awaitEvents()
 	s.kubelet.SetRoom(2 << 30)
 	s.deletePod()
-	s.awaitProblem("a hold prevents restoring")
-	require.Equal(t, []int64{3072}, s.memory("db"))
-
-	s.events <- s.memoryAdvice("db", 3072, 3072)
 	s.awaitMemory("db", 2048)
 }
 

@@ -17,6 +17,8 @@ import (
 // How long what has failed is not tried again.
 const (
 	RetrySize = time.Hour
+	// retryDenial is for the test whether pods are refused for their size. A second cause may have hidden that, and be gone by then.
+	retryDenial = 7 * time.Minute
 	// RetryRollout is long because each attempt restarts pods.
 	RetryRollout = 24 * time.Hour
 	// RetryFixedCPU is for a node that resizes no CPU. It may get another configuration.
@@ -223,18 +225,20 @@ func (n Note) RecordDenial(why string, isPossible func(pods.Size) bool) Note {
 	if last != nil && last.Instead == nil && isSameRefusal(last.Reason, why) {
 		return n // The size has turned out not to be the cause of this one.
 	}
-	candidates := []*corev1.ResourceRequirements{n.data.Admitted, &n.data.Template}
+	candidates := []*corev1.ResourceRequirements{n.data.Admitted, new(n.data.Template)}
 	if n.SizeAtStart() != n.Size() {
 		candidates, why = candidates[1:], last.Reason // The first has been tried.
 	}
 	denial := &kube.Denial{Size: n.data.Size, Reason: why, Time: metav1.NewTime(n.now), Until: metav1.NewTime(n.now.Add(RetrySize))}
+	refused := n.SizeAtStart()
+	n.data.Denial = denial
 	for _, size := range candidates {
-		if size != nil && pods.SizeOf(*size) != n.SizeAtStart() && isPossible(pods.SizeOf(*size)) {
-			denial.Instead = new(*size)
-			break
+		denial.Instead = size
+		if size != nil && n.SizeAtStart() != refused && isPossible(n.SizeAtStart()) {
+			return n
 		}
 	}
-	n.data.Denial = denial
+	denial.Instead, denial.Until = nil, metav1.NewTime(n.now.Add(retryDenial))
 	return n
 }
 

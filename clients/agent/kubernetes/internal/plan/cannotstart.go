@@ -139,6 +139,14 @@ func (s *starter) unblockRefusedPods() *Action {
 	if !s.note.IsRollingOut() && s.Agent.Webhook != WebhookRegistered {
 		return nil // New pods do not start with the noted size.
 	}
+	for _, r := range pods.Resources {
+		if s.isOff(r) {
+			fallbacks[0][r] = s.note.Size()[r] // It would be given back to the template at once.
+		}
+	}
+	if fallbacks[0] == s.note.Size() {
+		fallbacks = fallbacks[len(fallbacks)-1:]
+	}
 	why, obstacle := s.findRefusal(), s.budgets.checkNewPod(s.nextSize())
 	switch {
 	case why == "":

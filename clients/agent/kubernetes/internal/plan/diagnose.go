@@ -56,6 +56,8 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 		case d.podSizer.owedMemory(pod).Capacity() > pod.Wanted[pods.Memory].Capacity() && !pod.IsReady():
 			isSettled = false
 			problem = fmt.Sprintf("the pod %s was OOM-killed with less memory than its service has%s", pod.Name, cause)
+		case pod.IsBoostKept:
+			warning = d.podSizer.awaitStart(pod).Reason
 		case d.podSizer.notedSize(pod) != pod.Size && pod.HasStarted():
 			if isOverdue(pod.CreationTimestamp.Time) {
 				warning = fmt.Sprintf("the pod %s does not have the noted size of %s yet%s", pod.Name, d.note.Size(), cause)

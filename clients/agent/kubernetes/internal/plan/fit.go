@@ -94,7 +94,7 @@ func approach(from, to pods.Amount, unit int64, fits func(pods.Amount) bool) pod
 	return at(sort.Search(int(distance)/int(unit), func(units int) bool { return !fits(at(units + 1)) }))
 }
 
-// fitPod cuts a resize of a pod in place. Pods that were OOM-killed come first in p.pods, and get their share before the others.
+// fitPod cuts a resize of a pod in place. Pods that were OOM-killed come first, and get their share before the others.
 func (ft *fitter) fitPod(pod *replica, want pods.Size) (pods.Size, *Action) {
 	return ft.fit(pod, pod.Size, want, func(r pods.Resource, amount pods.Amount) *Action {
 		raise := room.Raise{Resource: r, From: pod.Size[r], To: amount}

@@ -334,3 +334,56 @@ func TestNoteAppliesWhateverAnotherWebhookHasMadeOfThePod(t *testing.T) {
 	note.AdmitPod(db.describe(), pod, db.Now())
 	require.EqualValues(t, 1024, memoryOf(asked(pod)), "a VPA would evict it")
 }
+
+func TestScaleDownStopsAtThePodThatItKills(t *testing.T) {
+	db := newService(t, withReplicas(5))
+	lower(db)
+	db.within(time.Minute, func() bool { return memoryOf(granted(db.pod(0))) == 512 })
+	db.need(0, 800)
+	db.run(2 * time.Minute)
+	require.Equal(t, []int64{1024, 512, 1024, 1024, 1024}, db.memory(), "only the second was under way")
+}
+
+func TestRequestOfZeroIsNoEdit(t *testing.T) {
+	db := newService(t, sized(resources(500, 1000, 1024, 1024)), withReplicas(1), owned)
+	db.edit(func(object simcluster.Object) {
+		simcluster.TemplateOf(object).Spec.Containers[0].Resources.Requests[corev1.ResourceMemory] = *pods.Memory.Quantity(0)
+	})
+	db.run(time.Minute)
+	rescuedFromTheTemplate(db)
+	db.requireRest(time.Minute)
+	require.EqualValues(t, 1280, db.nextMemory())
+}
+
+func TestRefusedPodGetsTheTemplateAlsoIfOneResourceIsOff(t *testing.T) {
+	for name, refuse := range map[string]func(*service){
+		"a policy": func(db *service) {
+			db.refusePods("rule 7", func(pod *corev1.Pod) bool { return cpuIn(asked(pod))[0] > 600 })
+		},
+		"a quota": func(db *service) { db.setQuota("prod", simcluster.Size{CPURequest: 600}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(1))
+			db.change(900, 512)
+			db.drain(0)
+			db.run(15 * time.Second)
+			db.recommendation.Modes = &tidemarkv1.Modes{Memory: off}
+			db.run(15 * time.Second)
+			refuse(db)
+			db.drain(0)
+			db.run(time.Minute)
+			require.True(t, db.runs())
+		})
+	}
+}
+
+func TestPodThatCannotCatchUpCostsNewPodsNothing(t *testing.T) {
+	db := newService(t, owned)
+	raised(db)
+	withoutWebhook(db)
+	db.Kubelet.Refuse = func(*corev1.Pod) string { return corev1.PodReasonInfeasible }
+	db.drain(0)
+	db.run(time.Minute)
+	require.EqualValues(t, 2048, db.nextMemory())
+	db.requireRest(time.Minute)
+}

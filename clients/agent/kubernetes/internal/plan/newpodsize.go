@@ -54,6 +54,9 @@ func (s *newPodSizer) keptAmount(r pods.Resource) (pods.Amount, string) {
 	if wanted := s.stillWanted(r); wanted != noted {
 		return wanted, "no pod has had more, and that is no longer called for"
 	}
+	if noted.Request <= s.current[r].Request && s.findPod(func(pod *replica) bool { return !noted.Exceeds(pod.Granted[r]) }) != nil {
+		return noted, "" // The service runs with it, so one pod that cannot catch up must not cost all others their size.
+	}
 	if pod := s.fitter.findUngranted(r, noted); pod != nil && !s.onlyLacksRoom(pod) {
 		return pod.Granted[r], "the node of the pod " + pod.Name + " has granted no more"
 	}

@@ -73,7 +73,7 @@ func (k *noteKeeper) updateNote() *Action {
 	n, why := k.nextNote(pods.Size{})
 	n = k.endFinishedStates(n)
 	if n.Size() != k.note.Size() || (n.IsAhead() && !k.note.IsAhead()) {
-		action := write(Noted, NextStepDelay, fmt.Sprintf("noted %s for new pods, as %s", n.Size(), why), k.setNote(n))
+		action := write(Noted, NextStepDelay, fmt.Sprintf("noted %s for new pods, as %s", n.Size(), cmp.Or(why, "its pods have that")), k.setNote(n))
 		if warning := DescribeKilledTemplate(k.note, k.Recommendation); warning != "" && k.isOff(pods.Memory) {
 			action.Event, action.Reason = TemplateTooSmall, warning
 		}

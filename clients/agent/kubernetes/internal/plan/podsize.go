@@ -81,9 +81,11 @@ func (s *podSizer) notedSize(pod *replica) pods.Size {
 func (s *podSizer) followsNote(pod *replica, r pods.Resource) bool {
 	n, has := s.note, pod.Size[r].Request
 	switch {
-	case !n.IsStored(), n.IsRollingOut(), n.IsEdited(r), s.isOff(r): // The template decides, and its controller replaces the pod.
+	case !n.IsStored(), n.IsRollingOut(), n.IsEdited(r), s.isOff(r), s.IsJustTurnedOff: // The template decides, and its controller replaces the pod.
 		return false
 	case !pod.OtherResize.IsZero(): // A person has chosen its size.
+		return false
+	case s.set.Declared() == nil && has != n.Template()[r].Request && !n.HasGiven(r, pod.Size[r]): // Its injector has been changed.
 		return false
 	case has == 0: // No resize may add the first request.
 		return false
@@ -135,6 +137,9 @@ func (s *podSizer) withoutEarlyRestart(pod *replica, want pods.Size) pods.Size {
 func (s *podSizer) withFullRequest(pod *replica, want pods.Amount) pods.Amount {
 	if !s.note.HasLimitAlone() || !s.isSized(pods.Memory) || pods.RestartsFor(pod.Container, pods.Memory) {
 		return want
+	}
+	if pod.OtherResize.After(pod.OwnResize) {
+		return want // A person has chosen that limit.
 	}
 	if _, isStale := s.staleCgroup(pod); isStale || !pod.IsRunning() || pod.IsResizing() {
 		return want // Its limit has to come into force first.
@@ -238,6 +243,11 @@ func (s *podSizer) checkEvaluated() *Action {
 
 // checkScaleDown waits if the target takes something away, and was computed for another size.
 func (s *podSizer) checkScaleDown() *Action {
+	evaluated := s.Recommendation.GetEvaluateTime()
+	killed := s.findPod(func(pod *replica) bool { return evaluated != nil && pod.KillTime().After(evaluated.AsTime()) })
+	if killed != nil && s.lowers(pods.Memory) { // It may be ready again, but only because it has got its memory back.
+		return wait(BlockedInterval, "it is not scaled down, as the pod %s was OOM-killed after it was evaluated", killed.Name)
+	}
 	if s.IsReported && s.findPod(func(pod *replica) bool { return pod.Size.IsAbove(s.targetOf(pod)) }) != nil {
 		return s.checkEvaluated()
 	}

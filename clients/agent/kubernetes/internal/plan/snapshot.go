@@ -51,6 +51,8 @@ type Snapshot struct {
 	Cgroups    map[types.UID]pods.Cgroup // of the pods whose memory limit may not be in force
 	// HasLostPod says that the webhook has seen a new pod of the workload, which the API server has not created.
 	HasLostPod bool
+	// IsJustTurnedOff says that the webhook leaves new pods alone, although the recommendation may not have the mode off yet.
+	IsJustTurnedOff bool
 	// LastGiven is the size that the webhook has given the last new pod. It is known only while the note has a denial.
 	LastGiven pods.Size
 	Shares    *room.Shares // the latest result of room.Share, or nil

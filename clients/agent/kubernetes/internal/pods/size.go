@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/sizing"
@@ -82,10 +81,17 @@ func (s Size) Requirements() corev1.ResourceRequirements {
 	return s.ApplyTo(corev1.ResourceRequirements{})
 }
 
-// CPUAndMemory returns the part of a template's resources that the agent changes. A request that is left out stays so.
+// CPUAndMemory returns the part of a template's resources that the agent changes. A request that is left out stays so, and so does one
+// of zero, which would otherwise read as equal to its limit.
 func CPUAndMemory(has corev1.ResourceRequirements) corev1.ResourceRequirements {
 	part := SizeOf(has).Requirements()
-	maps.DeleteFunc(part.Requests, func(name corev1.ResourceName, _ resource.Quantity) bool { return has.Requests.Name(name, "").IsZero() })
+	for _, r := range Resources {
+		if request, ok := has.Requests[r.Name()]; !ok {
+			delete(part.Requests, r.Name())
+		} else if request.IsZero() {
+			part.Requests[r.Name()] = request
+		}
+	}
 	return part
 }
 

@@ -134,7 +134,7 @@ func TestPodThatDiesAtOnceIsReplaced(t *testing.T) {
 	}
 }
 
-func TestRepairSurvivesARestartAndAHold(t *testing.T) {
+func TestRepairSurvivesARestartAndEvictsNothingUnderAHold(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	l.crash(1, nil)
@@ -150,7 +150,12 @@ func TestRepairSurvivesARestartAndAHold(t *testing.T) {
 	s := l.newSite().withWebhook().start()
 	held := l.memoryAdvice("db", 3072, 3072)
 	held.Reasons = []*tidemarkv1.Reason{{Code: "HOLD"}}
+	down := l.pods()[0].UID
 	s.events <- held
+	s.awaitProblem("its changes are on hold")
+	require.Equal(t, down, l.pods()[0].UID)
+
+	s.events <- l.memoryAdvice("db", 3072, 3072)
 	l.awaitPods(1)
 }
 

@@ -454,7 +454,7 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 		return nil, err
 	}
 	k.warnIfOptedOut(ctx, w)
-	if w.CheckOwnership() != nil {
+	if isOurs := w.CheckOwnership() == nil; !isOurs {
 		return nil, nil
 	}
 	found, err := from.listPods(ctx, w)

@@ -24,6 +24,7 @@ type Decision struct {
 	RecommendedLimits size.Limits // beside Recommended
 	TargetLimits      size.Limits // a limit changes only together with its request, unless the change is temporary
 	Disruption        Disruption  // what the change may do: that of the policy, or less
+	PolicyDisruption  Disruption  // what the policy and its rule allow
 
 	// NeedsRestart says that a lower memory limit in Target must not be applied to running replicas.
 	NeedsRestart bool
@@ -239,6 +240,7 @@ func newDraft(f *facts) *draft {
 	h := f.history
 	d := &draft{facts: f}
 	d.Current, d.CurrentLimits, d.Disruption = h.Current, h.Limits, f.allowedDisruption()
+	d.PolicyDisruption = d.Disruption
 	if f.requestFollowsLoad() {
 		d.remarks = append(d.remarks, Reason{reason.FollowsLoad, "its CPU request follows the load, in place"})
 	}

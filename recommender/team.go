@@ -37,7 +37,7 @@ func (d *Decision) addRemarks(p *Policy) {
 		return
 	}
 	if d.Changes() && !d.IsRescue() {
-		d.Disruption = DisruptionNone
+		d.Disruption, d.PolicyDisruption = DisruptionNone, DisruptionNone
 	}
 }
 

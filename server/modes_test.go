@@ -21,11 +21,11 @@ func TestRecommendationHasItsModesAndTheKilledMemory(t *testing.T) {
 		cpu, memory tidemarkv1.Mode
 		killed      int64
 	}{
-		`defaults: {mode: enforce}`:                       {killed: 8 << 30},
+		`defaults: {mode: enforce}`:                       {enforce, enforce, 8 << 30},
 		`defaults: {mode: up-only}`:                       {upOnly, upOnly, 8 << 30},
 		`defaults: {mode: {cpu: enforce, memory: "off"}}`: {enforce, off, 8 << 30},
 		`{hold: true, defaults: {mode: observe-only}}`:    {observes, observes, 8 << 30},
-		`defaults: {signals: observe-only}`:               {},
+		`defaults: {signals: observe-only}`:               {enforce, enforce, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := startWithPolicy(t, policy)

@@ -56,6 +56,8 @@ const (
 	UndersizedPod = OwnPrefix + "undersized-pod"
 	// UndersizedUntil is when the last such pod was raised or removed, in the format of RFC 3339.
 	UndersizedUntil = OwnPrefix + "undersized-until"
+	// ConfirmedKill is the highest memory limit, in bytes, at which a pod was last OOM-killed and which its cgroup has shown.
+	ConfirmedKill = OwnPrefix + "confirmed-kill"
 
 	// InitFollows lists the init containers that were declared with the container's size.
 	InitFollows = OwnPrefix + "init-follows"
@@ -96,7 +98,7 @@ const (
 // derived are the labels with fixed names for which IsDerived holds.
 var derived = []string{
 	Autoscaler, AutoscaledBy, AutoscalerFollows, CPUDataMissing, MemoryDataMissing, SharedDataMissing, PressureDataMissing,
-	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer, UndersizedPod, UndersizedUntil,
+	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer, UndersizedPod, UndersizedUntil, ConfirmedKill,
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
 	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority,
@@ -135,8 +137,16 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 
 func reservation(text string) recommender.Reservation {
 	name, amount, _ := strings.Cut(text, "=")
-	n, _ := strconv.ParseUint(amount, 10, 50) // 0 if it is no number
-	return recommender.Reservation{InitContainer: name, Amount: int64(n)}
+	return recommender.Reservation{InitContainer: name, Amount: Amount(amount)}
+}
+
+// Amount returns the millicores or bytes in a label, or 0 if it is no number that a container could have.
+func Amount(text string) int64 {
+	n, err := strconv.ParseUint(text, 10, 50)
+	if err != nil {
+		return 0
+	}
+	return int64(n)
 }
 
 // number returns the value of a label, or 0 for unknown if it is no positive number.

@@ -54,7 +54,8 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		NeedsRestart: d.NeedsRestart, RecommendedLimits: model.LimitsToAPI(d.RecommendedLimits),
 		Withheld: withheldToAPI(d.Withheld), SizesReplicas: new(d.SizesReplicas), Adjustments: adjustmentsToAPI(d),
 		LastingCpu: model.LastingToAPI(d.Lasting), MeanReplicas: savings.MeanReplicas(&h.History), MovesWhenShort: p.MoveWhenShort,
-		Modes: modesToAPI(p.Modes), KilledMemoryBytes: d.KilledMemoryBytes,
+		Modes: &tidemarkv1.Modes{Cpu: modes[p.Modes.CPU], Memory: modes[p.Modes.Memory]}, PolicyDisruption: disruptions[d.PolicyDisruption],
+		KilledMemoryBytes: d.KilledMemoryBytes, ConfirmedKillMemoryBytes: labelname.Amount(h.Labels[labelname.ConfirmedKill]),
 	}
 	if boost := d.StartupBoost; boost != (recommender.StartupBoost{}) {
 		r.StartupBoost = &tidemarkv1.StartupBoost{Factor: boost.Factor, CpuMillis: int32(boost.CPUMillis), Duration: durationpb.New(boost.Duration)}
@@ -114,15 +115,6 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 	}
 	r.State = cmp.Or(states[d.State], r.GetState())
 	return true
-}
-
-// modesToAPI returns nil if CPU and memory are both enforced, which keeps most stored recommendations smaller.
-func modesToAPI(m recommender.Modes) *tidemarkv1.Modes {
-	cpu, memory := modes[m.CPU], modes[m.Memory]
-	if cpu == tidemarkv1.Mode_MODE_ENFORCE && memory == tidemarkv1.Mode_MODE_ENFORCE {
-		return nil
-	}
-	return &tidemarkv1.Modes{Cpu: cpu, Memory: memory}
 }
 
 func withheldToAPI(withheld [3]bool) (keys []string) {

@@ -547,7 +547,8 @@ type Recommendation struct {
 	// Why, the weightiest first.
 	Reasons []*Reason `protobuf:"bytes,8,rep,name=reasons,proto3" json:"reasons,omitempty"`
 	// The name of the policy that was used.
-	Policy     string            `protobuf:"bytes,9,opt,name=policy,proto3" json:"policy,omitempty"`
+	Policy string `protobuf:"bytes,9,opt,name=policy,proto3" json:"policy,omitempty"`
+	// What this change may do. That can be less than `policy_disruption`, as for temporary CPU.
 	Disruption Disruption        `protobuf:"varint,10,opt,name=disruption,proto3,enum=tidemark.v1.Disruption" json:"disruption,omitempty"`
 	Labels     map[string]string `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// What led to the evaluation.
@@ -604,13 +605,21 @@ type Recommendation struct {
 	// Present if the policy has minimums for certain hours, or a pin with an end is in force.
 	Planned *PlannedSizes `protobuf:"bytes,33,opt,name=planned,proto3" json:"planned,omitempty"`
 	// The modes in force, with the settings of the service's team. They do not depend on a hold, or on whether anything would change.
-	// Absent if both are MODE_ENFORCE, if the service has not been evaluated, and from releases up to 0.5.0.
+	// Absent only if the service has not been evaluated, and from releases up to 0.5.0.
 	Modes *Modes `protobuf:"bytes,34,opt,name=modes,proto3" json:"modes,omitempty"`
 	// The highest memory limit at which a replica was OOM-killed, or its request if it had no known limit. It is set in every mode, and
 	// is 0 if no kill counts. A kill counts for 90 days, unless the policy's `signals` only observe it or a forced pin overrules it.
 	KilledMemoryBytes int64 `protobuf:"varint,35,opt,name=killed_memory_bytes,json=killedMemoryBytes,proto3" json:"killed_memory_bytes,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// What the policy allows, with its rule and the settings of the service's team, whether or not anything changes. While those settings
+	// have a mistake, it is DISRUPTION_NONE during any change but a rescue. It does not depend on `modes` or on a hold.
+	// Unspecified only if the service has not been evaluated, and from releases up to 0.5.0.
+	PolicyDisruption Disruption `protobuf:"varint,36,opt,name=policy_disruption,json=policyDisruption,proto3,enum=tidemark.v1.Disruption" json:"policy_disruption,omitempty"`
+	// The highest memory limit at which a pod that still exists was last OOM-killed, if the source has read that limit from the pod's
+	// cgroup. A resize to that limit has therefore taken effect, and was too small. It is 0 without such a kill, while another pod is
+	// known to be killed below the limit in its spec, and with sources that do not read cgroups. It may follow the kill by a scrape.
+	ConfirmedKillMemoryBytes int64 `protobuf:"varint,37,opt,name=confirmed_kill_memory_bytes,json=confirmedKillMemoryBytes,proto3" json:"confirmed_kill_memory_bytes,omitempty"`
+	unknownFields            protoimpl.UnknownFields
+	sizeCache                protoimpl.SizeCache
 }
 
 func (x *Recommendation) Reset() {
@@ -884,6 +893,20 @@ func (x *Recommendation) GetModes() *Modes {
 func (x *Recommendation) GetKilledMemoryBytes() int64 {
 	if x != nil {
 		return x.KilledMemoryBytes
+	}
+	return 0
+}
+
+func (x *Recommendation) GetPolicyDisruption() Disruption {
+	if x != nil {
+		return x.PolicyDisruption
+	}
+	return Disruption_DISRUPTION_UNSPECIFIED
+}
+
+func (x *Recommendation) GetConfirmedKillMemoryBytes() int64 {
+	if x != nil {
+		return x.ConfirmedKillMemoryBytes
 	}
 	return 0
 }
@@ -1852,7 +1875,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xa9\x0e\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xae\x0f\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -1892,7 +1915,9 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x10moves_when_short\x18  \x01(\bR\x0emovesWhenShort\x123\n" +
 	"\aplanned\x18! \x01(\v2\x19.tidemark.v1.PlannedSizesR\aplanned\x12(\n" +
 	"\x05modes\x18\" \x01(\v2\x12.tidemark.v1.ModesR\x05modes\x12.\n" +
-	"\x13killed_memory_bytes\x18# \x01(\x03R\x11killedMemoryBytes\x1a9\n" +
+	"\x13killed_memory_bytes\x18# \x01(\x03R\x11killedMemoryBytes\x12D\n" +
+	"\x11policy_disruption\x18$ \x01(\x0e2\x17.tidemark.v1.DisruptionR\x10policyDisruption\x12=\n" +
+	"\x1bconfirmed_kill_memory_bytes\x18% \x01(\x03R\x18confirmedKillMemoryBytes\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +
@@ -2073,31 +2098,32 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	13, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
 	10, // 24: tidemark.v1.Recommendation.planned:type_name -> tidemark.v1.PlannedSizes
 	9,  // 25: tidemark.v1.Recommendation.modes:type_name -> tidemark.v1.Modes
-	0,  // 26: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
-	0,  // 27: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
-	5,  // 28: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
-	6,  // 29: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
-	5,  // 30: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
-	5,  // 31: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
-	12, // 32: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
-	12, // 33: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
-	12, // 34: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
-	24, // 35: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
-	17, // 36: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
-	23, // 37: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
-	5,  // 38: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	5,  // 39: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	5,  // 40: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	23, // 41: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	4,  // 42: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	23, // 43: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	21, // 44: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	20, // 45: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	2,  // 26: tidemark.v1.Recommendation.policy_disruption:type_name -> tidemark.v1.Disruption
+	0,  // 27: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
+	0,  // 28: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
+	5,  // 29: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
+	6,  // 30: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
+	5,  // 31: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
+	5,  // 32: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
+	12, // 33: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
+	12, // 34: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
+	12, // 35: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
+	24, // 36: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
+	17, // 37: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
+	23, // 38: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
+	5,  // 39: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	5,  // 40: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	5,  // 41: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	23, // 42: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	4,  // 43: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	23, // 44: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	21, // 45: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	20, // 46: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	47, // [47:47] is the sub-list for method output_type
+	47, // [47:47] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }

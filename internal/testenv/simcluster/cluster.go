@@ -45,6 +45,9 @@ type Cluster struct {
 	drains     []drain
 	autoscaler autoscaler
 
+	requests  memo[corev1.ResourceList] // of pods
+	revisions memo[string]              // of workloads
+
 	syncedVersion int // of the store, when the controllers last began to act
 	syncTime      time.Time
 }
@@ -54,6 +57,7 @@ func New(now time.Time) *Cluster {
 	return &Cluster{
 		now: now.Truncate(time.Second), store: newStore(),
 		sandboxes: map[types.UID]*sandbox{}, retries: map[types.UID]*creationRetry{},
+		requests: memo[corev1.ResourceList]{}, revisions: memo[string]{},
 	}
 }
 

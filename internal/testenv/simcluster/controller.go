@@ -69,12 +69,14 @@ func controlledBy(owner Object) []metav1.OwnerReference {
 	return []metav1.OwnerReference{*metav1.NewControllerRef(owner, kindNamed(kindOf(owner)).GroupVersionKind)}
 }
 
-// hashOf returns a short name for the revision of a template.
-func hashOf(template *corev1.PodTemplateSpec) string {
-	text, _ := json.Marshal(template) // It has nothing that JSON cannot express.
-	hash := fnv.New32a()
-	hash.Write(text)
-	return fmt.Sprintf("%05x", hash.Sum32()>>12)
+// revisionOf returns a short name for the revision of a workload's template.
+func (c *Cluster) revisionOf(workload Object) string {
+	return c.revisions.get(c, workload, func() string {
+		text, _ := json.Marshal(TemplateOf(workload)) // It has nothing that JSON cannot express.
+		hash := fnv.New32a()
+		hash.Write(text)
+		return fmt.Sprintf("%05x", hash.Sum32()>>12)
+	})
 }
 
 func (c *Cluster) podsControlledBy(owner Object) []*corev1.Pod {

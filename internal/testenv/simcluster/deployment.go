@@ -54,7 +54,7 @@ func revisionOf(set *appsv1.ReplicaSet) int {
 // ensureReplicaSet returns the ReplicaSet of the Deployment's template. It has the highest revision, and gets the Deployment's
 // annotations. It never loses one.
 func (c *Cluster) ensureReplicaSet(d *appsv1.Deployment) *appsv1.ReplicaSet {
-	hash, sets := hashOf(&d.Spec.Template), c.replicaSetsOf(d)
+	hash, sets := c.revisionOf(d), c.replicaSetsOf(d)
 	set := Get[*appsv1.ReplicaSet](c, d.Namespace, d.Name+"-"+hash)
 	if set == nil {
 		set = &appsv1.ReplicaSet{

@@ -52,7 +52,7 @@ func (p *placement) free(node *corev1.Node) corev1.ResourceList {
 		free[name] = left
 	}
 	for _, pod := range p.pods[node.Name] {
-		for name, amount := range requestsOf(pod) {
+		for name, amount := range p.cluster.requestsOf(pod) {
 			take(name, amount)
 		}
 	}
@@ -122,7 +122,7 @@ func hostPortsOf(pod *corev1.Pod) (ports []int32) {
 
 // findLacking compares all that a pod requests, such as GPUs.
 func (p *placement) findLacking(pod *corev1.Pod, node *corev1.Node) (lacking []string) {
-	free, requests := p.free(node), requestsOf(pod)
+	free, requests := p.free(node), p.cluster.requestsOf(pod)
 	if free.Pods().Value() < 1 {
 		lacking = append(lacking, "Too many pods")
 	}

@@ -85,7 +85,7 @@ func (c *Cluster) syncOperators() {
 	for _, pool := range listKind[*unstructured.Unstructured](c, KafkaKind, "") {
 		set := c.ensurePodSet(pool)
 		c.syncOperated(pool, set)
-		revision := hashOf(TemplateOf(pool))
+		revision := c.revisionOf(pool)
 		updated := countPods(c.podsControlledBy(set), (&numberedSet{revision: revision}).isUpdated)
 		c.setCustomStatus(set, map[string]any{"currentPods": int64(updated)})
 		c.setCustomStatus(pool, map[string]any{"observedGeneration": pool.GetGeneration()})
@@ -95,7 +95,7 @@ func (c *Cluster) syncOperators() {
 // syncOperated plays an operator, which replaces pods only while all are ready. It reports whether all are ready and up to date.
 func (c *Cluster) syncOperated(object *unstructured.Unstructured, owner Object) bool {
 	template, pods := TemplateOf(object), c.podsControlledBy(owner)
-	s := &numberedSet{owner: owner, replicas: specOfOperated(object).count(), template: template, revision: hashOf(template)}
+	s := &numberedSet{owner: owner, replicas: specOfOperated(object).count(), template: template, revision: c.revisionOf(object)}
 	s.claims, s.rollsOut = []corev1.PersistentVolumeClaim{NewClaim(NetworkStorage)}, countPods(pods, IsServing) >= s.replicas
 	c.syncNumberedSet(s)
 	return s.rollsOut && countPods(pods, s.isUpdated) == s.replicas

@@ -112,8 +112,11 @@ func qosClassOf(pod *corev1.Pod) corev1.PodQOSClass {
 }
 
 // requestsOf returns what the scheduler counts for a pod. During a resize, that is the larger of its two sizes.
-func requestsOf(pod *corev1.Pod) corev1.ResourceList {
-	return podresource.PodRequests(pod, podresource.PodResourcesOptions{UseStatusResources: true})
+// The caller must not modify the result.
+func (c *Cluster) requestsOf(pod *corev1.Pod) corev1.ResourceList {
+	return c.requests.get(c, pod, func() corev1.ResourceList {
+		return podresource.PodRequests(pod, podresource.PodResourcesOptions{UseStatusResources: true})
+	})
 }
 
 func priorityOf(pod *corev1.Pod) int32 {

@@ -64,7 +64,7 @@ func (p *placement) score(pod *corev1.Pod, node *corev1.Node) float64 {
 	if scheduler.Score != nil {
 		return scheduler.Score(pod, node)
 	}
-	free, requests, share := p.free(node), requestsOf(pod), 0.0
+	free, requests, share := p.free(node), p.cluster.requestsOf(pod), 0.0
 	for _, name := range sizedResources {
 		left, request, whole := free[name], requests[name], node.Status.Allocatable[name]
 		share += (left.AsApproximateFloat64() - request.AsApproximateFloat64()) / whole.AsApproximateFloat64()

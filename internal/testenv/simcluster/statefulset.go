@@ -32,7 +32,7 @@ func (s *numberedSet) isUpdated(pod *corev1.Pod) bool {
 func (c *Cluster) syncStatefulSets() {
 	for _, set := range List[*appsv1.StatefulSet](c, "") {
 		s := &numberedSet{
-			owner: set, replicas: *set.Spec.Replicas, template: &set.Spec.Template, claims: set.Spec.VolumeClaimTemplates, revision: hashOf(&set.Spec.Template),
+			owner: set, replicas: *set.Spec.Replicas, template: &set.Spec.Template, claims: set.Spec.VolumeClaimTemplates, revision: c.revisionOf(set),
 			isOrdered: set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement,
 			rollsOut:  set.Spec.UpdateStrategy.Type != appsv1.OnDeleteStatefulSetStrategyType,
 		}

@@ -150,3 +150,18 @@ func modify[T Object](c *Cluster, object T, change func(T)) T {
 	c.store.put(changed)
 	return changed
 }
+
+// memo keeps what has been computed from stored objects. That stays true, because such an object never changes.
+type memo[V any] map[Object]V
+
+// get returns the value for an object. It computes that each time for a copy, which its owner may still modify.
+func (m memo[V]) get(c *Cluster, object Object, compute func() V) V {
+	if value, ok := m[object]; ok {
+		return value
+	}
+	value := compute()
+	if Latest(c, object) == object {
+		m[object] = value
+	}
+	return value
+}

@@ -32,6 +32,9 @@ const (
 	scrapeTimeout  = 40 * time.Second
 	// attentiveInterval is how often a node is scraped while one of its pods needs attention.
 	attentiveInterval = 5 * time.Second
+	// kubeletReportInterval is how often the warnings about kubelets are renewed while no scrape is due. That takes a dozen passes
+	// over all nodes.
+	kubeletReportInterval = 2 * time.Second
 
 	// cpuAttention is for how long that is after the first sign of a shortage of CPU, and after a raise: two samples of cAdvisor.
 	cpuAttention = 40 * time.Second
@@ -126,11 +129,16 @@ func (s *source) scrapeKubelets(ctx context.Context, client *http.Client) {
 	defer scrapes.Wait()
 	ticks := time.Tick(200 * time.Millisecond)
 	nodes := 0
+	var reported time.Time
 	for {
 		s.mu.Lock()
-		s.reportKubeletsLocked()
-		s.reportMissingSeriesLocked()
-		for _, k := range s.dueKubeletsLocked() {
+		due := s.dueKubeletsLocked()
+		if len(due) > 0 || time.Since(reported) >= kubeletReportInterval {
+			s.reportKubeletsLocked()
+			s.reportMissingSeriesLocked()
+			reported = time.Now()
+		}
+		for _, k := range due {
 			k.busy, k.urgent, k.began = true, false, time.Now()
 			if k.phase.IsZero() {
 				k.phase = k.began.Add(-spread(nodes, s.ScrapeInterval))

@@ -81,6 +81,9 @@ func (s *source) loadSizes(ctx context.Context) error {
 func (s *source) sendSizes(ctx context.Context) error {
 	for {
 		batch := s.nextSizes()
+		if len(batch) == 0 {
+			return nil
+		}
 		var services []string
 		for _, a := range batch {
 			services = append(services, a.GetService())
@@ -200,6 +203,9 @@ func wake(loop chan<- struct{}) {
 // sendSignals writes signals, after the sizes that the server needs to evaluate them.
 func (s *source) sendSignals(ctx context.Context) error {
 	samples, sizes := s.nextSignals()
+	if len(samples) == 0 {
+		return nil
+	}
 	var services []string
 	for _, sample := range samples {
 		services = append(services, sample.Service)

@@ -16,5 +16,5 @@
 //	SCENARIO/up.log, agent.log, tidemark-data  Tidemark's logs and tables
 //	SCENARIO/report.log, objects.yaml          status, list, explain and the Kubernetes objects at the end
 //	kernel.log                                 each OOM kill, with the limit that was really in force
-//	kubelet.log, containerd.log, console.log   the node
+//	kubelet.log, containerd.log, console.log   the node; those of the second node, which only the scenario "move" has, are in move/
 package node

@@ -36,7 +36,8 @@ var (
 
 func TestNode(t *testing.T) {
 	testenv.Only(t, "node")
-	c := startCluster(t, "")
+	drives := createSharedDrives(t)
+	c := startCluster(t, "", drives...)
 	c.kubectl(t, "", "create", "namespace", "tidemark")
 	run := func(name string, test func(*testing.T, *scenario)) {
 		t.Run(name, func(t *testing.T) { test(t, newScenario(t, c, name)) })
@@ -76,7 +77,8 @@ func TestNode(t *testing.T) {
 	run("packed-down", replicaThatIsDownRunsOnceThereIsRoom)
 	run("packed-down-in-place", replicaThatMayNotRestartIsRescuedInPlace)
 	run("both-sources", killCountsOnceWithBothSources) // alone, because it watches all namespaces
-	run("child-killed", killOfChildProcessCounts)      // last, because it reconfigures the kubelet
+	run("move", func(t *testing.T, s *scenario) { replicaThatIsDownMovesWithItsData(t, s, drives) })
+	run("child-killed", killOfChildProcessCounts) // last, because it reconfigures the kubelet
 }
 
 func killedRedisIsPatchedAtOnce(t *testing.T, s *scenario) {

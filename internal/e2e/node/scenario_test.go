@@ -30,6 +30,7 @@ type scenario struct {
 	server    string // Tidemark's address
 	pods      *podHistory
 	volumes   string // of its pods beside "need", each after a comma
+	second    *guest // a node of its own, if it has started one
 }
 
 func newScenario(t *testing.T, c *cluster, name string) *scenario {

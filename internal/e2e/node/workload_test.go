@@ -84,6 +84,14 @@ func (s *scenario) replace(old pod) pod {
 	})
 }
 
+// nodeOf returns the node on which a pod runs.
+func (s *scenario) nodeOf(p pod) *guest {
+	if s.second != nil && p.Spec.NodeName == s.second.name {
+		return s.second
+	}
+	return s.cluster.guest
+}
+
 // cgroup is what the kernel says of a container.
 type cgroup struct {
 	limit int // the lower of the container's and the pod's; the pod's status may claim more
@@ -98,7 +106,7 @@ func (s *scenario) cgroup(p pod, container string) cgroup {
 		return cgroup{}
 	}
 	// Only built-in commands: starting a process is slow on the emulated CPU.
-	answer := s.cluster.shell(s.t, fmt.Sprintf(`cd %s && read pod <memory.max && `+
+	answer := s.nodeOf(p).shell(s.t, fmt.Sprintf(`cd %s && read pod <memory.max && `+
 		`read own <%s/memory.max && read _ anon <%[2]s/memory.stat && `+
 		`while read event count; do [ $event = oom_kill ] && echo $pod $own $anon $count; done <memory.events`,
 		p.cgroupDir(), strings.TrimPrefix(status.ContainerID, "containerd://")))
@@ -111,7 +119,7 @@ func (s *scenario) cgroup(p pod, container string) cgroup {
 
 // peak returns the most memory that a pod has used, or 0 before it has a cgroup.
 func (s *scenario) peak(p pod) int {
-	bytes, _ := strconv.Atoi(s.cluster.shell(s.t, "read peak <"+p.cgroupDir()+"/memory.peak; echo -n $peak"))
+	bytes, _ := strconv.Atoi(s.nodeOf(p).shell(s.t, "read peak <"+p.cgroupDir()+"/memory.peak; echo -n $peak"))
 	return bytes >> 20
 }
 

@@ -10,3 +10,4 @@ containerLogMonitorInterval: 10m
 makeIPTablesUtilChains: false
 runtimeRequestTimeout: 10m
 singleProcessOOMKill: false
+volumePluginDir: /etc/volume-plugins

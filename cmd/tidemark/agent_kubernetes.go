@@ -17,7 +17,6 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
 	"github.com/tidemark-project/tidemark/internal/relay/teamevents"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // agentKubernetesCmd resizes workloads.
@@ -26,7 +25,7 @@ type agentKubernetesCmd struct {
 	Container         string            `placeholder:"NAME" help:"Container to resize in pods that have several and no annotation kubectl.kubernetes.io/default-container, unless the source reports one."`
 	ForceConflicts    bool              `help:"Also change sizes and replicas that Helm, an operator or another tool manages, which can break its next release. For one object, use the annotation tidemark.dev/hand-over."`
 	Operator          []string          `placeholder:"NAME|FILE" help:"Resize the pods of an operator through its custom resource: altinity-clickhouse, argo-rollouts, cloudnative-pg, percona-mongodb, strimzi, tidb, zalando-postgres, or a YAML file that describes another kind."`
-	LargestNode       nodeSize          `placeholder:"CPU,MEMORY" help:"Allocatable CPU and memory of the largest node that a cluster autoscaler can add, such as 16,60Gi. By default the present nodes count as the largest."`
+	LargestNode       nodeSize          `placeholder:"CPU,MEMORY" help:"Allocatable CPU and memory of the largest node that a cluster autoscaler can add, such as 16,60Gi. By default the present nodes count as the largest, unless Karpenter has made them."`
 	DryRun            bool              `help:"Only log changes, after the API server has validated them."`
 	Kubeconfig        string            `type:"path" placeholder:"FILE" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
 	Context           string            `placeholder:"NAME" help:"Context in the kubeconfig."`

@@ -36,6 +36,9 @@ type Boost struct {
 
 	// Seconds is how long the boost stays after the pod has become ready.
 	Seconds int64 `json:"seconds,omitempty"`
+	// IsForMove says that the pod's predecessor was evicted to get this CPU. The pod may wait for a node with it, and keeps it as
+	// temporary CPU.
+	IsForMove bool `json:"forMove,omitempty"`
 }
 
 // ReadBoost returns the boost of a container from its pod's annotations, or nil if there is no well-formed one.

@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -43,7 +44,7 @@ type Note struct {
 	// FixedCPU has the nodes that have refused to take back a Boost, as a kubelet with the static CPU manager does.
 	FixedCPU *Failure `json:"fixedCPU,omitempty"`
 
-	// Ahead says that the node of a running pod has no room for Size. New pods get it all the same, as they may run elsewhere.
+	// Ahead says that a running pod cannot get Size in place. New pods get it all the same, as they may run elsewhere.
 	Ahead bool `json:"ahead,omitempty"`
 	// LimitAlone says that a pod's memory limit has risen above a request that it equalled, as its node had no room for the request.
 	LimitAlone bool `json:"limitAlone,omitempty"`
@@ -60,6 +61,10 @@ type Note struct {
 	Admitted *corev1.ResourceRequirements `json:"admitted,omitempty"`
 	Denial   *Denial                      `json:"denial,omitempty"`
 	Moves    []Move                       `json:"moves,omitempty"`
+	Leaving  *Leaving                     `json:"leaving,omitempty"`
+	// MemoryBinds says that a pod has started with less memory than Size although the template has that, and was OOM-killed. It came
+	// from an earlier revision, or another webhook lowered it.
+	MemoryBinds bool `json:"memoryBinds,omitempty"`
 }
 
 // Denial says that the API server has refused new pods with a size, for a cause that the agent cannot see.
@@ -76,6 +81,18 @@ type Denial struct {
 type Move struct {
 	Time metav1.Time `json:"time"`
 	Node string      `json:"node,omitempty"`
+}
+
+// Leaving describes the last Move for as long as the evicted pod's successor has no node.
+type Leaving struct {
+	Pod types.UID `json:"pod"`
+	// From is the pod's node. To is another node whose room the agent has counted on, if any.
+	From string `json:"from"`
+	To   string `json:"to,omitempty"`
+	// Placed is how many pods of the workload had a node before the eviction.
+	Placed int `json:"placed"`
+	// TakesLentCPU says that the pod has left for temporary CPU, so its successor asks for that from its start.
+	TakesLentCPU bool `json:"takesLentCPU,omitempty"`
 }
 
 // Rollback is what the pod template had before a rollout of the agent that has not finished.

@@ -8,7 +8,7 @@ const (
 )
 
 // WithoutNudges returns a memory request or limit as it was before the agent nudged it. It recognizes nudges of whole mebibytes
-// and megabytes.
+// and megabytes. Releases up to 0.5.0 also took a page away.
 func WithoutNudges(bytes int64) int64 {
 	for extra := int64(-NudgeBytes); extra <= MaxNudges*NudgeBytes && extra < bytes; extra += NudgeBytes {
 		if base := bytes - extra; (base%(1<<20) == 0 || base%1e6 == 0) && (extra == 0 || bytes%1e6 != 0) {
@@ -25,12 +25,4 @@ func Nudge(bytes int64) int64 {
 		return base
 	}
 	return bytes + NudgeBytes
-}
-
-// NudgeDown is like Nudge, for a container that may not have more than its size. It alternates between that and one page less.
-func NudgeDown(bytes int64) int64 {
-	if base := WithoutNudges(bytes); bytes != base || WithoutNudges(base-NudgeBytes) != base {
-		return base
-	}
-	return bytes - NudgeBytes
 }

@@ -16,8 +16,6 @@ func TestNudgesAreNotPartOfTheSize(t *testing.T) {
 			require.NotEqual(t, bytes, kube.Nudge(bytes))
 			bytes = kube.Nudge(bytes)
 		}
-		require.Equal(t, size-kube.NudgeBytes, kube.NudgeDown(size))
-		require.Equal(t, size, kube.WithoutNudges(kube.NudgeDown(size)))
-		require.Equal(t, size, kube.NudgeDown(kube.NudgeDown(size)))
+		require.Equal(t, size, kube.WithoutNudges(size-kube.NudgeBytes), "an earlier release has nudged it")
 	}
 }

@@ -71,7 +71,7 @@ defaults:
   #disruption: rolling
 
   # Whether a replica that still runs is evicted if it stays throttled or near its memory limit for ten minutes on a full node, and another
-  # node has room. That is a restart, so disruption has to allow it. A replica that is OOM-killed again moves in any case.
+  # node has room or can be added. That is a restart, so disruption has to allow it. A replica that is down moves without this field.
   #move_when_short: false
 
   # With templates, the service stays as its owner declared it, and the rule threshold or external adds groups of replicas beside it.

@@ -132,13 +132,17 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 			delete(pod.Annotations, kube.BoostPrefix+container.Name)
 		}
 	}
-	note.AdmitPod(w, &pod, time.Now())
+	var smaller map[string]pods.Size
+	isReal := request.DryRun == nil || !*request.DryRun
+	if isReal { // A dry run preempts nobody, and the agent's own asks about the full size.
+		smaller = a.sizesWithoutPreemption(ctx, w, &pod)
+	}
+	note.AdmitPodUpTo(w, &pod, smaller, time.Now())
 	boosting, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if err := a.boost(boosting, w, &pod); err != nil {
 		a.actuator.Logger.WarnContext(ctx, "a pod starts without its boost", "workload", w.String(), "error", err)
 	}
-	isReal := request.DryRun == nil || !*request.DryRun
 	if isReal && (w.IsCustom() || len(boostedContainers(&pod)) > 0) {
 		a.awaitedPods.LoadOrStore(key, time.Now())
 	}
@@ -200,15 +204,15 @@ func (a *admission) boost(ctx context.Context, w *pods.Workload, pod *corev1.Pod
 	}
 	recommendations := a.recommendationsOf(w)
 	for _, container := range kube.LongRunning(&pod.Spec) {
-		r := recommendations[container.Name]
-		if r.GetStartupBoost() == nil || !a.cachesOf(w.Namespace).watches(w.Kind) {
+		isWanted := recommendations[container.Name].GetStartupBoost() != nil || note.Read(w, container.Name, time.Now()).IsMovingForCPU()
+		if !isWanted || !a.cachesOf(w.Namespace).watches(w.Kind) {
 			continue
 		}
-		s := a.actuator.stepFor(a.Controller, plan.Service{Workload: w, Container: container.Name, Recommendation: r})
-		if err := s.readCluster(ctx); err != nil {
+		snapshot, err := a.readForNewPod(ctx, w, pod, container.Name)
+		if err != nil {
 			return err
 		}
-		if boost := plan.Boost(&s.Snapshot, pod, time.Now()); boost != nil {
+		if boost := plan.Boost(snapshot, pod, time.Now()); boost != nil {
 			text, _ := json.Marshal(boost) // It has only numbers.
 			metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.BoostPrefix+container.Name, string(text))
 			container.Resources = pods.Size{pods.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(container.Resources)

@@ -18,6 +18,7 @@ import (
 	"k8s.io/utils/lru"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
@@ -227,11 +228,15 @@ func strip(object runtime.Object) runtime.Object {
 	case *batchv1.CronJob:
 		stripWorkload(&object.ObjectMeta, &object.Spec.JobTemplate.Spec.Template)
 	case *corev1.Pod:
+		labels := object.Labels
 		stripMeta(&object.ObjectMeta)
+		object.Labels = labels // The anti-affinities of other pods select it by them.
 		placement := object.Spec
 		stripSpec(&object.Spec)
 		if placement.NodeName == "" { // Lent CPU makes room for it only on a node that it may run on.
 			object.Spec.NodeSelector, object.Spec.Affinity, object.Spec.Tolerations = placement.NodeSelector, placement.Affinity, placement.Tolerations
+		} else if terms := room.RequiredAntiAffinity(&placement); len(terms) > 0 {
+			object.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: terms}}
 		}
 		stripStatus(object)
 		maps.DeleteFunc(object.Annotations, func(key, _ string) bool {

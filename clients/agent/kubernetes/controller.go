@@ -317,7 +317,8 @@ func (k *Controller) describe(s *plan.Snapshot) {
 	if k.admission.isRegistered() {
 		s.Agent.Webhook = plan.WebhookRegistered
 	}
-	for container, r := range k.recommendationsOf(s.Workload) {
+	s.PodRecommendations = k.recommendationsOf(s.Workload)
+	for container, r := range s.PodRecommendations {
 		if _, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); !isSidecar {
 			s.Main = container
 		}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -117,7 +116,9 @@ func (s *step) write(ctx context.Context, write plan.Write) error {
 	case plan.ResizePod:
 		return s.resizePod(ctx, write)
 	case plan.EvictPod:
-		return s.evictPod(ctx, write)
+		return s.evict(ctx, write.Pod, s.actuator.dryRun())
+	case plan.ProbeEviction:
+		return s.probeEviction(ctx, write)
 	case plan.AnnotatePod:
 		return s.annotatePod(ctx, write)
 	case plan.SetNote:
@@ -186,33 +187,6 @@ func (s *step) annotatePod(ctx context.Context, write plan.AnnotatePod) error {
 		return refuse("annotate the pod %s: %w", pod.Name, err)
 	}
 	return nil
-}
-
-// evictPod tries a dry run first if it has to know that the API server calls the webhook.
-func (s *step) evictPod(ctx context.Context, write plan.EvictPod) error {
-	if write.NeedsWebhook {
-		if err := s.evict(ctx, write.Pod, []string{metav1.DryRunAll}); err != nil {
-			return err
-		}
-		if !s.controller.namespace(write.Pod.Namespace).reachesWebhook() {
-			return refuse("the API server does not call the admission webhook, so a new pod would have the template's size")
-		}
-	}
-	return s.evict(ctx, write.Pod, s.actuator.dryRun())
-}
-
-func (s *step) evict(ctx context.Context, pod *corev1.Pod, dryRun []string) error {
-	eviction := &policyv1.Eviction{
-		ObjectMeta:    metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace},
-		DeleteOptions: &metav1.DeleteOptions{DryRun: dryRun, Preconditions: &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion}},
-	}
-	// Without retries: the typed client would wait for a PodDisruptionBudget while the workload is locked.
-	err := s.actuator.Client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("eviction").
-		MaxRetries(0).Body(eviction).Do(ctx).Error()
-	if apierrors.IsConflict(err) {
-		return wait(plan.PollInterval, "the pod %s has just changed", pod.Name)
-	}
-	return err
 }
 
 func (s *step) setTemplate(ctx context.Context, write plan.SetTemplate) error {

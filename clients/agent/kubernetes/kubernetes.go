@@ -53,7 +53,7 @@ type Actuator struct {
 	// Operators are the kinds of custom resource that are changed. It may be nil.
 	Operators *Operators
 	// LargestNode is the allocatable CPU and memory of the largest node that a cluster autoscaler can add. If it is nil, the
-	// present nodes count as the largest.
+	// present nodes count as the largest, unless Karpenter has made them.
 	LargestNode *tidemarkv1.Size
 	Logger      *slog.Logger
 
@@ -106,8 +106,9 @@ func (a *Actuator) smallestSize(ctx context.Context, from reader, r *tidemarkv1.
 type step struct {
 	plan.Snapshot
 
-	actuator   *Actuator
-	controller *Controller // nil if the Actuator is used alone
+	actuator    *Actuator
+	controller  *Controller // nil if the Actuator is used alone
+	isAdmitting bool        // it is for a pod that the webhook has been asked about
 }
 
 // newStep reads what it takes to apply a recommendation.
@@ -158,10 +159,10 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 		if err := action.Rejection(s.Rejections); err != nil {
 			return action, err
 		}
+		s.shareStake(action.Stake) // The room of a pod has to be kept before the pod is evicted.
 		written, err := s.execute(ctx, action)
 		if err == nil {
 			s.History = action.History
-			s.shareStake(action.Stake)
 		}
 		if !isRejection(err) {
 			return action, err

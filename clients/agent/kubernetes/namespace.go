@@ -40,6 +40,9 @@ func (r right) String() string {
 // patchPods is the right to record on a pod what has become of its startup boost.
 var patchPods = right{"patch", "", "pods"}
 
+// createPods is the right to try, by a dry run, whether the successor of a pod would be admitted.
+var createPods = right{"create", "", "pods"}
+
 // rights returns the permissions that the agent checks.
 func (k *Controller) rights() []right {
 	rights := podKind.rights()
@@ -48,6 +51,7 @@ func (k *Controller) rights() []right {
 	}
 	rights = append(rights, []right{
 		patchPods,
+		createPods,
 		{"patch", "", "pods/resize"},
 		{"create", "", "pods/eviction"},
 		{"list", "", "limitranges"},
@@ -111,7 +115,7 @@ type namespace struct {
 	caches     atomic.Pointer[caches] // nil until they are synced
 	admitted   atomic.Int64           // when the webhook was last called for it, in Unix seconds
 
-	mayPatchPods atomic.Bool
+	mayPatchPods, mayCreatePods atomic.Bool
 }
 
 // follow makes sure that a namespace is watched.
@@ -204,6 +208,7 @@ func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, 
 	for ctx.Err() == nil {
 		missing = k.findMissing(ctx, n.name, missing, n.setStarted)
 		n.mayPatchPods.Store(!slices.Contains(missing, patchPods))
+		n.mayCreatePods.Store(!slices.Contains(missing, createPods))
 		if c == nil {
 			c = k.startCaches(ctx, &running, n.name, missing)
 		}

@@ -11,15 +11,17 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // nodeListLifetime is how long a list of the nodes counts. Listing thousands of nodes takes a while.
 const nodeListLifetime = time.Minute
+
+const admissionNodeLifetime = 500 * time.Millisecond
 
 // nodeCache keeps the last list of the nodes. The zero value is empty.
 type nodeCache struct{ last atomic.Pointer[nodeList] }
@@ -58,21 +60,21 @@ func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifeti
 	fresh := &nodeList{items: []corev1.Node{}, names: map[string]bool{}, fixed: map[string]bool{}, time: time.Now()}
 	for _, node := range list.Items {
 		fresh.names[node.Name] = true
-		if kubelet, err := version.ParseGeneric(node.Status.NodeInfo.KubeletVersion); err == nil && kubelet.AtLeast(firstFixedKubelet) {
+		if pods.HasCgroupFix(&node) {
 			fresh.fixed[node.Name] = true
 		}
 		fresh.items = append(fresh.items, corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: node.Name, Labels: node.Labels, CreationTimestamp: node.CreationTimestamp},
 			Spec:       corev1.NodeSpec{Taints: node.Spec.Taints, Unschedulable: node.Spec.Unschedulable},
-			Status:     corev1.NodeStatus{Allocatable: node.Status.Allocatable, DeclaredFeatures: node.Status.DeclaredFeatures},
+			Status: corev1.NodeStatus{
+				Allocatable: node.Status.Allocatable, DeclaredFeatures: node.Status.DeclaredFeatures,
+				NodeInfo: corev1.NodeSystemInfo{KubeletVersion: node.Status.NodeInfo.KubeletVersion},
+			},
 		})
 	}
 	c.last.Store(fresh)
 	return fresh.items, nil
 }
-
-// firstFixedKubelet is the first release in which every patch has kubernetes/kubernetes#140387.
-var firstFixedKubelet = version.MajorMinor(1, 37)
 
 // staleCgroups returns the cgroups of those pods whose memory limit may not be in force.
 func (k *Controller) staleCgroups(all []corev1.Pod) map[types.UID]pods.Cgroup {
@@ -89,18 +91,15 @@ func (k *Controller) staleCgroups(all []corev1.Pod) map[types.UID]pods.Cgroup {
 
 // readNodes reads the nodes, and the pods beside the workload's that the agent can see.
 func (s *step) readNodes(ctx context.Context) (err error) {
-	k, nodes, lifetime := s.controller, &nodeCache{}, nodeListLifetime
+	k, nodes := s.controller, &nodeCache{}
 	if k != nil {
 		nodes = &k.nodes
-	}
-	if s.HasKilledPod() { // It may wait for a new node.
-		lifetime = plan.DownInterval
 	}
 	var own []string
 	for i := range s.Pods {
 		own = append(own, s.Pods[i].Spec.NodeName)
 	}
-	s.Constraints.Nodes, err = nodes.get(ctx, s.actuator.Client, lifetime, own)
+	s.Constraints.Nodes, err = nodes.get(ctx, s.actuator.Client, s.nodeLifetime(), own)
 	if k == nil {
 		return err
 	}
@@ -114,7 +113,20 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 			s.Constraints.Neighbours = append(s.Constraints.Neighbours, k.sharer.neighbours.on(node)...)
 		}
 	}
+	s.Constraints.Kept = k.sharer.keptForOthers(keyOf(s.Workload), s.Container)
 	return err
+}
+
+// nodeLifetime returns how old the list of nodes may be for this step.
+func (s *step) nodeLifetime() time.Duration {
+	switch {
+	case s.isAdmitting: // New pods often come from a drain, which has just cordoned their node.
+		return admissionNodeLifetime
+	case s.HasKilledPod(), s.Recommendation.GetMovesWhenShort() && model.HasChange(s.Recommendation): // A pod may be about to move.
+		return plan.DownInterval
+	default:
+		return nodeListLifetime
+	}
 }
 
 // readAllPods replaces the neighbours with the pods on all nodes.
@@ -122,6 +134,7 @@ func (s *step) readAllPods() {
 	s.Constraints.HasAllNodes = true
 	if s.controller != nil {
 		s.Constraints.Neighbours = s.controller.sharer.neighbours.all()
+		s.Constraints.Kept = s.controller.sharer.keptForOthers(keyOf(s.Workload), s.Container)
 	}
 }
 

@@ -32,6 +32,10 @@ rules:
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
+  # Tries by a dry run whether the successor of that pod would be admitted.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [create]
   # Records what it does, and sees when a cluster autoscaler adds a node for a pod.
   - apiGroups: [""]
     resources: [events]

@@ -49,7 +49,7 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 		{"tidemark-agent", r.namespace, nodes},
 		{"tidemark-agent", prod, []string{
 			"cronjobs: get list watch patch", "jobs: get", "events: create list", "persistentvolumeclaims: get", "persistentvolumes: get",
-			"statefulsets deployments daemonsets: get list watch patch", "pods: list watch patch", "pods/resize: patch", "pods/eviction: create", "nodes: list",
+			"statefulsets deployments daemonsets: get list watch patch", "pods: list watch patch create", "pods/resize: patch", "pods/eviction: create", "nodes: list",
 			"limitranges resourcequotas: list", "horizontalpodautoscalers: list", "verticalpodautoscalers: list", "poddisruptionbudgets: list",
 		}},
 	} {

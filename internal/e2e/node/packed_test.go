@@ -14,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	podresource "k8s.io/component-helpers/resource"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
 // The scenarios of this file fill the node, so each runs alone.
@@ -61,7 +63,7 @@ func burstableIsRescuedOnAFullNode(t *testing.T, s *scenario) {
 	measured(t, fmt.Sprintf("need to running with a limit of %dMi", limit), since.Sub(begin), time.Minute)
 	rescued := s.pods.live()[0]
 	require.Equal(t, before.UID, rescued.UID, "it is resized in place")
-	require.InDelta(t, 128, rescued.request(), 1, "the request stays, apart from the nudge that brings a limit into force")
+	require.EqualValues(t, 128, rescued.request(), "the request stays")
 
 	left := filler.leave()
 	followed := s.awaitPod("the request has followed the limit", func(p pod) bool { return p.request() == p.limit() })
@@ -89,7 +91,7 @@ func requireRescueOnceThereIsRoom(t *testing.T, s *scenario) pod {
 	filler := s.pack(corev1.ResourceMemory, "100Mi")
 
 	s.need("db", 260)
-	s.awaitPod("it is killed with all that was free", func(p pod) bool { return p.limit() == 228 && s.peak(p) >= 228 })
+	s.awaitPod("it is killed with all that was free, but for the room of a repair", func(p pod) bool { return p.limit() >= 227 && s.peak(p) >= 227 })
 	var said string
 	await(t, "status names who holds the room", func() bool {
 		status := s.status()

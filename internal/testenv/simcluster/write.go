@@ -33,6 +33,9 @@ type Writer struct {
 func (c *Cluster) Create(w Writer, object Object) error {
 	object = clone(object)
 	kind := kindNamed(kindOf(object))
+	if pod, ok := object.(*corev1.Pod); ok && w.DryRun {
+		return c.CheckPod(pod)
+	}
 	if c.Find(kind.Kind, object.GetNamespace(), object.GetName()) != nil {
 		return apierrors.NewAlreadyExists(kind.resource, object.GetName())
 	}

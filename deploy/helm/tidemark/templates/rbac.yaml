@@ -39,6 +39,8 @@
 - {apiGroups: [""], resources: [pods], verbs: [patch]}
 # Replaces a pod that is down because a resize did not take, or because its node is full.
 - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+# Tries by a dry run whether the successor of that pod would be admitted.
+- {apiGroups: [""], resources: [pods], verbs: [create]}
 # Records what it does, and sees when a cluster autoscaler adds a node for a pod.
 - {apiGroups: [""], resources: [events], verbs: [create, list]}
 # Finds the volumes of a pod before it moves that.

@@ -29,8 +29,9 @@ func Admit(w *pods.Workload, container *corev1.Container, now time.Time) corev1.
 	isInjected := pods.FindContainer(&w.Template.Spec, container.Name) == nil
 	gets := has
 	for _, r := range pods.Resources {
+		isBound := r == pods.Memory && n.data.MemoryBinds && has[r].Capacity() < size[r].Capacity()
 		switch {
-		case size[r] == template[r]: // The resource is its owner's.
+		case size[r] == template[r] && !isBound: // The resource is its owner's.
 		case has[r].Request == 0 && template[r].Request > 0: // Another webhook has removed the request.
 		case isInjected && has[r].Request != template[r].Request: // Its injector stands for the template, and has been changed.
 		case size[r].Request >= template[r].Request && has[r].Request > size[r].Request: // A raise takes nothing from a pod that has more.
@@ -45,12 +46,18 @@ func Admit(w *pods.Workload, container *corev1.Container, now time.Time) corev1.
 }
 
 // AdmitPod gives a new pod the noted sizes, in its containers and in the init containers that follow the main one.
-func AdmitPod(w *pods.Workload, pod *corev1.Pod, now time.Time) {
+func AdmitPod(w *pods.Workload, pod *corev1.Pod, now time.Time) { AdmitPodUpTo(w, pod, nil, now) }
+
+// AdmitPodUpTo is AdmitPod with a smaller size for some containers, by their name.
+func AdmitPodUpTo(w *pods.Workload, pod *corev1.Pod, instead map[string]pods.Size, now time.Time) {
 	if kube.IsSizedByVPA(pod.Annotations) {
 		return // A VerticalPodAutoscaler has taken over, and would evict a pod of another size.
 	}
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		gets := Admit(w, container, now)
+		if size, ok := instead[container.Name]; ok {
+			gets = size.ApplyTo(container.Resources)
+		}
 		if Read(w, container.Name, now).IsMain() {
 			admitInit(w, pod, container, gets)
 		}

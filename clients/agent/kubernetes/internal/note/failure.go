@@ -64,7 +64,13 @@ func (n Note) join(earlier *kube.Failure, refusal Refusal) *kube.Failure {
 func (n Note) Failure() *kube.Failure { return n.recent(n.data.Failure) }
 
 // DescribeFailure says what has failed, and when it is tried again. It may be called only if there is a Failure.
-func (n Note) DescribeFailure() string { return describeFailure(n.Size(), n.Failure()) }
+func (n Note) DescribeFailure() string {
+	failure := n.Failure()
+	if len(failure.Nodes) > 0 && n.IsAhead() { // New pods still get the size, so nothing was restored.
+		return fmt.Sprintf("%s, and is not asked again until %s", failure.Reason, failure.Until.UTC().Format(time.RFC3339))
+	}
+	return describeFailure(n.Size(), failure)
+}
 
 func describeFailure(restored pods.Size, failure *kube.Failure) string {
 	until := failure.Until.UTC().Format(time.RFC3339)
@@ -78,9 +84,10 @@ func describeFailure(restored pods.Size, failure *kube.Failure) string {
 type Attempt struct {
 	Resource pods.Resource
 	From, To pods.Amount
+	IsShort  bool // the pod is out of memory or, for the size of new pods, any replica is
+
 	// The rest is for a resize in place, and empty for the size of new pods.
 	Node         string
-	IsShort      bool // the pod is out of memory
 	AwaitsRepair bool // its last limit may not be in force
 }
 
@@ -102,6 +109,8 @@ func (n Note) MayTry(a Attempt) bool {
 		return !failure.IsOn(a.Node) || failed == restored
 	case cmp.Compare(a.To.Request, failed.Request) == -direction:
 		return true
+	case a.Node == "" && len(failure.Nodes) == 0: // New pods could not start with it.
+		return false
 	default: // A pod that is out of memory tries a raise which has only failed elsewhere.
 		raisesMemory := a.Resource == pods.Memory && direction > 0
 		return raisesMemory && a.IsShort && !failure.IsOn(a.Node)
@@ -118,6 +127,12 @@ func (n Note) RecordRefusal(refusal Refusal) Note {
 func (n Note) RecordNoRoom(refusal Refusal) Note {
 	n.data.Refusal = n.join(n.data.Refusal, refusal)
 	return n
+}
+
+// HadNoRoomOn reports whether the last such answer was from the kubelet of a node.
+func (n Note) HadNoRoomOn(node string) bool {
+	refusal := n.withoutExpired().Refusal
+	return refusal != nil && refusal.IsOn(node)
 }
 
 // WhyNoRoom returns a kubelet's recent answer if it would defer a raise again, and otherwise "".

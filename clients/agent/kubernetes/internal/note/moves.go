@@ -17,6 +17,12 @@ const (
 	maxMoves = 150
 	// retryLeftNode is how long no healthy pod leaves a node again. The scheduler may have put the successor back there.
 	retryLeftNode = 24 * time.Hour
+	// maxLeaving is how long room is kept for a successor. It covers the wait for a new node, and the way back after it.
+	maxLeaving = 30 * time.Minute
+	// maxAttempts is how long an eviction that has failed stays recorded. Its retries meanwhile write no note, which would cause the next.
+	maxAttempts = time.Minute
+	// clockSkew is how far the time of a pod's creation may be behind the agent's clock.
+	clockSkew = 5 * time.Second
 )
 
 // Moves are the evictions of the last day.
@@ -28,20 +34,69 @@ type Moves struct {
 // Moves returns those of the service.
 func (n Note) Moves() Moves { return Moves{n.data.Moves, n.now} }
 
-// RecordLeaving says that a pod is about to leave a full node. If its successor finds no other, it falls back to the size that the pod
-// has, as that fits where the pod was.
-func (n Note) RecordLeaving(has pods.Size) Note {
-	if previous, _ := n.Previous(); n.IsAhead() && previous != has {
-		n.data.Previous = new(has.Requirements())
+// Eviction is a pod that is about to be evicted from its node.
+type Eviction struct {
+	kube.Leaving
+
+	// Has is the pod's size. If the successor finds no node, it falls back to that, as that fits where the pod was.
+	Has       pods.Size
+	LacksRoom bool // its node has no room for the successor
+}
+
+// RecordEviction comes before the eviction, so that an agent which stops in between has forgotten nothing.
+func (n Note) RecordEviction(e Eviction) Note {
+	if leaving := n.Leaving(); leaving != nil && leaving.Pod == e.Pod {
+		return n
+	}
+	move := kube.Move{Time: metav1.NewTime(n.now)}
+	if e.LacksRoom {
+		move.Node = e.From
+	}
+	if n.IsAhead() && e.Has != n.Size() {
+		n.data.Previous = new(e.Has.Requirements())
+	}
+	moves := append(n.Moves().within(retryLeftNode), move)
+	n.data.Moves, n.data.Leaving = moves[max(0, len(moves)-maxMoves):], &e.Leaving
+	return n
+}
+
+// Leaving returns the last eviction while its pod has no successor on a node, and otherwise nil.
+func (n Note) Leaving() *kube.Leaving {
+	if n.now.Sub(n.Moves().last()).Abs() > maxLeaving {
+		return nil
+	}
+	return n.data.Leaving
+}
+
+// IsLeaving reports whether that eviction is of a pod.
+func (n Note) IsLeaving(pod *pods.Replica) bool {
+	return n.Leaving() != nil && n.Leaving().Pod == pod.UID
+}
+
+// IsMovingForCPU reports whether that pod was evicted to get temporary CPU.
+func (n Note) IsMovingForCPU() bool { return n.Leaving() != nil && n.Leaving().TakesLentCPU }
+
+// RecordReplicas ends that state if the pod is still there, because the eviction has failed, or if its successor has got a node.
+func (n Note) RecordReplicas(set *pods.Set) Note {
+	leaving := n.Leaving()
+	switch {
+	case leaving == nil:
+	case slices.ContainsFunc(set.Replicas, n.IsLeaving):
+		if n.now.Sub(n.Moves().last()) >= maxAttempts {
+			n.data.Moves, n.data.Leaving = n.data.Moves[:len(n.data.Moves)-1], nil
+		}
+	case set.CountPlaced() >= min(leaving.Placed, int(set.Workload.Replicas)):
+		n.data.Leaving = nil
 	}
 	return n
 }
 
-// RecordMove says that a pod was evicted from a node without room. With an empty node, it was replaced for another reason.
-func (n Note) RecordMove(node string) Note {
-	moves := append(n.Moves().within(retryLeftNode), kube.Move{Time: metav1.NewTime(n.now), Node: node})
-	n.data.Moves = moves[max(0, len(moves)-maxMoves):]
-	return n
+// last returns the time of the last eviction, or zero.
+func (m Moves) last() time.Time {
+	if len(m.all) == 0 {
+		return time.Time{}
+	}
+	return m.all[len(m.all)-1].Time.Time
 }
 
 func (m Moves) within(window time.Duration) []kube.Move {
@@ -53,9 +108,9 @@ func (m Moves) CountWithin(window time.Duration) int {
 	return len(slices.DeleteFunc(m.within(window), func(move kube.Move) bool { return move.Node == "" }))
 }
 
-// AreUsedUp reports whether no more pods may leave a full node in this hour.
+// AreUsedUp reports whether no more pods may be evicted in this hour.
 func (m Moves) AreUsedUp(replicas int32) bool {
-	return m.CountWithin(time.Hour) >= min(maxMoves, movesPerReplica*int(replicas))
+	return len(m.within(time.Hour)) >= min(maxMoves, movesPerReplica*int(replicas))
 }
 
 // HaveLeft reports whether a pod has left a node in the last day.
@@ -63,8 +118,9 @@ func (m Moves) HaveLeft(node string) bool {
 	return slices.ContainsFunc(m.within(retryLeftNode), func(move kube.Move) bool { return move.Node == node })
 }
 
-// HaveReplacedAll reports whether as many pods as there are replicas have been replaced since a time.
-func (m Moves) HaveReplacedAll(replicas int32, since time.Time) bool {
-	window := min(retryLeftNode, m.now.Sub(since))
-	return len(m.within(window))-m.CountWithin(window) >= min(maxMoves, int(replicas))
+// MayHaveLedTo reports whether a pod may be the successor of one that was evicted at or after a time.
+func (m Moves) MayHaveLedTo(pod *pods.Replica, since time.Time) bool {
+	return slices.ContainsFunc(m.within(retryLeftNode), func(move kube.Move) bool {
+		return !move.Time.Time.Before(since) && pod.CreationTimestamp.Add(clockSkew).After(move.Time.Time)
+	})
 }

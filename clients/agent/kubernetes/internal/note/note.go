@@ -15,6 +15,8 @@
 //	failed     the last that ran   RecordCannotStart    its time is over, or a node has room
 //	denied     the last admitted   RecordDenial         its time is over, or no other size is admitted either
 //
+// The note also has the evictions of the last day (moves.go).
+//
 // The JSON is kube.Note, which the sources read too. It is released, so it only gains fields.
 package note
 
@@ -80,7 +82,9 @@ func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
 	n = n.replaceSize(n.Size().With(r, declared)).RecordScaleDown(r, 0)
 	d := &n.data
 	d.Previous, d.Admitted, d.Origin, d.Rollback = replace(d.Previous), replace(d.Admitted), replace(d.Origin), nil
-	d.LimitAlone = d.LimitAlone && r != pods.Memory
+	if r == pods.Memory {
+		d.LimitAlone, d.MemoryBinds = false, false
+	}
 	if d.Failure != nil {
 		d.Failure = new(*d.Failure)
 		d.Failure.Size = *replace(&d.Failure.Size)
@@ -113,7 +117,7 @@ func (n Note) NeedsWrite() bool {
 func (n Note) IsEmpty() bool {
 	d := n.withoutExpired()
 	switch {
-	case n.Size() != n.Template(), d.Origin != nil, len(d.OwnInit) > 0:
+	case n.Size() != n.Template(), d.Origin != nil, len(d.OwnInit) > 0, d.MemoryBinds:
 		return false
 	case d.Rollback != nil, d.Lowering != [2]int64{}, d.Temporary, d.LimitAlone:
 		return false
@@ -125,7 +129,7 @@ func (n Note) IsEmpty() bool {
 func (n Note) withoutExpired() kube.Note {
 	d := n.data
 	d.Failure, d.TemporaryFailure, d.FixedCPU = n.recent(d.Failure), n.recent(d.TemporaryFailure), n.recent(d.FixedCPU)
-	d.Denial, d.Moves = n.Denial(), n.Moves().within(retryLeftNode)
+	d.Denial, d.Moves, d.Leaving = n.Denial(), n.Moves().within(retryLeftNode), n.Leaving()
 	if d.Refusal != nil && n.now.Sub(d.Refusal.Until.Time) > RetrySize { // Until then it may hold for a pod that awaits a repair.
 		d.Refusal = nil
 	}
@@ -250,7 +254,20 @@ func (n Note) RecordEditRolledOut(r pods.Resource) Note {
 	return n
 }
 
-// IsAhead reports whether the node of a running pod has no room for the size. New pods get it all the same, as they may run elsewhere.
+// RecordKilledBelowTemplate says that a pod was OOM-killed with less memory than even the template has. New pods then get the noted
+// memory although it is the template's.
+func (n Note) RecordKilledBelowTemplate() Note {
+	n.data.MemoryBinds = true
+	return n
+}
+
+// RecordMemoryTurnedOff ends that, as an edit of the template's memory does.
+func (n Note) RecordMemoryTurnedOff() Note {
+	n.data.MemoryBinds = false
+	return n
+}
+
+// IsAhead reports whether a running pod cannot get the size in place. New pods get it all the same, as they may run elsewhere.
 func (n Note) IsAhead() bool { return n.data.Ahead }
 
 // RecordAhead begins that state.
@@ -358,7 +375,7 @@ func (n Note) startOver(size, template pods.Size) Note {
 	d := n.replaceSize(size).data
 	n.data = kube.Note{
 		Size: d.Size, Template: template.Requirements(), Time: metav1.NewTime(n.now), Earlier: d.Earlier,
-		Temporary: d.Temporary, TemporaryFailure: d.TemporaryFailure, FixedCPU: d.FixedCPU, Moves: d.Moves,
+		Temporary: d.Temporary, TemporaryFailure: d.TemporaryFailure, FixedCPU: d.FixedCPU, Moves: d.Moves, Leaving: d.Leaving,
 	}
 	for _, r := range pods.Resources {
 		n.data.Edited[r] = size[r] == template[r]

@@ -141,9 +141,14 @@ type ResizePod struct {
 	Resources corev1.ResourceRequirements
 }
 
-// EvictPod removes a pod, unless it has changed since it was read or a PodDisruptionBudget forbids it.
-type EvictPod struct {
+// EvictPod removes a pod, unless it has changed since it was read or a PodDisruptionBudget forbids it. Only the gate makes one.
+type EvictPod struct{ Pod *corev1.Pod }
+
+// ProbeEviction is a dry run of an eviction, and of the creation of a successor whose container has a size.
+type ProbeEviction struct {
 	Pod          *corev1.Pod
+	Container    string
+	Size         pods.Size
 	NeedsWebhook bool // the API server must be known to call the webhook, or the successor would have the wrong size
 }
 
@@ -193,6 +198,9 @@ func (w ResizePod) ID() string {
 
 // ID implements Write.
 func (w EvictPod) ID() string { return "evict " + w.Pod.Name }
+
+// ID implements Write.
+func (w ProbeEviction) ID() string { return "evict " + w.Pod.Name }
 
 // ID implements Write.
 func (w AnnotatePod) ID() string { return "annotate " + w.Name }

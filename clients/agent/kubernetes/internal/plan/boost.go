@@ -1,9 +1,7 @@
 package plan
 
 import (
-	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -11,42 +9,14 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // booster gives new pods their startup boost, and takes it back.
-type booster struct{ *facts }
+type booster struct {
+	*facts
 
-// Boost returns as much of the recommendation's startup boost as the container can have in a pod that is being admitted. It returns
-// nil if that is nothing, or if the boost could not be taken back in place.
-func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
-	p, pod, policy := newPlanner(loadFacts(s, now)), newReplica(pods.NewReplica(admitted, s.Container)), s.Recommendation.GetStartupBoost()
-	newPods := max(1, p.set.CountMissing())
-	p.set, p.pods, p.isBorrowing = p.set.With(pod.Replica), []*replica{pod}, true
-	if !p.booster.mayBoost(pod) {
-		return nil
-	}
-	boosted := func(millis int64) int64 {
-		return int64(min(math.Round(float64(millis)*max(1, policy.GetFactor()))+float64(policy.GetCpuMillis()), float64(size.MaxCPUMillis)))
-	}
-	p.target = pods.Size{pods.CPU: pod.CPU.MovedTo(pods.Amount{Request: boosted(pod.CPU.Request), Limit: boosted(pod.CPU.Limit)})}
-	fitting, _ := p.fitter.fit(nil, pods.Size{pods.CPU: pod.CPU}, p.target, func(_ pods.Resource, amount pods.Amount) *Action {
-		return cmp.Or(p.budgets.checkLimitRanges(pod, pods.CPU, amount), p.budgets.checkQuotas(nil, newPods, room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}),
-			p.placement.checkLargestNode(pods.Size{pods.CPU: amount, pods.Memory: pod.Size[pods.Memory]}, nil))
-	})
-	gets := fitting[pods.CPU]
-	if pod.IsGuaranteed() && gets.Request%pods.Core == 0 { // The kubelet might pin whole cores, and would not give them back.
-		gets = pods.Amount{Request: gets.Request - 1, Limit: gets.Limit - 1}
-	}
-	if !gets.Exceeds(pod.CPU) {
-		return nil
-	}
-	return &kube.Boost{
-		Request: pod.CPU.Request, Limit: pod.CPU.Limit, BoostedRequest: gets.Request, BoostedLimit: gets.Limit,
-		Seconds: int64(policy.GetDuration().AsDuration().Seconds()),
-	}
+	placement *placement
 }
 
 func (b *booster) mayBoost(pod *replica) bool {
@@ -58,7 +28,11 @@ func (b *booster) mayBoost(pod *replica) bool {
 		return false
 	case pod.Spec.NodeName != "": // Without the scheduler, a pod that does not fit fails instead of waiting.
 		return false
-	case pods.RestartsFor(pod.Container, pods.CPU), b.hasWholeCores(), b.note.ExtraCPUFailure() != nil:
+	case pods.RestartsFor(pod.Container, pods.CPU):
+		return false
+	case b.isMovingForCPU(): // The server lends CPU only to pods that can give it back.
+		return true
+	case b.hasWholeCores(), b.note.ExtraCPUFailure() != nil:
 		return false
 	case pod.IsGuaranteed() && b.mayRunOnFixedCPU(pod): // It would keep the boost for its whole life.
 		return false
@@ -69,6 +43,11 @@ func (b *booster) mayBoost(pod *replica) bool {
 	default:
 		return !b.Workload.RestartsStuckResizes()
 	}
+}
+
+// isMovingForCPU reports whether the next pod is the successor of one that was evicted to get temporary CPU.
+func (b *booster) isMovingForCPU() bool {
+	return b.note.IsMovingForCPU() && b.temporary.isWanted
 }
 
 // mayRunOnFixedCPU reports whether a pod may get a node whose kubelet has kept the boost of any service.
@@ -108,7 +87,10 @@ func (b *booster) endBoost() *Action {
 			return nil
 		}
 		end, why := pod.boostEnd()
+		keeps := pod.Size[pods.CPU]
 		switch {
+		case pod.FindsNoRoom() && pod.Boost.IsForMove && !b.placement.isStranded(pod, time.Time{}):
+			return nil
 		case pod.FindsNoRoom():
 			why = pod.DescribeNoRoom()
 		case end.IsZero():
@@ -116,11 +98,14 @@ func (b *booster) endBoost() *Action {
 		case end.After(b.now):
 			b.revisitAfter(end.Sub(b.now))
 			return nil
+		case pod.Boost.IsForMove && b.temporary.isWanted:
+			// The CPU stays as temporary CPU, or an autoscaler would take the room away again. Only a resize ends a boost.
+			keeps = keeps.AtLeast(lessAMillicore(pod.CPU))
 		}
 		b.revisitAfter(BlockedInterval) // in case the API server rejects it
-		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: pod.Size[pods.CPU]})
+		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: keeps})
 		reason := fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change)
-		return write(EndedBoost, NextStepDelay, reason, pod.resizeCPU(pod.Size[pods.CPU]))
+		return write(EndedBoost, NextStepDelay, reason, pod.resizeCPU(keeps))
 	})
 }
 

@@ -244,7 +244,7 @@ func limitingCPU(item corev1.LimitRangeItem) func(*service) {
 
 func TestBoostOfAPodThatWaitsForAnythingButRoomStays(t *testing.T) {
 	db := serviceWith(t, half, onNodes(4096))
-	db.Cordon(db.Nodes()[0])
+	db.avoid("node-0")
 	db.startBoosted(threefold)
 	require.Equal(t, cpu{1500, 1500}, cpuOf(db.pod(0)))
 }

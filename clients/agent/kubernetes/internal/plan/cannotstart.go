@@ -3,7 +3,6 @@ package plan
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -11,7 +10,6 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 const (
@@ -20,10 +18,10 @@ const (
 	// maxPending is how long a new pod may wait for a node if no cluster autoscaler says that it adds one. The agent waits twice as
 	// long if it may not read the Events.
 	maxPending = time.Minute
+	// maxAnnouncement is how long Karpenter may take to say so. It drops Events beyond a burst, and repeats them after two minutes.
+	maxAnnouncement = 150 * time.Second
 	// maxNodeStart is how long such a node may take. It is the Cluster Autoscaler's --max-node-provision-time.
 	maxNodeStart = 15 * time.Minute
-	// maxRefusalLength is how many characters of a refusal are quoted.
-	maxRefusalLength = 600
 )
 
 // starter goes back to an earlier size if a new pod is refused or finds no node.
@@ -32,6 +30,7 @@ type starter struct {
 
 	placement       *placement
 	budgets         *budgets
+	gate            *gate
 	withdrawer      *withdrawer
 	fieldChanger    *fieldChanger
 	templateChanger *templateChanger
@@ -80,8 +79,10 @@ func (s *starter) observeMissingPod() {
 		s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(s.history.missingSince)/10)))
 	}
 	mayBeOurFault := s.note.IsStored() || s.Workload.Operated != nil
-	if mayBeOurFault && s.findPod((*replica).FindsNoRoom) != nil {
-		s.revisitAfter(2 * PollInterval)
+	for _, pod := range s.pods {
+		if mayBeOurFault && pod.FindsNoRoom() {
+			s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(pod.CreationTimestamp.Time)/30)))
+		}
 	}
 }
 
@@ -90,27 +91,11 @@ func (s *starter) isPodOverdue(changed time.Time) bool {
 	return s.set.LacksPod() && min(s.since(s.history.missingSince), s.since(changed)) > maxMissing+time.Duration(s.Workload.MinReadySeconds)*time.Second
 }
 
-// isStranded reports whether a pod has found no room for too long, counted from a time at the earliest, and no node is on its way.
-func (s *starter) isStranded(pod *replica, from time.Time) bool {
-	if !pod.FindsNoRoom() {
-		return false
-	}
-	waited := min(s.since(pod.Unschedulable().LastTransitionTime.Time), s.since(from))
-	if waited < maxPending {
-		return false
-	}
-	scaleUps := s.requireConstraints().ScaleUps
-	if scaleUps == nil {
-		return waited >= 2*maxPending
-	}
-	return s.since(scaleUps[pod.UID]) > maxNodeStart
-}
-
 // findRefusal says why the API server refuses a pod that is overdue, in its own words where those are known. It returns "" if the pod may
 // only be late.
 func (s *starter) findRefusal() string {
 	if words := s.set.FindRefusal(s.requireConstraints().FailedCreates); words != "" {
-		return model.ValidText(strings.Join(strings.Fields(words), " "), maxRefusalLength)
+		return QuoteRefusal(words)
 	}
 	switch obstacle := s.budgets.checkNewPod(s.nextSize()); {
 	case obstacle != nil:
@@ -187,27 +172,33 @@ func describeDenial(n note.Note) string {
 // size that ran, and last that of the template. Before that last step, running pods shrink for it (sibling.go).
 func (s *starter) unblockPendingPods() *Action {
 	return s.firstAction(func(pod *replica) *Action {
-		if s.hasGivenMoreThan(pod, s.nextSize()) && s.isStranded(pod, time.Time{}) {
+		if s.hasGivenMoreThan(pod, s.nextSize()) && s.placement.isStranded(pod, time.Time{}) {
 			why := fmt.Sprintf("gave the pod %s the %s of new pods, as %s", pod.Name, s.nextSize(), pod.DescribeNoRoom())
-			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize()))
+			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize())...)
 		}
 		fallbacks := s.note.Fallbacks()
 		i := slices.IndexFunc(fallbacks, func(size pods.Size) bool { return s.hasGivenMoreThan(pod, size) })
-		if i < 0 || !s.isStranded(pod, pod.OwnResize) { // Each size gets its own chance.
+		if i < 0 || !s.placement.isStranded(pod, pod.OwnResize) { // Each size gets its own chance.
 			return nil
 		}
 		failed := s.note.Size().AtMost(pod.Size)
+		fallback := failed
+		for _, r := range pods.Resources {
+			if pod.FindsNoRoomFor(r) {
+				fallback[r] = failed.AtMost(fallbacks[i])[r]
+			}
+		}
 		return s.restoreSize(note.CannotStart{
-			Failed: failed, Fallback: failed.AtMost(fallbacks[i]), Reason: pod.DescribeNoRoom(),
-			FoundNoNode: true, SeemedToFit: s.placement.hasRoomElsewhere(pod, failed),
+			Failed: failed, Fallback: fallback, Reason: pod.DescribeNoRoom(),
+			FoundNoNode: true, SeemedToFit: s.placement.findOtherNode(pod, failed) != nil,
 		})
 	})
 }
 
 // hasGivenMoreThan reports whether a pod finds no node, and requests more than a size because of the agent.
 func (s *starter) hasGivenMoreThan(pod *replica, size pods.Size) bool {
-	return pod.FindsNoRoom() && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		return pod.Size[r].Request > size[r].Request && s.note.HasGiven(r, pod.Size[r])
+	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
+		return pod.FindsNoRoomFor(r) && pod.Size[r].Request > size[r].Request && s.note.HasGiven(r, pod.Size[r])
 	})
 }
 
@@ -220,26 +211,28 @@ func (s *starter) restoreSize(failure note.CannotStart) *Action {
 	}
 	for _, pod := range s.pods {
 		if s.hasGivenMoreThan(pod, n.Size()) {
-			writes = append(writes, s.shrinkPending(pod, n.Size()))
+			writes = append(writes, s.shrinkPending(pod, n.Size())...)
 		}
 	}
 	return write(Restored, PollInterval, n.DescribeFailure(), append(writes, s.withdrawer.askForGranted()...)...)
 }
 
-// shrinkPending gives less to a pod that has no node. Requests cannot be removed in place, nor those of init containers changed.
-// Such a pod has never run, so it may also be evicted.
-func (s *starter) shrinkPending(pod *replica, size pods.Size) Write {
+// shrinkPending gives less to a pod that has no node. Requests cannot be removed in place, nor those of init containers changed, so it
+// may have to be replaced.
+func (s *starter) shrinkPending(pod *replica, size pods.Size) []Write {
+	if s.placement.wouldPreempt(pod, 1, s.note.Template(), size) {
+		size = s.note.Template()
+	}
 	size = pod.Size.AtMost(pod.Size.Resized(size))
 	keepsMore := func(r pods.Resource) bool {
 		return pod.Total(r, size[r]).Request > s.successor(pod).Total(r, size[r]).Request
 	}
-	if size == pod.Size || slices.ContainsFunc(pods.Resources, keepsMore) {
-		return EvictPod{Pod: pod.Pod}
+	resize := pod.resize(size)
+	if size == pod.Size || slices.ContainsFunc(pods.Resources, keepsMore) || isRefusedResize(s.Rejections[resize.ID()]) {
+		writes, _ := s.gate.evict(eviction{pod: pod}) // A pod without a node may always go.
+		return writes
 	}
-	if resize := pod.resize(size); !isImpossibleInPlace(s.Rejections[resize.ID()]) {
-		return resize
-	}
-	return EvictPod{Pod: pod.Pod}
+	return []Write{resize}
 }
 
 // revertField reverts a recent change of the field with which a new pod is refused or finds no node.
@@ -257,9 +250,9 @@ func (s *starter) revertField() *Action {
 	}
 	var why string
 	var writes []Write
-	switch pod := s.findPod(func(pod *replica) bool { return pod.Size.Has(bad) && s.isStranded(pod, time.Time{}) }); {
+	switch pod := s.findPod(func(pod *replica) bool { return pod.Size.Has(bad) && s.placement.isStranded(pod, time.Time{}) }); {
 	case pod != nil && bad.IsAbove(good): // Operators wait for a Pending pod rather than replace it.
-		why, writes = pod.DescribeNoRoom(), []Write{s.shrinkPending(pod, good)}
+		why, writes = pod.DescribeNoRoom(), s.shrinkPending(pod, good)
 	case !isReverted && s.isRefusedFor(f):
 		why = "new pods were refused (" + s.findRefusal() + ")"
 	default:

@@ -33,7 +33,7 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 	isSettled := true
 	isOverdue := func(since time.Time) bool {
 		isSettled = false
-		d.revisitAfter(5 * PollInterval)
+		d.revisitAfter(min(RefusedInterval, max(5*PollInterval, d.since(since)/30)))
 		return d.since(since) > maxRepair
 	}
 	cause := strings.TrimSuffix(": "+d.history.obstacle, ": ")
@@ -56,6 +56,12 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 		case d.podSizer.owedMemory(pod).Capacity() > pod.Wanted[pods.Memory].Capacity() && !pod.IsReady():
 			isSettled = false
 			problem = fmt.Sprintf("the pod %s was OOM-killed with less memory than its service has%s", pod.Name, cause)
+		case d.findKilledFollower(pod) != nil && cause != "":
+			isSettled = false
+			problem = fmt.Sprintf("an init container of the pod %s is OOM-killed%s", pod.Name, cause)
+		case pod.rejection != nil && d.isShort(pod):
+			isSettled = false
+			problem = fmt.Sprintf("the pod %s was OOM-killed, and %s", pod.Name, describeRejection(pod.rejection))
 		case pod.IsBoostKept:
 			warning = d.podSizer.awaitStart(pod).Reason
 		case d.podSizer.notedSize(pod) != pod.Size && pod.HasStarted():

@@ -16,10 +16,13 @@
 //     its siblings (sibling.go). A resize that a kubelet does not make is withdrawn (withdraw.go).
 //  2. Grow. Pods are raised in place, those that were killed first. That restarts no healthy pod (resize.go).
 //  3. Note. The note is brought up to date (note.go).
-//  4. Revive. A pod that is still down moves to another node (move.go), or has its cgroup repaired (repair.go).
+//  4. Revive. A pod that is still down is replaced by a larger one (move.go), or has its cgroup repaired (repair.go).
 //  5. Lend. Pods get temporary CPU, or return it (temporary.go).
 //  6. Finish. Whatever takes something away or restarts pods goes one pod at a time, while nothing else happens to the workload: in
 //     place (resize.go), through the template (rollout.go) or a custom resource (field.go), and last the replicas (scale.go).
+//
+// A rule may only ask for an eviction, and the gate (gate.go) decides. The webhook asks admit.go what a new pod can have
+// without harm to others.
 //
 // A new size begins only in the mode Applying, because the agent limits the rate of changes. Holding pods at a size that has begun, and
 // going back to one that ran, happen after any event.

@@ -302,5 +302,5 @@ func (d *driver) requireRest(length time.Duration) {
 
 // hasUnprovenLimit reports whether the agent does not know that a pod's memory limit is in force.
 func (d *driver) hasUnprovenLimit(pod *corev1.Pod) bool {
-	return len(d.cgroups.Stale([]corev1.Pod{*pod}, d.Now())) > 0
+	return !d.Kubelet.HasCgroupFix && len(d.cgroups.Stale([]corev1.Pod{*pod}, d.Now())) > 0
 }

@@ -64,6 +64,9 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		return corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: path}}
 	}
 	readOnly := withPod(func(pod *corev1.Pod) { pod.Spec.Containers[0].VolumeMounts[0].ReadOnly = true })
+	mountsClaim := withPod(func(pod *corev1.Pod) {
+		pod.Spec.Containers[0].VolumeMounts = append(pod.Spec.Containers[0].VolumeMounts, corev1.VolumeMount{Name: "data", MountPath: "/data"})
+	})
 	onlyInInit := withPod(func(pod *corev1.Pod) {
 		pod.Spec.InitContainers = []corev1.Container{{Name: "prepare", Resources: resources(100, 100, 100, 100), VolumeMounts: pod.Spec.Containers[0].VolumeMounts}}
 		pod.Spec.Containers[0].VolumeMounts = nil
@@ -89,9 +92,9 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		"a directory of the node":                   {mounting("data", "/data", hostPath("/mnt/db")), restart, "its volume data is a directory of its node"},
 		"the socket of an agent":                    {mounting("statsd", "/var/run/statsd", hostPath("/var/run/datadog")), rolling, ""},
 		"scratch space":                             {mounting("tmp", "/tmp", emptyDir), rolling, ""},
-		"data in an emptyDir":                       {mounting("data", "/bitnami/redis", emptyDir), rolling, "would lose the data in its emptyDir data"},
-		"data below /tmp":                           {mounting("data", "/tmp/kraft-combined-logs", emptyDir), rolling, "would lose the data in its emptyDir data"},
-		"a volume of any other name":                {mounting("export", "/export", emptyDir), rolling, "would lose the data in its emptyDir export"},
+		"data in an emptyDir":                       {mounting("data", "/bitnami/redis", emptyDir), rolling, "would lose the data in its volume data"},
+		"data below /tmp":                           {mounting("data", "/tmp/kraft-combined-logs", emptyDir), rolling, "would lose the data in its volume data"},
+		"a volume of any other name":                {mounting("export", "/export", emptyDir), rolling, "would lose the data in its volume export"},
 		"the directory of a chart":                  {mounting("empty-dir", "/opt/bitnami/redis/etc", emptyDir), rolling, ""},
 		"data that may be lost":                     {mounting("data", "/bitnami/redis", emptyDir), restart, ""},
 		"a directory that is only read":             {all(mounting("data", "/data", hostPath("/mnt/db")), readOnly), rolling, ""},
@@ -99,7 +102,7 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		"a Secret":                                  {mounting("data", "/data", corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{}}), rolling, ""},
 		"shared memory":                             {mounting("data", "/dev/shm", emptyDir), rolling, ""},
 		"the directory of a mesh":                   {mounting("istio-data", "/var/lib/istio/data", emptyDir), rolling, ""},
-		"an emptyDir beside a volume":               {all(mounting("work", "/work", emptyDir), withStorage(simcluster.NetworkStorage)), rolling, ""},
+		"an emptyDir beside a volume":               {all(mounting("work", "/work", emptyDir), withStorage(simcluster.NetworkStorage), mountsClaim), rolling, ""},
 		"an emptyDir that is safe to evict":         {all(mounting("data", "/data", emptyDir), annotated("cluster-autoscaler.kubernetes.io/safe-to-evict", "true")), rolling, ""},
 		"a volume for another name of the node":     {withVolume(volumeOn(corev1.LabelHostname, "host-0")), rolling, "its volume data is local to its node"},
 		"a volume of a zone":                        {withVolume(volumeOn(corev1.LabelTopologyZone, "a")), rolling, ""},
@@ -112,7 +115,7 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		"an anti-affinity":                          {withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = simcluster.OnePerNode("db") }), rolling, ""},
 		"a policy without disruption":               {nil, none, "`disruption: none`"},
 		"a pod that is down has no work to protect": {annotated("karpenter.sh/do-not-disrupt", "true"), rolling, ""},
-		"an init container's emptyDir":              {all(mounting("data", "/data", emptyDir), onlyInInit), rolling, "would lose the data in its emptyDir data"},
+		"an init container's emptyDir":              {all(mounting("data", "/data", emptyDir), onlyInInit), rolling, "would lose the data in its volume data"},
 		"an init container's directory":             {all(mounting("data", "/data", hostPath("/mnt/db")), onlyInInit), restart, "its volume data is a directory of its node"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -408,8 +411,7 @@ func TestPodThatIsNotReadyIsProtectedOnlyWhileItsMainContainerHasWork(t *testing
 
 func TestPodOnFargateThatServesBetweenItsKillsMovesAlthoughNoNodeIsLargeEnough(t *testing.T) {
 	db := onFullNode(t, onNodes(1024), annotated("CapacityProvisioned", "0.5vCPU 1.25GB"), owned)
-	db.crash(0)
-	db.crash(0)
+	db.killAfterServing(0)
 	db.rescue(0, 0, 1280, rolling)
 	db.run(15 * time.Second)
 	require.Equal(t, 1, db.evictions(), db.last.Reason)

@@ -10,6 +10,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // facts is what all parts of the planner know in one call of Next, and what they have found out so far.
@@ -23,6 +24,7 @@ type facts struct {
 
 	current, target pods.Size // of the recommendation; the target leaves out what must stay
 	remainder       *Action   // why the target is less than was recommended
+	rejectedRaise   *Action   // the first resize of this step that the API server has rejected
 	replicas        int32     // what the workload should have
 	field           *field    // nil unless the change goes through a custom resource
 	whyInPlace      string    // why it does not
@@ -31,9 +33,10 @@ type facts struct {
 	seesExtraCPU bool         // see withExtraCPU
 	isBorrowing  bool         // it asks only for temporary CPU or a boost
 
-	cachedLedger  *room.Ledger  // see ledger
-	cachedAccount *room.Account // see account
-	holders       string        // see History
+	kept          []room.KeptRoom // for the pod that the service has evicted
+	cachedLedger  *room.Ledger    // see ledger
+	cachedAccount *room.Account   // see account
+	holders       string          // see History
 
 	history History
 	revisit time.Duration // when to look again without an event
@@ -68,7 +71,9 @@ func (fs *facts) requireConstraints() *Constraints {
 func (fs *facts) ledger() *room.Ledger {
 	known := fs.requireConstraints()
 	if fs.cachedLedger == nil {
-		fs.cachedLedger = room.NewLedger(room.Inventory{Nodes: known.Nodes, Quotas: known.Quotas, Neighbours: known.Neighbours, SeesAllPods: known.SeesAllPods}, fs.set)
+		fs.cachedLedger = room.NewLedger(room.Inventory{
+			Nodes: known.Nodes, Quotas: known.Quotas, Neighbours: known.Neighbours, SeesAllPods: known.SeesAllPods, Kept: slices.Concat(known.Kept, fs.kept),
+		}, fs.set)
 	}
 	return fs.cachedLedger
 }
@@ -139,6 +144,9 @@ func (fs *facts) staleCgroup(pod *replica) (pods.Cgroup, bool) {
 	if !ok || !pod.IsOwnResize() {
 		return cgroup, false
 	}
+	if kube.WithoutNudges(fs.Recommendation.GetConfirmedKillMemoryBytes()) == pod.Size[pods.Memory].Limit {
+		return cgroup, false // The source has read the cgroup: the raise has taken, and was too small.
+	}
 	return cgroup, pod.Size[pods.Memory].Limit > cgroup.Limits[fs.Container]
 }
 
@@ -208,6 +216,32 @@ func (fs *facts) mayHaveEarlierPods(r pods.Resource) bool {
 // nextSize returns what the container gets in a new pod at the moment.
 func (fs *facts) nextSize() pods.Size { return fs.note.SizeAtStart() }
 
+// withLentCPU returns a size with the temporary CPU that is recommended.
+func (fs *facts) withLentCPU(size pods.Size) pods.Size {
+	has := size[pods.CPU]
+	return size.With(pods.CPU, has.AtLeast(has.MovedTo(fs.temporary.target)))
+}
+
+// keptRoom returns the room that the successor of an evicted pod may need: where the pod was, and where it is expected.
+func (fs *facts) keptRoom(n note.Note) []room.KeptRoom {
+	leaving := n.Leaving()
+	if leaving == nil {
+		return nil
+	}
+	had, needs := n.Size(), n.Size()
+	if previous, ok := n.Previous(); ok && n.IsAhead() {
+		had = previous
+	}
+	if leaving.TakesLentCPU {
+		needs = fs.withLentCPU(needs)
+	}
+	kept := []room.KeptRoom{room.KeepRoom(fs.Workload, leaving.Pod, leaving.From, fs.model().TotalSize(had))}
+	if leaving.To != "" {
+		kept = append(kept, room.KeepRoom(fs.Workload, leaving.Pod, leaving.To, fs.model().TotalSize(needs)))
+	}
+	return kept
+}
+
 // setNote returns the write that stores a note.
 func (fs *facts) setNote(n note.Note) Write {
 	return SetNote{n.ToStore(note.Followers{IsMain: fs.isMain(), Own: fs.findOwnInit(n.Template().Requirements())})}
@@ -224,7 +258,7 @@ func (fs *facts) setNoteIfChanged(n note.Note) []Write {
 // withExtraCPU returns facts that show the pods as they are, to check what fits.
 func (fs *facts) withExtraCPU() *facts {
 	fs.requireConstraints()
-	actual := &facts{Snapshot: fs.Snapshot, now: fs.now, note: fs.note, target: pods.Size{pods.CPU: fs.temporary.target}, seesExtraCPU: true, isBorrowing: true}
+	actual := &facts{Snapshot: fs.Snapshot, now: fs.now, note: fs.note, kept: fs.kept, target: pods.Size{pods.CPU: fs.temporary.target}, seesExtraCPU: true, isBorrowing: true}
 	var replicas []*pods.Replica
 	for _, pod := range fs.pods {
 		whole := pods.NewReplica(pod.Pod, fs.Container)

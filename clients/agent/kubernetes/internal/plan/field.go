@@ -168,8 +168,9 @@ func (c *fieldChanger) followRescue() *Action {
 	}
 	noted, declared := c.note.Size(), pods.SizeOf(f.declared)
 	isReverted := c.note.IsOrigin(declared)
-	isRaised := noted[pods.Memory].Request > declared[pods.Memory].Request || noted[pods.CPU].Request > declared[pods.CPU].Request && !c.followsLoad()
-	if !isRaised || isReverted || !noted.Has(c.current) || !noted.Has(c.target) {
+	isRaised := noted[pods.Memory].Request > declared[pods.Memory].Request || (noted[pods.CPU].Request > declared[pods.CPU].Request && !c.followsLoad())
+	isSettled := noted.Has(c.current) && noted.Has(c.target)
+	if !isRaised || isReverted || !isSettled {
 		return nil
 	}
 	if remaining := rescueDelay - c.since(c.note.Changed()); remaining > 0 {
@@ -190,7 +191,10 @@ func (c *fieldChanger) awaitOperator(f *field, size pods.Size) *Action {
 	for _, pod := range c.pods {
 		lacks := func(r pods.Resource) bool {
 			has, target := pod.Size[r].Request, c.target[r].Request
-			return c.raises(r) && has < min(target, size[r].Request) || c.lowers(r) && has > max(target, size[r].Request)
+			if c.raises(r) {
+				return has < min(target, size[r].Request)
+			}
+			return c.lowers(r) && has > max(target, size[r].Request)
 		}
 		if !lacks(pods.CPU) && !lacks(pods.Memory) && pod.IsGranted() {
 			done++
@@ -218,7 +222,10 @@ func (c *fieldChanger) checkField(f *field, has, gets pods.Size) *Action {
 // hasLoweredField reports whether the agent has given the field less than was evaluated.
 func (c *fieldChanger) hasLoweredField() bool {
 	f, _ := c.findField()
-	return f != nil && f.isAsRecorded() && pods.SizeOf(f.last.From).IsAbove(pods.SizeOf(f.last.To)) && c.current.IsAbove(pods.SizeOf(f.declared))
+	if f == nil || !f.isAsRecorded() {
+		return false
+	}
+	return pods.SizeOf(f.last.From).IsAbove(pods.SizeOf(f.last.To)) && c.current.IsAbove(pods.SizeOf(f.declared))
 }
 
 // setFields returns the patch that gives a size to a field, and to the fields of the init containers that follow it.

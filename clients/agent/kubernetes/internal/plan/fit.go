@@ -97,9 +97,33 @@ func approach(from, to pods.Amount, unit int64, fits func(pods.Amount) bool) pod
 // fitPod cuts a resize of a pod in place. Pods that were OOM-killed come first, and get their share before the others.
 func (ft *fitter) fitPod(pod *replica, want pods.Size) (pods.Size, *Action) {
 	return ft.fit(pod, pod.Size, want, func(r pods.Resource, amount pods.Amount) *Action {
-		raise := room.Raise{Resource: r, From: pod.Size[r], To: amount}
-		return cmp.Or(ft.checkAllowed(pod, r, want[r], amount), ft.checkNotRefused(pod, r, amount), ft.budgets.checkRoom(pod, raise))
+		raise := room.Raise{Resource: r, From: pod.Size[r], To: ft.withNudges(pod, r, amount)}
+		return cmp.Or(ft.checkAllowed(pod, r, want[r], amount), ft.budgets.checkLimitRanges(pod, r, raise.To), ft.checkNotRefused(pod, r, amount),
+			ft.budgets.checkRoom(pod, raise))
 	})
+}
+
+// withNudges returns what a raise comes to if it has to be repaired, so that the raise keeps the room for its own repair. The other
+// replicas leave that room too.
+func (ft *fitter) withNudges(pod *replica, r pods.Resource, amount pods.Amount) pods.Amount {
+	if r != pods.Memory || amount.Limit <= pod.Granted[r].Limit || ft.findPod(ft.mayNeedRepair) == nil {
+		return amount
+	}
+	if amount.IsGuaranteed() {
+		amount.Request += nudgeRoom
+	}
+	amount.Limit += nudgeRoom
+	return amount
+}
+
+// mayNeedRepair reports whether a resize may find the container down, and not reach the pod's cgroup.
+func (ft *fitter) mayNeedRepair(pod *replica) bool {
+	if !ft.looksAfterPods() || !ft.isShort(pod) || pods.HasCgroupFix(ft.ledger().NodeOf(pod.Replica)) {
+		return false
+	}
+	_, isStale := ft.staleCgroup(pod)
+	running := pod.ContainerStatus.State.Running
+	return isStale || running == nil || ft.since(running.StartedAt.Time) < restartTime
 }
 
 // fitAllowed returns what fitPod would if nodes and quotas had room.
@@ -172,7 +196,7 @@ func (ft *fitter) fitKubelet(pod *replica, has, asked pods.Size) pods.Size {
 		if amount.Request <= has[r].Request {
 			return nil
 		}
-		if shortage.Allows(r, amount) {
+		if shortage.Allows(r, ft.withNudges(pod, r, amount)) {
 			return nil
 		}
 		return lackRoom(pod, "the node has no room")
@@ -257,12 +281,12 @@ func (ft *fitter) checkNextNodes(r pods.Resource, has, amount pods.Amount, want 
 	if obstacle == nil || !ft.placement.mayRunElsewhere() {
 		return obstacle
 	}
-	if ft.placement.checkLargestNode(want, nil) == nil {
-		return nil // An autoscaler can add a node like one that exists.
+	if ft.placement.canAddNode(ft.pods[0], want) || ft.placement.checkLargestNode(want, nil) == nil {
+		return nil // An autoscaler that is not known can still add a node like one that exists.
 	}
 	size := ft.pods[0].Size
 	size[r] = amount
-	if ft.placement.hasRoomElsewhere(ft.pods[0], size) {
+	if ft.placement.findOtherNode(ft.pods[0], size) != nil {
 		return nil
 	}
 	return obstacle
@@ -282,7 +306,11 @@ func (ft *fitter) checkGranted(r pods.Resource, has, amount pods.Amount) *Action
 
 // findUngranted returns a pod whose kubelet refuses it a raise, and has granted less than an amount. It returns nil if there is none.
 func (ft *fitter) findUngranted(r pods.Resource, amount pods.Amount) *replica {
+	goesThroughNewPods := r == pods.Memory && (ft.note.IsAhead() || ft.findPod(ft.needsNewPod) != nil)
 	isUngranted := func(pod *replica) bool {
+		if goesThroughNewPods && !pod.IsDeferred() {
+			return false
+		}
 		return pod.IsBlocked() && pod.Size[r].Exceeds(pod.Granted[r]) && amount.Exceeds(pod.Granted[r])
 	}
 	return cmp.Or(ft.findPod(func(pod *replica) bool { return isUngranted(pod) && !pod.IsDeferred() }), ft.findPod(isUngranted))
@@ -291,7 +319,7 @@ func (ft *fitter) findUngranted(r pods.Resource, amount pods.Amount) *replica {
 // attempt describes a change to the note. The pod is nil for new pods.
 func (ft *fitter) attempt(pod *replica, r pods.Resource, amount pods.Amount) note.Attempt {
 	if pod == nil {
-		return note.Attempt{Resource: r, To: amount}
+		return note.Attempt{Resource: r, To: amount, IsShort: ft.findPod(ft.isShort) != nil}
 	}
 	_, isStale := ft.staleCgroup(pod)
 	return note.Attempt{Resource: r, From: pod.Size[r], To: amount, Node: pod.Spec.NodeName, IsShort: ft.isShort(pod), AwaitsRepair: isStale}

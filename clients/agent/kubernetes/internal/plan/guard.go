@@ -157,16 +157,13 @@ func (g *guard) hasWorkToLose(pod *replica) bool {
 	return main.State.Running != nil && g.since(pods.KillTime(main)) > restartTime
 }
 
-// The annotations by which people keep Karpenter and the Cluster Autoscaler from evicting a pod.
-const (
-	doNotDisruptAnnotation = "karpenter.sh/do-not-disrupt"
-	safeToEvictAnnotation  = "cluster-autoscaler.kubernetes.io/safe-to-evict"
-)
+// doNotDisruptAnnotation keeps Karpenter from evicting a pod.
+const doNotDisruptAnnotation = "karpenter.sh/do-not-disrupt"
 
 // protection returns the annotation by which the pod asks not to be disrupted now, or "".
 func (r *replica) protection(now time.Time) string {
-	if r.Annotations[safeToEvictAnnotation] == "false" {
-		return safeToEvictAnnotation
+	if r.Annotations[pods.SafeToEvictAnnotation] == "false" {
+		return pods.SafeToEvictAnnotation
 	}
 	value := r.Annotations[doNotDisruptAnnotation]
 	if value == "true" {

@@ -2,6 +2,7 @@ package plan_test
 
 import (
 	"encoding/json"
+	"slices"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -386,4 +388,35 @@ func TestPodThatCannotCatchUpCostsNewPodsNothing(t *testing.T) {
 	db.run(time.Minute)
 	require.EqualValues(t, 2048, db.nextMemory())
 	db.requireRest(time.Minute)
+}
+
+func TestSuccessorOfAPodThatWasKilledBelowItsTemplateStartsWithThatMemory(t *testing.T) {
+	db := newService(t)
+	lower := func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = resources(500, 0, 512, 512) }
+	db.Webhooks = slices.Insert(db.Webhooks, 0, simcluster.Webhook{Mutate: lower})
+	db.recommend(500, 1024, none)
+	db.run(tick)
+	db.need(everyReplica, 800)
+	db.drain(0)
+	db.run(30 * time.Second)
+	db.drain(0)
+	db.Step(db.Now().Add(tick))
+	require.EqualValues(t, 1024, memoryOf(asked(db.pod(0))))
+
+	db.do(inMode(tidemarkv1.Mode_MODE_OFF))
+	db.run(tick)
+	db.drain(0)
+	db.Step(db.Now().Add(tick))
+	require.EqualValues(t, 512, memoryOf(asked(db.pod(0))))
+}
+
+func TestKilledPodIsLeftAloneIfAnEarlierServerOnlyObserves(t *testing.T) {
+	db := newService(t)
+	db.recommend(500, 1024, none)
+	db.run(tick)
+	db.recommendation.Reasons = reasons(reason.ObserveOnly)
+	db.need(everyReplica, 800)
+	db.setTemplate(resources(500, 0, 512, 512))
+	db.run(time.Minute)
+	require.Empty(t, db.resized())
 }

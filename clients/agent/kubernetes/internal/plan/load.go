@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
@@ -30,6 +31,12 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 	p.roundCPU()
 	p.keepLimitAndRequestEqual()
 	p.note = p.readNote()
+	if !slices.ContainsFunc(p.set.Replicas, p.note.IsLeaving) {
+		p.kept = p.keptRoom(p.note)
+	}
+	if p.note.Leaving() != nil {
+		p.revisitAfter(BlockedInterval) // That state also ends with time.
+	}
 	return p.facts
 }
 
@@ -37,9 +44,12 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 func (l *loader) readNote() note.Note {
 	n := l.note
 	if n.IsStored() {
-		return n
+		return n.RecordReplicas(l.set)
 	}
 	if l.set.Declared() == nil && len(l.pods) > 0 {
+		if pod := l.findPod(func(pod *replica) bool { return l.isShort(pod) && !pod.WasResized() }); pod != nil {
+			return n.AssumeTemplate(pod.Size.Requirements()) // It shows what the injector gives, which may be less than the service has.
+		}
 		return n.AssumeTemplate(l.pods[0].Size.Resized(l.current).Requirements())
 	}
 	for _, r := range pods.Resources {

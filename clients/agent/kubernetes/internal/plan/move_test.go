@@ -158,7 +158,12 @@ func TestReplicaThatMayNotMoveIsExplainedAndRunsOnceThereIsRoom(t *testing.T) {
 }
 
 func TestLimitThatCannotBeProvenKeepsNoReplicaFromTheRestOfItsTarget(t *testing.T) {
-	f, db, filler := packedFleet(t, 50, func(a *app) { a.disruption = none })
+	f := newFleet(t, 0)
+	f.Kubelet.HasCgroupFix = false
+	f.addNode(nodeCPU, nodeMemory)
+	db := f.addApp("shop", "db", func(a *app) { a.disruption = none })
+	filler := f.pack(1000, 50)[0]
+	f.run(time.Minute)
 	db.starve()
 	f.run(4 * time.Minute) // That uses up the nudges.
 	require.Contains(t, db.last.Reason, "not in force yet")
@@ -232,6 +237,13 @@ func TestReplicaStopsMovingForAnHourIfItsMovesDoNotHelp(t *testing.T) {
 	require.True(t, db.runs(), db.last.Reason)
 }
 
+// killAfterServing has a replica OOM-killed twice, with a minute of service in between.
+func (w *workload) killAfterServing(replica int) {
+	w.crash(replica)
+	w.Step(w.Now().Add(time.Minute))
+	w.crash(replica)
+}
+
 func TestReplicaThatServesBetweenItsKillsMovesOnlyToRoomThatIsKnown(t *testing.T) {
 	inZone := func(zone string) func(*service) {
 		return func(db *service) {
@@ -267,8 +279,7 @@ func TestReplicaThatServesBetweenItsKillsMovesOnlyToRoomThatIsKnown(t *testing.T
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := onFullNode(t, test.setup)
-			db.crash(0)
-			db.crash(0)
+			db.killAfterServing(0)
 			db.do(test.change)
 			db.rescue(0, 0, 1280, rolling)
 			db.run(time.Minute)
@@ -342,7 +353,7 @@ func TestThrottledReplicaMovesOnlyAsFarAsARestartIsAllowed(t *testing.T) {
 		stays  string
 	}{
 		"it may":           {nil, nil, ""},
-		"no restarts":      {nil, allowing(none), "allows no restart"},
+		"no restarts":      {nil, allowing(none), "`disruption: none`"},
 		"a single replica": {withReplicas(1), nil, "does not allow restarting a single replica"},
 		"the other is not ready": {nil, func(db *service) {
 			db.makeUnready(1)

@@ -41,12 +41,13 @@ func (s *newPodSizer) newPodSize(asked pods.Size) (size pods.Size, why string) {
 // keptAmount returns what is left of a noted amount.
 func (s *newPodSizer) keptAmount(r pods.Resource) (pods.Amount, string) {
 	noted, declared := s.note.Size()[r], s.note.Template()[r]
+	isOnlyObserved := r == pods.Memory && !s.isSized(r)
 	switch {
 	case !s.note.IsStored(), s.note.IsRollingOut(): // The template has the size.
 		return noted, ""
 	case s.isOff(r):
 		return declared, "its sizing is turned off"
-	case r == pods.Memory && !s.isSized(r) && s.wasKilledAt(noted) && declared.Capacity() > noted.Capacity():
+	case isOnlyObserved && s.wasKilledAt(noted) && declared.Capacity() > noted.Capacity():
 		return declared, "it was OOM-killed with less memory than its template has"
 	case s.wasResizedByHand():
 		return s.pods[0].Size[r], "a person has given that to all of its pods"
@@ -142,13 +143,16 @@ func (s *newPodSizer) nextAmount(r pods.Resource, noted, asked pods.Amount) (pod
 	return noted, ""
 }
 
-// hasBegunRaise reports whether the first pod has a raise or asks for it, or only its node is in the way.
+// hasBegunRaise reports whether the first pod has a raise or asks for it, or only a new pod can get it.
 func (s *newPodSizer) hasBegunRaise(r pods.Resource, noted, asked pods.Amount) bool {
 	if !s.isResizingInPlace() || !s.raises(r) {
 		return false
 	}
 	if asked.Request > 0 || s.findPod(func(pod *replica) bool { return pod.IsOwnResize() && pod.Size[r].Exceeds(noted) }) != nil {
 		return true
+	}
+	if r == pods.Memory && s.findPod(s.needsNewPod) != nil {
+		return !s.note.IsRollingOut()
 	}
 	isOnFullNode := func(pod *replica) bool { return pod.constraint.isOnFullNode() }
 	return !s.note.IsRollingOut() && s.findPod(isOnFullNode) != nil && s.placement.mayRunElsewhere()
@@ -182,10 +186,10 @@ func (s *newPodSizer) hasUnnotedAmount(pod *replica, r pods.Resource, noted pods
 		return false
 	case has.Request != s.current[r].Request, !pod.IsGranted():
 		return false
-	case has.Request < noted.Request: // Whoever removes the note of a scale-down wants the template, but nobody has removed one from memory.
-		wasInMemory := !s.note.IsStored() && s.Workload.StrictOperator != "" && s.Workload.Resource() == nil
+	case has.Request < noted.Request:
 		isComplete := s.allPods(func(other *replica) bool { return other.Size[r] == has })
-		return wasInMemory && isComplete && pod.IsOwnResize() && !s.note.IsEdited(r)
+		isOurs := pod.IsOwnResize() && !s.note.IsEdited(r)
+		return isComplete && isOurs && s.wasNoteLostInARestart(pod)
 	case r == pods.Memory && s.wasKilledAt(noted) && has.Capacity() > noted.Capacity():
 		// It is a rescue. Without a note, only a resize of the agent tells a rollback from a commit that lowers the template.
 		return !s.note.IsEdited(r) || (!s.note.IsStored() && pod.IsOwnResize())
@@ -194,6 +198,19 @@ func (s *newPodSizer) hasUnnotedAmount(pod *replica, r pods.Resource, noted pods
 	default:
 		return pod.IsOwnResize() && !s.note.IsEdited(r)
 	}
+}
+
+// wasNoteLostInARestart reports whether the scale-down of a pod lacks its note because the last agent has stopped. Otherwise somebody has
+// removed the note, and wants the template.
+func (s *newPodSizer) wasNoteLostInARestart(pod *replica) bool {
+	if s.note.IsStored() {
+		return false
+	}
+	if s.Workload.StrictOperator != "" && s.Workload.Resource() == nil {
+		return true // The note was only in memory.
+	}
+	// Releases up to 0.5.0 wrote nothing until the last pod had its size.
+	return s.isStarting() && pod.OwnResize.Before(s.Agent.Started) && s.since(pod.OwnResize) < rescueDelay
 }
 
 // hasBecomeLasting reports whether the lasting CPU of all pods has changed under a surge, which takes no resize.

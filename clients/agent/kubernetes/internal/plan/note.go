@@ -27,15 +27,33 @@ func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
 	if n.Size() != k.note.Size() && k.newPodSizer.wasResizedByHand() {
 		n = n.RecordFailureOver()
 	}
+	if k.isOff(pods.Memory) {
+		n = n.RecordMemoryTurnedOff()
+	} else if k.findPod(k.isKilledBelowTemplate) != nil {
+		n = n.RecordKilledBelowTemplate()
+	}
 	lacksSize := func(pod *replica) bool { return pod.Granted.IsBelow(n.Size()) }
 	full := k.findPod(func(pod *replica) bool { return pod.constraint.isOnFullNode() && lacksSize(pod) })
+	stuck := k.findPod(func(pod *replica) bool { return k.needsNewPod(pod) && lacksSize(pod) })
+	mayGoAhead := !n.IsAhead() && !n.IsRollingOut()
 	switch {
-	case full != nil && !n.IsAhead() && !n.IsRollingOut() && k.placement.mayRunElsewhere():
+	case mayGoAhead && stuck != nil:
+		n, why = n.RecordAhead(), "the pod "+stuck.Name+" is out of memory, and cannot be resized in place"
+	case mayGoAhead && full != nil && k.placement.mayRunElsewhere():
 		n, why = n.RecordAhead(), "they may run elsewhere than on the node "+full.Spec.NodeName+", which has no room for that"
 	case k.set.CountMissing() == 0 && k.allPods(func(pod *replica) bool { return pod.Spec.NodeName != "" && !lacksSize(pod) }):
 		n = n.RecordCaughtUp()
 	}
 	return n, why
+}
+
+// isKilledBelowTemplate reports whether a pod is owed the memory of a template that it has not got when it was created.
+func (k *noteKeeper) isKilledBelowTemplate(pod *replica) bool {
+	has, declared := pod.Granted[pods.Memory], k.note.Template()[pods.Memory]
+	if pod.WasResized() || k.note.HasGiven(pods.Memory, has) {
+		return false
+	}
+	return has.Capacity() < declared.Capacity() && pod.Wanted[pods.Memory] == declared && k.isShort(pod)
 }
 
 // endFinishedStates records in a note what is over.
@@ -84,11 +102,11 @@ func (k *noteKeeper) updateNote() *Action {
 	}
 	_, isAnnotated := k.Workload.Annotations[kube.NotePrefix+k.Container]
 	hasTemplate := func(pod *replica) bool { return pod.Size.Has(n.Template()) && pod.HasStarted() }
-	isEdited := n.IsEdited(pods.CPU) || n.IsEdited(pods.Memory)
+	saysNothing := n.IsEmpty() && !n.IsEdited(pods.CPU) && !n.IsEdited(pods.Memory)
 	switch {
 	case k.Agent.DryRun: // It shows only the first write, which should be a change of a size.
 		return nil
-	case isAnnotated && n.IsEmpty() && !isEdited && k.allPods(hasTemplate):
+	case isAnnotated && saysNothing && k.allPods(hasTemplate):
 		return k.unlessRejected(write(Noted, NextStepDelay, "removed the note of its size, as its pods have that of the template", SetNote{}))
 	case n.NeedsWrite():
 		return k.unlessRejected(write(Recorded, NextStepDelay, "brought the note of its size up to date", k.setNote(n)))

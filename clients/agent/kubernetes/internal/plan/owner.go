@@ -89,8 +89,11 @@ func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *note.Fie
 			continue
 		}
 		since := entry.Time.Sub(last.Time.Time)
+		if !pods.Manages(entry, "spec") || since < 0 || since > soonestRelease {
+			continue
+		}
 		// Without a status subresource, the operator shows up here each time it writes the status.
-		if pods.Manages(entry, "spec") && since >= 0 && since <= soonestRelease && (other == "" || !pods.Manages(entry, "status")) {
+		if other == "" || !pods.Manages(entry, "status") {
 			other = entry.Manager
 		}
 	}

@@ -40,9 +40,6 @@ func TestRoomIsSharedInAPackedCluster(t *testing.T) {
 			}
 		}
 
-		if slices.ContainsFunc(f.services, (*service).repairsWithoutEnd) {
-			return
-		}
 		evictions := f.countEvictions()
 		if f.seesAllPods {
 			f.requireRest(2 * time.Minute)
@@ -77,9 +74,6 @@ func (d *driver) unusedCPU(counts func(*corev1.Pod) bool) (unused int64) {
 
 // requireNoRoomFor fails if a pod that is down could have the memory that is recommended for it.
 func (s *service) requireNoRoomFor(pod *corev1.Pod) {
-	if s.neverAsksAgain(pod) {
-		return
-	}
 	larger := withSize(pod, resources(500, 500, s.server.memoryFloor, s.server.memoryFloor))
 	require.False(s.t, s.CanResize(larger), "%s is down although its node has room: %s", pod.Name, s.last.Reason)
 

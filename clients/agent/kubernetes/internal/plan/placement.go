@@ -2,14 +2,16 @@ package plan
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	scheduling "k8s.io/component-helpers/scheduling/corev1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
 // maxVolumeSamples is of how many pods the agent reads the volumes, to tell whether a workload is bound to its nodes. Replicas nearly
@@ -21,10 +23,12 @@ type placement struct{ *facts }
 
 // mayRunElsewhere reports whether new pods may get a size that the nodes of the present ones cannot grant.
 func (p *placement) mayRunElsewhere() bool {
-	if len(p.set.Nodes()) == 0 || p.note.Failure() != nil { // They have recently found no node with such a size.
+	failure := p.note.Failure()
+	if len(p.set.Nodes()) == 0 || (failure != nil && len(failure.Nodes) == 0) { // They have recently found no node with such a size.
 		return false
 	}
-	if p.findPod((*replica).IsRefusedForGood) != nil {
+	isRefusedInPlace := failure != nil || p.findPod((*replica).IsRefusedForGood) != nil
+	if isRefusedInPlace && p.findPod(p.isShort) == nil {
 		return false // Another node may refuse the size for the same reason.
 	}
 	if p.mayTakeSiblingsRoom() && p.findPod(p.staysDown) == nil {
@@ -86,26 +90,107 @@ func (p *placement) checkLargestNode(size pods.Size, leftOut map[string]bool) *A
 	}
 	description := "there is no node for it"
 	if name != "" {
-		description = fmt.Sprintf("no suitable node has that much: the largest, %s, has %s", name, has)
+		description = fmt.Sprintf("no suitable node has that much: the largest, %s, has %s", name, has.InWholeMebibytes())
 	}
 	return constrain("largest node", "a pod would need %s, but %s; if an autoscaler adds larger nodes, pass --largest-node", needs, description)
 }
 
-// findNodeWithRoom returns a node that meets a condition, reaches the volumes of a pod and would take its successor with a size, or nil.
-func (p *placement) findNodeWithRoom(pod *replica, size pods.Size, meets func(*corev1.Node) bool) *corev1.Node {
-	p.needsAllPods = p.needsAllPods || !p.requireConstraints().HasAllNodes
-	return p.ledger().FindNodeWithRoom(pod.Replica, p.successor(pod).TotalSize(size), func(node *corev1.Node) bool {
-		return meets(node) && p.reachesVolumes(pod, node)
-	})
+// canAddNode reports whether an autoscaler is known that may add a node for a pod with a size. Present nodes say nothing about that.
+func (p *placement) canAddNode(pod *replica, size pods.Size) bool {
+	if p.Agent.LargestNode != (pods.Size{}) {
+		return !p.Agent.LargestNode.IsBelow(p.successor(pod).TotalSize(size))
+	}
+	return p.ledger().IsUnderKarpenter(pod.Replica)
 }
 
-// hasRoomElsewhere reports whether another node is known to have room for a successor of a pod with a size.
-func (p *placement) hasRoomElsewhere(pod *replica, size pods.Size) bool {
-	if pod.IsOnFargate() {
-		return true
+// placer returns the room.Placer of a pod. It has Next called again unless the constraints have the pods of all nodes.
+func (p *placement) placer(pod *replica) *room.Placer {
+	p.needsAllPods = p.needsAllPods || !p.requireConstraints().HasAllNodes
+	if pod.placer == nil {
+		volumes := p.volumesOf(pod)
+		pod.placer = p.ledger().Placer(pod.Pod, func(node *corev1.Node) bool { return reachesVolumes(volumes, node) })
 	}
-	isOther := func(node *corev1.Node) bool { return node.Name != pod.Spec.NodeName }
-	return p.requireConstraints().SeesAllPods && p.findNodeWithRoom(pod, size, isOther) != nil
+	return pod.placer
+}
+
+// findNodeWithRoom returns a node that meets a condition and seems to take the successor of a pod with a size, or nil.
+func (p *placement) findNodeWithRoom(pod *replica, size pods.Size, meets func(*corev1.Node) bool) *corev1.Node {
+	return p.placer(pod).FindNode(p.successor(pod).TotalSize(size), meets)
+}
+
+// findOtherNode is findNodeWithRoom for any node but the pod's. It returns nil if the agent does not see all pods.
+func (p *placement) findOtherNode(pod *replica, size pods.Size) *corev1.Node {
+	if !p.requireConstraints().SeesAllPods {
+		return nil
+	}
+	return p.findNodeWithRoom(pod, size, func(node *corev1.Node) bool { return node.Name != pod.Spec.NodeName })
+}
+
+// whyUncertain says why a node that seems to take the successor of a pod might not, or nothing.
+func (p *placement) whyUncertain(pod *replica) string {
+	if known := p.requireConstraints(); !known.SeesAllPods || known.Nodes == nil {
+		return "the agent may not see all pods and nodes"
+	}
+	if constraint := p.placer(pod).UnknownConstraint(); constraint != "" {
+		return "the agent does not evaluate " + constraint
+	}
+	if p.set.HasOutdatedPods() && !pod.isPlacedLike(&p.Workload.Template.Spec) {
+		return "its template asks for other nodes by now"
+	}
+	return ""
+}
+
+// isPlacedLike reports whether a pod has the constraints of a template. Admission may have added to its selector and its tolerations.
+func (r *replica) isPlacedLike(template *corev1.PodSpec) bool {
+	constraintsOf := func(spec *corev1.PodSpec) corev1.PodSpec {
+		return corev1.PodSpec{NodeSelector: spec.NodeSelector, Affinity: spec.Affinity, TopologySpreadConstraints: spec.TopologySpreadConstraints}
+	}
+	return equality.Semantic.DeepDerivative(constraintsOf(template), constraintsOf(&r.Spec))
+}
+
+func (p *placement) describeUncertainty(pod *replica) string {
+	const noRoom = "no other node is known to have room"
+	if why := p.whyUncertain(pod); why != "" {
+		return noRoom + " (" + why + ")"
+	}
+	return noRoom
+}
+
+// wouldPreempt reports whether one of a number of new pods might preempt another pod because it has a size in place of a smaller one.
+func (p *placement) wouldPreempt(like *replica, count int64, smaller, size pods.Size) bool {
+	if !room.MayPreempt(like.Pod) || !smaller.IsBelow(size) {
+		return false
+	}
+	if !p.requireConstraints().SeesAllPods { // All that is known is whether the nodes of its pods have had room for the size.
+		return p.note.IsAhead() && size.Has(p.note.Size())
+	}
+	placer, next := p.placer(like), p.successor(like)
+	return placer.WouldPreempt(next.TotalSize(size)) && !placer.HasRoomForMore(count, next.TotalSize(smaller), next.TotalSize(size))
+}
+
+// isStranded reports whether a pod has found no room for too long, counted from a time at the earliest, and no node is on its way.
+func (p *placement) isStranded(pod *replica, from time.Time) bool {
+	if !pod.FindsNoRoom() {
+		return false
+	}
+	pending := pod.Unschedulable().LastTransitionTime.Time
+	waited := min(p.since(pending), p.since(from))
+	if waited < maxPending {
+		return false
+	}
+	if p.since(pending) < maxAnnouncement && p.ledger().IsUnderKarpenter(pod.Replica) {
+		return false
+	}
+	scaleUps := p.requireConstraints().ScaleUps
+	if scaleUps == nil {
+		return waited >= 2*maxPending
+	}
+	// Events get lost, so a node that is announced for one pod counts for all that began to wait with it.
+	return p.findPod(func(other *replica) bool {
+		announced := scaleUps[other.UID]
+		isRelated := other.Spec.NodeName == "" || announced.After(pending.Add(-maxPending))
+		return isRelated && p.since(announced) <= maxNodeStart
+	}) == nil
 }
 
 // volumesOf returns the persistent volumes of a pod by the name of their claim. The agent reads them only on demand, so Next has to be
@@ -126,9 +211,9 @@ func (p *placement) volumesOf(pod *replica) map[string]Volume {
 	return volumes
 }
 
-// reachesVolumes reports whether a pod could mount its volumes on a node. Those of a cloud are often bound to a zone.
-func (p *placement) reachesVolumes(pod *replica, node *corev1.Node) bool {
-	for _, volume := range p.volumesOf(pod) {
+// reachesVolumes reports whether a pod could mount some volumes on a node. Those of a cloud are often bound to a zone.
+func reachesVolumes(volumes map[string]Volume, node *corev1.Node) bool {
+	for _, volume := range volumes {
 		if volume.Affinity == nil {
 			continue
 		}
@@ -139,8 +224,33 @@ func (p *placement) reachesVolumes(pod *replica, node *corev1.Node) bool {
 	return true
 }
 
-// whyBound says why the successor of a pod could not run on another node, or nothing if it could.
+// whyBound says why the successor of a pod could not or must not run on another node, or nothing if it may.
 func (p *placement) whyBound(pod *replica) string {
+	if why := p.whyPinned(pod); why != "" {
+		return why
+	}
+	if name := pod.FindNodeData(); name != "" {
+		return fmt.Sprintf("its volume %s is a directory of its node", name)
+	}
+	if name, volume := p.findVolume(pod, func(volume Volume) bool { return volume.Err != nil }); name != "" {
+		return fmt.Sprintf("the agent cannot tell whether its volume %s is local (%v)", name, volume.Err)
+	}
+	if name := p.findUnpinnedDirectory(pod); name != "" {
+		return fmt.Sprintf("its volume %s is local to its node", name)
+	}
+	return ""
+}
+
+// findUnpinnedDirectory returns the name of a persistent volume that is a directory of whichever node the pod runs on, or "".
+func (p *placement) findUnpinnedDirectory(pod *replica) string {
+	name, _ := p.findVolume(pod, func(volume Volume) bool {
+		return volume.IsLocal && !namesNode(volume.Affinity, p.ledger().NodeOf(pod.Replica))
+	})
+	return name
+}
+
+// whyPinned says why the successor of a pod can only get the same node, or nothing if it could get another.
+func (p *placement) whyPinned(pod *replica) string {
 	node := p.ledger().NodeOf(pod.Replica)
 	switch {
 	case p.Workload.Kind == pods.DaemonSet:
@@ -148,22 +258,21 @@ func (p *placement) whyBound(pod *replica) string {
 	case p.Workload.Template.Spec.NodeName != "", pod.asksForNode(node):
 		return "its spec names its node"
 	}
-	if name := pod.findMounted(isWritableHostPath); name != "" {
-		return fmt.Sprintf("its volume %s is a directory of its node", name)
-	}
-	volumes := p.volumesOf(pod)
-	for _, v := range pod.Spec.Volumes {
-		if v.PersistentVolumeClaim == nil {
-			continue
-		}
-		switch volume := volumes[v.PersistentVolumeClaim.ClaimName]; {
-		case volume.Err != nil:
-			return fmt.Sprintf("the agent cannot tell whether its volume %s is local (%v)", v.Name, volume.Err)
-		case volume.IsLocal, namesNode(volume.Affinity, node):
-			return fmt.Sprintf("its volume %s is local to its node", v.Name)
-		}
+	if name, _ := p.findVolume(pod, func(volume Volume) bool { return namesNode(volume.Affinity, node) }); name != "" {
+		return fmt.Sprintf("its volume %s is local to its node", name)
 	}
 	return ""
+}
+
+// findVolume returns the first persistent volume of a pod that matches, with its name in the pod. The name is empty if there is none.
+func (p *placement) findVolume(pod *replica, matches func(Volume) bool) (string, Volume) {
+	volumes := p.volumesOf(pod)
+	for _, v := range pod.Spec.Volumes {
+		if claim := v.PersistentVolumeClaim; claim != nil && matches(volumes[claim.ClaimName]) {
+			return v.Name, volumes[claim.ClaimName]
+		}
+	}
+	return "", Volume{}
 }
 
 // asksForNode reports whether the node selector or the affinity of the pod allows only one node.
@@ -192,14 +301,4 @@ func namesNode(selector *corev1.NodeSelector, node *corev1.Node) bool {
 	return !slices.ContainsFunc(selector.NodeSelectorTerms, func(term corev1.NodeSelectorTerm) bool {
 		return !slices.ContainsFunc(slices.Concat(term.MatchExpressions, term.MatchFields), isName)
 	})
-}
-
-// systemDirectory matches what every node has, and what holds no data of a pod: sockets of agents, logs and the time zone.
-var systemDirectory = regexp.MustCompile(`^/(dev|etc|proc|run|sys|usr|var/log|var/run)(/|$)`)
-
-func isWritableHostPath(v *corev1.Volume, mount *corev1.VolumeMount) bool {
-	if v.HostPath == nil || mount.ReadOnly {
-		return false
-	}
-	return !systemDirectory.MatchString(v.HostPath.Path)
 }

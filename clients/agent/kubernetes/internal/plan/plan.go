@@ -25,7 +25,8 @@ func Next(s *Snapshot, now time.Time) Action {
 	if s.Recommendation == nil { // The service may be on hold, or another agent's.
 		return p.conclude(first(p.booster.endBoosts, p.unblock))
 	}
-	return p.conclude(first(p.booster.endBoosts, p.guard.checkVerticalAutoscaler, p.unblock, p.resizer.grow, p.noteKeeper.updateNote, p.revive, p.lender.applyTemporaryCPU, p.finish))
+	return p.conclude(first(p.booster.endBoosts, p.guard.checkVerticalAutoscaler, p.unblock, p.resizer.grow, p.noteKeeper.updateNote, p.revive,
+		p.lender.applyTemporaryCPU, p.resizer.answerRejectedRaise, p.finish))
 }
 
 // first returns the action of the first rule that has one, or nil.
@@ -140,7 +141,8 @@ func (p *planner) mayWrite(action *Action) bool {
 	default:
 	}
 	if p.Agent.Pause == agent.PausedByReconnect { // Repairs go on for as long as rescues do.
-		return action.isRescue || action.Event == Moved || p.findPod(p.repairer.needsRepair) != nil
+		isEviction := action.Event == Moved || action.Event == Replaced
+		return action.isRescue || isEviction || p.findPod(p.repairer.needsRepair) != nil
 	}
 	return p.Agent.Pause == agent.NotPaused
 }

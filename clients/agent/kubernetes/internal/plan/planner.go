@@ -11,7 +11,7 @@ type planner struct {
 	podSizer        podSizer
 	newPodSizer     newPodSizer
 	noteKeeper      noteKeeper
-	evictor         evictor
+	gate            gate
 	mover           mover
 	explainer       explainer
 	repairer        repairer
@@ -38,20 +38,20 @@ func newPlanner(f *facts) *planner {
 	p.podSizer = podSizer{f, &p.guard, &p.fitter}
 	p.newPodSizer = newPodSizer{f, &p.placement, &p.fitter, &p.podSizer}
 	p.noteKeeper = noteKeeper{f, &p.guard, &p.placement, &p.fitter, &p.newPodSizer}
-	p.evictor = evictor{f, &p.budgets}
-	p.mover = mover{f, &p.guard, &p.placement, &p.fitter, &p.evictor}
-	p.explainer = explainer{f, &p.placement, &p.evictor, &p.mover}
-	p.repairer = repairer{f, &p.placement, &p.fitter, &p.evictor, &p.explainer}
-	p.booster = booster{f}
+	p.gate = gate{f, &p.guard, &p.placement, &p.budgets}
+	p.mover = mover{f, &p.fitter, &p.gate}
+	p.explainer = explainer{f, &p.placement, &p.gate, &p.mover}
+	p.repairer = repairer{f, &p.gate, &p.explainer}
+	p.booster = booster{f, &p.placement}
 	p.lender = lender{f, &p.budgets, &p.podSizer, &p.explainer}
 	p.withdrawer = withdrawer{f, &p.fitter, &p.podSizer, &p.newPodSizer, &p.noteKeeper}
 	p.scaler = scaler{f, &p.guard, &p.explainer}
 	p.sharedField = sharedField{f}
 	p.fieldChanger = fieldChanger{f, &p.guard, &p.budgets, &p.fitter, &p.scaler, &p.sharedField}
 	p.templateChanger = templateChanger{f, &p.guard, &p.fitter, &p.podSizer, &p.fieldChanger}
-	p.resizer = resizer{f, &p.guard, &p.placement, &p.fitter, &p.podSizer, &p.noteKeeper, &p.explainer, &p.lender, &p.withdrawer, &p.templateChanger}
-	p.starter = starter{f, &p.placement, &p.budgets, &p.withdrawer, &p.fieldChanger, &p.templateChanger}
-	p.siblings = siblings{f, &p.budgets, &p.fitter, &p.starter}
+	p.resizer = resizer{f, &p.guard, &p.placement, &p.fitter, &p.podSizer, &p.noteKeeper, &p.explainer, &p.withdrawer, &p.templateChanger}
+	p.starter = starter{f, &p.placement, &p.budgets, &p.gate, &p.withdrawer, &p.fieldChanger, &p.templateChanger}
+	p.siblings = siblings{f, &p.placement, &p.budgets, &p.fitter, &p.starter}
 	p.claimant = claimant{f}
 	p.diagnoser = diagnoser{f, &p.podSizer, &p.starter, &p.claimant}
 	return p

@@ -38,7 +38,6 @@ func TestNoChangeCostsAReplica(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		hasHiddenPods := false
 		db := drawService(t, func(c *setup) { hasHiddenPods = c.hidden > 0 })
-		faults := watchKnownFaults(db)
 		drawRestarts(t, db.driver, 4*time.Minute)
 		drawChange(t, db)
 		for i := range rapid.IntRange(1, 3).Draw(t, "drains") {
@@ -49,9 +48,6 @@ func TestNoChangeCostsAReplica(t *testing.T) {
 			db.drain(drawReplica(t, db))
 		}
 		db.settle(6 * time.Minute)
-		if faults.strandPod() {
-			return
-		}
 		require.GreaterOrEqual(t, db.countReady(), db.replicas-len(db.needs), "%s", db.last.Reason)
 		if !hasHiddenPods || len(db.needs) == 0 { // Otherwise the deferred resize of the killed pod may get the room of a drained one.
 			require.NotContains(t, db.memory(), int64(0), "%s", db.last.Reason)
@@ -191,7 +187,6 @@ func TestNoSequenceOfSurgesLeavesATrace(t *testing.T) {
 			c.freeCPU, c.quota.CPURequest = rapid.SampledFrom([]int64{0, 1500, 2600}).Draw(t, "free"), rapid.SampledFrom([]int64{0, 2500}).Draw(t, "quota")
 			c.nodes = c.nodes[:rapid.IntRange(1, 3).Draw(t, "nodes")]
 		})
-		faults := watchKnownFaults(db)
 		drawRestarts(t, db.driver, 4*time.Minute)
 		current, factor := sizes[0], rapid.SampledFrom([]float64{1, 2}).Draw(t, "boost")
 		recommend := func(target cpu) {
@@ -210,9 +205,6 @@ func TestNoSequenceOfSurgesLeavesATrace(t *testing.T) {
 			require.Equal(t, sizes[0], db.nextCPU())
 		}
 		db.run(90 * time.Second)
-		if faults.keepLentCPU() {
-			return
-		}
 		require.True(t, db.runs())
 		recommend(sizes[0])
 		db.run(time.Minute)

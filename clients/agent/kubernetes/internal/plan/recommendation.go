@@ -42,9 +42,12 @@ func (fs *facts) allows(disruption tidemarkv1.Disruption) bool {
 	return fs.Recommendation.GetDisruption() >= disruption
 }
 
-// modeOf returns the mode of a resource. It is unspecified if both are enforced.
+// modeOf returns the mode of a resource. Servers up to 0.5.0 send none, and only their reasons tell that nothing is to be applied.
 func (fs *facts) modeOf(r pods.Resource) tidemarkv1.Mode {
 	modes := fs.Recommendation.GetModes()
+	if modes == nil && !model.HasChange(fs.Recommendation) && HasReason(fs.Recommendation, reason.Off, reason.ObserveOnly) {
+		return tidemarkv1.Mode_MODE_OBSERVE_ONLY
+	}
 	return [...]tidemarkv1.Mode{pods.CPU: modes.GetCpu(), pods.Memory: modes.GetMemory()}[r]
 }
 
@@ -130,6 +133,22 @@ func isShort(pod *pods.Replica, now time.Time) bool {
 		return false
 	}
 	return pod.IsDown() || now.Sub(pod.KillTime()) < shortTime
+}
+
+// needsNewPod reports whether a replica is out of memory, and its kubelet or the API server refuses to resize it. That says nothing
+// against a new pod with more.
+func (fs *facts) needsNewPod(pod *replica) bool {
+	if !fs.isShort(pod) {
+		return false
+	}
+	if pod.rejection != nil || pod.IsRefusedForGood() {
+		return true
+	}
+	failure := fs.note.Failure()
+	if failure == nil || !failure.IsOn(pod.Spec.NodeName) {
+		return false
+	}
+	return pods.SizeOf(failure.Size)[pods.Memory].Exceeds(pod.Granted[pods.Memory])
 }
 
 // wasKilledAt reports whether the server knows of an OOM kill with at least an amount of memory.

@@ -23,7 +23,7 @@ type explainer struct {
 	*facts
 
 	placement *placement
-	evictor   *evictor
+	gate      *gate
 	mover     *mover
 }
 
@@ -68,6 +68,9 @@ func (e *explainer) explain(pod *replica, constraint *Action) *Action {
 	}
 	explained.Reason = fmt.Sprintf("%s of %s instead of %s: %s", e.describeAmounts(c.resource), c.resource, c.resource.Describe(c.wanted), c.cause)
 	if constraint.fullNode != pod.Spec.NodeName || constraint.fullNode == "" {
+		if e.needsNewPod(pod) && e.mover.lacksNotedMemory(pod) {
+			explained.Reason += "; " + e.describeRescueMove(pod)
+		}
 		return &explained
 	}
 	parts := []string{explained.Reason, e.describeHolders(pod, c.resource), e.describeMove(pod, c.resource), e.describeRemedy(pod, c.resource)}
@@ -144,18 +147,19 @@ func (e *explainer) describeMove(pod *replica, r pods.Resource) string {
 }
 
 func (e *explainer) describeRescueMove(pod *replica) string {
-	if pod.Granted[pods.Memory].Limit >= pod.allowed[pods.Memory].Capacity() {
+	if pod.Granted[pods.Memory].Limit >= pod.allowed[pods.Memory].Capacity() && !e.needsNewPod(pod) {
 		return "its limit has risen alone, and its request follows when there is room"
 	}
-	why := cmp.Or(e.evictor.whyNeverEvicted(pod), e.placement.whyBound(pod))
+	leaving := eviction{pod: pod}
+	why := cmp.Or(e.gate.whyNotAllowed(leaving), e.gate.whyDataAreLost(leaving))
 	switch failure := e.note.Failure(); {
 	case why != "":
-	case failure != nil:
+	case failure != nil && len(failure.Nodes) == 0:
 		why = "its last successor could not start with that size; it tries again when a node has room, or else at " + failure.Until.UTC().Format(time.RFC3339)
 	case !e.mover.lacksNotedMemory(pod):
-		why = "a new pod could not have more either"
-	case e.mover.isKilledAgain(pod):
-		why = e.mover.whyNotMoved(pod)
+		why = cmp.Or(e.placement.whyBound(pod), e.placement.checkLargestNode(pod.allowed, nil).reason(), "a new pod could not have more either")
+	default:
+		why = e.gate.whyStays(leaving)
 	}
 	if why == "" {
 		return fmt.Sprintf("the pod %s is evicted if it is OOM-killed again, as far as its PodDisruptionBudgets allow", pod.Name)
@@ -181,7 +185,7 @@ func (e *explainer) isSafeToDelete(pod *replica) bool {
 	if e.set.WaitsForEarlierPod(pod.Replica) {
 		return false
 	}
-	return findEphemeralData(pod) == "" && e.ledger().FindExceededQuota(pod.Replica) == ""
+	return len(pod.EphemeralData()) == 0 && e.ledger().FindExceededQuota(pod.Replica) == ""
 }
 
 // notice returns the text of an Event for a change that a full node has cut, unless that has been said already.

@@ -13,15 +13,15 @@ const (
 	// Every nudge ends the kubelet's restart backoff. So after a burst of them, they slow down to its longest backoff.
 	nudgeBurst    = 32
 	nudgeInterval = 5 * time.Minute
+	// nudgeRoom is the most that nudges add to a container.
+	nudgeRoom = kube.MaxNudges * kube.NudgeBytes
 )
 
 // repairer helps a pod that is still killed with less memory than it was given.
 type repairer struct {
 	*facts
 
-	placement *placement
-	fitter    *fitter
-	evictor   *evictor
+	gate      *gate
 	explainer *explainer
 }
 
@@ -67,14 +67,16 @@ func (r *repairer) repair(pod *replica) *Action {
 	}
 	for _, other := range kube.LongRunning(&pod.Spec) {
 		canBeNudged := kube.StatusOf(pod.Pod, other.Name).State.Running != nil && !pods.RestartsFor(other, pods.Memory)
-		if mayNudge && canBeNudged {
-			return r.nudge(pod, other, pod.Container) // The second ends its backoff.
+		if !mayNudge || !canBeNudged {
+			continue
+		}
+		if action := r.nudge(pod, other, pod.Container); action != nil { // The second ends its backoff.
+			return action
 		}
 	}
-	why := r.whyNotReplaced(pod)
+	writes, why := r.replace(pod)
 	if why == "" {
-		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", which was down, as its resize did not take",
-			r.evictor.evictionOf(pod), r.setNote(r.note.RecordMove("")))
+		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", which was down, as its resize did not take", writes...)
 	}
 	r.history.obstacle = "it is not replaced: " + why
 	if !mayNudge {
@@ -89,64 +91,41 @@ func (r *repairer) repair(pod *replica) *Action {
 	return r.nudge(pod, pod.Container)
 }
 
-// nudge changes the memory of some containers by a page: upwards, or downwards if a quota or a LimitRange allows no more.
+// nudge adds a page to the memory limit of some containers, or returns nil if there is no room for that. It never takes one away
+// instead, because a kubelet lowers no limit of a container that has just started.
 func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action {
 	action := write(Nudged, PollInterval, "resized the pod "+pod.Name+" again to bring its memory limit into force")
 	for _, container := range containers {
-		same := ResizePod{pod.Pod, container.Name, container.Resources}
-		resize := same.nudgedBy(kube.Nudge)
-		if r.Rejections[resize.ID()] != nil || r.fillsNode(pod) {
-			resize = same.nudgedBy(kube.NudgeDown)
+		gets, limit := container.Resources.DeepCopy(), pods.Memory.In(container.Resources.Limits)
+		nudged, size := kube.Nudge(limit), kube.WithoutNudges(limit)
+		if isDown := kube.StatusOf(pod.Pod, container.Name).State.Running == nil; isDown && limit-size >= nudgeRoom*3/4 {
+			nudged = size // Nudges must not add up. They start over while the container is down, so that the next run has some left.
 		}
-		action.Writes = append(action.Writes, resize)
-	}
-	return action
-}
-
-// nudgedBy returns the resize with a slightly different memory request and limit.
-func (w ResizePod) nudgedBy(nudge func(int64) int64) ResizePod {
-	w.Resources = *w.Resources.DeepCopy()
-	for _, list := range []corev1.ResourceList{w.Resources.Requests, w.Resources.Limits} {
-		if bytes := pods.Memory.In(list); bytes > 0 {
-			list[corev1.ResourceMemory] = *pods.Memory.Quantity(nudge(bytes))
+		gets.Limits[corev1.ResourceMemory] = *pods.Memory.Quantity(nudged)
+		if pods.Memory.In(gets.Requests) == limit { // The pod's QoS class may depend on that.
+			if r.account().HasLessThan(pod.Replica, pods.Memory, nudgeRoom) {
+				r.revisitAfter(BlockedInterval)
+				return nil
+			}
+			gets.Requests[corev1.ResourceMemory] = gets.Limits[corev1.ResourceMemory]
 		}
+		action.Writes = append(action.Writes, ResizePod{pod.Pod, container.Name, *gets})
 	}
-	return w
+	return r.unlessRejected(action)
 }
 
-// fillsNode reports whether the kubelet would defer even a nudge of a pod.
-func (r *repairer) fillsNode(pod *replica) bool {
-	more := pod.Size[pods.Memory].Plus(pods.Amount{Request: kube.NudgeBytes})
-	return r.fitter.checkNotRefused(pod, pods.Memory, more) != nil || r.account().HasLessThan(pod.Replica, pods.Memory, r.unit(pods.Memory))
-}
-
-// whyNotReplaced says what forbids evicting a pod that is down, or nothing if its successor will start with the new size.
-func (r *repairer) whyNotReplaced(pod *replica) string {
+// replace asks the gate to evict a pod that is down, if a new pod is what it takes.
+func (r *repairer) replace(pod *replica) (writes []Write, whyNot string) {
 	switch {
 	case pod.Obstacle() != nil && pod.Obstacle().Reason == corev1.PodReasonDeferred:
-		return "its resize only waits for room on its node"
-	case r.evictor.whyNeverEvicted(pod) != "":
-		return r.evictor.whyNeverEvicted(pod)
+		return nil, "its resize only waits for room on its node"
 	case r.Main == "" || kube.StatusOf(pod.Pod, r.Main).State.Running != nil:
-		return "its main container is not down"
+		return nil, "its main container is not down"
 	case r.nextSize()[pods.Memory].Capacity() < pod.Size[pods.Memory].Capacity():
-		return "a new pod would not get its size"
-	case r.isLargerThanItsRoom(pod):
-		return "its successor would request more than its node has room for, and no other node is known to have that"
-	case r.note.Moves().HaveReplacedAll(r.Workload.Replicas, r.note.Changed()):
-		return "replacing its predecessor did not help"
+		return nil, "a new pod would not get its size"
 	default:
-		return r.evictor.whyNotEvictedNow(pod)
+		return r.gate.evict(eviction{pod: pod})
 	}
-}
-
-// isLargerThanItsRoom reports whether the successor of a pod might find no node, although the pod has all that it needs where it is.
-func (r *repairer) isLargerThanItsRoom(pod *replica) bool {
-	noted := r.note.Size()
-	if !r.note.IsAhead() || !pod.Size.IsBelow(noted) {
-		return false
-	}
-	return !r.placement.hasRoomElsewhere(pod, noted)
 }
 
 // awaitCgroups waits until the memory limits of all pods are in force.
@@ -167,27 +146,22 @@ func (r *repairer) awaitCgroups() *Action {
 	return nil
 }
 
-// replaceKilledInit evicts a pod that does not start because a follower is OOM-killed, once its successor would give that more. The pod
-// has never served, so it has nothing to lose.
+// replaceKilledInit evicts a pod that does not start because a follower is OOM-killed, once its successor would give that more.
 func (r *repairer) replaceKilledInit() *Action {
-	if !r.note.IsStored() || IsHeld(r.Recommendation) || !r.isSized(pods.Memory) {
+	if !r.note.IsStored() {
 		return nil
 	}
-	if r.note.IsAhead() && !r.allows(rolling) {
-		return nil // Its successor would not fit where it is, so that would be a move.
-	}
 	return r.firstAction(func(pod *replica) *Action {
-		eviction := r.evictor.evictionOf(pod)
-		if eviction.NeedsWebhook && r.Agent.Webhook != WebhookRegistered {
-			return nil
-		}
-		if pod.CreationTimestamp.After(r.note.Changed()) {
-			return nil // It has not got the noted size, so its successor would not either.
-		}
 		init := r.findKilledFollower(pod)
 		if init == nil || pods.SizeOf(init.Resources)[pods.Memory].Limit >= r.nextSize()[pods.Memory].Limit {
 			return nil
 		}
-		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", whose init container "+init.Name+" was OOM-killed", eviction)
+		writes, whyNot := r.gate.evict(eviction{pod: pod})
+		if whyNot != "" {
+			r.history.obstacle = "it is not replaced: " + whyNot
+			r.revisitAfter(DownInterval)
+			return nil
+		}
+		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", whose init container "+init.Name+" was OOM-killed", writes...)
 	})
 }

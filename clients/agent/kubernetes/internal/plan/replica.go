@@ -1,11 +1,10 @@
 package plan
 
 import (
-	"slices"
-
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -16,6 +15,9 @@ type replica struct {
 	constraint          *Action   // what has cut Wanted, or nil
 	allowed             pods.Size // what it would get if nodes and quotas had room
 	temporaryConstraint *Action   // what has cut its temporary CPU, or nil
+	rejection           error     // why the API server does not raise it in place, or nil
+
+	placer *room.Placer // see placement.placer
 }
 
 func newReplica(pod *pods.Replica) *replica { return &replica{Replica: pod, allowed: pod.Size} }
@@ -71,17 +73,4 @@ func deferral(pod *replica) *Action {
 // describeDeferral leaves out the kubelet's numbers. They change with each pod on the node, and each new text is another report.
 func (r *replica) describeDeferral() string {
 	return "the node " + r.Spec.NodeName + " has no room, as the kubelet says"
-}
-
-// findMounted returns the name of a volume that a container of the pod mounts in a way that meets a condition, or "".
-func (r *replica) findMounted(meets func(*corev1.Volume, *corev1.VolumeMount) bool) string {
-	for _, container := range slices.Concat(r.Spec.InitContainers, r.Spec.Containers) {
-		for _, mount := range container.VolumeMounts {
-			i := slices.IndexFunc(r.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == mount.Name })
-			if i >= 0 && meets(&r.Spec.Volumes[i], &mount) {
-				return mount.Name
-			}
-		}
-	}
-	return ""
 }

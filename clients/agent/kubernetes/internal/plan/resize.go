@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -23,14 +22,12 @@ type resizer struct {
 	podSizer        *podSizer
 	noteKeeper      *noteKeeper
 	explainer       *explainer
-	lender          *lender
 	withdrawer      *withdrawer
 	templateChanger *templateChanger
 }
 
 // grow gives the next pod its increases in place.
 func (rs *resizer) grow() *Action {
-	var rejected *Action
 	for _, pod := range rs.pods {
 		size := rs.sizeAtOnce(pod)
 		if size == pod.Size {
@@ -43,30 +40,56 @@ func (rs *resizer) grow() *Action {
 		if rs.unlessRejected(action) != nil {
 			return action
 		}
-		rejected = cmp.Or(rejected, action)
-		alone := rs.resizePod(pod, pods.Size{pods.CPU: pod.Size[pods.CPU], pods.Memory: size[pods.Memory]}, NextStepDelay)
-		if size[pods.Memory].Exceeds(pod.Size[pods.Memory]) && alone.Rejection(rs.Rejections) == nil {
-			return alone
+		if part := rs.growMemoryAlone(pod, size[pods.Memory]); part != nil {
+			return part
+		}
+		if err := action.Rejection(rs.Rejections); isRefusedResize(err) {
+			pod.rejection = err
+		}
+		rs.rejectedRaise = cmp.Or(rs.rejectedRaise, action)
+		rs.revisitAfter(BlockedInterval)
+	}
+	return nil
+}
+
+// growMemoryAlone follows a resize that the API server has rejected. A policy engine does not say where its bound is, so a pod that is
+// out of memory also asks for half of its raise, a quarter, and so on down to a thirty-second of what it has.
+func (rs *resizer) growMemoryAlone(pod *replica, want pods.Amount) *Action {
+	has, unit := pod.Size[pods.Memory], rs.unit(pods.Memory)
+	halve := func(from, to int64) int64 { return from + (to-from)/2/unit*unit }
+	for want.Exceeds(has) {
+		action := rs.resizePod(pod, pod.Size.With(pods.Memory, want), NextStepDelay)
+		err := action.Rejection(rs.Rejections)
+		if err == nil {
+			return action
+		}
+		want = pods.Amount{Request: halve(has.Request, want.Request), Limit: halve(has.Limit, want.Limit)}
+		isWorthIt := has.Limit > 0 && want.Limit-has.Limit >= has.Limit/32
+		if !isWorthIt || !rs.isShort(pod) || !isRefusedResize(err) {
+			break
 		}
 	}
-	if rejected == nil {
+	return nil
+}
+
+// answerRejectedRaise has the pods of a change replaced through their template if only a new pod can have the raise, and otherwise
+// names the rejection.
+func (rs *resizer) answerRejectedRaise() *Action {
+	action, err := rs.rejectedRaise, rs.rejectedRaise.Rejection(rs.Rejections)
+	if err == nil || !rs.isResizingInPlace() {
 		return nil
 	}
-	if !rs.isResizingInPlace() { // Only a recommendation has pods replaced.
-		rs.revisitAfter(BlockedInterval)
-		return nil
+	if isImpossibleInPlace(err) {
+		action = cmp.Or(rs.guard.checkQuiet(), rs.templateChanger.rollOut(err.Error()))
 	}
-	if action := rs.lender.applyTemporaryCPU(); action != nil { // It does not wait for what follows.
+	isRollingOut := action.Outcome == Change && action.Rejection(rs.Rejections) == nil
+	pod := rs.findPod(func(pod *replica) bool { return pod.rejection != nil && rs.isShort(pod) })
+	if pod == nil || isRollingOut || rs.note.IsRollingOut() {
 		return action
 	}
-	switch err := rejected.Rejection(rs.Rejections); {
-	case !isImpossibleInPlace(err):
-		return rejected
-	case rs.guard.checkQuiet() == nil:
-		return rs.templateChanger.rollOut(err.Error())
-	default:
-		return nil
-	}
+	pod.constraint = cutTo(constrain("API server", "%s", describeRejection(pod.rejection)), pods.Memory, pod.Size[pods.Memory], pod.Wanted[pods.Memory])
+	pod.Wanted = pod.Size
+	return rs.explainer.explainRemainder()
 }
 
 // sizeAtOnce returns the part of its change that a pod can get without waiting for the others.
@@ -180,28 +203,17 @@ func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) 
 			before, after = before.RecordScaleDown(r, size[r].Request), after.RecordScaleDown(r, size[r].Request)
 		}
 	}
-	resize := pod.resize(size)
-	isCutRescue := raised[pods.Memory].Request > 0 && size[pods.Memory] != pod.allowed[pods.Memory]
-	if isCutRescue && pod.IsDown() && rs.looksAfterPods() {
-		// The resize may have to be repaired, and a kubelet lowers no limit of a container that has just started. So it leaves a page for that.
-		resize = resize.nudgedBy(kube.NudgeDown)
-	}
-	writes := slices.Concat(rs.fitter.probes(pod.Size, size), rs.setNoteIfChanged(before), []Write{resize})
+	writes := append(rs.setNoteIfChanged(before), pod.resize(size))
 	if raised != (pods.Size{}) {
-		writes = slices.Concat(rs.fitter.probes(pod.Size, size), []Write{resize}, rs.setNoteIfChanged(after.RecordResize(pod.Size, size)))
+		writes = append([]Write{pod.resize(size)}, rs.setNoteIfChanged(after.RecordResize(pod.Size, size))...)
 	}
+	writes = append(rs.fitter.probes(pod.Size, size), writes...)
 	action := write(ResizedPod, delay, fmt.Sprintf("resized the pod %s in place: %s", pod.Name, pod.Size.DescribeChange(size)), writes...)
 	if size == rs.podSizer.notedSize(pod) && !pod.CreationTimestamp.Time.Before(rs.note.Changed()) {
 		action.Event, action.Reason = SizedNewPod, "gave the new pod "+pod.Name+" the noted size of "+size.String()
 	}
 	action.isRescue = rs.isShort(pod) && raised[pods.Memory].Request > 0
 	return action
-}
-
-// isImpossibleInPlace reports whether the API server refuses a resize that a new pod could have.
-func isImpossibleInPlace(err error) bool {
-	isForTheNode := apierrors.HasStatusCause(err, "NodeCapacity") || apierrors.HasStatusCause(err, "UnsupportedPlatform")
-	return apierrors.IsInvalid(err) || isForTheNode
 }
 
 // awaitResizes waits until the kubelets have given all pods what they ask for, and the agent's own rollout is over.

@@ -23,7 +23,7 @@ type budgets struct {
 func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 	resize := room.Resize{
 		Raise: raise, Pod: pod.Replica, Successor: b.successor(pod).Replica,
-		Missing: room.Absent{Count: b.set.CountMissing(), Size: b.nextSize()}, Pending: b.returningPods(pod),
+		Missing: room.Absent{Count: b.set.CountMissing(), Size: b.nextSize()}, Pending: b.returningPods(),
 	}
 	if raise.Resource == pods.Memory && b.isShort(pod) {
 		resize.SharesWith = func(other *pods.Replica) bool {
@@ -38,19 +38,19 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 
 // returningPods returns the replicas for which a pod leaves room on its node. A full size keeps them from that node, and they come back
 // with the size from before if no other takes them.
-func (b *budgets) returningPods(beside *replica) room.Absent {
+func (b *budgets) returningPods() room.Absent {
 	fallbacks := b.note.Fallbacks()
 	if len(fallbacks) == 0 {
 		return room.Absent{}
-	}
-	if b.note.Moves().CountWithin(maxNodeStart) > 0 && !beside.IsReady() {
-		return room.Absent{} // A replica that the agent has moved for lack of memory would only be killed again, so this one goes first.
 	}
 	returning := room.Absent{Size: fallbacks[0]}
 	for _, pod := range b.pods {
 		if pod.Spec.NodeName == "" && returning.Size.IsBelow(pod.Size) {
 			returning.Count++
 		}
+	}
+	if b.note.Leaving() != nil { // The ledger keeps the room of that one, on the node where it was.
+		returning.Count = max(0, returning.Count-1)
 	}
 	return returning
 }
@@ -94,7 +94,7 @@ func (b *budgets) checkNodes(r pods.Resource, has, amount pods.Amount, want pods
 // checkSuccessorNodes stops a raise for which pods are replaced, unless there is another node for them or their own have room for all
 // of it. It is never cut to fill a node: the agent may not know all pods there, and a successor that does not fit is a lost replica.
 func (b *budgets) checkSuccessorNodes(r pods.Resource, has, want pods.Size) *Action {
-	if b.placement.checkLargestNode(want, b.set.Nodes()) == nil {
+	if b.placement.checkLargestNode(want, b.set.Nodes()) == nil && !b.placement.wouldPreempt(b.model(), int64(len(b.pods)), has, want) {
 		return nil
 	}
 	return b.checkNodes(r, has[r], want[r], want)

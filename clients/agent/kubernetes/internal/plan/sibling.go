@@ -2,7 +2,6 @@ package plan
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
@@ -16,9 +15,10 @@ const schedulerBackoff = 10 * time.Second
 type siblings struct {
 	*facts
 
-	budgets *budgets
-	fitter  *fitter
-	starter *starter
+	placement *placement
+	budgets   *budgets
+	fitter    *fitter
+	starter   *starter
 }
 
 // shrinkForSibling returns the next healthy pod to the last size that ran, in the resource that a replica lacks.
@@ -90,12 +90,13 @@ func (s *siblings) findShortage(previous pods.Size) (*room.Budget, string) {
 		}
 	}
 	for _, pod := range s.pods {
-		if !previous.IsBelow(pod.Size) && s.since(pod.OwnResize) > schedulerBackoff && s.starter.isStranded(pod, time.Time{}) {
-			r := pods.CPU
-			if strings.Contains(pod.Unschedulable().Message, "Insufficient memory") {
-				r = pods.Memory
+		if !previous.IsBelow(pod.Size) && s.since(pod.OwnResize) > schedulerBackoff && s.placement.isStranded(pod, time.Time{}) {
+			if !pod.FindsNoRoomFor(pods.Memory) {
+				return room.AllNodes(pods.CPU), pod.DescribeNoRoom()
 			}
-			return room.AllNodes(r), pod.DescribeNoRoom()
+			if !s.placement.canAddNode(pod, pod.Size) { // Otherwise a node may still come, and the running pods keep their memory.
+				return room.AllNodes(pods.Memory), pod.DescribeNoRoom()
+			}
 		}
 		if b := s.findMemoryShortage(pod); b != nil {
 			return b, "the " + b.Name + " has no room for the pod " + pod.Name + ", which is out of memory"

@@ -49,6 +49,8 @@ type Snapshot struct {
 	Main       string                    // the workload's main container, if it is known
 	IsReported bool                      // a source reports the service's size, so the agent does not
 	Cgroups    map[types.UID]pods.Cgroup // of the pods whose memory limit may not be in force
+	// PodRecommendations are the latest ones of all services in the workload's pods, by container.
+	PodRecommendations map[string]*tidemarkv1.Recommendation
 	// HasLostPod says that the webhook has seen a new pod of the workload, which the API server has not created.
 	HasLostPod bool
 	// IsJustTurnedOff says that the webhook leaves new pods alone, although the recommendation may not have the mode off yet.
@@ -132,6 +134,7 @@ type Constraints struct {
 	// of those in other namespaces than its own only with SeesAllPods.
 	Neighbours               []*room.Neighbour
 	HasAllNodes, SeesAllPods bool
+	Kept                     []room.KeptRoom   // for the evicted pods of all other services
 	Volumes                  map[string]Volume // by the name of their claim; see Action.NeedsVolumes
 	// ScaleUps says when a cluster autoscaler began to add a node, by the pod that waits for it. It is nil if that is unknown.
 	ScaleUps map[types.UID]time.Time

@@ -20,6 +20,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // This file has one step of the agent for a service: what it reads, and how it makes the writes. The webhook is at the end.
@@ -68,8 +69,14 @@ func (s *service) snapshot(mode plan.Mode) *plan.Snapshot {
 		Service: s.read(), Mode: mode, Agent: s.agent, History: s.remembers.history, IsReported: true, Shares: s.shares, Rejections: map[string]error{},
 	}
 	snapshot.LastGiven = s.remembers.lastGiven
-	snapshot.Cgroups = s.cgroups.Stale(snapshot.Pods, s.Now())
+	if !s.Kubelet.HasCgroupFix {
+		snapshot.Cgroups = s.cgroups.Stale(snapshot.Pods, s.Now())
+	}
+	snapshot.PodRecommendations = map[string]*tidemarkv1.Recommendation{}
 	for _, other := range s.services {
+		if other.workload == s.workload {
+			snapshot.PodRecommendations[other.container] = other.recommendation
+		}
 		_, isSidecar := model.MainService(other.id(), other.recommendation.GetWorkload())
 		if other.workload == s.workload && other.recommendation != nil && !isSidecar {
 			snapshot.Main = other.container
@@ -127,6 +134,11 @@ func (s *service) readConstraints(snapshot *plan.Snapshot) {
 	for _, event := range s.events("Nominated") {
 		known.ScaleUps[event.InvolvedObject.UID] = event.CreationTimestamp.Time
 	}
+	for _, other := range s.services {
+		if other != s {
+			known.Kept = append(known.Kept, other.remembers.stake.Kept...)
+		}
+	}
 	if s.owner == clickHouse {
 		s.readMembers(snapshot, known)
 	}
@@ -175,7 +187,9 @@ func (s *service) execute(action *plan.Action) (int, error) {
 		if err := s.write(write); err != nil {
 			return i, err
 		}
-		if _, isProbe := write.(plan.ProbeField); !isProbe {
+		switch write.(type) {
+		case plan.ProbeField, plan.ProbeEviction:
+		default:
 			s.writes = append(s.writes, write)
 		}
 		if resize, ok := write.(plan.ResizePod); ok && action.Event == plan.Nudged {
@@ -199,6 +213,8 @@ func (s *service) write(write plan.Write) error {
 			require.NotContains(s.t, err.Error(), "QOS Class", "the agent must not ask for another class")
 		}
 		return err
+	case plan.ProbeEviction:
+		return s.Evict(simcluster.Writer{Manager: byAgent.Manager, DryRun: true}, write.Pod)
 	case plan.EvictPod:
 		return s.Evict(byAgent, write.Pod)
 	case plan.AnnotatePod:
@@ -265,19 +281,30 @@ func (d *driver) admit(pod *corev1.Pod) {
 		return
 	}
 	if w := services[0].describe(); !w.OptedOut() {
-		note.AdmitPod(w, pod, d.Now())
+		noted, sizes := pod.DeepCopy(), map[string]pods.Size{}
+		note.AdmitPod(w, noted, d.Now())
+		if s := services[0]; room.MayPreempt(pod) {
+			had := pods.SizeOf(pods.FindContainer(&pod.Spec, s.container).Resources)
+			sizes[s.container] = plan.WithoutPreemption(s.readForNewPod(), noted, had, d.Now())
+		}
+		note.AdmitPodUpTo(w, pod, sizes, d.Now())
 	}
 	for _, s := range services {
 		s.remembers.lastGiven = note.Read(s.describe(), s.container, d.Now()).SizeAtStart()
-		if s.recommendation.GetStartupBoost() == nil {
+		if s.recommendation.GetStartupBoost() == nil && !note.Read(s.describe(), s.container, d.Now()).IsMovingForCPU() {
 			continue
 		}
-		snapshot := s.snapshot(plan.Watching)
-		s.readConstraints(snapshot)
-		if boost := d.boost(snapshot, pod, d.Now()); boost != nil {
+		if boost := d.boost(s.readForNewPod(), pod, d.Now()); boost != nil {
 			metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.BoostPrefix+s.container, string(d.marshal(boost)))
 			has := &pods.FindContainer(&pod.Spec, s.container).Resources
 			*has = pods.Size{pods.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(*has)
 		}
 	}
+}
+
+func (s *service) readForNewPod() *plan.Snapshot {
+	snapshot := s.snapshot(plan.Watching)
+	s.readConstraints(snapshot)
+	snapshot.Constraints.Neighbours = s.neighbours()
+	return snapshot
 }

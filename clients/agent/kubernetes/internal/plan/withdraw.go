@@ -67,7 +67,9 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 	if free := w.fitter.fitKubelet(pod, pod.Granted, pod.Size); free != pod.Granted {
 		return w.settleFor(pod, free, why, note.RetrySize)
 	}
-	if w.Mode == Watching && !pod.IsDeferred() { // No change is under way that could replace the pod.
+	// A change may replace all pods through their template. A replica that is down cannot wait for that, and is evicted instead.
+	mayBeRolledOut := w.Mode != Watching && (pod.IsReady() || w.Agent.Webhook == NoWebhook)
+	if !mayBeRolledOut && !pod.IsDeferred() {
 		return w.settleFor(pod, pod.Granted, why, note.RetrySize)
 	}
 	return nil

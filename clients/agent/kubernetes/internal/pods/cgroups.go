@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
@@ -71,7 +72,7 @@ func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
 	limits, isStale := memoryLimits(pod), false
 	for name := range limits {
 		own, _ := lastResizes(pod, name)
-		if own.IsZero() {
+		if own.IsZero() || wasPendingAt(pod, own) {
 			continue
 		}
 		if running := kube.StatusOf(pod, name).State.Running; running != nil && running.StartedAt.Add(time.Second).Before(own) {
@@ -82,6 +83,12 @@ func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
 	if isStale {
 		g.stale[pod.UID] = Cgroup{Version: pod.ResourceVersion, Limits: limits, Since: now, Restarts: -1}
 	}
+}
+
+// wasPendingAt reports whether a pod was waiting for a node at a time. Its cgroup was then made with the size that it had got.
+func wasPendingAt(pod *corev1.Pod, t time.Time) bool {
+	start := pod.Status.StartTime
+	return start != nil && t.After(pod.CreationTimestamp.Time) && !t.After(start.Time)
 }
 
 // updateLocked follows a pod. g.mu must be held.
@@ -182,4 +189,21 @@ func diedDuringResize(old, pod *corev1.Pod) bool {
 		return before.State.Running != nil && after.State.Running == nil && after.RestartCount == before.RestartCount &&
 			GrantedLimit(before) != GrantedLimit(after)
 	})
+}
+
+// HasCgroupFix reports whether the kubelet of a node also updates the cgroup of a pod that is down (kubernetes/kubernetes#140387).
+// The two patch releases are the earliest whose source is known to have the backport.
+func HasCgroupFix(node *corev1.Node) bool {
+	kubelet, err := version.ParseGeneric(node.Status.NodeInfo.KubeletVersion)
+	if err != nil {
+		return false
+	}
+	switch kubelet.Minor() {
+	case 35:
+		return kubelet.Patch() >= 11
+	case 36:
+		return kubelet.Patch() >= 7
+	default:
+		return kubelet.AtLeast(version.MajorMinor(1, 37))
+	}
 }

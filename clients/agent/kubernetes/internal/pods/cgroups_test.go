@@ -37,3 +37,12 @@ func TestOnlyANewLimitResetsTheCountOfNudges(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyKubeletsWithoutTheFixAreRepaired(t *testing.T) {
+	for version, isFixed := range map[string]bool{
+		"": false, "v1.34.12": false, "v1.35.4": false, "v1.35.11-eks-1a2b3c": true, "v1.36.3": false, "v1.36.7+k3s1": true, "v1.37.0-gke.100": true,
+	} {
+		node := &corev1.Node{Status: corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{KubeletVersion: version}}}
+		require.Equal(t, isFixed, HasCgroupFix(node), version)
+	}
+}

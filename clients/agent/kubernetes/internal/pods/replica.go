@@ -130,6 +130,24 @@ func (r *Replica) UnreadyFor(now time.Time) time.Duration {
 	return 0
 }
 
+// minService is how long a run has to last until it is of use.
+const minService = 30 * time.Second
+
+// Serves reports whether the replica is of use, if only between its kills. No pod is ready just after a kill, so the last run decides.
+func (r *Replica) Serves(now time.Time) bool {
+	running, last := r.ContainerStatus.State.Running, LastTermination(r.ContainerStatus)
+	switch {
+	case last == nil:
+		return running != nil
+	case r.IsReady() && running != nil && now.Sub(running.StartedAt.Time) >= minService:
+		return true
+	case r.UnreadyFor(now) >= now.Sub(last.StartedAt.Time): // It was killed before it became ready, such as while it loaded its data.
+		return false
+	default:
+		return last.FinishedAt.Sub(last.StartedAt.Time) >= minService
+	}
+}
+
 // IsRunning reports whether the container runs.
 func (r *Replica) IsRunning() bool { return r.ContainerStatus.State.Running != nil }
 
@@ -238,6 +256,11 @@ func Unschedulable(pod *corev1.Pod) *corev1.PodCondition {
 // FindsNoRoom reports whether the scheduler finds no node with enough of a resource for the pod. Only the message says so.
 func (r *Replica) FindsNoRoom() bool {
 	return r.Unschedulable() != nil && strings.Contains(r.Unschedulable().Message, "Insufficient")
+}
+
+// FindsNoRoomFor is FindsNoRoom for one resource.
+func (r *Replica) FindsNoRoomFor(resource Resource) bool {
+	return r.FindsNoRoom() && strings.Contains(r.Unschedulable().Message, "Insufficient "+resource.String())
 }
 
 // DescribeNoRoom quotes the scheduler. It may be called only if FindsNoRoom is true.

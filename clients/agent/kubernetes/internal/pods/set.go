@@ -152,3 +152,13 @@ func (s *Set) Nodes() map[string]bool {
 func (s *Set) Declared() *corev1.Container {
 	return FindContainer(&s.Workload.Template.Spec, s.Container)
 }
+
+// CountPlaced returns how many replicas have a node.
+func (s *Set) CountPlaced() (placed int) {
+	for _, pod := range s.Replicas {
+		if pod.Spec.NodeName != "" {
+			placed++
+		}
+	}
+	return placed
+}

@@ -52,7 +52,11 @@ func (s Size) String() string {
 func (s Size) DescribeChange(to Size) string {
 	var changes []string
 	for _, r := range []Resource{CPU, Memory} {
-		if s[r] != to[r] {
+		switch {
+		case s[r] == to[r]:
+		case s[r].Request == to[r].Request && s[r].Limit > 0:
+			changes = append(changes, fmt.Sprintf("%s limit from %s to %s", r, r.Quantity(s[r].Limit), r.Quantity(to[r].Limit)))
+		default:
 			changes = append(changes, fmt.Sprintf("%s from %s to %s", r, r.Describe(s[r]), r.Describe(to[r])))
 		}
 	}
@@ -108,6 +112,12 @@ func (s Size) AtMost(other Size) Size {
 			s[r] = other[r]
 		}
 	}
+	return s
+}
+
+// InWholeMebibytes rounds the memory request down, for people. A node has an odd amount, which would read as "1900904Ki".
+func (s Size) InWholeMebibytes() Size {
+	s[Memory].Request -= s[Memory].Request % (1 << 20)
 	return s
 }
 

@@ -86,7 +86,8 @@ func (b *Budget) Node() string { return b.id.node }
 
 // Capacity describes the whole budget, such as "4Gi of limits.memory".
 func (b *Budget) Capacity() string {
-	return fmt.Sprintf("%s of %s", b.Resource.Quantity(b.hard), b.id.key)
+	whole := pods.Size{}.With(b.Resource, pods.Amount{Request: b.hard}).InWholeMebibytes()
+	return fmt.Sprintf("%s of %s", b.Resource.Quantity(whole[b.Resource].Request), b.id.key)
 }
 
 // IsTooSmallFor reports whether a pod alone would exceed the budget if its container had an amount.

@@ -16,8 +16,9 @@ import (
 
 // This file finds the contests of a cluster, and who takes part in each.
 
-// failedCreateLifetime is how long the Event of a refused pod counts as a claim. The controller of Jobs tries again within a minute.
-const failedCreateLifetime = 2 * time.Minute
+// failedCreateLifetime is how long the Event of a refused pod counts as a claim. After 25 Events for one object, a controller
+// writes only one in five minutes, however often it tries.
+const failedCreateLifetime = 6 * time.Minute
 
 // findContests makes a contest of each node and quota in which a service has a stake.
 func (s *sharing) findContests() {

@@ -19,6 +19,8 @@ type Inventory struct {
 	// Neighbours are the pods that the agent knows of. Unless SeesAllPods is true, those are only the pods of its namespaces.
 	Neighbours  []*Neighbour
 	SeesAllPods bool
+	// Kept is the room of the replicas that the agent has evicted.
+	Kept []KeptRoom
 }
 
 // Ledger adds up what pods take of nodes and quotas, and says what is free.
@@ -42,6 +44,7 @@ type Ledger struct {
 
 // booking is what some neighbours take together.
 type booking struct {
+	pods  []*Neighbour
 	asked pods.Size // with the resizes that are deferred
 	held  pods.Size // without them, apart from loans
 	// deferredCPU is the part of the CPU requests that the kubelet has no room for, and deferredLoans the part of that which is lent.
@@ -96,6 +99,7 @@ func (b *booking) add(pod *Neighbour, lent *loan) {
 		pods.CPU:    pod.size[pods.CPU].Beyond(pod.deferred[pods.CPU]),
 		pods.Memory: pod.size[pods.Memory].Beyond(pod.deferred[pods.Memory]),
 	}
+	b.pods = append(b.pods, pod)
 	b.deferredCPU += pod.deferred[pods.CPU].Request
 	if lent != nil { // A loan counts from the spec. The kubelet follows that within seconds.
 		held[pods.CPU] = lent.total
@@ -151,10 +155,24 @@ func (l *Ledger) freeNow(budgets []*Budget) []int64 {
 		if b.isQuota() {
 			free[i] = b.hard - b.counted
 		} else {
-			free[i] = l.freeOnceCounted(b) - b.of(own[b.id.node])
+			free[i] = l.freeOnceCounted(b) - b.of(own[b.id.node]) - l.keptOn(b.id.node, b.Resource, "")
 		}
 	}
 	return free
+}
+
+// keptOn returns how much of a node is kept for evicted replicas, apart from those of one workload.
+func (l *Ledger) keptOn(node string, r pods.Resource, exceptOwner string) (amount int64) {
+	for _, kept := range l.inventory.Kept {
+		if kept.node != node || kept.owner == exceptOwner {
+			continue
+		}
+		isStillThere := slices.ContainsFunc(l.bookedOn(node).pods, func(pod *Neighbour) bool { return pod.UID == kept.pod })
+		if !isStillThere {
+			amount += kept.size[r].Request
+		}
+	}
+	return amount
 }
 
 // freeOnceCounted returns what the neighbours leave of a budget. For a quota, that is what its status will say when it has caught up.
@@ -184,16 +202,6 @@ func (l *Ledger) estimateHiddenCPU(b *Budget) int64 {
 // bookHiddenCPU takes such an estimate out of what is free for claims.
 func (l *Ledger) bookHiddenCPU(node string, millis int64) { l.hiddenCPU[node] = millis }
 
-// freeOn returns the requests that the scheduler would still give out on a node, if a pod with a total has left it. The last argument is
-// the result of ownRequests.
-func (l *Ledger) freeOn(node *corev1.Node, leaving pods.Size, own map[string]pods.Size) pods.Size {
-	free, asked := allocatable(node), l.bookedOn(node.Name).asked
-	for _, r := range pods.Resources {
-		free[r].Request += leaving[r].Request - asked[r].Request - own[node.Name][r].Request
-	}
-	return free
-}
-
 func allocatable(node *corev1.Node) pods.Size {
 	return pods.SizeOf(corev1.ResourceRequirements{Requests: node.Status.Allocatable})
 }
@@ -208,26 +216,6 @@ func (l *Ledger) NodeOf(pod *pods.Replica) *corev1.Node {
 	unknown := &corev1.Node{}
 	unknown.Name = pod.Spec.NodeName
 	return unknown
-}
-
-// FindNodeWithRoom returns a node that would take a successor of a pod now and that the caller accepts, or nil. The successor needs a
-// total, and the pod has left by then. Only an agent that sees all pods can tell, as any other takes the room of the rest for free.
-func (l *Ledger) FindNodeWithRoom(pod *pods.Replica, needs pods.Size, accepts func(*corev1.Node) bool) *corev1.Node {
-	own, takesPod := l.ownRequests(), schedulingFilter(pod.Pod)
-	for i := range l.inventory.Nodes {
-		node := &l.inventory.Nodes[i]
-		var leaving pods.Size
-		if node.Name == pod.Spec.NodeName {
-			leaving = pod.TotalSize(pod.Size)
-		}
-		if l.freeOn(node, leaving, own).IsBelow(needs) {
-			continue
-		}
-		if takesPod(node) && accepts(node) {
-			return node
-		}
-	}
-	return nil
 }
 
 // FindLargestNode returns the name and the size of a node that a pod may run on, and that would hold a total if it were empty. If none
@@ -256,36 +244,19 @@ func (l *Ledger) MayRunOnAny(pod *pods.Replica, matches func(node string) bool) 
 	return slices.ContainsFunc(l.inventory.Nodes, func(node corev1.Node) bool { return matches(node.Name) && mayRunOn(&node) })
 }
 
-// MayReturn reports whether the node of a pod would take a successor, room aside. One that is cordoned or tainted since does not.
-func (l *Ledger) MayReturn(pod *pods.Replica) bool { return schedulingFilter(pod.Pod)(l.NodeOf(pod)) }
+// nodePoolLabel marks the nodes of Karpenter. The Cluster Autoscaler leaves no such mark.
+const nodePoolLabel = "karpenter.sh/nodepool"
 
-// HasRivalFor reports whether a pod without a node could take the room that a replica has on its node. A cluster autoscaler is then
-// adding a node already, if there is one.
-func (l *Ledger) HasRivalFor(pod *pods.Replica) bool {
-	node := l.NodeOf(pod)
-	free := l.freeOn(node, pod.TotalSize(pod.Granted), l.ownRequests())
-	return slices.ContainsFunc(l.inventory.Neighbours, func(other *Neighbour) bool {
-		if other.waiting == nil || free.IsBelow(other.size.Requests()) {
-			return false
-		}
-		return schedulingFilter(other.waiting.placement)(node)
-	})
-}
-
-// MayPreempt reports whether the scheduler could remove other pods for a successor of a pod. It does so even against their
-// PodDisruptionBudgets. Pods with a negative priority do not count, as they are there to be preempted.
-func (l *Ledger) MayPreempt(pod *pods.Replica) bool {
-	priority, policy := classOf(pod.Pod).priority, pod.Spec.PreemptionPolicy
-	if policy != nil && *policy == corev1.PreemptNever {
-		return false
+// IsUnderKarpenter reports whether Karpenter has made the node of a pod. For a pod without a node, any that it may run on counts.
+func (l *Ledger) IsUnderKarpenter(pod *pods.Replica) bool {
+	if pod.Spec.NodeName != "" {
+		return l.NodeOf(pod).Labels[nodePoolLabel] != ""
 	}
-	if !l.inventory.SeesAllPods {
-		return priority > 0
+	if pod.Spec.NodeSelector[nodePoolLabel] != "" {
+		return true // The pool may have no node left.
 	}
-	return slices.ContainsFunc(l.inventory.Neighbours, func(other *Neighbour) bool {
-		isLower := other.priority >= 0 && other.priority < priority
-		return isLower && other.Node != ""
-	})
+	mayRunOn := nodeFilter(pod.Pod)
+	return slices.ContainsFunc(l.inventory.Nodes, func(node corev1.Node) bool { return node.Labels[nodePoolLabel] != "" && mayRunOn(&node) })
 }
 
 // Occupant is a pod of another workload, and what it requests of a resource of its node.

@@ -162,16 +162,21 @@ func TestContestCountsWhatPodsHold(t *testing.T) {
 	}
 }
 
+func anyNode(*corev1.Node) bool { return true }
+
+func (s *site) placer() *room.Placer {
+	return room.NewLedger(s.Inventory, s.db).Placer(s.db.Replicas[0].Pod, anyNode)
+}
+
 func TestSuccessorGetsTheRoomOfItsPredecessor(t *testing.T) {
 	s := newSite()
 	s.addPod("search", 2500)
-	ledger, anyNode := room.NewLedger(s.Inventory, s.db), func(*corev1.Node) bool { return true }
-	require.NotNil(t, ledger.FindNodeWithRoom(s.db.Replicas[0], cpu(1500), anyNode))
-	require.Nil(t, ledger.FindNodeWithRoom(s.db.Replicas[0], cpu(1501), anyNode))
+	require.NotNil(t, s.placer().FindNode(cpu(1500), anyNode))
+	require.Nil(t, s.placer().FindNode(cpu(1501), anyNode))
 
 	s.Nodes[0].Spec.Unschedulable = true
-	require.Nil(t, ledger.FindNodeWithRoom(s.db.Replicas[0], cpu(1), anyNode))
-	require.False(t, ledger.MayReturn(s.db.Replicas[0]))
+	require.Nil(t, s.placer().FindNode(cpu(1), anyNode))
+	require.NotEmpty(t, s.placer().WhyNoReturn(cpu(1)))
 }
 
 func TestWaitingPodIsARivalIfItFitsIntoTheRoomThatWouldBeLeft(t *testing.T) {
@@ -183,7 +188,7 @@ func TestWaitingPodIsARivalIfItFitsIntoTheRoomThatWouldBeLeft(t *testing.T) {
 		s := newSite()
 		s.addPod("search", 2500)
 		s.addPod("search", millis, waiting)
-		require.Equal(t, isRival, room.NewLedger(s.Inventory, s.db).HasRivalFor(s.db.Replicas[0]), "%dm", millis)
+		require.Equal(t, isRival, s.placer().WhyNoReturn(cpu(1)) != "", "%dm", millis)
 	}
 }
 

@@ -1,11 +1,13 @@
 package room
 
 import (
+	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	podresource "k8s.io/component-helpers/resource"
 
@@ -14,7 +16,7 @@ import (
 )
 
 // Neighbour is any pod that takes room on a node or under a quota, or that waits for room. The agent keeps one for each pod of the
-// cluster, so it holds little more than numbers. It never changes.
+// cluster, so it holds little more than numbers and labels. It never changes.
 type Neighbour struct {
 	UID                   types.UID
 	Namespace, Name, Node string
@@ -26,24 +28,64 @@ type Neighbour struct {
 	controller types.UID
 	created    time.Time
 	waiting    *waitingPod // nil unless the scheduler has found no node with enough room
+	isQueued   bool        // the scheduler is about to give it a node
+
+	otherRequests []otherRequest
+	labels        labels.Set
+	antiAffinity  []corev1.PodAffinityTerm // only what is required
+}
+
+// otherRequest is what a pod requests of a resource that the agent does not size, such as GPUs or ephemeral storage.
+type otherRequest struct {
+	name   corev1.ResourceName
+	amount int64
+}
+
+// countCopiesOn returns how many pods like this one a node can add to some others, if CPU and memory are left aside.
+func (n *Neighbour) countCopiesOn(node *corev1.Node, others []*Neighbour) int64 {
+	copies := int64(unbounded)
+	if most, ok := node.Status.Allocatable[corev1.ResourcePods]; ok {
+		copies = most.Value() - int64(len(others))
+	}
+	for _, request := range n.otherRequests {
+		whole := node.Status.Allocatable[request.name]
+		free := whole.Value()
+		for _, other := range others {
+			if i := slices.IndexFunc(other.otherRequests, func(r otherRequest) bool { return r.name == request.name }); i >= 0 {
+				free -= other.otherRequests[i].amount
+			}
+		}
+		copies = min(copies, free/request.amount)
+	}
+	return max(0, copies)
+}
+
+// repels reports whether a term of the pod's anti-affinity selects another pod. In doubt it does.
+func (n *Neighbour) repels(term *corev1.PodAffinityTerm, other *Neighbour) bool {
+	namespaces := term.Namespaces
+	if len(namespaces) == 0 {
+		namespaces = []string{n.Namespace}
+	}
+	if term.NamespaceSelector == nil && !slices.Contains(namespaces, other.Namespace) {
+		return false
+	}
+	selector, err := metav1.LabelSelectorAsSelector(term.LabelSelector)
+	return err != nil || selector.Matches(other.labels)
+}
+
+// RequiredAntiAffinity returns the terms by which a pod keeps other pods away, and itself away from them.
+func RequiredAntiAffinity(spec *corev1.PodSpec) []corev1.PodAffinityTerm {
+	if spec.Affinity == nil || spec.Affinity.PodAntiAffinity == nil {
+		return nil
+	}
+	return spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 }
 
 // waitingPod is what it takes to find a node for a pod.
 type waitingPod struct {
 	since     time.Time
 	lacksCPU  bool
-	requests  corev1.ResourceList // of every kind, such as GPUs
-	placement *corev1.Pod         // with only its node selector, affinity and tolerations
-}
-
-// isTooLargeFor reports whether the pod would not fit on a node even if that were empty.
-func (w *waitingPod) isTooLargeFor(node *corev1.Node) bool {
-	for name, request := range w.requests {
-		if request.Cmp(node.Status.Allocatable[name]) > 0 {
-			return true
-		}
-	}
-	return false
+	placement *corev1.Pod // with only its node selector, affinity and tolerations
 }
 
 // class is what decides the standing of a pod in a contest for room, and which quotas count it.
@@ -76,7 +118,14 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 	n := &Neighbour{
 		UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Node: pod.Spec.NodeName, class: classOf(pod),
 		size: pods.TotalOf(pod, podresource.PodResourcesOptions{UseStatusResources: true}), created: pod.CreationTimestamp.Time,
+		labels: pod.Labels, antiAffinity: RequiredAntiAffinity(&pod.Spec),
 	}
+	for name, request := range podresource.PodRequests(pod, podresource.PodResourcesOptions{}) {
+		if name != corev1.ResourceCPU && name != corev1.ResourceMemory && request.Value() > 0 {
+			n.otherRequests = append(n.otherRequests, otherRequest{name, request.Value()})
+		}
+	}
+	n.isQueued = n.Node == "" && (pods.Unschedulable(pod) == nil || pod.Status.NominatedNodeName != "")
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
 		n.controller = owner.UID
 	}
@@ -87,7 +136,6 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 		spec := corev1.PodSpec{NodeSelector: pod.Spec.NodeSelector, Affinity: pod.Spec.Affinity, Tolerations: pod.Spec.Tolerations}
 		n.waiting = &waitingPod{
 			since: condition.LastTransitionTime.Time, lacksCPU: strings.Contains(condition.Message, "Insufficient cpu"), placement: &corev1.Pod{Spec: spec},
-			requests: podresource.PodRequests(pod, podresource.PodResourcesOptions{}),
 		}
 	}
 	return n

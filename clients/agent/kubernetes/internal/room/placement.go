@@ -1,13 +1,256 @@
 package room
 
 import (
+	"cmp"
+	"math"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	scheduling "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
+
+// Placer says where a new pod could run. It is no copy of the scheduler: it evaluates requests, node affinity, taints, volumes and
+// required anti-affinities, and UnknownConstraint names anything else that the pod asks for. Its ledger needs the pods of all nodes.
+//
+// The sizes that its methods take are those of the whole pod.
+type Placer struct {
+	ledger *Ledger
+	pod    *corev1.Pod
+	self   *Neighbour
+
+	nodes    []*corev1.Node          // those that the pod's node affinity, tolerations and volumes allow now
+	siblings map[string][]*Neighbour // by node: the workload's other pods, also those that are terminating
+	// barred has the domains that an anti-affinity closes to the pod, by label and value, with the highest priority of a pod that does so.
+	barred map[string]map[string]int32
+}
+
+// Placer returns the Placer for a pod without a node, or for the successor of one that has left its node by then.
+func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool) *Placer {
+	p := &Placer{ledger: l, pod: pod, self: NeighbourOf(pod), siblings: map[string][]*Neighbour{}, barred: map[string]map[string]int32{}}
+	for _, sibling := range l.own.All {
+		if other := NeighbourOf(sibling); other != nil && other.UID != pod.UID {
+			p.siblings[other.Node] = append(p.siblings[other.Node], other)
+		}
+	}
+	takesPod := schedulingFilter(pod)
+	for i := range l.inventory.Nodes {
+		node := &l.inventory.Nodes[i]
+		for _, other := range p.podsOn(node.Name) {
+			p.bar(node, other.priority, keysBetween(p.self, other))
+			p.bar(node, other.priority, keysBetween(other, p.self))
+		}
+		if takesPod(node) && reachesVolumes(node) {
+			p.nodes = append(p.nodes, node)
+		}
+	}
+	return p
+}
+
+// keysBetween returns the labels of nodes in which a pod wants to differ from another.
+func keysBetween(pod, other *Neighbour) (keys []string) {
+	for i := range pod.antiAffinity {
+		if term := &pod.antiAffinity[i]; pod.repels(term, other) {
+			keys = append(keys, term.TopologyKey)
+		}
+	}
+	return keys
+}
+
+func (p *Placer) bar(node *corev1.Node, priority int32, keys []string) {
+	for _, key := range keys {
+		value, ok := node.Labels[key]
+		if !ok {
+			continue
+		}
+		if p.barred[key] == nil {
+			p.barred[key] = map[string]int32{}
+		}
+		if highest, ok := p.barred[key][value]; !ok || priority > highest {
+			p.barred[key][value] = priority
+		}
+	}
+}
+
+func (p *Placer) podsOn(node string) []*Neighbour {
+	return slices.Concat(p.ledger.bookedOn(node).pods, p.siblings[node])
+}
+
+// anyPriority is below that of every pod.
+const anyPriority = math.MinInt32
+
+// countOn returns how many pods of a size a node takes, if all pods below a priority have left.
+func (p *Placer) countOn(node *corev1.Node, size pods.Size, lowest int32) int64 {
+	for key, values := range p.barred {
+		if priority, ok := values[node.Labels[key]]; ok && priority >= lowest {
+			return 0
+		}
+	}
+	staying := slices.DeleteFunc(p.podsOn(node.Name), func(other *Neighbour) bool { return other.priority < lowest })
+	count, free := p.self.countCopiesOn(node, staying), freeBeside(node, staying)
+	for _, r := range pods.Resources {
+		if lowest == anyPriority { // The scheduler knows nothing of kept room, so that prevents no preemption.
+			free[r].Request -= p.ledger.keptOn(node.Name, r, workloadOwner(p.ledger.own.Workload))
+		}
+		if size[r].Request > 0 {
+			count = min(count, max(0, free[r].Request)/size[r].Request)
+		}
+	}
+	return count
+}
+
+func freeBeside(node *corev1.Node, others []*Neighbour) pods.Size {
+	free := allocatable(node)
+	for _, other := range others {
+		for _, r := range pods.Resources {
+			free[r].Request -= other.size[r].Request
+		}
+	}
+	return free
+}
+
+// FindNode returns a node that has room for a size and that the caller accepts, or nil. Only an agent that sees all pods can tell, as
+// any other takes the room of the rest for free.
+func (p *Placer) FindNode(size pods.Size, accepts func(*corev1.Node) bool) *corev1.Node {
+	for _, node := range p.nodes {
+		if accepts(node) && p.countOn(node, size, anyPriority) > 0 {
+			return node
+		}
+	}
+	return nil
+}
+
+// UnknownConstraint names something that the pod asks of its node and that the agent does not evaluate, or returns "".
+func (p *Placer) UnknownConstraint() string {
+	spec := &p.pod.Spec
+	affinity := cmp.Or(cmp.Or(spec.Affinity, &corev1.Affinity{}).PodAffinity, &corev1.PodAffinity{})
+	isRequired := func(c corev1.TopologySpreadConstraint) bool { return c.WhenUnsatisfiable == corev1.DoNotSchedule }
+	hasHostPort := func(c *corev1.Container) bool {
+		return slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })
+	}
+	switch own := p.ledger.own.Workload; {
+	case cmp.Or(spec.SchedulerName, corev1.DefaultSchedulerName) != corev1.DefaultSchedulerName:
+		return "its scheduler " + spec.SchedulerName
+	case len(own.Template.Spec.SchedulingGates) > 0:
+		return "its scheduling gates"
+	case len(affinity.RequiredDuringSchedulingIgnoredDuringExecution) > 0:
+		return "its affinity to other pods"
+	case slices.ContainsFunc(spec.TopologySpreadConstraints, isRequired):
+		return "its topology spread constraints"
+	case own.Kind != pods.DaemonSet && slices.ContainsFunc(kube.LongRunning(spec), hasHostPort): // A DaemonSet keeps its ports.
+		return "its host ports"
+	case len(spec.ResourceClaims) > 0:
+		return "its resource claims"
+	case slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil }):
+		return "the storage for its ephemeral volumes"
+	default:
+		return ""
+	}
+}
+
+// HasRoomForMore reports whether a number of new pods get a node at once with a size in place of a smaller one. The pods that are
+// ahead of them in the scheduler's queue take their room first.
+func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
+	count += p.countQueued(size)
+	isKnown, apart := p.UnknownConstraint() == "", keysBetween(p.self, p.self)
+	domains := map[string]int64{}
+	for _, node := range p.nodes {
+		fitting := p.countOn(node, size, anyPriority)
+		if !isKnown && fitting < min(count, p.countOn(node, smaller, anyPriority)) {
+			return false // This may be the only node that the scheduler allows.
+		}
+		if len(apart) == 0 {
+			domains[node.Name] = fitting
+		} else if fitting > 0 {
+			domains[cmp.Or(node.Labels[apart[0]], node.Name)] = 1
+		}
+	}
+	for _, fitting := range domains {
+		count -= min(count, fitting)
+	}
+	return count == 0
+}
+
+// countQueued returns how many pods of a size the queued pods may take the room of.
+func (p *Placer) countQueued(size pods.Size) (count int64) {
+	for _, other := range p.podsOn("") {
+		if !other.isQueued {
+			continue
+		}
+		var most int64
+		for _, r := range pods.Resources {
+			if one := size[r].Request; one > 0 {
+				most = max(most, (other.size[r].Request+one-1)/one)
+			}
+		}
+		count += most
+	}
+	return count
+}
+
+// MayPreempt reports whether the priority of a pod lets the scheduler remove others for it. Pods with a negative priority do not count,
+// as they are there to be preempted.
+func MayPreempt(pod *corev1.Pod) bool {
+	policy := cmp.Or(pod.Spec.PreemptionPolicy, new(corev1.PreemptLowerPriority))
+	return *policy != corev1.PreemptNever && classOf(pod).priority > 0
+}
+
+// WouldPreempt reports whether the scheduler would remove other pods for a size, if it found no room otherwise. It does so even against
+// their PodDisruptionBudgets.
+func (p *Placer) WouldPreempt(size pods.Size) bool {
+	if !MayPreempt(p.pod) {
+		return false
+	}
+	if !p.ledger.inventory.SeesAllPods || p.ledger.inventory.Nodes == nil {
+		return true
+	}
+	isVictim := func(other *Neighbour) bool { return other.priority >= 0 && other.priority < p.self.priority }
+	return slices.ContainsFunc(p.nodes, func(node *corev1.Node) bool {
+		return slices.ContainsFunc(p.podsOn(node.Name), isVictim) && p.countOn(node, size, p.self.priority) > 0
+	})
+}
+
+// FitsOwnNode reports whether the pod's node has the CPU and memory for a size. It does if that is unknown.
+func (p *Placer) FitsOwnNode(size pods.Size) bool {
+	node := p.ownNode()
+	return node == nil || !freeBeside(node, p.podsOn(node.Name)).IsBelow(size)
+}
+
+func (p *Placer) ownNode() *corev1.Node {
+	nodes := p.ledger.inventory.Nodes
+	if i := slices.IndexFunc(nodes, func(node corev1.Node) bool { return node.Name == p.self.Node }); i >= 0 {
+		return &nodes[i]
+	}
+	return nil
+}
+
+// WhyNoReturn says why a successor with a size might not get the pod's node, or nothing.
+func (p *Placer) WhyNoReturn(size pods.Size) string {
+	node := p.ownNode()
+	if node == nil {
+		return "" // The permissions of early releases do not include nodes.
+	}
+	free := freeBeside(node, p.podsOn(node.Name))
+	isRival := func(other *Neighbour) bool {
+		if other.waiting == nil || free.IsBelow(other.size.Requests()) {
+			return false
+		}
+		return schedulingFilter(other.waiting.placement)(node) && other.countCopiesOn(node, p.podsOn(node.Name)) > 0
+	}
+	switch {
+	case !slices.Contains(p.nodes, node), p.countOn(node, pods.Size{}, anyPriority) == 0:
+		return "its own takes no new pods"
+	case p.countOn(node, size, anyPriority) == 0, slices.ContainsFunc(p.podsOn(""), isRival): // The first is a deferred resize, or kept room.
+		return "another pod waits for the room that it would leave"
+	default:
+		return ""
+	}
+}
 
 // nodeFilter returns a function that reports whether the affinity and the tolerations of a pod allow a node, now or once it is ready
 // and no longer cordoned.
@@ -18,7 +261,9 @@ func nodeFilter(pod *corev1.Pod) func(*corev1.Node) bool {
 // schedulingFilter is like nodeFilter, for the nodes that would take the pod now.
 func schedulingFilter(pod *corev1.Pod) func(*corev1.Node) bool {
 	allows := filterNodes(pod, func(*corev1.Taint) bool { return true })
-	return func(node *corev1.Node) bool { return !node.Spec.Unschedulable && allows(node) }
+	cordon := &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
+	ignoresCordon := scheduling.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, cordon, true) // as those of a DaemonSet do
+	return func(node *corev1.Node) bool { return (!node.Spec.Unschedulable || ignoresCordon) && allows(node) }
 }
 
 func filterNodes(pod *corev1.Pod, counts func(*corev1.Taint) bool) func(*corev1.Node) bool {

@@ -48,6 +48,7 @@ type Usage struct {
 type ShareHistory struct {
 	resting map[loanID]rest
 	trials  map[types.UID]trial
+	failed  failedTrials
 	hidden  map[string]int64     // by node: the CPU that pods take which the agent does not see
 	room    [2]map[waitKey]int64 // of the last two calls, the newer first
 }
@@ -177,7 +178,7 @@ func Share(cluster *Cluster, now time.Time) *Shares {
 		ceilings: map[loanID]Ceiling{}, idle: map[loanID]bool{}, reserved: map[budgetID][]reservation{}, fixedCPUNodes: map[string]bool{},
 		History: ShareHistory{
 			resting: map[loanID]rest{}, trials: map[types.UID]trial{}, hidden: map[string]int64{},
-			room: [2]map[waitKey]int64{{}, cluster.History.room[0]},
+			room: [2]map[waitKey]int64{{}, cluster.History.room[0]}, failed: cluster.History.failed.recent(now),
 		},
 	}}
 	s.findContests()

@@ -30,9 +30,23 @@ type Stake struct {
 	Namespace string
 
 	FixedCPUNodes []string // see kube.Note.FixedCPU
+	Kept          []KeptRoom
 
 	loans  []loan
 	claims []claim
+}
+
+// KeptRoom is room on a node that the successor of an evicted pod may need. The scheduler keeps nothing for a pod that fits nowhere, so
+// the agent at least keeps its own raises and moves out. That goes before every claim, and takes no contest.
+type KeptRoom struct {
+	owner, node string
+	pod         types.UID
+	size        pods.Size
+}
+
+// KeepRoom returns such room for a pod of a workload. The size is that of a whole pod.
+func KeepRoom(w *pods.Workload, pod types.UID, node string, size pods.Size) KeptRoom {
+	return KeptRoom{owner: workloadOwner(w), node: node, pod: pod, size: size}
 }
 
 // AddLoan adds the extra CPU of a replica, which would like to have an amount in all. The refusal is the last one of a kubelet to
@@ -64,7 +78,9 @@ func (s *Stake) AddMissingPods(w *pods.Workload, next *pods.Replica, missing Abs
 }
 
 // IsEmpty reports whether the service has no part in any contest.
-func (s *Stake) IsEmpty() bool { return len(s.loans)+len(s.claims)+len(s.FixedCPUNodes) == 0 }
+func (s *Stake) IsEmpty() bool {
+	return len(s.loans)+len(s.claims)+len(s.FixedCPUNodes)+len(s.Kept) == 0
+}
 
 // HasLoans reports whether a pod has temporary CPU or a boost, or waits for temporary CPU.
 func (s *Stake) HasLoans() bool { return len(s.loans) > 0 }

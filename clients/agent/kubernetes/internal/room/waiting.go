@@ -2,11 +2,11 @@ package room
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
@@ -29,9 +29,32 @@ const (
 
 // trial is the search for a node for one pod.
 type trial struct {
-	nodes  []string // that keep room for it now
-	since  time.Time
-	failed map[string]time.Time // by node: when a trial there ended
+	nodes []string // that keep room for it now
+	since time.Time
+}
+
+// failedTrials has the time at which a trial has ended in vain, by the pod's controller and then by node. The other pods of that
+// controller would stay away for the same reason.
+type failedTrials map[types.UID]map[string]time.Time
+
+func (f failedTrials) add(controller types.UID, node string, ended time.Time) {
+	if f[controller] == nil {
+		f[controller] = map[string]time.Time{}
+	}
+	f[controller][node] = ended
+}
+
+// recent returns a copy without the trials that may be repeated by now.
+func (f failedTrials) recent(now time.Time) failedTrials {
+	kept := failedTrials{}
+	for controller, nodes := range f {
+		for node, ended := range nodes {
+			if now.Sub(ended) <= retryTrial {
+				kept.add(controller, node, ended)
+			}
+		}
+	}
+	return kept
 }
 
 // offer is a node that could make room for a pod.
@@ -109,17 +132,15 @@ func (s *sharing) nextTrial(pod *Neighbour, c *claim, lenders []*corev1.Node) tr
 	if len(last.nodes) > 0 && s.now.Sub(last.since) < trialTime {
 		return last
 	}
-	next := trial{since: s.now, failed: map[string]time.Time{}}
-	maps.Copy(next.failed, last.failed)
-	maps.DeleteFunc(next.failed, func(_ string, ended time.Time) bool { return s.now.Sub(ended) > retryTrial })
+	controller := cmp.Or(pod.controller, pod.UID)
 	for _, node := range last.nodes {
-		next.failed[node] = s.now
+		s.result.History.failed.add(controller, node, s.now)
 	}
-
+	next, failed := trial{since: s.now}, s.result.History.failed[controller]
 	var offers []offer
 	takesPod := schedulingFilter(pod.waiting.placement)
 	for _, node := range lenders {
-		if _, hasFailed := next.failed[node.Name]; hasFailed || !takesPod(node) || pod.waiting.isTooLargeFor(node) {
+		if _, hasFailed := failed[node.Name]; hasFailed || !takesPod(node) || pod.countCopiesOn(node, s.ledger.bookedOn(node.Name).pods) == 0 {
 			continue
 		}
 		if o, ok := s.offerOf(node.Name, c, pod); ok {
@@ -128,7 +149,7 @@ func (s *sharing) nextTrial(pod *Neighbour, c *claim, lenders []*corev1.Node) tr
 	}
 	slices.SortFunc(offers, func(a, b offer) int { return cmp.Or(cmp.Compare(a.usedCPU, b.usedCPU), cmp.Compare(a.node, b.node)) })
 	for i, o := range offers {
-		mayJoin := len(next.failed) > 0 && o.usedCPU == 0
+		mayJoin := len(failed) > 0 && o.usedCPU == 0
 		if i == 0 || mayJoin {
 			next.nodes = append(next.nodes, o.node)
 		}

@@ -74,6 +74,18 @@ var admissionScenarios = map[string]scenario{
 		w.run(5 * time.Second)
 		return w.expectWithin(2*time.Minute, "the replica whose node has room gets what the quota has", func() bool { return !w.lacksMemory(w.pods(db)[0]) })
 	}},
+	"policy-against-all-resizes": {defaultPolicy, func(w *world) error {
+		db := w.starveBehindPolicyOfResizes(func(pod *corev1.Pod) bool { return pod.Spec.NodeName == "" })
+		return w.expectWithin(time.Minute, "a new pod serves", func() bool { return w.isWell(db) })
+	}},
+	"policy-against-all-resizes-without-disruption": {inPlaceOnly, func(w *world) error {
+		db := w.starveBehindPolicyOfResizes(func(pod *corev1.Pod) bool { return pod.Spec.NodeName == "" })
+		return w.expectWithin(time.Minute, "the status quotes the policy", func() bool { return strings.Contains(w.status(db), "not in this house") })
+	}},
+	"policy-with-a-bound-for-resizes": {inPlaceOnly, func(w *world) error {
+		db := w.starveBehindPolicyOfResizes(func(pod *corev1.Pod) bool { return sizeOf(&pod.Spec).MemoryLimit <= 1200*mi })
+		return w.expectWithin(time.Minute, "it serves with a part of its raise", func() bool { return w.isWell(db) })
+	}},
 	"move-into-a-refusal": {defaultPolicy, func(w *world) error {
 		w.allowAtMost(1200*mi, "the house rule allows 1200Mi of memory at most")
 		db := database(1, half)
@@ -96,6 +108,14 @@ func (w *world) allowAtMost(memory int64, message string) {
 		Name: "house-rule", Message: message,
 		Allows: func(pod *corev1.Pod) bool { return pod.Namespace != shop || sizeOf(&pod.Spec).MemoryLimit <= memory },
 	})
+}
+
+func (w *world) starveBehindPolicyOfResizes(allows func(*corev1.Pod) bool) sim.Object {
+	db := database(1, half)
+	w.installWithRoom(db)
+	w.AdmissionPolicies = []sim.AdmissionPolicy{{Name: "house-rule", Message: "not in this house", Allows: allows, ChecksResizes: true}}
+	w.starve(db, hungry)
+	return db
 }
 
 // stripCPULimits adds a webhook that is called before the agent's.

@@ -21,6 +21,13 @@ var cpuScenarios = map[string]scenario{
 	"surge-beside-a-pod-that-needs-a-gpu": {defaultPolicy, func(w *world) error {
 		return w.expectSurgeToKeepItsCPU(corev1.ResourceList{"nvidia.com/gpu": resource.MustParse("1")})
 	}},
+	"surge-beside-many-pods-that-the-scheduler-keeps-away": {defaultPolicy, func(w *world) error {
+		hasAll := w.surgeToTheWholeNode()
+		w.Scheduler.Filter = func(*corev1.Pod, *corev1.Node) string { return "Insufficient cpu" }
+		w.create(sim.NewDeployment(elsewhere, "training", 10, sim.NewPodSpec(mainContainer, sim.Size{CPURequest: 1000})))
+		w.run(90 * time.Second)
+		return w.expectFor(2*time.Minute, "the surge has its CPU again after one trial", hasAll)
+	}},
 	"surge-beside-a-pod-that-lacks-memory": {defaultPolicy, func(w *world) error {
 		return w.expectSurgeToKeepItsCPU(corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("64Gi")})
 	}},
@@ -51,12 +58,7 @@ func (w *world) expectBoostToStayOutOfTheSize(kubelet sim.Kubelet) error {
 
 // expectSurgeToKeepItsCPU lets a pod wait for a core of the node, and also for something that no node has.
 func (w *world) expectSurgeToKeepItsCPU(lacking corev1.ResourceList) error {
-	w.create(w.NewNode("small", 2000, 8*gi))
-	web := deployment("web", 1, half)
-	w.install(kubectl, web)
-	w.setDemand(web, content, 4000)
-	hasAll := func() bool { return grantedTo(w.pods(web)[0]).CPULimit == 2000 }
-	w.await("the surge has the whole node", hasAll)
+	hasAll := w.surgeToTheWholeNode()
 
 	spec := sim.NewPodSpec(mainContainer, sim.Size{CPURequest: 1000})
 	for name, amount := range lacking {
@@ -64,4 +66,14 @@ func (w *world) expectSurgeToKeepItsCPU(lacking corev1.ResourceList) error {
 	}
 	w.create(sim.NewDeployment(elsewhere, "training", 1, spec))
 	return w.expectFor(2*time.Minute, "the surge keeps its CPU", hasAll)
+}
+
+func (w *world) surgeToTheWholeNode() func() bool {
+	w.create(w.NewNode("small", 2000, 8*gi))
+	web := deployment("web", 1, half)
+	w.install(kubectl, web)
+	w.setDemand(web, content, 4000)
+	hasAll := func() bool { return grantedTo(w.pods(web)[0]).CPULimit == 2000 }
+	w.await("the surge has the whole node", hasAll)
+	return hasAll
 }

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -96,6 +97,15 @@ var evictionScenarios = map[string]scenario{
 		return w.expectFor(time.Minute+45*time.Second, "no second copy goes before the first successor is ready", func() bool {
 			return len(w.records(db, sim.Evicted)) <= 1
 		})
+	}},
+
+	"two-budgets": {defaultPolicy, func(w *world) error {
+		db, second := database(1, half), sim.NewBudget(shop, "db", 1)
+		second.Name = "second"
+		w.installOnFullNode(db)
+		w.create(sim.NewBudget(shop, "db", 1), second)
+		w.starve(db, hungry)
+		return w.expectWithin(time.Minute, "the status has the remedy", func() bool { return strings.Contains(w.status(db), "narrow their selectors") })
 	}},
 
 	// A hold.

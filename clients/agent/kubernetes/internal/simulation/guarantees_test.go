@@ -44,18 +44,10 @@ type violation struct {
 	service *service
 	pod     *corev1.Pod // that has suffered, if there is one
 	text    string
-
-	explanation string // the known failure that it is a case of, or empty
-	story       string // up to then
+	story   string // up to then
 }
 
-func (v violation) String() string {
-	text := fmt.Sprintf("%s: %s.", v.rule, v.text)
-	if v.explanation != "" {
-		text += " That is the known failure " + v.explanation + "."
-	}
-	return text
-}
+func (v violation) String() string { return fmt.Sprintf("%s: %s.", v.rule, v.text) }
 
 // check watches one guarantee. It sees each record of the journal, and then the cluster after the step.
 type check interface {
@@ -132,7 +124,6 @@ func (r *trial) report(broken rule, s *service, pod *corev1.Pod, format string, 
 		return
 	}
 	v := violation{rule: broken, service: s, pod: pod, text: fmt.Sprintf(format, args...), story: r.Story(r.begin)}
-	v.explanation = explain(r, v)
 	r.violations = append(r.violations, v)
 }
 

@@ -18,6 +18,10 @@ var repairScenarios = map[string]scenario{
 		w.Kubelet.HasSwap = true
 		return w.expectBurstableToRunAgain()
 	}},
+	"swap-node-and-the-default-policy": {defaultPolicy, func(w *world) error {
+		w.Kubelet.HasSwap = true
+		return w.expectBurstableToRunAgain()
+	}},
 	"node-without-swap": {"defaults: {disruption: restart}", (*world).expectBurstableToRunAgain},
 
 	"repair-by-a-new-pod": {defaultPolicy, func(w *world) error {

@@ -17,9 +17,8 @@ const inPlaceOnly = "defaults: {disruption: none}"
 
 // scenario is a situation with the outcome that a user expects.
 //
-// Its script returns an error if the outcome is another. Whatever only leads up to the situation uses require or await instead, so that
-// a scenario which is known to fail cannot go on failing for another reason. Most faults have a twin that passes and differs in one
-// detail, which shows that the expectation can be met.
+// Its script returns an error if the outcome is another. Whatever only leads up to the situation uses require or await instead. Most
+// scenarios have a twin that differs in one detail, which shows that this detail decides.
 type scenario struct {
 	policy string
 	script func(*world) error
@@ -40,21 +39,9 @@ func TestScenarios(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			simulate(t, scenarios[name].policy, func(w *world) {
-				err := scenarios[name].script(w)
-				if !isKnownToFail(name) {
-					require.NoError(w.t, err)
-					return
-				}
-				require.Error(w.t, err, "this scenario passes now: remove it from knownFailures")
-				w.t.Logf("it is known to fail: %v\n%s", err, w.Story(dawn))
+				require.NoError(w.t, scenarios[name].script(w))
 			})
 		})
-	}
-}
-
-func TestEachKnownFailureIsAScenario(t *testing.T) {
-	for _, known := range knownFailures {
-		require.Contains(t, scenarios, known.scenario)
 	}
 }
 

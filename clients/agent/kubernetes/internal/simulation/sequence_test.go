@@ -1,14 +1,11 @@
 package simulation
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -22,7 +19,6 @@ import (
 var (
 	firstSeed   = flag.Uint64("seed", 1, "the seed of the first sequence")
 	sequences   = flag.Uint64("sequences", 24, "how many sequences TestGuarantees plays")
-	failsFor    = flag.String("fail-for", "", "TestGuarantees also fails for the known failures that match this regular expression")
 	skipsShrink = flag.Bool("no-shrink", false, "tell the story of a sequence that fails without shortening it")
 )
 
@@ -144,10 +140,10 @@ func (s sequence) judge(t *testing.T, isFatal func(violation) bool) verdict {
 }
 
 // shrink returns the story of a sequence without the events and the services that a violation does not need.
-func (s sequence) shrink(t *testing.T, failed verdict, isFatal func(violation) bool) string {
-	first := failed.violations[slices.IndexFunc(failed.violations, isFatal)]
+func (s sequence) shrink(t *testing.T, failed verdict) string {
+	first := failed.violations[0]
 	isAlike := func(v violation) bool {
-		return isFatal(v) && v.rule == first.rule && v.explanation == first.explanation
+		return v.rule == first.rule
 	}
 	story := failed.story
 	try := func(simpler sequence) {
@@ -169,62 +165,30 @@ func (s sequence) shrink(t *testing.T, failed verdict, isFatal func(violation) b
 	return story
 }
 
-// TestGuarantees plays random sequences. It fails if a guarantee is broken in a way that no known failure explains.
+// TestGuarantees plays random sequences, and fails if one breaks a guarantee.
 func TestGuarantees(t *testing.T) {
 	testenv.Slow(t)
-	notExcused, err := regexp.Compile(cmp.Or(*failsFor, "^$"))
-	require.NoError(t, err)
-	isNamed := func(known knownFailure) bool { return known.when != nil && notExcused.MatchString(known.scenario) }
-	require.True(t, *failsFor == "" || slices.ContainsFunc(knownFailures, isNamed), "-fail-for matches no known failure that a sequence can meet")
 	require.Less(t, *firstSeed, *firstSeed+*sequences, "-seed and -sequences select no sequence")
-	isFatal := func(v violation) bool { return v.explanation == "" || notExcused.MatchString(v.explanation) }
-	var summary summary
+	var played, rescues int
 	for seed := *firstSeed; seed < *firstSeed+*sequences; seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			s := drawSequence(seed)
-			v := s.judge(t, isFatal)
-			summary.add(seed, v)
+			v := s.judge(t, func(violation) bool { return true })
+			played++
+			if v.trial.hasRescued {
+				rescues++
+			}
 			if v.story == "" {
 				return
 			}
 			if !*skipsShrink {
-				v.story = s.shrink(t, v, isFatal)
+				v.story = s.shrink(t, v)
 			}
 			t.Errorf("%s\nTo play this sequence again, pass -seed %d -sequences 1.", v.story, seed)
 		})
 	}
-	t.Log(summary.String())
-	if summary.played >= 20 {
-		assert.Greater(t, 3*summary.rescues, summary.played, "a third of the sequences should end with a rescue that has worked, or they prove little")
+	t.Logf("%d sequences, %d with a rescue that has worked", played, rescues)
+	if played >= 20 {
+		assert.Greater(t, 3*rescues, played, "a third of the sequences should end with a rescue that has worked, or they prove little")
 	}
-}
-
-// summary counts what sequences have shown.
-type summary struct {
-	played, rescues int
-	seeds           map[string][]uint64 // by the known failure that they have met
-}
-
-func (s *summary) add(seed uint64, v verdict) {
-	s.played++
-	if v.trial.hasRescued {
-		s.rescues++
-	}
-	if s.seeds == nil {
-		s.seeds = map[string][]uint64{}
-	}
-	for _, found := range v.violations {
-		if name := found.explanation; name != "" && !slices.Contains(s.seeds[name], seed) {
-			s.seeds[name] = append(s.seeds[name], seed)
-		}
-	}
-}
-
-func (s *summary) String() string {
-	var lines []string
-	for name, seeds := range s.seeds {
-		lines = append(lines, fmt.Sprintf("%s: in %d, such as %v", name, len(seeds), seeds[:min(len(seeds), 5)]))
-	}
-	slices.Sort(lines)
-	return fmt.Sprintf("%d sequences, %d with a rescue that has worked. Known failures:\n%s", s.played, s.rescues, strings.Join(lines, "\n"))
 }

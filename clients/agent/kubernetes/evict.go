@@ -1,0 +1,74 @@
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+)
+
+// This file executes the evictions that the planner's gate has allowed.
+
+// probeEviction asks the API server whether it would evict a pod, call the webhook, and admit the successor.
+func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) error {
+	if err := s.evict(ctx, probe.Pod, []string{metav1.DryRunAll}); err != nil {
+		return err
+	}
+	namespace := s.controller.namespace(probe.Pod.Namespace)
+	if probe.NeedsWebhook && !namespace.reachesWebhook() {
+		return refuse("the API server does not call the admission webhook, so a new pod would have the template's size")
+	}
+	if namespace == nil || !namespace.mayCreatePods.Load() {
+		return nil // A successor that is refused gets an earlier size.
+	}
+	successor := successorOf(probe)
+	_, err := s.actuator.Client.CoreV1().Pods(successor.Namespace).Create(ctx, successor, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+	if err == nil || apierrors.IsAlreadyExists(err) { // The name is checked after all else.
+		return nil
+	}
+	if plan.IsOverQuota(err) {
+		return nil // A quota counts both pods. It has the last word in admission, and the gate has checked it.
+	}
+	return refuse("the API server would refuse its successor (%s)", plan.QuoteRefusal(err.Error()))
+}
+
+// successorOf returns a copy of a pod as its controller would create it.
+func successorOf(probe plan.ProbeEviction) *corev1.Pod {
+	old := probe.Pod.DeepCopy()
+	pod := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: old.Namespace, Name: old.Name, Labels: old.Labels, Annotations: old.Annotations, OwnerReferences: old.OwnerReferences},
+		Spec:       old.Spec,
+	}
+	for i := range pod.OwnerReferences {
+		pod.OwnerReferences[i].BlockOwnerDeletion = nil // Some clusters require a right to the owner for that.
+	}
+	pod.Spec.NodeName, pod.Spec.EphemeralContainers = "", nil
+	pod.Spec.Priority, pod.Spec.PreemptionPolicy, pod.Spec.Overhead = nil, nil, nil // Admission fills these in.
+	container := pods.FindContainer(&pod.Spec, probe.Container)
+	container.Resources = probe.Size.ApplyTo(container.Resources)
+	return pod
+}
+
+func (s *step) evict(ctx context.Context, pod *corev1.Pod, dryRun []string) error {
+	eviction := &policyv1.Eviction{
+		ObjectMeta:    metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace},
+		DeleteOptions: &metav1.DeleteOptions{DryRun: dryRun, Preconditions: &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion}},
+	}
+	// Without retries: the typed client would wait for a PodDisruptionBudget while the workload is locked.
+	err := s.actuator.Client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("eviction").
+		MaxRetries(0).Body(eviction).Do(ctx).Error()
+	if apierrors.IsConflict(err) {
+		return wait(plan.PollInterval, "the pod %s has just changed", pod.Name)
+	}
+	if answer, ok := errors.AsType[*apierrors.StatusError](err); ok && answer.Status().Code == http.StatusInternalServerError {
+		return refuse("%w", err) // A pod with two PodDisruptionBudgets gets that answer every time.
+	}
+	return err
+}

@@ -1,0 +1,292 @@
+package plan_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+func TestOnlyTheGateMakesAnEviction(t *testing.T) {
+	own, err := filepath.Glob("*.go")
+	require.NoError(t, err)
+	ofAgent, err := filepath.Glob("../../*.go")
+	require.NoError(t, err)
+	var makers []string
+	for _, name := range append(own, ofAgent...) {
+		source, err := os.ReadFile(name)
+		require.NoError(t, err)
+		if !strings.HasSuffix(name, "_test.go") && strings.Contains(string(source), "EvictPod{") {
+			makers = append(makers, name)
+		}
+	}
+	require.Equal(t, []string{"gate.go"}, makers)
+}
+
+func requesting(name corev1.ResourceName) func(*corev1.Pod) {
+	return func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources.Requests[name] = resource.MustParse("1") }
+}
+
+func offering(name corev1.ResourceName, amount string) func(*service) {
+	return func(db *service) {
+		for i := range db.Nodes() {
+			db.editNode(i, func(node *corev1.Node) { node.Status.Allocatable[name] = resource.MustParse(amount) })
+		}
+	}
+}
+
+func underKarpenter(db *service) {
+	for i := range db.Nodes() {
+		db.editNode(i, func(node *corev1.Node) { node.Labels[simcluster.NodePoolLabel] = "default" })
+	}
+}
+
+func spreading(when corev1.UnsatisfiableConstraintAction) func(*setup) {
+	return withPod(func(pod *corev1.Pod) {
+		pod.Spec.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{MaxSkew: 1, TopologyKey: corev1.LabelHostname, WhenUnsatisfiable: when}}
+	})
+}
+
+func withHighPriority(c *setup) {
+	withPod(func(pod *corev1.Pod) { pod.Spec.Priority = new(int32(1000)) })(c)
+}
+
+func TestRoomIsCertainOnlyIfEachConstraintIsEvaluated(t *testing.T) {
+	const gpu, noRoom = "nvidia.com/gpu", "no other node is known to have room, and it still serves"
+	beside := func(change func(*corev1.Pod)) func(*service) {
+		return func(db *service) { db.addPod("node-1", 1, 0, change) }
+	}
+	inProd := func(affinity *corev1.Affinity) func(*service) {
+		return beside(func(pod *corev1.Pod) {
+			pod.Namespace, pod.Labels, pod.Spec.Affinity = "prod", map[string]string{"app": "cache"}, affinity
+		})
+	}
+	avoiding := func(name string) func(*setup) {
+		return withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = simcluster.OnePerNode(name) })
+	}
+	withGPU := all(withPod(requesting(gpu)), preparing(offering(gpu, "1")))
+	besideItself := &corev1.Affinity{PodAffinity: &corev1.PodAffinity{
+		RequiredDuringSchedulingIgnoredDuringExecution: simcluster.OnePerNode("db").PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution,
+	}}
+	for name, test := range map[string]struct {
+		setup  func(*setup)
+		change func(*service)
+		stays  string
+	}{
+		"an anti-affinity that the node meets": {avoiding("db"), inProd(nil), ""},
+		"another replica is there":             {all(avoiding("db"), withReplicas(2)), nil, noRoom},
+		"it avoids a pod that is there":        {avoiding("cache"), inProd(nil), noRoom},
+		"a pod that is there avoids it":        {nil, inProd(simcluster.OnePerNode("db")), noRoom},
+		"that pod means another namespace":     {nil, beside(func(pod *corev1.Pod) { pod.Spec.Affinity = simcluster.OnePerNode("db") }), ""},
+		"a GPU is free":                        {withGPU, nil, ""},
+		"the GPU is taken":                     {withGPU, beside(requesting(gpu)), noRoom},
+		"the node takes no more pods":          {preparing(offering(corev1.ResourcePods, "1")), beside(nil), noRoom},
+		"a spread that is preferred":           {spreading(corev1.ScheduleAnyway), nil, ""},
+		"a spread that is required":            {spreading(corev1.DoNotSchedule), nil, "does not evaluate its topology spread"},
+		"an affinity to pods":                  {withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = besideItself }), nil, "does not evaluate its affinity"},
+		"a host port":                          {withPod(func(pod *corev1.Pod) { pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{HostPort: 80}} }), nil, "its host ports"},
+		"another scheduler":                    {withPod(func(pod *corev1.Pod) { pod.Spec.SchedulerName = "volcano" }), nil, "its scheduler volcano"},
+		"a scheduling gate":                    {withPod(func(pod *corev1.Pod) { pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{}} }), nil, "its scheduling gates"},
+		"a resource claim":                     {withPod(func(pod *corev1.Pod) { pod.Spec.ResourceClaims = []corev1.PodResourceClaim{{}} }), nil, "its resource claims"},
+		"an ephemeral volume":                  {mounting("tmp", "/tmp", corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{}}), nil, "its ephemeral volumes"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, owned, test.setup)
+			db.do(test.change)
+			db.killAfterServing(0)
+			db.rescue(0, 0, 1280, rolling)
+			db.run(20 * time.Second)
+			require.Equal(t, test.stays == "", db.evictions() == 1, db.last.Reason)
+			require.Contains(t, db.last.Reason, test.stays)
+		})
+	}
+}
+
+func TestReplicaThatIsKilledBeforeItIsReadyIsDownHoweverLongItRuns(t *testing.T) {
+	db := onFullNode(t, withoutRoom, func(c *setup) { c.lasts, c.starts = 45*time.Second, 50*time.Second })
+	db.rescue(0, 1100, 1280, rolling)
+	db.within(3*time.Minute, func() bool { return db.evictions() == 1 })
+}
+
+func TestReplicaThatServesWaitsForANodeOnlyIfItsPolicyAsksAnAutoscaler(t *testing.T) {
+	for name, test := range map[string]struct {
+		change         func(*service)
+		movesWhenShort bool
+		evictions      int
+	}{
+		"Karpenter":               {underKarpenter, true, 1},
+		"--largest-node":          {func(db *service) { db.agent.LargestNode = pods.SizeOf(resources(8000, 0, 8192, 0)) }, true, 1},
+		"no autoscaler":           {nil, true, 0},
+		"the policy does not ask": {underKarpenter, false, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, withoutRoom)
+			db.do(test.change)
+			db.killAfterServing(0)
+			db.rescue(0, 0, 1280, rolling)
+			db.recommendation.MovesWhenShort = test.movesWhenShort
+			db.run(20 * time.Second)
+			require.Equal(t, test.evictions, db.evictions(), db.last.Reason)
+		})
+	}
+}
+
+func TestReplicaThatHasOutgrownAllNodesNamesTheFlag(t *testing.T) {
+	db := onFullNode(t, onNodes(1024))
+	db.rescue(0, 1100, 1280, rolling)
+	db.run(30 * time.Second)
+	require.Zero(t, db.evictions())
+	require.Contains(t, db.last.Reason, "pass --largest-node")
+}
+
+func TestPodThatIsDownIsNotEvictedAgainstItsPodOrInTheDark(t *testing.T) {
+	twoBudgets := func(db *service) {
+		second := simcluster.NewBudget("prod", "db", 1)
+		db.create(second)
+		second.Name = "second"
+		db.create(second)
+	}
+	for stays, change := range map[string]func(*service){
+		"the policy of its container proxy says `disruption: none`": func(db *service) { db.follow(sidecar).recommend(100, 128, none) },
+		"its policy says `disruption: none`":                        func(db *service) { db.recommendation.PolicyDisruption = none },
+		"cannot tell whether a successor would be admitted":         reading(func(known *plan.Constraints) { known.Err = errors.New("timeout") }),
+		"more than one PodDisruptionBudget covers it":               twoBudgets,
+	} {
+		t.Run(stays, func(t *testing.T) {
+			db := onFullNode(t, withSidecar, onNodes(1152, 8192), owned)
+			db.rescue(0, 1100, 1280, rolling)
+			change(db)
+			db.run(40 * time.Second)
+			require.Zero(t, db.evictions())
+			require.Contains(t, db.last.Reason, stays)
+		})
+	}
+}
+
+func TestEvictionThatKeepsFailingIsCountedOnce(t *testing.T) {
+	db := onFullNode(t)
+	db.do(rejecting[plan.EvictPod](errors.New("the pod has just changed")))
+	db.rescue(0, 1100, 1280, rolling)
+	db.run(5 * time.Minute)
+	require.Less(t, db.countWrites(), 15)
+	db.reject = nil
+	db.within(20*time.Second, db.runs)
+}
+
+func TestRoomOfAnEvictedReplicaIsKeptFromTheAgentsRaises(t *testing.T) {
+	f := newFleet(t, 1)
+	db, cache := f.addApp("shop", "db", nil), f.addApp("shop", "cache", func(a *app) { a.disruption = none })
+	f.pack(1000, 0)
+	f.run(time.Minute)
+	cache.starve()
+	db.starve()
+	f.within(time.Minute, func() bool { return db.evictions() == 1 })
+	f.restart()
+	f.run(2 * time.Minute)
+	require.Equal(t, []int64{1024}, db.memory(), "it is back")
+
+	f.addNode(nodeCPU, nodeMemory)
+	f.within(90*time.Second, func() bool { return db.runs() && cache.runs() })
+}
+
+func TestTwoReplicasThatServeDoNotCountOnTheSameRoom(t *testing.T) {
+	f := newFleet(t, 1)
+	db, cache := f.addApp("shop", "db", nil), f.addApp("shop", "cache", nil)
+	f.pack(1000, 0)
+	f.addNode(nodeCPU, 2000)
+	for range 2 {
+		f.Step(f.Now().Add(time.Minute))
+		db.crash(0)
+		cache.crash(0)
+	}
+	f.run(25 * time.Second)
+	require.Equal(t, 1, db.evictions()+cache.evictions())
+}
+
+func TestRepairLeavesNoDataBehindAndPreemptsNobody(t *testing.T) {
+	inHostPath := mounting("data", "/data", corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/mnt/db"}})
+	onFirstNode := withPod(func(pod *corev1.Pod) { pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "node-0"} })
+	besideAVictim := all(withHighPriority, withoutRoom, onNodes(2400))
+	for name, test := range map[string]struct {
+		setup     func(*setup)
+		evictions int
+	}{
+		"a hostPath":                                          {inHostPath, 0},
+		"a hostPath on the node that it names":                {all(inHostPath, onFirstNode), 1},
+		"a hostPath on the only node":                         {all(inHostPath, onNodes(4096)), 1},
+		"a persistent volume that is a directory of any node": {withVolume(plan.Volume{IsLocal: true}), 0},
+		"a successor that comes after the pod":                {besideAVictim, 1},
+		"a successor that comes at once":                      {all(besideAVictim, ofKind(pods.Deployment)), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, withKubeletBug, onNodes(4096, 4096), test.setup)
+			db.rescue(everyReplica, 1100, 1280, rolling)
+			db.run(40 * time.Second)
+			require.Equal(t, test.evictions, db.evictions(), db.last.Reason)
+		})
+	}
+}
+
+func TestKillThatTheSourceHasConfirmedEndsTheRepair(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.rescue(0, 1400, 1280, rolling)
+	db.recommendation.ConfirmedKillMemoryBytes = 1280 * mi
+	db.run(time.Minute)
+	require.Zero(t, db.evictions()+db.nudges)
+}
+
+func TestRaiseThatIsCutKeepsTheRoomForItsRepair(t *testing.T) {
+	for name, bound := range map[string]func(*setup){
+		"a node": onNodes(2224), "a quota": withQuota(2224), "a LimitRange": func(c *setup) { c.most = 1200 },
+		"a kubelet": func(c *setup) { c.nodes, c.hidden, c.seesAllPods = []int64{3224}, 1000, false },
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, withKubeletBug, withReplicas(2), onNodes(8192), (*setup).loadsData, bound)
+			db.need(0, 1100)
+			for db.pod(0).Status.ContainerStatuses[0].RestartCount < 2 || db.pod(0).Status.ContainerStatuses[0].State.Running != nil {
+				db.Step(db.Now().Add(tick))
+			}
+			db.rescue(0, 1100, 1280, none)
+			db.step(plan.Applying)
+			db.within(90*time.Second, db.runs)
+			require.Positive(t, db.nudges)
+		})
+	}
+}
+
+func TestNewPodGetsNoSizeWithWhichItWouldPreempt(t *testing.T) {
+	rescued, declared := pods.Amount{Request: 1280 * mi, Limit: 1280 * mi}, pods.Amount{Request: 1024 * mi, Limit: 1024 * mi}
+	for name, test := range map[string]struct {
+		setup      func(*setup)
+		secondNode int64
+		gets       pods.Amount
+	}{
+		"no node has room":                      {nil, 1, declared},
+		"its limit takes no room":               {sized(resources(500, 0, 1024, 1024)), 1, pods.Amount{Request: 1024 * mi, Limit: 1280 * mi}},
+		"another node has room":                 {nil, 8192, rescued},
+		"the scheduler may not allow that node": {spreading(corev1.DoNotSchedule), 8192, declared},
+		"all nodes have room":                   {all(spreading(corev1.DoNotSchedule), onNodes(8192)), 8192, rescued},
+		"the agent does not see all pods":       {withoutSight, 8192, declared},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, withHighPriority, withoutRoom, test.setup)
+			db.addNode(largeNodeCPU, test.secondNode)
+			db.rescue(0, 1100, 1280, none)
+			db.run(20 * time.Second)
+			db.drain(0)
+			db.Step(db.Now().Add(tick))
+			require.Equal(t, test.gets, pods.SizeOf(asked(db.pod(0)))[pods.Memory])
+			require.Len(t, simcluster.List[*corev1.Pod](db.Cluster, foreign), 1)
+		})
+	}
+}

@@ -1,0 +1,135 @@
+package pods
+
+import (
+	"cmp"
+	"iter"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// This file says which volumes of a pod hold data that a successor would not get. In doubt, a volume holds data.
+
+// The annotations by which people tell the Cluster Autoscaler whether it may evict a pod, and which of its volumes may be lost.
+const (
+	SafeToEvictAnnotation = "cluster-autoscaler.kubernetes.io/safe-to-evict"
+	safeVolumesAnnotation = SafeToEvictAnnotation + "-local-volumes"
+)
+
+var (
+	dataWord    = regexp.MustCompile(`(?i)\b((pg)?data(dir|base)?|storage|store|db|wal|journal|commitlog|(kafka|kraft|bin|redo|txn?)[a-z-]*logs?)\b`)
+	dataPath    = regexp.MustCompile(`^/var/lib/`)
+	scratchWord = regexp.MustCompile(`(?i)\b(tmp|temp|scratch|run|d?shm|sock(ets?)?|cache|logs?|etc|conf|config|certs?|tls|secrets?|plugins?|bin|empty-dir)\b`)
+	scratchPath = regexp.MustCompile(`^/(tmp|etc|var/(log|cache|tmp)|(var/)?run/(secrets|postgresql|mysqld))(/|$)`)
+	// scratchName matches the volumes of service meshes and of CloudNativePG, some of which have "data" in their names.
+	scratchName = regexp.MustCompile(`^(istio-|linkerd-|scratch-data$)`)
+	// systemPath matches what every node has, and what holds no data of a pod: sockets of agents, logs and the time zone.
+	systemPath = regexp.MustCompile(`^/(proc|sys|dev/log|etc/(localtime|timezone)|usr/share/zoneinfo|var/log|(var/)?run/datadog)(/|$)|\.sock(et)?$`)
+)
+
+// FindNodeData returns the name of a hostPath volume that may hold data, or "".
+func (r *Replica) FindNodeData() string {
+	for v, mount := range r.writableMounts() {
+		if v.HostPath != nil && !isSystemPath(v, mount) {
+			return v.Name
+		}
+	}
+	return ""
+}
+
+func isSystemPath(v *corev1.Volume, mount corev1.VolumeMount) bool {
+	switch kind := cmp.Or(v.HostPath.Type, new(corev1.HostPathUnset)); {
+	case *kind == corev1.HostPathSocket, *kind == corev1.HostPathCharDev:
+		return true
+	case isCalledData(v, mount):
+		return false
+	default:
+		return systemPath.MatchString(path.Clean(v.HostPath.Path))
+	}
+}
+
+// EphemeralData returns the names of the volumes that may hold data and are deleted with the pod.
+func (r *Replica) EphemeralData() (names []string) {
+	for v, mount := range r.writableMounts() {
+		if goesWithPod(v) && !r.isScratch(v, mount) {
+			names = append(names, v.Name)
+		}
+	}
+	return names
+}
+
+// MayLose reports whether the pod's owner has said that the data in a volume are only a copy.
+func (r *Replica) MayLose(volume string) bool {
+	return r.Annotations[SafeToEvictAnnotation] == "true" || slices.Contains(strings.Split(r.Annotations[safeVolumesAnnotation], ","), volume)
+}
+
+func goesWithPod(v *corev1.Volume) bool {
+	if v.CSI != nil {
+		return v.CSI.ReadOnly == nil || !*v.CSI.ReadOnly
+	}
+	return v.EmptyDir != nil || v.Ephemeral != nil || v.FlexVolume != nil
+}
+
+// isScratch reports whether a volume is known to hold nothing of value. Nearly every chart mounts an emptyDir for sockets or /tmp.
+func (r *Replica) isScratch(v *corev1.Volume, mount corev1.VolumeMount) bool {
+	switch {
+	case scratchName.MatchString(v.Name), mount.MountPath == "/dev/shm":
+		return true
+	case !dataWord.MatchString(v.Name) && r.writesClaimBelow(mount.MountPath): // It is only the directory around the data, as with RabbitMQ's operator.
+		return true
+	case isCalledData(v, mount): // That outranks the rest: Kafka keeps its data below /tmp by default, and etcd often below /var/run.
+		return false
+	case scratchWord.MatchString(v.Name + " " + path.Base(mount.MountPath)), scratchPath.MatchString(mount.MountPath):
+		return true
+	default: // Operators add many volumes for their own files. Beside a persistent volume that the pod writes, the data are there.
+		return r.writesClaimBelow("/") && v.EmptyDir != nil
+	}
+}
+
+// isCalledData reports whether the name of a volume, or its place in the container, says that it holds data.
+func isCalledData(v *corev1.Volume, mount corev1.VolumeMount) bool {
+	directory := path.Base(mount.MountPath)
+	switch {
+	case dataWord.MatchString(v.Name + " " + directory):
+		return true
+	case scratchWord.MatchString(directory): // such as /var/lib/grafana/plugins
+		return false
+	default:
+		return dataPath.MatchString(mount.MountPath) || dataWord.MatchString(mount.MountPath)
+	}
+}
+
+// writesClaimBelow reports whether the pod can write to a persistent volume inside a directory.
+func (r *Replica) writesClaimBelow(directory string) bool {
+	for v, mount := range r.writableMounts() {
+		if v.PersistentVolumeClaim != nil && strings.HasPrefix(mount.MountPath, strings.TrimSuffix(directory, "/")+"/") {
+			return true
+		}
+	}
+	return false
+}
+
+// writableMounts yields each volume with each place in which a container of the pod can write to it, also as a block device.
+func (r *Replica) writableMounts() iter.Seq2[*corev1.Volume, corev1.VolumeMount] {
+	mounts := map[string][]corev1.VolumeMount{}
+	for _, container := range slices.Concat(r.Spec.InitContainers, r.Spec.Containers) {
+		for _, mount := range container.VolumeMounts {
+			mounts[mount.Name] = append(mounts[mount.Name], mount)
+		}
+		for _, device := range container.VolumeDevices {
+			mounts[device.Name] = append(mounts[device.Name], corev1.VolumeMount{MountPath: device.DevicePath})
+		}
+	}
+	return func(yield func(*corev1.Volume, corev1.VolumeMount) bool) {
+		for i := range r.Spec.Volumes {
+			for _, mount := range mounts[r.Spec.Volumes[i].Name] {
+				if !mount.ReadOnly && !yield(&r.Spec.Volumes[i], mount) {
+					return
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,58 @@
+package kubernetes
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// This file has the parts of the webhook's answer that depend on where a new pod can run.
+
+// readForNewPod returns a snapshot with all that decides which nodes take a new pod.
+func (a *admission) readForNewPod(ctx context.Context, w *pods.Workload, pod *corev1.Pod, container string) (*plan.Snapshot, error) {
+	s := a.actuator.stepFor(a.Controller, plan.Service{Workload: w, Container: container, Recommendation: a.recommendationsOf(w)[container]})
+	s.isAdmitting = true
+	if err := s.readCluster(ctx); err != nil {
+		return nil, err
+	}
+	var claims []string
+	for i := range pod.Spec.Volumes {
+		if claim := pod.Spec.Volumes[i].PersistentVolumeClaim; claim != nil {
+			claims = append(claims, claim.ClaimName)
+		}
+	}
+	s.readVolumes(ctx, claims)
+	s.readAllPods()
+	return &s.Snapshot, nil
+}
+
+// sizesWithoutPreemption returns a smaller size for each container whose noted size might make a new pod preempt another.
+func (a *admission) sizesWithoutPreemption(ctx context.Context, w *pods.Workload, pod *corev1.Pod) map[string]pods.Size {
+	if !room.MayPreempt(pod) {
+		return nil
+	}
+	sizes := map[string]pods.Size{}
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		noted, had := pod.DeepCopy(), pods.SizeOf(container.Resources)
+		note.AdmitPodUpTo(w, noted, sizes, time.Now())
+		gets := pods.SizeOf(pods.FindContainer(&noted.Spec, container.Name).Resources)
+		if !had.IsBelow(gets) {
+			continue
+		}
+		snapshot, err := a.readForNewPod(ctx, w, noted, container.Name)
+		if err != nil {
+			a.actuator.Logger.WarnContext(ctx, "a pod that may preempt others starts without its raise", "workload", w.String(), "error", err)
+			sizes[container.Name] = gets.AtMost(had)
+			continue
+		}
+		sizes[container.Name] = plan.WithoutPreemption(snapshot, noted, had, time.Now())
+	}
+	return sizes
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
 	"github.com/tidemark-project/tidemark/internal/relay/teamevents"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // agentKubernetesCmd resizes workloads.

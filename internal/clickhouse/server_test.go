@@ -141,6 +141,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		labelname.PodLevelResources: "true", labelname.InitKilled: "restore", labelname.SlowCPUResize: labelname.PinnedCores,
 		labelname.SettingInRequest: "true", labelname.Engine: "jvm", labelname.SettingIsDefault: "true", labelname.MemorySetting: "50%", labelname.CPUReadAtStart: "GOMAXPROCS",
 		labelname.InitFollows: "setup", labelname.InitReservesCPU: "restore=200", labelname.InitReservesMemory: "restore=300", labelname.CopiedTo: "primary",
+		labelname.UndersizedPod: "b-1", labelname.UndersizedUntil: now.UTC().Format(time.RFC3339),
 		labelname.Priority:             labelname.UnknownPriority,
 		labelname.AutoscalerCPUPercent: "70", labelname.AutoscalerMemoryPercent: "80", labelname.AutoscalerMin: "2", labelname.AutoscalerMax: "9",
 	}
@@ -169,7 +170,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 			Known: true, Stateful: true, CacheMayBeShared: true, PressureUnknown: true, SettingFollows: true, PodLevelResources: true,
 			FailingInit: "restore", InitKilled: true, SlowCPUResize: true, PinnedCores: true, CPUReadAtStart: "GOMAXPROCS",
 			Engine: "jvm", SettingIsDefault: true, SettingInRequest: true, StatedSetting: "50%", FollowingInit: "setup", CopiedTo: "primary",
-			LowPriority: true, UnknownPriority: true,
+			LowPriority: true, UnknownPriority: true, Undersized: "b-1", UndersizedUntil: now.UTC(),
 			Reserved: [2]recommender.Reservation{{InitContainer: "restore", Amount: 200}, {InitContainer: "restore", Amount: 300}},
 		},
 		Starts: []time.Time{now},

@@ -96,9 +96,11 @@ type controller struct {
 	notes           map[string]note // by container
 }
 
-// note is the size that the agent gives to new pods. It holds for each resource in which their template has the amounts of template or
-// of origin.
-type note struct{ template, origin, size kube.Resources }
+// note is the size that the agent gives to new pods.
+type note struct {
+	size  kube.Resources
+	holds [2]bool // by resource: it applies to the present template
+}
 
 // ownerRef refers to the controller of a pod, a ReplicaSet or a Job.
 type ownerRef struct {
@@ -182,11 +184,9 @@ func (c *Config) stripController(object metav1.Object, kind string, replicas int
 		optedOut: kube.OptsOut(object.GetAnnotations(), object.GetLabels(), template.Annotations, template.Labels),
 		team:     kube.TeamSettingsIn(object.GetAnnotations()),
 	}
-	for _, container := range stripped.template {
+	for _, container := range kube.LongRunning(&template.Spec) {
 		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {
-			stripped.notes[container.Name] = note{
-				template: kube.ResourcesOf(&n.Template), origin: kube.ResourcesOf(cmp.Or(n.Origin, &n.Template)), size: kube.ResourcesOf(&n.Size),
-			}
+			stripped.notes[container.Name] = note{size: kube.ResourcesOf(&n.Size), holds: n.HoldsFor(container.Resources)}
 		}
 	}
 	return stripped

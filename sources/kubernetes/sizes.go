@@ -108,8 +108,7 @@ func (c *controller) notedAmounts(declared kube.Container, r size.Resource) (_ k
 	if !ok || c.optedOut {
 		return kube.Resources{}, false
 	}
-	template := amountsOf(declared.Resources, r)
-	return amountsOf(n.size, r), template == amountsOf(n.template, r) || template == amountsOf(n.origin, r)
+	return amountsOf(n.size, r), n.holds[r]
 }
 
 var containerResources = []size.Resource{size.CPU, size.Memory}

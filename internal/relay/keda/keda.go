@@ -249,13 +249,18 @@ func (s *Scaler) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	isOurs := s.Put(service, r) && len(s.autoscalers.Of(relay.WorkloadOf(r))) > 0
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	mayGoOn := isOurs && relay.CheckOptOut(r) == nil
-	if begun, ok := s.changes[service]; ok && mayGoOn && begun.to == changeOf(r).to && !changeOf(r).isEmpty() {
-		s.changes[service] = changeOf(r)
-	} else {
+	wanted := changeOf(r)
+	begun, hasBegun := s.changes[service]
+	switch {
+	case !hasBegun:
+	case !isOurs, relay.CheckOptOut(r) != nil: // The agent may no longer change the workload.
 		delete(s.changes, service)
+	case wanted.isEmpty(), wanted.to != begun.to: // The change is complete, withdrawn or replaced.
+		delete(s.changes, service)
+	default:
+		s.changes[service] = wanted
 	}
-	return isOurs && (!changeOf(r).isEmpty() || !model.HasChange(r))
+	return isOurs && (!wanted.isEmpty() || !model.HasChange(r))
 }
 
 // Apply implements agent.Actuator. It has the metric ask for a change, and succeeds once the workload has the replicas.

@@ -70,7 +70,8 @@ func (w *Workload) ToAPI(container string) *tidemarkv1.Workload {
 // that it would start.
 //
 // While the pods differ in size, a service keeps its previous size as long as a pod has it, or else an agent would take its
-// change for complete after the first pod. Otherwise the newest pod counts.
+// change for complete after the first pod. Otherwise the newest pod counts. But a larger pod that is OOM-killed counts at once. Its
+// rollout is stuck, so the service would never get that size, and the server trusts no kill at a limit that a service has never had.
 func (w *Workload) Allocations(name string, previous func(service string) *tidemarkv1.Allocation) []*tidemarkv1.Allocation {
 	var containers []Container // those of the newest pod first
 	for _, pod := range slices.SortedStableFunc(slices.Values(w.Pods), func(a, b Pod) int { return b.Created.Compare(a.Created) }) {
@@ -105,7 +106,7 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 		}
 		before := previous(service)
 		r := w.currentResources(containers, container, before)
-		labels := w.withFacts(common, main, w.undersizedLabels(container, r, before.GetLabels()),
+		labels := w.withFacts(common, main, w.undersizedLabels(container, r, before.GetLabels()), w.confirmedKillLabels(container),
 			w.containerLabels(containers, container, before.GetLabels()), initLabels(&newest, container, names[0], followsMain))
 		allocations[i] = &tidemarkv1.Allocation{
 			Service: service, Workload: w.ToAPI(container), Labels: labels, Asleep: w.Replicas == 0, Conflict: conflict,
@@ -166,10 +167,15 @@ func (w *Workload) currentResources(containers []Container, name string, previou
 		if c.MayBeBoosted && c.HasMoreCPU(had) && !w.RunsJobs() { // The pods of a job may all end while they count as starting.
 			c.CPURequest, c.CPULimit = had.RequestMillis, had.LimitMillis
 		}
-		if c.Matches(previous) {
+		if w.wasKilledAbove(c, previous) {
 			return c.Resources
 		}
 		sizes = append(sizes, c.Resources)
+	}
+	for _, r := range sizes {
+		if r.Matches(previous) {
+			return r
+		}
 	}
 	return sizes[0]
 }

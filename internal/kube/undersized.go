@@ -3,15 +3,50 @@ package kube
 import (
 	"cmp"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // KilledContainer is a container of a live pod that has run out of memory.
 type KilledContainer struct {
 	Pod, Container string
 	MemoryLimit    int64 // in force now, which may be more than at the kill; 0 if there is none
+
+	AtOwnersLimit  bool  // its last kill was at MemoryLimit, and the agent has not resized it to that
+	ConfirmedLimit int64 // that of its last kill, if the pod's cgroup has shown that a resize to it took effect
+	HasStaleLimit  bool  // the pod's cgroup has a lower limit than its spec
+}
+
+// wasKilledAbove reports whether a container with these resources was killed at a limit above the memory of its service.
+func (w *Workload) wasKilledAbove(c Container, service *tidemarkv1.Allocation) bool {
+	capacity := cmp.Or(service.GetLimits().GetMemoryBytes(), service.GetSize().GetMemoryBytes())
+	if !Exists(service) || c.MemoryLimit <= capacity {
+		return false
+	}
+	return slices.ContainsFunc(w.Killed, func(killed KilledContainer) bool {
+		return killed.Container == c.Name && killed.AtOwnersLimit && WithoutNudges(killed.MemoryLimit) == c.MemoryLimit
+	})
+}
+
+// confirmedKillLabels tells an agent that a raise has taken effect and was too small, so that there is nothing to repair.
+func (w *Workload) confirmedKillLabels(container string) map[string]string {
+	var highest int64
+	for _, killed := range w.Killed {
+		if killed.Container != container {
+			continue
+		}
+		if killed.HasStaleLimit {
+			return nil // The label is about the whole service, and would end the repair of this pod too.
+		}
+		highest = max(highest, killed.ConfirmedLimit)
+	}
+	if highest == 0 {
+		return nil
+	}
+	return map[string]string{labelname.ConfirmedKill: strconv.FormatInt(highest, 10)}
 }
 
 // undersizedLabels names a pod that was OOM-killed and still has less memory than its service. A service keeps its size while any pod

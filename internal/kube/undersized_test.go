@@ -44,3 +44,46 @@ func TestKilledPodIsNamedWhileItIsSmallerThanItsService(t *testing.T) {
 		})
 	}
 }
+
+func TestLargerPodGivesItsServiceItsSizeOnceItIsKilledWithIt(t *testing.T) {
+	for name, test := range map[string]struct {
+		oldLimit, newLimit, want int64 // in MiB
+		killed                   string
+		atOwnersLimit            bool
+	}{
+		"a release that raises too little": {1024, 2048, 2048, "db", true},
+		"a release that adds a limit":      {0, 900, 900, "db", true},
+		"a release that lowers the limit":  {1024, 900, 1024, "db", true},
+		"a rescue that is under way":       {1024, 1280, 1024, "db", false},
+		"a kill of another container":      {1024, 2048, 1024, "proxy", true},
+	} {
+		old, released := requesting("db", 800), requesting("db", 800)
+		old.MemoryLimit, released.MemoryLimit = test.oldLimit<<20, test.newLimit<<20
+		w := kube.Workload{
+			Replicas: 2,
+			Pods:     []kube.Pod{{Name: "a-0", Containers: []kube.Container{old}}, {Name: "a-1", Containers: []kube.Container{released}}},
+			Killed:   []kube.KilledContainer{{Pod: "a-1", Container: test.killed, MemoryLimit: released.MemoryLimit, AtOwnersLimit: test.atOwnersLimit}},
+		}
+		service := stored("db", 800)
+		service.Limits = &tidemarkv1.Limits{MemoryBytes: old.MemoryLimit}
+		for range 2 { // The size stays.
+			service = w.Allocations("prod/a", func(string) *tidemarkv1.Allocation { return service })[0]
+			assert.Equal(t, test.want<<20, service.GetLimits().GetMemoryBytes(), name)
+		}
+	}
+}
+
+func TestKillIsNotConfirmedWhileAnotherPodHasAStaleLimit(t *testing.T) {
+	for want, other := range map[string]kube.KilledContainer{
+		"2000": {Container: "db", ConfirmedLimit: 2000},
+		"1000": {Container: "proxy", HasStaleLimit: true},
+		"":     {Container: "db", HasStaleLimit: true},
+	} {
+		w := kube.Workload{
+			Replicas: 2, Pods: []kube.Pod{{Containers: []kube.Container{requesting("db", 800)}}},
+			Killed: []kube.KilledContainer{{Container: "db", ConfirmedLimit: 1000}, other},
+		}
+		labels := w.Allocations("prod/a", func(string) *tidemarkv1.Allocation { return nil })[0].GetLabels()
+		assert.Equal(t, want, labels[labelname.ConfirmedKill])
+	}
+}

@@ -30,6 +30,7 @@ type revision struct {
 	containers []int64
 	pod        int64
 	confirmed  time.Time // when the source learned that it reached the pod's cgroup; zero if it has not
+	wasRead    bool      // the cgroup itself has shown it
 }
 
 // record notes the limits of a version of the pod.
@@ -78,7 +79,7 @@ func (h *limitHistory) check(limit int64, began time.Time) {
 	for i, r := range slices.Backward(h.revisions) {
 		switch {
 		case matches(r):
-			h.revisions[i].confirmed, found = began, true
+			h.revisions[i].confirmed, h.revisions[i].wasRead, found = began, true, true
 		case !found && r.confirmed.Before(began):
 			h.revisions[i].confirmed = time.Time{}
 		}
@@ -100,12 +101,12 @@ func (h *limitHistory) checkUnexpected(limit int64, began time.Time) {
 }
 
 // assume confirms the last resize during a run, if the kubelet had some time for it and the cgroup has not shown otherwise.
-func (h *limitHistory) assume(during containerRun, needs time.Duration) {
+func (h *limitHistory) assume(during containerRun) {
 	for i, r := range slices.Backward(h.revisions) {
 		if r.since.After(during.finished) {
 			continue
 		}
-		done := r.since.Add(needs)
+		done := r.since.Add(fastResize)
 		if r.confirmed.IsZero() && r.since.After(during.started) && done.Before(during.finished) && h.checked.Before(done) {
 			h.revisions[i].confirmed = time.Now()
 		}
@@ -127,6 +128,14 @@ func (h *limitHistory) at(container int, t time.Time) (limit int64, certain bool
 		}
 	}
 	return min(requested, confirmed), requested <= confirmed
+}
+
+// hasReadResize reports whether the pod's cgroup has shown that a resize of a container to a limit took effect.
+func (h *limitHistory) hasReadResize(container int, limit int64) bool {
+	return slices.ContainsFunc(h.revisions, func(r revision) bool {
+		isResize := !r.since.IsZero()
+		return isResize && r.wasRead && kube.WithoutNudges(r.containers[container]) == limit
+	})
 }
 
 // requestedAt returns the limit that the spec gave a container which started at a time, or 0 if it had none or nobody knows. The

@@ -29,16 +29,18 @@ type replica struct {
 }
 
 type containerState struct {
-	resources  kube.Resources // after the last complete resize, without a startup boost
-	cpu        cpuState
-	lastKill   time.Time
-	lastCrash  time.Time
-	staleLimit int64  // at which a run was killed that had started with more in its spec; 0 once a higher limit is in force
-	childKills string // the last run in which a child process was killed
-	meter      meter
-	coverage   coverage
-	configured *configured    // nil unless a ConfigMap has given it a setting
-	engine     *matchedEngine // nil until it is needed
+	resources     kube.Resources // after the last complete resize, without a startup boost
+	cpu           cpuState
+	lastKill      time.Time
+	killedAt      int64 // the limit of the last OOM kill; 0 if that is unknown
+	confirmedKill int64 // killedAt, if the pod's cgroup has shown that a resize to it took effect
+	lastCrash     time.Time
+	staleLimit    int64  // at which a run was killed that had started with more in its spec; 0 once a higher limit is in force
+	childKills    string // the last run in which a child process was killed
+	meter         meter
+	coverage      coverage
+	configured    *configured    // nil unless a ConfigMap has given it a setting
+	engine        *matchedEngine // nil until it is needed
 }
 
 // signal is a sample that calls for an evaluation at once.
@@ -158,15 +160,26 @@ func (r *replica) kill(container int, killed containerRun, before *container) *s
 	wasSeen := before.running.id == killed.id && before.running.started.Equal(killed.started) && killed.finished.After(latest.pending)
 	if wasSeen && !latest.confirmed.IsZero() && latest.containers[container] == before.reported.MemoryLimit {
 		kill.value = kube.WithoutNudges(before.reported.MemoryLimit)
+		r.recordKill(container, kill.value)
 		return kill
 	}
-	r.limits.assume(killed, slowResize)
 	limit, certain := r.limits.at(container, killed.finished)
 	kill.value = limit
-	if !certain {
+	if certain {
+		r.recordKill(container, limit)
+	} else { // A busy kubelet may not have applied a resize however long ago that was, so the cgroup is read first.
 		kill.killed = &killed
 	}
 	return kill
+}
+
+// recordKill notes the limit at which an OOM kill counts.
+func (r *replica) recordKill(container int, limit int64) {
+	state := &r.states[container]
+	state.killedAt, state.confirmedKill = limit, 0
+	if r.limits.hasReadResize(container, limit) {
+		state.confirmedKill = limit
+	}
 }
 
 // crash returns the signals for a run that has failed. An engine that has exited for a full heap sized that by the limit at its start,
@@ -182,11 +195,12 @@ func (r *replica) crash(container int, crashed crash) []*signal {
 
 // decide settles the limit of an OOM kill with what is known by now.
 func (s *signal) decide() {
-	s.replica.limits.assume(*s.killed, fastResize)
+	s.replica.limits.assume(*s.killed)
 	s.value, _ = s.replica.limits.at(s.container, s.time)
 	if s.value < s.replica.limits.requestedAt(s.container, s.killed.started) {
 		s.replica.states[s.container].staleLimit = s.value
 	}
+	s.replica.recordKill(s.container, s.value)
 	s.killed = nil
 }
 
@@ -210,10 +224,22 @@ func (r *replica) killedContainers() (killed []kube.KilledContainer) {
 		state := &r.states[i]
 		hasFilledHeap := slices.ContainsFunc(c.crashes, func(crashed crash) bool { return crashed.outOfMemory })
 		if !state.lastKill.IsZero() || state.childKills != "" || hasFilledHeap {
-			killed = append(killed, kube.KilledContainer{Pod: r.name, Container: c.Name, MemoryLimit: cmp.Or(state.staleLimit, state.resources.MemoryLimit)})
+			limit := cmp.Or(state.staleLimit, state.resources.MemoryLimit)
+			isAtLimit := r.resizer == "" || state.killedAt == limit // A pod that was never resized has had no other.
+			killed = append(killed, kube.KilledContainer{
+				Pod: r.name, Container: c.Name, MemoryLimit: limit, ConfirmedLimit: state.confirmedKill, HasStaleLimit: state.staleLimit > 0,
+				AtOwnersLimit: isAtLimit && !r.hasAgentsMemory(i),
+			})
 		}
 	}
 	return killed
+}
+
+// hasAgentsMemory reports whether the agent has resized the memory of a container. The end of a startup boost resizes only its CPU.
+func (r *replica) hasAgentsMemory(container int) bool {
+	first := r.limits.revisions[0]
+	hasFirstLimit := first.since.IsZero() && first.containers[container] == r.containers[container].MemoryLimit
+	return r.resizer == kube.AgentFieldManager && !hasFirstLimit
 }
 
 // indexOf returns the position of a container in the pod, or -1.

@@ -112,6 +112,9 @@ func TestResizeWhileDownCountsOnlyIfThePodsCgroupHasIt(t *testing.T) {
 			l.wantSamples("prod/db", kills, 128*mib, float64(cgroup))
 			if cgroup < 192*mib {
 				l.wantLabel("prod/db", labelname.UndersizedPod, "db-0")
+				l.wantLabel("prod/db", labelname.ConfirmedKill, "")
+			} else {
+				l.wantLabel("prod/db", labelname.ConfirmedKill, "201326592")
 			}
 
 			l.stop()
@@ -129,6 +132,16 @@ func TestResizeWhileDownCountsOnlyIfThePodsCgroupHasIt(t *testing.T) {
 			l.wantMemory("prod/db", 192*mib)
 		})
 	}
+}
+
+func TestKillLongAfterAResizeThatABusyKubeletHasNotAppliedHasTheOldLimit(t *testing.T) {
+	t.Parallel()
+	l := newRunningLab(t)
+	l.resize("tidemark-agent", 192*mib)
+	l.setPodCgroup(128 * mib)
+	time.Sleep(2 * time.Second) // The source lets a kubelet have a second before it believes the cgroup.
+	l.setStates(killed("a", hourAgo, in(30)))
+	l.wantSamples("prod/db", kills, 128*mib)
 }
 
 func TestKillNeverCountsAtALaterLimit(t *testing.T) {

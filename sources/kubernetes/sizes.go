@@ -174,10 +174,15 @@ func (s *source) changeTimeLocked(known *service, ref kube.Ref) *timestamppb.Tim
 	for _, r := range s.cluster.liveReplicas(ref) {
 		latest = slices.MaxFunc([]time.Time{latest, r.created, r.resized}, time.Time.Compare)
 	}
-	if latest.Before(known.changed.Add(time.Second)) { // it must not come before the previous report
+	earliest := known.changed.Add(time.Second) // It must not come before the previous report.
+	switch {
+	case !latest.Before(earliest):
+		return timestamppb.New(latest)
+	case known.changed.Sub(latest) < slowResize && earliest.Before(time.Now()): // A kill has changed a label, and was answered at once.
+		return timestamppb.New(earliest)
+	default:
 		return timestamppb.Now()
 	}
-	return timestamppb.New(latest)
 }
 
 // originLocked tells who gave a service its new size.

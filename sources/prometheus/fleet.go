@@ -480,6 +480,23 @@ func (f *fleet) killedContainersOf(id podID) (killed []kube.KilledContainer) {
 	return killed
 }
 
+// markOwnersLimits marks the containers that have just been killed at the only limit that they are known to have had.
+func (f *fleet) markOwnersLimits(signals []signal) {
+	unchanged := map[containerID]bool{}
+	for _, signal := range signals {
+		if signal.kind != evictions && signal.timeline.hasOneLimit(signal.earliest) {
+			unchanged[f.leaderOf(signal.container)] = true
+		}
+	}
+	for _, w := range f.workloads {
+		for i, killed := range w.Killed {
+			w.Killed[i].AtOwnersLimit = slices.ContainsFunc(w.pods, func(id podID) bool {
+				return id.name == killed.Pod && unchanged[containerID{id, killed.Container}]
+			})
+		}
+	}
+}
+
 func byCreation(a, b kube.Pod) int { return a.Created.Compare(b.Created) }
 
 // servicesOf returns the service of a container, if it has one. Without a container's name it returns all services of the pod.

@@ -325,6 +325,17 @@ func (t *timeline) wasRaisedAfter(killed time.Time, limit int64) bool {
 	return false
 }
 
+// hasOneLimit reports whether all recent scrapes of a killed pod show the same limit.
+func (t *timeline) hasOneLimit(killed time.Time) bool {
+	scrapes := t.scrapesOfPod(killed)
+	for _, s := range scrapes {
+		if s.memory.Limit != scrapes[0].memory.Limit {
+			return false
+		}
+	}
+	return len(scrapes) > 0
+}
+
 // scrapesOfPod returns the recent scrapes that show the limit of the killed pod, and not of another with the same name.
 func (t *timeline) scrapesOfPod(killed time.Time) []*scrape {
 	var created time.Time

@@ -147,11 +147,14 @@ func (b *budget) addKill(signal Signal) {
 	had := b.history.MemoryAt(signal)
 	b.begin(max(had, b.capacity), signal.Time)
 	b.renewed = signal.Time
+	// A full node or a quota may have allowed only a part of the last raise. A kill there does not show that all of it is too little.
+	demanded := max(b.floor, b.doubled)
+	hadWholeRaise := had >= demanded || nearly(had, demanded)
 	b.floor = max(b.floor, had, min(times(clearance, had), b.seriesCap()))
 	restarts := signal.Kill || b.history.exitsWhenFull // and waits longer each time, so small raises would take very long
 	isHigher := had > b.killedAt && !nearly(had, b.killedAt)
 	isInLoop := restarts && !signal.Time.After(b.loopUntil)
-	if isHigher && isInLoop {
+	if isHigher && isInLoop && hadWholeRaise {
 		b.doubled = min(2*had, b.seriesCap())
 	}
 	b.killedAt, b.loopUntil = max(b.killedAt, had), signal.Time.Add(crashLoopWindow)

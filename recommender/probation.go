@@ -122,10 +122,22 @@ func (h *History) probation(r size.Resource, has int64, resizes []resize, harmOf
 	return floors
 }
 
+// rolloutBegin returns when the first replica may have got a lower memory capacity. A size is recorded when the last replica has it, so a
+// signal at the new limit may come before. But one from before the service had the larger size belongs to an earlier attempt.
+func (h *History) rolloutBegin(scaleDown resize) time.Time {
+	begin := scaleDown.time.Add(-rolloutTime)
+	for _, change := range capacityChanges(h.Changes) {
+		isRaise := change.to > change.from
+		if isRaise && change.time.After(begin) && change.time.Before(scaleDown.time) {
+			begin = change.time
+		}
+	}
+	return begin
+}
+
 // memoryHarm returns the trouble that a scale-down of the memory capacity can have caused.
 func (h *History) memoryHarm(scaleDown resize) harm {
-	// A size is recorded when the last replica has it, so a signal at the new limit may come before.
-	begin, crashesEnd := scaleDown.time.Add(-rolloutTime), h.probationEnd(scaleDown)
+	begin, crashesEnd := h.rolloutBegin(scaleDown), h.probationEnd(scaleDown)
 	end := crashesEnd
 	if !h.Pods.Known && len(h.Starts) == 0 { // Nobody reports its starts, and only a crash points to one.
 		end = scaleDown.time.Add(probationTime)

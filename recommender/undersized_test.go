@@ -90,3 +90,33 @@ func TestWhatAnAgentGivesBackWithoutATargetIsNoPersonsChoice(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyAKillWithAllOfTheLastRaiseDoubles(t *testing.T) {
+	for name, test := range map[string]struct {
+		raises         int
+		killedAt, want int64
+		origin         recommender.Origin
+	}{
+		"all of a raise":        {raises: 1, killedAt: 1280, want: 2560},
+		"a part of it":          {raises: 1, killedAt: 1152, want: 1408},
+		"a part of a doubling":  {raises: 2, killedAt: 1792, want: 2560},
+		"the size of a release": {raises: 1, killedAt: 2048, want: 2496, origin: recommender.OriginOwner},
+	} {
+		c := newContainer(1024, 1024)
+		c.crash(test.raises-1, time.Minute)
+		c.kill()
+		c.set(test.killedAt, test.killedAt, test.origin)
+		require.Equal(t, []int64{test.want}, c.crash(1, time.Minute), name)
+	}
+}
+
+func TestScaleDownIsNotBlamedForTheKillOfAnEarlierOne(t *testing.T) {
+	c := newContainer(1280, 1280)
+	c.set(256, 256, recommender.OriginOwner)
+	require.Equal(t, []int64{1280}, c.crash(1, time.Minute))
+	c.set(2048, 2048, recommender.OriginOwner)
+	c.wait(time.Minute)
+	c.set(256, 256, recommender.OriginOwner)
+	require.NotContains(t, reasonCodes(c.decide()), "SCALE_DOWN_REVERTED")
+	require.Equal(t, []int64{2048}, c.crash(1, time.Minute))
+}

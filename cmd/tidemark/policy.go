@@ -109,8 +109,10 @@ func (c *policyExplainCmd) Run(stdout io.Writer) error {
 	main, container, isSidecar := strings.Cut(c.Service, ":")
 	if isSidecar {
 		printLine(stdout, "This assumes that %s is a sidecar of %s. Any other service of that name has the policy %s.", container, main, found.Name)
-		found, values = set.ForSidecar(main, container, labels), set.ExplainSidecar(main, container, labels)
-		settings = set.SidecarTeamSettings(main, labels)
+		withMain := map[string]string{labelname.MainContainer: c.Container}
+		maps.Copy(withMain, labels)
+		found, values = set.ForSidecar(main, container, withMain), set.ExplainSidecar(main, container, withMain)
+		settings = set.SidecarTeamSettings(main, withMain)
 	}
 	without := ""
 	if len(labels) == 0 {

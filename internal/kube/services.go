@@ -90,7 +90,7 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 		}
 	}
 	mainLabels := previous(name).GetLabels()
-	common, main := w.podLabels(mainLabels)
+	common, own := w.podLabels(mainLabels)
 	maps.Copy(common, w.teamLabels(previous(name)))
 	conflict := w.differingPods(names[0], previous(name))
 	if conflict != "" {
@@ -102,11 +102,11 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 	for i, container := range names {
 		service := name
 		if i > 0 {
-			service, main = name+":"+container, nil
+			service, own = name+":"+container, map[string]string{labelname.MainContainer: names[0]}
 		}
 		before := previous(service)
 		r := w.currentResources(containers, container, before)
-		labels := w.withFacts(common, main, w.undersizedLabels(container, r, before.GetLabels()), w.confirmedKillLabels(container),
+		labels := w.withFacts(common, own, w.undersizedLabels(container, r, before.GetLabels()), w.confirmedKillLabels(container),
 			w.containerLabels(containers, container, before.GetLabels()), initLabels(&newest, container, names[0], followsMain))
 		allocations[i] = &tidemarkv1.Allocation{
 			Service: service, Workload: w.ToAPI(container), Labels: labels, Asleep: w.Replicas == 0, Conflict: conflict,

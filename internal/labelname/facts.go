@@ -46,6 +46,8 @@ const (
 	Priority = OwnPrefix + "pod-priority"
 	// InitContainer is "true" for a sidecar that is listed among the init containers of its pods.
 	InitContainer = OwnPrefix + "init-container"
+	// MainContainer names the main container beside which a sidecar runs.
+	MainContainer = OwnPrefix + "main-container"
 	// PodLevelResources is "true" if the pods have requests or limits as a whole.
 	PodLevelResources = OwnPrefix + "pod-level-resources"
 	// InitKilled and InitCrashing name an init container that keeps a pod from starting.
@@ -101,7 +103,7 @@ var derived = []string{
 	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer, UndersizedPod, UndersizedUntil, ConfirmedKill,
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
-	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority,
+	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority, MainContainer,
 }
 
 // OfAutoscaler are those that tell of a service's autoscaler.

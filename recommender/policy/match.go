@@ -155,10 +155,11 @@ func (s *Set) Uncertain(service, container string, labels map[string]string, lab
 		}
 	}
 	// A sidecar follows its workload's policy in part.
-	if err := s.checkAnnotations(service, "", labels); err != nil {
+	main := mainContainerIn(labels)
+	if err := s.checkAnnotations(service, main, labels); err != nil {
 		return err
 	}
-	return s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchMain("") })
+	return s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchMain(main) })
 }
 
 // UncertainMain is like Uncertain, with the arguments of ForMain. It also fails if a policy selects by the name of the main container,

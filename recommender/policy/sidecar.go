@@ -5,17 +5,19 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// ForSidecar returns the policy of a container beside the main one. Service and labels are those of the main container.
+// ForSidecar returns the policy of a container beside the main one. Service and labels are those of the main container, whose
+// name is in the label tidemark.dev/main-container.
 //
 // What may be changed, and when, follows the policy of that service. Rule and bounds do not, as they were written for another
 // program: they come from the first policy that names the container, or else they are built in and the sidecar is only scaled up.
 // A sidecar never changes the number of replicas.
 func (s *Set) ForSidecar(service, container string, labels map[string]string) *recommender.Policy {
-	adapted := s.adapt(service, "", labels)
+	adapted := s.adapt(service, mainContainerIn(labels), labels)
 	main, named := adapted.policy, s.findSidecar(service, container, labels)
 	p := builtIn
 	p.Name = main.Name
@@ -31,6 +33,17 @@ func (s *Set) ForSidecar(service, container string, labels map[string]string) *r
 	adapted.applyOptOut(&p)
 	if main.Traits().FollowsLoad { // a restart for the sidecar would restart the main container too
 		p.Disruption = recommender.DisruptionNone
+	}
+	if mainContainerIn(labels) == "" { // Sources up to 0.5.0 do not name it, so any of these policies may be the workload's.
+		for _, name := range s.MainContainers(service, labels) {
+			switch possible := s.ForMain(service, name, labels); {
+			case name == container: // This one is the sidecar.
+			case possible.Traits().FollowsLoad:
+				p.Disruption = recommender.DisruptionNone
+			case !s.gives(named, "disruption"):
+				p.Disruption = lesser(disruptionsByBoldness, p.Disruption, possible.Disruption)
+			}
+		}
 	}
 	for i, mode := range []*recommender.Mode{size.CPU: &p.Modes.CPU, size.Memory: &p.Modes.Memory} {
 		switch r := size.Resource(i); {
@@ -48,6 +61,9 @@ func (s *Set) ForSidecar(service, container string, labels map[string]string) *r
 	return &p
 }
 
+// mainContainerIn returns the name of the main container from the labels of a sidecar, or "" if it is unknown.
+func mainContainerIn(labels map[string]string) string { return labels[labelname.MainContainer] }
+
 // inherited are the fields that a sidecar takes from the main container's policy, unless its own gives them.
 var inherited = map[string]func(sidecar, main *recommender.Policy){
 	"mode.cpu":    func(sidecar, main *recommender.Policy) { sidecar.Modes.CPU = main.Modes.CPU },
@@ -64,7 +80,7 @@ var inherited = map[string]func(sidecar, main *recommender.Policy){
 
 // ExplainSidecar is like Explain, for the policy that ForSidecar returns.
 func (s *Set) ExplainSidecar(service, container string, labels map[string]string) []Value {
-	main, named := s.adapt(service, "", labels), s.findSidecar(service, container, labels)
+	main, named := s.adapt(service, mainContainerIn(labels), labels), s.findSidecar(service, container, labels)
 	return explain(s.ForSidecar(service, container, labels), &teamRules{}, func(field string) string {
 		switch {
 		case inherited[field] != nil && !s.gives(named, field):

@@ -73,3 +73,28 @@ func TestContainersThatMatchNothingAreAnError(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 }
+
+func TestSidecarFollowsAPolicyThatSelectsItsMainContainer(t *testing.T) {
+	set, err := policy.Parse("policy.yaml", []byte(`
+policies:
+  - {name: databases, services: prod/*, containers: db, include_main: true, disruption: none, mode: observe-only}
+  - {name: queues, services: live/*, containers: queue, include_main: true, rule: live}
+`))
+	require.NoError(t, err)
+	for _, test := range []struct {
+		service, main string
+		disruption    recommender.Disruption
+		mode          recommender.Mode
+	}{
+		{"prod/a", "db", recommender.DisruptionNone, recommender.ModeObserveOnly},
+		{"prod/a", "web", recommender.DisruptionRolling, recommender.ModeUpOnly},
+		{"prod/a", "", recommender.DisruptionNone, recommender.ModeUpOnly},
+		{"live/a", "queue", recommender.DisruptionNone, recommender.ModeUpOnly},
+		{"live/a", "", recommender.DisruptionNone, recommender.ModeUpOnly},
+		{"test/a", "", recommender.DisruptionRolling, recommender.ModeUpOnly},
+	} {
+		p := set.ForSidecar(test.service, "exporter", map[string]string{"tidemark.dev/main-container": test.main})
+		require.Equal(t, test.disruption, p.Disruption, test)
+		require.Equal(t, test.mode, p.Modes.Memory, test)
+	}
+}

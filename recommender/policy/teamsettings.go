@@ -42,7 +42,7 @@ func (s *Set) TeamSettings(service, container string, labels map[string]string) 
 
 // SidecarTeamSettings is like TeamSettings, for the sidecars of a service. It leaves out what is only for the main container.
 func (s *Set) SidecarTeamSettings(service string, labels map[string]string) (all []TeamSetting) {
-	main := s.adapt(service, "", labels)
+	main := s.adapt(service, mainContainerIn(labels), labels)
 	for _, setting := range main.sidecarSettings() {
 		all = append(all, setting.TeamSetting)
 	}

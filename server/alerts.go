@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/server/state"
 )
@@ -62,6 +63,35 @@ func describeHeldRaises(alerts []state.Alert) (lines []string) {
 		}
 		lines = append(lines, fmt.Sprintf("%d services lack CPU or memory, but their raises are held (%s), such as %s: %s",
 			len(held), code, strings.Join(examples, ", "), held[0].HoldMessage))
+	}
+	return lines
+}
+
+// evictors are the node autoscalers, each with the annotation that keeps it from evicting a pod.
+var evictors = []struct{ label, name, protection string }{
+	{labelname.Karpenter, "Karpenter", `karpenter.sh/do-not-disrupt: "true"`},
+	{labelname.ClusterAutoscaler, "the Cluster Autoscaler", `cluster-autoscaler.kubernetes.io/safe-to-evict: "false"`},
+}
+
+// describeEvictable returns one line for each node autoscaler that may evict services whose policy allows no disruption.
+func describeEvictable(services []*state.Summary) (lines []string) {
+	for _, evictor := range evictors {
+		var names []string
+		for _, s := range services {
+			if s.Evictor == evictor.label {
+				names = append(names, s.Service)
+			}
+		}
+		if len(names) == 0 {
+			continue
+		}
+		slices.Sort(names)
+		named := strings.Join(names[:min(len(names), maxExamples)], ", ")
+		if more := len(names) - maxExamples; more > 0 {
+			named += fmt.Sprintf(" and %d more", more)
+		}
+		lines = append(lines, fmt.Sprintf("%s may evict %s despite `disruption: none`, while a replica that outgrows its node stays down: "+
+			"use a policy that allows `rolling`, or annotate the pods with `%s`", evictor.name, named, evictor.protection))
 	}
 	return lines
 }

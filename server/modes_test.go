@@ -1,10 +1,13 @@
 package server_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -39,4 +42,37 @@ func TestRecommendationHasItsModesAndTheKilledMemory(t *testing.T) {
 			require.Equal(t, want.killed, s.Evaluate(t, service).GetKilledMemoryBytes(), policy)
 		})
 	}
+}
+
+func TestRecommendationHasTheConfirmedKill(t *testing.T) {
+	for label, want := range map[string]int64{"1073741824": 1 << 30, "-1": 0, "much": 0, "99999999999999999999": 0} {
+		synctest.Test(t, func(t *testing.T) {
+			s := startWithPolicy(t, `defaults: {mode: enforce}`)
+			s.AddService(t, "prod/orders", map[string]string{labelname.ConfirmedKill: label})
+			require.Equal(t, want, s.Evaluate(t, "prod/orders").GetConfirmedKillMemoryBytes(), label)
+		})
+	}
+}
+
+func TestStatusNamesServicesThatOnlyAnAutoscalerMayEvict(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startWithPolicy(t, `
+policies:
+  - {name: databases, services: db/*, disruption: none}
+  - {name: observed, services: observed/*, disruption: none, mode: observe-only}`)
+		evictors := map[string]string{"db/fixed": "", "db/other": labelname.ClusterAutoscaler, "web/a": labelname.Karpenter, "observed/a": labelname.Karpenter}
+		for i := range 5 {
+			evictors[fmt.Sprint("db/", i)] = labelname.Karpenter
+		}
+		for service, evictor := range evictors {
+			s.AddService(t, service, map[string]string{labelname.EvictableBy: evictor})
+			s.Evaluate(t, service)
+		}
+		status, err := s.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
+		require.NoError(t, err)
+		warnings := strings.Join(status.GetWarnings(), "\n")
+		require.Contains(t, warnings, "Karpenter may evict db/0, db/1, db/2 and 2 more despite")
+		require.Contains(t, warnings, "the Cluster Autoscaler may evict db/other despite")
+		require.NotContains(t, strings.Join(status.GetProblems(), "\n"), "may evict")
+	})
 }

@@ -282,7 +282,8 @@ func (s *Server) statusOf(texts []string, services *state.State, stats queue.Sta
 	if count, service, failure := services.FailedChanges(); count > 0 {
 		texts = append(texts, fmt.Sprintf("agents could not change %d services, such as %s: %s", count, service, failure))
 	}
-	texts = append(texts, worker.DescribeMassRescues(float64(s.config.Brake), services.Summaries())...)
+	summaries := services.Summaries()
+	texts = append(texts, worker.DescribeMassRescues(float64(s.config.Brake), summaries)...)
 	if oldest := stats.Urgent.Oldest; !oldest.IsZero() && time.Since(oldest) > longWait {
 		texts = append(texts, fmt.Sprintf("a signal has waited for %s", time.Since(oldest).Round(time.Second)))
 	}
@@ -296,7 +297,7 @@ func (s *Server) statusOf(texts []string, services *state.State, stats queue.Sta
 	alerts := services.Alerts()
 	return api.Status{
 		Problems: slices.Concat(texts, describeAlerts(alerts, reason.ProblemTitle), reported),
-		Warnings: slices.Concat(describeAlerts(alerts, reason.WarningTitle), describeHeldRaises(alerts), warnings),
+		Warnings: slices.Concat(describeAlerts(alerts, reason.WarningTitle), describeHeldRaises(alerts), warnings, describeEvictable(summaries)),
 		Version:  s.config.Version, Leader: s.leader(), Start: s.start, UsageTime: usage, Components: components.List(),
 	}
 }

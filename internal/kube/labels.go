@@ -38,6 +38,7 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 	return all, map[string]string{
 		labelname.InitKilled: facts.KilledInit, labelname.InitCrashing: facts.CrashingInit, labelname.Priority: facts.Priority,
 		labelname.MemorySetting: model.ValidText(cmp.Or(w.MemorySetting, facts.MemorySetting), model.MaxNameLength),
+		labelname.EvictableBy:   w.evictor(previous),
 	}
 }
 

@@ -66,6 +66,8 @@ type PodFacts struct {
 	MemorySetting            string // its annotation labelname.MemorySetting
 	KilledInit, CrashingInit string // an init container that keeps it from starting
 	Team                     TeamSettings
+	EvictableBy              string // the value of labelname.EvictableBy
+	IsUnscheduled            bool   // it has no node yet; false if that is unknown
 }
 
 // DeploymentConfig is OpenShift's kind of workload that has a ReplicationController for each release.

@@ -44,6 +44,8 @@ const (
 	Stateful = OwnPrefix + "stateful"
 	// Priority is "negative" if that of a pod is, or "unknown" if one has a PriorityClass whose value the source cannot see.
 	Priority = OwnPrefix + "pod-priority"
+	// EvictableBy names a node autoscaler that may evict a pod of the workload.
+	EvictableBy = OwnPrefix + "evictable-by"
 	// InitContainer is "true" for a sidecar that is listed among the init containers of its pods.
 	InitContainer = OwnPrefix + "init-container"
 	// MainContainer names the main container beside which a sidecar runs.
@@ -91,6 +93,12 @@ const (
 // PinnedCores is the value of SlowCPUResize for a container that has cores of its own.
 const PinnedCores = "pinned-cores"
 
+// The values of EvictableBy.
+const (
+	Karpenter         = "karpenter"
+	ClusterAutoscaler = "cluster-autoscaler"
+)
+
 // The values of Priority.
 const (
 	NegativePriority = "negative"
@@ -103,7 +111,7 @@ var derived = []string{
 	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer, UndersizedPod, UndersizedUntil, ConfirmedKill,
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
-	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority, MainContainer,
+	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority, MainContainer, EvictableBy,
 }
 
 // OfAutoscaler are those that tell of a service's autoscaler.

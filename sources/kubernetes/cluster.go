@@ -125,12 +125,32 @@ func (s *source) handle(before, after any) {
 	case *namespace:
 		c.namespaces[o.name], c.changedNamespaces[o.name] = o.team, true
 	case *node:
-		if c.kubelets[o.name] == nil {
-			c.kubelets[o.name] = newKubelet()
-		}
-		c.kubelets[o.name].node = o
+		c.setNode(o)
 	}
 	s.metrics.pods.Set(float64(len(c.replicas)))
+}
+
+func (c *cluster) setNode(n *node) {
+	var evictor string
+	if k := c.kubelets[n.name]; k != nil {
+		evictor = k.evictor
+	} else {
+		c.kubelets[n.name] = newKubelet()
+	}
+	c.kubelets[n.name].node = n
+	if n.evictor != evictor {
+		for r := range c.replicasOn[n.name] {
+			c.touch(r.controller.Ref)
+		}
+	}
+}
+
+// evictorOf returns the node autoscaler that may evict a pod, or "".
+func (c *cluster) evictorOf(r *replica) string {
+	if k := c.kubelets[r.node]; k != nil && !slices.Contains(r.safeFrom, k.evictor) {
+		return k.evictor
+	}
+	return ""
 }
 
 func (c *cluster) setPod(p *pod) []*signal {

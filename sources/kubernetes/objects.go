@@ -37,6 +37,7 @@ type pod struct {
 	operator        *operatorWatch // nil unless its controller may have its setting
 	memoryLimit     int64          // what the pod's cgroup should have
 	facts           kube.PodFacts
+	safeFrom        []string // the node autoscalers that may not evict it
 
 	live     bool      // neither finished nor being deleted
 	evicted  time.Time // for lack of memory on its node
@@ -114,6 +115,7 @@ type node struct {
 	name    string
 	address string // of the kubelet; empty if the node has none of the wanted types
 	isOld   bool   // its kubelet is from before Kubernetes resized in place by default
+	evictor string // the node autoscaler that may drain it
 }
 
 // strip returns a *pod, endedPod, *controller, *autoscaler, *namespace or *node, or nil if the object does not matter.
@@ -155,7 +157,8 @@ func (s *source) strip(object any) any {
 		return &namespace{name: o.Name, team: kube.TeamSettingsOf(o.Annotations, o.Labels)}
 	case *corev1.Node:
 		release, err := version.ParseGeneric(o.Status.NodeInfo.KubeletVersion)
-		return &node{name: o.Name, address: c.kubeletAddress(o), isOld: err == nil && release.LessThan(version.MajorMinor(1, 33))}
+		isOld := err == nil && release.LessThan(version.MajorMinor(1, 33))
+		return &node{name: o.Name, address: c.kubeletAddress(o), isOld: isOld, evictor: kube.EvictorOf(o)}
 	}
 	return nil
 }
@@ -225,8 +228,8 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 		uid: string(o.UID), name: o.Name, node: o.Spec.NodeName, controller: owner, created: o.CreationTimestamp.Time,
 		labels: map[string]string{}, memoryLimit: limits.Memory().Value(), evicted: kube.MemoryEviction(o),
 		live: kube.IsLive(o), facts: kube.FactsOf(o, owner.Kind), inits: kube.InitsOf(&o.Spec), operator: s.operatorOf(o),
-		isGuaranteed: o.Status.QOSClass == corev1.PodQOSGuaranteed,
-		resizing:     isPending || kube.Condition(o, corev1.PodResizeInProgress) != nil || o.Status.ObservedGeneration < o.Generation,
+		isGuaranteed: o.Status.QOSClass == corev1.PodQOSGuaranteed, safeFrom: kube.ForbiddenEvictors(o.Annotations),
+		resizing: isPending || kube.Condition(o, corev1.PodResizeInProgress) != nil || o.Status.ObservedGeneration < o.Generation,
 	}
 	p.resizer, p.resized = lastChangeOfResources(o, "resize")
 	for name, value := range o.Labels {

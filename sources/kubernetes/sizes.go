@@ -25,6 +25,7 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workl
 	for _, r := range replicas {
 		w.Killed = append(w.Killed, r.killedContainers()...)
 		if p := r.toPod(); !top.awaitsAgent(p) {
+			p.EvictableBy, p.IsUnscheduled = s.cluster.evictorOf(r), r.node == ""
 			if k := s.cluster.kubelets[r.node]; k != nil && k.isOld {
 				r.markRestarts(p)
 			}

@@ -55,6 +55,9 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 			`kube_pod_annotations{annotation_boost_tidemark_dev_kept_until="2030-01-01T00:00:00Z",` +
 				`annotation_boost_tidemark_dev_db="{\"request\":250,\"boostedRequest\":1000}"}`: 1,
 		})),
+		database("pooled", withSeries(map[string]float64{`kube_pod_info{node="c"}`: 1, `kube_node_labels{node="c",label_karpenter_sh_nodepool="a"}`: 1})),
+		database("protected", withSeries(map[string]float64{`kube_pod_info{node="c"}`: 1, `kube_pod_annotations{annotation_karpenter_sh_do_not_disrupt="true"}`: 1})),
+		database("unneeded", withSeries(map[string]float64{`kube_pod_info{node="d"}`: 1, `kube_node_spec_taint{node="d",key="DeletionCandidateOfClusterAutoscaler"}`: 1})),
 		database("swapping", withSeries(map[string]float64{`container_memory_swap{container="db"}`: 40 * mib})),
 		database("web", deployment), database("web-primary", deployment),
 		database("graph-data", role(16*gib)), database("graph-arbiter", role(gib)),
@@ -66,6 +69,10 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 	s.awaitKills("shop/migrating", 1)
 	sizes := s.sizes()
 	for _, want := range [][3]string{
+		{"pooled", labelname.EvictableBy, labelname.Karpenter},
+		{"unneeded", labelname.EvictableBy, labelname.ClusterAutoscaler},
+		{"protected", labelname.EvictableBy, ""},
+		{"shared", labelname.EvictableBy, ""},
 		{"image", labelname.Engine, "TiDB"},
 		{"team", "tidemark.dev/workload.min-memory", "2Gi"},
 		{"team", "tidemark.dev/pod.profile", "lean"},

@@ -43,6 +43,7 @@ const (
 	claims           = "volumes"
 	failingInits     = "failures of init containers"
 	killedContainers = "OOM-killed containers"
+	evictablePods    = "pods that a node autoscaler may evict"
 	startingPods     = "starting pods"
 	keptBoosts       = "pods that keep a boost"
 	sizedByVPA       = "pods that VPA has sized"
@@ -119,6 +120,21 @@ func livePodsQuery(scrape scrapeInterval) string {
 // killedContainersQuery returns the containers whose last run has ended in an OOM kill.
 func killedContainersQuery(scrape scrapeInterval) string {
 	return "max by ($container) (" + withInit(scrape.current(`kube_pod_container_status_last_terminated_reason{reason="OOMKilled"}`)) + ") == 1"
+}
+
+// evictablePodsQuery returns the pods that a node autoscaler may evict, with its name in the label evictor. It follows kube.EvictorOf and
+// kube.ForbiddenEvictors, as far as kube-state-metrics exports those labels and annotations.
+func evictablePodsQuery(scrape scrapeInterval) string {
+	const doNotDisrupt = `{annotation_karpenter_sh_do_not_disrupt="true"}`
+	podsOn := func(evictor, nodes, protection string) string {
+		return fmt.Sprintf(`label_replace(max by ($pod) ((%s and on (cluster, node) (%s)) unless on ($pod) %s), "evictor", %q, "", "")`,
+			scrape.current("kube_pod_info"), nodes, scrape.current("kube_pod_annotations"+protection), evictor)
+	}
+	pooled := scrape.current(`kube_node_labels{label_karpenter_sh_nodepool!=""}`) +
+		" unless on (cluster, node) " + scrape.current("kube_node_annotations"+doNotDisrupt)
+	unneeded := scrape.current(`kube_node_spec_taint{key="` + kube.ScaleDownCandidateTaint + `"}`)
+	return podsOn(labelname.Karpenter, pooled, doNotDisrupt) + " or on ($pod) " +
+		podsOn(labelname.ClusterAutoscaler, unneeded, `{annotation_cluster_autoscaler_kubernetes_io_safe_to_evict="false"}`)
 }
 
 // earlierPodsQuery returns the memory request of each container of the pods whose name another pod has taken since, as in a
@@ -231,6 +247,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 		queries[earlierPods] = earlierPodsQuery(f.scrape)
 	} else {
 		queries[killedContainers] = killedContainersQuery(f.scrape)
+		queries[evictablePods] = evictablePodsQuery(f.scrape)
 	}
 	if len(p.Namespaces) > 0 { // That these have no requests or limits does not mean that the series are missing.
 		queries[anyRequests] = "count by (cluster) (" + f.scrape.current("kube_pod_container_resource_requests") + ")"
@@ -411,11 +428,15 @@ func (f *fleet) markInitContainers(matrix prommodel.Matrix) {
 	})
 }
 
-// addFacts notes which pods have a persistent volume, sizes from VPA, pinned cores, an OOM kill, or an init container that keeps them from starting.
+// addFacts notes which pods have a persistent volume, a node autoscaler, sizes from VPA, pinned cores, an OOM kill, or an init container
+// that keeps them from starting.
 func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 	f.eachPod(answers[claims], func(p *pod, _ *prommodel.SampleStream) { p.facts.Stateful = true })
 	// kube-state-metrics has only the name of a class. Those that Kubernetes brings along are known to be high.
 	f.eachPod(answers[priorityClasses], func(p *pod, _ *prommodel.SampleStream) { p.facts.Priority = labelname.UnknownPriority })
+	f.eachPod(answers[evictablePods], func(p *pod, series *prommodel.SampleStream) {
+		p.facts.EvictableBy = string(series.Metric["evictor"])
+	})
 	f.eachPod(answers[sizedByVPA], func(p *pod, _ *prommodel.SampleStream) {
 		for _, c := range p.containers {
 			c.SlowCPUResize = kube.ResizeByVPA

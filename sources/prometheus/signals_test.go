@@ -126,6 +126,25 @@ func TestKillCountsAtTheLimitInForce(t *testing.T) {
 	})
 }
 
+func TestKillOfAPodAboveItsServiceCountsAtItsLimit(t *testing.T) {
+	t.Parallel()
+	ofOperator := func(w *workload) { w.Operator = "graph" }
+	cluster := prometheustest.NewCluster(database("graph-1", ofOperator), database("graph-2", ofOperator))
+	prom := prometheustest.Start(t, cluster, prometheustest.Config{})
+	s := newSite(t)
+	s.start(prom.URL)
+	s.awaitServices("shop/graph")
+	time.Sleep(2 * time.Second) // Pods and kills are dated in whole seconds.
+	cluster.Change(1, func(w *workload) { w.Started, w.MemoryLimit = time.Now(), 200*mib })
+	s.awaitRounds("shop/graph")
+	time.Sleep(2 * time.Second)
+	require.EqualValues(t, 128*mib, s.sizes()["shop/graph"].Limits.MemoryBytes)
+
+	cluster.Change(1, oomKill(time.Now()))
+	s.awaitKills("shop/graph", 1)
+	require.EqualValues(t, 200*mib, s.evaluate("shop/graph").GetKilledMemoryBytes())
+}
+
 func TestPodThatIsKilledBelowItsServiceIsNamedUntilItIsRaised(t *testing.T) {
 	t.Parallel()
 	ofOperator := func(w *workload) { w.Operator, w.Memory = "graph", 80*mib }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
@@ -26,6 +27,7 @@ const outOfMemoryAttention = 24 * time.Hour
 type Summary struct {
 	Service              string
 	State                tidemarkv1.RecommendationState
+	Evictor              string // the node autoscaler that may evict its pods, if its policy lets no agent do that
 	HasGroups            bool
 	attention            tidemarkv1.Attention  // apart from OUT_OF_MEMORY, which depends on the time
 	codes                unique.Handle[string] // of the reasons, separated by spaces
@@ -72,10 +74,22 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 		}
 	}
 	s.addRefusal(r)
+	s.Evictor = unwantedEvictor(r)
 	if outcomeOf(r) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED {
 		s.Failure = cmp.Or(r.GetScalingReport().GetMessage(), "no reason was given")
 	}
 	return s
+}
+
+// unwantedEvictor returns the node autoscaler that may evict the pods of a service whose policy allows no disruption, or "".
+func unwantedEvictor(r *tidemarkv1.Recommendation) string {
+	if r.GetPolicyDisruption() != tidemarkv1.Disruption_DISRUPTION_NONE || r.GetCurrent().GetReplicas() == 0 {
+		return ""
+	}
+	if mode := r.GetModes().GetMemory(); mode == tidemarkv1.Mode_MODE_OFF || mode == tidemarkv1.Mode_MODE_OBSERVE_ONLY {
+		return "" // No other disruption would get it a larger node.
+	}
+	return r.GetLabels()[labelname.EvictableBy]
 }
 
 // addRefusal adds an agent's refusal to another alert. It may be why the kills go on.

@@ -28,12 +28,7 @@ var recommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"REPLICAS", func(r *tidemarkv1.Recommendation) string {
 		return formatChangeOrHeld(r, size.Replicas) + formatGroups(r)
 	}},
-	{"STATE", func(r *tidemarkv1.Recommendation) string {
-		if r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_UNSPECIFIED {
-			return "GONE"
-		}
-		return enumName(r.GetState(), statePrefix)
-	}},
+	{"STATE", formatState},
 	{"EVALUATED", func(r *tidemarkv1.Recommendation) string { return age(r.GetEvaluateTime()) }},
 	{"REASONS", reasonCodes},
 }
@@ -61,6 +56,18 @@ var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
 		return formatLimitChanges(r.GetRecommendedLimits(), r.GetRecommendedLimits())
 	}},
 	{"AGENT-SAYS", agentsObjection},
+}
+
+// formatState returns the state of a recommendation. In the API, OK only says that the target is right, but people read it as "all is well".
+func formatState(r *tidemarkv1.Recommendation) string {
+	switch state := r.GetState(); {
+	case state == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_UNSPECIFIED:
+		return "GONE"
+	case state == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_OK && model.IsDegraded(r):
+		return "DEGRADED"
+	default:
+		return enumName(state, statePrefix)
+	}
 }
 
 // agentsObjection returns the message with which an agent has turned down or deferred the present target, or a part of it.

@@ -65,7 +65,7 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 		sizes.add("  target limits", formatLimit(size.CPU, r.GetTargetLimits()), formatLimit(size.Memory, r.GetTargetLimits()))
 	}
 
-	printLine(out, "%s  %s, policy %s", r.GetService(), enumName(r.GetState(), statePrefix), r.GetPolicy())
+	printLine(out, "%s  %s, policy %s", r.GetService(), formatState(r), r.GetPolicy())
 	if w := r.GetWorkload(); w != nil {
 		printLine(out, "  container %s of %s", w.GetContainer(), model.DescribeWorkload(w))
 	}

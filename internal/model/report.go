@@ -3,6 +3,7 @@ package model
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -131,6 +132,33 @@ func LacksReplicas(r *tidemarkv1.Recommendation) bool {
 	return time.UnixMicro(r.GetRevision()).Sub(report.GetReportTime().AsTime()) < followUpLifetime
 }
 
+// overruledMessage begins the message of a report that the server has overruled.
+const overruledMessage = "the agent has applied the size, but a replica has been OOM-killed with the memory that it still has"
+
+// Overrule returns a report of an applied size as deferred. AsReported undoes that.
+func Overrule(applied *tidemarkv1.ScalingReport) *tidemarkv1.ScalingReport {
+	report := proto.CloneOf(applied)
+	report.Outcome, report.Overruled, report.Message = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, true, overruledMessage
+	if applied.GetMessage() != "" {
+		report.Message += "; " + applied.GetMessage()
+	}
+	return report
+}
+
+// IsDegraded reports whether replicas of a service are down or missing, and it is not just about to be rescued.
+func IsDegraded(r *tidemarkv1.Recommendation) bool {
+	switch {
+	case LacksReplicas(r), r.GetScalingReport().GetOverruled(), HasReason(r, reason.ChangeNotApplied):
+		return true
+	case Refusal(r) != nil && IsUrgent(r, size.Memory): // Its rescue has not been made.
+		return true
+	case Constraint(r) != "" && !HasChange(r): // The obstacle is in the way of the size that it should already have.
+		return true
+	default:
+		return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return reason.IsCrashLoop(why.GetCode()) })
+	}
+}
+
 // AsReported returns a report with the outcome that its agent has sent, also if the server has overruled that.
 func AsReported(report *tidemarkv1.ScalingReport) *tidemarkv1.ScalingReport {
 	if !report.GetOverruled() {
@@ -138,6 +166,7 @@ func AsReported(report *tidemarkv1.ScalingReport) *tidemarkv1.ScalingReport {
 	}
 	report = proto.CloneOf(report)
 	report.Outcome, report.Overruled = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED, false
+	report.Message = strings.TrimPrefix(strings.TrimPrefix(report.GetMessage(), overruledMessage), "; ")
 	return report
 }
 

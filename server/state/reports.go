@@ -13,6 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/storage"
 )
 
@@ -107,15 +108,25 @@ func (s *State) reportChanges(batch []*pendingReport) (changes []storage.Change)
 // down for lack of memory, since that agent may not watch them, or may be gone.
 func shownReport(r *tidemarkv1.Recommendation) *tidemarkv1.ScalingReport {
 	report := model.AsReported(r.GetScalingReport())
-	if report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED || !isBeingKilled(r) {
+	switch {
+	case report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED:
+		return report
+	case runsJobAtKilledSize(r):
+		return model.Overrule(report)
+	case report.GetRevision() == r.GetRevision() && isChanging(r):
+		return report // The change is newer than the reasons, and an agent that restarts would make it again.
+	case isBeingKilled(r):
+		return model.Overrule(report)
+	default:
 		return report
 	}
-	if report.GetRevision() == r.GetRevision() && isChanging(r) {
-		return report // The change is newer than the reasons, and an agent that restarts would make it again.
-	}
-	report = proto.CloneOf(report)
-	report.Outcome, report.Overruled = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, true
-	return report
+}
+
+// runsJobAtKilledSize reports whether the present run of a CronJob has memory with which it was killed. An agent sizes only the next
+// pods, so under the restart policy OnFailure the kills go on after it has applied the change.
+func runsJobAtKilledSize(r *tidemarkv1.Recommendation) bool {
+	isRunning := r.GetWorkload().GetKind() == "CronJob" && r.GetCurrent().GetReplicas() > 0
+	return isRunning && model.IsUrgent(r, size.Memory) && hasKilledSize(r)
 }
 
 // isBeingKilled reports whether a replica is killed below the size of its service, or again and again at that size.
@@ -123,6 +134,11 @@ func isBeingKilled(r *tidemarkv1.Recommendation) bool {
 	if model.HasReason(r, reason.ChangeNotApplied) {
 		return true
 	}
+	return model.HasReason(r, reason.CrashLoop) && hasKilledSize(r)
+}
+
+// hasKilledSize reports whether a replica was killed with at least the memory that the service has.
+func hasKilledSize(r *tidemarkv1.Recommendation) bool {
 	capacity := cmp.Or(r.GetCurrentLimits().GetMemoryBytes(), r.GetCurrent().GetMemoryBytes())
-	return model.HasReason(r, reason.CrashLoop) && r.GetKilledMemoryBytes() >= capacity
+	return r.GetKilledMemoryBytes() >= capacity
 }

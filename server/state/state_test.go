@@ -201,3 +201,30 @@ func TestChangeOfAnyFieldReachesAWatcherUnlessItDrifts(t *testing.T) {
 		})
 	}
 }
+
+func TestJobIsNotShownAsAppliedWhileItRunsAtAKilledSize(t *testing.T) {
+	const applied = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED
+	for _, test := range []struct {
+		kind, message string
+		replicas      int32
+		isOverruled   bool
+	}{{"CronJob", "", 1, true}, {"CronJob", "noted", 1, true}, {"CronJob", "", 0, false}, {"Deployment", "", 1, false}} {
+		s, _ := newState(t, "a/b")
+		put := func(memory int64) *tidemarkv1.Recommendation {
+			a := answer("a/b", 1000, nil)
+			a.Current, a.Target = &tidemarkv1.Size{MemoryBytes: memory, Replicas: test.replicas}, &tidemarkv1.Size{MemoryBytes: 2 << 30}
+			a.Workload, a.KilledMemoryBytes = &tidemarkv1.Workload{Kind: test.kind}, 1<<30
+			a.Reasons = []*tidemarkv1.Reason{{Code: "KILLED_FOR_MEMORY"}}
+			require.NoError(t, s.Put(t.Context(), []state.Answer{a}))
+			r, err := s.Get("a/b")
+			require.NoError(t, err)
+			return r
+		}
+		sent := &tidemarkv1.ScalingReport{Revision: put(1 << 30).GetRevision(), Outcome: applied, Message: test.message}
+		require.NoError(t, s.Report(t.Context(), "a/b", sent))
+		shown := put(1 << 30).GetScalingReport()
+		require.Equal(t, test.isOverruled, shown.GetOutcome() != applied, test)
+		require.Equal(t, test.isOverruled, shown.GetMessage() != "", test)
+		require.True(t, proto.Equal(sent, put(2<<30).GetScalingReport()), "the next run has the size")
+	}
+}

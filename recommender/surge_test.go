@@ -134,6 +134,7 @@ func TestSurgeIsAnsweredInAMinuteAndGivenBack(t *testing.T) {
 				require.Equal(t, recommender.DisruptionNone, d.Disruption)
 				require.Equal(t, []recommender.CPU{test.before, test.before}, []recommender.CPU{d.Lasting.Current, d.Lasting.Target})
 				if test.rule != "live" {
+					require.Equal(t, recommender.DisruptionRolling, d.PolicyDisruption)
 					require.Equal(t, test.before, d.Lasting.Recommended, "%+v", d)
 				}
 			}

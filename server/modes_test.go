@@ -68,7 +68,7 @@ policies:
 			s.AddService(t, service, map[string]string{labelname.EvictableBy: evictor})
 			s.Evaluate(t, service)
 		}
-		status, err := s.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
+		status, err := tidemarkv1.NewQueueServiceClient(s.Conn).GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
 		require.NoError(t, err)
 		warnings := strings.Join(status.GetWarnings(), "\n")
 		require.Contains(t, warnings, "Karpenter may evict db/0, db/1, db/2 and 2 more despite")

@@ -17,13 +17,12 @@ func TestServiceWhoseReplicasAreDownIsNotShownAsOK(t *testing.T) {
 		report *tidemarkv1.ScalingReport
 		want   string
 	}{
-		"rescued":                    {reason.KilledForMemory, 2, nil, "OK"},
-		"a refused scale-down":       {reason.NeedsLessMemory, 1, &tidemarkv1.ScalingReport{Outcome: refused}, "OK"},
-		"a refused rescue":           {reason.KilledForMemory, 3, &tidemarkv1.ScalingReport{Outcome: refused}, "DEGRADED"},
-		"a crash loop":               {reason.CrashLoop, 3, nil, "DEGRADED"},
-		"a missing pod":              {"", 2, &tidemarkv1.ScalingReport{Outcome: refused, FollowUp: true}, "DEGRADED"},
-		"a pod that is not admitted": {"", 2, &tidemarkv1.ScalingReport{Outcome: refused, Constraint: "a policy"}, "DEGRADED"},
-		"a job that is killed":       {reason.KilledForMemory, 3, &tidemarkv1.ScalingReport{Overruled: true}, "DEGRADED"},
+		"rescued":              {reason.KilledForMemory, 2, nil, "OK"},
+		"a refused scale-down": {reason.NeedsLessMemory, 1, &tidemarkv1.ScalingReport{Outcome: refused}, "OK"},
+		"a refused rescue":     {reason.KilledForMemory, 3, &tidemarkv1.ScalingReport{Outcome: refused}, "DEGRADED"},
+		"a crash loop":         {reason.CrashLoop, 3, nil, "DEGRADED"},
+		"a missing pod":        {"", 2, &tidemarkv1.ScalingReport{Outcome: refused, FollowUp: true}, "DEGRADED"},
+		"a job that is killed": {reason.KilledForMemory, 3, &tidemarkv1.ScalingReport{Overruled: true}, "DEGRADED"},
 	} {
 		require.Equal(t, test.want, formatState(&tidemarkv1.Recommendation{
 			State: tidemarkv1.RecommendationState_RECOMMENDATION_STATE_OK, Reasons: []*tidemarkv1.Reason{{Code: test.code}}, ScalingReport: test.report,

@@ -152,8 +152,6 @@ func IsDegraded(r *tidemarkv1.Recommendation) bool {
 		return true
 	case Refusal(r) != nil && IsUrgent(r, size.Memory): // Its rescue has not been made.
 		return true
-	case Constraint(r) != "" && !HasChange(r): // The obstacle is in the way of the size that it should already have.
-		return true
 	default:
 		return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return reason.IsCrashLoop(why.GetCode()) })
 	}

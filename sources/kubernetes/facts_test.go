@@ -8,9 +8,11 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 func TestOnlyCoresWithoutAQuotaArePinned(t *testing.T) {
@@ -93,4 +95,56 @@ func TestCanaryIsToldFromItsCopyByTheOwner(t *testing.T) {
 	l.wantLabel("prod/web", labelname.CopiedTo, "web-primary")
 	l.wantMemory("prod/db-primary", 64*mib)
 	l.wantLabel("prod/db", labelname.CopiedTo, "")
+}
+
+func TestServiceNamesTheAutoscalerThatMayEvictIt(t *testing.T) {
+	t.Parallel()
+	l := newRunningLab(t)
+	const protected = `{"metadata": {"annotations": {"karpenter.sh/do-not-disrupt": "true"}}}`
+	for _, step := range []struct{ node, pod, want string }{
+		{`{"metadata": {"labels": {"karpenter.sh/nodepool": "a"}}}`, `{}`, labelname.Karpenter},
+		{`{}`, protected, ""},
+		{`{"spec": {"taints": [{"key": "DeletionCandidateOfClusterAutoscaler", "effect": "PreferNoSchedule"}]}}`, `{}`, ""},
+		{protected, `{}`, labelname.ClusterAutoscaler},
+		{`{}`, `{"metadata": {"annotations": {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"}}}`, ""},
+	} {
+		_, err := l.Client.CoreV1().Nodes().Patch(t.Context(), l.namespace, types.MergePatchType, []byte(step.node), metav1.PatchOptions{})
+		require.NoError(t, err)
+		_, err = l.Client.CoreV1().Pods(l.namespace).Patch(t.Context(), "db-0", types.MergePatchType, []byte(step.pod), metav1.PatchOptions{})
+		require.NoError(t, err)
+		l.wantLabel("prod/db", labelname.EvictableBy, step.want)
+	}
+}
+
+func TestSidecarNamesItsMainContainer(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet("db", container("exporter", 32*mib))
+	l.start()
+	l.wantLabel("prod/db:exporter", labelname.MainContainer, "db")
+}
+
+func TestReleaseThatIsKilledWithMoreMemoryIsTheOwnersSize(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet("db")
+	l.setStatus(func(pod *corev1.Pod) { // The controller then adds the second pod.
+		pod.Status.Phase = corev1.PodRunning
+		pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+	})
+	l.patchStatefulSet("db", `{"spec": {"replicas": 2, "updateStrategy": {"type": "OnDelete", "rollingUpdate": null}}}`)
+	l.pod("db-1")
+	l.start()
+	l.wantMemory("prod/db", 128*mib)
+	l.patchStatefulSet("db", `{"spec": {"template": {"spec": {"containers": [
+		{"name": "db", "resources": {"requests": {"memory": "512Mi"}, "limits": {"memory": "512Mi"}}}]}}}}`)
+	require.Eventually(t, func() bool {
+		set, err := l.Client.AppsV1().StatefulSets(l.namespace).Get(t.Context(), "db", metav1.GetOptions{})
+		return err == nil && set.Status.ObservedGeneration == set.Generation
+	}, timeout, tick)
+	require.NoError(t, l.Client.CoreV1().Pods(l.namespace).Delete(t.Context(), "db-0", metav1.DeleteOptions{}))
+
+	l.setStates(killed("a", in(0), in(1)))
+	l.wantSamples("prod/db", kills, 512*mib)
+	l.wantOrigin(512*mib, tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER)
 }

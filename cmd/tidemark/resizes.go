@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -26,12 +27,32 @@ func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 	}
 	sizes := history.GetSizes()
 	for i := 1; i < len(sizes); i++ {
-		e := describeResize(&tidemarkv1.Resize{Before: sizes[i-1], After: sizes[i], Reasons: reasons[sizes[i].GetRevision()]})
-		if e.what != "" {
+		resize := &tidemarkv1.Resize{Before: sizes[i-1], After: sizes[i], Reasons: reasons[sizes[i].GetRevision()]}
+		if why := whyCPUWasTaken(sizes[i], history.GetReports()); why != nil {
+			resize.Reasons = []*tidemarkv1.Reason{why}
+		}
+		if e := describeResize(resize); e.what != "" {
 			events = append(events, e)
 		}
 	}
 	return events
+}
+
+// whyCPUWasTaken says who needed the temporary CPU that an agent has taken back by itself, or returns nil. The service still wants that
+// CPU, so the agent reports the other pod as a constraint at about the same time.
+func whyCPUWasTaken(p *tidemarkv1.SizePoint, reports []*tidemarkv1.ScalingReport) *tidemarkv1.Reason {
+	const before, after = 10 * time.Second, 2 * time.Minute
+	isGivenBack := slices.ContainsFunc(p.GetChanges(), func(c *tidemarkv1.ResourceChange) bool { return c.GetCause() == reason.CPUGivenBack })
+	if !isGivenBack || p.GetRevision() != 0 {
+		return nil
+	}
+	for _, report := range reports {
+		delay := report.GetReportTime().AsTime().Sub(p.GetChangeTime().AsTime())
+		if report.GetConstraint() != "" && delay > -before && delay < after {
+			return &tidemarkv1.Reason{Code: reason.CPUGivenBack, Message: "it gave temporary CPU back; its agent says: " + report.GetMessage()}
+		}
+	}
+	return nil
 }
 
 // describeResize returns the event of a resize. It has no text if nothing has changed.

@@ -2,16 +2,27 @@ package main
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-func TestHistorySaysWhereToFindWhoNeededTheCPU(t *testing.T) {
-	after := &tidemarkv1.SizePoint{Changes: []*tidemarkv1.ResourceChange{{Resource: "cpu", Cause: reason.CPUGivenBack}}}
-	causes := describeCauses(&tidemarkv1.Resize{After: after})
-	require.Len(t, causes, 1)
-	require.Contains(t, causes[0], "Event GaveWay")
+func TestHistorySaysWhoNeededTheCPUOrWhereToFindThat(t *testing.T) {
+	const needs = "the pod db-0 needs the room"
+	now := time.Now()
+	for delay, want := range map[time.Duration]string{time.Second: needs, time.Hour: "Event GaveWay", -time.Minute: "Event GaveWay"} {
+		events := resizeEvents(&tidemarkv1.GetHistoryResponse{
+			Sizes: []*tidemarkv1.SizePoint{{Size: &tidemarkv1.Size{CpuMillis: 2000, Replicas: 1}}, {
+				Size: &tidemarkv1.Size{CpuMillis: 1000, Replicas: 1}, ChangeTime: timestamppb.New(now),
+				Changes: []*tidemarkv1.ResourceChange{{Resource: "cpu", Cause: reason.CPUGivenBack}},
+			}},
+			Reports: []*tidemarkv1.ScalingReport{{Constraint: "node a", Message: needs, ReportTime: timestamppb.New(now.Add(delay))}},
+		})
+		require.Len(t, events, 1)
+		require.Contains(t, events[0].what, want)
+	}
 }

@@ -34,6 +34,16 @@ type Controller interface {
 	Observe(service string, r *tidemarkv1.Recommendation) bool
 }
 
+// Replica is a Controller that may run several times, with one acting. The others observe every recommendation, so that they can take
+// over, but their agents apply and report nothing.
+type Replica interface {
+	Controller
+	// IsActing reports whether this is the one that acts at the moment. It must not block.
+	IsActing() bool
+	// Synced is called when all recommendations have been observed. The agent leaves it to a Replica to make the Monitor ready.
+	Synced()
+}
+
 // Restarter is an Actuator that replaces replicas for a recommendation with NeedsRestart, and never lowers their memory in place.
 // Other actuators do not get such scale-downs.
 type Restarter interface {

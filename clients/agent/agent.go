@@ -80,6 +80,7 @@ type Agent struct {
 	backoff    workqueue.TypedRateLimiter[string]
 	controller Controller // nil if the actuator is not one
 	relay      Relay      // likewise
+	replica    Replica    // likewise
 	updating   sync.Mutex // keeps a recheck from overtaking a newer recommendation
 	attempts   *prometheus.CounterVec
 	reports    *reports
@@ -120,6 +121,7 @@ func New(config Config) *Agent {
 	a.surges = a.newAllowance(temporaryRate*config.MaxChangesPerMinute, temporaryRate*config.MaxChangesPerMinute/2)
 	a.giveBacks = a.newAllowance(temporaryRate*config.MaxChangesPerMinute, 1)
 	a.controller, _ = config.Actuator.(Controller)
+	a.replica, _ = config.Actuator.(Replica)
 	a.relay, _ = config.Actuator.(Relay)
 	if a.relay != nil {
 		a.relay.Connect(func(service string) { a.Recheck(service, a.relay.Latest) })
@@ -132,7 +134,7 @@ func New(config Config) *Agent {
 	if config.DryRun {
 		sizer = nil
 	} else {
-		a.remainders = &remainders{reports: a.reports, agent: config.Name, services: map[string]*remainder{}}
+		a.remainders = &remainders{reports: a.reports, agent: config.Name, isActing: a.isActing, services: map[string]*remainder{}}
 	}
 	a.sizes = newSizes(sizer, config.Name, a.reports, config.Logger)
 	return a
@@ -195,7 +197,11 @@ func (a *Agent) follow(ctx context.Context) error {
 			if a.relay != nil {
 				a.relay.Synced()
 			}
-			a.Monitor.SetReady()
+			if a.replica != nil {
+				a.replica.Synced()
+			} else {
+				a.Monitor.SetReady()
+			}
 			a.Logger.InfoContext(ctx, "following the recommendations")
 		case event.Interrupted != nil:
 			a.setAway(ctx, event.Interrupted)
@@ -348,7 +354,7 @@ func (a *Agent) next(ctx context.Context, queue queue, limiter *limiter, freeFor
 		switch {
 		case !hasToken:
 			queue.Add(name)
-		case a.isUpToDate(ctx, a.pending(name)) && !a.isPaused(ctx):
+		case a.isUpToDate(ctx, a.pending(name)) && a.mayChange(ctx):
 			return name, token, ctx.Err()
 		default:
 			limiter.giveBack(token)

@@ -21,6 +21,9 @@ func (a *Agent) registerMetrics() {
 	}
 	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "tidemark_agent_pending_services", Help: "Services that have yet to get their target."},
 		func() float64 {
+			if !a.isActing() {
+				return 0 // The acting replica counts them.
+			}
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			return float64(len(a.services))

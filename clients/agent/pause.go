@@ -46,8 +46,13 @@ func (a *Agent) TogglePause() {
 
 // waitWhilePaused returns when the agent may change something, or the error of ctx.
 func (a *Agent) waitWhilePaused(ctx context.Context) error {
-	return wait.PollUntilContextCancel(ctx, time.Second, true, func(ctx context.Context) (bool, error) { return !a.isPaused(ctx), ctx.Err() })
+	return wait.PollUntilContextCancel(ctx, time.Second, true, func(ctx context.Context) (bool, error) { return a.mayChange(ctx), ctx.Err() })
 }
+
+func (a *Agent) mayChange(ctx context.Context) bool { return !a.isPaused(ctx) && a.isActing() }
+
+// isActing is false while the actuator is a Replica that stands by.
+func (a *Agent) isActing() bool { return a.replica == nil || a.replica.IsActing() }
 
 // isUpToDate reports whether the agent can rely on a recommendation not having been withdrawn. While the watch is not synced, only
 // a rescue is worth the risk. The watch may also be behind without knowing it, as after the process was suspended or when packets

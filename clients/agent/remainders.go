@@ -18,8 +18,9 @@ import (
 // server shows a constraint only for the revision that it was reported for, so people would read that the rest merely has to wait.
 // The constraint is therefore reported again for each revision of the cool-down.
 type remainders struct {
-	reports *reports
-	agent   string
+	reports  *reports
+	agent    string
+	isActing func() bool
 
 	mu       sync.Mutex
 	services map[string]*remainder // those that have to change, or are in a cool-down
@@ -81,7 +82,7 @@ func (all *remainders) record(service string, err error) {
 
 // reportLocked reports the refusal for a recommendation in its cool-down. all.mu must be held.
 func (all *remainders) reportLocked(rest *remainder) {
-	if rest.refusal != nil && rest.held != nil {
+	if rest.refusal != nil && rest.held != nil && all.isActing() {
 		report := proto.CloneOf(rest.refusal)
 		report.Service, report.Revision, report.Agent = rest.held.GetService(), rest.held.GetRevision(), all.agent
 		all.reports.add(report)

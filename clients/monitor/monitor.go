@@ -41,6 +41,7 @@ type Monitor struct {
 	kind             tidemarkv1.ComponentKind
 	registry         *prometheus.Registry
 	ready            atomic.Bool
+	isStandby        atomic.Bool
 	changed          chan struct{}
 
 	mu                 sync.Mutex
@@ -91,6 +92,14 @@ func (m *Monitor) SetReady() {
 	}
 }
 
+// SetStandby says whether another replica of the component acts. The two have one name, so Run reports nothing for a standby, not
+// even that it has stopped.
+func (m *Monitor) SetStandby(isStandby bool) {
+	if m != nil && m.isStandby.Swap(isStandby) != isStandby {
+		m.notify()
+	}
+}
+
 // SetProblem records what keeps the component from doing its job, which makes `tidemark status` fail. A nil error clears the
 // subject's problem.
 func (m *Monitor) SetProblem(subject string, err error) {
@@ -116,10 +125,14 @@ func (m *Monitor) set(texts map[string]string, subject string, err error) {
 		texts[subject] = truncate(err.Error(), maxTextLength)
 	}
 	if texts[subject] != before {
-		select {
-		case m.changed <- struct{}{}:
-		default:
-		}
+		m.notify()
+	}
+}
+
+func (m *Monitor) notify() {
+	select {
+	case m.changed <- struct{}{}:
+	default:
 	}
 }
 
@@ -172,6 +185,10 @@ func ToServer(server tidemarkv1.IngestServiceClient) Reporter {
 // stopped. Failed reports are retried and never stop the component.
 func (m *Monitor) Run(ctx context.Context, report Reporter, logger *slog.Logger) {
 	for ctx.Err() == nil {
+		if m.isStandby.Load() {
+			m.wait(ctx, heartbeat)
+			continue
+		}
 		reporting, cancel := context.WithTimeout(ctx, reportTimeout)
 		err := report(reporting, m.State())
 		cancel()
@@ -181,6 +198,9 @@ func (m *Monitor) Run(ctx context.Context, report Reporter, logger *slog.Logger)
 			pause = retryPause
 		}
 		m.wait(ctx, pause)
+	}
+	if m.isStandby.Load() {
+		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()

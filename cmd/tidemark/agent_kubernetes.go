@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -37,6 +38,9 @@ type agentKubernetesCmd struct {
 	AdmissionConfig   string            `default:"tidemark-agent" placeholder:"NAME" help:"MutatingWebhookConfiguration that calls the webhook. The agent fills in its caBundle."`
 	AdmissionCert     string            `type:"path" and:"admission-tls" placeholder:"FILE" help:"Certificate of the webhook, reloaded when it changes. With it, the agent needs no access to --admission-config."`
 	AdmissionKey      string            `type:"path" and:"admission-tls" placeholder:"FILE" help:"Private key of that certificate."`
+	AgentLease        string            `placeholder:"NAMESPACE/NAME" help:"Lease by which several replicas elect the one that acts. All serve the webhook, with the same --admission-cert. Off by default."`
+	AgentAddress      string            `placeholder:"IP:PORT" help:"With --agent-lease, the address at which the other replicas reach this one's webhook."`
+	WaitForPods       string            `placeholder:"LABELS" help:"With --agent-lease, do not act until the pods with these labels in its namespace are gone. It is for an upgrade from an agent without a Lease."`
 	agentFlags
 }
 
@@ -88,7 +92,35 @@ func (c *agentKubernetesCmd) Validate() error {
 			return fmt.Errorf("--namespace: %q is not the name of a namespace: %s", namespace, strings.Join(problems, "; "))
 		}
 	}
-	return nil
+	_, err := c.parseLease()
+	return err
+}
+
+// parseLease returns nil for an agent that runs once. The flags are not named like the server's --lease and --advertise, which may be
+// set in a config file or an environment that the two share.
+func (c *agentKubernetesCmd) parseLease() (*kubernetes.Lease, error) {
+	if c.AgentLease == "" {
+		if c.AgentAddress != "" || c.WaitForPods != "" {
+			return nil, errors.New("--agent-address and --wait-for-pods need --agent-lease")
+		}
+		return nil, nil
+	}
+	namespace, name, _ := strings.Cut(c.AgentLease, "/")
+	if len(validation.IsDNS1123Label(namespace)) > 0 || len(validation.IsDNS1123Subdomain(name)) > 0 {
+		return nil, fmt.Errorf("--agent-lease: write a namespace and a name, such as tidemark/tidemark-agent, not %.80q", c.AgentLease)
+	}
+	host, port, _ := net.SplitHostPort(c.AgentAddress) // After an error, both are empty.
+	address, err := netip.ParseAddrPort(net.JoinHostPort(host, port))
+	if err != nil || address.Addr().IsUnspecified() {
+		return nil, fmt.Errorf("--agent-address: write the pod's own IP address and the webhook's port, such as 10.0.0.7:8443, not %.80q", c.AgentAddress)
+	}
+	if _, err := labels.Parse(c.WaitForPods); err != nil {
+		return nil, fmt.Errorf("--wait-for-pods: %.80q is not a label selector: %w", c.WaitForPods, err)
+	}
+	if c.AdmissionListen == "" || c.AdmissionCert == "" {
+		return nil, errors.New("--agent-lease needs --admission-listen, and an --admission-cert that all replicas share")
+	}
+	return &kubernetes.Lease{Namespace: namespace, Name: name, Address: address.String(), WaitFor: c.WaitForPods}, nil
 }
 
 // Run resizes until it is stopped.
@@ -118,6 +150,10 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 		Namespaces: c.Namespace, NamespaceSelector: c.NamespaceSelector.selector, Cluster: c.ClusterName,
 		AdmissionConfig: c.AdmissionConfig, AdmissionCert: c.AdmissionCert, AdmissionKey: c.AdmissionKey,
 	}
+	if options.Lease, err = c.parseLease(); err != nil {
+		return err
+	}
+	c.startsAsStandby = options.Lease != nil && !c.DryRun
 	if c.AdmissionListen != "" && !c.DryRun {
 		options.Admission, err = net.Listen("tcp", c.AdmissionListen)
 		if err != nil {
@@ -136,7 +172,8 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 			return
 		}
 		reporter := &teamevents.Reporter{
-			Server: config.Client, Events: client.CoreV1(), Cluster: c.ClusterName, Namespaces: c.Namespace, Covers: controller.Covers,
+			Server: config.Client, Events: client.CoreV1(), Cluster: c.ClusterName, Namespaces: c.Namespace,
+			Covers:  func(namespace string) bool { return controller.IsActing() && controller.Covers(namespace) },
 			Monitor: config.Monitor, Logger: logger,
 		}
 		stopReporter = reporter.Start(ctx)

@@ -77,6 +77,11 @@ func TestAgentsThatCannotWork(t *testing.T) {
 		{[]string{"agent", "webhook", "http://localhost", "--secret-file=/no/such/file"}, "read the secret"},
 		{[]string{"agent", "kubernetes", "--workload={name}"}, "write a namespace and a name"},
 		{[]string{"agent", "kubernetes", "--namespace=prod/*"}, "is not the name of a namespace"},
+		{[]string{"agent", "kubernetes", "--agent-lease=agent"}, "write a namespace and a name"},
+		{[]string{"agent", "kubernetes", "--wait-for-pods=a=b"}, "need --agent-lease"},
+		{[]string{"agent", "kubernetes", "--agent-lease=a/b", "--agent-address=:8443"}, "the pod's own IP address"},
+		{[]string{"agent", "kubernetes", "--agent-lease=a/b", "--agent-address=[::1]:8443", "--wait-for-pods=("}, "is not a label selector"},
+		{[]string{"agent", "kubernetes", "--agent-lease=a/b", "--agent-address=[127.0.0.1]:8443"}, "that all replicas share"},
 		{[]string{"agent", "kubernetes", "--largest-node=64Gi"}, "write its CPU and its memory"},
 		{[]string{"agent", "kubernetes", "--largest-node=16, 60Gi", "--kubeconfig=/no/such/file"}, "find the Kubernetes API server"},
 	} {

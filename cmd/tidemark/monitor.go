@@ -20,7 +20,8 @@ import (
 type monitorFlags struct {
 	MetricsListen string `placeholder:"HOST:PORT" help:"Address to listen on for /metrics, /healthz and /readyz. Off by default."`
 
-	shared *prometheus.Registry // set by up, whose server serves the metrics
+	shared          *prometheus.Registry // set by up, whose server serves the metrics
+	startsAsStandby bool                 // set by an agent that has to be elected first
 }
 
 // withMonitor runs a source or an agent, and meanwhile reports its problems and serves its metrics and probes.
@@ -28,6 +29,7 @@ func (f *monitorFlags) withMonitor(
 	ctx context.Context, identity *tidemarkv1.Component, report monitor.Reporter, logger *slog.Logger, run func(*monitor.Monitor) error,
 ) error {
 	m := monitor.For(identity)
+	m.SetStandby(f.startsAsStandby)
 	if f.shared != nil {
 		if err := m.RegisterWith(f.shared); err != nil {
 			return err

@@ -43,7 +43,14 @@ type admission struct {
 	*Controller
 
 	certificate atomic.Pointer[certificate]
-	registered  atomic.Bool // the API server trusts the certificate
+	registered  atomic.Bool     // the API server trusts the certificate
+	replicas    *http.Transport // to the webhooks of the other replicas
+}
+
+func newAdmission(k *Controller) *admission {
+	a := &admission{Controller: k}
+	a.replicas = &http.Transport{DialTLSContext: a.dialReplica, IdleConnTimeout: time.Minute}
+	return a
 }
 
 func (a *admission) isRegistered() bool { return a != nil && a.registered.Load() }
@@ -55,6 +62,7 @@ func (a *admission) serve(ctx context.Context) error {
 		TLSConfig: &tls.Config{GetCertificate: a.getCertificate},
 	}
 	context.AfterFunc(ctx, func() { _ = server.Close() })
+	defer a.replicas.CloseIdleConnections()
 	err := server.ServeTLS(a.options.Admission, "", "")
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -72,17 +80,23 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	request := review.Request
 	response := &admissionv1.AdmissionResponse{UID: request.UID, Allowed: true}
 	timeout, _ := time.ParseDuration(r.URL.Query().Get("timeout")) // The API server says how long it waits.
-	patch, err := a.mutate(r.Context(), request, time.Now().Add(cmp.Or(timeout, admissionTimeout)/2))
+	timeout = cmp.Or(timeout, admissionTimeout)
+	forwarded := a.askActingReplica(r, &review, timeout)
+	patch, err := a.mutate(r.Context(), request, time.Now().Add(timeout/2))
 	if err != nil {
 		a.actuator.Logger.DebugContext(r.Context(), "admitted a pod unchanged", "namespace", request.Namespace, "error", err)
 	} else if patch != nil {
 		response.Patch, response.PatchType = patch, new(admissionv1.PatchTypeJSONPatch)
-		a.actions.WithLabelValues("admit").Inc()
 		a.follow(request.Namespace) // to restore the size if the pod cannot start
 	}
 	if namespace := a.namespace(request.Namespace); namespace != nil {
 		namespace.admitted.Store(time.Now().Unix())
 		a.options.Monitor.SetWarning(webhookSubject(request.Namespace), nil)
+	}
+	if answer := <-forwarded; answer != nil {
+		response = answer
+	} else if response.Patch != nil {
+		a.actions.WithLabelValues("admit").Inc()
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // the caller may be gone
@@ -281,12 +295,15 @@ func (a *admission) checkCalled(pod *corev1.Pod) {
 	if !a.isRegistered() || a.cachesOf(pod.Namespace) == nil || a.namespace(pod.Namespace).reachesWebhook() || time.Since(pod.CreationTimestamp.Time) > time.Minute {
 		return
 	}
+	if !a.IsActing() {
+		return // A standby sees only some of the calls.
+	}
 	if !a.Covers(pod.Namespace) {
 		return // It has just stopped matching the selector, and the webhook's too.
 	}
 	if key := a.actuator.Operators.ownerOf(pod); key.kind != "" && (a.mayHaveNotes(key) || a.wantsBoost(key)) {
 		a.options.Monitor.SetWarning(webhookSubject(pod.Namespace), fmt.Errorf("the API server has created the pod %s/%s without calling the admission webhook, "+
-			"so new pods start with the size of their template: check the webhook's namespaceSelector, and that the control plane may reach its port; "+
-			"private GKE clusters open only 443 and 10250", pod.Namespace, pod.Name))
+			"so new pods start with the size of their template: check the webhook's namespaceSelector, and that the control plane and the agent's other "+
+			"replicas may reach its port; private GKE clusters open only 443 and 10250", pod.Namespace, pod.Name))
 	}
 }

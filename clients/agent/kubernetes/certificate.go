@@ -79,7 +79,9 @@ func (a *admission) register(ctx context.Context) error {
 		return err
 	}
 	a.registered.Store(true)
-	a.options.Monitor.SetReady()
+	if a.election == nil { // One of several replicas waits for more: see becomeReady.
+		a.options.Monitor.SetReady()
+	}
 	return nil
 }
 

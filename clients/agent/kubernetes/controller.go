@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -54,6 +55,9 @@ type Options struct {
 	// AdmissionCert and AdmissionKey are PEM files, which are read for each connection. With them the agent needs no access to
 	// AdmissionConfig. Without them it generates a certificate and adds it to the caBundle.
 	AdmissionCert, AdmissionKey string
+	// Lease lets several replicas serve the webhook while one of them acts. They need the same AdmissionCert. It is nil for an agent
+	// that runs once, and is ignored in a dry run.
+	Lease *Lease
 	// Monitor gets problems and metrics. It may be nil.
 	Monitor *monitor.Monitor
 }
@@ -61,7 +65,7 @@ type Options struct {
 // Controller applies recommendations with an Actuator, and watches the workloads afterwards: it gives new pods the applied size,
 // repairs resizes that did not take, takes back lent CPU that other pods need, moves replicas that cannot get their memory where they
 // are, and restores the last size that ran if new pods cannot start. It implements
-// agent.Mediator and agent.Sizer.
+// agent.Mediator, agent.Replica and agent.Sizer.
 type Controller struct {
 	actuator *Actuator
 	options  Options
@@ -75,8 +79,10 @@ type Controller struct {
 	queue           workqueue.TypedDelayingInterface[workloadKey]
 	groups          workqueue.TypedDelayingInterface[string] // services that have any
 	cgroups         *pods.Cgroups
-	admission       *admission // nil without a webhook
-	selection       *selection // nil without Options.NamespaceSelector
+	admission       *admission  // nil without a webhook
+	selection       *selection  // nil without Options.NamespaceSelector
+	election        *election   // nil without Options.Lease
+	hasSynced       atomic.Bool // the server has sent all recommendations
 	actions         *prometheus.CounterVec
 	nodes           nodeCache
 	sharer          *sharer
@@ -131,7 +137,10 @@ func NewController(actuator *Actuator, options Options) *Controller {
 		k.actions.WithLabelValues(action)
 	}
 	if options.Admission != nil && !actuator.DryRun {
-		k.admission = &admission{Controller: k}
+		k.admission = newAdmission(k)
+	}
+	if options.Lease != nil && !actuator.DryRun {
+		k.election = newElection(k, *options.Lease)
 	}
 	if options.NamespaceSelector != nil {
 		k.selection = newSelection(k)
@@ -144,6 +153,10 @@ func NewController(actuator *Actuator, options Options) *Controller {
 
 // Run watches the cluster and serves the webhook until ctx ends. It must be called once.
 func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
+	hasSharedCertificate := k.admission != nil && k.options.AdmissionCert != ""
+	if k.election != nil && !hasSharedCertificate {
+		return errors.New("the option Lease needs Admission, and an AdmissionCert that all replicas share")
+	}
 	k.mu.Lock()
 	k.started, k.paused = time.Now(), paused
 	k.mu.Unlock()
@@ -158,6 +171,11 @@ func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
 	if k.admission != nil {
 		group.Go(func() error { return k.admission.serve(ctx) })
 		group.Go(func() error { return k.admission.register(ctx) })
+	}
+	if k.election != nil {
+		defer k.election.release(ctx)
+		group.Go(func() error { return k.election.run(ctx) })
+		group.Go(func() error { return k.becomeReady(ctx) })
 	}
 	for _, kind := range k.actuator.Operators.enabled() {
 		group.Go(func() error {
@@ -176,6 +194,10 @@ func (k *Controller) work(ctx context.Context) error {
 		key, _ := k.queue.Get()
 		if ctx.Err() != nil {
 			return ctx.Err()
+		}
+		if !k.IsActing() {
+			k.queue.Done(key)
+			continue
 		}
 		again := 5 * plan.PollInterval
 		err := k.withWorkload(ctx, key, func(ctx context.Context, state *workloadState) (err error) {
@@ -481,7 +503,7 @@ func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size
 	if err := k.checkCluster(r); err != nil {
 		return nil, err
 	}
-	if r == nil || namespace == nil {
+	if r == nil || namespace == nil || !k.IsActing() {
 		return nil, nil
 	}
 	namespace.awaitFirstList(ctx)
@@ -502,6 +524,9 @@ func (k *Controller) withWorkload(ctx context.Context, key workloadKey, step fun
 	defer cancel()
 	state := k.lock(key)
 	defer k.unlock(key, state)
+	if err := k.election.check(); err != nil {
+		return err
+	}
 	if panicked := k.confinePanic(ctx, "the workload "+key.path(), func() { err = step(ctx, state) }); panicked != nil {
 		return panicked
 	}

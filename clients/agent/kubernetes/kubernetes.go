@@ -14,6 +14,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -152,7 +153,7 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 			continue
 		}
 		if s.controller != nil { // The reads may have taken a while.
-			if err := s.controller.selection.check(s.Workload.Namespace); err != nil {
+			if err := cmp.Or(s.controller.election.check(), s.controller.selection.check(s.Workload.Namespace)); err != nil {
 				return action, err
 			}
 		}

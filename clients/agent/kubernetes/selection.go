@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -23,7 +24,8 @@ import (
 // expects the changes to stop, and another agent may be in charge of those pods by now.
 type selection struct {
 	controller *Controller
-	matching   sync.Map // its keys are the names of namespaces
+	informer   atomic.Pointer[watch.Informer] // nil until it runs
+	matching   sync.Map                       // its keys are the names of namespaces
 
 	// recommendations has the latest of every service, also in namespaces that do not match. The server sends a recommendation only
 	// once, and a rescue may already be pending when its namespace begins to match.
@@ -47,13 +49,24 @@ func (s *selection) run(ctx context.Context) error {
 		}
 		return ""
 	}
-	watch.New(watch.Config{
+	informer := watch.New(watch.Config{
 		Client:  watch.RESTClient(k.actuator.Client.CoreV1().RESTClient(), resource, metav1.NamespaceAll, ""),
 		Example: &corev1.Namespace{}, Strip: watch.KeepValue(nameIfMatching), Handler: watch.OnChange(s.update),
 		Subject: resource, Remedy: "--namespace-selector needs that, so grant it in a ClusterRole, as the chart's agent.clusterWide does",
 		Report: func(err error) { k.options.Monitor.SetProblem(resource, err) }, Logger: k.actuator.Logger,
-	}).Run(ctx)
+	})
+	s.informer.Store(informer)
+	informer.Run(ctx)
 	return ctx.Err()
+}
+
+// isListed reports whether it is known which namespaces match. A nil selection needs no list.
+func (s *selection) isListed() bool {
+	if s == nil {
+		return true
+	}
+	informer := s.informer.Load()
+	return informer != nil && informer.HasSynced()
 }
 
 // update takes a change of a namespace. Each argument is the namespace's name if it matches at that time, and else empty.

@@ -179,6 +179,15 @@ func (s *APIServer) execute(r *request, kind apiKind) (runtime.Object, error) {
 		return c.findExisting(kind.Kind, r.namespace, r.name)
 	case r.Method == http.MethodPatch:
 		return c.Patch(r.writer, named, types.PatchType(r.Header.Get("Content-Type")), r.body)
+	case r.Method == http.MethodPut:
+		before, err := c.findExisting(kind.Kind, r.namespace, r.name)
+		if err != nil {
+			return nil, err
+		}
+		if err := r.decode(named); err != nil {
+			return nil, err
+		}
+		return c.update(r.writer, before, named)
 	case r.Method == http.MethodPost && r.subresource == "eviction":
 		return &metav1.Status{Status: metav1.StatusSuccess}, s.evict(r, named.(*corev1.Pod))
 	case r.Method == http.MethodPost:

@@ -26,6 +26,7 @@ var apiKinds = slices.Concat(
 	kindsIn("apps", "v1", "StatefulSet", "Deployment", "ReplicaSet", "DaemonSet"),
 	kindsIn("batch", "v1", "CronJob", "Job"),
 	kindsIn("autoscaling", "v2", "HorizontalPodAutoscaler"),
+	kindsIn("coordination.k8s.io", "v1", "Lease"),
 	kindsIn("policy", "v1", "PodDisruptionBudget"),
 	kindsIn("postgresql.cnpg.io", "v1", PostgresKind),
 	kindsIn("kafka.strimzi.io", "v1", KafkaKind),

@@ -9,8 +9,10 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -49,6 +51,8 @@ type agentProcess struct {
 	largestNode    *tidemarkv1.Size
 	// mayRun reports whether it has a pod. If it is nil, the agent runs outside the cluster.
 	mayRun func() bool
+	// replicas is nil unless it runs in several pods.
+	replicas *agentReplicas
 
 	stop    context.CancelFunc // nil while it does not run
 	webhook *http.Client       // likewise
@@ -86,13 +90,18 @@ func (p *agentProcess) install(w *world) {
 
 // supervise starts or stops the agent, as its kubelet would.
 func (p *agentProcess) supervise(w *world) {
+	if p.replicas != nil {
+		p.replicas.supervise(w)
+		return
+	}
 	if p.hasCrashed.Swap(false) {
 		w.Narrate("the agent has crashed after its last write, and restarts")
 		p.kill()
 	}
 	mayRun := p.mayRun == nil || p.mayRun()
 	if mayRun && p.stop == nil {
-		p.start(w)
+		run := p.start(w, nil)
+		p.stop, p.webhook = run.stop, run.webhook
 	}
 	if !mayRun && p.stop != nil {
 		w.Narrate("the agent stops")
@@ -100,10 +109,31 @@ func (p *agentProcess) supervise(w *world) {
 	}
 }
 
-func (p *agentProcess) start(w *world) {
+// agentRun is one process of the agent.
+type agentRun struct {
+	address    string // empty without a Lease
+	controller *kubernetes.Controller
+	probes     http.Handler
+	listener   *bufconn.Listener
+	webhook    *http.Client
+	stop       context.CancelFunc
+
+	writes     atomic.Int64
+	lacksLease atomic.Bool // its requests for the Lease fail
+}
+
+func (r *agentRun) isReady() bool {
+	answer := httptest.NewRecorder()
+	r.probes.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/readyz", nil))
+	return answer.Code == http.StatusOK
+}
+
+// start takes a nil Lease for an agent that runs once.
+func (p *agentProcess) start(w *world, lease *kubernetes.Lease) *agentRun {
 	ctx, stop := context.WithCancel(w.ctx)
+	run := &agentRun{stop: stop}
 	config := w.api.Config(theAgent)
-	config.Transport = &writeCounter{RoundTripper: config.Transport, process: p, crash: stop}
+	config.Transport = &writeCounter{RoundTripper: config.Transport, process: p, run: run}
 	objects := dynamic.NewForConfigOrDie(config)
 	operators, err := kubernetes.NewOperators(objects, "cloudnative-pg", "strimzi")
 	require.NoError(w.t, err)
@@ -113,7 +143,7 @@ func (p *agentProcess) start(w *world) {
 	}
 	state, listener := monitor.For(&tidemarkv1.Component{Name: "agent kubernetes", Kind: tidemarkv1.ComponentKind_COMPONENT_KIND_AGENT}), bufconn.Listen(16<<10)
 	controller := kubernetes.NewController(actuator, kubernetes.Options{
-		Admission: listener, AdmissionCert: p.certificateFile, AdmissionKey: p.keyFile, Monitor: state,
+		Admission: listener, AdmissionCert: p.certificateFile, AdmissionKey: p.keyFile, Lease: lease, Monitor: state,
 	})
 	process := agent.New(agent.Config{
 		Client: w.client, Actuator: controller, Filter: &tidemarkv1.Filter{AllContainers: true}, Name: "simulated", MaxChangesPerMinute: 60,
@@ -123,12 +153,14 @@ func (p *agentProcess) start(w *world) {
 		DialContext:     func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) },
 		TLSClientConfig: &tls.Config{RootCAs: p.authority, CurvePreferences: []tls.CurveID{tls.X25519}},
 	}
-	p.stop, p.webhook = stop, &http.Client{Transport: transport, Timeout: 5 * time.Second}
+	run.controller, run.probes, run.listener = controller, state.Handler(), listener
+	run.webhook = &http.Client{Transport: transport, Timeout: 5 * time.Second}
 	w.running.Go(func() { state.Run(ctx, monitor.ToServer(w.client), silent) })
 	w.running.Go(func() {
 		_ = process.Run(ctx) // It ends with the context.
 		transport.CloseIdleConnections()
 	})
+	return run
 }
 
 // writeCounter is the agent's connection to the API server.
@@ -136,7 +168,7 @@ type writeCounter struct {
 	http.RoundTripper
 
 	process *agentProcess
-	crash   context.CancelFunc
+	run     *agentRun
 }
 
 func (c *writeCounter) RoundTrip(request *http.Request) (*http.Response, error) {
@@ -145,13 +177,20 @@ func (c *writeCounter) RoundTrip(request *http.Request) (*http.Response, error) 
 			return nil, err
 		}
 	}
+	if strings.Contains(request.URL.Path, "/leases") {
+		if c.run.lacksLease.Load() {
+			return nil, errors.New("the Lease cannot be reached")
+		}
+		return c.RoundTripper.RoundTrip(request)
+	}
 	response, err := c.RoundTripper.RoundTrip(request)
 	onlyAsks := request.Method == http.MethodGet || request.URL.Query().Has("dryRun") || strings.HasSuffix(request.URL.Path, "reviews")
 	if err != nil || onlyAsks || response.StatusCode != http.StatusOK {
 		return response, err
 	}
+	c.run.writes.Add(1)
 	if c.process.writes.Add(1) == c.process.crashesAt.Load() {
-		c.crash()
+		c.run.stop()
 		c.process.hasCrashed.Store(true)
 	}
 	return response, nil

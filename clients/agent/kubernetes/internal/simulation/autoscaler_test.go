@@ -114,7 +114,7 @@ func (w *world) installConsolidated() sim.Object {
 	return db
 }
 
-// expectRescueToOutliveADrain runs the agent as the chart does, in a pod that takes some time to start. Its node also has a database
+// expectRescueToOutliveADrain runs the agent as the chart does, in pods that take some time to start. Their node also has a database
 // that was rescued, and that takes ten seconds to stop.
 func (w *world) expectRescueToOutliveADrain(start time.Duration) error {
 	first := w.addNode(8 * gi)
@@ -128,20 +128,6 @@ func (w *world) expectRescueToOutliveADrain(start time.Duration) error {
 	w.Drain(kubectl.Manager, first)
 	w.await("the database has a new pod", func() bool { return len(w.records(db, sim.Created)) > 1 })
 	return expectSize(w.records(db, sim.Created)[1].Pod, roomy)
-}
-
-// runAgentInPods ties the agent to the pod of a Deployment like the chart's. That pod serves during the five seconds of its preStop hook.
-func (w *world) runAgentInPods(start time.Duration) {
-	pods := unsized(sim.NewDeployment("tidemark", "agent", 1, sim.NewPodSpec("agent", sim.Guaranteed(100, 256*mi))))
-	pods.Spec.Template.Spec.TerminationGracePeriodSeconds = new(int64(5))
-	w.setProgram(pods, sim.Program{Starts: start})
-	w.create(pods)
-	w.agent.mayRun = func() bool {
-		return slices.ContainsFunc(w.PodsOf(pods), func(pod *corev1.Pod) bool {
-			return len(pod.Status.ContainerStatuses) > 0 && pod.Status.ContainerStatuses[0].Ready
-		})
-	}
-	w.await("the agent runs", w.agent.mayRun)
 }
 
 func (w *world) expectSuccessorToBuyNoNode() error {

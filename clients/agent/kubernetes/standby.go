@@ -1,0 +1,163 @@
+package kubernetes
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	admissionv1 "k8s.io/api/admission/v1"
+	utilwait "k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+)
+
+// The API server calls the webhook of any replica, but the acting one has to see every call. From those it learns that the webhook is
+// reachable, which size has had its try, and that a pod was refused. It may also have notes that are only in its memory. So a standby
+// forwards each call, and gives its own answer only if the acting replica gives none in time.
+
+const (
+	// forwardedParameter marks a call that is not forwarded again. For a moment, each of two replicas may take the other for the acting one.
+	forwardedParameter = "forwarded"
+	// forwardDialTimeout is how much a lost node delays each new pod, until the Lease of its replica has expired.
+	forwardDialTimeout = 500 * time.Millisecond
+	// maxWarmUp is how long readiness waits for recommendations and caches. The noted sizes need neither, and matter more than boosts.
+	maxWarmUp = 30 * time.Second
+)
+
+// IsActing implements agent.Replica.
+func (k *Controller) IsActing() bool { return k.election.isActing() }
+
+// Synced implements agent.Replica.
+func (k *Controller) Synced() {
+	k.hasSynced.Store(true)
+	if k.election == nil {
+		k.options.Monitor.SetReady()
+	}
+}
+
+// becomeReady makes a replica ready when it can answer by itself, because a drain or a rollout then takes the other one away.
+func (k *Controller) becomeReady(ctx context.Context) error {
+	err := utilwait.PollUntilContextCancel(ctx, 100*time.Millisecond, true, func(context.Context) (bool, error) { return k.canAnswer(), nil })
+	if err == nil {
+		k.options.Monitor.SetReady()
+	}
+	return err
+}
+
+func (k *Controller) canAnswer() bool {
+	started, pause := k.status()
+	switch {
+	case !k.admission.isRegistered(), !k.election.isInformed(), !k.selection.isListed():
+		return false
+	case time.Since(started) > maxWarmUp:
+		return true
+	case !k.hasSynced.Load() && pause != agent.PausedByReconnect: // A server that is away may have been on the drained node too.
+		return false
+	case k.sharer.neighbours.allPods.Load() != nil && !k.sharer.neighbours.seesAll():
+		return false
+	default:
+		return !slices.ContainsFunc(k.followedNamespaces(), func(n *namespace) bool { return n.caches.Load() == nil })
+	}
+}
+
+func (k *Controller) followedNamespaces() []*namespace {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Collect(maps.Values(k.namespaces))
+}
+
+// enqueueAll has every workload reconciled, since a standby drops its events.
+func (k *Controller) enqueueAll() {
+	for _, n := range k.followedNamespaces() {
+		if c := n.caches.Load(); c != nil {
+			c.enqueueAll(n.name)
+		}
+	}
+}
+
+// askActingReplica forwards a call in the background. The channel gets the answer, or nil, well within the API server's timeout.
+func (a *admission) askActingReplica(r *http.Request, review *admissionv1.AdmissionReview, timeout time.Duration) <-chan *admissionv1.AdmissionResponse {
+	answer, address := make(chan *admissionv1.AdmissionResponse, 1), a.election.otherHolder()
+	if address == "" || r.URL.Query().Has(forwardedParameter) {
+		answer <- nil
+		return answer
+	}
+	go func() {
+		response, err := a.forward(r.Context(), address, review, timeout)
+		if err != nil {
+			a.actuator.Logger.WarnContext(r.Context(), "answering for the acting replica, which cannot be reached", "replica", address, "error", err)
+		}
+		answer <- response
+	}()
+	return answer
+}
+
+func (a *admission) forward(ctx context.Context, address string, review *admissionv1.AdmissionReview, timeout time.Duration) (*admissionv1.AdmissionResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout*3/4)
+	defer cancel()
+	body, err := json.Marshal(review)
+	if err != nil {
+		return nil, err
+	}
+	query := url.Values{"timeout": {timeout.String()}, forwardedParameter: {"true"}}
+	target := url.URL{Scheme: "https", Host: address, RawQuery: query.Encode()}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	response, err := a.replicas.RoundTrip(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	var answer admissionv1.AdmissionReview
+	if err := json.NewDecoder(io.LimitReader(response.Body, maxReviewBytes)).Decode(&answer); err != nil {
+		return nil, fmt.Errorf("read its answer (%s): %w", response.Status, err)
+	}
+	return answer.Response, nil
+}
+
+// dialReplica connects only to a server with this replica's own certificate, as the address in the Lease may be another pod's by now.
+func (a *admission) dialReplica(ctx context.Context, network, address string) (net.Conn, error) {
+	own, err := a.getCertificate(nil)
+	if err != nil {
+		return nil, err
+	}
+	config := &tls.Config{RootCAs: x509.NewCertPool()}
+	config.RootCAs.AddCert(own.Leaf)
+	switch {
+	case len(own.Leaf.DNSNames) > 0:
+		config.ServerName = own.Leaf.DNSNames[0]
+	case len(own.Leaf.IPAddresses) > 0:
+		config.ServerName = own.Leaf.IPAddresses[0].String()
+	default:
+		return nil, errors.New("the webhook's certificate names no host")
+	}
+	dial := (&net.Dialer{Timeout: forwardDialTimeout}).DialContext
+	if a.options.Lease.Dial != nil {
+		dial = a.options.Lease.Dial
+	}
+	connection, err := dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, admissionTimeout)
+	defer cancel()
+	secured := tls.Client(connection, config)
+	if err := secured.HandshakeContext(ctx); err != nil {
+		_ = connection.Close()
+		return nil, err
+	}
+	return secured, nil
+}

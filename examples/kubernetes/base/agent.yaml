@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: tidemark-agent
 spec:
-  replicas: 1
+  replicas: 1 # more need --agent-lease, or all of them would act
   strategy:
     type: RollingUpdate # so that the webhook always answers
   selector:

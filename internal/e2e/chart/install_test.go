@@ -180,6 +180,7 @@ func TestMistakesAreRefused(t *testing.T) {
 		{"image.repository=", "set image.repository"},
 		{"image.repository=tidemark:1", "repository"},
 		{"agent.namespace=prod", "namespace"},
+		{"agent.replicas=6", "replicas"},
 		{"agent.namespaces=prod", "array"},
 		{"agent.namespaces={*}", "namespaces"},
 		{"agent.namespaceSelector.matchLabels.a=b", "set agent.clusterWide=true"},

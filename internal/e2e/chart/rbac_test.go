@@ -46,7 +46,7 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 		{"tidemark-source-kubernetes", prod, slices.Concat(source, onlyProd)},
 		{"tidemark-source-kubernetes", other, slices.Concat(kubelets, onlyProd)},
 		{"tidemark-agent", other, nodes},
-		{"tidemark-agent", r.namespace, nodes},
+		{"tidemark-agent", r.namespace, slices.Concat(nodes, []string{"leases: create", "leases/tidemark-agent.election: get update", "pods: list"})},
 		{"tidemark-agent", prod, []string{
 			"cronjobs: get list watch patch", "jobs: get", "events: create list", "persistentvolumeclaims: get", "persistentvolumes: get",
 			"statefulsets deployments daemonsets: get list watch patch", "pods: list watch patch create", "pods/resize: patch", "pods/eviction: create", "nodes: list",

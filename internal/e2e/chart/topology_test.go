@@ -43,7 +43,7 @@ func TestDataFlows(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *release, *workload){
 		"one pod": testOnePod, "several servers": testSeveralServers, "report only": testReportOnly,
 		"prometheus": testPrometheus, "examples": testExamples, "own secrets": testOwnSecrets,
-		"vpa and keda": testVPAAndKEDA, "selector": testSelector,
+		"vpa and keda": testVPAAndKEDA, "selector": testSelector, "two agents": testTwoAgents,
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRelease(t)

@@ -10,6 +10,8 @@ A process is described by one or more YAML maps, which tidemark.pod merges and t
   config    whether the policy and the schedules are mounted
   data      whether the volume is mounted
   api       whether it gets a token for the Kubernetes API
+  podIP     whether its flags use $(POD_IP)
+  labels    further labels of the pod
 
 This file has the parts that several processes share.
 */}}

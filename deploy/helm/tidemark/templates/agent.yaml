@@ -57,6 +57,45 @@ secrets:
 {{- end }}
 {{- end }}
 
+{{/* The pods of 0.5.0 and earlier act without the Lease. They lack the label, so their successors can wait for them. */}}
+{{- define "tidemark.process.agentElection" -}}
+podIP: true
+labels: {agent.tidemark.dev/election: lease}
+flags:
+  agent-lease: {{ .Release.Namespace }}/{{ include "tidemark.name" (list . "agent") }}.election
+  agent-address: "[$(POD_IP)]:{{ .Values.agent.webhook.port }}" # the brackets are for IPv6
+  wait-for-pods: "{{ range $key, $value := include "tidemark.selector" (list . "agent") | fromYaml }}{{ $key }}={{ $value }},{{ end }}!agent.tidemark.dev/election"
+{{- end }}
+
+{{/*
+Not empty if the agent's pods elect the one that acts. A single replica does so too, as two run during a rollout. Roles that are not
+the chart's may lack the Lease, so with those it takes agent.replicas.
+*/}}
+{{- define "tidemark.agentElects" -}}
+{{- $hasWebhook := and .Values.agent.webhook.enabled (not .Values.agent.dryRun) }}
+{{- $hasRights := or .Values.rbac.create (gt (int .Values.agent.replicas) 1) }}
+{{- if and $hasWebhook $hasRights }}true{{ end }}
+{{- end }}
+
+{{- define "tidemark.agentAntiAffinity" -}}
+preferredDuringSchedulingIgnoredDuringExecution:
+  - weight: 100
+    podAffinityTerm:
+      topologyKey: kubernetes.io/hostname
+      matchLabelKeys: [pod-template-hash] # or the old pods of a rollout could push both new ones onto one node
+      labelSelector:
+        matchLabels: {{- include "tidemark.selector" (list . "agent") | nindent 10 }}
+{{- end }}
+
+{{- define "tidemark.agentReplicas" -}}
+{{- if not (include "tidemark.agentElects" .) }}1
+{{- else if .Values.agent.replicas }}{{ .Values.agent.replicas }}
+{{- else if dig "hostNetwork" .Values.hostNetwork .Values.agent }}1{{/* A second pod needs the same ports on another node. */}}
+{{- else if eq (lookup "v1" "Node" "" "" | dig "items" list | default list | len) 1 }}1{{/* A budget would block the drain of the only node. */}}
+{{- else }}2
+{{- end }}
+{{- end }}
+
 {{- $agent := .Values.agent }}
 {{- if include "tidemark.hasAgent" . }}
 {{- $hasWebhook := and $agent.webhook.enabled (not $agent.dryRun) }}
@@ -64,9 +103,34 @@ secrets:
 {{- if $hasWebhook }}
   {{- $process = append $process (include "tidemark.process.webhook" .) }}
 {{- end }}
+{{- if include "tidemark.agentElects" . }}
+  {{- $process = append $process (include "tidemark.process.agentElection" .) }}
+{{- end }}
 {{- $process = append $process (include "tidemark.process.operators" .) }}
-{{- include "tidemark.client" (dict "root" . "component" "agent" "values" $agent "role" "agent"
-  "process" $process "extraArgs" $agent.extraArgs "metricsPort" $agent.metricsPort "rolling" true) }}
+{{- $replicas := include "tidemark.agentReplicas" . | int }}
+{{- $values := set (deepCopy $agent) "replicas" $replicas }}
+{{- $affinity := dig "affinity" .Values.affinity $agent | default dict | deepCopy }}
+{{- if and (gt $replicas 1) (not $affinity.podAntiAffinity) }}
+  {{- $_ := set $values "affinity" (set $affinity "podAntiAffinity" (include "tidemark.agentAntiAffinity" . | fromYaml)) }}
+{{- end }}
+{{- /*
+When an upgrade adds a replica, Kubernetes first scales up the old ReplicaSet, whose pods may act without the Lease. With noSurge, it
+deletes that extra pod again at once. Otherwise the pod would run until a new one is ready.
+*/}}
+{{- include "tidemark.client" (dict "root" . "component" "agent" "values" $values "role" "agent"
+  "process" $process "extraArgs" $agent.extraArgs "metricsPort" $agent.metricsPort "rolling" true "noSurge" (gt $replicas 1)) }}
+
+{{- if gt $replicas 1 }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {{- include "tidemark.metadata" (list . "agent") | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow # a broken agent must not block a drain
+  selector:
+    matchLabels: {{- include "tidemark.selector" (list . "agent") | nindent 6 }}
+{{- end }}
 
 {{- if $hasWebhook }}
 {{- $id := list . "agent" }}

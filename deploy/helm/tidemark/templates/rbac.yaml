@@ -83,6 +83,14 @@
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
 {{- end }}
 
+{{- define "tidemark.rules.standby" -}}
+# Elects the replica of the agent that acts.
+- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, update], resourceNames: [{{ include "tidemark.name" (list . "agent") }}.election]}
+- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
+# Waits for the pods of an earlier release, which act without the Lease.
+- {apiGroups: [""], resources: [pods], verbs: [list]}
+{{- end }}
+
 {{- if .Values.sources.kubernetes.enabled }}
 {{- $component := include "tidemark.embedded" . | empty | ternary "source-kubernetes" "server" }}
 {{- include "tidemark.grant" (dict "root" . "component" $component "rules" "source" "namespaces" .Values.sources.kubernetes.namespaces) }}
@@ -93,6 +101,9 @@
 {{- if include "tidemark.hasAgent" . }}
 {{- include "tidemark.grant" (dict "root" . "component" "agent" "rules" "agent" "namespaces" .Values.agent.namespaces) }}
 {{- include "tidemark.grant" (dict "root" . "component" "agent" "rules" "nodes") }}
+{{- if include "tidemark.agentElects" . }}
+{{- include "tidemark.grant" (dict "root" . "component" "agent" "rules" "standby" "namespaces" (list .Release.Namespace)) }}
+{{- end }}
 {{- end }}
 
 {{- if .Values.clickhouse.addresses }}

@@ -7,6 +7,7 @@ data: true
 {{- else }}
 command: [server]
 api: true
+podIP: true
 {{- end }}
 config: true
 ports: {{ toJson $server.ports }}

@@ -25,7 +25,6 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -102,7 +101,8 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // the caller may be gone
 }
 
-// mutate returns the patch for a new pod, or nil. It gives up on a boost at a deadline, so that the pod still gets its noted size.
+// mutate returns the patch for a new pod, or nil. At a deadline it gives up on the namespace's settings and on a boost, so that the pod
+// still gets its noted size.
 func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest, deadline time.Time) ([]byte, error) {
 	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create {
 		return nil, nil // Evictions come here only to prove that the webhook is reachable.
@@ -136,7 +136,9 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	if err != nil || w.OptedOut() || !isJob && !w.Owns(&pod) {
 		return nil, err
 	}
-	if a.isJustTurnedOff(w) {
+	optional, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if a.readOffWait(optional, w) > 0 {
 		return nil, nil
 	}
 	before := pod.DeepCopy()
@@ -152,9 +154,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 		smaller = a.sizesWithoutPreemption(ctx, w, &pod)
 	}
 	note.AdmitPodUpTo(w, &pod, smaller, time.Now())
-	boosting, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	if err := a.boost(boosting, w, &pod); err != nil {
+	if err := a.boost(optional, w, &pod); err != nil {
 		a.actuator.Logger.WarnContext(ctx, "a pod starts without its boost", "workload", w.String(), "error", err)
 	}
 	if isReal && (w.IsCustom() || len(boostedContainers(&pod)) > 0) {
@@ -179,23 +179,6 @@ func (a *admission) rememberGiven(w *pods.Workload) {
 		return
 	}
 	a.lastGiven.Store(keyOf(w), given)
-}
-
-// isJustTurnedOff reports whether a team has set the mode off, and the server has not said yet whether that counts. People restart their
-// pods right after that, or in the same commit, and the first new pod is there before the next recommendation.
-func (k *Controller) isJustTurnedOff(w *pods.Workload) bool {
-	const mode = labelname.OwnPrefix + "mode"
-	if cmp.Or(w.Annotations[mode], w.Template.Annotations[mode], w.Labels[mode]) != "off" {
-		return false
-	}
-	for _, r := range k.recommendationsOf(w) {
-		hasSeen := slices.ContainsFunc(labelname.Origins, func(origin labelname.Origin) bool { return r.GetLabels()[string(origin)+"mode"] == "off" })
-		isOff := r.GetModes().GetCpu() == tidemarkv1.Mode_MODE_OFF && r.GetModes().GetMemory() == tidemarkv1.Mode_MODE_OFF
-		if hasSeen && !isOff {
-			return false
-		}
-	}
-	return true
 }
 
 // hasLostPod reports whether the API server has not created the last pods of a workload that the webhook has seen. It knows that for pods

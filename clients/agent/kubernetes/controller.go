@@ -326,7 +326,7 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 func (k *Controller) describe(s *plan.Snapshot) {
 	s.Cgroups, s.Shares = k.staleCgroups(s.Pods), k.sharer.shares.Load()
 	s.Agent.Started, s.Agent.Pause = k.status()
-	s.HasLostPod, s.IsJustTurnedOff = k.hasLostPod(s.Workload), k.isJustTurnedOff(s.Workload)
+	s.HasLostPod = k.hasLostPod(s.Workload)
 	if given, ok := k.lastGiven.Load(keyOf(s.Workload)); ok {
 		s.LastGiven = given.(map[string]pods.Size)[s.Container]
 	}

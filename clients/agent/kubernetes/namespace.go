@@ -59,6 +59,7 @@ func (k *Controller) rights() []right {
 		{"create", "", "events"},
 		{"list", "", "events"},
 		{"get", "", "persistentvolumeclaims"},
+		{"get", "", "namespaces"},
 		{"get", "batch", "jobs"},
 	}...)
 	for _, kind := range k.actuator.Operators.enabled() {

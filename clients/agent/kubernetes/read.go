@@ -110,7 +110,7 @@ const (
 // readCluster completes the snapshot of a workload that is from the API server.
 func (s *step) readCluster(ctx context.Context) error {
 	s.Constraints = &plan.Constraints{}
-	beforePods := s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readBudgets, s.readHorizontalAutoscalers, s.readVerticalAutoscaler)
+	beforePods := s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readBudgets, s.readHorizontalAutoscalers, s.readVerticalAutoscaler, s.readTurnedOff)
 	var err error
 	s.Pods, err = s.actuator.listPods(ctx, s.Workload)
 	if err != nil {

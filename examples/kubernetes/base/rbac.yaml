@@ -44,6 +44,10 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get]
+  # Sees at once that a team has turned sizing off for its namespace.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
   # Checks that new pods will be admitted before it replaces any.
   - apiGroups: [""]
     resources: [limitranges, resourcequotas]

@@ -45,6 +45,8 @@
 - {apiGroups: [""], resources: [events], verbs: [create, list]}
 # Finds the volumes of a pod before it moves that.
 - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get]}
+# Sees at once that a team has turned sizing off for its namespace.
+- {apiGroups: [""], resources: [namespaces], verbs: [get]}
 # Checks quotas, other autoscalers and disruption budgets before a change.
 - {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list]}
 - {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list]}

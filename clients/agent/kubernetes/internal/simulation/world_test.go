@@ -46,6 +46,8 @@ type world struct {
 	tables *tables
 	client *tidemark.Client
 	agent  agentProcess
+	// stopSource ends the Kubernetes source for good.
+	stopSource context.CancelFunc
 	// afterStep is called once in each second, when the cluster has acted and Tidemark has yet to see that.
 	afterStep []func()
 
@@ -102,7 +104,9 @@ func (w *world) startSources() {
 	require.NoError(w.t, err)
 	config.Monitor = monitor.For(identity)
 	w.running.Go(func() { config.Monitor.Run(w.ctx, monitor.ToServer(w.client), silent) })
-	w.running.Go(func() { assert.NoError(w.t, source.Run(w.ctx, config)) })
+	ctx, stop := context.WithCancel(w.ctx)
+	w.stopSource = stop
+	w.running.Go(func() { assert.NoError(w.t, source.Run(ctx, config)) })
 	w.running.Go(func() { (&cron.Cron{Server: w.client, Period: 10 * time.Minute, Logger: silent}).Run(w.ctx) })
 }
 

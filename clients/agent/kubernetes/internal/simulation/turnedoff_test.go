@@ -1,0 +1,79 @@
+package simulation
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+func (w *world) annotateNamespace(key, value string) {
+	w.Narrate("its team annotates the namespace with %s: %s", key, value)
+	namespace := &corev1.Namespace{}
+	namespace.Name, namespace.Annotations = shop, map[string]string{key: value}
+	require.NoError(w.t, w.Apply(flux, namespace))
+}
+
+var waysToTurnOff = map[string]func(*world, sim.Object){
+	"mode of the workload":     func(w *world, workload sim.Object) { w.annotate(workload, modeAnnotation, "off") },
+	"mode of the namespace":    func(w *world, _ sim.Object) { w.annotateNamespace(modeAnnotation, "off") },
+	"opt-out of the namespace": func(w *world, _ sim.Object) { w.annotateNamespace(kube.OptOutAnnotation, "true") },
+}
+
+func TestRestartRightAfterOffGetsTheManifest(t *testing.T) {
+	declared := sim.Guaranteed(2000, 4*gi)
+	for name, turnOff := range waysToTurnOff {
+		for server, seesIt := range map[string]bool{"seen": true, "never seen": false} {
+			t.Run(name+"/"+server, func(t *testing.T) {
+				simulate(t, teamPolicy, func(w *world) {
+					w.addNode(16 * gi)
+					web := deployment("web", 1, declared)
+					w.installOversized(web)
+					lowered := sizeOf(&w.pods(web)[0].Spec)
+					if !seesIt {
+						w.stopSource()
+						w.step()
+					}
+					turnOff(w, web)
+					require.Equal(w.t, declared, w.sizeOfNewPod(web))
+					require.NoError(w.t, expectSize(w.replacePod(web), declared))
+					w.run(3 * time.Minute)
+					require.NoError(w.t, expectSize(w.pods(web)[0], declared))
+
+					w.restartAgent() // That does not begin the wait again.
+					w.run(3 * time.Minute)
+					want := declared
+					if !seesIt {
+						want = lowered
+					}
+					require.NoError(w.t, errors.Join(expectSize(w.pods(web)[0], want), expectSize(w.replacePod(web), want)))
+				})
+			})
+		}
+	}
+}
+
+func TestOffOfANamespaceYieldsToTheWorkloadsMode(t *testing.T) {
+	simulate(t, teamPolicy, func(w *world) {
+		web := w.installWeb()
+		w.annotate(web, modeAnnotation, "enforce")
+		w.rescue(web)
+		w.annotateNamespace(modeAnnotation, "off")
+		require.Equal(w.t, roomy, w.sizeOfNewPod(web))
+	})
+}
+
+func TestOffOfANamespaceEndsWhenThePolicyOverrulesIt(t *testing.T) {
+	simulate(t, defaultPolicy, func(w *world) {
+		web := w.installWeb()
+		w.rescue(web)
+		w.annotateNamespace(modeAnnotation, "off")
+		w.run(time.Minute)
+		require.Equal(w.t, roomy, w.sizeOfNewPod(web))
+	})
+}

@@ -143,9 +143,9 @@ agent:
   namespaceSelector: {} # {matchLabels: {sizing: tidemark}}
   # Only log what would change.
   dryRun: false
-  # All replicas serve the webhook, so that it outlives a drain, and one acts (docs/operate/chart.md). By default there are two, but only
+  # All replicas serve the webhook, so that it outlives a drain, and one acts (docs/operate/chart.md). auto is two, but only
   # one if Helm sees a cluster of one node, with hostNetwork, or without rbac.create. An agent without a webhook always runs once.
-  replicas: null
+  replicas: auto
   # Let the agent read the pods of all namespaces, so that it knows what is free on a node and which pods wait for CPU that it has lent
   # (docs/guides/packed-clusters.md). It can then read their environment variables too.
   watchAllPods: true

@@ -49,7 +49,8 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 		{"tidemark-agent", r.namespace, slices.Concat(nodes, []string{"leases: create", "leases/tidemark-agent.election: get update", "pods: list"})},
 		{"tidemark-agent", prod, []string{
 			"cronjobs: get list watch patch", "jobs: get", "namespaces: get", "events: create list", "persistentvolumeclaims: get", "persistentvolumes: get",
-			"statefulsets deployments daemonsets: get list watch patch", "pods: list watch patch create", "pods/resize: patch", "pods/eviction: create", "nodes: list",
+			"statefulsets deployments daemonsets: get list watch patch", "pods: list watch", "pods: patch", "pods: create",
+			"pods/resize: patch", "pods/eviction: create", "nodes: list",
 			"limitranges resourcequotas: list", "horizontalpodautoscalers: list", "verticalpodautoscalers: list", "poddisruptionbudgets: list",
 		}},
 	} {
@@ -68,7 +69,7 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 
 	r.install("agent.clusterWide=true,agent.dryRun=true")
 	r.awaitRBAC()
-	assert.ElementsMatch(t, append(slices.DeleteFunc(without, func(right string) bool { return right == "namespaces: get" }), "namespaces: get list watch"), r.rights("tidemark-agent", other))
+	assert.ElementsMatch(t, slices.Concat(without, allNamespaces), r.rights("tidemark-agent", other))
 }
 
 // rights returns what the API server lets a service account do in a namespace, beyond what every account may.

@@ -16,7 +16,8 @@ import (
 func TestAgentRunsTwiceWhereThatWorks(t *testing.T) {
 	r := newRelease(t)
 	for values, runsTwice := range map[string]bool{
-		"agent.replicas=null":                true,
+		"agent.replicas=null":                false,
+		"agent.dryRun=false":                 true,
 		"affinity.nodeAffinity.any=rule":     true,
 		"agent.replicas=1":                   false,
 		"agent.dryRun=true,agent.replicas=2": false,

@@ -101,7 +101,7 @@ func testTwoAgents(t *testing.T, r *release, db *workload) {
 	// Without its rights, it names them.
 	r.kubectl("delete", "rolebinding", "tidemark-standby."+r.namespace)
 	r.eventually(func(t *assert.CollectT) {
-		status, _ := output(server.command(server.Spec.Containers[0], "status")) // It fails because of the problem.
-		assert.Contains(t, status, "get, create and update on leases")
+		_, err := output(server.command(server.Spec.Containers[0], "status"))
+		assert.ErrorContains(t, err, "get, create and update on leases")
 	})
 }

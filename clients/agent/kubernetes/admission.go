@@ -205,7 +205,7 @@ func (a *admission) boost(ctx context.Context, w *pods.Workload, pod *corev1.Pod
 		if !isWanted || !a.cachesOf(w.Namespace).watches(w.Kind) {
 			continue
 		}
-		snapshot, err := a.readForNewPod(ctx, w, pod, container.Name)
+		snapshot, err := a.readForNewPod(ctx, w, pod, container.Name, (*step).readCluster)
 		if err != nil {
 			return err
 		}

@@ -36,7 +36,8 @@ const (
 	// These are indexes.
 	byWorkload = "workload"
 	byNode     = "node"
-	byBoost    = "boost" // the namespaces of pods that have a startup boost
+	byLeaving  = "leaving" // the workloads whose notes tell of an evicted pod without a successor
+	byBoost    = "boost"   // the namespaces of pods that have a startup boost
 )
 
 // Options configure a Controller.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -36,7 +37,19 @@ func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) erro
 	if plan.IsOverQuota(err) {
 		return nil // A quota counts both pods. It has the last word in admission, and the gate has checked it.
 	}
+	if namesInvalidField(err) {
+		return nil // Unlike a new pod, the copy has been through admission before. An injector may have added its container twice.
+	}
 	return refuse("the API server would refuse its successor (%s)", plan.QuoteRefusal(err.Error()))
+}
+
+// namesInvalidField reports whether an error is from the validation of a pod, and not from a policy.
+func namesInvalidField(err error) bool {
+	answer, ok := errors.AsType[*apierrors.StatusError](err)
+	if !ok || !apierrors.IsInvalid(err) || answer.Status().Details == nil {
+		return false
+	}
+	return slices.ContainsFunc(answer.Status().Details.Causes, func(cause metav1.StatusCause) bool { return cause.Field != "" })
 }
 
 // successorOf returns a copy of a pod as its controller would create it.
@@ -51,6 +64,9 @@ func successorOf(probe plan.ProbeEviction) *corev1.Pod {
 	}
 	pod.Spec.NodeName, pod.Spec.EphemeralContainers = "", nil
 	pod.Spec.Priority, pod.Spec.PreemptionPolicy, pod.Spec.Overhead = nil, nil, nil // Admission fills these in.
+	for i := range pod.Spec.TopologySpreadConstraints {
+		pod.Spec.TopologySpreadConstraints[i].MatchLabelKeys = nil // The API server has merged them into the selector already.
+	}
 	container := pods.FindContainer(&pod.Spec, probe.Container)
 	container.Resources = probe.Size.ApplyTo(container.Resources)
 	return pod

@@ -1,9 +1,11 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -17,7 +19,8 @@ import (
 // neighbours holds every pod that the agent can see, for the room that it takes. They come from the caches of the agent's namespaces,
 // unless the agent has a watch of its own on the pods of the whole cluster.
 type neighbours struct {
-	store       cache.ThreadSafeStore // by UID
+	store       cache.ThreadSafeStore // by namespace and name
+	writing     sync.Mutex
 	hasOwnWatch atomic.Bool
 	allPods     atomic.Pointer[watch.Informer] // nil unless the agent may watch the pods of all namespaces
 }
@@ -57,7 +60,7 @@ func (n *neighbours) observe(old, pod *corev1.Pod) {
 	}
 	var before, after *room.Neighbour
 	if old != nil {
-		before = &room.Neighbour{UID: old.UID}
+		before = &room.Neighbour{UID: old.UID, Namespace: old.Namespace, Name: old.Name}
 	}
 	if pod != nil {
 		after = room.NeighbourOf(pod)
@@ -65,17 +68,37 @@ func (n *neighbours) observe(old, pod *corev1.Pod) {
 	n.replace(before, after)
 }
 
+// successorDelay is how long a controller and the scheduler may take to put a new pod in the place of one that is gone.
+const successorDelay = 5 * time.Second
+
 // replace takes a change of a neighbour. Either may be nil.
+//
+// A pod that may get a successor stays booked for a moment. A raise that waits for room would otherwise take that of a neighbour which
+// only restarts, and leave it without a node.
 func (n *neighbours) replace(before, after *room.Neighbour) {
-	if after != nil {
-		n.store.Add(string(after.UID), after)
-	}
-	if before == nil {
+	n.writing.Lock()
+	defer n.writing.Unlock()
+	changed := cmp.Or(after, before)
+	if changed == nil {
 		return
 	}
-	if after == nil || after.UID != before.UID {
-		n.store.Delete(string(before.UID))
+	key := changed.Namespace + "/" + changed.Name
+	if after != nil {
+		n.store.Add(key, after)
+		return
 	}
+	gone, ok := n.store.Get(key)
+	if !ok || !gone.(*room.Neighbour).MayGetSuccessor() {
+		n.store.Delete(key)
+		return
+	}
+	time.AfterFunc(successorDelay, func() {
+		n.writing.Lock()
+		defer n.writing.Unlock()
+		if latest, _ := n.store.Get(key); latest == gone {
+			n.store.Delete(key)
+		}
+	})
 }
 
 func (n *neighbours) all() []*room.Neighbour { return asNeighbours(n.store.List()) }

@@ -15,12 +15,14 @@ import (
 
 // This file has the parts of the webhook's answer that depend on where a new pod can run.
 
-// readForNewPod returns a snapshot with all that decides which nodes take a new pod.
-func (a *admission) readForNewPod(ctx context.Context, w *pods.Workload, pod *corev1.Pod, container string) (*plan.Snapshot, error) {
+// readForNewPod returns a snapshot with all that decides which nodes take a new pod. It begins with readPodsAndNodes or readCluster.
+// After an error, the snapshot says that the room on nodes is unknown.
+func (a *admission) readForNewPod(ctx context.Context, w *pods.Workload, pod *corev1.Pod, container string, read func(*step, context.Context) error) (*plan.Snapshot, error) {
 	s := a.actuator.stepFor(a.Controller, plan.Service{Workload: w, Container: container, Recommendation: a.recommendationsOf(w)[container]})
 	s.isAdmitting = true
-	if err := s.readCluster(ctx); err != nil {
-		return nil, err
+	if err := read(s, ctx); err != nil {
+		s.Constraints = &plan.Constraints{}
+		return &s.Snapshot, err
 	}
 	var claims []string
 	for i := range pod.Spec.Volumes {
@@ -31,6 +33,16 @@ func (a *admission) readForNewPod(ctx context.Context, w *pods.Workload, pod *co
 	s.readVolumes(ctx, claims)
 	s.readAllPods()
 	return &s.Snapshot, nil
+}
+
+// readPodsAndNodes is the part of readCluster that the scheduler goes by.
+func (s *step) readPodsAndNodes(ctx context.Context) (err error) {
+	s.Constraints = &plan.Constraints{}
+	s.Pods, err = s.actuator.listPods(ctx, s.Workload)
+	if err != nil {
+		return err
+	}
+	return s.readNodes(ctx)
 }
 
 // sizesWithoutPreemption returns a smaller size for each container whose noted size might make a new pod preempt another.
@@ -46,11 +58,9 @@ func (a *admission) sizesWithoutPreemption(ctx context.Context, w *pods.Workload
 		if !had.IsBelow(gets) {
 			continue
 		}
-		snapshot, err := a.readForNewPod(ctx, w, noted, container.Name)
+		snapshot, err := a.readForNewPod(ctx, w, noted, container.Name, (*step).readPodsAndNodes)
 		if err != nil {
-			a.actuator.Logger.WarnContext(ctx, "a pod that may preempt others starts without its raise", "workload", w.String(), "error", err)
-			sizes[container.Name] = gets.AtMost(had)
-			continue
+			a.actuator.Logger.WarnContext(ctx, "cannot tell whether a new pod would preempt others", "workload", w.String(), "error", err)
 		}
 		sizes[container.Name] = plan.WithoutPreemption(snapshot, noted, had, time.Now())
 	}

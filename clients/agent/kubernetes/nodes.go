@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -21,7 +22,12 @@ import (
 // nodeListLifetime is how long a list of the nodes counts. Listing thousands of nodes takes a while.
 const nodeListLifetime = time.Minute
 
-const admissionNodeLifetime = 500 * time.Millisecond
+// For a new pod the list has to be fresh, because a drain may just have cordoned a node. The more nodes there are, the less one of them
+// matters, and the more a list costs.
+const (
+	admissionNodeLifetime    = 500 * time.Millisecond
+	admissionLifetimePerNode = 10 * time.Millisecond
+)
 
 // nodeCache keeps the last list of the nodes. The zero value is empty.
 type nodeCache struct{ last atomic.Pointer[nodeList] }
@@ -120,8 +126,9 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 // nodeLifetime returns how old the list of nodes may be for this step.
 func (s *step) nodeLifetime() time.Duration {
 	switch {
-	case s.isAdmitting: // New pods often come from a drain, which has just cordoned their node.
-		return admissionNodeLifetime
+	case s.isAdmitting:
+		last := cmp.Or(s.controller.nodes.last.Load(), &nodeList{})
+		return max(admissionNodeLifetime, time.Duration(len(last.items))*admissionLifetimePerNode)
 	case s.HasKilledPod(), s.Recommendation.GetMovesWhenShort() && model.HasChange(s.Recommendation): // A pod may be about to move.
 		return plan.DownInterval
 	default:

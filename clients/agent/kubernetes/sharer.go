@@ -97,21 +97,6 @@ func (s *sharer) dropLocked(key workloadKey, isDropped func(container string) bo
 	}
 }
 
-// keptForOthers returns the room that is kept for the evicted pods of all services but one. It does not wait for the next call of Share,
-// as a raise could take that room meanwhile.
-func (s *sharer) keptForOthers(own workloadKey, container string) (kept []room.KeptRoom) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for key, stakes := range s.stakes {
-		for name := range stakes {
-			if key != own || name != container {
-				kept = append(kept, stakes[name].Kept...)
-			}
-		}
-	}
-	return kept
-}
-
 // listStakes returns all stakes in a fixed order, and the workload of each.
 func (s *sharer) listStakes() (stakes []room.Stake, workloads []workloadKey) {
 	s.mu.Lock()

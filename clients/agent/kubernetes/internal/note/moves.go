@@ -79,12 +79,16 @@ func (n Note) IsMovingForCPU() bool { return n.Leaving() != nil && n.Leaving().T
 // RecordReplicas ends that state if the pod is still there, because the eviction has failed, or if its successor has got a node.
 func (n Note) RecordReplicas(set *pods.Set) Note {
 	leaving := n.Leaving()
+	mayBeSuccessor := func(pod *pods.Replica) bool {
+		return pod.Spec.NodeName == "" && n.Moves().MayHaveLedTo(pod, n.Moves().last())
+	}
 	switch {
 	case leaving == nil:
 	case slices.ContainsFunc(set.Replicas, n.IsLeaving):
 		if n.now.Sub(n.Moves().last()) >= maxAttempts {
 			n.data.Moves, n.data.Leaving = n.data.Moves[:len(n.data.Moves)-1], nil
 		}
+	case slices.ContainsFunc(set.Replicas, mayBeSuccessor): // The pod that has got a node may be from a scale-out.
 	case set.CountPlaced() >= min(leaving.Placed, int(set.Workload.Replicas)):
 		n.data.Leaving = nil
 	}

@@ -95,11 +95,13 @@ func (p *planner) checkRoomForBoost(pod *replica, count int64, boosted pods.Size
 		return nil
 	case !known.SeesAllPods && room.MayPreempt(pod.Pod), p.placement.wouldPreempt(pod, count, pod.Size, boosted):
 		return noRoom
-	case p.booster.isMovingForCPU(), known.Nodes == nil: // The gate has decided that the first may wait for a node.
+	case p.booster.isMovingForCPU(): // The gate has decided that this pod may wait for a node.
+		return nil
+	case known.Nodes == nil: // The permissions of early releases do not include nodes.
 		return nil
 	case !known.SeesAllPods && p.placement.canAddNode(pod, boosted):
 		return noRoom
-	case !p.placement.placer(pod).HasRoomForMore(count, pod.TotalSize(pod.Size), pod.TotalSize(boosted)):
+	case !p.placement.requirePlacer(pod).HasRoomForMore(count, pod.TotalSize(pod.Size), pod.TotalSize(boosted)):
 		return noRoom
 	default:
 		return nil

@@ -47,7 +47,13 @@ func (b *booster) mayBoost(pod *replica) bool {
 
 // isMovingForCPU reports whether the next pod is the successor of one that was evicted to get temporary CPU.
 func (b *booster) isMovingForCPU() bool {
-	return b.note.IsMovingForCPU() && b.temporary.isWanted
+	if !b.note.IsMovingForCPU() || !b.temporary.isWanted {
+		return false
+	}
+	return !slices.ContainsFunc(b.set.All, func(pod *corev1.Pod) bool { // Further pods are from a scale-out.
+		boost := kube.ReadBoost(pod.Annotations, b.Container)
+		return pod.Spec.NodeName == "" && boost != nil && boost.IsForMove
+	})
 }
 
 // mayRunOnFixedCPU reports whether a pod may get a node whose kubelet has kept the boost of any service.

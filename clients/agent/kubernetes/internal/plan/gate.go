@@ -145,14 +145,8 @@ func (g *gate) strictestDisruption() (strictest tidemarkv1.Disruption, whose str
 // whyDataAreLost is about the volumes that the successor would not get.
 func (g *gate) whyDataAreLost(e eviction) string {
 	pod := e.pod
-	if g.needsOtherNode(e) {
-		if why := g.placement.whyBound(pod); why != "" {
-			return why
-		}
-	}
-	getsSameNode := g.placement.whyPinned(pod) != "" || (len(g.requireConstraints().Nodes) == 1 && !g.placement.canAddNode(pod, pod.Size))
-	if name := cmp.Or(pod.FindNodeData(), g.placement.findUnpinnedDirectory(pod)); name != "" && !getsSameNode {
-		return fmt.Sprintf("its volume %s is a directory of its node, and its successor might get another node", name)
+	if why := g.placement.whyBound(pod); why != "" && !g.returnsToItsNode(e) {
+		return why
 	}
 	if disruption, _ := g.strictestDisruption(); disruption >= restart || !pod.HasStarted() {
 		return ""
@@ -163,6 +157,17 @@ func (g *gate) whyDataAreLost(e eviction) string {
 		}
 	}
 	return ""
+}
+
+// returnsToItsNode reports whether the successor fits on the pod's node, and the scheduler has no other for it.
+func (g *gate) returnsToItsNode(e eviction) bool {
+	if g.needsOtherNode(e) {
+		return false
+	}
+	if g.placement.whyPinned(e.pod) != "" {
+		return true
+	}
+	return len(g.requireConstraints().Nodes) == 1 && !g.placement.canAddNode(e.pod, e.pod.Size)
 }
 
 // whyNoSuccessor is about whether the pod's controller would create a pod with the noted size, and the API server admit it.
@@ -204,7 +209,8 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 	if moves.AreUsedUp(g.Workload.Replicas) {
 		return "its earlier moves have not helped"
 	}
-	if !e.takesLentCPU && moves.MayHaveLedTo(pod.Replica, g.note.Changed()) {
+	lately := g.now.Add(-min(note.RetrySize, g.since(g.note.Changed())))
+	if !e.takesLentCPU && moves.MayHaveLedTo(pod.Replica, lately) {
 		return "replacing its predecessor did not help" // The pod has not started with the noted size, so its successor would not either.
 	}
 	if g.isReplacingPod() {
@@ -216,7 +222,7 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 	// The last successor may still be copying its data from this pod, or this pod may be doing its work.
 	starting := g.findPod(func(other *replica) bool {
 		isNewer := other.CreationTimestamp.After(pod.CreationTimestamp.Time)
-		return isNewer && !other.IsReady() && moves.MayHaveLedTo(other.Replica, time.Time{})
+		return isNewer && !other.IsReady() && g.anyNote(func(n note.Note) bool { return n.Moves().MayHaveLedTo(other.Replica, time.Time{}) })
 	})
 	if starting != nil {
 		return "the new pod " + starting.Name + " has to be ready first"
@@ -224,15 +230,22 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 	return ""
 }
 
+// anyNote reports whether the note of any container matches. Each of the pod's services records its own evictions.
+func (g *gate) anyNote(matches func(note.Note) bool) bool {
+	return slices.ContainsFunc(note.Containers(g.Workload), func(container string) bool {
+		return matches(note.Read(g.Workload, container, g.now).RecordReplicas(g.set))
+	})
+}
+
 // isReplacingPod reports whether a replica is missing or has yet to start.
 func (g *gate) isReplacingPod() bool {
-	if g.note.Leaving() != nil {
+	if g.anyNote(func(n note.Note) bool { return n.Leaving() != nil }) {
 		return true
 	}
 	if !g.Workload.Ordered && len(g.pods) < int(g.Workload.Replicas) {
 		return true
 	}
-	if g.set.Others > 0 && g.Workload.Kind != pods.Deployment { // That makes the successor at once.
+	if g.set.Others > 0 && g.Workload.Kind != pods.Deployment { // Only a Deployment creates a successor while a pod terminates.
 		return true
 	}
 	return g.findPod(func(pod *replica) bool {
@@ -258,7 +271,7 @@ func (g *gate) findCertainRoom(e eviction) *corev1.Node {
 	// A Deployment makes the successor while the pod still holds its room, and the scheduler would not wait for that before it preempts.
 	overlaps := g.Workload.Kind == pods.Deployment && room.MayPreempt(pod.Pod)
 	staysOnNode := !overlaps && !g.needsOtherNode(e)
-	if staysOnNode && g.placement.placer(pod).WhyNoReturn(g.successor(pod).TotalSize(size)) == "" {
+	if staysOnNode && g.placement.requirePlacer(pod).WhyNoReturn(g.successor(pod).TotalSize(size)) == "" {
 		return g.ledger().NodeOf(pod.Replica)
 	}
 	if g.placement.whyBound(pod) != "" {
@@ -269,7 +282,7 @@ func (g *gate) findCertainRoom(e eviction) *corev1.Node {
 
 // whyNotLeftPending says what would be lost if the successor found no node.
 func (g *gate) whyNotLeftPending(e eviction) string {
-	pod, placer, next := e.pod, g.placement.placer(e.pod), g.successor(e.pod)
+	pod, placer, next := e.pod, g.placement.requirePlacer(e.pod), g.successor(e.pod)
 	mayWaitForNode := g.Recommendation.GetMovesWhenShort() && g.placement.canAddNode(pod, g.successorSize(e))
 	if g.serves(e) && !mayWaitForNode {
 		return "it still serves, which is better than to wait for a node"
@@ -320,9 +333,11 @@ func (g *gate) needsOtherNode(e eviction) bool {
 		return true
 	case !pod.Granted.IsBelow(size):
 		return false
-	case pod.IsDeferred(), pod.IsOnFargate(), g.note.HadNoRoomOn(pod.Spec.NodeName) && !g.requireConstraints().SeesAllPods:
+	case pod.IsDeferred(), pod.IsOnFargate():
+		return true
+	case g.note.HadNoRoomOn(pod.Spec.NodeName) && !g.requireConstraints().SeesAllPods: // The kubelet knows pods that the agent does not.
 		return true
 	default:
-		return !g.placement.placer(pod).FitsOwnNode(g.successor(pod).TotalSize(size))
+		return !g.placement.requirePlacer(pod).FitsOwnNode(g.successor(pod).TotalSize(size))
 	}
 }

@@ -9,12 +9,15 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 func TestOnlyTheGateMakesAnEviction(t *testing.T) {
@@ -88,22 +91,29 @@ func TestRoomIsCertainOnlyIfEachConstraintIsEvaluated(t *testing.T) {
 		"it avoids a pod that is there":        {avoiding("cache"), inProd(nil), noRoom},
 		"a pod that is there avoids it":        {nil, inProd(simcluster.OnePerNode("db")), noRoom},
 		"that pod means another namespace":     {nil, beside(func(pod *corev1.Pod) { pod.Spec.Affinity = simcluster.OnePerNode("db") }), ""},
-		"a GPU is free":                        {withGPU, nil, ""},
-		"the GPU is taken":                     {withGPU, beside(requesting(gpu)), noRoom},
-		"the node takes no more pods":          {preparing(offering(corev1.ResourcePods, "1")), beside(nil), noRoom},
-		"a spread that is preferred":           {spreading(corev1.ScheduleAnyway), nil, ""},
-		"a spread that is required":            {spreading(corev1.DoNotSchedule), nil, "does not evaluate its topology spread"},
-		"an affinity to pods":                  {withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = besideItself }), nil, "does not evaluate its affinity"},
-		"a host port":                          {withPod(func(pod *corev1.Pod) { pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{HostPort: 80}} }), nil, "its host ports"},
-		"another scheduler":                    {withPod(func(pod *corev1.Pod) { pod.Spec.SchedulerName = "volcano" }), nil, "its scheduler volcano"},
-		"a scheduling gate":                    {withPod(func(pod *corev1.Pod) { pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{}} }), nil, "its scheduling gates"},
-		"a resource claim":                     {withPod(func(pod *corev1.Pod) { pod.Spec.ResourceClaims = []corev1.PodResourceClaim{{}} }), nil, "its resource claims"},
-		"an ephemeral volume":                  {mounting("tmp", "/tmp", corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{}}), nil, "its ephemeral volumes"},
+		"another pod is about to get the node": {nil, func(db *service) {
+			db.avoid("node-1")
+			db.addPod("", 0, 7500, nil)
+		}, noRoom},
+		"a release asks for other nodes": {all(ofKind(pods.Deployment), preparing(func(db *service) { db.avoid("node-1") })), editDeployment(func(d *appsv1.DeploymentSpec) {
+			d.Paused, d.Template.Spec.NodeSelector = true, map[string]string{"disk": "fast"}
+		}), "it is paused"},
+		"a GPU is free":               {withGPU, nil, ""},
+		"the GPU is taken":            {withGPU, beside(requesting(gpu)), noRoom},
+		"the node takes no more pods": {preparing(offering(corev1.ResourcePods, "1")), beside(nil), noRoom},
+		"a spread that is preferred":  {spreading(corev1.ScheduleAnyway), nil, ""},
+		"a spread that is required":   {spreading(corev1.DoNotSchedule), nil, "does not evaluate its topology spread"},
+		"an affinity to pods":         {withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = besideItself }), nil, "does not evaluate its affinity"},
+		"a host port":                 {withPod(func(pod *corev1.Pod) { pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{HostPort: 80}} }), nil, "its host ports"},
+		"another scheduler":           {withPod(func(pod *corev1.Pod) { pod.Spec.SchedulerName = "volcano" }), nil, "its scheduler volcano"},
+		"a scheduling gate":           {withPod(func(pod *corev1.Pod) { pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{}} }), nil, "its scheduling gates"},
+		"a resource claim":            {withPod(func(pod *corev1.Pod) { pod.Spec.ResourceClaims = []corev1.PodResourceClaim{{}} }), nil, "its resource claims"},
+		"an ephemeral volume":         {mounting("tmp", "/tmp", corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{}}), nil, "its ephemeral volumes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := onFullNode(t, owned, test.setup)
 			db.do(test.change)
-			db.killAfterServing(0)
+			db.killAfterServing(db.numberOf(db.pods()[0]))
 			db.rescue(0, 0, 1280, rolling)
 			db.run(20 * time.Second)
 			require.Equal(t, test.stays == "", db.evictions() == 1, db.last.Reason)
@@ -160,6 +170,8 @@ func TestPodThatIsDownIsNotEvictedAgainstItsPodOrInTheDark(t *testing.T) {
 		"the policy of its container proxy says `disruption: none`": func(db *service) { db.follow(sidecar).recommend(100, 128, none) },
 		"its policy says `disruption: none`":                        func(db *service) { db.recommendation.PolicyDisruption = none },
 		"cannot tell whether a successor would be admitted":         reading(func(known *plan.Constraints) { known.Err = errors.New("timeout") }),
+		"which does not keep the node autoscaler from evicting it":  func(db *service) { db.do(underKarpenter, allowing(none)) },
+		"its policy does not size its memory":                       inMode(tidemarkv1.Mode_MODE_OBSERVE_ONLY),
 		"more than one PodDisruptionBudget covers it":               twoBudgets,
 	} {
 		t.Run(stays, func(t *testing.T) {
@@ -225,6 +237,8 @@ func TestRepairLeavesNoDataBehindAndPreemptsNobody(t *testing.T) {
 		"a hostPath on the node that it names":                {all(inHostPath, onFirstNode), 1},
 		"a hostPath on the only node":                         {all(inHostPath, onNodes(4096)), 1},
 		"a persistent volume that is a directory of any node": {withVolume(plan.Volume{IsLocal: true}), 0},
+		"an autoscaler may add a second":                      {all(inHostPath, onNodes(4096), preparing(underKarpenter)), 0},
+		"a volume that cannot be read":                        {withVolume(plan.Volume{Err: errors.New("timeout")}), 0},
 		"a successor that comes after the pod":                {besideAVictim, 1},
 		"a successor that comes at once":                      {all(besideAVictim, ofKind(pods.Deployment)), 0},
 	} {
@@ -289,4 +303,77 @@ func TestNewPodGetsNoSizeWithWhichItWouldPreempt(t *testing.T) {
 			require.Len(t, simcluster.List[*corev1.Pod](db.Cluster, foreign), 1)
 		})
 	}
+}
+
+func TestReplicaThatIsDownStaysIfItsConstraintsBarTheWayBack(t *testing.T) {
+	ofApp := func(name string) []corev1.PodAffinityTerm {
+		return simcluster.OnePerNode(name).PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution
+	}
+	spread := func(maxSkew int32) func(*corev1.Pod) {
+		return func(pod *corev1.Pod) {
+			pod.Spec.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{
+				MaxSkew: maxSkew, TopologyKey: corev1.LabelHostname, WhenUnsatisfiable: corev1.DoNotSchedule, LabelSelector: ofApp("db")[0].LabelSelector,
+			}}
+		}
+	}
+	beside := func(name string) func(*corev1.Pod) {
+		return func(pod *corev1.Pod) {
+			pod.Spec.Affinity = &corev1.Affinity{PodAffinity: &corev1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: ofApp(name)}}
+		}
+	}
+	for name, test := range map[string]struct {
+		constraint func(*corev1.Pod)
+		evictions  int
+	}{
+		"a spread that allows two":           {spread(2), 1},
+		"a spread that a new node has upset": {spread(1), 0},
+		"the pod that it needs is there":     {beside("db"), 1},
+		"the pod that it needs has left":     {beside("cache"), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var cache *corev1.Pod
+			db := onFullNode(t, owned, withReplicas(2), onNodes(2048), withPod(test.constraint), preparing(func(db *service) {
+				cache = db.addPod("node-0", 1, 0, func(pod *corev1.Pod) { pod.Namespace, pod.Labels = "prod", map[string]string{"app": "cache"} })
+			}))
+			db.Delete("a person", cache)
+			db.addPod(db.addNode(largeNodeCPU, 4096), 0, 4096, nil)
+			db.rescue(0, 1100, 1280, rolling)
+			db.run(30 * time.Second)
+			require.Equal(t, test.evictions, db.evictions(), db.last.Reason)
+		})
+	}
+}
+
+func TestReplicaThatServesWaitsUntilTheLastSuccessorIsReady(t *testing.T) {
+	db := onFullNode(t, owned, withReplicas(2), onNodes(1024, 1024, 8192))
+	db.crash(1)
+	db.killAfterServing(0)
+	db.crash(1)
+	db.holdStart()
+	db.rescue(0, 0, 1280, rolling)
+	db.run(time.Minute)
+	require.Equal(t, 1, db.evictions())
+	require.True(t, db.hasSaid("has to be ready first"))
+}
+
+func TestContainerThatWasNotEvaluatedKeepsNoPodFromMoving(t *testing.T) {
+	db := onFullNode(t, withSidecar, onNodes(1152, 8192))
+	db.follow(sidecar)
+	db.rescue(0, 1100, 1280, rolling)
+	db.within(40*time.Second, db.runs)
+}
+
+func TestOnlyTheSuccessorOfAThrottledPodWaitsForANodeWithItsTemporaryCPU(t *testing.T) {
+	db := throttled(t)
+	db.addPod("node-2", largeNodeCPU, 0, nil)
+	underKarpenter(db)
+	r := db.surge(cpu{500}, cpu{900})
+	r.MovesWhenShort, r.Reasons, r.Disruption, r.PolicyDisruption = true, reasons(reason.CPUShortage), none, rolling
+	db.run(30 * time.Second)
+	db.scale(3)
+	db.run(tick)
+	require.Equal(t, []cpu{{900}, {500}}, []cpu{cpuOf(db.pod(0)), cpuOf(db.pod(2))})
+
+	db.scale(2)
+	db.within(3*time.Minute, db.runs) // No node comes.
 }

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
@@ -82,6 +83,9 @@ func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 	if !s.note.IsAhead() || (mayRise && len(s.pods) == 0) {
 		return noted
 	}
+	if noted == s.note.Template()[r] {
+		return noted // The amount is its owner's.
+	}
 	recommended := pods.SizeFromAPI(s.Recommendation.GetRecommended(), s.Recommendation.GetRecommendedLimits())
 	var wanted pods.Amount
 	for _, pod := range s.pods {
@@ -151,6 +155,9 @@ func (s *newPodSizer) hasBegunRaise(r pods.Resource, noted, asked pods.Amount) b
 	if asked.Request > 0 || s.findPod(func(pod *replica) bool { return pod.IsOwnResize() && pod.Size[r].Exceeds(noted) }) != nil {
 		return true
 	}
+	if !s.isSized(r) {
+		return false
+	}
 	if r == pods.Memory && s.findPod(s.needsNewPod) != nil {
 		return !s.note.IsRollingOut()
 	}
@@ -210,7 +217,7 @@ func (s *newPodSizer) wasNoteLostInARestart(pod *replica) bool {
 		return true // The note was only in memory.
 	}
 	// Releases up to 0.5.0 wrote nothing until the last pod had its size.
-	return s.isStarting() && pod.OwnResize.Before(s.Agent.Started) && s.since(pod.OwnResize) < rescueDelay
+	return s.isStarting() && pod.OwnResize.Before(s.Agent.Started) && s.since(pod.OwnResize) < time.Minute
 }
 
 // hasBecomeLasting reports whether the lasting CPU of all pods has changed under a surge, which takes no resize.

@@ -103,8 +103,8 @@ func (p *placement) canAddNode(pod *replica, size pods.Size) bool {
 	return p.ledger().IsUnderKarpenter(pod.Replica)
 }
 
-// placer returns the room.Placer of a pod. It has Next called again unless the constraints have the pods of all nodes.
-func (p *placement) placer(pod *replica) *room.Placer {
+// requirePlacer returns the room.Placer of a pod. It has Next called again unless the constraints have the pods of all nodes.
+func (p *placement) requirePlacer(pod *replica) *room.Placer {
 	p.needsAllPods = p.needsAllPods || !p.requireConstraints().HasAllNodes
 	if pod.placer == nil {
 		volumes := p.volumesOf(pod)
@@ -115,7 +115,7 @@ func (p *placement) placer(pod *replica) *room.Placer {
 
 // findNodeWithRoom returns a node that meets a condition and seems to take the successor of a pod with a size, or nil.
 func (p *placement) findNodeWithRoom(pod *replica, size pods.Size, meets func(*corev1.Node) bool) *corev1.Node {
-	return p.placer(pod).FindNode(p.successor(pod).TotalSize(size), meets)
+	return p.requirePlacer(pod).FindNode(p.successor(pod).TotalSize(size), meets)
 }
 
 // findOtherNode is findNodeWithRoom for any node but the pod's. It returns nil if the agent does not see all pods.
@@ -131,7 +131,7 @@ func (p *placement) whyUncertain(pod *replica) string {
 	if known := p.requireConstraints(); !known.SeesAllPods || known.Nodes == nil {
 		return "the agent may not see all pods and nodes"
 	}
-	if constraint := p.placer(pod).UnknownConstraint(); constraint != "" {
+	if constraint := p.requirePlacer(pod).UnknownConstraint(); constraint != "" {
 		return "the agent does not evaluate " + constraint
 	}
 	if p.set.HasOutdatedPods() && !pod.isPlacedLike(&p.Workload.Template.Spec) {
@@ -164,7 +164,7 @@ func (p *placement) wouldPreempt(like *replica, count int64, smaller, size pods.
 	if !p.requireConstraints().SeesAllPods { // All that is known is whether the nodes of its pods have had room for the size.
 		return p.note.IsAhead() && size.Has(p.note.Size())
 	}
-	placer, next := p.placer(like), p.successor(like)
+	placer, next := p.requirePlacer(like), p.successor(like)
 	return placer.WouldPreempt(next.TotalSize(size)) && !placer.HasRoomForMore(count, next.TotalSize(smaller), next.TotalSize(size))
 }
 
@@ -235,18 +235,10 @@ func (p *placement) whyBound(pod *replica) string {
 	if name, volume := p.findVolume(pod, func(volume Volume) bool { return volume.Err != nil }); name != "" {
 		return fmt.Sprintf("the agent cannot tell whether its volume %s is local (%v)", name, volume.Err)
 	}
-	if name := p.findUnpinnedDirectory(pod); name != "" {
+	if name, _ := p.findVolume(pod, func(volume Volume) bool { return volume.IsLocal }); name != "" { // It has no affinity to its node.
 		return fmt.Sprintf("its volume %s is local to its node", name)
 	}
 	return ""
-}
-
-// findUnpinnedDirectory returns the name of a persistent volume that is a directory of whichever node the pod runs on, or "".
-func (p *placement) findUnpinnedDirectory(pod *replica) string {
-	name, _ := p.findVolume(pod, func(volume Volume) bool {
-		return volume.IsLocal && !namesNode(volume.Affinity, p.ledger().NodeOf(pod.Replica))
-	})
-	return name
 }
 
 // whyPinned says why the successor of a pod can only get the same node, or nothing if it could get another.

@@ -89,8 +89,8 @@ func (s *podSizer) followsNote(pod *replica, r pods.Resource) bool {
 		return false
 	case has == 0: // No resize may add the first request.
 		return false
-	case n.IsAhead() && !pod.CreationTimestamp.After(n.Changed()): // Its node had no room, and its change asks again.
-		return false
+	case n.IsAhead() && s.current[r].Request < n.Size()[r].Request && !pod.CreationTimestamp.After(n.Changed()):
+		return false // Its node had no room, and its change asks again.
 	case r == pods.CPU && s.temporary.isActive && pod.IsOwnResize(): // The recommendation says what it returns to after the surge.
 		return false
 	case !pod.IsOwnResize():

@@ -17,7 +17,7 @@ type replica struct {
 	temporaryConstraint *Action   // what has cut its temporary CPU, or nil
 	rejection           error     // why the API server does not raise it in place, or nil
 
-	placer *room.Placer // see placement.placer
+	placer *room.Placer // see placement.requirePlacer
 }
 
 func newReplica(pod *pods.Replica) *replica { return &replica{Replica: pod, allowed: pod.Size} }

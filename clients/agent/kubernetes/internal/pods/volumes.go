@@ -20,7 +20,7 @@ const (
 )
 
 var (
-	dataWord    = regexp.MustCompile(`(?i)\b((pg)?data(dir|base)?|storage|store|db|wal|journal|commitlog|(kafka|kraft|bin|redo|txn?)[a-z-]*logs?)\b`)
+	dataWord    = regexp.MustCompile(`(?i)\b((pg)?data(dir|base)?|storage|store|db|etcd|raft|wal|journal|commitlog|(kafka|kraft|bin|redo|txn?)[a-z-]*logs?)\b`)
 	dataPath    = regexp.MustCompile(`^/var/lib/`)
 	scratchWord = regexp.MustCompile(`(?i)\b(tmp|temp|scratch|run|d?shm|sock(ets?)?|cache|logs?|etc|conf|config|certs?|tls|secrets?|plugins?|bin|empty-dir)\b`)
 	scratchPath = regexp.MustCompile(`^/(tmp|etc|var/(log|cache|tmp)|(var/)?run/(secrets|postgresql|mysqld))(/|$)`)

@@ -22,7 +22,8 @@ func TestEmptyDirHoldsDataUnlessItIsKnownToBeHarmless(t *testing.T) {
 		alone, besideAClaim bool
 	}{
 		{"datadir", "/var/run/etcd", true, true},
-		{"etcd", "/var/run/etcd", true, false},
+		{"etcd", "/var/run/etcd", true, true},
+		{"raft-log", "/srv/log", true, true},
 		{"cache", "/data", true, true},
 		{"tmp", "/var/lib/mysql", true, true},
 		{"logs", "/tmp/kafka-logs", true, true},

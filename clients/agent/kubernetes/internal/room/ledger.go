@@ -60,7 +60,8 @@ func NewLedger(inventory Inventory, own *pods.Set) *Ledger {
 	}
 	delete(isOwn, "")
 	inventory.Neighbours = slices.DeleteFunc(slices.Clone(inventory.Neighbours), func(pod *Neighbour) bool {
-		return isOwn[pod.UID] || isOwn[pod.controller]
+		isOfDeployment := own.Workload.Kind == pods.Deployment && pod.deployment == own.Workload.Name && pod.Namespace == own.Workload.Namespace
+		return isOwn[pod.UID] || isOwn[pod.controller] || isOfDeployment
 	})
 	return newLedger(inventory, own, nil)
 }

@@ -26,9 +26,9 @@ type Neighbour struct {
 	size       pods.Size // of the whole pod; during a resize, the larger of the two sizes
 	deferred   pods.Size // the part of that which its kubelet has no room for
 	controller types.UID
+	deployment string // the name of the Deployment behind that controller, if any
 	created    time.Time
-	waiting    *waitingPod // nil unless the scheduler has found no node with enough room
-	isQueued   bool        // the scheduler is about to give it a node
+	waiting    *waitingPod // nil unless it would take room that is or becomes free
 
 	otherRequests []otherRequest
 	labels        labels.Set
@@ -60,8 +60,8 @@ func (n *Neighbour) countCopiesOn(node *corev1.Node, others []*Neighbour) int64 
 	return max(0, copies)
 }
 
-// repels reports whether a term of the pod's anti-affinity selects another pod. In doubt it does.
-func (n *Neighbour) repels(term *corev1.PodAffinityTerm, other *Neighbour) bool {
+// selects reports whether a term of the pod's affinity or anti-affinity is about another pod. In doubt it does.
+func (n *Neighbour) selects(term *corev1.PodAffinityTerm, other *Neighbour) bool {
 	namespaces := term.Namespaces
 	if len(namespaces) == 0 {
 		namespaces = []string{n.Namespace}
@@ -125,21 +125,29 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 			n.otherRequests = append(n.otherRequests, otherRequest{name, request.Value()})
 		}
 	}
-	n.isQueued = n.Node == "" && (pods.Unschedulable(pod) == nil || pod.Status.NominatedNodeName != "")
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
 		n.controller = owner.UID
+	}
+	if kind, name := pods.OwnerOf(pod); kind == pods.Deployment {
+		n.deployment = name
 	}
 	if podresource.IsPodResizeDeferred(pod) {
 		n.deferred = deferredPart(pod)
 	}
-	if condition := pods.Unschedulable(pod); waitsForRoom(pod, condition) {
+	condition := pods.Unschedulable(pod)
+	isQueued := n.Node == "" && (condition == nil || pod.Status.NominatedNodeName != "")
+	if isQueued || waitsForRoom(pod, condition) {
 		spec := corev1.PodSpec{NodeSelector: pod.Spec.NodeSelector, Affinity: pod.Spec.Affinity, Tolerations: pod.Spec.Tolerations}
-		n.waiting = &waitingPod{
-			since: condition.LastTransitionTime.Time, lacksCPU: strings.Contains(condition.Message, "Insufficient cpu"), placement: &corev1.Pod{Spec: spec},
-		}
+		n.waiting = &waitingPod{placement: &corev1.Pod{Spec: spec}}
+	}
+	if waitsForRoom(pod, condition) {
+		n.waiting.since, n.waiting.lacksCPU = condition.LastTransitionTime.Time, strings.Contains(condition.Message, "Insufficient cpu")
 	}
 	return n
 }
+
+// MayGetSuccessor reports whether a controller may want the pod's room for a new pod once this one is gone.
+func (n *Neighbour) MayGetSuccessor() bool { return n.Node != "" && n.controller != "" && !n.isJob }
 
 func (n *Neighbour) waitsForCPU() bool { return n.waiting != nil && n.waiting.lacksCPU }
 

@@ -2,6 +2,7 @@ package room
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -28,6 +29,14 @@ type Placer struct {
 	siblings map[string][]*Neighbour // by node: the workload's other pods, also those that are terminating
 	// barred has the domains that an anti-affinity closes to the pod, by label and value, with the highest priority of a pod that does so.
 	barred map[string]map[string]int32
+	rivals []rival
+}
+
+// rival is a pod without a node, which may get room before the new pod does.
+type rival struct {
+	*Neighbour
+
+	mayRunOn func(*corev1.Node) bool
 }
 
 // Placer returns the Placer for a pod without a node, or for the successor of one that has left its node by then.
@@ -36,6 +45,11 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 	for _, sibling := range l.own.All {
 		if other := NeighbourOf(sibling); other != nil && other.UID != pod.UID {
 			p.siblings[other.Node] = append(p.siblings[other.Node], other)
+		}
+	}
+	for _, other := range p.podsOn("") {
+		if other.waiting != nil {
+			p.rivals = append(p.rivals, rival{other, schedulingFilter(other.waiting.placement)})
 		}
 	}
 	takesPod := schedulingFilter(pod)
@@ -55,7 +69,7 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 // keysBetween returns the labels of nodes in which a pod wants to differ from another.
 func keysBetween(pod, other *Neighbour) (keys []string) {
 	for i := range pod.antiAffinity {
-		if term := &pod.antiAffinity[i]; pod.repels(term, other) {
+		if term := &pod.antiAffinity[i]; pod.selects(term, other) {
 			keys = append(keys, term.TopologyKey)
 		}
 	}
@@ -93,15 +107,33 @@ func (p *Placer) countOn(node *corev1.Node, size pods.Size, lowest int32) int64 
 	}
 	staying := slices.DeleteFunc(p.podsOn(node.Name), func(other *Neighbour) bool { return other.priority < lowest })
 	count, free := p.self.countCopiesOn(node, staying), freeBeside(node, staying)
+	if lowest == anyPriority && !free.IsBelow(size) { // A pod that preempts goes before the others.
+		free = p.withoutClaims(node, staying, free)
+	}
 	for _, r := range pods.Resources {
-		if lowest == anyPriority { // The scheduler knows nothing of kept room, so that prevents no preemption.
-			free[r].Request -= p.ledger.keptOn(node.Name, r, workloadOwner(p.ledger.own.Workload))
-		}
 		if size[r].Request > 0 {
 			count = min(count, max(0, free[r].Request)/size[r].Request)
 		}
 	}
 	return count
+}
+
+// withoutClaims returns what is left of the free room beside some pods once evicted replicas and the rivals have got theirs. Nobody knows
+// which node a rival will get, so it counts on each that could take it.
+func (p *Placer) withoutClaims(node *corev1.Node, beside []*Neighbour, free pods.Size) pods.Size {
+	left := free
+	for _, r := range pods.Resources {
+		left[r].Request -= p.ledger.keptOn(node.Name, r, workloadOwner(p.ledger.own.Workload))
+	}
+	for _, other := range p.rivals {
+		if free.IsBelow(other.size) || !other.mayRunOn(node) || other.countCopiesOn(node, beside) == 0 {
+			continue
+		}
+		for _, r := range pods.Resources {
+			left[r].Request -= other.size[r].Request
+		}
+	}
+	return left
 }
 
 func freeBeside(node *corev1.Node, others []*Neighbour) pods.Size {
@@ -128,7 +160,6 @@ func (p *Placer) FindNode(size pods.Size, accepts func(*corev1.Node) bool) *core
 // UnknownConstraint names something that the pod asks of its node and that the agent does not evaluate, or returns "".
 func (p *Placer) UnknownConstraint() string {
 	spec := &p.pod.Spec
-	affinity := cmp.Or(cmp.Or(spec.Affinity, &corev1.Affinity{}).PodAffinity, &corev1.PodAffinity{})
 	isRequired := func(c corev1.TopologySpreadConstraint) bool { return c.WhenUnsatisfiable == corev1.DoNotSchedule }
 	hasHostPort := func(c *corev1.Container) bool {
 		return slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })
@@ -138,7 +169,7 @@ func (p *Placer) UnknownConstraint() string {
 		return "its scheduler " + spec.SchedulerName
 	case len(own.Template.Spec.SchedulingGates) > 0:
 		return "its scheduling gates"
-	case len(affinity.RequiredDuringSchedulingIgnoredDuringExecution) > 0:
+	case len(requiredAffinity(spec)) > 0:
 		return "its affinity to other pods"
 	case slices.ContainsFunc(spec.TopologySpreadConstraints, isRequired):
 		return "its topology spread constraints"
@@ -153,11 +184,12 @@ func (p *Placer) UnknownConstraint() string {
 	}
 }
 
-// HasRoomForMore reports whether a number of new pods get a node at once with a size in place of a smaller one. The pods that are
-// ahead of them in the scheduler's queue take their room first.
+// HasRoomForMore reports whether a number of new pods get a node at once with a size in place of a smaller one.
 func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
-	count += p.countQueued(size)
 	isKnown, apart := p.UnknownConstraint() == "", keysBetween(p.self, p.self)
+	if len(apart) > 0 {
+		count += int64(len(p.siblings[""])) // Each of them takes a whole domain.
+	}
 	domains := map[string]int64{}
 	for _, node := range p.nodes {
 		fitting := p.countOn(node, size, anyPriority)
@@ -174,23 +206,6 @@ func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 		count -= min(count, fitting)
 	}
 	return count == 0
-}
-
-// countQueued returns how many pods of a size the queued pods may take the room of.
-func (p *Placer) countQueued(size pods.Size) (count int64) {
-	for _, other := range p.podsOn("") {
-		if !other.isQueued {
-			continue
-		}
-		var most int64
-		for _, r := range pods.Resources {
-			if one := size[r].Request; one > 0 {
-				most = max(most, (other.size[r].Request+one-1)/one)
-			}
-		}
-		count += most
-	}
-	return count
 }
 
 // MayPreempt reports whether the priority of a pod lets the scheduler remove others for it. Pods with a negative priority do not count,
@@ -235,21 +250,66 @@ func (p *Placer) WhyNoReturn(size pods.Size) string {
 	if node == nil {
 		return "" // The permissions of early releases do not include nodes.
 	}
-	free := freeBeside(node, p.podsOn(node.Name))
-	isRival := func(other *Neighbour) bool {
-		if other.waiting == nil || free.IsBelow(other.size.Requests()) {
-			return false
-		}
-		return schedulingFilter(other.waiting.placement)(node) && other.countCopiesOn(node, p.podsOn(node.Name)) > 0
-	}
 	switch {
-	case !slices.Contains(p.nodes, node), p.countOn(node, pods.Size{}, anyPriority) == 0:
+	case !slices.Contains(p.nodes, node): // It has been cordoned or tainted since.
 		return "its own takes no new pods"
-	case p.countOn(node, size, anyPriority) == 0, slices.ContainsFunc(p.podsOn(""), isRival): // The first is a deferred resize, or kept room.
+	case p.countOn(node, pods.Size{}, anyPriority) == 0, !p.keepsAffinityOn(node), !p.keepsSpreadOn(node):
+		return "its constraints would keep a new pod from its own"
+	case p.countOn(node, size, anyPriority) == 0:
 		return "another pod waits for the room that it would leave"
 	default:
 		return ""
 	}
+}
+
+// keepsAffinityOn reports whether the pods that a pod has to run beside are still there. The scheduler checks that only for a new pod.
+func (p *Placer) keepsAffinityOn(node *corev1.Node) bool {
+	for _, term := range requiredAffinity(&p.pod.Spec) {
+		counts := p.countByDomain(&term)
+		isFirst := p.self.selects(&term, p.self) && !slices.ContainsFunc(slices.Collect(maps.Values(counts)), func(n int32) bool { return n > 0 })
+		if counts[node.Labels[term.TopologyKey]] == 0 && !isFirst {
+			return false
+		}
+	}
+	return true
+}
+
+// keepsSpreadOn reports whether a new pod on a node keeps to its required spread, even if all nodes count for that.
+func (p *Placer) keepsSpreadOn(node *corev1.Node) bool {
+	for _, spread := range p.pod.Spec.TopologySpreadConstraints {
+		if spread.WhenUnsatisfiable != corev1.DoNotSchedule {
+			continue
+		}
+		counts := p.countByDomain(&corev1.PodAffinityTerm{LabelSelector: spread.LabelSelector, TopologyKey: spread.TopologyKey})
+		var fewest int32
+		if len(counts) >= int(*cmp.Or(spread.MinDomains, new(int32(1)))) {
+			fewest = slices.Min(slices.Collect(maps.Values(counts)))
+		}
+		if counts[node.Labels[spread.TopologyKey]]+1-fewest > spread.MaxSkew {
+			return false
+		}
+	}
+	return true
+}
+
+// countByDomain returns how many other pods a term selects, for each value that nodes have of its label.
+func (p *Placer) countByDomain(term *corev1.PodAffinityTerm) map[string]int32 {
+	counts := map[string]int32{}
+	for i := range p.ledger.inventory.Nodes {
+		node := &p.ledger.inventory.Nodes[i]
+		if domain, ok := node.Labels[term.TopologyKey]; ok {
+			selected := slices.DeleteFunc(p.podsOn(node.Name), func(other *Neighbour) bool { return !p.self.selects(term, other) })
+			counts[domain] += int32(len(selected))
+		}
+	}
+	return counts
+}
+
+func requiredAffinity(spec *corev1.PodSpec) []corev1.PodAffinityTerm {
+	if spec.Affinity == nil || spec.Affinity.PodAffinity == nil {
+		return nil
+	}
+	return spec.Affinity.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 }
 
 // nodeFilter returns a function that reports whether the affinity and the tolerations of a pod allow a node, now or once it is ready

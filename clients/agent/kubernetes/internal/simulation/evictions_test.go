@@ -52,8 +52,23 @@ var evictionScenarios = map[string]scenario{
 		w.addClosedNode()
 		w.starve(cache, lasting(hungry, 40*time.Second))
 		w.starve(db, hungry)
+		w.await("the agent evicts it", func() bool { return w.wasEvictedByAgent(db) })
+		w.run(10 * time.Second)
+		w.restartAgent()
 		w.run(8 * time.Minute)
 		return expect(w.hasNodes(db), "the database has a node")
+	}},
+
+	"neighbour-restarts-beside-a-raise": {inPlaceOnly, func(w *world) error {
+		w.addNode(2 * gi)
+		db, cache := database(1, half), deployment("cache", 1, half)
+		w.install(kubectl, db, cache)
+		w.starve(cache, hungry)
+		for range 10 {
+			w.run(7 * time.Second)
+			w.replacePod(db)
+		}
+		return w.expectWithin(5*time.Second, "the database has its node again", func() bool { return w.hasNodes(db) })
 	}},
 
 	// A node that the pod cannot use.

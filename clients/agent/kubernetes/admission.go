@@ -151,7 +151,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	var smaller map[string]pods.Size
 	isReal := request.DryRun == nil || !*request.DryRun
 	if isReal { // A dry run preempts nobody, and the agent's own asks about the full size.
-		smaller = a.sizesWithoutPreemption(ctx, w, &pod)
+		smaller = a.sizesWithoutPreemption(optional, w, &pod)
 	}
 	note.AdmitPodUpTo(w, &pod, smaller, time.Now())
 	if err := a.boost(optional, w, &pod); err != nil {

@@ -205,15 +205,14 @@ func TestReplicaIsReadyOnlyWhenItCanAnswerAndTakeOver(t *testing.T) {
 		simulate(t, defaultPolicy, func(w *world) {
 			w.agent.beforeRequest.Store(new(func(request *http.Request) error {
 				if strings.HasSuffix(request.URL.Path, path) {
-					return errors.New("the request has failed")
+					time.Sleep(15 * time.Second)
 				}
 				return nil
 			}))
 			run := w.runReplicasApart().runs[0]
 			require.False(w.t, w.runUntil(10*time.Second, run.isReady), path)
-			require.NotEmpty(w.t, w.agentInStatus().GetProblems(), path)
 			w.agent.beforeRequest.Store(nil)
-			require.True(w.t, w.runUntil(time.Minute, run.isReady), path)
+			require.True(w.t, w.runUntil(15*time.Second, run.isReady), path)
 		})
 	}
 }

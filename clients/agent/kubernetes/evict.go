@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // This file executes the evictions that the planner's gate has allowed.
@@ -30,9 +32,9 @@ func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) erro
 		return nil // A successor that is refused gets an earlier size.
 	}
 	successor := successorOf(probe)
-	_, err := s.actuator.Client.CoreV1().Pods(successor.Namespace).Create(ctx, successor, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
-	if err == nil || apierrors.IsAlreadyExists(err) { // The name is checked after all else.
-		return nil
+	admitted, err := s.actuator.Client.CoreV1().Pods(successor.Namespace).Create(ctx, successor, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+	if err == nil {
+		return checkUnchanged(&successor.Spec, &admitted.Spec)
 	}
 	if plan.IsOverQuota(err) {
 		return nil // A quota counts both pods. It has the last word in admission, and the gate has checked it.
@@ -41,6 +43,20 @@ func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) erro
 		return nil // Unlike a new pod, the copy has been through admission before. An injector may have added its container twice.
 	}
 	return refuse("the API server would refuse its successor (%s)", plan.QuoteRefusal(err.Error()))
+}
+
+// checkUnchanged refuses if a webhook has begun to give new pods something that the gate has not found room for.
+func checkUnchanged(sent, admitted *corev1.PodSpec) error {
+	for _, container := range kube.LongRunning(admitted) {
+		if pods.FindContainer(sent, container.Name) == nil {
+			return refuse("a webhook would add the container %s to its successor, which might then find no node", container.Name)
+		}
+	}
+	getsAffinity := sent.Affinity == nil && admitted.Affinity != nil
+	if getsAffinity || !maps.Equal(sent.NodeSelector, admitted.NodeSelector) {
+		return refuse("a webhook would have its successor ask for other nodes")
+	}
+	return nil
 }
 
 // namesInvalidField reports whether an error is from the validation of a pod, and not from a policy.
@@ -56,8 +72,10 @@ func namesInvalidField(err error) bool {
 func successorOf(probe plan.ProbeEviction) *corev1.Pod {
 	old := probe.Pod.DeepCopy()
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: old.Namespace, Name: old.Name, Labels: old.Labels, Annotations: old.Annotations, OwnerReferences: old.OwnerReferences},
-		Spec:       old.Spec,
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: old.Namespace, GenerateName: old.Name + "-", Labels: old.Labels, Annotations: old.Annotations, OwnerReferences: old.OwnerReferences,
+		},
+		Spec: old.Spec,
 	}
 	for i := range pod.OwnerReferences {
 		pod.OwnerReferences[i].BlockOwnerDeletion = nil // Some clusters require a right to the owner for that.

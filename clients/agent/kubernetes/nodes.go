@@ -172,7 +172,12 @@ func (s *step) readVolume(ctx context.Context, name string) (plan.Volume, error)
 	if err != nil {
 		return plan.Volume{}, err
 	}
-	volume := plan.Volume{IsLocal: found.Spec.Local != nil || found.Spec.HostPath != nil}
+	isOwnedByPod := slices.ContainsFunc(claim.OwnerReferences, func(owner metav1.OwnerReference) bool { return owner.Kind == "Pod" })
+	volume := plan.Volume{
+		IsLocal:      found.Spec.Local != nil || found.Spec.HostPath != nil,
+		AttachesOnce: slices.Equal(found.Spec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}),
+		GoesWithPod:  claim.DeletionTimestamp != nil || isOwnedByPod,
+	}
 	if found.Spec.NodeAffinity != nil {
 		volume.Affinity = found.Spec.NodeAffinity.Required
 	}

@@ -19,7 +19,9 @@ const ResizesInitContainers = "InPlacePodVerticalScalingInitContainers"
 
 // Webhook is a mutating admission webhook for pods. It cannot refuse one.
 type Webhook struct {
-	Mutate func(*corev1.Pod)
+	// SeesDryRuns has Mutate called for the dry run of a client too. It must then not call the API server.
+	SeesDryRuns bool
+	Mutate      func(*corev1.Pod)
 	// SeeEviction is called for each eviction, also for a dry run. It may be nil.
 	SeeEviction func(*corev1.Pod)
 	// IsReinvoked has Mutate called once more if a later webhook has changed the pod, as reinvocationPolicy IfNeeded does.

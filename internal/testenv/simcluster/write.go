@@ -31,11 +31,16 @@ type Writer struct {
 
 // Create adds a copy of an object. A pod passes admission, and is left to the scheduler unless it names its node.
 func (c *Cluster) Create(w Writer, object Object) error {
-	object = clone(object)
-	kind := kindNamed(kindOf(object))
-	if pod, ok := object.(*corev1.Pod); ok && w.DryRun {
+	if pod, ok := object.(*corev1.Pod); ok && w.DryRun { // The caller gets the pod back as it would be.
+		for _, webhook := range c.Webhooks {
+			if webhook.SeesDryRuns {
+				webhook.Mutate(pod)
+			}
+		}
 		return c.CheckPod(pod)
 	}
+	object = clone(object)
+	kind := kindNamed(kindOf(object))
 	if c.Find(kind.Kind, object.GetNamespace(), object.GetName()) != nil {
 		return apierrors.NewAlreadyExists(kind.resource, object.GetName())
 	}

@@ -217,7 +217,9 @@ func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 	default:
 		n.data.Previous = new(before.Requirements())
 	}
-	isNewer := func(pod *pods.Replica) bool { return pod.CreationTimestamp.After(n.Changed()) }
+	isNewer := func(pod *pods.Replica) bool { // One that is smaller has missed the webhook.
+		return pod.CreationTimestamp.After(n.Changed()) && !pod.Granted.IsBelow(n.SizeAtStart())
+	}
 	if n.IsStored() && slices.ContainsFunc(replicas, isNewer) {
 		n.data.Admitted = new(n.SizeAtStart().Requirements())
 	}

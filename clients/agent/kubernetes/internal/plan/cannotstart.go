@@ -74,6 +74,9 @@ func (s *starter) observeMissingPod() {
 		s.history.missingSince = time.Time{}
 	case s.history.missingSince.IsZero() && s.Agent.watches():
 		s.history.missingSince = s.now
+		if s.isResumingATry() {
+			s.history.missingSince = s.note.Denial().Time.Time
+		}
 	}
 	if s.set.LacksPod() {
 		s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(s.history.missingSince)/10)))
@@ -84,6 +87,12 @@ func (s *starter) observeMissingPod() {
 			s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(pod.CreationTimestamp.Time)/30)))
 		}
 	}
+}
+
+// isResumingATry reports whether the last agent has stopped while it tried a size for a refused pod. That try does not begin anew.
+func (s *starter) isResumingATry() bool {
+	denial := s.note.Denial()
+	return denial != nil && denial.Time.Time.Before(s.Agent.Started) && s.since(denial.Time.Time) < 3*maxMissing
 }
 
 // isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
@@ -149,7 +158,7 @@ func (s *starter) unblockRefusedPods() *Action {
 
 // tryAdmittedSize has new pods start with the next size that may get in. The service keeps its size, so they are resized in place.
 func (s *starter) tryAdmittedSize(why string) *Action {
-	if s.nextSize() != s.note.Size() && s.LastGiven != s.nextSize() {
+	if s.nextSize() != s.note.Size() && s.LastGiven != s.nextSize() && !s.isResumingATry() {
 		return nil // The present size has not had its try. The controller of a Job or an old ReplicaSet keeps its backoff when the note changes.
 	}
 	n := s.note.RecordDenial(why, func(size pods.Size) bool { return s.budgets.checkNewPod(size) == nil })

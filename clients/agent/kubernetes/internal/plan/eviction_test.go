@@ -67,6 +67,7 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 	mountsClaim := withPod(func(pod *corev1.Pod) {
 		pod.Spec.Containers[0].VolumeMounts = append(pod.Spec.Containers[0].VolumeMounts, corev1.VolumeMount{Name: "data", MountPath: "/data"})
 	})
+	sharesClaim := mounting("shared", "/shared", corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data-db-0"}})
 	onlyInInit := withPod(func(pod *corev1.Pod) {
 		pod.Spec.InitContainers = []corev1.Container{{Name: "prepare", Resources: resources(100, 100, 100, 100), VolumeMounts: pod.Spec.Containers[0].VolumeMounts}}
 		pod.Spec.Containers[0].VolumeMounts = nil
@@ -89,6 +90,9 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		"a driver's label of a node":                {withVolume(volumeOn("openebs.io/nodename", "node-0")), rolling, "its volume data is local to its node"},
 		"a directory that is a volume":              {withVolume(plan.Volume{IsLocal: true}), rolling, "its volume data is local to its node"},
 		"a volume that is unknown":                  {withVolume(plan.Volume{Err: errors.New("forbidden")}), rolling, "cannot tell whether its volume data is local (forbidden)"},
+		"a claim that is being deleted":             {withVolume(plan.Volume{GoesWithPod: true}), restart, "would be deleted with it"},
+		"a volume for one node at a time":           {withVolume(plan.Volume{AttachesOnce: true}), rolling, ""},
+		"such a volume for two replicas":            {all(withVolume(plan.Volume{AttachesOnce: true}), withReplicas(2), sharesClaim), rolling, "other replicas keep its volume"},
 		"a directory of the node":                   {mounting("data", "/data", hostPath("/mnt/db")), restart, "its volume data is a directory of its node"},
 		"the socket of an agent":                    {mounting("statsd", "/var/run/statsd", hostPath("/var/run/datadog")), rolling, ""},
 		"scratch space":                             {mounting("tmp", "/tmp", emptyDir), rolling, ""},

@@ -148,6 +148,9 @@ func (g *gate) whyDataAreLost(e eviction) string {
 	if why := g.placement.whyBound(pod); why != "" && !g.returnsToItsNode(e) {
 		return why
 	}
+	if name, _ := g.placement.findVolume(pod, func(volume Volume) bool { return volume.GoesWithPod }); name != "" {
+		return "the claim of its volume " + name + " would be deleted with it"
+	}
 	if disruption, _ := g.strictestDisruption(); disruption >= restart || !pod.HasStarted() {
 		return ""
 	}

@@ -238,7 +238,24 @@ func (p *placement) whyBound(pod *replica) string {
 	if name, _ := p.findVolume(pod, func(volume Volume) bool { return volume.IsLocal }); name != "" { // It has no affinity to its node.
 		return fmt.Sprintf("its volume %s is local to its node", name)
 	}
+	for _, v := range pod.Spec.Volumes {
+		if claim := v.PersistentVolumeClaim; claim != nil && p.volumesOf(pod)[claim.ClaimName].AttachesOnce && p.countUsers(claim.ClaimName) > 1 {
+			return fmt.Sprintf("other replicas keep its volume %s attached to its node", v.Name)
+		}
+	}
 	return ""
+}
+
+// countUsers returns how many replicas use a claim.
+func (p *placement) countUsers(claim string) (count int) {
+	for _, pod := range p.pods {
+		if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
+			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
+		}) {
+			count++
+		}
+	}
+	return count
 }
 
 // whyPinned says why the successor of a pod can only get the same node, or nothing if it could get another.

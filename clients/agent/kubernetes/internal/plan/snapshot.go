@@ -154,7 +154,9 @@ type Constraints struct {
 
 // Volume is the PersistentVolume of a claim.
 type Volume struct {
-	Affinity *corev1.NodeSelector // nil if every node reaches it
-	IsLocal  bool                 // it is a disk or a directory of one node
-	Err      error                // why it could not be read
+	Affinity     *corev1.NodeSelector // nil if every node reaches it
+	IsLocal      bool                 // it is a disk or a directory of one node
+	AttachesOnce bool                 // only the pods of one node can use it at a time
+	GoesWithPod  bool                 // its claim is being deleted, or belongs to the pod
+	Err          error                // why it could not be read
 }

@@ -21,7 +21,7 @@ const (
 
 var (
 	dataWord    = regexp.MustCompile(`(?i)\b((pg)?data(dir|base)?|storage|store|db|etcd|raft|wal|journal|commitlog|(kafka|kraft|bin|redo|txn?)[a-z-]*logs?)\b`)
-	dataPath    = regexp.MustCompile(`^/var/lib/`)
+	dataPath    = regexp.MustCompile(`^/(var/lib|bitnami)/`)
 	scratchWord = regexp.MustCompile(`(?i)\b(tmp|temp|scratch|run|d?shm|sock(ets?)?|cache|logs?|etc|conf|config|certs?|tls|secrets?|plugins?|bin|empty-dir)\b`)
 	scratchPath = regexp.MustCompile(`^/(tmp|etc|var/(log|cache|tmp)|(var/)?run/(secrets|postgresql|mysqld))(/|$)`)
 	// scratchName matches the volumes of service meshes and of CloudNativePG, some of which have "data" in their names.
@@ -93,7 +93,7 @@ func (r *Replica) isScratch(v *corev1.Volume, mount corev1.VolumeMount) bool {
 func isCalledData(v *corev1.Volume, mount corev1.VolumeMount) bool {
 	directory := path.Base(mount.MountPath)
 	switch {
-	case dataWord.MatchString(v.Name + " " + directory):
+	case dataWord.MatchString(v.Name + " " + directory + " " + mount.SubPath):
 		return true
 	case scratchWord.MatchString(directory): // such as /var/lib/grafana/plugins
 		return false

@@ -27,6 +27,7 @@ func TestEmptyDirHoldsDataUnlessItIsKnownToBeHarmless(t *testing.T) {
 		{"cache", "/data", true, true},
 		{"tmp", "/var/lib/mysql", true, true},
 		{"logs", "/tmp/kafka-logs", true, true},
+		{"empty-dir", "/bitnami/redis", true, true},
 		{"wal", "/mnt/fast", true, true},
 		{"hooks", "/hooks", true, false},
 		{"tmp-volume", "/tmp", false, false},

@@ -3,7 +3,6 @@ package room
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 
@@ -27,8 +26,8 @@ type Placer struct {
 
 	nodes    []*corev1.Node          // those that the pod's node affinity, tolerations and volumes allow now
 	siblings map[string][]*Neighbour // by node: the workload's other pods, also those that are terminating
-	// barred has the domains that an anti-affinity closes to the pod, by label and value, with the highest priority of a pod that does so.
-	barred map[string]map[string]int32
+	// barred has the domains that an anti-affinity closes to the pod, by label and value.
+	barred map[string]map[string]bool
 	rivals []rival
 }
 
@@ -41,7 +40,7 @@ type rival struct {
 
 // Placer returns the Placer for a pod without a node, or for the successor of one that has left its node by then.
 func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool) *Placer {
-	p := &Placer{ledger: l, pod: pod, self: NeighbourOf(pod), siblings: map[string][]*Neighbour{}, barred: map[string]map[string]int32{}}
+	p := &Placer{ledger: l, pod: pod, self: NeighbourOf(pod), siblings: map[string][]*Neighbour{}, barred: map[string]map[string]bool{}}
 	for _, sibling := range l.own.All {
 		if other := NeighbourOf(sibling); other != nil && other.UID != pod.UID {
 			p.siblings[other.Node] = append(p.siblings[other.Node], other)
@@ -56,8 +55,8 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 	for i := range l.inventory.Nodes {
 		node := &l.inventory.Nodes[i]
 		for _, other := range p.podsOn(node.Name) {
-			p.bar(node, other.priority, keysBetween(p.self, other))
-			p.bar(node, other.priority, keysBetween(other, p.self))
+			p.bar(node, keysBetween(p.self, other))
+			p.bar(node, keysBetween(other, p.self))
 		}
 		if takesPod(node) && reachesVolumes(node) {
 			p.nodes = append(p.nodes, node)
@@ -76,17 +75,13 @@ func keysBetween(pod, other *Neighbour) (keys []string) {
 	return keys
 }
 
-func (p *Placer) bar(node *corev1.Node, priority int32, keys []string) {
+func (p *Placer) bar(node *corev1.Node, keys []string) {
 	for _, key := range keys {
-		value, ok := node.Labels[key]
-		if !ok {
-			continue
-		}
-		if p.barred[key] == nil {
-			p.barred[key] = map[string]int32{}
-		}
-		if highest, ok := p.barred[key][value]; !ok || priority > highest {
-			p.barred[key][value] = priority
+		if value, ok := node.Labels[key]; ok {
+			if p.barred[key] == nil {
+				p.barred[key] = map[string]bool{}
+			}
+			p.barred[key][value] = true
 		}
 	}
 }
@@ -95,20 +90,17 @@ func (p *Placer) podsOn(node string) []*Neighbour {
 	return slices.Concat(p.ledger.bookedOn(node).pods, p.siblings[node])
 }
 
-// anyPriority is below that of every pod.
-const anyPriority = math.MinInt32
-
-// countOn returns how many pods of a size a node takes, if all pods below a priority have left.
-func (p *Placer) countOn(node *corev1.Node, size pods.Size, lowest int32) int64 {
+// countOn returns how many pods of a size a node takes.
+func (p *Placer) countOn(node *corev1.Node, size pods.Size) int64 {
 	for key, values := range p.barred {
-		if priority, ok := values[node.Labels[key]]; ok && priority >= lowest {
+		if values[node.Labels[key]] {
 			return 0
 		}
 	}
-	staying := slices.DeleteFunc(p.podsOn(node.Name), func(other *Neighbour) bool { return other.priority < lowest })
-	count, free := p.self.countCopiesOn(node, staying), freeBeside(node, staying)
-	if lowest == anyPriority && !free.IsBelow(size) { // A pod that preempts goes before the others.
-		free = p.withoutClaims(node, staying, free)
+	others := p.podsOn(node.Name)
+	count, free := p.self.countCopiesOn(node, others), freeBeside(node, others)
+	if !free.IsBelow(size) {
+		free = p.withoutClaims(node, others, free)
 	}
 	for _, r := range pods.Resources {
 		if size[r].Request > 0 {
@@ -150,7 +142,7 @@ func freeBeside(node *corev1.Node, others []*Neighbour) pods.Size {
 // any other takes the room of the rest for free.
 func (p *Placer) FindNode(size pods.Size, accepts func(*corev1.Node) bool) *corev1.Node {
 	for _, node := range p.nodes {
-		if accepts(node) && p.countOn(node, size, anyPriority) > 0 {
+		if accepts(node) && p.countOn(node, size) > 0 {
 			return node
 		}
 	}
@@ -192,8 +184,8 @@ func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 	}
 	domains := map[string]int64{}
 	for _, node := range p.nodes {
-		fitting := p.countOn(node, size, anyPriority)
-		if !isKnown && fitting < min(count, p.countOn(node, smaller, anyPriority)) {
+		fitting := p.countOn(node, size)
+		if !isKnown && fitting < min(count, p.countOn(node, smaller)) {
 			return false // This may be the only node that the scheduler allows.
 		}
 		if len(apart) == 0 {
@@ -215,8 +207,8 @@ func MayPreempt(pod *corev1.Pod) bool {
 	return *policy != corev1.PreemptNever && classOf(pod).priority > 0
 }
 
-// WouldPreempt reports whether the scheduler would remove other pods for a size, if it found no room otherwise. It does so even against
-// their PodDisruptionBudgets.
+// WouldPreempt reports whether the scheduler might remove other pods for a size, if it found no room otherwise. It does so even against
+// their PodDisruptionBudgets. While the pod waits, a cordon may end and its peers may leave, so neither counts as an obstacle.
 func (p *Placer) WouldPreempt(size pods.Size) bool {
 	if !MayPreempt(p.pod) {
 		return false
@@ -224,9 +216,14 @@ func (p *Placer) WouldPreempt(size pods.Size) bool {
 	if !p.ledger.inventory.SeesAllPods || p.ledger.inventory.Nodes == nil {
 		return true
 	}
+	mayRunOn := nodeFilter(p.pod)
 	isVictim := func(other *Neighbour) bool { return other.priority >= 0 && other.priority < p.self.priority }
-	return slices.ContainsFunc(p.nodes, func(node *corev1.Node) bool {
-		return slices.ContainsFunc(p.podsOn(node.Name), isVictim) && p.countOn(node, size, p.self.priority) > 0
+	return slices.ContainsFunc(p.ledger.inventory.Nodes, func(node corev1.Node) bool {
+		if !slices.ContainsFunc(p.podsOn(node.Name), isVictim) || !mayRunOn(&node) {
+			return false
+		}
+		higher := slices.DeleteFunc(p.podsOn(node.Name), func(other *Neighbour) bool { return other.priority <= p.self.priority })
+		return !freeBeside(&node, higher).IsBelow(size)
 	})
 }
 
@@ -253,9 +250,9 @@ func (p *Placer) WhyNoReturn(size pods.Size) string {
 	switch {
 	case !slices.Contains(p.nodes, node): // It has been cordoned or tainted since.
 		return "its own takes no new pods"
-	case p.countOn(node, pods.Size{}, anyPriority) == 0, !p.keepsAffinityOn(node), !p.keepsSpreadOn(node):
+	case p.countOn(node, pods.Size{}) == 0, !p.keepsAffinityOn(node), !p.keepsSpreadOn(node):
 		return "its constraints would keep a new pod from its own"
-	case p.countOn(node, size, anyPriority) == 0:
+	case p.countOn(node, size) == 0:
 		return "another pod waits for the room that it would leave"
 	default:
 		return ""

@@ -86,6 +86,10 @@ var admissionScenarios = map[string]scenario{
 		db := w.starveBehindPolicyOfResizes(func(pod *corev1.Pod) bool { return sizeOf(&pod.Spec).MemoryLimit <= 1200*mi })
 		return w.expectWithin(time.Minute, "it serves with a part of its raise", func() bool { return w.isWell(db) })
 	}},
+	"move-after-a-sidecar-is-injected": {defaultPolicy, expectToStayAfter(func(pod *corev1.Pod) {
+		pod.Spec.Containers = append(pod.Spec.Containers, sim.NewPodSpec("proxy", half).Containers...)
+	})},
+	"move-after-a-selector-is-injected": {defaultPolicy, expectToStayAfter(func(pod *corev1.Pod) { pod.Spec.NodeSelector = map[string]string{"pool": "new"} })},
 	"move-into-a-refusal": {defaultPolicy, func(w *world) error {
 		w.allowAtMost(1200*mi, "the house rule allows 1200Mi of memory at most")
 		db := database(1, half)
@@ -116,6 +120,17 @@ func (w *world) starveBehindPolicyOfResizes(allows func(*corev1.Pod) bool) sim.O
 	w.AdmissionPolicies = []sim.AdmissionPolicy{{Name: "house-rule", Message: "not in this house", Allows: allows, ChecksResizes: true}}
 	w.starve(db, hungry)
 	return db
+}
+
+// expectToStayAfter installs a webhook when the pod has already started.
+func expectToStayAfter(mutate func(*corev1.Pod)) func(*world) error {
+	return func(w *world) error {
+		db := database(1, half)
+		w.installOnFullNode(db)
+		w.addNode(1500 * mi)
+		w.Webhooks = append(w.Webhooks, sim.Webhook{Mutate: mutate, SeesDryRuns: true})
+		return w.expectToStay(db, lasting(hungry, 55*time.Second))
+	}
 }
 
 // stripCPULimits adds a webhook that is called before the agent's.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -22,6 +23,8 @@ const (
 	maxAnnouncement = 150 * time.Second
 	// maxNodeStart is how long such a node may take. It is the Cluster Autoscaler's --max-node-provision-time.
 	maxNodeStart = 15 * time.Minute
+	// maxKeptFallbacks bounds the room that one workload keeps from others, as in a large scale-out.
+	maxKeptFallbacks = 5
 )
 
 // starter goes back to an earlier size if a new pod is refused or finds no node.
@@ -202,6 +205,26 @@ func (s *starter) unblockPendingPods() *Action {
 			FoundNoNode: true, SeemedToFit: s.placement.findOtherNode(pod, failed) != nil,
 		})
 	})
+}
+
+// roomForFallbacks returns room for the pods that somebody else has replaced, and that are Pending only because of the agent's size.
+// They get an earlier size if no node comes, so the raises of other services must leave them that.
+func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
+	fallbacks := s.note.Fallbacks()
+	waiting := slices.DeleteFunc(slices.Clone(s.pods), func(pod *replica) bool { return !s.hasGivenMoreThan(pod, s.note.Template()) })
+	chosen := map[string]bool{}
+	if leaving := s.note.Leaving(); leaving != nil && len(waiting) > 0 { // One of them has its old room.
+		waiting, chosen[leaving.From] = waiting[1:], true
+	}
+	for _, pod := range waiting[:min(len(waiting), maxKeptFallbacks)] {
+		for _, size := range fallbacks {
+			if node := s.placement.findNodeWithRoom(pod, size, func(node *corev1.Node) bool { return !chosen[node.Name] }); node != nil {
+				kept, chosen[node.Name] = append(kept, room.KeepRoom(s.Workload, pod.UID, node.Name, s.successor(pod).TotalSize(size))), true
+				break
+			}
+		}
+	}
+	return kept
 }
 
 // hasGivenMoreThan reports whether a pod finds no node, and requests more than a size because of the agent.

@@ -62,6 +62,9 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 		case pod.rejection != nil && d.isShort(pod):
 			isSettled = false
 			problem = fmt.Sprintf("the pod %s was OOM-killed, and %s", pod.Name, describeRejection(pod.rejection))
+		case d.isShortBehindARollout(pod) && cause != "":
+			isSettled = false
+			warning = fmt.Sprintf("the pod %s was OOM-killed, and lacks its raise during a rollout%s", pod.Name, cause)
 		case pod.IsBoostKept:
 			warning = d.podSizer.awaitStart(pod).Reason
 		case d.podSizer.notedSize(pod) != pod.Size && pod.HasStarted():
@@ -87,8 +90,16 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 	return problem, cmp.Or(outage, warning, d.describeLastHolders()) // New pods have no size from the agent.
 }
 
-// describeOutage quotes the API server for a pod that is refused, or the scheduler for one that finds no node with the agent's size.
-// Otherwise it returns "".
+// isShortBehindARollout reports whether a pod lacks its rescue, while the change only says that it waits for somebody else's rollout.
+func (d *diagnoser) isShortBehindARollout(pod *replica) bool {
+	if !d.Workload.RollingOut && !d.Workload.Paused {
+		return false
+	}
+	return d.isShort(pod) && pod.Size[pods.Memory].Capacity() < d.target[pods.Memory].Capacity()
+}
+
+// describeOutage quotes the API server for a pod that is refused, or the scheduler for one that finds no node with the agent's size or
+// after its eviction. Otherwise it returns "".
 func (d *diagnoser) describeOutage() string {
 	if d.starter.isPodOverdue(time.Time{}) {
 		if why := d.starter.findRefusal(); why != "" {
@@ -96,8 +107,12 @@ func (d *diagnoser) describeOutage() string {
 		}
 	}
 	for _, pod := range d.pods {
-		if d.starter.hasGivenMoreThan(pod, d.note.Template()) && d.since(pod.CreationTimestamp.Time) > maxMissing {
+		switch {
+		case d.since(pod.CreationTimestamp.Time) <= maxMissing:
+		case d.starter.hasGivenMoreThan(pod, d.note.Template()):
 			return "it lacks a pod, as " + pod.DescribeNoRoom()
+		case pod.Unschedulable() != nil && d.note.Moves().MayHaveLedTo(pod.Replica, pod.CreationTimestamp.Add(-maxNodeStart)):
+			return fmt.Sprintf("it lacks a pod since an eviction, as no node takes the pod %s (%s)", pod.Name, pod.Unschedulable().Message)
 		}
 	}
 	return ""

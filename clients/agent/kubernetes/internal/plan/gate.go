@@ -56,6 +56,7 @@ func (g *gate) evict(e eviction) (writes []Write, whyNot string) {
 	if e.takesLentCPU {
 		n = n.RecordLentCPU()
 	}
+	g.history.refusedEviction = ""
 	g.kept = g.keptRoom(n) // The room has to be kept from this step on.
 	probe := ProbeEviction{Pod: pod.Pod, Container: g.Container, Size: g.successorSize(e), NeedsWebhook: g.needsWebhook(e)}
 	return slices.Concat([]Write{probe}, g.setNoteIfChanged(n), []Write{EvictPod{Pod: pod.Pod}}), ""
@@ -310,6 +311,7 @@ func (g *gate) whyRefused(pod *replica) string {
 	case strings.Contains(err.Error(), "disruption budget"):
 		return "a PodDisruptionBudget forbids it; `unhealthyPodEvictionPolicy: AlwaysAllow` in the budget lets pods go that are down"
 	default:
+		g.history.refusedEviction = err.Error()
 		return err.Error()
 	}
 }

@@ -97,7 +97,7 @@ func TestRoomIsCertainOnlyIfEachConstraintIsEvaluated(t *testing.T) {
 		}, noRoom},
 		"a release asks for other nodes": {all(ofKind(pods.Deployment), preparing(func(db *service) { db.avoid("node-1") })), editDeployment(func(d *appsv1.DeploymentSpec) {
 			d.Paused, d.Template.Spec.NodeSelector = true, map[string]string{"disk": "fast"}
-		}), "it is paused"},
+		}), "its template asks for other nodes"},
 		"a GPU is free":               {withGPU, nil, ""},
 		"the GPU is taken":            {withGPU, beside(requesting(gpu)), noRoom},
 		"the node takes no more pods": {preparing(offering(corev1.ResourcePods, "1")), beside(nil), noRoom},
@@ -117,7 +117,7 @@ func TestRoomIsCertainOnlyIfEachConstraintIsEvaluated(t *testing.T) {
 			db.rescue(0, 0, 1280, rolling)
 			db.run(20 * time.Second)
 			require.Equal(t, test.stays == "", db.evictions() == 1, db.last.Reason)
-			require.Contains(t, db.last.Reason, test.stays)
+			require.Contains(t, db.last.Reason+db.lastWatch.Warning, test.stays)
 		})
 	}
 }
@@ -376,4 +376,35 @@ func TestOnlyTheSuccessorOfAThrottledPodWaitsForANodeWithItsTemporaryCPU(t *test
 
 	db.scale(2)
 	db.within(3*time.Minute, db.runs) // No node comes.
+}
+
+func TestNobodyIsToldToDeleteAPodWhoseSuccessorWouldBeRefused(t *testing.T) {
+	db := onFullNode(t, owned)
+	db.do(rejecting[plan.ProbeEviction](errors.New("it violates PodSecurity")))
+	db.killAfterServing(0)
+	db.rescue(0, 0, 1280, rolling)
+	db.run(2 * time.Minute)
+	require.Contains(t, db.last.Reason, "it violates PodSecurity")
+	require.NotContains(t, db.last.Reason, "delete the pod")
+}
+
+func TestSuccessorThatNoNodeTakesIsNamed(t *testing.T) {
+	db := onFullNode(t, withoutRoom)
+	db.avoid("node-0")
+	db.rescue(0, 1100, 1280, rolling)
+	db.run(3 * time.Minute)
+	require.Contains(t, db.lastWatch.Problem, "it lacks a pod since an eviction")
+}
+
+func TestRoomOfAPodThatIsPendingForItsNotedSizeIsKeptFromTheAgentsRaises(t *testing.T) {
+	f, inPlace := newFleet(t, 1), func(a *app) { a.disruption = none }
+	db, cache := f.addApp("shop", "db", inPlace), f.addApp("shop", "cache", inPlace)
+	f.pack(1000, 0)
+	f.run(time.Minute)
+	cache.starve()
+	db.starve()
+	f.run(30 * time.Second)
+	db.drain(0)
+	f.run(2 * time.Minute)
+	require.Equal(t, []int64{1024}, db.memory(), "it is back")
 }

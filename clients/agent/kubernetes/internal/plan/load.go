@@ -57,7 +57,19 @@ func (l *loader) readNote() note.Note {
 			n = n.RecordEdit(r)
 		}
 	}
+	if pod := l.findPod(l.waitsWithARescue); pod != nil { // The note was removed during a move, and the pod still needs its way back.
+		n = n.RecordSize(n.Size().With(pods.Memory, pod.Size[pods.Memory]), l.set.Replicas).RecordAhead()
+	}
 	return n
+}
+
+// waitsWithARescue reports whether a pod finds no node with the recommended memory, after a kill at the memory of its template.
+func (l *loader) waitsWithARescue(pod *replica) bool {
+	has, declared := pod.Size[pods.Memory], l.note.Template()[pods.Memory]
+	if !l.looksAfterPods() || !pod.FindsNoRoomFor(pods.Memory) || has.Request <= declared.Request {
+		return false
+	}
+	return l.wasKilledAt(declared) && (has.Request == l.current[pods.Memory].Request || has.Request == l.target[pods.Memory].Request)
 }
 
 // roundCPU allows for sources that read requests as floating-point numbers, and turn 8050m into 8051m.

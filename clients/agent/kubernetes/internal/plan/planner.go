@@ -52,7 +52,7 @@ func newPlanner(f *facts) *planner {
 	p.resizer = resizer{f, &p.guard, &p.placement, &p.fitter, &p.podSizer, &p.noteKeeper, &p.explainer, &p.withdrawer, &p.templateChanger}
 	p.starter = starter{f, &p.placement, &p.budgets, &p.gate, &p.withdrawer, &p.fieldChanger, &p.templateChanger}
 	p.siblings = siblings{f, &p.placement, &p.budgets, &p.fitter, &p.starter}
-	p.claimant = claimant{f}
+	p.claimant = claimant{f, &p.starter}
 	p.diagnoser = diagnoser{f, &p.podSizer, &p.starter, &p.claimant}
 	return p
 }

@@ -159,7 +159,7 @@ func (e *explainer) describeRescueMove(pod *replica) string {
 	case !e.mover.lacksNotedMemory(pod):
 		why = cmp.Or(e.placement.whyBound(pod), e.placement.checkLargestNode(pod.allowed, nil).reason(), "a new pod could not have more either")
 	default:
-		why = e.gate.whyStays(leaving)
+		why = cmp.Or(e.gate.whyStays(leaving), e.history.refusedEviction)
 	}
 	if why == "" {
 		return fmt.Sprintf("the pod %s is evicted if it is OOM-killed again, as far as its PodDisruptionBudgets allow", pod.Name)
@@ -182,7 +182,10 @@ func (e *explainer) describeRemedy(pod *replica, r pods.Resource) string {
 
 // isSafeToDelete reports whether a pod would get a successor, and lose no data.
 func (e *explainer) isSafeToDelete(pod *replica) bool {
-	if e.set.WaitsForEarlierPod(pod.Replica) {
+	if name, _ := e.placement.findVolume(pod, func(volume Volume) bool { return volume.GoesWithPod }); name != "" {
+		return false
+	}
+	if e.set.WaitsForEarlierPod(pod.Replica) || e.history.refusedEviction != "" {
 		return false
 	}
 	return len(pod.EphemeralData()) == 0 && e.ledger().FindExceededQuota(pod.Replica) == ""

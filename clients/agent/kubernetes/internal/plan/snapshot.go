@@ -106,8 +106,9 @@ func IsStopped(pause agent.Pause) bool {
 
 // History is what the agent remembers of a service between steps. Losing it only repeats a wait or an attempt.
 type History struct {
-	missingSince time.Time // since when a pod is missing
-	obstacle     string    // what last kept the agent from giving a pod its size
+	missingSince    time.Time // since when a pod is missing
+	refusedEviction string    // why the API server has refused the last eviction or its successor, apart from budgets
+	obstacle        string    // what last kept the agent from giving a pod its size
 
 	// These are from the last step that applied a recommendation.
 	allowed           map[types.UID]pods.Size // see rememberClaims

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -12,7 +13,11 @@ import (
 )
 
 // claimant says what the service has borrowed and what it lacks, for room.Share.
-type claimant struct{ *facts }
+type claimant struct {
+	*facts
+
+	starter *starter
+}
 
 // stake returns the service's loans and claims.
 func (c *claimant) stake() room.Stake {
@@ -21,7 +26,7 @@ func (c *claimant) stake() room.Stake {
 		next := c.model()
 		stake.AddMissingPods(c.Workload, next.Replica, room.Absent{Count: max(1, c.set.CountMissing()), Size: next.Size.Overlaid(c.nextSize())})
 	}
-	stake.FixedCPUNodes, stake.Kept = c.note.FixedCPUNodes(), c.kept
+	stake.FixedCPUNodes, stake.Kept = c.note.FixedCPUNodes(), slices.Concat(c.kept, c.starter.roomForFallbacks())
 	if IsHeld(c.Recommendation) || IsStopped(c.Agent.Pause) {
 		return stake // It will neither give nor take, so others must not count on that.
 	}

@@ -22,7 +22,7 @@ const (
 var (
 	dataWord    = regexp.MustCompile(`(?i)\b((pg)?data(dir|base)?|storage|store|db|etcd|raft|wal|journal|commitlog|(kafka|kraft|bin|redo|txn?)[a-z-]*logs?)\b`)
 	dataPath    = regexp.MustCompile(`^/(var/lib|bitnami)/`)
-	scratchWord = regexp.MustCompile(`(?i)\b(tmp|temp|scratch|run|d?shm|sock(ets?)?|cache|logs?|etc|conf|config|certs?|tls|secrets?|plugins?|bin|empty-dir)\b`)
+	scratchWord = regexp.MustCompile(`(?i)\b(tmp|temp|scratch|run|d?shm|sock(ets?)?|cache|logs?|etc|conf|config|certs?|tls|secrets?|plugins?|bin)\b`)
 	scratchPath = regexp.MustCompile(`^/(tmp|etc|var/(log|cache|tmp)|(var/)?run/(secrets|postgresql|mysqld))(/|$)`)
 	// scratchName matches the volumes of service meshes and of CloudNativePG, some of which have "data" in their names.
 	scratchName = regexp.MustCompile(`^(istio-|linkerd-|scratch-data$)`)
@@ -82,7 +82,7 @@ func (r *Replica) isScratch(v *corev1.Volume, mount corev1.VolumeMount) bool {
 		return true
 	case isCalledData(v, mount): // That outranks the rest: Kafka keeps its data below /tmp by default, and etcd often below /var/run.
 		return false
-	case scratchWord.MatchString(v.Name + " " + path.Base(mount.MountPath)), scratchPath.MatchString(mount.MountPath):
+	case scratchWord.MatchString(v.Name + " " + path.Base(mount.MountPath) + " " + mount.SubPath), scratchPath.MatchString(mount.MountPath):
 		return true
 	default: // Operators add many volumes for their own files. Beside a persistent volume that the pod writes, the data are there.
 		return r.writesClaimBelow("/") && v.EmptyDir != nil

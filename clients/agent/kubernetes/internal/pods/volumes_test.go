@@ -28,6 +28,7 @@ func TestEmptyDirHoldsDataUnlessItIsKnownToBeHarmless(t *testing.T) {
 		{"tmp", "/var/lib/mysql", true, true},
 		{"logs", "/tmp/kafka-logs", true, true},
 		{"empty-dir", "/bitnami/redis", true, true},
+		{"empty-dir", "/prometheus", true, false},
 		{"wal", "/mnt/fast", true, true},
 		{"hooks", "/hooks", true, false},
 		{"tmp-volume", "/tmp", false, false},

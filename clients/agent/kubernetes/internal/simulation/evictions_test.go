@@ -138,6 +138,9 @@ var evictionScenarios = map[string]scenario{
 			require.NoError(w.t, w.commit(kubectl, db))
 		})
 	}},
+	"note-removed-during-a-move": {defaultPolicy, func(w *world) error {
+		return w.expectMovedPodToComeBack(func(db sim.Object) { w.edit(db, func(db sim.Object) { db.SetAnnotations(nil) }) })
+	}},
 	"hold-during-a-move":    {defaultPolicy, func(w *world) error { return w.expectMovedPodToComeBack(w.hold) }},
 	"restart-during-a-move": {defaultPolicy, func(w *world) error { return w.expectMovedPodToComeBack(func(sim.Object) { w.restartAgent() }) }},
 

@@ -95,7 +95,13 @@ func (s *starter) observeMissingPod() {
 // isResumingATry reports whether the last agent has stopped while it tried a size for a refused pod. That try does not begin anew.
 func (s *starter) isResumingATry() bool {
 	denial := s.note.Denial()
-	return denial != nil && denial.Time.Time.Before(s.Agent.Started) && s.since(denial.Time.Time) < 3*maxMissing
+	if denial == nil || s.findPod(func(pod *replica) bool { return !pod.CreationTimestamp.Before(&denial.Time) }) != nil {
+		return false
+	}
+	if s.history.missingSince.Sub(s.Agent.Started) > 2*PollInterval {
+		return false // This agent has seen all pods.
+	}
+	return denial.Time.Time.Before(s.Agent.Started) && s.since(denial.Time.Time) < 3*maxMissing
 }
 
 // isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
@@ -210,14 +216,19 @@ func (s *starter) unblockPendingPods() *Action {
 // roomForFallbacks returns room for the pods that somebody else has replaced, and that are Pending only because of the agent's size.
 // They get an earlier size if no node comes, so the raises of other services must leave them that.
 func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
-	fallbacks := s.note.Fallbacks()
-	waiting := slices.DeleteFunc(slices.Clone(s.pods), func(pod *replica) bool { return !s.hasGivenMoreThan(pod, s.note.Template()) })
+	var waiting []*replica
+	for _, pod := range s.pods {
+		hasJustShrunk := pod.FindsNoRoom() && s.since(pod.OwnResize) < maxPending // The scheduler may not have tried again yet.
+		if hasJustShrunk || s.hasGivenMoreThan(pod, s.note.Template()) {
+			waiting = append(waiting, pod)
+		}
+	}
 	chosen := map[string]bool{}
 	if leaving := s.note.Leaving(); leaving != nil && len(waiting) > 0 { // One of them has its old room.
 		waiting, chosen[leaving.From] = waiting[1:], true
 	}
 	for _, pod := range waiting[:min(len(waiting), maxKeptFallbacks)] {
-		for _, size := range fallbacks {
+		for _, size := range append([]pods.Size{pod.Size}, s.note.Fallbacks()...) {
 			if node := s.placement.findNodeWithRoom(pod, size, func(node *corev1.Node) bool { return !chosen[node.Name] }); node != nil {
 				kept, chosen[node.Name] = append(kept, room.KeepRoom(s.Workload, pod.UID, node.Name, s.successor(pod).TotalSize(size))), true
 				break

@@ -39,7 +39,7 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 	cause := strings.TrimSuffix(": "+d.history.obstacle, ": ")
 	for _, pod := range d.pods {
 		switch cgroup, isStale := d.staleCgroup(pod); {
-		case pod.IsDeferred() && pod.Granted[pods.Memory].Limit >= pod.Size[pods.Memory].Limit: // It suffers no OOM kill for that.
+		case pod.IsDeferred() && !isStale && pod.Granted[pods.Memory].Limit >= pod.Size[pods.Memory].Limit: // It suffers no OOM kill for that.
 			if d.since(pod.Obstacle().LastTransitionTime.Time) > maxRepair {
 				warning = fmt.Sprintf("the resize of the pod %s waits for room on its node: %s", pod.Name, pod.Obstacle().Message)
 			}

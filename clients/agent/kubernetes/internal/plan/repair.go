@@ -103,7 +103,7 @@ func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action 
 		}
 		gets.Limits[corev1.ResourceMemory] = *pods.Memory.Quantity(nudged)
 		if pods.Memory.In(gets.Requests) == limit { // The pod's QoS class may depend on that.
-			if r.account().HasLessThan(pod.Replica, pods.Memory, nudgeRoom) {
+			if r.account().HasLessThan(pod.Replica, pods.Memory, nudgeRoom*int64(min(len(r.pods), kube.MaxNudges))) { // The ledger leaves out their nudges.
 				r.revisitAfter(BlockedInterval)
 				return nil
 			}

@@ -23,7 +23,7 @@ type budgets struct {
 func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 	resize := room.Resize{
 		Raise: raise, Pod: pod.Replica, Successor: b.successor(pod).Replica,
-		Missing: room.Absent{Count: b.set.CountMissing(), Size: b.nextSize()}, Pending: b.returningPods(),
+		Missing: room.Absent{Count: b.set.CountMissing(), Size: b.nextSize(), Least: b.note.Template()}, Pending: b.returningPods(),
 	}
 	if raise.Resource == pods.Memory && b.isShort(pod) {
 		resize.SharesWith = func(other *pods.Replica) bool {

@@ -1,6 +1,7 @@
 package room
 
 import (
+	"cmp"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -97,6 +98,7 @@ type Raise struct {
 type Absent struct {
 	Count int64
 	Size  pods.Size // of the container
+	Least pods.Size // what they fall back to, if anything
 }
 
 // Resize is a raise of one pod in place, and who else has a right to the room.
@@ -142,7 +144,8 @@ func (b balance) freeAfter(absent Absent, like *pods.Replica) int64 {
 	if one == 0 {
 		return b.free
 	}
-	return b.free - one*max(0, min(absent.Count, b.free/one))
+	least := max(1, min(one, b.usage(like, cmp.Or(absent.Least, absent.Size)[b.Resource])))
+	return b.free - max(0, min(b.free, one*min(absent.Count, b.free/least)))
 }
 
 // FindFullQuota returns a quota that has no room if some replicas and a number of new pods all get a raise. A raise from nothing

@@ -66,7 +66,8 @@ func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 	if pod == nil {
 		return false
 	}
-	canTell := s.requireConstraints().SeesAllPods && !failure.SeemedToFit
+	isAnyAway := s.set.LacksPod() || s.set.Others > 0 || s.set.CountPlaced() < len(s.pods) // The room that it has left is not new.
+	canTell := s.requireConstraints().SeesAllPods && !failure.SeemedToFit && !isAnyAway
 	return s.placement.findNodeWithRoom(pod, failed, func(node *corev1.Node) bool { return canTell || !node.CreationTimestamp.Time.Before(since) }) != nil
 }
 

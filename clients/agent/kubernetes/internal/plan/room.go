@@ -36,16 +36,16 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 	return refuseForBudget(b.account().FindFullBudget(resize))
 }
 
-// returningPods returns the replicas for which a pod leaves room on its node. A full size keeps them from that node, and they come back
-// with the size from before if no other takes them.
+// returningPods returns the replicas for which a pod leaves room on its node. Some are just being replaced. A full size keeps others
+// from that node, and they come back with the size from before if no other takes them.
 func (b *budgets) returningPods() room.Absent {
-	fallbacks := b.note.Fallbacks()
-	if len(fallbacks) == 0 {
-		return room.Absent{}
+	returning := room.Absent{Size: append(b.note.Fallbacks(), b.nextSize())[0]}
+	if b.set.Others > 0 || b.since(b.history.missingSince) < schedulerBackoff {
+		returning.Count = min(b.set.CountMissing(), max(1, int64(b.set.Others)))
 	}
-	returning := room.Absent{Size: fallbacks[0]}
 	for _, pod := range b.pods {
-		if pod.Spec.NodeName == "" && returning.Size.IsBelow(pod.Size) {
+		isNew := b.since(pod.CreationTimestamp.Time) < schedulerBackoff
+		if pod.Spec.NodeName == "" && (isNew || returning.Size.IsBelow(pod.Size)) {
 			returning.Count++
 		}
 	}

@@ -71,6 +71,14 @@ var evictionScenarios = map[string]scenario{
 		return w.expectWithin(5*time.Second, "the database has its node again", func() bool { return w.hasNodes(db) })
 	}},
 
+	"two-instances-that-are-down-on-one-node": {defaultPolicy, func(w *world) error {
+		pg := sim.NewPostgres(shop, "pg", 2, half)
+		w.installOnFullNode(pg)
+		w.starve(pg, hungry)
+		w.run(2 * time.Minute)
+		return w.expectFor(2*time.Minute, "the one that has left is back for good", func() bool { return w.hasNodes(pg) })
+	}},
+
 	// A node that the pod cannot use.
 	"barred-preempts": {defaultPolicy, func(w *world) error { return w.expectNeighbourToStay(8 * gi) }},
 	"barred-and-full": {defaultPolicy, func(w *world) error { return w.expectNeighbourToStay(gi) }},

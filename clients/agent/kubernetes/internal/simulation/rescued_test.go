@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -69,6 +70,9 @@ func (c *rescueCheck) canGrowInPlace(s *service, pod *corev1.Pod, limit int64) b
 	if !c.Kubelet.HasCgroupFix && s.program.Lasts == 0 {
 		return false // No resize would reach the pod's cgroup.
 	}
+	if slices.ContainsFunc(c.services, func(other *service) bool { return c.needsRoomOn(other, pod.Spec.NodeName) }) {
+		return false // "No harm" keeps that room for the other pod.
+	}
 	size := grantedTo(pod)
 	size.MemoryLimit = max(size.MemoryLimit, limit+64*mi)
 	if pod.Status.QOSClass == corev1.PodQOSGuaranteed {
@@ -76,6 +80,12 @@ func (c *rescueCheck) canGrowInPlace(s *service, pod *corev1.Pod, limit int64) b
 	}
 	larger := resized(pod, size)
 	return c.CheckResize(larger) == nil && c.CanResize(larger)
+}
+
+// needsRoomOn reports whether a pod of a service is Pending with the agent's size, and would come back to a node with its template's.
+func (c *rescueCheck) needsRoomOn(s *service, node string) bool {
+	pod := c.findPodKeptOut(s)
+	return pod != nil && pod.UID != "" && c.NodeFor(successorOf(pod, c.declaredFor(s, pod))).Name == node
 }
 
 // canBeReplaced reports whether a replica is down and may leave, and a successor with the recommended memory would get a node.

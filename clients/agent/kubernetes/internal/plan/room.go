@@ -25,7 +25,8 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 		Raise: raise, Pod: pod.Replica, Successor: b.successor(pod).Replica,
 		Missing: room.Absent{Count: b.set.CountMissing(), Size: b.nextSize(), Least: b.note.Template()}, Pending: b.returningPods(),
 	}
-	if raise.Resource == pods.Memory && b.isShort(pod) {
+	hasRecovered := pod.IsReady() && !pod.WasKilledSinceResize() && !pod.IsResizing()
+	if raise.Resource == pods.Memory && b.isShort(pod) && !hasRecovered {
 		resize.SharesWith = func(other *pods.Replica) bool {
 			isOnFullNode := other.Spec.NodeName != pod.Spec.NodeName && b.account().HasLessThan(other, pods.Memory, b.unit(pods.Memory))
 			return isShort(other, b.now) && !isOnFullNode // That one could not use its share of a quota.

@@ -201,12 +201,13 @@ func (a *admission) boost(ctx context.Context, w *pods.Workload, pod *corev1.Pod
 	}
 	recommendations := a.recommendationsOf(w)
 	for _, container := range kube.LongRunning(&pod.Spec) {
-		isWanted := recommendations[container.Name].GetStartupBoost() != nil || note.Read(w, container.Name, time.Now()).IsMovingForCPU()
+		isMoving := note.Read(w, container.Name, time.Now()).IsMovingForCPU()
+		isWanted := recommendations[container.Name].GetStartupBoost() != nil || isMoving
 		if !isWanted || !a.cachesOf(w.Namespace).watches(w.Kind) {
 			continue
 		}
 		snapshot, err := a.readForNewPod(ctx, w, pod, container.Name, (*step).readCluster)
-		if err != nil {
+		if err != nil && !isMoving { // The gate has checked the CPU of a move, and without it the pod would have restarted for nothing.
 			return err
 		}
 		if boost := plan.Boost(snapshot, pod, time.Now()); boost != nil {

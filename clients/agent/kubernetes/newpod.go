@@ -16,13 +16,14 @@ import (
 // This file has the parts of the webhook's answer that depend on where a new pod can run.
 
 // readForNewPod returns a snapshot with all that decides which nodes take a new pod. It begins with readPodsAndNodes or readCluster.
-// After an error, the snapshot says that the room on nodes is unknown.
+// After an error, the snapshot has what the caches know.
 func (a *admission) readForNewPod(ctx context.Context, w *pods.Workload, pod *corev1.Pod, container string, read func(*step, context.Context) error) (*plan.Snapshot, error) {
 	s := a.actuator.stepFor(a.Controller, plan.Service{Workload: w, Container: container, Recommendation: a.recommendationsOf(w)[container]})
 	s.isAdmitting = true
-	if err := read(s, ctx); err != nil {
-		s.Constraints = &plan.Constraints{}
-		return &s.Snapshot, err
+	err := read(s, ctx)
+	if cached := a.cachesOf(w.Namespace); err != nil && cached != nil {
+		s.Pods, _ = cached.listPods(ctx, w) // It fails only for an unknown index.
+		_ = s.readNodes(ctx)                // After an error, they are those of the last list.
 	}
 	var claims []string
 	for i := range pod.Spec.Volumes {
@@ -32,7 +33,7 @@ func (a *admission) readForNewPod(ctx context.Context, w *pods.Workload, pod *co
 	}
 	s.readVolumes(ctx, claims)
 	s.readAllPods()
-	return &s.Snapshot, nil
+	return &s.Snapshot, err
 }
 
 // readPodsAndNodes is the part of readCluster that the scheduler goes by.
@@ -60,7 +61,7 @@ func (a *admission) sizesWithoutPreemption(ctx context.Context, w *pods.Workload
 		}
 		snapshot, err := a.readForNewPod(ctx, w, noted, container.Name, (*step).readPodsAndNodes)
 		if err != nil {
-			a.actuator.Logger.WarnContext(ctx, "cannot tell whether a new pod would preempt others", "workload", w.String(), "error", err)
+			a.actuator.Logger.WarnContext(ctx, "only the caches tell whether a new pod would preempt others", "workload", w.String(), "error", err)
 		}
 		sizes[container.Name] = plan.WithoutPreemption(snapshot, noted, had, time.Now())
 	}

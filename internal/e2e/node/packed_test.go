@@ -14,8 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	podresource "k8s.io/component-helpers/resource"
-
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
 // The scenarios of this file fill the node, so each runs alone.

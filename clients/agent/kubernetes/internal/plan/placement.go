@@ -165,6 +165,10 @@ func (p *placement) wouldPreempt(like *replica, count int64, smaller, size pods.
 		return p.note.IsAhead() && size.Has(p.note.Size())
 	}
 	placer, next := p.requirePlacer(like), p.successor(like)
+	unknown, _ := p.findVolume(like, func(volume Volume) bool { return volume.Err != nil }) // It may be in any zone.
+	if unknown != "" && !placer.FitsWhereverSmallerDoes(count, next.TotalSize(smaller), next.TotalSize(size)) {
+		return placer.WouldPreempt(next.TotalSize(size))
+	}
 	return placer.WouldPreempt(next.TotalSize(size)) && !placer.HasRoomForMore(count, next.TotalSize(smaller), next.TotalSize(size))
 }
 

@@ -178,16 +178,16 @@ func (p *Placer) UnknownConstraint() string {
 
 // HasRoomForMore reports whether a number of new pods get a node at once with a size in place of a smaller one.
 func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
-	isKnown, apart := p.UnknownConstraint() == "", keysBetween(p.self, p.self)
+	if p.UnknownConstraint() != "" && !p.FitsWhereverSmallerDoes(count, smaller, size) {
+		return false
+	}
+	apart := keysBetween(p.self, p.self)
 	if len(apart) > 0 {
 		count += int64(len(p.siblings[""])) // Each of them takes a whole domain.
 	}
 	domains := map[string]int64{}
 	for _, node := range p.nodes {
 		fitting := p.countOn(node, size)
-		if !isKnown && fitting < min(count, p.countOn(node, smaller)) {
-			return false // This may be the only node that the scheduler allows.
-		}
 		if len(apart) == 0 {
 			domains[node.Name] = fitting
 		} else if fitting > 0 {
@@ -198,6 +198,12 @@ func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 		count -= min(count, fitting)
 	}
 	return count == 0
+}
+
+// FitsWhereverSmallerDoes reports whether a size closes no node to a number of new pods. It then does not matter which nodes the
+// scheduler allows them.
+func (p *Placer) FitsWhereverSmallerDoes(count int64, smaller, size pods.Size) bool {
+	return !slices.ContainsFunc(p.nodes, func(node *corev1.Node) bool { return p.countOn(node, size) < min(count, p.countOn(node, smaller)) })
 }
 
 // MayPreempt reports whether the priority of a pod lets the scheduler remove others for it. Pods with a negative priority do not count,

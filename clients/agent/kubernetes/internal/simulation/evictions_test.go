@@ -1,6 +1,8 @@
 package simulation
 
 import (
+	"context"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -98,6 +100,25 @@ var evictionScenarios = map[string]scenario{
 		w.run(time.Minute)
 		w.Delete(kubectl.Manager, w.pods(db)[0])
 		return w.expectFor(time.Minute, "the neighbour serves", func() bool { return w.isWhole(neighbour) })
+	}},
+
+	"successor-while-the-api-server-is-slow": {inPlaceOnly, func(w *world) error {
+		db := database(1, half)
+		db.Spec.Template.Spec.Priority = new(int32(1000))
+		first := w.addNode(4 * gi)
+		w.install(kubectl, db)
+		w.rescue(db)
+		neighbour := w.fill(w.addNode(4*gi), 1100*mi)
+		w.Cordon(first)
+		w.run(10 * time.Second)
+		w.agent.beforeRequest.Store(new(func(request *http.Request) error {
+			if strings.HasSuffix(request.URL.Path, "/pods") {
+				return context.DeadlineExceeded
+			}
+			return nil
+		}))
+		w.Delete(kubectl.Manager, w.pods(db)[0])
+		return w.expectFor(30*time.Second, "the neighbour serves", func() bool { return w.isWhole(neighbour) })
 	}},
 
 	// Data that would not follow.

@@ -61,7 +61,7 @@ func burstableIsRescuedOnAFullNode(t *testing.T, s *scenario) {
 	measured(t, fmt.Sprintf("need to running with a limit of %dMi", limit), since.Sub(begin), time.Minute)
 	rescued := s.pods.live()[0]
 	require.Equal(t, before.UID, rescued.UID, "it is resized in place")
-	require.EqualValues(t, 128, rescued.request(), "the request stays")
+	require.Equal(t, 128, rescued.request(), "the request stays")
 
 	left := filler.leave()
 	followed := s.awaitPod("the request has followed the limit", func(p pod) bool { return p.request() == p.limit() })

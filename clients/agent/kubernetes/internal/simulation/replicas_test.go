@@ -207,7 +207,7 @@ func TestReplicaIsReadyOnlyWhenItCanAnswerAndTakeOver(t *testing.T) {
 				if strings.HasSuffix(request.URL.Path, path) {
 					time.Sleep(15 * time.Second)
 				}
-				return nil
+				return request.Context().Err()
 			}))
 			run := w.runReplicasApart().runs[0]
 			require.False(w.t, w.runUntil(10*time.Second, run.isReady), path)

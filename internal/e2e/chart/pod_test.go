@@ -11,9 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,14 +20,12 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/client-go/tools/clientcmd"
-	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
@@ -54,38 +50,35 @@ func freePort() int32 {
 
 func loopback(port int32) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
-// pod runs the containers of a template as local processes, with their arguments, environment, files and service account.
-// Only mount paths and listening addresses are replaced. gRPC reaches Services through a proxy, so TLS checks their real names.
+// pod runs the containers of a template as local processes. gRPC reaches Services through a proxy, so TLS checks their real names.
 type pod struct {
 	*release
 	corev1.PodTemplateSpec
 
-	root  string
-	ports map[int32]int32 // on loopback, by container port
-	env   []string
+	local *kubetest.LocalPod
 	stops []func()
 }
 
 func (r *release) newPod(template corev1.PodTemplateSpec) *pod {
 	r.admit(template)
-	p := &pod{release: r, PodTemplateSpec: template, root: r.t.TempDir(), ports: map[int32]int32{}}
+	local := &kubetest.LocalPod{
+		Cluster: r.Cluster, Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: r.namespace}, Spec: template.Spec},
+		Root: r.t.TempDir(), Claims: r.dir, Ports: map[int32]int32{},
+	}
+	p := &pod{release: r, PodTemplateSpec: template, local: local}
 	for _, port := range p.Spec.Containers[0].Ports {
-		p.ports[port.ContainerPort] = port.ContainerPort
+		local.Ports[port.ContainerPort] = port.ContainerPort
 		if port.ContainerPort < lowestPort { // otherwise the test has chosen it
-			p.ports[port.ContainerPort] = freePort()
+			local.Ports[port.ContainerPort] = freePort()
 		}
 	}
 	proxy := httptest.NewServer(http.HandlerFunc(p.connect))
 	r.t.Cleanup(proxy.Close)
-	p.env = []string{
-		"HTTPS_PROXY=" + proxy.URL, "HOME=" + p.root, "CHDB_LIB_PATH=" + os.Getenv("CHDB_LIB_PATH"),
-		// In place of the default ports.
-		"TIDEMARK_CLICKHOUSE_LISTEN=127.0.0.1:0", "TIDEMARK_SERVER=" + loopback(p.ports[8433]),
+	local.Env = []string{"HTTPS_PROXY=" + proxy.URL}
+	if local.HasToken() {
+		p.awaitRBAC()
 	}
-	if mount := p.Spec.AutomountServiceAccountToken; p.Spec.ServiceAccountName != "" && (mount == nil || *mount) {
-		p.env = append(p.env, "TIDEMARK_KUBECONFIG="+p.writeKubeconfig())
-	}
-	p.syncVolumes()
+	require.NoError(r.t, local.Prepare(r.t.Context()))
 	return p
 }
 
@@ -130,109 +123,14 @@ func (p *pod) await(text string, args ...string) {
 }
 
 func (p *pod) command(container corev1.Container, args ...string) *exec.Cmd {
-	command := exec.Command("tidemark")
-	command.Dir, command.Env = p.root, slices.Clone(p.env)
-	args = slices.Clone(args)
-	for _, variable := range container.Env {
-		if from := variable.ValueFrom; from != nil && from.SecretKeyRef != nil {
-			variable.Value = string(p.secret(from.SecretKeyRef.Name)[from.SecretKeyRef.Key])
-		} else if from != nil && from.FieldRef.FieldPath == "status.podIP" {
-			variable.Value = "127.0.0.1"
-		}
-		command.Env = append(command.Env, p.localize(container, variable.Name+"="+variable.Value))
-		for i := range args {
-			args[i] = strings.ReplaceAll(args[i], "$("+variable.Name+")", variable.Value)
-		}
-	}
-	for _, arg := range args {
-		command.Args = append(command.Args, p.localize(container, arg))
-	}
+	command, err := p.local.Command(p.t.Context(), container, args...)
+	require.NoError(p.t, err)
 	return command
 }
 
-// localize replaces a mounted path or one of the pod's own addresses in NAME=VALUE, in each value of a list, or a path by itself.
-func (p *pod) localize(container corev1.Container, setting string) string {
-	if isTestsOwn := strings.HasPrefix(setting, filepath.Dir(p.root)); filepath.IsAbs(setting) && !isTestsOwn {
-		return strings.TrimPrefix(p.localize(container, "="+setting), "=")
-	}
-	name, value, _ := strings.Cut(setting, "=")
-	if first, rest, isList := strings.Cut(value, ","); isList {
-		return p.localize(container, name+"="+first) + "," + strings.TrimPrefix(p.localize(container, "="+rest), "=")
-	}
-	for _, mount := range container.VolumeMounts {
-		if rest, ok := strings.CutPrefix(value+"/", mount.MountPath+"/"); ok {
-			return name + "=" + filepath.Join(p.root, mount.Name, rest)
-		}
-	}
-	if host, port, err := net.SplitHostPort(value); err == nil && slices.Contains([]string{"", "localhost", "127.0.0.1"}, host) {
-		number := intstr.Parse(port).IntVal
-		return fmt.Sprintf("%s=%s:%d", name, cmp.Or(strings.TrimSuffix(value, ":"+port), "127.0.0.1"), cmp.Or(p.ports[number], number))
-	}
-	return setting
-}
+func (p *pod) syncVolumes() { require.NoError(p.t, p.local.SyncVolumes(p.t.Context())) }
 
-// syncVolumes writes the current content of Secrets and ConfigMaps. The directory of a claim outlives the pod.
-func (p *pod) syncVolumes() {
-	for _, volume := range p.Spec.Volumes {
-		dir, files := filepath.Join(p.root, volume.Name), map[string][]byte{}
-		switch {
-		case volume.PersistentVolumeClaim != nil:
-			claim, err := p.Client.CoreV1().PersistentVolumeClaims(p.namespace).Get(p.t.Context(), volume.PersistentVolumeClaim.ClaimName, metav1.GetOptions{})
-			require.NoError(p.t, err)
-			require.Nil(p.t, claim.DeletionTimestamp)
-			data := filepath.Join(p.dir, string(claim.UID))
-			require.NoError(p.t, os.MkdirAll(data, 0o700))
-			if err := os.Symlink(data, dir); !os.IsExist(err) {
-				require.NoError(p.t, err)
-			}
-		case volume.ConfigMap != nil:
-			config, err := p.Client.CoreV1().ConfigMaps(p.namespace).Get(p.t.Context(), volume.ConfigMap.Name, metav1.GetOptions{})
-			require.NoError(p.t, err)
-			for name, content := range config.Data {
-				files[name] = []byte(content)
-			}
-		case volume.Secret != nil:
-			data := p.secret(volume.Secret.SecretName)
-			if len(volume.Secret.Items) == 0 {
-				files = data
-			}
-			for _, item := range volume.Secret.Items {
-				require.Contains(p.t, data, item.Key)
-				files[item.Path] = data[item.Key]
-			}
-		}
-		require.NoError(p.t, os.MkdirAll(dir, 0o700))
-		for name, content := range files {
-			require.NoError(p.t, os.WriteFile(dir+"/.new", content, 0o600))
-			require.NoError(p.t, os.Rename(dir+"/.new", filepath.Join(dir, name)))
-		}
-	}
-}
-
-func (p *pod) writeKubeconfig() string {
-	p.awaitRBAC()
-	token, err := p.Client.CoreV1().ServiceAccounts(p.namespace).CreateToken(p.t.Context(), p.Spec.ServiceAccountName,
-		&authenticationv1.TokenRequest{}, metav1.CreateOptions{})
-	require.NoError(p.t, err)
-	config, err := clientcmd.LoadFromFile(p.Kubeconfig)
-	require.NoError(p.t, err)
-	for name := range config.AuthInfos {
-		config.AuthInfos[name] = &clientcmdapi.AuthInfo{Token: token.Status.Token}
-	}
-	path := filepath.Join(p.root, "kubeconfig")
-	require.NoError(p.t, clientcmd.WriteToFile(*config, path))
-	return path
-}
-
-// address returns where a port of the pod listens, or "" if it has no such port.
-func (p *pod) address(port intstr.IntOrString) string {
-	for _, own := range p.Spec.Containers[0].Ports {
-		if own.Name == port.StrVal || own.ContainerPort == port.IntVal {
-			return loopback(p.ports[own.ContainerPort])
-		}
-	}
-	return ""
-}
+func (p *pod) address(port intstr.IntOrString) string { return p.local.Address(port) }
 
 // endpoints returns the addresses of the ready pods behind a port of a Service, given by name or number.
 func endpoints(service *corev1.Service, port string) (addresses []string) {

@@ -13,6 +13,7 @@ KUBERNETES_VERSION         := 1.34.3
 ETCD_VERSION               := 3.4.16
 # The newer Kubernetes that kubedev is compiled from.
 KUBEDEV_VERSION            := $(shell sed -n 's|^\tk8s.io/kubernetes ||p' internal/testenv/kubedev/go.mod)
+KARPENTER_VERSION          := $(shell awk '$$1 == "sigs.k8s.io/karpenter" {print $$2}' internal/testenv/karpenter/go.mod)
 # The first ClickHouse whose library can start its own TCP server.
 NATIVE_ENGINE_VERSION      := 26.7.3-stable.1
 # What the real node runs, and `make test-exporters` beside Debian's packages.
@@ -41,6 +42,7 @@ HTTP_PLUGINS  := $(TOOLS)/grpc-gateway/$(GRPC_GATEWAY_VERSION)/protoc-gen-openap
 BUF           := $(TOOLS)/buf/$(BUF_VERSION)/node_modules/.bin/buf
 KUBERNETES    := $(TOOLS)/kubernetes/$(KUBERNETES_VERSION)-$(ETCD_VERSION)/bin/kube-apiserver
 KUBEDEV       := $(TOOLS)/kube-apiserver/$(KUBEDEV_VERSION)-$(call checksum,$(KUBEDEV_INPUTS))/kubedev
+KARPENTER     := $(TOOLS)/karpenter/$(KARPENTER_VERSION)-$(call checksum,internal/testenv/karpenter/go.mod)/karpenter
 NODE_TOOLS    := $(TOOLS)/node/$(KUBERNETES_VERSION)-$(NODE_DEBIAN_SUITE)-$(call checksum,$(NODE_INPUTS))
 STATE_METRICS := $(TOOLS)/kube-state-metrics/$(KUBE_STATE_METRICS_VERSION)/kube-state-metrics
 DATABASES     := $(TOOLS)/databases/$(NODE_DEBIAN_SUITE)-$(call checksum,$(DATABASES_INPUTS))
@@ -97,6 +99,13 @@ $(KUBEDEV):
 	@$(once); version=$(KUBEDEV_VERSION); minor=$${version#v1.}; package=k8s.io/component-base/version; \
 	  nice go build -C internal/testenv/kubedev -o $@ \
 	    -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}" .
+
+# Its CRDs go into a folder beside it.
+$(KARPENTER):
+	@echo "building Karpenter with its kwok provider (once, a few minutes)" >&2
+	@$(once); source="$(call module_dir,sigs.k8s.io/karpenter@$(KARPENTER_VERSION))"; \
+	  mkdir -p $(@D)/crds; install -m 644 "$$source"/{pkg,kwok}/apis/crds/karpenter.*.yaml $(@D)/crds; \
+	  nice go build -C internal/testenv/karpenter -ldflags='-s -w' -o $@ sigs.k8s.io/karpenter/kwok
 
 $(TOOLS)/releases/%/tidemark:
 	@git cat-file -e $(COMMIT_$*) || { echo "the commit $(COMMIT_$*) is missing: run git fetch --unshallow" >&2; exit 1; }

@@ -50,3 +50,28 @@ var controllerFlags = []string{
 	"--kube-api-burst=1000",
 	"--resource-quota-sync-period=5s",
 }
+
+var schedulerFlags = []string{"--kubeconfig=" + kubeconfigFile, "--secure-port=0", "--leader-elect=false"}
+
+// A flag that takes a list adds to its earlier values when it is repeated.
+const wholeControllersFlag = "--controllers=disruption,garbagecollector,persistentvolume-binder"
+
+var wholeAPIServerFlags = []string{
+	"--audit-policy-file=" + auditPolicyFile,
+	"--audit-log-path=audit.log",
+	// This plugin taints new nodes. The controller that would remove the taint does not run, because it wants heartbeats.
+	"--disable-admission-plugins=TaintNodesByCondition",
+}
+
+const auditPolicyFile = "audit.yaml"
+
+// auditPolicy keeps the body of an eviction, which says whether it is a dry run.
+const auditPolicy = `
+apiVersion: audit.k8s.io/v1
+kind: Policy
+omitStages: [RequestReceived]
+rules:
+  - {level: Request, resources: [{resources: [pods/eviction]}]}
+  - {level: None, resources: [{resources: [events]}, {group: events.k8s.io}, {group: coordination.k8s.io}, {group: authorization.k8s.io}]}
+  - {level: Metadata, userGroups: ["system:serviceaccounts"], verbs: [create, update, patch, delete]}
+`

@@ -10,6 +10,9 @@
 // The controllers of StatefulSets, Deployments, ReplicaSets and ResourceQuotas run. Those of DaemonSets and
 // HorizontalPodAutoscalers do not, because only kubedev can confine them to the objects of one test. With --no-controllers
 // none runs, for a caller that creates the pods itself.
+//
+// With --whole, only the kubelets are missing: kube-scheduler runs too, and so do the controllers of budgets, volumes and garbage.
+// The file audit.log beside the kubeconfig then has all evictions, and what service accounts write.
 package main
 
 import (
@@ -32,7 +35,10 @@ import (
 
 const binVariable = "TIDEMARK_KUBERNETES_BIN"
 
-var noControllers = flag.Bool("no-controllers", false, "run only etcd and kube-apiserver")
+var (
+	noControllers = flag.Bool("no-controllers", false, "run only etcd and kube-apiserver")
+	whole         = flag.Bool("whole", false, "also run the scheduler and more controllers, and write an audit log")
+)
 
 func main() {
 	flag.Parse()
@@ -72,18 +78,29 @@ func run(ctx context.Context) error {
 		return fmt.Errorf("make credentials: %w", err)
 	}
 
+	serverFlags, managerFlags := apiServerFlags(api, etcd), controllerFlags
+	if *whole {
+		serverFlags, managerFlags = append(serverFlags, wholeAPIServerFlags...), append(managerFlags, wholeControllersFlag)
+		if err := os.WriteFile(filepath.Join(dir, auditPolicyFile), []byte(auditPolicy), 0o600); err != nil {
+			return err
+		}
+	}
+
 	p := &programs{bin: bin, dir: dir}
 	p.ctx, p.fail = context.WithCancelCause(ctx)
 	defer p.stop()
 	p.start("etcd", etcdFlags(etcd, peer)...)
-	p.start("kube-apiserver", apiServerFlags(api, etcd)...)
+	p.start("kube-apiserver", serverFlags...)
 	for _, path := range []string{"/readyz", "/api/v1/namespaces/default"} {
 		if err := p.await(client, "https://"+api+path); err != nil {
 			return err
 		}
 	}
 	if !*noControllers {
-		p.start("kube-controller-manager", controllerFlags...)
+		p.start("kube-controller-manager", managerFlags...)
+	}
+	if *whole {
+		p.start("kube-scheduler", schedulerFlags...)
 	}
 	fmt.Println("ready", filepath.Join(dir, kubeconfigFile))
 	<-p.ctx.Done()

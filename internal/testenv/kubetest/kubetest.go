@@ -50,7 +50,18 @@ type Cluster struct {
 	Client     kubernetes.Interface
 }
 
-var start = sync.OnceValues(startServer)
+var start = sync.OnceValues(func() (*Cluster, error) {
+	kubeconfig, stopServer, err := startServer()
+	if err != nil {
+		return nil, err
+	}
+	stop = stopServer
+	cluster, err := connect(kubeconfig)
+	if err != nil {
+		return nil, err
+	}
+	return cluster, addNode(cluster.Client, sharedNode)
+})
 
 // stop ends the server, if one was started.
 var stop = func() error { return nil }
@@ -69,6 +80,17 @@ func Start(tb testing.TB) *Cluster {
 	return cluster
 }
 
+// StartWhole starts a control plane for one test, with the real scheduler and without nodes. The program has to be controlplane.
+func StartWhole(tb testing.TB) *Cluster {
+	tb.Helper()
+	kubeconfig, stopServer, err := startServer("--whole")
+	require.NoError(tb, err, "start a control plane")
+	tb.Cleanup(func() { require.NoError(tb, stopServer()) })
+	cluster, err := connect(kubeconfig)
+	require.NoError(tb, err)
+	return cluster
+}
+
 // Main runs the tests of a package, stops the server that they used, and looks for leaked goroutines.
 func Main(m *testing.M) {
 	code := m.Run()
@@ -84,25 +106,25 @@ func Main(m *testing.M) {
 }
 
 // startServer runs the program, which prints "ready" and the path of a kubeconfig, and ends when its input does.
-func startServer() (*Cluster, error) {
-	command := exec.Command(os.Getenv(programEnv))
+func startServer(flags ...string) (kubeconfig string, stop func() error, err error) {
+	command := exec.Command(os.Getenv(programEnv), flags...)
 	var stderr strings.Builder
 	command.Stderr = &stderr
 	stdin, err := command.StdinPipe()
 	if err != nil {
-		return nil, err
+		return "", nil, err
 	}
 	stdout, err := command.StdoutPipe()
 	if err != nil {
-		return nil, err
+		return "", nil, err
 	}
 	if err := command.Start(); err != nil {
-		return nil, err
+		return "", nil, err
 	}
 	line, err := bufio.NewReader(stdout).ReadString('\n')
 	kubeconfig, isReady := strings.CutPrefix(strings.TrimSpace(line), "ready ")
 	if !isReady {
-		return nil, fmt.Errorf("it printed %q: %w\n%s", line, errors.Join(err, command.Wait()), &stderr)
+		return "", nil, fmt.Errorf("it printed %q: %w\n%s", line, errors.Join(err, command.Wait()), &stderr)
 	}
 	stop = func() error {
 		_ = stdin.Close()
@@ -112,7 +134,7 @@ func startServer() (*Cluster, error) {
 		}
 		return nil
 	}
-	return connect(kubeconfig)
+	return kubeconfig, stop, nil
 }
 
 func connect(kubeconfig string) (*Cluster, error) {
@@ -125,7 +147,7 @@ func connect(kubeconfig string) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Cluster{Kubeconfig: kubeconfig, Config: config, Client: client}, addNode(client, sharedNode)
+	return &Cluster{Kubeconfig: kubeconfig, Config: config, Client: client}, nil
 }
 
 func addNode(client kubernetes.Interface, name string) error {

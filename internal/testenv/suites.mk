@@ -136,6 +136,10 @@ NEEDS_docs       = controlplane $(KUBECTL) $(GRPCURL)
 ENV_docs         = $(ON_RELEASED_KUBERNETES)
 NEEDS_groups     = build $(KUBEDEV)
 FLAGS_groups     = -parallel=8
+NEEDS_karpenter  = build controlplane $(HELM) $(KARPENTER)
+ENV_karpenter    = $(ON_RELEASED_KUBERNETES) TIDEMARK_KARPENTER=$(KARPENTER)
+FLAGS_karpenter  = -v -timeout 45m -parallel=64 $(OWN_NETWORK) -logs $(CURDIR)/build/karpenter
+BEFORE_karpenter = rm -rf build/karpenter
 NEEDS_neighbours = build $(HELM) $(KUBEDEV)
 BEFORE_neighbours = go build -C internal/e2e/neighbours -o $(CURDIR)/build/vpa-updater k8s.io/autoscaler/vertical-pod-autoscaler/pkg/updater
 FLAGS_neighbours = -parallel=4
@@ -158,7 +162,7 @@ e2e: engine $(NEEDS_$(SUITE)) ## Run the suite in a folder of internal/e2e, such
 	@cd internal/e2e/$(SUITE) && $(ENV_$(SUITE)) $(if $(filter -race,$(ARGS)),CGO_ENABLED=1) \
 	  $(call go_test,$(SUITE)) -count=1 -timeout 30m . $(FLAGS_$(SUITE)) $(ARGS)
 
-E2E_TARGETS := $(addprefix test-,access chart compat docs groups neighbours node safety)
+E2E_TARGETS := $(addprefix test-,access chart compat docs groups karpenter neighbours node safety)
 
 .PHONY: $(E2E_TARGETS)
 test-access: ## Check roles, tokens and TLS. ARGS=-race adds the race detector, as in any of these suites.
@@ -166,6 +170,7 @@ test-chart: ## Install the Helm chart and the example manifests on a real API se
 test-compat: ## Check the APIs, flags, files, chart values, data and clients of every release against this build.
 test-docs: ## Check the manual, run the commands of the README and the guides, and run the dashboard's queries against Prometheus.
 test-groups: ## Resize groups while processes are killed. TIDEMARK_TIDB_CRD=FILE uses TiDB's own CRD.
+test-karpenter: ## Run the chart beside the real Karpenter, with played kubelets (over 20 minutes). ARGS="-run /boost" runs one case.
 test-neighbours: ## Run VPA's updater and admission controller, and KEDA's client, against their agents.
 test-node: ## Run all scenarios against a real kubelet in QEMU. ARGS="-run /leak" runs one.
 test-safety: ## Check the brake and holds through restarts and outages.

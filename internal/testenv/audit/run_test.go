@@ -245,7 +245,7 @@ func TestNamesSelectGroupsAndSuites(t *testing.T) {
 		"node":              {"node", "databases", "install"},
 		"--only node":       {"node"},
 		"soak chart soak":   {"chart", "soak"},
-		"endurance torture": {"source-scale", "torture", "soak"},
+		"endurance torture": {"karpenter", "source-scale", "torture", "soak"},
 	} {
 		require.ElementsMatch(t, want, c.pass(strings.Fields(args)...).suites, args)
 	}

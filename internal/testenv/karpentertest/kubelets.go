@@ -30,12 +30,19 @@ type Kubelets struct {
 
 func startKubelets(tb testing.TB, c *Cluster) *Kubelets {
 	k := &Kubelets{cluster: c, servers: map[string]*httptest.Server{}, simulated: sim.New(time.Now())}
+	var longest time.Duration
 	tb.Cleanup(func() {
+		tb.Logf("the longest step of the kubelets took %.1f s; more than a few mean that the machine was too busy for deadlines", longest.Seconds())
 		for _, server := range k.servers {
 			server.Close()
 		}
 	})
-	Repeat(tb, time.Second, k.step)
+	Repeat(tb, time.Second, func(ctx context.Context) error {
+		begin := time.Now()
+		err := k.step(ctx)
+		longest = max(longest, time.Since(begin))
+		return err
+	})
 	return k
 }
 

@@ -43,8 +43,8 @@ var cases = []struct {
 	{"replica-without-disruption-stays", "none", replicaWithoutDisruptionStays},
 	{"boost-buys-no-node", "boost", boostBuysNoNode},
 	{"quiet-fleet-is-not-evicted", "quiet", quietFleetIsNotEvicted},
-	{"live-reports-the-room-that-is-gone", "live", liveReportsTheRoomThatIsGone},
-	{"live-with-move-when-short", "live-moving", liveWithMoveWhenShort},
+	{"live-loses-its-room", "live", liveLosesItsRoom},
+	{"live-loses-its-room-despite-move-when-short", "live-moving", liveLosesItsRoom},
 }
 
 func TestBesideKarpenter(t *testing.T) {
@@ -228,33 +228,21 @@ func quietFleetIsNotEvicted(s *site) {
 	s.measured("the bill fell from %.0f to %.0f, and Karpenter evicted %d pods", s.firstBill, s.Bill(), len(s.evictionsBy(karpentertest.Karpenter)))
 }
 
-// playMorning has a service give its CPU away at night and lose its node for that, and then lets its load return.
-func (s *site) playMorning() *workload {
+// liveLosesItsRoom shows why the manual warns of live under an autoscaler. A service gives its CPU away at night, and loses its node
+// for that. When its load returns, no pod is Pending, so no node comes back.
+func liveLosesItsRoom(s *site) {
 	api := s.addDeployment("api", 2, sim.Guaranteed(1800, 512*mi))
 	api.writeHistory(200, 420*mi)
 	s.start()
 	s.awaitConsolidation(2, 4)
 	s.measured("at night, the replicas had %v millicores, and Karpenter evicted %d", api.cpuLimits(), len(s.evictionsBy(karpentertest.Karpenter)))
-	begin := time.Now()
-	api.wantCPU(1500)
-	s.runUntil(14*time.Minute, func() bool { return api.count(api.hasItsCPU) == 2 })
-	s.measured("%.0f s after they came to want 1500, they had %v, and the status said %q", time.Since(begin).Seconds(), api.cpuLimits(), api.status())
-	return api
-}
 
-// liveReportsTheRoomThatIsGone shows why the manual warns of live under an autoscaler: no pod is Pending, so no node comes back.
-func liveReportsTheRoomThatIsGone(s *site) {
-	api := s.playMorning()
+	api.wantCPU(1500)
+	s.run(12 * time.Minute) // A move for a shortage would come after ten.
 	s.expectNone(s.evictionsBy(karpentertest.Agent))
 	require.True(s.t, api.isWell())
 	limits := api.cpuLimits()
+	s.measured("when they wanted 1500, they had %v, and the status said %q", limits, api.status())
 	assert.InDelta(s.t, 1900, limits[0]+limits[1], 100, "the replicas get what their node has")
 	assert.Contains(s.t, api.status(), s.Nodes()[0].Name, "the status names the full node")
-}
-
-func liveWithMoveWhenShort(s *site) {
-	api := s.playMorning()
-	if api.count(api.hasItsCPU) < 2 {
-		assert.Contains(s.t, api.status(), s.Nodes()[0].Name, "the status names the full node")
-	}
 }

@@ -72,6 +72,7 @@ kind: Policy
 omitStages: [RequestReceived]
 rules:
   - {level: Request, resources: [{resources: [pods/eviction]}]}
+  - {level: Metadata, verbs: [create], resources: [{resources: [pods]}]}
   - {level: None, resources: [{resources: [events]}, {group: events.k8s.io}, {group: coordination.k8s.io}, {group: authorization.k8s.io}]}
   - {level: Metadata, userGroups: ["system:serviceaccounts"], verbs: [create, update, patch, delete]}
 `

@@ -12,7 +12,7 @@
 // none runs, for a caller that creates the pods itself.
 //
 // With --whole, only the kubelets are missing: kube-scheduler runs too, and so do the controllers of budgets, volumes and garbage.
-// The file audit.log beside the kubeconfig then has all evictions, and what service accounts write.
+// The file audit.log beside the kubeconfig then has all evictions and new pods, and what service accounts write.
 package main
 
 import (

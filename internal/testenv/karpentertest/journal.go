@@ -165,6 +165,7 @@ type auditEvent struct {
 	ObjectRef      struct{ Resource, Subresource, Namespace, Name string }
 	ResponseStatus struct{ Code int }
 	RequestObject  policyv1.Eviction
+	Annotations    map[string]string
 }
 
 func (e *auditEvent) isDryRun() bool {
@@ -208,6 +209,14 @@ func (j *journal) readAudit(context.Context) error {
 
 func (j *journal) seeWrite(event *auditEvent) {
 	object, actor := event.ObjectRef, event.actor()
+	for key, webhook := range event.Annotations {
+		if strings.HasPrefix(key, "failed-open.") {
+			j.add(object.Namespace, sim.Record{Text: fmt.Sprintf("the webhook %s has not answered for %s", webhook, event.RequestURI)})
+		}
+	}
+	if actor == "kube-controller-manager" {
+		return // The watch shows its new pods.
+	}
 	record := sim.Record{Kind: sim.Wrote, Actor: actor, Text: actor + " writes " + path.Join(object.Resource, object.Name, object.Subresource)}
 	if object.Resource == "pods" {
 		record.Pod = j.lastPod(object.Namespace, object.Name)

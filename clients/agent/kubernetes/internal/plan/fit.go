@@ -49,7 +49,7 @@ func (ft *fitter) fitAmount(pod *replica, r pods.Resource, has, want pods.Amount
 		}
 		// Under a quota, the limit leaves the request only for the pod that was killed.
 		isLastResort := obstacle.lacksRoom && ft.isShort(pod) && pod.WasKilledSinceResize()
-		return obstacle.isOnFullNode() || isLastResort || has.Limit > has.Request
+		return obstacle.isOnFullNode() || isLastResort || pod.Size[r].Limit > pod.Size[r].Request
 	}
 	fits := func(a pods.Amount) bool {
 		if a.Limit > 0 && a.Request > a.Limit {
@@ -141,7 +141,9 @@ func (ft *fitter) checkAllowed(pod *replica, r pods.Resource, want, amount pods.
 // fitNote cuts the size that new pods get from the note to what any pod could be replaced with. The last argument is that of newPodSize.
 func (ft *fitter) fitNote(has, want, asked pods.Size) (pods.Size, *Action) {
 	pod := ft.model()
-	return ft.fit(nil, has, want, func(r pods.Resource, amount pods.Amount) *Action {
+	// The successor of a pod whose limit has risen alone needs that limit too.
+	parted := ft.findPod(func(pod *replica) bool { return ft.note.HasLimitAlone() && !pod.Size[pods.Memory].IsGuaranteed() })
+	return ft.fit(parted, has, want, func(r pods.Resource, amount pods.Amount) *Action {
 		tried := want[r]
 		if r == pods.Memory && asked[r].Request > 0 && ft.findPod(ft.isShort) != nil {
 			tried = amount // A pod that is short gets what its node has, whatever has failed, and its successor must not have less.

@@ -63,6 +63,15 @@ var admissionScenarios = map[string]scenario{
 		w.starve(db, hungry)
 		return w.expectWithin(2*time.Minute, "it serves with a higher limit", func() bool { return w.isWell(db) })
 	}},
+	"successor-of-a-limit-alone-under-a-quota": {inPlaceOnly, func(w *world) error {
+		db := database(2, equalMemory)
+		w.installWithRoom(db)
+		w.create(sim.NewQuota(shop, "requests", sim.Size{MemoryRequest: 2*gi + 100*mi}))
+		w.run(10 * time.Second)
+		w.starve(db, hungry)
+		w.run(time.Minute)
+		return expect(w.sizeOfNewPod(db).MemoryLimit >= hungry.Memory, "a new pod gets the higher limit")
+	}},
 	"quota-kept-for-a-replica-on-a-full-node": {inPlaceOnly, func(w *world) error {
 		db := database(2, half)
 		db.Spec.Template.Spec.Affinity = sim.OnePerNode(db.Name)

@@ -94,6 +94,10 @@ func (c *rescueCheck) canBeReplaced(s *service, pod *corev1.Pod) bool {
 	if !mayLeave || servesBetweenKills(s.program) {
 		return false
 	}
+	isEarlierAndOut := func(other *corev1.Pod) bool { return other.Name < pod.Name && !sim.IsServing(other) }
+	if s.isOrdered && s.storage != "" && slices.ContainsFunc(c.pods(s.manifest), isEarlierAndOut) {
+		return false // Its StatefulSet would create no successor.
+	}
 	size, recommendation := grantedTo(pod), c.recommendation(s.manifest)
 	size.MemoryRequest, size.MemoryLimit = recommendation.GetRecommended().GetMemoryBytes(), recommendation.GetRecommendedLimits().GetMemoryBytes()
 	successor := successorOf(pod, size)

@@ -57,10 +57,10 @@ func TestKilledPodGetsWhatTheQuotaHasAndADrainedOneComesBack(t *testing.T) {
 	afterKill(r)
 	report := s.awaitReport(r)
 	require.Equal(t, "ResourceQuota team", report.GetConstraint())
-	require.Contains(t, report.GetMessage(), "its pods get 2Gi to 2560Mi of memory instead of 3Gi")
-	require.Equal(t, []int64{2048, 2560, 2048}, s.memory("db"))
+	require.Contains(t, report.GetMessage(), "its pods get 2Gi to 2559Mi of memory instead of 3Gi")
+	require.Equal(t, []int64{2048, 2559, 2048}, s.memory("db"))
 
-	s.kubelet.Need("db-1/db", 2400<<20, 0) // The limit is in force, though the quota had no room for a nudge upwards.
+	s.kubelet.Need("db-1/db", 2400<<20, 0) // The limit is in force, as the raise has left the quota's last MiB for a nudge.
 	s.requireSuccessor("2Gi")
 	s.awaitIdle()
 	s.awaitPods(3)

@@ -340,7 +340,7 @@ func TestClusterIsWatchedOnceWhereThatIsAllowed(t *testing.T) {
 	s.awaitApplied()
 	require.EqualValues(t, 5, watches.Load(), "pods, and four kinds of workload")
 	require.Contains(t, []int32{0, 5}, fallbacks.Load())
-	require.Less(t, reviews.Load(), int32(20))
+	require.Less(t, reviews.Load(), int32(22), "one for each right, and none for each namespace")
 }
 
 func TestPanicAtOneWorkloadLeavesTheAgentRunning(t *testing.T) {

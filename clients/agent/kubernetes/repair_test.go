@@ -163,9 +163,9 @@ func TestPodThatMustNotBeReplacedIsNamed(t *testing.T) {
 	t.Parallel()
 	var checks []func() // all wait for the same half minute
 	for problem, prepare := range map[string]func(*site){
-		"disruption: none":   func(s *site) { s.withWebhook().crash(1, nil) },
-		"emptyDir":           func(s *site) { s.withWebhook().crash(1, mountEmptyDir) },
-		"--admission-listen": func(s *site) { s.crash(1, nil) },
+		"disruption: none":    func(s *site) { s.withWebhook().crash(1, nil) },
+		"would lose the data": func(s *site) { s.withWebhook().crash(1, mountEmptyDir) },
+		"--admission-listen":  func(s *site) { s.crash(1, nil) },
 		"does not call the admission webhook": func(s *site) {
 			s.withWebhook().crash(1, nil)
 			_, err := s.Client.AdmissionregistrationV1().MutatingWebhookConfigurations().Patch(t.Context(), s.namespace, types.JSONPatchType,

@@ -159,6 +159,11 @@ func addNode(client kubernetes.Interface, name string) error {
 	if err != nil {
 		return err
 	}
+	node.Spec.Taints = nil // The API server marks a new node as not ready, and no controller runs here that would end that.
+	node, err = client.CoreV1().Nodes().Update(ctx, node, metav1.UpdateOptions{})
+	if err != nil {
+		return err
+	}
 	node.Status.Allocatable = corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse("64"), corev1.ResourceMemory: resource.MustParse("256Gi"), corev1.ResourcePods: resource.MustParse("1000"),
 	}

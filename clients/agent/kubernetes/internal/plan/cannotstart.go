@@ -203,7 +203,7 @@ func (s *starter) unblockPendingPods() *Action {
 		failed := s.note.Size().AtMost(pod.Size)
 		fallback := failed
 		for _, r := range pods.Resources {
-			if pod.FindsNoRoomFor(r) {
+			if pod.FindsNoRoomFor(r) || s.note.IsRollingOut() { // A template is restored as a whole.
 				fallback[r] = failed.AtMost(fallbacks[i])[r]
 			}
 		}

@@ -214,7 +214,7 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 		return "its earlier moves have not helped"
 	}
 	lately := g.now.Add(-min(note.RetrySize, g.since(g.note.Changed())))
-	if !e.takesLentCPU && moves.MayHaveLedTo(pod.Replica, lately) {
+	if !e.takesLentCPU && pod.CreationTimestamp.After(lately) && moves.MayHaveLedTo(pod.Replica, lately) {
 		return "replacing its predecessor did not help" // The pod has not started with the noted size, so its successor would not either.
 	}
 	if g.isReplacingPod() {

@@ -213,7 +213,7 @@ func quotaCostsNoInstance(t *testing.T) {
 	d.setQuota("7Gi")
 	d.kill("db-2")
 	d.awaitRefused(d.recommend(0, 2, 3, afterKill), "the ResourceQuota team has 7Gi of limits.memory")
-	require.Equal(t, []int64{2048, 3072, 2048}, d.memory("postgres"))
+	require.Equal(t, []int64{2048, 3071, 2048}, d.memory("postgres"), "the last MiB is left for the repair")
 	d.awaitHealthy()
 	d.awaitRefused(d.recommend(0, 2, 3), "ResourceQuota team")
 	d.requireDeclared("2Gi")

@@ -8,5 +8,5 @@
 //   - A sequence is a random cluster with random events, in which six guarantees have to hold (sequence_test.go, guarantees_test.go).
 //   - A handover has this agent finish a change that a released agent has begun (handover_test.go, changes_test.go).
 //
-// known_test.go lists the scenarios that fail today. CONTRIBUTING.md says how to run and extend all this.
+// CONTRIBUTING.md says how to run and extend all this.
 package simulation

@@ -90,8 +90,8 @@ func describeEvictable(services []*state.Summary) (lines []string) {
 		if more := len(names) - maxExamples; more > 0 {
 			named += fmt.Sprintf(" and %d more", more)
 		}
-		lines = append(lines, fmt.Sprintf("%s may evict %s despite `disruption: none`, while a replica that outgrows its node stays down: "+
-			"use a policy that allows `rolling`, or annotate the pods with `%s`", evictor.name, named, evictor.protection))
+		lines = append(lines, fmt.Sprintf("%s may evict %s despite a policy that allows no restart, while a replica that outgrows its node stays down: "+
+			"set `disruption: rolling` with another profile than `live` or `burstable`, or annotate the pods with `%s`", evictor.name, named, evictor.protection))
 	}
 	return lines
 }

@@ -11,11 +11,18 @@ import (
 // ScaleDownCandidateTaint is on a node that the Cluster Autoscaler finds unneeded. Nothing else on a node shows that autoscaler.
 const ScaleDownCandidateTaint = "DeletionCandidateOfClusterAutoscaler"
 
-const karpenterDoNotDisrupt = "karpenter.sh/do-not-disrupt"
+// NodePoolLabel marks the nodes of Karpenter.
+const NodePoolLabel = "karpenter.sh/nodepool"
+
+// The annotations by which people tell Karpenter and the Cluster Autoscaler whether they may evict a pod.
+const (
+	DoNotDisruptAnnotation = "karpenter.sh/do-not-disrupt"
+	SafeToEvictAnnotation  = "cluster-autoscaler.kubernetes.io/safe-to-evict"
+)
 
 // EvictorOf returns the node autoscaler that may drain a node, as a value of labelname.EvictableBy, or "".
 func EvictorOf(node *corev1.Node) string {
-	if node.Labels["karpenter.sh/nodepool"] != "" && node.Annotations[karpenterDoNotDisrupt] != "true" {
+	if node.Labels[NodePoolLabel] != "" && node.Annotations[DoNotDisruptAnnotation] != "true" {
 		return labelname.Karpenter
 	}
 	if slices.ContainsFunc(node.Spec.Taints, func(taint corev1.Taint) bool { return taint.Key == ScaleDownCandidateTaint }) {
@@ -26,10 +33,10 @@ func EvictorOf(node *corev1.Node) string {
 
 // ForbiddenEvictors returns the node autoscalers that the annotations of a pod keep away for good. Each heeds only its own annotation.
 func ForbiddenEvictors(annotations map[string]string) (evictors []string) {
-	if annotations[karpenterDoNotDisrupt] == "true" {
+	if annotations[DoNotDisruptAnnotation] == "true" {
 		evictors = append(evictors, labelname.Karpenter)
 	}
-	if annotations["cluster-autoscaler.kubernetes.io/safe-to-evict"] == "false" {
+	if annotations[SafeToEvictAnnotation] == "false" {
 		evictors = append(evictors, labelname.ClusterAutoscaler)
 	}
 	return evictors

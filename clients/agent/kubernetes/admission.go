@@ -153,7 +153,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	if isReal { // A dry run preempts nobody, and the agent's own asks about the full size.
 		smaller = a.sizesWithoutPreemption(optional, w, &pod)
 	}
-	note.AdmitPodUpTo(w, &pod, smaller, time.Now())
+	note.AdmitPod(w, &pod, smaller, time.Now())
 	if err := a.boost(optional, w, &pod); err != nil {
 		a.actuator.Logger.WarnContext(ctx, "a pod starts without its boost", "workload", w.String(), "error", err)
 	}

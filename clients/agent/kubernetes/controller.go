@@ -326,7 +326,8 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 // describe adds what only a Controller knows to a snapshot.
 func (k *Controller) describe(s *plan.Snapshot) {
 	s.Cgroups, s.Shares = k.staleCgroups(s.Pods), k.sharer.shares.Load()
-	s.Agent.Started, s.Agent.Pause = k.status()
+	started, pause := k.status()
+	s.Agent.Started, s.Agent.Pause = k.election.actsSince(started), pause
 	s.HasLostPod = k.hasLostPod(s.Workload)
 	if given, ok := k.lastGiven.Load(keyOf(s.Workload)); ok {
 		s.LastGiven = given.(map[string]pods.Size)[s.Container]

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,6 +57,7 @@ type election struct {
 	hasRead   bool      // the API server has said who holds the Lease
 	holder    string    // empty if nobody does
 	actsUntil time.Time // zero while another replica holds it
+	tookOver  time.Time // when this replica last began to act
 	isFailing bool
 }
 
@@ -75,6 +77,16 @@ func (e *election) isActing() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return time.Now().Before(e.actsUntil)
+}
+
+// actsSince returns when this replica has last begun to act, or else when it has started. The election may be nil.
+func (e *election) actsSince(started time.Time) time.Time {
+	if e == nil {
+		return started
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return cmp.Or(e.tookOver, started)
 }
 
 // check returns an error for a step of a replica that no longer acts. The server is not told, as another replica has the service now.
@@ -206,6 +218,9 @@ func (e *election) recordHolder(holder string, actsUntil time.Time) (wasActing b
 		e.controller.actuator.Logger.Info("standing by, as another replica acts", "replica", holder)
 	}
 	wasActing = time.Now().Before(e.actsUntil)
+	if !wasActing && holder == e.lease.Address {
+		e.tookOver = time.Now()
+	}
 	e.hasRead, e.isFailing, e.holder, e.actsUntil = true, false, holder, actsUntil
 	e.controller.options.Monitor.SetStandby(holder != e.lease.Address)
 	e.controller.options.Monitor.SetProblem("election", nil)

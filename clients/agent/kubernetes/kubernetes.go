@@ -28,7 +28,6 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -110,6 +109,7 @@ type step struct {
 	actuator    *Actuator
 	controller  *Controller // nil if the Actuator is used alone
 	isAdmitting bool        // it is for a pod that the webhook has been asked about
+	evictions   int         // how many had begun when it read the kept room
 }
 
 // newStep reads what it takes to apply a recommendation.
@@ -160,7 +160,10 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 		if err := action.Rejection(s.Rejections); err != nil {
 			return action, err
 		}
-		s.shareStake(action.Stake) // The room of a pod has to be kept before the pod is evicted.
+		if !s.shareStake(&action) {
+			s.readKeptRoom()
+			continue
+		}
 		written, err := s.execute(ctx, action)
 		if err == nil {
 			s.History = action.History
@@ -190,16 +193,6 @@ func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Action) (bool,
 		s.readVolumes(ctx, action.NeedsVolumes)
 	}
 	return action.NeedsAllPods || len(action.NeedsVolumes) > 0, nil
-}
-
-// shareStake enters the service into the contests for room. It needs a workload that is watched, or the stake would never be renewed.
-func (s *step) shareStake(stake room.Stake) {
-	if s.controller == nil || s.actuator.DryRun {
-		return
-	}
-	if s.controller.cachesOf(s.Workload.Namespace).watches(s.Workload.Kind) {
-		s.controller.sharer.setStake(keyOf(s.Workload), s.Container, stake)
-	}
 }
 
 // apply runs the step, and returns what agent.Controller's ApplyWithLimits does.

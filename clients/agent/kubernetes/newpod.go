@@ -54,7 +54,7 @@ func (a *admission) sizesWithoutPreemption(ctx context.Context, w *pods.Workload
 	sizes := map[string]pods.Size{}
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		noted, had := pod.DeepCopy(), pods.SizeOf(container.Resources)
-		note.AdmitPodUpTo(w, noted, sizes, time.Now())
+		note.AdmitPod(w, noted, sizes, time.Now())
 		gets := pods.SizeOf(pods.FindContainer(&noted.Spec, container.Name).Resources)
 		if !had.IsBelow(gets) {
 			continue

@@ -119,7 +119,7 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 			s.Constraints.Neighbours = append(s.Constraints.Neighbours, k.sharer.neighbours.on(node)...)
 		}
 	}
-	s.Constraints.Kept = k.sharer.keptForOthers(keyOf(s.Workload), s.Container)
+	s.readKeptRoom()
 	return err
 }
 
@@ -141,7 +141,7 @@ func (s *step) readAllPods() {
 	s.Constraints.HasAllNodes = true
 	if s.controller != nil {
 		s.Constraints.Neighbours = s.controller.sharer.neighbours.all()
-		s.Constraints.Kept = s.controller.sharer.keptForOthers(keyOf(s.Workload), s.Container)
+		s.readKeptRoom()
 	}
 }
 

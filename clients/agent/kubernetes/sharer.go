@@ -39,8 +39,9 @@ type sharer struct {
 	shares     atomic.Pointer[room.Shares]
 	host       atomic.Pointer[agent.Agent] // nil unless an agent runs the Controller
 
-	mu     sync.Mutex
-	stakes map[workloadKey]map[string]room.Stake // by container; none is empty
+	mu        sync.Mutex
+	stakes    map[workloadKey]map[string]room.Stake // by container; none is empty
+	evictions int                                   // how many the steps have begun
 
 	// These belong to run.
 	namespaces map[string]*contestedNamespace
@@ -66,10 +67,8 @@ func newSharer(k *Controller) *sharer {
 // Attach implements agent.Mediator.
 func (k *Controller) Attach(a *agent.Agent) { k.sharer.host.Store(a) }
 
-// setStake replaces the stake of a workload's container.
-func (s *sharer) setStake(key workloadKey, container string, stake room.Stake) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// setStakeLocked replaces the stake of a workload's container. s.mu must be held.
+func (s *sharer) setStakeLocked(key workloadKey, container string, stake room.Stake) {
 	if stake.IsEmpty() {
 		s.dropLocked(key, func(name string) bool { return name == container })
 		return

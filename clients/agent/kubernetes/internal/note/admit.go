@@ -45,11 +45,9 @@ func Admit(w *pods.Workload, container *corev1.Container, now time.Time) corev1.
 	return gets.ApplyTo(container.Resources)
 }
 
-// AdmitPod gives a new pod the noted sizes, in its containers and in the init containers that follow the main one.
-func AdmitPod(w *pods.Workload, pod *corev1.Pod, now time.Time) { AdmitPodUpTo(w, pod, nil, now) }
-
-// AdmitPodUpTo is AdmitPod with a smaller size for some containers, by their name.
-func AdmitPodUpTo(w *pods.Workload, pod *corev1.Pod, instead map[string]pods.Size, now time.Time) {
+// AdmitPod gives a new pod the noted sizes, in its containers and in the init containers that follow the main one. Some containers get
+// another size instead, by their name.
+func AdmitPod(w *pods.Workload, pod *corev1.Pod, instead map[string]pods.Size, now time.Time) {
 	if kube.IsSizedByVPA(pod.Annotations) {
 		return // A VerticalPodAutoscaler has taken over, and would evict a pod of another size.
 	}

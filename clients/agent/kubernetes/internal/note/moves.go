@@ -62,7 +62,7 @@ func (n Note) RecordEviction(e Eviction) Note {
 
 // Leaving returns the last eviction while its pod has no successor on a node, and otherwise nil.
 func (n Note) Leaving() *kube.Leaving {
-	if n.now.Sub(n.Moves().last()).Abs() > maxLeaving {
+	if n.now.Sub(n.Moves().Last()).Abs() > maxLeaving {
 		return nil
 	}
 	return n.data.Leaving
@@ -80,12 +80,12 @@ func (n Note) IsMovingForCPU() bool { return n.Leaving() != nil && n.Leaving().T
 func (n Note) RecordReplicas(set *pods.Set) Note {
 	leaving := n.Leaving()
 	mayBeSuccessor := func(pod *pods.Replica) bool {
-		return pod.Spec.NodeName == "" && n.Moves().MayHaveLedTo(pod, n.Moves().last())
+		return pod.Spec.NodeName == "" && n.Moves().MayHaveLedTo(pod, n.Moves().Last())
 	}
 	switch {
 	case leaving == nil:
 	case slices.ContainsFunc(set.Replicas, n.IsLeaving):
-		if n.now.Sub(n.Moves().last()) >= maxAttempts {
+		if n.now.Sub(n.Moves().Last()) >= maxAttempts {
 			n.data.Moves, n.data.Leaving = n.data.Moves[:len(n.data.Moves)-1], nil
 		}
 	case slices.ContainsFunc(set.Replicas, mayBeSuccessor): // The pod that has got a node may be from a scale-out.
@@ -95,8 +95,8 @@ func (n Note) RecordReplicas(set *pods.Set) Note {
 	return n
 }
 
-// last returns the time of the last eviction, or zero.
-func (m Moves) last() time.Time {
+// Last returns the time of the last eviction, or zero.
+func (m Moves) Last() time.Time {
 	if len(m.all) == 0 {
 		return time.Time{}
 	}

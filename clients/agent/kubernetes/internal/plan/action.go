@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -117,6 +118,14 @@ func (a *Action) reason() string { return cmp.Or(a, &Action{}).Reason }
 func (a *Action) isRefusal() bool { return a != nil && a.Outcome == Refuse }
 
 func (a *Action) isOnFullNode() bool { return a != nil && a.fullNode != "" }
+
+// Evicts reports whether one of the writes is an eviction.
+func (a *Action) Evicts() bool {
+	return slices.ContainsFunc(a.Writes, func(write Write) bool {
+		_, ok := write.(EvictPod)
+		return ok
+	})
+}
 
 // Rejection returns the error of the first of the action's writes that has been rejected, or nil. The action may be nil.
 func (a *Action) Rejection(rejections map[string]error) error {

@@ -230,6 +230,7 @@ func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
 	}
 	for _, pod := range waiting[:min(len(waiting), maxKeptFallbacks)] {
 		for _, size := range append([]pods.Size{pod.Size}, s.note.Fallbacks()...) {
+			size = pod.Size.AtMost(size)
 			if node := s.placement.findNodeWithRoom(pod, size, func(node *corev1.Node) bool { return !chosen[node.Name] }); node != nil {
 				kept, chosen[node.Name] = append(kept, room.KeepRoom(s.Workload, pod.UID, node.Name, s.successor(pod).TotalSize(size))), true
 				break

@@ -222,26 +222,6 @@ func (fs *facts) withLentCPU(size pods.Size) pods.Size {
 	return size.With(pods.CPU, has.AtLeast(has.MovedTo(fs.temporary.target)))
 }
 
-// keptRoom returns the room that the successor of an evicted pod may need: where the pod was, and where it is expected.
-func (fs *facts) keptRoom(n note.Note) []room.KeptRoom {
-	leaving := n.Leaving()
-	if leaving == nil {
-		return nil
-	}
-	had, needs := n.Size(), n.Size()
-	if previous, ok := n.Previous(); ok && n.IsAhead() {
-		had = previous
-	}
-	if leaving.TakesLentCPU {
-		needs = fs.withLentCPU(needs)
-	}
-	kept := []room.KeptRoom{room.KeepRoom(fs.Workload, leaving.Pod, leaving.From, fs.model().TotalSize(had))}
-	if leaving.To != "" {
-		kept = append(kept, room.KeepRoom(fs.Workload, leaving.Pod, leaving.To, fs.model().TotalSize(needs)))
-	}
-	return kept
-}
-
 // setNote returns the write that stores a note.
 func (fs *facts) setNote(n note.Note) Write {
 	return SetNote{n.ToStore(note.Followers{IsMain: fs.isMain(), Own: fs.findOwnInit(n.Template().Requirements())})}

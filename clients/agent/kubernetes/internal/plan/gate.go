@@ -20,6 +20,9 @@ import (
 // sidecarOutage is how long a sidecar may keep a pod from being ready before the pod is evicted although its main container runs.
 const sidecarOutage = 30 * time.Second
 
+// allowsNoRestart names both causes, because a recommendation does not say which of them applies.
+const allowsNoRestart = " allows no restart (by `disruption: none`, or by the profile `live` or `burstable`)"
+
 // gate decides every eviction, and no other code makes an EvictPod. The agent cannot know what the scheduler, an autoscaler or a policy
 // engine will do, so it evicts only where being wrong is harmless.
 type gate struct {
@@ -57,7 +60,7 @@ func (g *gate) evict(e eviction) (writes []Write, whyNot string) {
 		n = n.RecordLentCPU()
 	}
 	g.history.refusedEviction = ""
-	g.kept = g.keptRoom(n) // The room has to be kept from this step on.
+	g.awaitSuccessor(n) // The room has to be kept from this step on.
 	probe := ProbeEviction{Pod: pod.Pod, Container: g.Container, Size: g.successorSize(e), NeedsWebhook: g.needsWebhook(e)}
 	return slices.Concat([]Write{probe}, g.setNoteIfChanged(n), []Write{EvictPod{Pod: pod.Pod}}), ""
 }
@@ -97,9 +100,9 @@ func (g *gate) whyNotAllowed(e eviction) string {
 	isDisruption := pod.HasStarted() || g.needsOtherNode(e)
 	if disruption, whose := g.strictestDisruption(); disruption < rolling && isDisruption {
 		if g.ledger().IsUnderKarpenter(pod.Replica) && pod.protection(g.now) == "" {
-			return whose + " says `disruption: none`, which does not keep the node autoscaler from evicting it"
+			return whose + allowsNoRestart + ", which does not keep the node autoscaler from evicting it"
 		}
-		return whose + " says `disruption: none`"
+		return whose + allowsNoRestart
 	}
 	if annotation := pod.protection(g.now); annotation != "" && g.serves(e) {
 		return fmt.Sprintf("it serves, and asks not to be disrupted (%s)", annotation)

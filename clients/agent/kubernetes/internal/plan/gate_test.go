@@ -167,12 +167,12 @@ func TestPodThatIsDownIsNotEvictedAgainstItsPodOrInTheDark(t *testing.T) {
 		db.create(second)
 	}
 	for stays, change := range map[string]func(*service){
-		"the policy of its container proxy says `disruption: none`": func(db *service) { db.follow(sidecar).recommend(100, 128, none) },
-		"its policy says `disruption: none`":                        func(db *service) { db.recommendation.PolicyDisruption = none },
-		"cannot tell whether a successor would be admitted":         reading(func(known *plan.Constraints) { known.Err = errors.New("timeout") }),
-		"which does not keep the node autoscaler from evicting it":  func(db *service) { db.do(underKarpenter, allowing(none)) },
-		"its policy does not size its memory":                       inMode(tidemarkv1.Mode_MODE_OBSERVE_ONLY),
-		"more than one PodDisruptionBudget covers it":               twoBudgets,
+		"the policy of its container proxy allows no restart":      func(db *service) { db.follow(sidecar).recommend(100, 128, none) },
+		"its policy allows no restart":                             func(db *service) { db.recommendation.PolicyDisruption = none },
+		"cannot tell whether a successor would be admitted":        reading(func(known *plan.Constraints) { known.Err = errors.New("timeout") }),
+		"which does not keep the node autoscaler from evicting it": func(db *service) { db.do(underKarpenter, allowing(none)) },
+		"its policy does not size its memory":                      inMode(tidemarkv1.Mode_MODE_OBSERVE_ONLY),
+		"more than one PodDisruptionBudget covers it":              twoBudgets,
 	} {
 		t.Run(stays, func(t *testing.T) {
 			db := onFullNode(t, withSidecar, onNodes(1152, 8192), owned)

@@ -157,24 +157,21 @@ func (g *guard) hasWorkToLose(pod *replica) bool {
 	return main.State.Running != nil && g.since(pods.KillTime(main)) > restartTime
 }
 
-// doNotDisruptAnnotation keeps Karpenter from evicting a pod.
-const doNotDisruptAnnotation = "karpenter.sh/do-not-disrupt"
-
 // protection returns the annotation by which the pod asks not to be disrupted now, or "".
 func (r *replica) protection(now time.Time) string {
-	if r.Annotations[pods.SafeToEvictAnnotation] == "false" {
-		return pods.SafeToEvictAnnotation
+	if r.Annotations[kube.SafeToEvictAnnotation] == "false" {
+		return kube.SafeToEvictAnnotation
 	}
-	value := r.Annotations[doNotDisruptAnnotation]
+	value := r.Annotations[kube.DoNotDisruptAnnotation]
 	if value == "true" {
-		return doNotDisruptAnnotation
+		return kube.DoNotDisruptAnnotation
 	}
 	length, err := time.ParseDuration(value) // Karpenter also takes a time from the start of the pod.
 	if err != nil || r.Status.StartTime == nil {
 		return ""
 	}
 	if now.Before(r.Status.StartTime.Add(length)) {
-		return doNotDisruptAnnotation
+		return kube.DoNotDisruptAnnotation
 	}
 	return ""
 }

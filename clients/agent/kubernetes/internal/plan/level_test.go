@@ -333,7 +333,7 @@ func TestNoteAppliesWhateverAnotherWebhookHasMadeOfThePod(t *testing.T) {
 	}
 	pod := withSize(db.pod(0), db.template())
 	pod.Annotations = map[string]string{"vpaUpdates": "container 0: memory request"}
-	note.AdmitPod(db.describe(), pod, db.Now())
+	note.AdmitPod(db.describe(), pod, nil, db.Now())
 	require.EqualValues(t, 1024, memoryOf(asked(pod)), "a VPA would evict it")
 }
 

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
@@ -31,9 +30,7 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 	p.roundCPU()
 	p.keepLimitAndRequestEqual()
 	p.note = p.readNote()
-	if !slices.ContainsFunc(p.set.Replicas, p.note.IsLeaving) {
-		p.kept = p.keptRoom(p.note)
-	}
+	p.loadKeptRoom()
 	if p.note.Leaving() != nil {
 		p.revisitAfter(BlockedInterval) // That state also ends with time.
 	}

@@ -119,9 +119,9 @@ func TestReplicaDoesNotKeepMovingToANodeThatTheSchedulerAvoids(t *testing.T) {
 
 func TestReplicaThatMayNotMoveIsExplainedAndRunsOnceThereIsRoom(t *testing.T) {
 	for why, change := range map[string]func(*app){
-		"its policy says `disruption: none`": func(a *app) { a.disruption = none },
-		"its volume data is local":           func(a *app) { a.storage = simcluster.LocalStorage },
-		"a PodDisruptionBudget forbids it":   func(a *app) { a.replicas, a.hasBudget = 2, true },
+		"its policy allows no restart":     func(a *app) { a.disruption = none },
+		"its volume data is local":         func(a *app) { a.storage = simcluster.LocalStorage },
+		"a PodDisruptionBudget forbids it": func(a *app) { a.replicas, a.hasBudget = 2, true },
 	} {
 		for _, seesAllPods := range []bool{true, false} {
 			t.Run(fmt.Sprint(why, " ", seesAllPods), func(t *testing.T) {

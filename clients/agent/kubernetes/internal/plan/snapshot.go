@@ -77,7 +77,8 @@ const (
 
 // Agent is the configuration and the state of the agent.
 type Agent struct {
-	// Started is when it began to watch the cluster. It is zero for an agent that is only called to apply recommendations.
+	// Started is when it began to watch the cluster, or took over from another replica. It is zero for an agent that is only called to
+	// apply recommendations.
 	Started        time.Time
 	Pause          agent.Pause
 	Webhook        Webhook
@@ -109,6 +110,7 @@ type History struct {
 	missingSince    time.Time // since when a pod is missing
 	refusedEviction string    // why the API server has refused the last eviction or its successor, apart from budgets
 	obstacle        string    // what last kept the agent from giving a pod its size
+	awaited         awaitedSuccessor
 
 	// These are from the last step that applied a recommendation.
 	allowed           map[types.UID]pods.Size // see rememberClaims

@@ -3,11 +3,9 @@ package plan
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
@@ -90,12 +88,4 @@ func (c *claimant) claimOf(pod *replica) (needs pods.Size, ok bool) {
 		needs[r] = pod.Total(r, allowed[r].AtMost(target[r])).Beyond(pod.Total(r, has[r]))
 	}
 	return needs, needs != pods.Size{}
-}
-
-// KeptRoom returns the room that the notes of a workload keep for evicted pods. A Stake has the same, and also knows the pods.
-func KeptRoom(w *pods.Workload, now time.Time) (kept []room.KeptRoom) {
-	for _, container := range note.Containers(w) {
-		kept = append(kept, loadFacts(&Snapshot{Service: Service{Workload: w, Container: container}}, now).kept...)
-	}
-	return kept
 }

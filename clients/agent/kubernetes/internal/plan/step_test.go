@@ -282,12 +282,12 @@ func (d *driver) admit(pod *corev1.Pod) {
 	}
 	if w := services[0].describe(); !w.OptedOut() {
 		noted, sizes := pod.DeepCopy(), map[string]pods.Size{}
-		note.AdmitPod(w, noted, d.Now())
+		note.AdmitPod(w, noted, nil, d.Now())
 		if s := services[0]; room.MayPreempt(pod) {
 			had := pods.SizeOf(pods.FindContainer(&pod.Spec, s.container).Resources)
 			sizes[s.container] = plan.WithoutPreemption(s.readForNewPod(), noted, had, d.Now())
 		}
-		note.AdmitPodUpTo(w, pod, sizes, d.Now())
+		note.AdmitPod(w, pod, sizes, d.Now())
 	}
 	for _, s := range services {
 		s.remembers.lastGiven = note.Read(s.describe(), s.container, d.Now()).SizeAtStart()

@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
@@ -48,6 +50,45 @@ func TestAgentThatSeesOnlySomePodsNamesNoneAsHoldingANode(t *testing.T) {
 	db.rescue(0, 1100, 1280, none)
 	db.run(30 * time.Second)
 	require.Contains(t, db.last.Reason, "may not see the pods of other namespaces")
+}
+
+func TestNoteKeepsNoMoreRoomThanAPendingPodCouldTake(t *testing.T) {
+	for name, test := range map[string]struct {
+		quota  int64 // of the other team, whose pods have 1024 MiB each
+		nodes  map[string]string
+		free   int64
+		isKept bool
+	}{
+		"a pod waits that needs the room": {2048, nil, 300, true},
+		"no pod waits":                    {1024, nil, 300, false},
+		"the pod leaves enough":           {2048, nil, 1400, false},
+		"the pod cannot run on the node":  {2048, map[string]string{"disk": "fast"}, 300, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, 1)
+			f.editNode(0, func(node *corev1.Node) { node.Labels["disk"] = "fast" })
+			db := f.addApp("shop", "db", func(a *app) { a.disruption = none })
+			other := f.addApp("search", "api", func(a *app) {
+				a.changePod = func(pod *corev1.Pod) {
+					pod.Spec.Affinity, pod.Spec.NodeSelector = simcluster.OnePerNode("api"), test.nodes
+				}
+			})
+			other.server = nil
+			f.editNode(0, func(node *corev1.Node) { delete(node.Labels, "disk") })
+			f.pack(1000, test.free)
+			f.setQuota("search", simcluster.Size{MemoryRequest: test.quota * mi})
+			other.scale(2)
+			f.run(time.Minute)
+			require.NoError(t, other.setNote(&kube.Note{
+				Size: resources(500, 500, 64_000, 64_000), Template: other.template(), Time: metav1.NewTime(f.Now()),
+				Moves: []kube.Move{{Time: metav1.NewTime(f.Now())}}, Leaving: &kube.Leaving{Pod: "invented", From: "node-0", Placed: 2},
+			}))
+			f.run(tick)
+			db.starve()
+			f.run(15 * time.Second)
+			require.Equal(t, test.isKept, db.memory()[0] == 1024, db.last.Reason)
+		})
+	}
 }
 
 func TestQuotaOfOneNamespaceTakesNoCPUFromAnother(t *testing.T) {

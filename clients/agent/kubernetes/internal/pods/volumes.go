@@ -9,15 +9,14 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // This file says which volumes of a pod hold data that a successor would not get. In doubt, a volume holds data.
 
-// The annotations by which people tell the Cluster Autoscaler whether it may evict a pod, and which of its volumes may be lost.
-const (
-	SafeToEvictAnnotation = "cluster-autoscaler.kubernetes.io/safe-to-evict"
-	safeVolumesAnnotation = SafeToEvictAnnotation + "-local-volumes"
-)
+// safeVolumesAnnotation tells the Cluster Autoscaler which volumes of a pod may be lost.
+const safeVolumesAnnotation = kube.SafeToEvictAnnotation + "-local-volumes"
 
 var (
 	dataWord    = regexp.MustCompile(`(?i)\b((pg)?data(dir|base)?|storage|store|db|etcd|raft|wal|journal|commitlog|(kafka|kraft|bin|redo|txn?)[a-z-]*logs?)\b`)
@@ -63,7 +62,7 @@ func (r *Replica) EphemeralData() (names []string) {
 
 // MayLose reports whether the pod's owner has said that the data in a volume are only a copy.
 func (r *Replica) MayLose(volume string) bool {
-	return r.Annotations[SafeToEvictAnnotation] == "true" || slices.Contains(strings.Split(r.Annotations[safeVolumesAnnotation], ","), volume)
+	return r.Annotations[kube.SafeToEvictAnnotation] == "true" || slices.Contains(strings.Split(r.Annotations[safeVolumesAnnotation], ","), volume)
 }
 
 func goesWithPod(v *corev1.Volume) bool {

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // Inventory is what the agent has read of the cluster.
@@ -168,6 +169,9 @@ func (l *Ledger) keptOn(node string, r pods.Resource, exceptOwner string) (amoun
 		if kept.node != node || kept.owner == exceptOwner {
 			continue
 		}
+		if kept.mayRunOn != nil && !kept.mayRunOn(l.nodeNamed(node)) {
+			continue
+		}
 		isStillThere := slices.ContainsFunc(l.bookedOn(node).pods, func(pod *Neighbour) bool { return pod.UID == kept.pod })
 		if !isStillThere {
 			amount += kept.size[r].Request
@@ -208,14 +212,16 @@ func allocatable(node *corev1.Node) pods.Size {
 }
 
 // NodeOf returns the node of a pod. It has only a name if the agent may not list nodes.
-func (l *Ledger) NodeOf(pod *pods.Replica) *corev1.Node {
+func (l *Ledger) NodeOf(pod *pods.Replica) *corev1.Node { return l.nodeNamed(pod.Spec.NodeName) }
+
+func (l *Ledger) nodeNamed(name string) *corev1.Node {
 	for i := range l.inventory.Nodes {
-		if node := &l.inventory.Nodes[i]; node.Name == pod.Spec.NodeName {
+		if node := &l.inventory.Nodes[i]; node.Name == name {
 			return node
 		}
 	}
 	unknown := &corev1.Node{}
-	unknown.Name = pod.Spec.NodeName
+	unknown.Name = name
 	return unknown
 }
 
@@ -245,19 +251,16 @@ func (l *Ledger) MayRunOnAny(pod *pods.Replica, matches func(node string) bool) 
 	return slices.ContainsFunc(l.inventory.Nodes, func(node corev1.Node) bool { return matches(node.Name) && mayRunOn(&node) })
 }
 
-// nodePoolLabel marks the nodes of Karpenter. The Cluster Autoscaler leaves no such mark.
-const nodePoolLabel = "karpenter.sh/nodepool"
-
 // IsUnderKarpenter reports whether Karpenter has made the node of a pod. For a pod without a node, any that it may run on counts.
 func (l *Ledger) IsUnderKarpenter(pod *pods.Replica) bool {
 	if pod.Spec.NodeName != "" {
-		return l.NodeOf(pod).Labels[nodePoolLabel] != ""
+		return l.NodeOf(pod).Labels[kube.NodePoolLabel] != ""
 	}
-	if pod.Spec.NodeSelector[nodePoolLabel] != "" {
+	if pod.Spec.NodeSelector[kube.NodePoolLabel] != "" {
 		return true // The pool may have no node left.
 	}
 	mayRunOn := nodeFilter(pod.Pod)
-	return slices.ContainsFunc(l.inventory.Nodes, func(node corev1.Node) bool { return node.Labels[nodePoolLabel] != "" && mayRunOn(&node) })
+	return slices.ContainsFunc(l.inventory.Nodes, func(node corev1.Node) bool { return node.Labels[kube.NodePoolLabel] != "" && mayRunOn(&node) })
 }
 
 // Occupant is a pod of another workload, and what it requests of a resource of its node.

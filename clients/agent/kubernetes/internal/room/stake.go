@@ -3,7 +3,9 @@ package room
 import (
 	"fmt"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	podresource "k8s.io/component-helpers/resource"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -42,11 +44,18 @@ type KeptRoom struct {
 	owner, node string
 	pod         types.UID
 	size        pods.Size
+	mayRunOn    func(*corev1.Node) bool // nil while there is no successor
 }
 
 // KeepRoom returns such room for a pod of a workload. The size is that of a whole pod.
 func KeepRoom(w *pods.Workload, pod types.UID, node string, size pods.Size) KeptRoom {
 	return KeptRoom{owner: workloadOwner(w), node: node, pod: pod, size: size}
+}
+
+// LimitedTo cuts the room to what a successor requests. Nothing is left of it on a node that the successor cannot use.
+func (k KeptRoom) LimitedTo(successor *corev1.Pod) KeptRoom {
+	k.size, k.mayRunOn = k.size.AtMost(pods.TotalOf(successor, podresource.PodResourcesOptions{})), nodeFilter(successor)
+	return k
 }
 
 // AddLoan adds the extra CPU of a replica, which would like to have an amount in all. The refusal is the last one of a kubelet to

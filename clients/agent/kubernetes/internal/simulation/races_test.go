@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -190,6 +191,30 @@ func TestWaitingStepRestartsNothingOnceThatIsForbidden(t *testing.T) {
 		w.pin(web, &tidemarkv1.Size{MemoryBytes: 2 * gi})
 		w.delayStep(func() { happen(w, web) })
 		return len(w.records(web, sim.Restarted)) > 0
+	})
+}
+
+func TestTwoStepsAtOnceDoNotCountOnTheSameRoom(t *testing.T) {
+	simulate(t, defaultPolicy, func(w *world) {
+		db, queue := database(1, half), sim.NewStatefulSet(shop, "queue", 1, sim.NewPodSpec(mainContainer, half))
+		queue.Spec.VolumeClaimTemplates = db.Spec.VolumeClaimTemplates
+		w.addNode(2 * gi)
+		w.install(kubectl, db, queue)
+		w.addNode(2 * gi) // It has room for one of them.
+		// A step reads the volumes after the kept room, and waits here for that of the other service. It cannot sleep: see delayStep.
+		var reads atomic.Int64
+		w.agent.beforeRequest.Store(new(func(request *http.Request) error {
+			if strings.Contains(request.URL.Path, "/persistentvolumes/") {
+				for own, turns := reads.Add(1), 0; own%2 == 1 && reads.Load() == own && turns < 100_000; turns++ {
+					runtime.Gosched()
+				}
+			}
+			return nil
+		}))
+		w.starve(db, lasting(hungry, 55*time.Second))
+		w.starve(queue, lasting(hungry, 55*time.Second))
+		w.await("the agent evicts one", func() bool { return w.wasEvictedByAgent(db) || w.wasEvictedByAgent(queue) })
+		require.NoError(w.t, w.expectFor(10*time.Second, "the other stays", func() bool { return !w.wasEvictedByAgent(db) || !w.wasEvictedByAgent(queue) }))
 	})
 }
 

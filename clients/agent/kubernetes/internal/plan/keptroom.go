@@ -1,0 +1,93 @@
+package plan
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
+)
+
+// This file says which room is kept for the successor of an evicted pod.
+
+// maxAwaitedSuccessor is how long room is kept for a successor that its controller has not created.
+const maxAwaitedSuccessor = 10 * time.Minute
+
+// awaitedSuccessor is what the agent remembers of an eviction, for the time in which no pod shows what the successor needs.
+type awaitedSuccessor struct {
+	evicted time.Time // as in the note
+	until   time.Time
+	kept    []room.KeptRoom
+}
+
+// KeptRoom returns the room that the notes of a workload keep for evicted pods. It is for an agent that has yet to take its first step
+// for the workload. From then on, the Stake has that room.
+func KeptRoom(w *pods.Workload, agent Agent, now time.Time) (kept []room.KeptRoom) {
+	for _, container := range note.Containers(w) {
+		kept = append(kept, loadFacts(&Snapshot{Service: Service{Workload: w, Container: container}, Agent: agent}, now).kept...)
+	}
+	return kept
+}
+
+// loadKeptRoom finds the room for the last eviction in the note.
+//
+// Whoever may edit a workload can write its note, and must not hold up the rescues of other teams with that. So the note keeps only
+// what a Pending pod could take anyway. Before there is such a pod, the agent goes by its own memory, which a new agent takes from the note.
+func (fs *facts) loadKeptRoom() {
+	if fs.note.Leaving() == nil {
+		fs.history.awaited = awaitedSuccessor{}
+		return
+	}
+	if slices.ContainsFunc(fs.set.Replicas, fs.note.IsLeaving) {
+		return // The eviction has failed.
+	}
+	if successor := fs.findNewestPendingPod(); successor != nil {
+		for _, kept := range fs.notedRoom(fs.note) {
+			fs.kept = append(fs.kept, kept.LimitedTo(successor.Pod))
+		}
+		return
+	}
+	switch awaited := fs.history.awaited; {
+	case awaited.evicted.Unix() == fs.note.Moves().Last().Unix():
+		if fs.now.Before(awaited.until) {
+			fs.kept = awaited.kept
+		}
+	case fs.isStarting():
+		fs.awaitSuccessor(fs.note)
+	}
+}
+
+// awaitSuccessor keeps the room for the eviction that a note has recorded last.
+func (fs *facts) awaitSuccessor(n note.Note) {
+	fs.kept = fs.notedRoom(n)
+	fs.history.awaited = awaitedSuccessor{evicted: n.Moves().Last(), until: fs.now.Add(maxAwaitedSuccessor), kept: fs.kept}
+}
+
+// notedRoom returns the room that the successor of an evicted pod may need: where the pod was, and where it is expected.
+func (fs *facts) notedRoom(n note.Note) []room.KeptRoom {
+	leaving := n.Leaving()
+	had, needs := n.Size(), n.Size()
+	if previous, ok := n.Previous(); ok && n.IsAhead() {
+		had = previous
+	}
+	if leaving.TakesLentCPU {
+		needs = fs.withLentCPU(needs)
+	}
+	kept := []room.KeptRoom{room.KeepRoom(fs.Workload, leaving.Pod, leaving.From, fs.model().TotalSize(had))}
+	if leaving.To != "" {
+		kept = append(kept, room.KeepRoom(fs.Workload, leaving.Pod, leaving.To, fs.model().TotalSize(needs)))
+	}
+	return kept
+}
+
+// findNewestPendingPod returns the pod without a node that was created last, or nil.
+func (fs *facts) findNewestPendingPod() (newest *replica) {
+	for _, pod := range fs.pods {
+		isNewer := newest == nil || pod.CreationTimestamp.After(newest.CreationTimestamp.Time)
+		if pod.Spec.NodeName == "" && isNewer {
+			newest = pod
+		}
+	}
+	return newest
+}

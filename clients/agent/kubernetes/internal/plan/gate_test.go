@@ -408,3 +408,101 @@ func TestRoomOfAPodThatIsPendingForItsNotedSizeIsKeptFromTheAgentsRaises(t *test
 	f.run(2 * time.Minute)
 	require.Equal(t, []int64{1024}, db.memory(), "it is back")
 }
+
+func TestHoldStopsTheReplacementOfAPodWhoseResizeDidNotTake(t *testing.T) {
+	for evictions, change := range []func(*service){(*service).hold, nil} {
+		db := onFullNode(t, withKubeletBug, onNodes(4096))
+		db.rescue(0, 1100, 1280, rolling)
+		db.step(plan.Applying)
+		db.confirm()
+		db.do(change)
+		db.run(40 * time.Second)
+		require.Equal(t, evictions, db.evictions())
+	}
+}
+
+func TestPodWithALocalVolumeStaysIfItsNodeHasNoRoomForTheNotedSize(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup func(*setup)
+		free  int64
+	}{
+		"the agent sees that":             {nil, 0},
+		"the kubelet defers the resize":   {withoutSight, 0},
+		"the kubelet has had only a part": {withoutSight, 50},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, owned, withReplicas(2), withStorage(simcluster.LocalStorage), onNodes(4096, 4096), test.setup)
+			db.rescue(0, 1100, 1280, rolling)
+			db.run(time.Minute)
+			db.confirm()
+			db.do(withoutWebhook)
+			db.drain(0)
+			db.Step(db.Now().Add(time.Minute))
+			db.addPod("node-0", 0, 3072-test.free, nil)
+			db.agent.Webhook = plan.WebhookRegistered
+			db.run(2 * time.Minute)
+			require.Zero(t, db.evictions())
+			require.True(t, db.hasSaid("its volume data is local to its node"))
+		})
+	}
+}
+
+func TestPodWithALocalVolumeIsReplacedForThePartThatItsKubeletHasGranted(t *testing.T) {
+	db := onFullNode(t, owned, withKubeletBug, withStorage(simcluster.LocalStorage), withoutSight, onNodes(2200), func(c *setup) { c.hidden = 1000 })
+	db.rescue(0, 1100, 1280, rolling)
+	db.within(time.Minute, db.runs)
+	require.Equal(t, 1, db.evictions())
+}
+
+func TestRoomOnAnotherNodeDoesNotCountForAPodThatNamesItsOwn(t *testing.T) {
+	db := onFullNode(t, withKubeletBug, onNodes(4096, 2048), withPod(func(pod *corev1.Pod) { pod.Spec.NodeName = "node-0" }))
+	db.addPod("", 0, 4000, nil)
+	db.rescue(0, 1100, 1280, rolling)
+	db.run(40 * time.Second)
+	require.Zero(t, db.evictions())
+	require.True(t, db.hasSaid("another pod waits for the room"))
+}
+
+func TestEvictionThatHasFailedIsRepeatedAtOnce(t *testing.T) {
+	db := onFullNode(t)
+	db.do(rejecting[plan.EvictPod](errors.New("the pod has just changed")))
+	db.rescue(0, 1100, 1280, rolling)
+	db.within(time.Minute, func() bool { return db.note().Leaving() != nil })
+	db.reject = nil
+	db.within(15*time.Second, func() bool { return db.evictions() == 1 })
+}
+
+func TestReplicaThatIsDownWaitsOnlyForTheNodeOfTheLastSuccessor(t *testing.T) {
+	avoidingAll := func(db *service) {
+		db.Scheduler.Filter = func(*corev1.Pod, *corev1.Node) string { return "node(s) were avoided" }
+	}
+	for name, test := range map[string]struct {
+		change    func(*service)
+		evictions int
+	}{
+		"the successor is not ready":    {(*service).holdStart, 2},
+		"no node takes the successor":   {avoidingAll, 1},
+		"no node takes another replica": {func(db *service) { db.do(avoidingAll, func(db *service) { db.scale(3) }) }, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, owned, withKubeletBug, withReplicas(2), onNodes(4096, 4096), spreading(corev1.DoNotSchedule))
+			db.do(test.change)
+			db.rescue(everyReplica, 1100, 1280, rolling)
+			db.run(time.Minute)
+			require.Equal(t, test.evictions, db.evictions())
+		})
+	}
+}
+
+func TestThrottledPodsMoveTenMinutesApartAndReturnTheirCPU(t *testing.T) {
+	db := throttled(t, withoutSight)
+	underKarpenter(db)
+	r := db.surge(cpu{500}, cpu{900})
+	r.MovesWhenShort, r.Reasons, r.Disruption, r.PolicyDisruption = true, reasons(reason.CPUShortage), none, rolling
+	db.run(5 * time.Minute)
+	require.Equal(t, 1, db.evictions())
+
+	db.surge(cpu{900}, cpu{500})
+	db.run(time.Minute)
+	db.requireCPU(cpu{500})
+}

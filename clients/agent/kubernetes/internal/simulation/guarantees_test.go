@@ -209,12 +209,19 @@ func (r *trial) noteEnd() {
 			}
 		}
 		s.end = fmt.Sprintf("%d pods on nodes, of which %d have enough memory", placed, well)
-		if r.isWell(s.manifest) && r.sizeOfNewPod(s.manifest).MemoryLimit < s.program.Memory {
+		if r.isWell(s.manifest) && !r.wouldNewPodRun(s) {
 			s.end += ", although a new one would not"
 		}
 		r.hasRescued = r.hasRescued || (r.isWell(s.manifest) && len(r.records(s.manifest, sim.Killed)) > 0)
 	}
 	r.endStory = r.Story(r.begin)
+}
+
+// wouldNewPodRun reports whether one more pod would get enough memory, and no admission policy would refuse it for that.
+func (r *trial) wouldNewPodRun(s *service) bool {
+	limit := r.sizeOfNewPod(s.manifest).MemoryLimit
+	isRefused := r.fleet.policyAllows > 0 && limit > r.fleet.policyAllows
+	return limit >= s.program.Memory && !isRefused
 }
 
 // checkForgetsNothing compares a trial with restarts to the one without.

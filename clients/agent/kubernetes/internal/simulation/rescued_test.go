@@ -70,8 +70,8 @@ func (c *rescueCheck) canGrowInPlace(s *service, pod *corev1.Pod, limit int64) b
 	if !c.Kubelet.HasCgroupFix && s.program.Lasts == 0 {
 		return false // No resize would reach the pod's cgroup.
 	}
-	if slices.ContainsFunc(c.services, func(other *service) bool { return c.needsRoomOn(other, pod.Spec.NodeName) }) {
-		return false // "No harm" keeps that room for the other pod.
+	if c.isRoomKeptOn(pod.Spec.NodeName) {
+		return false
 	}
 	size := grantedTo(pod)
 	size.MemoryLimit = max(size.MemoryLimit, limit+64*mi)
@@ -82,10 +82,13 @@ func (c *rescueCheck) canGrowInPlace(s *service, pod *corev1.Pod, limit int64) b
 	return c.CheckResize(larger) == nil && c.CanResize(larger)
 }
 
-// needsRoomOn reports whether a pod of a service is Pending with the agent's size, and would come back to a node with its template's.
-func (c *rescueCheck) needsRoomOn(s *service, node string) bool {
-	pod := c.findPodKeptOut(s)
-	return pod != nil && pod.UID != "" && c.NodeFor(successorOf(pod, c.declaredFor(s, pod))).Name == node
+// isRoomKeptOn reports whether a pod is Pending with the agent's size, and would come back to a node with its template's. "No harm" keeps
+// that room for it.
+func (c *rescueCheck) isRoomKeptOn(node string) bool {
+	return slices.ContainsFunc(c.services, func(s *service) bool {
+		pod := c.findPodKeptOut(s)
+		return pod != nil && pod.UID != "" && c.NodeFor(successorOf(pod, c.declaredFor(s, pod))).Name == node
+	})
 }
 
 // canBeReplaced reports whether a replica is down and may leave, and a successor with the recommended memory would get a node.
@@ -94,6 +97,9 @@ func (c *rescueCheck) canBeReplaced(s *service, pod *corev1.Pod) bool {
 	if !mayLeave || servesBetweenKills(s.program) {
 		return false
 	}
+	if c.hasJustEvicted(s) {
+		return false // Replicas leave one at a time.
+	}
 	isEarlierAndOut := func(other *corev1.Pod) bool { return other.Name < pod.Name && !sim.IsServing(other) }
 	if s.isOrdered && s.storage != "" && slices.ContainsFunc(c.pods(s.manifest), isEarlierAndOut) {
 		return false // Its StatefulSet would create no successor.
@@ -101,7 +107,11 @@ func (c *rescueCheck) canBeReplaced(s *service, pod *corev1.Pod) bool {
 	size, recommendation := grantedTo(pod), c.recommendation(s.manifest)
 	size.MemoryRequest, size.MemoryLimit = recommendation.GetRecommended().GetMemoryBytes(), recommendation.GetRecommendedLimits().GetMemoryBytes()
 	successor := successorOf(pod, size)
-	return size.MemoryLimit > grantedTo(pod).MemoryLimit && c.CheckPod(successor) == nil && c.NodeFor(successor) != nil
+	if size.MemoryLimit <= grantedTo(pod).MemoryLimit || c.CheckPod(successor) != nil {
+		return false
+	}
+	node := c.NodeFor(successor)
+	return node != nil && !c.isRoomKeptOn(node.Name)
 }
 
 // servesBetweenKills reports whether a program that lacks memory is of use all the same.

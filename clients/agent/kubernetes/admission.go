@@ -159,6 +159,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	}
 	if isReal && (w.IsCustom() || len(boostedContainers(&pod)) > 0) {
 		a.awaitedPods.LoadOrStore(key, time.Now())
+		a.queue.AddAfter(key, maxCreation) // If an operator's pod is refused, nothing changes that the agent watches.
 	}
 	if isReal {
 		a.rememberGiven(w)

@@ -445,6 +445,9 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 		if err == nil && s.Mode == plan.Watching {
 			k.reportOutage(s, action.Outage)
 		}
+		if host := k.sharer.host.Load(); host != nil && action.HurriesChange {
+			host.Hurry(service.Recommendation.GetService())
+		}
 		again = min(again, action.Delay)
 		problems, warnings = s.join(problems, action.Problem), s.join(warnings, action.Warning)
 	}

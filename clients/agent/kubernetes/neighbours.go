@@ -20,14 +20,16 @@ import (
 // unless the agent has a watch of its own on the pods of the whole cluster.
 type neighbours struct {
 	store       cache.ThreadSafeStore // by namespace and name
-	writing     sync.Mutex
 	hasOwnWatch atomic.Bool
 	allPods     atomic.Pointer[watch.Informer] // nil unless the agent may watch the pods of all namespaces
+
+	mu       sync.Mutex                 // also orders the writes to the store
+	departed map[string]*room.Neighbour // those in the store that are gone already
 }
 
 func newNeighbours() *neighbours {
 	byNodeName := func(object any) ([]string, error) { return []string{object.(*room.Neighbour).Node}, nil }
-	return &neighbours{store: cache.NewThreadSafeStore(cache.Indexers{byNode: byNodeName}, cache.Indices{})}
+	return &neighbours{store: cache.NewThreadSafeStore(cache.Indexers{byNode: byNodeName}, cache.Indices{}), departed: map[string]*room.Neighbour{}}
 }
 
 // seesAll reports whether the pods of all namespaces are known.
@@ -74,10 +76,10 @@ const successorDelay = 5 * time.Second
 // replace takes a change of a neighbour. Either may be nil.
 //
 // A pod that may get a successor stays booked for a moment. A raise that waits for room would otherwise take that of a neighbour which
-// only restarts, and leave it without a node.
+// only restarts, and leave it without a node or a share of their quota.
 func (n *neighbours) replace(before, after *room.Neighbour) {
-	n.writing.Lock()
-	defer n.writing.Unlock()
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	changed := cmp.Or(after, before)
 	if changed == nil {
 		return
@@ -85,6 +87,7 @@ func (n *neighbours) replace(before, after *room.Neighbour) {
 	key := changed.Namespace + "/" + changed.Name
 	if after != nil {
 		n.store.Add(key, after)
+		delete(n.departed, key)
 		return
 	}
 	gone, ok := n.store.Get(key)
@@ -92,13 +95,27 @@ func (n *neighbours) replace(before, after *room.Neighbour) {
 		n.store.Delete(key)
 		return
 	}
+	n.departed[key] = gone.(*room.Neighbour)
 	time.AfterFunc(successorDelay, func() {
-		n.writing.Lock()
-		defer n.writing.Unlock()
+		n.mu.Lock()
+		defer n.mu.Unlock()
 		if latest, _ := n.store.Get(key); latest == gone {
 			n.store.Delete(key)
+			delete(n.departed, key)
 		}
 	})
+}
+
+// departedFrom returns the pods of a namespace that are gone but still booked.
+func (n *neighbours) departedFrom(namespace string) (found []*room.Neighbour) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, pod := range n.departed {
+		if pod.Namespace == namespace {
+			found = append(found, pod)
+		}
+	}
+	return found
 }
 
 func (n *neighbours) all() []*room.Neighbour { return asNeighbours(n.store.List()) }

@@ -15,7 +15,7 @@ import (
 
 // This file has what the Controller tells people between two changes.
 
-// reportOutage keeps a service from reading as applied while it lacks a pod, and ends that when the reason is empty.
+// reportOutage keeps a service from reading as applied while it lacks a pod or one is down, and ends that when the reason is empty.
 func (k *Controller) reportOutage(s *step, why string) {
 	host, r := k.sharer.host.Load(), s.Recommendation
 	if host == nil || r == nil || model.HasChange(r) {
@@ -28,7 +28,7 @@ func (k *Controller) reportOutage(s *step, why string) {
 		k.outages.Store(r.GetService(), r.GetRevision())
 		host.ReportState(r, &agent.Error{Err: fmt.Errorf("%s: %s", s.Workload, why), Outcome: refused})
 	case why != "", reported == over:
-	case pods.NewSet(s.Workload, s.Container, s.Pods).LacksPod(): // An agent that has just started cannot tell yet for how long.
+	case pods.NewSet(s.Workload, s.Container, s.Pods).LacksPod(), s.HasKilledPod() && len(s.Cgroups) > 0: // An agent that has just started cannot tell yet for how long.
 	case isKnown, model.LacksReplicas(r): // The second is from an earlier agent.
 		k.outages.Store(r.GetService(), over)
 		host.ReportState(r, nil)

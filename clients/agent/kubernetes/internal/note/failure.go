@@ -178,6 +178,13 @@ type CannotStart struct {
 
 // RecordCannotStart goes back to an earlier size. During a rollout, the caller has to restore the template too.
 func (n Note) RecordCannotStart(c CannotStart) Note {
+	if earlier := n.Failure(); earlier != nil && len(earlier.Nodes) == 0 {
+		for r, failed := range pods.SizeOf(earlier.Size) {
+			if c.Failed[r] == c.Fallback[r] && failed.Exceeds(c.Failed[r]) { // Otherwise the two resources would fail in turns.
+				c.Failed[r] = failed
+			}
+		}
+	}
 	n = n.replaceSize(c.Fallback)
 	d := &n.data
 	d.Failure, d.Time, d.Ahead = newFailure(c.Failed, c.Reason, n.now.Add(RetrySize)), metav1.NewTime(n.now), false

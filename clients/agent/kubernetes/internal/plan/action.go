@@ -78,8 +78,10 @@ type Action struct {
 	Delegated  bool         // see agent.Error
 	NotStarted bool         // likewise
 	Size       pods.Size    // what the service has
-	Outage     string       // why the workload lacks a pod
+	Outage     string       // why the workload lacks a pod, or one is killed below its size
 	MovedPod   string       // the pod that the writes evict for want of room
+
+	HurriesChange bool // the next step of the recommendation should not wait for the end of its delay
 
 	Problem, Warning string // what people should know of the service between changes
 	Notice           string // what they should read as an Event, although nothing is written

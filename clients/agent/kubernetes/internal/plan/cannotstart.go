@@ -16,6 +16,8 @@ import (
 const (
 	// maxMissing is how long a pod may be missing until it counts as refused.
 	maxMissing = 20 * time.Second
+	// maxSizeTrials is how long it takes to try all earlier sizes for a pod that is refused.
+	maxSizeTrials = 3 * maxMissing
 	// maxPending is how long a new pod may wait for a node if no cluster autoscaler says that it adds one. The agent waits twice as
 	// long if it may not read the Events.
 	maxPending = time.Minute
@@ -102,7 +104,7 @@ func (s *starter) isResumingATry() bool {
 	if s.history.missingSince.Sub(s.Agent.Started) > 2*PollInterval {
 		return false // This agent has seen all pods.
 	}
-	return denial.Time.Time.Before(s.Agent.Started) && s.since(denial.Time.Time) < 3*maxMissing
+	return denial.Time.Time.Before(s.Agent.Started) && s.since(denial.Time.Time) < maxSizeTrials
 }
 
 // isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
 // maxRepair is how long a resize may fail to take effect until it is a problem.
@@ -51,7 +52,7 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 			}
 		case isStale && !pod.KillTime().IsZero():
 			if isOverdue(cgroup.Since) {
-				problem = fmt.Sprintf("the resize of the pod %s did not take, so it still has its earlier memory limit%s", pod.Name, cause)
+				problem = describeEarlierLimit(pod) + cause
 			}
 		case d.podSizer.owedMemory(pod).Capacity() > pod.Wanted[pods.Memory].Capacity() && !pod.IsReady():
 			isSettled = false
@@ -116,6 +117,22 @@ func (d *diagnoser) describeOutage() string {
 		}
 	}
 	return ""
+}
+
+// describeStaleCgroup names a pod that keeps being killed because its resize has not taken, or returns "". Its spec and its status show
+// the service's size, so the server may not be able to tell.
+func (d *diagnoser) describeStaleCgroup() string {
+	for _, pod := range d.pods {
+		cgroup, isStale := d.staleCgroup(pod)
+		if isStale && d.rankOf(pod) == room.RankDown && d.since(cgroup.Since) > maxRepair {
+			return describeEarlierLimit(pod)
+		}
+	}
+	return ""
+}
+
+func describeEarlierLimit(pod *replica) string {
+	return "the resize of the pod " + pod.Name + " did not take, so it still has its earlier memory limit"
 }
 
 // describeLastHolders returns who held the room on a full node at the last attempt, for as long as a pod still lacks that room.

@@ -199,6 +199,9 @@ func (d *driver) reconcileIfDue(s *service) {
 		mode = plan.Pending
 	}
 	s.lastWatch = s.step(mode)
+	if s.lastWatch.HurriesChange {
+		s.remembers.applyAt = time.Time{}
+	}
 	if len(s.writes) == writes { // Otherwise the events of its writes have it look again at once.
 		s.remembers.reconcileAt = d.after(s.lastWatch.Delay)
 	}

@@ -73,6 +73,7 @@ func (fs *facts) ledger() *room.Ledger {
 	if fs.cachedLedger == nil {
 		fs.cachedLedger = room.NewLedger(room.Inventory{
 			Nodes: known.Nodes, Quotas: known.Quotas, Neighbours: known.Neighbours, SeesAllPods: known.SeesAllPods, Kept: slices.Concat(known.Kept, fs.kept),
+			Departed: known.Departed,
 		}, fs.set)
 	}
 	return fs.cachedLedger

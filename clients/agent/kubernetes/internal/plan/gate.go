@@ -76,6 +76,9 @@ func (g *gate) whyStays(e eviction) string {
 	if why := g.whyNoSuccessor(e); why != "" {
 		return why
 	}
+	if g.gainsTooLittle(e) {
+		return "it still serves, and a new pod would have hardly more memory"
+	}
 	if why := g.whyNotItsTurn(e); why != "" {
 		return why
 	}
@@ -205,6 +208,15 @@ func (g *gate) whyNoSuccessor(e eviction) string {
 		obstacle = cmp.Or(obstacle, g.budgets.checkLimitRanges(pod, r, size[r]), g.budgets.checkQuotas([]*pods.Replica{pod.Replica}, 0, raise))
 	}
 	return obstacle.reason()
+}
+
+// gainsTooLittle reports whether a pod that serves between its kills would restart for nothing. One whose raise was cut may lack only the
+// last mebibyte of the noted size.
+func (g *gate) gainsTooLittle(e eviction) bool {
+	if _, isStale := g.staleCgroup(e.pod); isStale || e.isHealthy || !g.serves(e) {
+		return false
+	}
+	return !isUsefulRaise(e.pod.Granted[pods.Memory].Capacity(), g.successorSize(e)[pods.Memory].Capacity())
 }
 
 // whyNotItsTurn lets pods go one at a time, and no fault of the cluster make them go for ever.

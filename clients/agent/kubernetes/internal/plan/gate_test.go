@@ -506,3 +506,13 @@ func TestThrottledPodsMoveTenMinutesApartAndReturnTheirCPU(t *testing.T) {
 	db.run(time.Minute)
 	db.requireCPU(cpu{500})
 }
+
+func TestPodThatServesIsNotEvictedForAFewMebibytes(t *testing.T) {
+	for memory, evictions := range map[int64]int{1030: 0, 1100: 1} {
+		db := onFullNode(t, owned)
+		db.killAfterServing(0)
+		db.rescue(0, 0, memory, rolling)
+		db.run(20 * time.Second)
+		require.Equal(t, evictions, db.evictions(), db.last.Reason)
+	}
+}

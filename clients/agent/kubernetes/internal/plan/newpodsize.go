@@ -60,9 +60,19 @@ func (s *newPodSizer) keptAmount(r pods.Resource) (pods.Amount, string) {
 		return noted, "" // The service runs with it, so one pod that cannot catch up must not cost all others their size.
 	}
 	if pod := s.fitter.findUngranted(r, noted); pod != nil && !s.onlyLacksRoom(pod) {
-		return pod.Granted[r], "the node of the pod " + pod.Name + " has granted no more"
+		return pod.Granted[r].AtLeast(s.amountBeforeRaise(r)), "the node of the pod " + pod.Name + " has granted no more"
 	}
 	return noted, ""
+}
+
+// amountBeforeRaise returns the least that is left of a raise which is withdrawn. The pod that cannot get it may be from an earlier
+// template, and new pods must not lose what their owner has added since.
+func (s *newPodSizer) amountBeforeRaise(r pods.Resource) pods.Amount {
+	least := s.note.Size().AtMost(s.note.Template())
+	if previous, ok := s.note.Previous(); ok {
+		least = least.AtMost(previous)
+	}
+	return least[r]
 }
 
 // wasResizedByHand reports whether a person has resized all pods alike since the size was noted.
@@ -195,15 +205,15 @@ func (s *newPodSizer) hasUnnotedAmount(pod *replica, r pods.Resource, noted pods
 		return false
 	case has.Request < noted.Request:
 		isComplete := s.allPods(func(other *replica) bool { return other.Size[r] == has })
-		isOurs := pod.IsOwnResize() && !s.note.IsEdited(r)
+		isOurs := pod.HasOwnAmount(r) && !s.note.IsEdited(r)
 		return isComplete && isOurs && s.wasNoteLostInARestart(pod)
 	case r == pods.Memory && s.wasKilledAt(noted) && has.Capacity() > noted.Capacity():
 		// It is a rescue. Without a note, only a resize of the agent tells a rollback from a commit that lowers the template.
-		return !s.note.IsEdited(r) || (!s.note.IsStored() && pod.IsOwnResize())
+		return !s.note.IsEdited(r) || (!s.note.IsStored() && pod.HasOwnAmount(r))
 	case has.Request == noted.Request, has.Request == s.note.Template()[r].Request:
 		return false
 	default:
-		return pod.IsOwnResize() && !s.note.IsEdited(r)
+		return pod.HasOwnAmount(r) && !s.note.IsEdited(r)
 	}
 }
 

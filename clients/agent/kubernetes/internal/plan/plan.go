@@ -102,9 +102,10 @@ func (p *planner) conclude(decided *Action) Action {
 		if len(action.Writes) > 0 && !p.mayWrite(&action) {
 			action = *wait(PollInterval, "the agent is paused")
 		}
-		action.Outage = p.diagnoser.describeOutage()
-		action.Problem, action.Warning = p.diagnoser.diagnose(action.Outage)
-		action.Delay = min(action.Delay, p.revisit)
+		outage := p.diagnoser.describeOutage()
+		action.Problem, action.Warning = p.diagnoser.diagnose(outage)
+		action.Outage = cmp.Or(outage, p.diagnoser.describeStaleCgroup())
+		action.Delay, action.HurriesChange = min(action.Delay, p.revisit), p.isRescueOverdue()
 	}
 	action.Stake, action.History = p.claimant.stake(), p.history
 	action.NeedsConstraints, action.NeedsAllPods, action.NeedsVolumes = p.needsConstraints, p.needsAllPods, p.needsVolumes
@@ -122,10 +123,19 @@ func (p *planner) concludeChange(action *Action) {
 			action.Remainder = remainder
 		}
 	}
-	p.history.holders = p.holders
+	p.history.attempted, p.history.holders = p.now, p.holders
 	if !p.temporary.isAlone {
 		p.claimant.rememberClaims()
 	}
+}
+
+// isRescueOverdue reports whether a pod was OOM-killed since the last attempt to raise the memory. A kill that leaves the target as it is
+// brings no new recommendation, and what stood in the way of that attempt may be gone.
+func (p *planner) isRescueOverdue() bool {
+	if p.history.attempted.IsZero() || !p.raises(pods.Memory) {
+		return false
+	}
+	return p.findPod(func(pod *replica) bool { return pod.KillTime().After(p.history.attempted) }) != nil
 }
 
 // mayWrite reports whether a pause allows an action that no recommendation has asked for.

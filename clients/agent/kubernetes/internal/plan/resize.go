@@ -64,13 +64,16 @@ func (rs *resizer) growMemoryAlone(pod *replica, want pods.Amount) *Action {
 			return action
 		}
 		want = pods.Amount{Request: halve(has.Request, want.Request), Limit: halve(has.Limit, want.Limit)}
-		isWorthIt := has.Limit > 0 && want.Limit-has.Limit >= has.Limit/32
+		isWorthIt := has.Limit > 0 && isUsefulRaise(has.Limit, want.Limit)
 		if !isWorthIt || !rs.isShort(pod) || !isRefusedResize(err) {
 			break
 		}
 	}
 	return nil
 }
+
+// isUsefulRaise reports whether more memory is enough to make a difference to a container that is killed.
+func isUsefulRaise(from, to int64) bool { return to-from >= from/32 }
 
 // answerRejectedRaise has the pods of a change replaced through their template if only a new pod can have the raise, and otherwise
 // names the rejection.

@@ -37,16 +37,20 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 	return refuseForBudget(b.account().FindFullBudget(resize))
 }
 
-// returningPods returns the replicas for which a pod leaves room on its node. Some are just being replaced. A full size keeps others
-// from that node, and they come back with the size from before if no other takes them.
+// returningPods returns the replicas for which a pod leaves room on its node. Some are just being replaced. Others are refused or kept
+// from that node by a size from the agent, and come back with an earlier size, in the end with the template's.
 func (b *budgets) returningPods() room.Absent {
-	returning := room.Absent{Size: append(b.note.Fallbacks(), b.nextSize())[0]}
-	if b.set.Others > 0 || b.since(b.history.missingSince) < schedulerBackoff {
+	returning := room.Absent{Size: append(b.note.Fallbacks(), b.nextSize())[0], Least: b.note.Template()}
+	awaitedFor := schedulerBackoff
+	if b.note.Size() != b.note.Template() {
+		awaitedFor = maxSizeTrials
+	}
+	if b.set.Others > 0 || b.since(b.history.missingSince) < awaitedFor {
 		returning.Count = min(b.set.CountMissing(), max(1, int64(b.set.Others)))
 	}
 	for _, pod := range b.pods {
-		isNew := b.since(pod.CreationTimestamp.Time) < schedulerBackoff
-		if pod.Spec.NodeName == "" && (isNew || returning.Size.IsBelow(pod.Size)) {
+		isUntried := min(b.since(pod.CreationTimestamp.Time), b.since(pod.OwnResize)) < schedulerBackoff
+		if pod.Spec.NodeName == "" && (isUntried || returning.Size.AtMost(returning.Least).IsBelow(pod.Size)) {
 			returning.Count++
 		}
 	}

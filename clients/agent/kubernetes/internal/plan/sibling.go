@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
@@ -40,7 +42,14 @@ func (s *siblings) shrinkForSibling() *Action {
 	return s.firstAction(func(pod *replica) *Action {
 		r, size := b.Resource, pod.Size
 		size[r] = pod.Size.Overlaid(previous)[r]
+		requestAlone := pods.Amount{Request: size[r].Request, Limit: pod.Size[r].Limit}
+		if r == pods.Memory && !pod.Size[r].IsGuaranteed() && b.GainsFrom(pod.Replica, requestAlone) {
+			size[r] = requestAlone // A limit takes no room, and the pod may have come to use it.
+		}
 		if !b.GainsFrom(pod.Replica, size[r]) || !s.mayShrinkForSibling(pod, r, size) {
+			return nil
+		}
+		if b.IsAllNodes() && !s.mayMakeRoomOnItsNode(pod) {
 			return nil
 		}
 		writes := []Write{pod.resize(size)}
@@ -49,6 +58,18 @@ func (s *siblings) shrinkForSibling() *Action {
 		}
 		return write(Restored, PollInterval, fmt.Sprintf("took back %s of the pod %s, as %s", pod.Size.DescribeChange(size), pod.Name, why), writes...)
 	})
+}
+
+// mayMakeRoomOnItsNode reports whether a replica that finds no room could run beside a pod. The scheduler names a lack of memory also for a
+// node that an anti-affinity closes anyway.
+func (s *siblings) mayMakeRoomOnItsNode(pod *replica) bool {
+	if s.requireConstraints().Nodes == nil {
+		return true
+	}
+	isItsNode := func(node *corev1.Node) bool { return node.Name == pod.Spec.NodeName }
+	return s.findPod(func(waiting *replica) bool {
+		return waiting.FindsNoRoom() && s.placement.requirePlacer(waiting).FindNode(pods.Size{}, isItsNode) != nil
+	}) != nil
 }
 
 // previousSize returns the size that ran before the agent's last raise, and whether there is one.

@@ -113,6 +113,7 @@ type History struct {
 	awaited         awaitedSuccessor
 
 	// These are from the last step that applied a recommendation.
+	attempted         time.Time
 	allowed           map[types.UID]pods.Size // see rememberClaims
 	lacksTemporaryCPU bool                    // for want of room
 	holders           string                  // who holds the room on a full node, with the names of all namespaces
@@ -138,6 +139,7 @@ type Constraints struct {
 	Neighbours               []*room.Neighbour
 	HasAllNodes, SeesAllPods bool
 	Kept                     []room.KeptRoom   // for the evicted pods of all other services
+	Departed                 []*room.Neighbour // see room.Inventory
 	Volumes                  map[string]Volume // by the name of their claim; see Action.NeedsVolumes
 	// ScaleUps says when a cluster autoscaler began to add a node, by the pod that waits for it. It is nil if that is unknown.
 	ScaleUps map[types.UID]time.Time

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/version"
 
@@ -63,10 +62,7 @@ func (g *Cgroups) Observe(old, pod *corev1.Pod, now time.Time) {
 
 // addLocked judges a pod whose history is unknown, as after a restart of the agent. g.mu must be held.
 func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
-	hasOwnMemory := slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {
-		return entry.Subresource == "resize" && entry.Manager == kube.AgentFieldManager && Manages(entry, "memory")
-	})
-	if !hasOwnMemory || pod.Spec.NodeName == "" {
+	if !wasResizedByAgent(pod, Memory) || pod.Spec.NodeName == "" {
 		return
 	}
 	limits, isStale := memoryLimits(pod), false

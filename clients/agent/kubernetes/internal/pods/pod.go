@@ -87,6 +87,13 @@ func lastResizes(pod *corev1.Pod, container string) (own, others time.Time) {
 	return own, others
 }
 
+// wasResizedByAgent reports whether an amount of a resource in a pod is from a resize by the agent.
+func wasResizedByAgent(pod *corev1.Pod, r Resource) bool {
+	return slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {
+		return entry.Subresource == "resize" && entry.Manager == kube.AgentFieldManager && Manages(entry, r.String())
+	})
+}
+
 // Manages reports whether a manager owns any field of a name.
 func Manages(entry metav1.ManagedFieldsEntry, field string) bool {
 	return entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:`+field+`"`))

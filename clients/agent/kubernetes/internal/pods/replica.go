@@ -160,6 +160,11 @@ func (r *Replica) HasStarted() bool { return r.IsRunning() || r.IsDown() }
 // KillTime returns when the last run of the container ended if it was an OOM kill, and otherwise the zero time.
 func (r *Replica) KillTime() time.Time { return KillTime(r.ContainerStatus) }
 
+// HasOwnAmount is IsOwnResize for one resource. The end of a boost, for example, says nothing about where the memory is from.
+func (r *Replica) HasOwnAmount(resource Resource) bool {
+	return r.IsOwnResize() && wasResizedByAgent(r.Pod, resource)
+}
+
 // WasKilledSinceResize reports whether the container was OOM-killed after the agent last resized it. The API has both times in whole
 // seconds. If they are equal, the resize is taken to be the answer to the kill, because that usually comes within the same second.
 func (r *Replica) WasKilledSinceResize() bool { return r.KillTime().After(r.OwnResize) }

@@ -73,7 +73,9 @@ func (s Size) ApplyTo(has corev1.ResourceRequirements) corev1.ResourceRequiremen
 		if s[r] != before[r] && s[r].Request > 0 {
 			gets.Requests[r.Name()] = *r.Quantity(s[r].Request)
 		}
-		if s[r] != before[r] && s[r].Limit > 0 {
+		// A kubelet may refuse to take even a nudge off a limit.
+		keepsLimit := s[r].Limit == before[r].Limit && r.In(has.Limits) >= s[r].Limit
+		if s[r] != before[r] && s[r].Limit > 0 && !keepsLimit {
 			gets.Limits[r.Name()] = *r.Quantity(s[r].Limit)
 		}
 	}

@@ -127,15 +127,23 @@ func (a *Account) FindFullBudget(resize Resize) *Budget {
 		if !b.covers(pod) {
 			continue
 		}
-		absent := resize.Pending
-		if b.isQuota() {
-			absent = resize.Missing
-		}
-		if b.growth(own.Replicas, resize.To, resize.SharesWith) > b.freeAfter(absent, resize.Successor) {
+		if b.growth(own.Replicas, resize.To, resize.SharesWith) > a.freeFor(resize, b) {
 			return b.Budget
 		}
 	}
 	return nil
+}
+
+// freeFor returns how much of a balance a resize may take. What the service's terminating pods hold is for their successors: a resize
+// cannot have it yet, but need not leave them that much again. A quota still counts those pods, and the balance of a node does not.
+func (a *Account) freeFor(resize Resize, b balance) int64 {
+	terminating := a.ledger.heldByTerminating(b.Budget)
+	if b.isQuota() {
+		later := b
+		later.free += terminating
+		return min(b.free, later.freeAfter(resize.Missing, resize.Successor))
+	}
+	return min(b.free-terminating, b.freeAfter(resize.Pending, resize.Successor))
 }
 
 // freeAfter returns what is left once as many absent replicas have started as can.

@@ -65,6 +65,9 @@ func budgetsOfQuota(quota *corev1.ResourceQuota, r pods.Resource) (budgets []*Bu
 // AllNodes returns a budget that stands for the requests on all nodes together, which is what a pod without a node lacks.
 func AllNodes(r pods.Resource) *Budget { return &Budget{Resource: r} }
 
+// IsAllNodes reports whether the budget is from AllNodes.
+func (b *Budget) IsAllNodes() bool { return !b.isQuota() && b.id.node == "" }
+
 // LimitsCPU reports whether a quota has an entry for CPU.
 func LimitsCPU(quota corev1.ResourceQuota) bool { return len(budgetsOfQuota(&quota, pods.CPU)) > 0 }
 

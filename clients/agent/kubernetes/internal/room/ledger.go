@@ -22,6 +22,8 @@ type Inventory struct {
 	SeesAllPods bool
 	// Kept is the room of the replicas that the agent has evicted.
 	Kept []KeptRoom
+	// Departed are the pods of the quotas' namespace that have just gone, and may be about to get a successor.
+	Departed []*Neighbour
 }
 
 // Ledger adds up what pods take of nodes and quotas, and says what is free.
@@ -60,10 +62,12 @@ func NewLedger(inventory Inventory, own *pods.Set) *Ledger {
 		isOwn[pod.UID] = true
 	}
 	delete(isOwn, "")
-	inventory.Neighbours = slices.DeleteFunc(slices.Clone(inventory.Neighbours), func(pod *Neighbour) bool {
+	isOfWorkload := func(pod *Neighbour) bool {
 		isOfDeployment := own.Workload.Kind == pods.Deployment && pod.deployment == own.Workload.Name && pod.Namespace == own.Workload.Namespace
 		return isOwn[pod.UID] || isOwn[pod.controller] || isOfDeployment
-	})
+	}
+	inventory.Neighbours = slices.DeleteFunc(slices.Clone(inventory.Neighbours), isOfWorkload)
+	inventory.Departed = slices.DeleteFunc(slices.Clone(inventory.Departed), isOfWorkload)
 	return newLedger(inventory, own, nil)
 }
 
@@ -150,17 +154,41 @@ func (l *Ledger) ownRequests() map[string]pods.Size {
 	return byNode
 }
 
+// heldByTerminating returns what the service's terminating pods take of a budget.
+func (l *Ledger) heldByTerminating(b *Budget) (amount int64) {
+	for _, pod := range l.own.All {
+		isCovered := b.isQuota() || pod.Spec.NodeName == b.id.node
+		if pod.DeletionTimestamp == nil || !isCovered {
+			continue
+		}
+		if terminating := NeighbourOf(pod); terminating != nil {
+			amount += b.of(terminating.size)
+		}
+	}
+	return amount
+}
+
 // freeNow returns what the API server or the scheduler would still give out of each budget. It is negative for one that is exceeded.
 func (l *Ledger) freeNow(budgets []*Budget) []int64 {
 	free, own := make([]int64, len(budgets)), l.ownRequests()
 	for i, b := range budgets {
 		if b.isQuota() {
-			free[i] = b.hard - b.counted
+			free[i] = b.hard - b.counted - l.leftByDeparted(b)
 		} else {
 			free[i] = l.freeOnceCounted(b) - b.of(own[b.id.node]) - l.keptOn(b.id.node, b.Resource, "")
 		}
 	}
 	return free
+}
+
+// leftByDeparted returns the part of a quota that the successors of other workloads' pods are about to take again.
+func (l *Ledger) leftByDeparted(b *Budget) (amount int64) {
+	for _, pod := range l.inventory.Departed {
+		if isInScope(b.scope, pod.class) {
+			amount += b.of(pod.size)
+		}
+	}
+	return amount
 }
 
 // keptOn returns how much of a node is kept for evicted replicas, apart from those of one workload.

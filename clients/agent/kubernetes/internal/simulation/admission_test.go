@@ -35,6 +35,16 @@ var admissionScenarios = map[string]scenario{
 			return w.isWell(db) && w.pods(db)[1].Generation == 1 && w.status(db) == ""
 		})
 	}},
+	"policy-and-an-operator-that-scales-out": {defaultPolicy, func(w *world) error {
+		w.addNode(16 * gi)
+		pg := sim.NewPostgres(shop, "pg", 1, half)
+		w.install(kubectl, pg)
+		w.rescue(pg)
+		w.allowAtMost(1200*mi, "not in this house")
+		w.run(15 * time.Minute)
+		w.edit(pg, func(pg sim.Object) { sim.SetReplicas(pg, 2) })
+		return w.expectWithin(time.Minute, "it has a second pod", func() bool { return len(w.pods(pg)) == 2 })
+	}},
 	"policy-and-an-operator": {defaultPolicy, func(w *world) error {
 		w.addNode(16 * gi)
 		pg := sim.NewPostgres(shop, "pg", 1, half)

@@ -63,6 +63,17 @@ var repairScenarios = map[string]scenario{
 		return expect(w.isWell(db), "the first run that lasts is repaired")
 	}},
 
+	"successor-whose-resize-does-not-take": {inPlaceOnly, func(w *world) error {
+		db := w.installWithLocalVolume()
+		w.rescue(db)
+		w.allowAtMost(1200*mi, "not in this house")
+		w.starve(db, diesAtOnce)
+		w.replacePod(db)
+		w.run(time.Minute)
+		w.restartAgent()
+		return w.expectFor(time.Minute, "it does not read as applied", func() bool { return !w.isReportedApplied(db) && w.status(db) != "" })
+	}},
+
 	"raise-too-small-on-a-fixed-kubelet": {defaultPolicy, func(w *world) error {
 		db := w.starveOnFixedKubelet()
 		return w.expectFor(2*time.Minute, "the agent evicts no pod", func() bool { return !w.wasEvictedByAgent(db) })

@@ -152,6 +152,7 @@ func (p *agentProcess) start(w *world, lease *kubernetes.Lease) *agentRun {
 	transport := &http.Transport{
 		DialContext:     func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) },
 		TLSClientConfig: &tls.Config{RootCAs: p.authority, CurvePreferences: []tls.CurveID{tls.X25519}},
+		IdleConnTimeout: 90 * time.Second, // As in the API server. A call could otherwise meet the webhook's closing of the connection.
 	}
 	run.controller, run.probes, run.listener = controller, state.Handler(), listener
 	run.webhook = &http.Client{Transport: transport, Timeout: 5 * time.Second}

@@ -175,6 +175,7 @@ func (s *step) readVolume(ctx context.Context, name string) (plan.Volume, error)
 	}
 	isOwnedByPod := slices.ContainsFunc(claim.OwnerReferences, func(owner metav1.OwnerReference) bool { return owner.Kind == "Pod" })
 	volume := plan.Volume{
+		Labels:       found.Labels,
 		IsLocal:      found.Spec.Local != nil || found.Spec.HostPath != nil,
 		AttachesOnce: slices.Equal(found.Spec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}),
 		GoesWithPod:  claim.DeletionTimestamp != nil || isOwnedByPod,

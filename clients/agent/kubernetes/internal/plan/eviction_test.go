@@ -234,7 +234,7 @@ func TestPodThatCouldNotComeBackOrWouldPreemptWaitsForANodeWithRoom(t *testing.T
 		change func(*service)
 		stays  string
 	}{
-		"a cordoned node":                 {nil, func(db *service) { db.Cordon(db.Nodes()[0]) }, "its own takes no new pods"},
+		"a cordoned node":                 {nil, func(db *service) { db.Cordon(db.Nodes()[0]) }, "its own node takes no new pods"},
 		"a pod that would take its place": {nil, withPending(1024), "another pod waits for the room"},
 		"a pod that is too large for it":  {nil, withPending(4096), ""},
 		"any priority, without sight":     {all(withPriority(corev1.PreemptLowerPriority, 2000), withoutSight), nil, "would preempt pods of lower priority"},

@@ -301,18 +301,33 @@ func (g *gate) findCertainRoom(e eviction) *corev1.Node {
 
 // whyNotLeftPending says what would be lost if the successor found no node.
 func (g *gate) whyNotLeftPending(e eviction) string {
-	pod, placer, next := e.pod, g.placement.requirePlacer(e.pod), g.successor(e.pod)
-	mayWaitForNode := g.Recommendation.GetMovesWhenShort() && g.placement.canAddNode(pod, g.successorSize(e))
+	mayWaitForNode := g.Recommendation.GetMovesWhenShort() && g.placement.canAddNode(e.pod, g.successorSize(e))
 	if g.serves(e) && !mayWaitForNode {
 		return "it still serves, which is better than to wait for a node"
 	}
-	if why := placer.WhyNoReturn(next.TotalSize(pod.Granted)); why != "" {
+	return g.whyPendingHarms(e)
+}
+
+// whyPendingHarms is about the way back of a successor that finds no node, and about the pods that it could preempt.
+func (g *gate) whyPendingHarms(e eviction) string {
+	pod, placer, next := e.pod, g.placement.requirePlacer(e.pod), g.successor(e.pod)
+	if why := placer.WhyNoReturn(next.TotalSize(pod.Granted)); why != "" && !g.followsItsSpread(e) {
 		return why
 	}
 	if placer.WouldPreempt(next.TotalSize(g.successorSize(e))) {
 		return "its successor would preempt pods of lower priority"
 	}
 	return ""
+}
+
+// followsItsSpread reports whether a replica is down, and its spread closes its own node for the sake of one that has room. It would stay
+// down for good if it waited for a way back.
+func (g *gate) followsItsSpread(e eviction) bool {
+	placer := g.placement.requirePlacer(e.pod)
+	if g.serves(e) || placer.UnknownConstraint() != room.UnknownSpread || g.set.HasOutdatedPods() {
+		return false
+	}
+	return placer.IsSpreadAway() && g.placement.findOtherNode(e.pod, g.successorSize(e)) != nil
 }
 
 // whyRefused has the API server's answer to the last attempt, with the remedy if a PodDisruptionBudget is in the way. Only the words of

@@ -77,6 +77,14 @@ func TestRoomIsCertainOnlyIfEachConstraintIsEvaluated(t *testing.T) {
 	avoiding := func(name string) func(*setup) {
 		return withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = simcluster.OnePerNode(name) })
 	}
+	volumeLabelled := func(label, zones string) func(*setup) {
+		return withVolume(plan.Volume{Labels: map[string]string{label: zones}})
+	}
+	inZones := func(db *service) {
+		for i, zone := range []string{"a", "b"} {
+			db.editNode(i, func(node *corev1.Node) { node.Labels[corev1.LabelTopologyZone] = zone })
+		}
+	}
 	withGPU := all(withPod(requesting(gpu)), preparing(offering(gpu, "1")))
 	besideItself := &corev1.Affinity{PodAffinity: &corev1.PodAffinity{
 		RequiredDuringSchedulingIgnoredDuringExecution: simcluster.OnePerNode("db").PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution,
@@ -98,6 +106,15 @@ func TestRoomIsCertainOnlyIfEachConstraintIsEvaluated(t *testing.T) {
 		"a release asks for other nodes": {all(ofKind(pods.Deployment), preparing(func(db *service) { db.avoid("node-1") })), editDeployment(func(d *appsv1.DeploymentSpec) {
 			d.Paused, d.Template.Spec.NodeSelector = true, map[string]string{"disk": "fast"}
 		}), "its template asks for other nodes"},
+		"the label of its volume names another zone": {volumeLabelled(corev1.LabelTopologyZone, "a"), inZones, noRoom},
+		"the older label does":                       {volumeLabelled(corev1.LabelFailureDomainBetaZone, "a"), inZones, noRoom},
+		"the label names both zones":                 {volumeLabelled(corev1.LabelTopologyZone, "a__b"), inZones, ""},
+		"a pod avoids the role that it starts with": {withPod(func(pod *corev1.Pod) { pod.Labels["role"] = "replica" }), func(db *service) {
+			db.editPod(0, func(pod *corev1.Pod) { pod.Labels["role"] = "primary" })
+			affinity := simcluster.OnePerNode("db")
+			affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution[0].LabelSelector.MatchLabels = map[string]string{"role": "replica"}
+			inProd(affinity)(db)
+		}, noRoom},
 		"a GPU is free":               {withGPU, nil, ""},
 		"the GPU is taken":            {withGPU, beside(requesting(gpu)), noRoom},
 		"the node takes no more pods": {preparing(offering(corev1.ResourcePods, "1")), beside(nil), noRoom},
@@ -323,12 +340,18 @@ func TestReplicaThatIsDownStaysIfItsConstraintsBarTheWayBack(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		constraint func(*corev1.Pod)
+		taken      int64 // of the new node's 4096 MiB
 		evictions  int
 	}{
-		"a spread that allows two":           {spread(2), 1},
-		"a spread that a new node has upset": {spread(1), 0},
-		"the pod that it needs is there":     {beside("db"), 1},
-		"the pod that it needs has left":     {beside("cache"), 0},
+		"a spread that allows two":           {spread(2), 4096, 1},
+		"a spread that a new node has upset": {spread(1), 4096, 0},
+		"that node has room":                 {spread(1), 0, 1},
+		"its host port may be taken there": {func(pod *corev1.Pod) {
+			spread(1)(pod)
+			pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{HostPort: 80}}
+		}, 0, 0},
+		"the pod that it needs is there": {beside("db"), 4096, 1},
+		"the pod that it needs has left": {beside("cache"), 4096, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var cache *corev1.Pod
@@ -336,7 +359,7 @@ func TestReplicaThatIsDownStaysIfItsConstraintsBarTheWayBack(t *testing.T) {
 				cache = db.addPod("node-0", 1, 0, func(pod *corev1.Pod) { pod.Namespace, pod.Labels = "prod", map[string]string{"app": "cache"} })
 			}))
 			db.Delete("a person", cache)
-			db.addPod(db.addNode(largeNodeCPU, 4096), 0, 4096, nil)
+			db.addPod(db.addNode(largeNodeCPU, 4096), 0, test.taken, nil)
 			db.rescue(0, 1100, 1280, rolling)
 			db.run(30 * time.Second)
 			require.Equal(t, test.evictions, db.evictions(), db.last.Reason)
@@ -386,6 +409,31 @@ func TestNobodyIsToldToDeleteAPodWhoseSuccessorWouldBeRefused(t *testing.T) {
 	db.run(2 * time.Minute)
 	require.Contains(t, db.last.Reason, "it violates PodSecurity")
 	require.NotContains(t, db.last.Reason, "delete the pod")
+}
+
+func TestPeopleAreToldToDeleteAPodOnlyIfThatHelpsAndHarmsNobody(t *testing.T) {
+	serving := func(db *service) { db.killAfterServing(0) }
+	down := func(db *service) { db.need(0, 1100) }
+	for name, test := range map[string]struct {
+		setup     func(*setup)
+		change    func(*service)
+		isAdvised bool
+	}{
+		"another node has room":           {nil, serving, true},
+		"it is down":                      {withoutRoom, down, true},
+		"it serves, and no node has room": {withoutRoom, serving, false},
+		"an autoscaler would add one":     {all(withoutRoom, preparing(underKarpenter)), serving, true},
+		"its successor would preempt":     {all(withoutRoom, withHighPriority), down, false},
+		"a release is held back":          {onDelete, func(db *service) { db.do((*service).release, down) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, owned, test.setup)
+			db.do(test.change)
+			db.recommend(500, 1280, none).Reasons = reasons(reason.KilledForMemory)
+			db.run(20 * time.Second)
+			require.Equal(t, test.isAdvised, db.hasSaid("delete the pod"), db.last.Reason)
+		})
+	}
 }
 
 func TestSuccessorThatNoNodeTakesIsNamed(t *testing.T) {

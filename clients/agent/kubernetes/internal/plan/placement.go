@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -218,6 +219,9 @@ func (p *placement) volumesOf(pod *replica) map[string]Volume {
 // reachesVolumes reports whether a pod could mount some volumes on a node. Those of a cloud are often bound to a zone.
 func reachesVolumes(volumes map[string]Volume, node *corev1.Node) bool {
 	for _, volume := range volumes {
+		if !isInZoneOf(volume, node) {
+			return false
+		}
 		if volume.Affinity == nil {
 			continue
 		}
@@ -226,6 +230,24 @@ func reachesVolumes(volumes map[string]Volume, node *corev1.Node) bool {
 		}
 	}
 	return true
+}
+
+// topologyLabels are those by which the scheduler also ties a volume to nodes. Each leads to its present name.
+var topologyLabels = map[string]string{
+	corev1.LabelTopologyZone: corev1.LabelTopologyZone, corev1.LabelFailureDomainBetaZone: corev1.LabelTopologyZone,
+	corev1.LabelTopologyRegion: corev1.LabelTopologyRegion, corev1.LabelFailureDomainBetaRegion: corev1.LabelTopologyRegion,
+}
+
+// isInZoneOf reports whether a node is where the labels of a volume say. A node without any such label takes every volume.
+func isInZoneOf(volume Volume, node *corev1.Node) bool {
+	hasTopology, differs := false, false
+	for label, present := range topologyLabels {
+		hasTopology = hasTopology || node.Labels[label] != ""
+		if places := volume.Labels[label]; places != "" { // A regional disk has several, as in "a__b".
+			differs = differs || !slices.Contains(strings.Split(places, "__"), cmp.Or(node.Labels[label], node.Labels[present]))
+		}
+	}
+	return !hasTopology || !differs
 }
 
 // whyBound says why the successor of a pod could not or must not run on another node, or nothing if it may.

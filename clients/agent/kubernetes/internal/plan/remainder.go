@@ -180,15 +180,22 @@ func (e *explainer) describeRemedy(pod *replica, r pods.Resource) string {
 	return remedy
 }
 
-// isSafeToDelete reports whether a pod would get a successor, and lose no data.
+// isSafeToDelete reports whether a person who deletes a pod would get a larger one, and lose neither data nor another pod. The gate's
+// other objections, such as a policy without restarts, are theirs to overrule.
 func (e *explainer) isSafeToDelete(pod *replica) bool {
-	if name, _ := e.placement.findVolume(pod, func(volume Volume) bool { return volume.GoesWithPod }); name != "" {
+	leaving := eviction{pod: pod}
+	switch {
+	case len(pod.EphemeralData()) > 0, e.gate.whyDataAreLost(leaving) != "":
 		return false
-	}
-	if e.set.WaitsForEarlierPod(pod.Replica) || e.history.refusedEviction != "" {
+	case e.gate.whyNoSuccessor(leaving) != "", e.history.refusedEviction != "":
 		return false
+	case e.gate.findCertainRoom(leaving) != nil:
+		return true
+	case e.gate.serves(leaving) && !e.placement.canAddNode(pod, e.gate.successorSize(leaving)):
+		return false
+	default:
+		return e.gate.whyPendingHarms(leaving) == ""
 	}
-	return len(pod.EphemeralData()) == 0 && e.ledger().FindExceededQuota(pod.Replica) == ""
 }
 
 // notice returns the text of an Event for a change that a full node has cut, unless that has been said already.

@@ -160,6 +160,7 @@ type Constraints struct {
 // Volume is the PersistentVolume of a claim.
 type Volume struct {
 	Affinity     *corev1.NodeSelector // nil if every node reaches it
+	Labels       map[string]string    // older volumes name their zone and region only there
 	IsLocal      bool                 // it is a disk or a directory of one node
 	AttachesOnce bool                 // only the pods of one node can use it at a time
 	GoesWithPod  bool                 // its claim is being deleted, or belongs to the pod

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	scheduling "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
@@ -29,6 +30,14 @@ type Placer struct {
 	// barred has the domains that an anti-affinity closes to the pod, by label and value.
 	barred map[string]map[string]bool
 	rivals []rival
+	// spreads has the pod's required spread constraints, with how many other pods each domain has.
+	spreads []spread
+}
+
+type spread struct {
+	corev1.TopologySpreadConstraint
+
+	counts map[string]int32
 }
 
 // rival is a pod without a node, which may get room before the new pod does.
@@ -51,15 +60,23 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 			p.rivals = append(p.rivals, rival{other, schedulingFilter(other.waiting.placement)})
 		}
 	}
+	relabelled := *p.self // An operator may have changed a label of the pod, such as its role, and the successor starts with the template's.
+	relabelled.labels = labels.Merge(p.self.labels, l.own.Workload.Template.Labels)
 	takesPod := schedulingFilter(pod)
 	for i := range l.inventory.Nodes {
 		node := &l.inventory.Nodes[i]
 		for _, other := range p.podsOn(node.Name) {
 			p.bar(node, keysBetween(p.self, other))
 			p.bar(node, keysBetween(other, p.self))
+			p.bar(node, keysBetween(other, &relabelled))
 		}
 		if takesPod(node) && reachesVolumes(node) {
 			p.nodes = append(p.nodes, node)
+		}
+	}
+	for _, c := range pod.Spec.TopologySpreadConstraints {
+		if c.WhenUnsatisfiable == corev1.DoNotSchedule {
+			p.spreads = append(p.spreads, spread{c, p.countByDomain(&corev1.PodAffinityTerm{LabelSelector: c.LabelSelector, TopologyKey: c.TopologyKey})})
 		}
 	}
 	return p
@@ -142,17 +159,23 @@ func freeBeside(node *corev1.Node, others []*Neighbour) pods.Size {
 // any other takes the room of the rest for free.
 func (p *Placer) FindNode(size pods.Size, accepts func(*corev1.Node) bool) *corev1.Node {
 	for _, node := range p.nodes {
-		if accepts(node) && p.countOn(node, size) > 0 {
+		if !accepts(node) || p.countOn(node, size) == 0 {
+			continue
+		}
+		if p.keepsSpreadOn(node) {
 			return node
 		}
 	}
 	return nil
 }
 
+// UnknownSpread is the result of UnknownConstraint if a required spread is the only such thing. FindNode heeds it, but only roughly: the
+// scheduler may count other nodes and pods.
+const UnknownSpread = "its topology spread constraints"
+
 // UnknownConstraint names something that the pod asks of its node and that the agent does not evaluate, or returns "".
 func (p *Placer) UnknownConstraint() string {
 	spec := &p.pod.Spec
-	isRequired := func(c corev1.TopologySpreadConstraint) bool { return c.WhenUnsatisfiable == corev1.DoNotSchedule }
 	hasHostPort := func(c *corev1.Container) bool {
 		return slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })
 	}
@@ -163,14 +186,14 @@ func (p *Placer) UnknownConstraint() string {
 		return "its scheduling gates"
 	case len(requiredAffinity(spec)) > 0:
 		return "its affinity to other pods"
-	case slices.ContainsFunc(spec.TopologySpreadConstraints, isRequired):
-		return "its topology spread constraints"
 	case own.Kind != pods.DaemonSet && slices.ContainsFunc(kube.LongRunning(spec), hasHostPort): // A DaemonSet keeps its ports.
 		return "its host ports"
 	case len(spec.ResourceClaims) > 0:
 		return "its resource claims"
 	case slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil }):
 		return "the storage for its ephemeral volumes"
+	case len(p.spreads) > 0:
+		return UnknownSpread
 	default:
 		return ""
 	}
@@ -255,9 +278,9 @@ func (p *Placer) WhyNoReturn(size pods.Size) string {
 	}
 	switch {
 	case !slices.Contains(p.nodes, node): // It has been cordoned or tainted since.
-		return "its own takes no new pods"
+		return "its own node takes no new pods"
 	case p.countOn(node, pods.Size{}) == 0, !p.keepsAffinityOn(node), !p.keepsSpreadOn(node):
-		return "its constraints would keep a new pod from its own"
+		return "its affinity or spread would keep a new pod off its own node"
 	case p.countOn(node, size) == 0:
 		return "another pod waits for the room that it would leave"
 	default:
@@ -279,20 +302,23 @@ func (p *Placer) keepsAffinityOn(node *corev1.Node) bool {
 
 // keepsSpreadOn reports whether a new pod on a node keeps to its required spread, even if all nodes count for that.
 func (p *Placer) keepsSpreadOn(node *corev1.Node) bool {
-	for _, spread := range p.pod.Spec.TopologySpreadConstraints {
-		if spread.WhenUnsatisfiable != corev1.DoNotSchedule {
-			continue
-		}
-		counts := p.countByDomain(&corev1.PodAffinityTerm{LabelSelector: spread.LabelSelector, TopologyKey: spread.TopologyKey})
+	for _, s := range p.spreads {
 		var fewest int32
-		if len(counts) >= int(*cmp.Or(spread.MinDomains, new(int32(1)))) {
-			fewest = slices.Min(slices.Collect(maps.Values(counts)))
+		if len(s.counts) >= int(*cmp.Or(s.MinDomains, new(int32(1)))) {
+			fewest = slices.Min(slices.Collect(maps.Values(s.counts)))
 		}
-		if counts[node.Labels[spread.TopologyKey]]+1-fewest > spread.MaxSkew {
+		domain, hasLabel := node.Labels[s.TopologyKey]
+		if !hasLabel || s.counts[domain]+1-fewest > s.MaxSkew {
 			return false
 		}
 	}
 	return true
+}
+
+// IsSpreadAway reports whether the pod's spread asks for its successor on another node, as after one has been added.
+func (p *Placer) IsSpreadAway() bool {
+	node := p.ownNode()
+	return node != nil && !p.keepsSpreadOn(node)
 }
 
 // countByDomain returns how many other pods a term selects, for each value that nodes have of its label.

@@ -59,7 +59,7 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 				byWorkload:           func(object any) ([]string, error) { return []string{c.keyOf(object).path()}, nil },
 				cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
 				byBoost:              boostedNamespace,
-				byLeaving:            indexLeaving,
+				inTransit:            indexInTransit,
 			},
 			Subject: subject, Remedy: "apply examples/kubernetes/base/rbac.yaml",
 			Report: func(err error) { k.options.Monitor.SetProblem(subject, err) }, Logger: k.actuator.Logger,

@@ -36,8 +36,8 @@ const (
 	// These are indexes.
 	byWorkload = "workload"
 	byNode     = "node"
-	byLeaving  = "leaving" // the workloads whose notes tell of an evicted pod without a successor
-	byBoost    = "boost"   // the namespaces of pods that have a startup boost
+	inTransit  = "in transit" // the pods that are terminating or have no node
+	byBoost    = "boost"      // the namespaces of pods that have a startup boost
 )
 
 // Options configure a Controller.

@@ -1,23 +1,20 @@
 package kubernetes
 
 import (
-	"strings"
+	"context"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
-	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // This file collects the room that is kept for the successors of evicted pods.
 
 // readKeptRoom adds the room that is kept for the evicted pods of all other services to the constraints.
 func (s *step) readKeptRoom() {
-	s.Constraints.Kept, s.evictions = s.controller.sharer.keptForOthers(keyOf(s.Workload), s.Container, s.Agent)
+	s.Constraints.Kept, s.evictions = s.controller.sharer.keptForOthers(s)
 }
 
 // shareStake enters the service into the contests for room, before the writes of its action are made. It returns false if the step has
@@ -43,20 +40,20 @@ func (s *step) shareStake(action *plan.Action) bool {
 	return true
 }
 
-// keptForOthers returns the room that is kept for the evicted pods of all services but one, and how many evictions have begun so far. It
-// does not wait for the next call of Share, as a raise could take that room meanwhile.
-func (s *sharer) keptForOthers(own workloadKey, container string, agent plan.Agent) (kept []room.KeptRoom, evictions int) {
-	noted := s.controller.findLeavingWorkloads()
+// keptForOthers returns the room that is kept for the evicted pods of all services but that of a step, and how many evictions have begun so
+// far. It does not wait for the next call of Share, as a raise could take that room meanwhile.
+func (s *sharer) keptForOthers(asking *step) (kept []room.KeptRoom, evictions int) {
+	own := keyOf(asking.Workload)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, w := range noted {
-		if key := keyOf(w); key != own && s.stakes[key] == nil { // An agent that has just started has not taken a step for it yet.
-			kept = append(kept, plan.KeptRoom(w, agent, time.Now())...)
+	for _, w := range asking.incomplete {
+		if key := keyOf(w); key != own && s.stakes[key] == nil {
+			kept = append(kept, plan.KeptRoom(w, asking.Agent, time.Now())...)
 		}
 	}
 	for key, stakes := range s.stakes {
 		for name := range stakes {
-			if key != own || name != container {
+			if key != own || name != asking.Container {
 				kept = append(kept, stakes[name].Kept...)
 			}
 		}
@@ -64,8 +61,26 @@ func (s *sharer) keptForOthers(own workloadKey, container string, agent plan.Age
 	return kept, s.evictions
 }
 
-// findLeavingWorkloads returns the workloads in the index byLeaving.
-func (k *Controller) findLeavingWorkloads() (found []*pods.Workload) {
+// readIncompleteWorkloads finds the workloads that have a pod on its way out or in. An agent that has just started may not have taken a step
+// for them, so only their notes tell which room to keep. Those of operators are in no cache.
+func (s *step) readIncompleteWorkloads(ctx context.Context) {
+	s.incomplete = nil
+	if !s.Agent.IsStarting(time.Now()) {
+		return
+	}
+	k := s.controller
+	for key, from := range k.findIncompleteWorkloads() {
+		if !k.Covers(key.namespace) || !k.actuator.supports(key.kind) || !from.watches(key.kind) {
+			continue
+		}
+		if w, err := from.getWorkload(ctx, key); err == nil && !w.OptedOut() { // Its own step reports an error.
+			s.incomplete = append(s.incomplete, w)
+		}
+	}
+}
+
+// findIncompleteWorkloads returns the owners of the pods in the index inTransit, each with its caches.
+func (k *Controller) findIncompleteWorkloads() map[workloadKey]*caches {
 	all := map[*caches]bool{}
 	k.mu.Lock()
 	for _, n := range k.namespaces {
@@ -73,25 +88,19 @@ func (k *Controller) findLeavingWorkloads() (found []*pods.Workload) {
 	}
 	k.mu.Unlock()
 	delete(all, nil)
+	found := map[workloadKey]*caches{}
 	for c := range all {
-		for _, informer := range c.informers {
-			objects, _ := informer.ByIndex(byLeaving, byLeaving) // It fails only for an unknown index.
-			for _, object := range objects {
-				if w := pods.NewWorkload(object.(runtime.Object)); k.Covers(w.Namespace) && !w.OptedOut() {
-					found = append(found, w)
-				}
-			}
+		objects, _ := c.informers[podKind].ByIndex(inTransit, inTransit) // It fails only for an unknown index.
+		for _, pod := range objects {
+			found[c.keyOf(pod)] = c
 		}
 	}
 	return found
 }
 
-func indexLeaving(object any) ([]string, error) {
-	annotations := object.(metav1.Object).GetAnnotations()
-	for name := range annotations {
-		if n := kube.ReadNote(annotations, strings.TrimPrefix(name, kube.NotePrefix)); n != nil && n.Leaving != nil {
-			return []string{byLeaving}, nil
-		}
+func indexInTransit(object any) ([]string, error) {
+	if pod, ok := object.(*corev1.Pod); ok && (pod.Spec.NodeName == "" || pod.DeletionTimestamp != nil) {
+		return []string{inTransit}, nil
 	}
 	return nil, nil
 }

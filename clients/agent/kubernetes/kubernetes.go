@@ -107,9 +107,10 @@ type step struct {
 	plan.Snapshot
 
 	actuator    *Actuator
-	controller  *Controller // nil if the Actuator is used alone
-	isAdmitting bool        // it is for a pod that the webhook has been asked about
-	evictions   int         // how many had begun when it read the kept room
+	controller  *Controller      // nil if the Actuator is used alone
+	isAdmitting bool             // it is for a pod that the webhook has been asked about
+	incomplete  []*pods.Workload // see readIncompleteWorkloads
+	evictions   int              // how many had begun when it read the kept room
 }
 
 // newStep reads what it takes to apply a recommendation.

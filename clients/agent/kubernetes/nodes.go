@@ -110,6 +110,7 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 		return err
 	}
 	s.Constraints.SeesAllPods = k.sharer.neighbours.seesAll()
+	s.readIncompleteWorkloads(ctx)
 	s.Constraints.Departed = k.sharer.neighbours.departedFrom(s.Workload.Namespace)
 	if s.Workload.Kind == pods.DaemonSet { // It also needs room on a node whose pod is being replaced.
 		s.readAllPods()

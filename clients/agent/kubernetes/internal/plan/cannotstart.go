@@ -298,6 +298,8 @@ func (s *starter) revertField() *Action {
 	var why string
 	var writes []Write
 	switch pod := s.findPod(func(pod *replica) bool { return pod.Size.Has(bad) && s.placement.isStranded(pod, time.Time{}) }); {
+	case pod != nil && isReverted && s.hasGivenMoreThan(pod, good): // The note has kept the memory, and has to let go of it too.
+		return nil
 	case pod != nil && bad.IsAbove(good): // Operators wait for a Pending pod rather than replace it.
 		why, writes = pod.DescribeNoRoom(), s.shrinkPending(pod, good)
 	case !isReverted && s.isRefusedFor(f):

@@ -57,9 +57,7 @@ func (fs *facts) isChanging() bool { return fs.Mode == Applying && !fs.temporary
 func (fs *facts) isResizingInPlace() bool { return fs.isChanging() && fs.field == nil }
 
 // isStarting reports whether the agent may not have all recommendations yet.
-func (fs *facts) isStarting() bool {
-	return fs.Agent.watches() && fs.since(fs.Agent.Started) < BlockedInterval
-}
+func (fs *facts) isStarting() bool { return fs.Agent.IsStarting(fs.now) }
 
 // requireConstraints returns what only the API server knows. In a snapshot from the caches it is empty, and Next has to be called again.
 func (fs *facts) requireConstraints() *Constraints {

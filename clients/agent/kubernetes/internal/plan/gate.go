@@ -228,9 +228,8 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 	if moves.AreUsedUp(g.Workload.Replicas) {
 		return "its earlier moves have not helped"
 	}
-	lately := g.now.Add(-min(note.RetrySize, g.since(g.note.Changed())))
-	if !e.takesLentCPU && pod.CreationTimestamp.After(lately) && moves.MayHaveLedTo(pod.Replica, lately) {
-		return "replacing its predecessor did not help" // The pod has not started with the noted size, so its successor would not either.
+	if !e.takesLentCPU && g.hasReplacementFailed(pod) {
+		return "replacing its predecessor did not help"
 	}
 	if g.isReplacingPod() {
 		return "another pod is being replaced"
@@ -247,6 +246,19 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 		return "the new pod " + starting.Name + " has to be ready first"
 	}
 	return ""
+}
+
+// hasReplacementFailed reports whether a pod may be the successor of an evicted one, and no such pod has started with the noted size. The
+// next one would not either.
+func (g *gate) hasReplacementFailed(pod *replica) bool {
+	lately := g.now.Add(-min(note.RetrySize, g.since(g.note.Changed())))
+	mayBeSuccessor := func(other *replica) bool {
+		return other.CreationTimestamp.After(lately) && g.note.Moves().MayHaveLedTo(other.Replica, lately)
+	}
+	hasStartedWell := func(other *replica) bool {
+		return mayBeSuccessor(other) && !other.HasOwnAmount(pods.Memory) && other.Granted[pods.Memory].Exceeds(pod.Granted[pods.Memory])
+	}
+	return mayBeSuccessor(pod) && g.findPod(hasStartedWell) == nil
 }
 
 // anyNote reports whether the note of any container matches. Each of the pod's services records its own evictions.

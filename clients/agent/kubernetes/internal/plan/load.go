@@ -169,7 +169,9 @@ func (l *loader) hasTemporaryCPU(pod *replica, lasting pods.Amount) bool {
 		return false
 	case l.Recommendation != nil && pod.CPU == pod.CPU.MovedTo(l.temporary.current): // The server says so.
 		return true
+	case pod.CPU == l.declaredCPU(): // It has started with that, unless a surge has just reached the template's amount.
+		return pod.HasOwnAmount(pods.CPU) && pod.CPU == pod.CPU.MovedTo(l.temporary.target)
 	default:
-		return pod.IsOwnResize() && pod.CPU != l.declaredCPU()
+		return pod.IsOwnResize()
 	}
 }

@@ -129,13 +129,19 @@ func (p *planner) concludeChange(action *Action) {
 	}
 }
 
-// isRescueOverdue reports whether a pod was OOM-killed since the last attempt to raise the memory. A kill that leaves the target as it is
-// brings no new recommendation, and what stood in the way of that attempt may be gone.
+// isRescueOverdue reports whether a pod was OOM-killed since the last attempt to raise the memory, and could have more by now. A kill that
+// leaves the target as it is brings no new recommendation.
 func (p *planner) isRescueOverdue() bool {
 	if p.history.attempted.IsZero() || !p.raises(pods.Memory) {
 		return false
 	}
-	return p.findPod(func(pod *replica) bool { return pod.KillTime().After(p.history.attempted) }) != nil
+	return p.findPod(func(pod *replica) bool {
+		if !pod.KillTime().After(p.history.attempted) {
+			return false
+		}
+		gets, _ := p.fitter.fitPod(pod, pod.Size.With(pods.Memory, p.resized(pod.Size, p.target)[pods.Memory]))
+		return gets[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
+	}) != nil
 }
 
 // mayWrite reports whether a pause allows an action that no recommendation has asked for.

@@ -100,6 +100,11 @@ const (
 
 func (a Agent) watches() bool { return !a.Started.IsZero() }
 
+// IsStarting reports whether the agent may not have seen all services yet.
+func (a Agent) IsStarting(now time.Time) bool {
+	return a.watches() && now.Sub(a.Started) < BlockedInterval
+}
+
 // IsStopped reports whether a person has paused the agent.
 func IsStopped(pause agent.Pause) bool {
 	return pause == agent.PausedByToggle || pause == agent.PausedByStopFile

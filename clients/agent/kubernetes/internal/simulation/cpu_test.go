@@ -18,6 +18,15 @@ var cpuScenarios = map[string]scenario{
 	"boost-that-a-kubelet-keeps": {boostPolicy, func(w *world) error { return w.expectBoostToStayOutOfTheSize(sim.Kubelet{PinsCPUs: true}) }},
 	"boost-that-ends":            {boostPolicy, func(w *world) error { return w.expectBoostToStayOutOfTheSize(sim.Kubelet{}) }},
 
+	"surge-to-the-template-that-a-kubelet-refuses": {defaultPolicy, func(w *world) error {
+		w.addNode(16 * gi)
+		web := deployment("web", 1, half)
+		w.installOversized(web)
+		w.Kubelet.PinsCPUs = true
+		w.setDemand(web, content, 4000)
+		writes := w.agent.writes.Load()
+		return w.expectFor(2*time.Minute, "the agent does not keep asking", func() bool { return w.agent.writes.Load() < writes+20 })
+	}},
 	"surge-beside-a-pod-that-needs-a-gpu": {defaultPolicy, func(w *world) error {
 		return w.expectSurgeToKeepItsCPU(corev1.ResourceList{"nvidia.com/gpu": resource.MustParse("1")})
 	}},

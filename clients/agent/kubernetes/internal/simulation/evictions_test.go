@@ -61,6 +61,19 @@ var evictionScenarios = map[string]scenario{
 		return expect(w.hasNodes(db), "the database has a node")
 	}},
 
+	"room-of-an-operators-pod-across-restarts": {"{defaults: {}, policies: [{name: cache, services: shop/cache, disruption: none}]}", func(w *world) error {
+		w.addNode(2 * gi)
+		pg, cache := sim.NewPostgres(shop, "pg", 1, half), deployment("cache", 1, half)
+		w.install(kubectl, pg, cache)
+		w.starve(cache, hungry)
+		w.starve(pg, hungry)
+		w.await("the agent evicts it", func() bool { return w.wasEvictedByAgent(pg) })
+		for range 10 {
+			w.run(3 * time.Second)
+			w.restartAgent()
+		}
+		return w.expectWithin(2*time.Minute, "the database has its node again", func() bool { return w.hasNodes(pg) })
+	}},
 	"neighbour-restarts-beside-a-raise": {inPlaceOnly, func(w *world) error {
 		w.addNode(2 * gi)
 		db, cache := database(1, half), deployment("cache", 1, half)
@@ -71,6 +84,16 @@ var evictionScenarios = map[string]scenario{
 			w.replacePod(db)
 		}
 		return w.expectWithin(5*time.Second, "the database has its node again", func() bool { return w.hasNodes(db) })
+	}},
+
+	"custom-resource-whose-rescue-finds-no-node": {"defaults: {disruption: restart}", func(w *world) error {
+		w.agent.forceConflicts = true
+		pg := sim.NewPostgres(shop, "pg", 1, burstable)
+		w.installOnFullNode(pg)
+		w.fill(w.addNode(8*gi), 0)
+		w.starve(pg, needing(diesAtOnce, 1500*mi))
+		w.run(20 * time.Minute)
+		return w.expectWithin(4*time.Minute, "it has a node", func() bool { return w.hasNodes(pg) })
 	}},
 
 	"two-instances-that-are-down-on-one-node": {defaultPolicy, func(w *world) error {

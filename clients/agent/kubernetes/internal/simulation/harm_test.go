@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"reflect"
 	"slices"
 	"time"
 
@@ -67,13 +68,21 @@ func (c *harmCheck) seeWrite(s *service, record sim.Record, isOurs bool) {
 		}
 		return
 	}
-	if record.After.GetName() != s.name || equality.Semantic.DeepEqual(sim.TemplateOf(record.Before), sim.TemplateOf(record.After)) {
+	if !hasChangedTemplate(record, s) {
 		return
 	}
 	c.rollsOut = slices.DeleteFunc(c.rollsOut, func(other *service) bool { return other == s })
 	if isOurs {
 		c.rollsOut = append(c.rollsOut, s)
 	}
+}
+
+func hasChangedTemplate(record sim.Record, s *service) bool {
+	if record.Kind != sim.Wrote || record.Before == nil {
+		return false
+	}
+	isOfService := record.After.GetName() == s.name && reflect.TypeOf(record.After) == reflect.TypeOf(s.manifest)
+	return isOfService && !equality.Semantic.DeepEqual(sim.TemplateOf(record.Before), sim.TemplateOf(record.After))
 }
 
 func (c *harmCheck) seeEviction(s *service, pod *corev1.Pod) {
@@ -213,6 +222,9 @@ func (r *trial) findRefusedPod(s *service) *corev1.Pod {
 		return nil
 	}
 	for _, record := range slices.Backward(r.Journal()) {
+		if hasChangedTemplate(record, s) {
+			return nil // What was refused before says nothing about the next pod.
+		}
 		if (record.Kind == sim.Created || record.Kind == sim.Refused) && isPodOf(s.manifest, record.Pod) {
 			if record.Kind == sim.Created {
 				return nil

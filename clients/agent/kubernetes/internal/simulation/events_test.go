@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 )
 
 // This file has what happens in a sequence.
@@ -152,6 +153,7 @@ func drawPodDeletion(d dice) func(*trial) {
 
 func drawHold(d dice) func(*trial) {
 	return onService(d, func(r *trial, s *service) {
+		r.api.Serve(synctest.Wait) // Otherwise the call races with what has happened in this second, and two trials have other events.
 		if s.isHeld {
 			r.release(s.manifest)
 		} else {

@@ -209,7 +209,7 @@ func TestTwoStepsAtOnceDoNotCountOnTheSameRoom(t *testing.T) {
 					runtime.Gosched()
 				}
 			}
-			return nil
+			return request.Context().Err()
 		}))
 		w.starve(db, lasting(hungry, 55*time.Second))
 		w.starve(queue, lasting(hungry, 55*time.Second))

@@ -564,3 +564,21 @@ func TestPodThatServesIsNotEvictedForAFewMebibytes(t *testing.T) {
 		require.Equal(t, evictions, db.evictions(), db.last.Reason)
 	}
 }
+
+func TestOnlyAReplicaThatIsDownFollowsItsSpreadWithoutAWayBack(t *testing.T) {
+	spread := withPod(func(pod *corev1.Pod) {
+		pod.Spec.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{
+			MaxSkew: 1, TopologyKey: corev1.LabelHostname, WhenUnsatisfiable: corev1.DoNotSchedule,
+			LabelSelector: simcluster.OnePerNode("db").PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution[0].LabelSelector,
+		}}
+	})
+	for evictions, kill := range []func(*service){func(db *service) { db.killAfterServing(0) }, func(db *service) { db.need(0, 1100) }} {
+		db := onFullNode(t, owned, withReplicas(2), onNodes(2048), spread)
+		db.addNode(largeNodeCPU, 4096)
+		db.do(underKarpenter, kill)
+		r := db.recommend(500, 1280, rolling)
+		r.Reasons, r.MovesWhenShort = reasons(reason.KilledForMemory), true
+		db.run(20 * time.Second)
+		require.Equal(t, evictions, db.evictions(), db.last.Reason)
+	}
+}

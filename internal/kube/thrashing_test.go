@@ -136,6 +136,29 @@ func TestOnlyThrashingIsReported(t *testing.T) {
 	}
 }
 
+// The container runs for a tenth of the time, so it reads less often than one that is otherwise too quiet to be judged.
+func TestWaitingForCPUDoesNotChangeTheVerdict(t *testing.T) {
+	for name, test := range map[string]struct {
+		reads, bytesPerRead, ioWait, memoryWait float64
+		want                                    []string
+	}{
+		"thrashing":            {reads: 90, bytesPerRead: 9000, ioWait: 0.5, memoryWait: 0.2, want: []string{"thrashing"}},
+		"direct reads":         {reads: 90, bytesPerRead: 16 << 10, ioWait: 0.5, want: []string{"direct"}},
+		"a scan":               {reads: 90, bytesPerRead: 128 << 10, ioWait: 0.5, memoryWait: 0.2},
+		"a disk that keeps up": {reads: 90, bytesPerRead: 9000, ioWait: 0.05, memoryWait: 0.02},
+		"hardly any reads":     {reads: 10, bytesPerRead: 9000, ioWait: 0.5, memoryWait: 0.2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			verdicts, _ := verdict([]kube.DiskLoad{{
+				Seconds: 15, CPUSeconds: 1, CPUStallSeconds: 13.5, UsageBytes: 63 << 20, LimitBytes: 64 << 20,
+				Reads: test.reads, ReadBytes: test.reads * test.bytesPerRead,
+				IOWaitSeconds: test.ioWait, IOStallSeconds: test.ioWait, MemoryWaitSeconds: test.memoryWait,
+			}})
+			require.Equal(t, test.want, verdicts)
+		})
+	}
+}
+
 func TestDirectReadsAreReportedEveryTenMinutes(t *testing.T) {
 	var detector kube.ThrashingDetector
 	var seconds []int

@@ -63,7 +63,7 @@ func (s *site) useLRU(t *testing.T, enabled string) {
 // scenario that judges by them measures first what its database can serve.
 func TestDatabases(t *testing.T) {
 	testenv.Only(t, "databases")
-	site := startSite(t, append(slices.Repeat([]string{limitedDrive}, 16), cloudDrive, cloudDrive, cloudDrive, remoteDrive)...)
+	site := startSite(t, slices.Concat(slices.Repeat([]string{limitedDrive}, 14), slices.Repeat([]string{cloudDrive}, 5), []string{remoteDrive})...)
 
 	var shared errgroup.Group
 	shared.SetLimit(*together)
@@ -101,8 +101,9 @@ func TestDatabases(t *testing.T) {
 
 	for _, lru := range lrus {
 		site.useLRU(t, lru.enabled)
+		// On a shared core and a drive without latency, the probe costs about 15 % of the time, which is just where thrashing begins.
+		site.run(t, "postgres-probe-"+lru.name, cloudDrive, harmfulProbeIsUndone)
 		share("postgres-grows-"+lru.name, growingHotSetIsFollowed)
-		share("postgres-probe-"+lru.name, harmfulProbeIsUndone)
 		share("postgres-huge-"+lru.name, uselessRaisesStop)
 		share("postgres-full-"+lru.name, fullCacheIsKept)
 		share("postgres-small-"+lru.name, smallDatabaseShrinks)

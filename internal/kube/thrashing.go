@@ -104,12 +104,10 @@ func (l *DiskLoad) scanShare() float64 {
 	return max(0, min(1-l.MajorFaults/l.Reads, (l.ReadBytes/l.Reads-pageBytes)/(scanBytes-pageBytes)))
 }
 
-// ownSeconds leaves out the time in which the container waited for a CPU, or thrashing would go unnoticed on a busy node.
-func (l *DiskLoad) ownSeconds() float64 { return max(l.Seconds-l.CPUStallSeconds, l.Seconds/10) }
-
+// isCostly leaves out the time in which the container waited for a CPU, or thrashing would go unnoticed on a busy node.
 func (l *DiskLoad) isCostly() bool {
 	lost := l.lostSeconds()
-	return lost >= minLostTime*l.ownSeconds() || lost >= minLostTimeOfIdle*l.Seconds && l.CPUSeconds > 0 && lost >= minLostWork*(lost+l.CPUSeconds)
+	return lost >= minLostTime*max(l.Seconds-l.CPUStallSeconds, l.Seconds/10) || lost >= minLostTimeOfIdle*l.Seconds && l.CPUSeconds > 0 && lost >= minLostWork*(lost+l.CPUSeconds)
 }
 
 // ReadShortage is a time in which a container has lost much of its time to reads from disk.
@@ -160,7 +158,7 @@ func (r *reading) isEndedBy(load DiskLoad) bool {
 // while its direct reads are costly. Pressure varies too much from one scrape to the next, so its average counts.
 func (d *ThrashingDetector) Add(load DiskLoad) (ReadShortage, bool) {
 	d.directPause -= load.Seconds
-	reads := load.Reads >= minReadRate*load.ownSeconds() && load.Seconds > 0
+	reads := load.Reads >= minReadRate*load.Seconds && load.Seconds > 0
 	if !reads {
 		d.reading = nil
 		return ReadShortage{}, false

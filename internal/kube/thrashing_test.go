@@ -136,27 +136,14 @@ func TestOnlyThrashingIsReported(t *testing.T) {
 	}
 }
 
-// The container runs for a tenth of the time, so it reads less often than one that is otherwise too quiet to be judged.
-func TestWaitingForCPUDoesNotChangeTheVerdict(t *testing.T) {
-	for name, test := range map[string]struct {
-		reads, bytesPerRead, ioWait, memoryWait float64
-		want                                    []string
-	}{
-		"thrashing":            {reads: 90, bytesPerRead: 9000, ioWait: 0.5, memoryWait: 0.2, want: []string{"thrashing"}},
-		"direct reads":         {reads: 90, bytesPerRead: 16 << 10, ioWait: 0.5, want: []string{"direct"}},
-		"a scan":               {reads: 90, bytesPerRead: 128 << 10, ioWait: 0.5, memoryWait: 0.2},
-		"a disk that keeps up": {reads: 90, bytesPerRead: 9000, ioWait: 0.05, memoryWait: 0.02},
-		"hardly any reads":     {reads: 10, bytesPerRead: 9000, ioWait: 0.5, memoryWait: 0.2},
-	} {
-		t.Run(name, func(t *testing.T) {
-			verdicts, _ := verdict([]kube.DiskLoad{{
-				Seconds: 15, CPUSeconds: 1, CPUStallSeconds: 13.5, UsageBytes: 63 << 20, LimitBytes: 64 << 20,
-				Reads: test.reads, ReadBytes: test.reads * test.bytesPerRead,
-				IOWaitSeconds: test.ioWait, IOStallSeconds: test.ioWait, MemoryWaitSeconds: test.memoryWait,
-			}})
-			require.Equal(t, test.want, verdicts)
-		})
-	}
+// Writes cause memory pressure too, so only the minimum rate of reads tells this load from thrashing. That minimum must not fall
+// while the container waits for CPU.
+func TestBulkWritesOnABusyNodeAreNotThrashing(t *testing.T) {
+	verdicts, _ := verdict([]kube.DiskLoad{{
+		Seconds: 15, CPUSeconds: 1.4, CPUStallSeconds: 13.5, UsageBytes: 63 << 20, LimitBytes: 64 << 20,
+		Reads: 20, ReadBytes: 20 * (8 << 10), Writes: 1000, IOWaitSeconds: 0.02, IOStallSeconds: 0.02, MemoryWaitSeconds: 1.5,
+	}})
+	require.Empty(t, verdicts)
 }
 
 func TestDirectReadsAreReportedEveryTenMinutes(t *testing.T) {

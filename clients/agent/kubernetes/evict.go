@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -19,9 +20,15 @@ import (
 
 // This file executes the evictions that the planner's gate has allowed.
 
+// maxEvictionAttempts is how often one step tries to evict a pod that keeps changing.
+const maxEvictionAttempts = 3
+
+var errPodChanged = errors.New("has just changed")
+
 // probeEviction asks the API server whether it would evict a pod, call the webhook, and admit the successor.
 func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) error {
-	if err := s.evict(ctx, probe.Pod, []string{metav1.DryRunAll}); err != nil {
+	options := &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}, Preconditions: &metav1.Preconditions{UID: &probe.Pod.UID}}
+	if err := s.requestEviction(ctx, probe.Pod, options); err != nil {
 		return err
 	}
 	namespace := s.controller.namespace(probe.Pod.Namespace)
@@ -90,16 +97,53 @@ func successorOf(probe plan.ProbeEviction) *corev1.Pod {
 	return pod
 }
 
-func (s *step) evict(ctx context.Context, pod *corev1.Pod, dryRun []string) error {
-	eviction := &policyv1.Eviction{
-		ObjectMeta:    metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace},
-		DeleteOptions: &metav1.DeleteOptions{DryRun: dryRun, Preconditions: &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion}},
+// evict removes a pod, but only in a version that the planner has seen.
+//
+// A pod in a crash loop changes often, and so does one whose annotations carry a heartbeat. With a slow API server, it can change during the
+// reads and dry runs of every step, and would never be evicted. So after a conflict, only the pods are read again.
+func (s *step) evict(ctx context.Context, pod *corev1.Pod) error {
+	for attempt := 1; ; attempt++ {
+		unchanged := &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion}
+		answer := s.requestEviction(ctx, pod, &metav1.DeleteOptions{DryRun: s.actuator.dryRun(), Preconditions: unchanged})
+		if !errors.Is(answer, errPodChanged) || attempt == maxEvictionAttempts {
+			return answer
+		}
+		latest, err := s.chooseEvictionAgain(ctx)
+		if err != nil {
+			return err
+		}
+		if latest == nil || latest.UID != pod.UID {
+			return answer
+		}
+		pod = latest
 	}
+}
+
+// chooseEvictionAgain repeats the step's decision with the pods as they are now. It returns the pod to evict, or nil.
+func (s *step) chooseEvictionAgain(ctx context.Context) (*corev1.Pod, error) {
+	latest, err := s.actuator.listPods(ctx, s.Workload)
+	if err != nil {
+		return nil, err
+	}
+	snapshot := s.Snapshot
+	snapshot.Pods = latest
+	if s.controller != nil {
+		snapshot.Cgroups = s.controller.staleCgroups(latest)
+	}
+	action := plan.Next(&snapshot, time.Now())
+	if action.NeedsAllPods || len(action.NeedsVolumes) > 0 {
+		return nil, nil // The decision now depends on something that the step has not read.
+	}
+	return action.EvictedPod(), s.checkMayWrite()
+}
+
+func (s *step) requestEviction(ctx context.Context, pod *corev1.Pod, options *metav1.DeleteOptions) error {
+	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace}, DeleteOptions: options}
 	// Without retries: the typed client would wait for a PodDisruptionBudget while the workload is locked.
 	err := s.actuator.Client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("eviction").
 		MaxRetries(0).Body(eviction).Do(ctx).Error()
 	if apierrors.IsConflict(err) {
-		return wait(plan.PollInterval, "the pod %s has just changed", pod.Name)
+		return wait(plan.PollInterval, "the pod %s %w", pod.Name, errPodChanged)
 	}
 	if answer, ok := errors.AsType[*apierrors.StatusError](err); ok && answer.Status().Code == http.StatusInternalServerError {
 		return refuse("%w", err) // A pod with two PodDisruptionBudgets gets that answer every time.

@@ -116,7 +116,7 @@ func (s *step) write(ctx context.Context, write plan.Write) error {
 	case plan.ResizePod:
 		return s.resizePod(ctx, write)
 	case plan.EvictPod:
-		return s.evict(ctx, write.Pod, s.actuator.dryRun())
+		return s.evict(ctx, write.Pod)
 	case plan.ProbeEviction:
 		return s.probeEviction(ctx, write)
 	case plan.AnnotatePod:

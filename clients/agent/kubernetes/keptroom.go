@@ -30,7 +30,7 @@ func (s *step) shareStake(action *plan.Action) bool {
 	if len(action.Writes) > 0 && s.evictions != shared.evictions {
 		return false
 	}
-	if action.Evicts() {
+	if action.EvictedPod() != nil {
 		shared.evictions++
 		s.evictions = shared.evictions
 	}

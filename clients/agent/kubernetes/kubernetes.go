@@ -153,10 +153,8 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 		if hasRead {
 			continue
 		}
-		if s.controller != nil { // The reads may have taken a while.
-			if err := cmp.Or(s.controller.election.check(), s.controller.selection.check(s.Workload.Namespace)); err != nil {
-				return action, err
-			}
+		if err := s.checkMayWrite(); err != nil {
+			return action, err
 		}
 		if err := action.Rejection(s.Rejections); err != nil {
 			return action, err
@@ -177,6 +175,14 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 			s.Constraints = nil
 		}
 	}
+}
+
+// checkMayWrite fails if the agent has lost its lease or the namespace. It follows the reads, which may have taken a while.
+func (s *step) checkMayWrite() error {
+	if s.controller == nil {
+		return nil
+	}
+	return cmp.Or(s.controller.election.check(), s.controller.selection.check(s.Workload.Namespace))
 }
 
 // readWhatIsNeeded adds to the snapshot what an action has lacked, and reports whether that was anything.

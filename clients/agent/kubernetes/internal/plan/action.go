@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -125,12 +124,14 @@ func (a *Action) isRefusal() bool { return a != nil && a.Outcome == Refuse }
 
 func (a *Action) isOnFullNode() bool { return a != nil && a.fullNode != "" }
 
-// Evicts reports whether one of the writes is an eviction.
-func (a *Action) Evicts() bool {
-	return slices.ContainsFunc(a.Writes, func(write Write) bool {
-		_, ok := write.(EvictPod)
-		return ok
-	})
+// EvictedPod returns the pod that the writes evict, or nil.
+func (a *Action) EvictedPod() *corev1.Pod {
+	for _, write := range a.Writes {
+		if eviction, ok := write.(EvictPod); ok {
+			return eviction.Pod
+		}
+	}
+	return nil
 }
 
 // Rejection returns the error of the first of the action's writes that has been rejected, or nil. The action may be nil.

@@ -221,16 +221,14 @@ func (g *gate) gainsTooLittle(e eviction) bool {
 // whyNotItsTurn lets pods go one at a time, and no fault of the cluster make them go for ever.
 func (g *gate) whyNotItsTurn(e eviction) string {
 	pod, moves := e.pod, g.note.Moves()
-	if g.note.IsLeaving(pod.Replica) {
-		return "" // Its eviction is counted already, and has only failed.
-	}
-	if moves.AreUsedUp(g.Workload.Replicas) {
+	isCounted := g.note.IsLeaving(pod.Replica) // Its eviction is among the moves already, and has only failed.
+	if !isCounted && moves.AreUsedUp(g.Workload.Replicas) {
 		return "its earlier moves have not helped"
 	}
-	if !e.takesLentCPU && g.hasReplacementFailed(pod) {
+	if !isCounted && !e.takesLentCPU && g.hasReplacementFailed(pod) {
 		return "replacing its predecessor did not help"
 	}
-	if g.isReplacingPod() {
+	if g.isReplacingOtherPod(pod) {
 		return "another pod is being replaced"
 	}
 	if !g.serves(e) && len(pod.EphemeralData()) == 0 {
@@ -267,9 +265,9 @@ func (g *gate) anyNote(matches func(note.Note) bool) bool {
 	})
 }
 
-// isReplacingPod reports whether a replica is missing or has yet to start.
-func (g *gate) isReplacingPod() bool {
-	if g.anyNote(func(n note.Note) bool { return n.Leaving() != nil }) {
+// isReplacingOtherPod reports whether a replica is missing or has yet to start.
+func (g *gate) isReplacingOtherPod(own *replica) bool {
+	if !g.note.IsLeaving(own.Replica) && g.anyNote(func(n note.Note) bool { return n.Leaving() != nil }) {
 		return true
 	}
 	if !g.Workload.Ordered && len(g.pods) < int(g.Workload.Replicas) {

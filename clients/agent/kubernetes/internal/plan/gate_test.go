@@ -520,6 +520,18 @@ func TestEvictionThatHasFailedIsRepeatedAtOnce(t *testing.T) {
 	db.within(15*time.Second, func() bool { return db.evictions() == 1 })
 }
 
+func TestEvictionThatHasFailedWaitsForASiblingThatHasLeftSince(t *testing.T) {
+	db := onFullNode(t, owned, withReplicas(2), onNodes(1024, 1024, 8192), stoppingFor(600))
+	db.do(rejecting[plan.EvictPod](errors.New("the pod has just changed")))
+	db.rescue(0, 1100, 1280, rolling)
+	db.within(time.Minute, func() bool { return db.note().Leaving() != nil })
+	db.drain(1)
+	db.reject = nil
+	db.run(2 * time.Minute)
+	require.Zero(t, db.evictions())
+	db.within(15*time.Minute, func() bool { return db.evictions() == 1 })
+}
+
 func TestReplicaThatIsDownWaitsOnlyForTheNodeOfTheLastSuccessor(t *testing.T) {
 	avoidingAll := func(db *service) {
 		db.Scheduler.Filter = func(*corev1.Pod, *corev1.Node) string { return "node(s) were avoided" }

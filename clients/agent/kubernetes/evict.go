@@ -16,6 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // This file executes the evictions that the planner's gate has allowed.
@@ -100,7 +101,7 @@ func successorOf(probe plan.ProbeEviction) *corev1.Pod {
 // evict removes a pod, but only in a version that the planner has seen.
 //
 // A pod in a crash loop changes often, and so does one whose annotations carry a heartbeat. With a slow API server, it can change during the
-// reads and dry runs of every step, and would never be evicted. So after a conflict, only the pods are read again.
+// reads and dry runs of every step, and would never be evicted. So after a conflict, the step decides again without repeating those.
 func (s *step) evict(ctx context.Context, pod *corev1.Pod) error {
 	for attempt := 1; ; attempt++ {
 		unchanged := &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion}
@@ -112,18 +113,27 @@ func (s *step) evict(ctx context.Context, pod *corev1.Pod) error {
 		if err != nil {
 			return err
 		}
-		if latest == nil || latest.UID != pod.UID {
+		if latest == nil || latest.UID != pod.UID || latest.Spec.NodeName != pod.Spec.NodeName {
 			return answer
 		}
 		pod = latest
 	}
 }
 
-// chooseEvictionAgain repeats the step's decision with the pods as they are now. It returns the pod to evict, or nil.
+// chooseEvictionAgain repeats the step's decision with the pods as they are now. It returns the pod to evict, or nil. A change of
+// the workload or of the agent's instructions needs a whole new step, so it also returns nil for those.
 func (s *step) chooseEvictionAgain(ctx context.Context) (*corev1.Pod, error) {
+	w, err := s.actuator.getWorkload(ctx, keyOf(s.Workload))
+	if err != nil {
+		return nil, err
+	}
 	latest, err := s.actuator.listPods(ctx, s.Workload)
 	if err != nil {
 		return nil, err
+	}
+	isSameWorkload := w.Generation == s.Workload.Generation && !w.OptedOut()
+	if !isSameWorkload || s.hasNewInstructions() {
+		return nil, nil
 	}
 	snapshot := s.Snapshot
 	snapshot.Pods = latest
@@ -135,6 +145,16 @@ func (s *step) chooseEvictionAgain(ctx context.Context) (*corev1.Pod, error) {
 		return nil, nil // The decision now depends on something that the step has not read.
 	}
 	return action.EvictedPod(), s.checkMayWrite()
+}
+
+// hasNewInstructions reports whether the agent has been paused since the step began, or a service in the pods has a new recommendation.
+func (s *step) hasNewInstructions() bool {
+	if s.controller == nil {
+		return false
+	}
+	_, pause := s.controller.status()
+	hasSameRevision := func(a, b *tidemarkv1.Recommendation) bool { return a.GetRevision() == b.GetRevision() }
+	return pause != s.Agent.Pause || !maps.EqualFunc(s.PodRecommendations, s.controller.recommendationsOf(s.Workload), hasSameRevision)
 }
 
 func (s *step) requestEviction(ctx context.Context, pod *corev1.Pod, options *metav1.DeleteOptions) error {

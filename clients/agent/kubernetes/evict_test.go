@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -87,6 +88,48 @@ func TestPodWhoseDataGainValueJustBeforeItsEvictionStays(t *testing.T) {
 
 	s.awaitExplanation("it would lose the data in its volume data")
 	require.Equal(t, killed, s.pods()[0].UID)
+}
+
+func TestEvictionIsNotRepeatedOnceThePolicyOrTheWorkloadForbidsIt(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		forbid func(*site)
+		stays  string
+	}{
+		"policy": {func(s *site) {
+			r := s.memoryAdvice("db", 2048, 3072)
+			afterKill(r)
+			r.Disruption = none
+			s.events <- r
+			s.awaitReceived()
+		}, "allows no restart"},
+		"workload": {func(s *site) {
+			s.patchStatefulSet(`{"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": null}, "template": {"metadata": {"labels": {"v": "2"}}}}}`)
+			require.Eventually(s.t, func() bool {
+				set, err := s.Client.AppsV1().StatefulSets(s.namespace).Get(s.t.Context(), "db", metav1.GetOptions{})
+				return err == nil && set.Status.ObservedGeneration == set.Generation
+			}, patience, 50*time.Millisecond)
+		}, "OnDelete holds back"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newLab(t).newSite()
+			forbid := sync.OnceFunc(func() { test.forbid(s) })
+			s.annotateBefore("heartbeat", func(r *http.Request) bool {
+				if !isTrialOfSuccessor(r) {
+					return false
+				}
+				forbid()
+				return true
+			})
+			s.withWebhook().start()
+			s.addStatefulSet(1, nil)
+			killed := s.rescueOnFullNode()
+
+			s.awaitExplanation(test.stays)
+			require.Equal(t, killed, s.pods()[0].UID)
+		})
+	}
 }
 
 func TestEvictionThatAlwaysConflictsIsExplained(t *testing.T) {

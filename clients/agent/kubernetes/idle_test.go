@@ -50,9 +50,8 @@ func (o *observed) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommenda
 	return nil, nil, nil
 }
 
-// awaitIdle waits until the agent has all recommendations, has reconciled the workload as it is now, and has changed nothing. The
-// kubelet has nothing to do either. What has not happened by then will not happen without a new event or a timeout.
-func (s *site) awaitIdle() {
+// awaitReceived waits until the agent has all recommendations that were sent.
+func (s *site) awaitReceived() {
 	s.t.Helper()
 	s.events <- &tidemarkv1.Recommendation{Service: barrier, Revision: time.Now().UnixMicro()}
 	select {
@@ -60,6 +59,13 @@ func (s *site) awaitIdle() {
 	case <-time.After(patience):
 		require.Fail(s.t, "the agent receives no recommendations")
 	}
+}
+
+// awaitIdle waits until the agent has all recommendations, has reconciled the workload as it is now, and has changed nothing. The
+// kubelet has nothing to do either. What has not happened by then will not happen without a new event or a timeout.
+func (s *site) awaitIdle() {
+	s.t.Helper()
+	s.awaitReceived()
 	probe := s.controller.probe
 	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 		require.True(s.t, time.Now().Before(deadline), "the agent or the cluster does not come to rest")

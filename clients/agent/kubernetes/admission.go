@@ -31,6 +31,8 @@ import (
 const (
 	admissionTimeout = 10 * time.Second
 	maxReviewBytes   = 8 << 20
+	// maxAdmissionTimeout is the longest that an API server can be told to wait for a webhook.
+	maxAdmissionTimeout = 30 * time.Second
 	// maxCreation is how long after the webhook's answer a pod that does not appear counts as refused. That covers what the agent
 	// cannot check, such as the rules of a policy engine.
 	maxCreation = 5 * time.Second
@@ -56,7 +58,7 @@ func (a *admission) isRegistered() bool { return a != nil && a.registered.Load()
 
 func (a *admission) serve(ctx context.Context) error {
 	server := &http.Server{
-		Handler: a, ReadTimeout: admissionTimeout, WriteTimeout: admissionTimeout, IdleTimeout: 2 * time.Minute,
+		Handler: a, ReadTimeout: admissionTimeout, WriteTimeout: maxAdmissionTimeout, IdleTimeout: 2 * time.Minute,
 		ErrorLog:  slog.NewLogLogger(a.actuator.Logger.Handler(), slog.LevelDebug),
 		TLSConfig: &tls.Config{GetCertificate: a.getCertificate},
 	}

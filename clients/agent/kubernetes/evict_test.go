@@ -132,6 +132,41 @@ func TestEvictionIsNotRepeatedOnceThePolicyOrTheWorkloadForbidsIt(t *testing.T) 
 	}
 }
 
+func TestEvictionIsNotRepeatedOnceAPersonHasStoppedTheAgent(t *testing.T) {
+	t.Parallel()
+	for name, stop := range map[string]func(*site){
+		"pause":   func(s *site) { s.running.TogglePause() },
+		"opt-out": func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"tidemark.dev/opt-out": "true"}}}`) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newLab(t).newSite()
+			var isProbed, isStopped atomic.Bool
+			s.annotateBefore("heartbeat", func(r *http.Request) bool {
+				if isTrialOfSuccessor(r) {
+					isProbed.Store(true)
+				}
+				// An eviction before the successor's trial is a dry run.
+				if !isEviction(r) || !isProbed.Load() || isStopped.Load() {
+					return false
+				}
+				stop(s)
+				isStopped.Store(true)
+				return true
+			})
+			s.withWebhook().start()
+			s.addStatefulSet(1, nil)
+			killed := s.rescueOnFullNode()
+
+			require.Eventually(t, isStopped.Load, patience, 50*time.Millisecond)
+			s.awaitIdle()
+			pods := s.pods()
+			require.Len(t, pods, 1)
+			require.Equal(t, killed, pods[0].UID)
+		})
+	}
+}
+
 func TestEvictionThatAlwaysConflictsIsExplained(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

@@ -31,8 +31,8 @@ const (
 
 func (p Pause) stopsRescues() bool { return p != NotPaused && p != PausedByReconnect }
 
-// TogglePause pauses the agent, or resumes it. Attempts in progress are finished. When it resumes, it applies the newest
-// recommendations.
+// TogglePause pauses the agent, or resumes it. Attempts in progress are not cancelled, but a Controller may end them early. When the
+// agent resumes, it applies the newest recommendations.
 func (a *Agent) TogglePause() {
 	paused := !a.paused.Load()
 	a.paused.Store(paused)

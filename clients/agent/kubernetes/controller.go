@@ -403,7 +403,7 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 		if latest := k.latest(r.GetService()); plan.IsHeld(latest) || !model.SameGroupTargets(latest, r) {
 			return nil, nil, wait(plan.BlockedInterval, "a newer recommendation holds its groups, or has other targets for them")
 		}
-		return nil, nil, k.actuator.applyGroups(ctx, r)
+		return nil, nil, k.actuator.applyGroups(ctx, k, r)
 	}
 	s, err := k.actuator.newStep(ctx, k, r)
 	if err != nil {

@@ -40,6 +40,9 @@ type object = map[string]any
 // execute makes the writes of an action and records that. It returns how many have succeeded.
 func (s *step) execute(ctx context.Context, action plan.Action) (int, error) {
 	for i, write := range action.Writes {
+		if err := s.checkMayContinue(action.Writes[:i]); err != nil {
+			return i, err
+		}
 		if err := s.write(ctx, write); err != nil {
 			return i, err
 		}
@@ -104,6 +107,9 @@ func (a *Actuator) createEvent(ctx context.Context, w *pods.Workload, reason pla
 
 // isRejection reports whether a write has certainly not been made, and would not be if it were simply repeated.
 func isRejection(err error) bool {
+	if errors.Is(err, errPaused) {
+		return false // The write follows after the pause, so the planner must not look for another way.
+	}
 	if _, isExplained := errors.AsType[*agent.Error](err); isExplained {
 		return true
 	}

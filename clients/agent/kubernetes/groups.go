@@ -58,9 +58,9 @@ type groupChange struct {
 	objects dynamic.ResourceInterface
 }
 
-// applyGroups takes the next step for each group that has to change. It succeeds when all have their target.
-func (a *Actuator) applyGroups(ctx context.Context, r *tidemarkv1.Recommendation) error {
-	c, err := a.inspectGroups(ctx, r)
+// applyGroups takes the next step for each group that has to change. It succeeds when all have their target. The Controller may be nil.
+func (a *Actuator) applyGroups(ctx context.Context, k *Controller, r *tidemarkv1.Recommendation) error {
+	c, err := a.inspectGroups(ctx, k, r)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (a *Actuator) applyGroups(ctx context.Context, r *tidemarkv1.Recommendation
 	return first
 }
 
-func (a *Actuator) inspectGroups(ctx context.Context, r *tidemarkv1.Recommendation) (*groupChange, error) {
+func (a *Actuator) inspectGroups(ctx context.Context, k *Controller, r *tidemarkv1.Recommendation) (*groupChange, error) {
 	if a.Dynamic == nil {
 		return nil, refuse("its policy has groups, and the actuator has no dynamic client")
 	}
@@ -94,6 +94,7 @@ func (a *Actuator) inspectGroups(ctx context.Context, r *tidemarkv1.Recommendati
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", w, explainForbidden(err))
 	}
+	c.objects = pausableGroups{c.objects, k}
 	return c, nil
 }
 
@@ -311,7 +312,7 @@ func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommend
 	if err := k.checkCluster(r); err != nil || plan.IsHeld(r) || plan.HasReason(r, reason.Off, reason.ObserveOnly) || k.actuator.DryRun {
 		return err
 	}
-	c, err := k.actuator.inspectGroups(ctx, r)
+	c, err := k.actuator.inspectGroups(ctx, k, r)
 	if err != nil {
 		return err
 	}

@@ -74,7 +74,7 @@ func (a *Actuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*ti
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	if len(r.GetGroups()) > 0 {
-		return nil, a.applyGroups(ctx, r)
+		return nil, a.applyGroups(ctx, nil, r)
 	}
 	s, err := a.newStep(ctx, nil, r)
 	if err != nil {

@@ -544,10 +544,11 @@ func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size
 // withWorkload takes a step when no other for the workload is under way. A step is a few requests, and never waits for pods. If it
 // panics, that is an error of this workload alone.
 func (k *Controller) withWorkload(ctx context.Context, key workloadKey, step func(context.Context, *workloadState) error) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
 	state := k.lock(key)
 	defer k.unlock(key, state)
+	// The time begins only now. With a slow API server, the wait for other steps could otherwise use it up on every attempt.
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
 	if err := k.election.check(); err != nil {
 		return err
 	}

@@ -159,7 +159,7 @@ func TestEvictionIsNotRepeatedOnceAPersonHasStoppedTheAgent(t *testing.T) {
 			killed := s.rescueOnFullNode()
 
 			require.Eventually(t, isStopped.Load, patience, 50*time.Millisecond)
-			s.awaitIdle()
+			s.awaitReconciled()
 			pods := s.pods()
 			require.Len(t, pods, 1)
 			require.Equal(t, killed, pods[0].UID)

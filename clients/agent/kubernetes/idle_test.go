@@ -73,13 +73,20 @@ func (s *site) awaitIdle() {
 		if !slices.Equal(before, probe.Versions(s.namespace)) {
 			continue
 		}
-		probe.Enqueue(s.namespace, "db")
-		require.Eventually(s.t, probe.IsIdle, patience, 10*time.Millisecond)
+		s.awaitReconciled()
 		s.kubelet.Sync()
 		if slices.Equal(before, s.versions()) {
 			return
 		}
 	}
+}
+
+// awaitReconciled waits until the steps that are under way for the workload have ended, and another has followed. It stands in for
+// awaitIdle beside a pod in a crash loop, which never comes to rest.
+func (s *site) awaitReconciled() {
+	s.t.Helper()
+	s.controller.probe.Enqueue(s.namespace, "db")
+	require.Eventually(s.t, s.controller.probe.IsIdle, patience, 10*time.Millisecond)
 }
 
 // awaitAttempts waits until a retry of the last deferred change would have been made. It queues a change that is deferred for

@@ -30,7 +30,7 @@ func (s *site) pauseBefore(matches func(*http.Request) bool) (await func()) {
 	})
 	return func() {
 		require.Eventually(s.t, hasPaused.Load, patience, 50*time.Millisecond)
-		s.awaitIdle()
+		s.awaitReconciled()
 	}
 }
 
@@ -107,15 +107,22 @@ func TestPauseDuringTheDryRunsOfAnEvictionPostponesIt(t *testing.T) {
 	killed := s.rescueOnFullNode()
 
 	awaitPause()
-	pods := s.pods()
-	require.Len(t, pods, 1)
-	require.Equal(t, killed, pods[0].UID)
+	requireKilledPod := func() {
+		pods := s.pods()
+		require.Len(t, pods, 1)
+		require.Equal(t, killed, pods[0].UID)
+	}
+	requireKilledPod()
 
+	// An attempt gets as far as the eviction only if the API server answers its reads in time.
 	r := s.memoryAdvice("db", 2048, 3072)
 	afterKill(r)
-	_, err := s.controller.Apply(t.Context(), r)
-	require.ErrorContains(t, err, "the agent is paused")
-	require.Equal(t, tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, outcomeOf(err), "a pause is no obstacle of the pod")
+	require.EventuallyWithT(t, func(collect *assert.CollectT) {
+		_, err := s.controller.Apply(t.Context(), r)
+		assert.ErrorContains(collect, err, "the agent is paused")
+		assert.Equal(collect, tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, outcomeOf(err), "a pause is no obstacle of the pod")
+	}, patience, 50*time.Millisecond)
+	requireKilledPod()
 
 	s.running.TogglePause()
 	s.awaitPods(1)

@@ -104,9 +104,9 @@ func (ft *fitter) fitPod(pod *replica, want pods.Size) (pods.Size, *Action) {
 }
 
 // withNudges returns what a raise comes to if it has to be repaired, so that the raise keeps the room for its own repair. The other
-// replicas leave that room too.
+// replicas leave that room too, also one that has given way and whose kubelet cannot lower its limit.
 func (ft *fitter) withNudges(pod *replica, r pods.Resource, amount pods.Amount) pods.Amount {
-	if r != pods.Memory || amount.Limit <= pod.Granted[r].Limit || ft.findPod(ft.mayNeedRepair) == nil {
+	if r != pods.Memory || amount.Limit <= min(pod.Granted[r].Limit, pod.Size[r].Limit) || ft.findPod(ft.mayNeedRepair) == nil {
 		return amount
 	}
 	if amount.IsGuaranteed() {

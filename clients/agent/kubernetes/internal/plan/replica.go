@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"time"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
@@ -51,10 +53,10 @@ func (r *replica) raisedTo(resource pods.Resource, least pods.Amount) pods.Amoun
 	return gets
 }
 
-// wasReadyBeforeResize reports whether the pod has served without a break since before the agent resized it.
-func (r *replica) wasReadyBeforeResize() bool {
+// wasReadyBefore reports whether a ready pod has served without a break since before a time.
+func (r *replica) wasReadyBefore(t time.Time) bool {
 	ready := kube.Condition(r.Pod, corev1.PodReady)
-	return ready != nil && ready.LastTransitionTime.Time.Before(r.OwnResize)
+	return ready != nil && ready.LastTransitionTime.Time.Before(t)
 }
 
 // deferral returns the constraint of a pod whose resize waits for room, or nil.

@@ -390,6 +390,46 @@ func TestNewPodsDoNotTakeTheMemoryThatAHealthyPodHasGivenToItsSibling(t *testing
 	require.EqualValues(t, 1024, db.nextMemory())
 }
 
+func TestHealthyPodReturnsToASizeThatWasKilledOnlyIfItHasServedWithThat(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*service)
+		memory int64
+	}{
+		"it has":                   {nil, 1024},
+		"it was created with more": {func(db *service) { db.drain(1) }, 1280},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2), withQuota(2560), sized(resources(500, 500, 1024, 1024)))
+			db.change(500, 1280)
+			db.do(test.change)
+			db.run(time.Minute)
+			db.surge(cpu{500, 500}, cpu{1000, 1000})
+			db.run(time.Minute)
+			require.Contains(t, db.resized()[2:], db.pod(1).Name)
+
+			db.rescue(0, 1800, 2048, none)
+			db.recommendation.KilledMemoryBytes = 1280 * mi
+			db.run(time.Minute)
+			require.Equal(t, test.memory, memoryOf(asked(db.pod(1))))
+		})
+	}
+}
+
+func TestPodWhoseLimitCannotFallDoesNotTakeBackWhatItHasGivenToItsSibling(t *testing.T) {
+	for budget, limit := range map[string]func(*setup){"node": onNodes(2560), "quota": withQuota(2560)} {
+		t.Run(budget, func(t *testing.T) {
+			db := newService(t, withKubeletBug, (*setup).loadsData, withReplicas(2), limit, sized(resources(500, 500, 1024, 1024)))
+			db.change(500, 1280)
+			db.need(1, 1200)
+			db.rescue(0, 1800, 2048, none)
+			db.within(time.Minute, func() bool { return db.hasSaid("took back") })
+			resizes := len(db.resized())
+			db.run(3 * time.Minute)
+			require.NotContains(t, db.resized()[resizes:], db.pod(1).Name)
+		})
+	}
+}
+
 func TestSizeThatNoPodHasHadIsNoWayBack(t *testing.T) {
 	db := newService(t, withReplicas(1))
 	db.change(500, 2048)

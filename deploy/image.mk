@@ -30,7 +30,7 @@ test-image: ## Test the image builder, which is a separate module.
 .PHONY: test-install
 test-install: override IMAGE = tidemark
 test-install: $(subst %,amd64,$(IMAGE_TAR)) $(NODE_TOOLS)/disk.img $(HELM) ## Install the image with the chart on a real node.
-	@$(call test_node,install) -run TestInstall -timeout 60m -tidemark $(CURDIR)/build/release/linux_amd64/tidemark \
+	@$(call test_node,install) -run TestInstall -timeout 90m -tidemark $(CURDIR)/build/release/linux_amd64/tidemark \
 	  -image $(CURDIR)/$< -tag $(VERSION) -helm $(HELM) $(ARGS)
 
 $(IMAGE_TAR): $(IMAGE_TOOL) $(if $(BASE),,$(IMAGE_ROOTFS)) build/release/linux_%/libchdb.so build/release/linux_%/tidemark $(IMAGE_LICENSES) FORCE

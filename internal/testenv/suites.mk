@@ -183,7 +183,7 @@ test-node-smoke: $(NODE_TOOLS)/disk.img build engine ## Run only the first of th
 
 .PHONY: test-databases record-loads test-exporters
 test-databases: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(STATE_METRICS) build engine ## Run PostgreSQL, MariaDB, Redis and a JVM on the real node.
-	@$(call test_node,databases) -count=1 -timeout 90m -databases $(DATABASES) -kube-state-metrics $(STATE_METRICS) -run TestDatabases $(ARGS)
+	@$(call test_node,databases) -count=1 -timeout 120m -databases $(DATABASES) -kube-state-metrics $(STATE_METRICS) -run TestDatabases $(ARGS)
 
 record-loads: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img ## Record the kernel's counters under many loads, for the tests of thrashing.
 	@$(call test_node,record-loads) -count=1 -timeout 90m -databases $(DATABASES) -run TestRecordLoads -recording $(CURDIR)/internal/kube/testdata/loads.csv $(ARGS)

@@ -103,7 +103,8 @@ func TestDatabases(t *testing.T) {
 		site.useLRU(t, lru.enabled)
 		// On a shared core and a drive without latency, the probe costs about 15 % of the time, which is just where thrashing begins.
 		site.run(t, "postgres-probe-"+lru.name, cloudDrive, harmfulProbeIsUndone)
-		share("postgres-grows-"+lru.name, growingHotSetIsFollowed)
+		// Its deadline includes warming the cache, which takes as long as its neighbours let it if it shares the core.
+		run("postgres-grows-"+lru.name, growingHotSetIsFollowed)
 		share("postgres-huge-"+lru.name, uselessRaisesStop)
 		share("postgres-full-"+lru.name, fullCacheIsKept)
 		share("postgres-small-"+lru.name, smallDatabaseShrinks)

@@ -397,6 +397,13 @@ func TestHealthyPodReturnsToASizeThatWasKilledOnlyIfItHasServedWithThat(t *testi
 	}{
 		"it has":                   {nil, 1024},
 		"it was created with more": {func(db *service) { db.drain(1) }, 1280},
+		"it was raised before it served": {func(db *service) {
+			db.holdStart()
+			withoutWebhook(db)
+			db.drain(1)
+			db.within(time.Minute, func() bool { return db.pod(1) != nil && db.memory()[1] == 1280 })
+			db.finishStart()
+		}, 1280},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, withReplicas(2), withQuota(2560), sized(resources(500, 500, 1024, 1024)))
@@ -415,6 +422,20 @@ func TestHealthyPodReturnsToASizeThatWasKilledOnlyIfItHasServedWithThat(t *testi
 	}
 }
 
+func TestPodThatWasCreatedWithMoreKeepsItAfterAnOlderOneHasGivenWay(t *testing.T) {
+	db := newService(t, withReplicas(3), withQuota(3840), sized(resources(500, 500, 1024, 1024)))
+	db.change(500, 1280)
+	db.drain(2)
+	db.run(time.Minute)
+	db.surge(cpu{500, 500}, cpu{1000, 1000})
+	db.run(time.Minute)
+
+	db.rescue(0, 2000, 2048, none)
+	db.recommendation.KilledMemoryBytes = 1280 * mi
+	db.run(3 * time.Minute)
+	require.Equal(t, []int64{1536, 1024, 1280}, db.memory())
+}
+
 func TestPodWhoseLimitCannotFallDoesNotTakeBackWhatItHasGivenToItsSibling(t *testing.T) {
 	for budget, limit := range map[string]func(*setup){"node": onNodes(2560), "quota": withQuota(2560)} {
 		t.Run(budget, func(t *testing.T) {
@@ -425,6 +446,11 @@ func TestPodWhoseLimitCannotFallDoesNotTakeBackWhatItHasGivenToItsSibling(t *tes
 			db.within(time.Minute, func() bool { return db.hasSaid("took back") })
 			resizes := len(db.resized())
 			db.run(3 * time.Minute)
+			require.NotContains(t, db.resized()[resizes:], db.pod(1).Name)
+
+			db.run(4 * time.Minute) // The agent gives up on the lower limit.
+			resizes = len(db.resized())
+			db.run(10 * time.Minute)
 			require.NotContains(t, db.resized()[resizes:], db.pod(1).Name)
 		})
 	}

@@ -95,6 +95,8 @@ func (s *siblings) mayShrinkForSibling(pod *replica, r pods.Resource, size pods.
 		return false
 	case !pod.OtherResize.IsZero(): // A person has chosen its size.
 		return false
+	case s.fitter.checkNotFailed(pod, r, size[r]) != nil: // Its kubelet has refused that.
+		return false
 	default:
 		return pod.RestartReason(size) == "" && s.fitter.checkInPlace(pod, r, pod.Size[r], size[r]) == nil
 	}
@@ -106,7 +108,7 @@ func (s *siblings) hasServedWithPrevious(pod *replica) bool {
 	if s.set.HasOutdatedPods() {
 		return false // That size may be from a template that the pod has never had.
 	}
-	return pod.wasReadyBefore(pod.OwnResize) && pod.wasReadyBefore(s.note.Changed())
+	return pod.HasOwnAmount(pods.Memory) && pod.wasReadyBefore(pod.OwnResize) && pod.wasReadyBefore(s.note.Changed())
 }
 
 // findShortage returns the budget that keeps a replica from running although it has the last size that ran, and says which replica.

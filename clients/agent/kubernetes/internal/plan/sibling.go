@@ -89,7 +89,7 @@ func (s *siblings) mayShrinkForSibling(pod *replica, r pods.Resource, size pods.
 	switch {
 	case !pod.IsReady(), !pod.KillTime().IsZero(): // It needs what it has.
 		return false
-	case r == pods.Memory && s.wasKilledAt(size[r]) && !s.hasServedWithPrevious(pod): // Nothing says that it would fare better than the others.
+	case r == pods.Memory && s.isKnownTooSmall(size[r]) && !s.hasServedWithPrevious(pod): // Nothing says that it would fare better than the others.
 		return false
 	case !s.isSized(r), s.note.IsEdited(r) && !s.Workload.IsCustom(): // The size is its owner's business.
 		return false
@@ -100,6 +100,14 @@ func (s *siblings) mayShrinkForSibling(pod *replica, r pods.Resource, size pods.
 	default:
 		return pod.RestartReason(size) == "" && s.fitter.checkInPlace(pod, r, pod.Size[r], size[r]) == nil
 	}
+}
+
+// isKnownTooSmall is wasKilledAt, but also counts a kill that the server has yet to hear of.
+func (s *siblings) isKnownTooSmall(memory pods.Amount) bool {
+	isShortWithIt := func(pod *replica) bool {
+		return s.isShort(pod) && memory.Capacity() <= pod.Granted[pods.Memory].Capacity()
+	}
+	return s.wasKilledAt(memory) || s.findPod(isShortWithIt) != nil
 }
 
 // hasServedWithPrevious reports whether a pod has itself served with the size before the agent's last raise. A resize alone does not show

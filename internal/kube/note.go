@@ -65,6 +65,15 @@ type Note struct {
 	// MemoryBinds says that a pod has started with less memory than Size although the template has that, and was OOM-killed. It came
 	// from an earlier revision, or another webhook lowered it.
 	MemoryBinds bool `json:"memoryBinds,omitempty"`
+
+	Served *Served `json:"served,omitempty"`
+}
+
+// Served says that no pod had more than some memory at a time, apart from those that were OOM-killed. A pod that has been ready since
+// before then has thus served with that memory, whatever has happened to its size or to the template since.
+type Served struct {
+	MemoryBytes int64       `json:"memoryBytes"`
+	Time        metav1.Time `json:"time"`
 }
 
 // Denial says that the API server has refused new pods with a size, for a cause that the agent cannot see.

@@ -15,7 +15,7 @@
 //	failed     the last that ran   RecordCannotStart    its time is over, or a node has room
 //	denied     the last admitted   RecordDenial         its time is over, or no other size is admitted either
 //
-// The note also has the evictions of the last day (moves.go).
+// The note also has the evictions of the last day (moves.go), and the memory that pods have served with before a raise (served.go).
 //
 // The JSON is kube.Note, which the sources read too. It is released, so it only gains fields.
 package note
@@ -229,6 +229,9 @@ func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 		n.data.Edited[r] = n.data.Edited[r] && size[r] == before[r]
 	}
 	n.data.Time = metav1.NewTime(n.now)
+	if size[pods.Memory].Exceeds(before[pods.Memory]) {
+		n = n.recordServed(replicas)
+	}
 	return n.replaceSize(size)
 }
 
@@ -378,7 +381,7 @@ func (n Note) IsOrigin(size pods.Size) bool {
 func (n Note) startOver(size, template pods.Size) Note {
 	d := n.replaceSize(size).data
 	n.data = kube.Note{
-		Size: d.Size, Template: template.Requirements(), Time: metav1.NewTime(n.now), Earlier: d.Earlier,
+		Size: d.Size, Template: template.Requirements(), Time: metav1.NewTime(n.now), Earlier: d.Earlier, Served: d.Served,
 		Temporary: d.Temporary, TemporaryFailure: d.TemporaryFailure, FixedCPU: d.FixedCPU, Moves: d.Moves, Leaving: d.Leaving,
 	}
 	for _, r := range pods.Resources {

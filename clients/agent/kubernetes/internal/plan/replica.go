@@ -1,13 +1,8 @@
 package plan
 
 import (
-	"time"
-
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
-	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // replica is a pod of the service, with what the planner has found out about it in this step.
@@ -51,12 +46,6 @@ func (r *replica) raisedTo(resource pods.Resource, least pods.Amount) pods.Amoun
 		gets.Request = has.Request
 	}
 	return gets
-}
-
-// wasReadyBefore reports whether a ready pod has served without a break since before a time.
-func (r *replica) wasReadyBefore(t time.Time) bool {
-	ready := kube.Condition(r.Pod, corev1.PodReady)
-	return ready != nil && ready.LastTransitionTime.Time.Before(t)
 }
 
 // deferral returns the constraint of a pod whose resize waits for room, or nil.

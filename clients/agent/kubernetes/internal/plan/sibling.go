@@ -89,8 +89,8 @@ func (s *siblings) mayShrinkForSibling(pod *replica, r pods.Resource, size pods.
 	switch {
 	case !pod.IsReady(), !pod.KillTime().IsZero(): // It needs what it has.
 		return false
-	case r == pods.Memory && s.isKnownTooSmall(size[r]) && !s.hasServedWithPrevious(pod): // Nothing says that it would fare better than the others.
-		return false
+	case r == pods.Memory && s.isKnownTooSmall(size[r]) && !s.note.HasServedWith(pod.Replica, size[r]):
+		return false // Nothing says that it would fare better than the others.
 	case !s.isSized(r), s.note.IsEdited(r) && !s.Workload.IsCustom(): // The size is its owner's business.
 		return false
 	case !pod.OtherResize.IsZero(): // A person has chosen its size.
@@ -108,15 +108,6 @@ func (s *siblings) isKnownTooSmall(memory pods.Amount) bool {
 		return s.isShort(pod) && memory.Capacity() <= pod.Granted[pods.Memory].Capacity()
 	}
 	return s.wasKilledAt(memory) || s.findPod(isShortWithIt) != nil
-}
-
-// hasServedWithPrevious reports whether a pod has itself served with the size before the agent's last raise. A resize alone does not show
-// that, as it may have been a nudge or temporary CPU for a pod that was created with more.
-func (s *siblings) hasServedWithPrevious(pod *replica) bool {
-	if s.set.HasOutdatedPods() {
-		return false // That size may be from a template that the pod has never had.
-	}
-	return pod.HasOwnAmount(pods.Memory) && pod.wasReadyBefore(pod.OwnResize) && pod.wasReadyBefore(s.note.Changed())
 }
 
 // findShortage returns the budget that keeps a replica from running although it has the last size that ran, and says which replica.

@@ -97,9 +97,16 @@ func (s *podSizer) followsNote(pod *replica, r pods.Resource) bool {
 		return n.Size()[r] != n.Template()[r]
 	case s.lowers(r), n.ScaleDown(r) > 0, !s.isSized(r): // The agent has put it where it is on purpose.
 		return false
+	case r == pods.Memory && !s.isShort(pod) && s.findPod(s.awaitsRescue) != nil:
+		return false // It may have given way, and must not take that room again. The change raises it after the pod that is down.
 	default: // It has got only the other resource, a part of a raise, or a scale-down that was withdrawn.
 		return has == n.SizeAtStart()[r].Request || s.current[r].Request == n.Size()[r].Request
 	}
+}
+
+// awaitsRescue reports whether a pod is down for lack of memory, and more is recommended.
+func (s *podSizer) awaitsRescue(pod *replica) bool {
+	return !pod.IsReady() && s.isShort(pod) && s.raises(pods.Memory)
 }
 
 // hasMissedScaleDown reports whether a pod has more than the noted amount only because it started without that.

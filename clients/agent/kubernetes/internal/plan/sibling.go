@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -12,6 +13,9 @@ import (
 
 // schedulerBackoff is how long the scheduler may take to try a pod again that has become smaller.
 const schedulerBackoff = 10 * time.Second
+
+// leastUsefulMemory is the room for the smallest raise, which is a mebibyte, and for its repair.
+const leastUsefulMemory = 1<<20 + nudgeRoom
 
 // siblings has healthy pods make room for a replica that cannot run.
 type siblings struct {
@@ -43,10 +47,10 @@ func (s *siblings) shrinkForSibling() *Action {
 		r, size := b.Resource, pod.Size
 		size[r] = pod.Size.Overlaid(previous)[r]
 		requestAlone := pods.Amount{Request: size[r].Request, Limit: pod.Size[r].Limit}
-		if r == pods.Memory && !pod.Size[r].IsGuaranteed() && b.GainsFrom(pod.Replica, requestAlone) {
+		if r == pods.Memory && !pod.Size[r].IsGuaranteed() && makesRoom(b, pod, requestAlone) {
 			size[r] = requestAlone // A limit takes no room, and the pod may have come to use it.
 		}
-		if !b.GainsFrom(pod.Replica, size[r]) || !s.mayShrinkForSibling(pod, r, size) {
+		if !makesRoom(b, pod, size[r]) || !s.mayShrinkForSibling(pod, r, size) {
 			return nil
 		}
 		if b.IsAllNodes() && !s.mayMakeRoomOnItsNode(pod) {
@@ -58,6 +62,15 @@ func (s *siblings) shrinkForSibling() *Action {
 		}
 		return write(Restored, PollInterval, fmt.Sprintf("took back %s of the pod %s, as %s", pod.Size.DescribeChange(size), pod.Name, why), writes...)
 	})
+}
+
+// makesRoom reports whether another replica could use what a pod frees of a budget by returning to an amount.
+func makesRoom(b *room.Budget, pod *replica, amount pods.Amount) bool {
+	freed := b.FreedBy(pod.Replica, amount)
+	if b.Resource == pods.Memory {
+		return freed >= leastUsefulMemory
+	}
+	return freed > 0
 }
 
 // mayMakeRoomOnItsNode reports whether a replica that finds no room could run beside a pod. The scheduler names a lack of memory also for a
@@ -148,6 +161,20 @@ func (s *siblings) findMemoryShortage(pod *replica) *room.Budget {
 	case !pod.WasKilledSinceResize():
 		return nil
 	default:
-		return c.budget
+		return cmp.Or(s.findFullNode(pod), c.budget)
 	}
+}
+
+// findFullNode returns the node of a pod if that has no room for the smallest raise of memory. Room under a quota alone would be of no use
+// to the pod then, so the sibling that has given it up would take it again, and both steps would repeat for ever.
+func (s *siblings) findFullNode(pod *replica) *room.Budget {
+	has := pod.Size[pods.Memory]
+	if pod.allowed[pods.Memory].Limit > has.Limit && s.fitter.mayRaiseLimitAlone(pod, pods.Memory) {
+		return nil // A limit takes no room on a node.
+	}
+	if !s.account().HasLessThan(pod.Replica, pods.Memory, leastUsefulMemory) {
+		return nil
+	}
+	raised := pods.Amount{Request: has.Request + leastUsefulMemory}
+	return s.account().FindFullNodeOf(pod.Replica, room.Raise{Resource: pods.Memory, From: has, To: raised})
 }

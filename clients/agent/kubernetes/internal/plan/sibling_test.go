@@ -1,15 +1,19 @@
 package plan_test
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
+	"pgregory.net/rapid"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -243,4 +247,96 @@ func TestKilledPodThatWasRaisedBeforeTheNoteDoesNotKeepItsSiblingFromGivingWay(t
 
 	db.rescue(0, 1500, 2048, none)
 	db.within(3*time.Minute, db.runs)
+}
+
+// outgrow has the first replica killed at the memory that it has, which the server knows as the service's.
+func (s *service) outgrow() {
+	has := pods.SizeOf(granted(s.pod(0)))
+	s.rescue(0, has[pods.Memory].Limit/mi+100, 2048, none)
+	s.recommendation.Current, s.recommendation.CurrentLimits = has.ToAPI(s.describe())
+	s.recommendation.KilledMemoryBytes = has[pods.Memory].Limit
+}
+
+func TestRoomThatAHealthyPodGivesUpGoesToItsSibling(t *testing.T) {
+	for name, limit := range map[string]func(*setup){
+		"node":           onNodes(2560),
+		"quota":          withQuota(2560),
+		"node and quota": all(onNodes(2560), withQuota(2560)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2), limit, sized(resources(500, 500, 1024, 1024)))
+			db.change(500, 1280)
+			db.outgrow()
+			db.run(3 * time.Minute)
+			require.Equal(t, []int64{1536, 1024}, db.memory())
+			require.True(t, db.runs())
+			db.requireRest(3 * time.Minute)
+		})
+	}
+}
+
+func TestHealthyPodGivesUpNoRoomThatItsSiblingCannotUse(t *testing.T) {
+	for name, obstacle := range map[string]func(*service){
+		"its node is full too": func(db *service) { db.setNodeMemory(0, 1280) },
+		"a LimitRange":         func(db *service) { db.setLimitRange(db.namespace, 0, 1280) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withReplicas(2), onNodes(4096, 4096), withQuota(2560), sized(resources(500, 500, 1024, 1024)))
+			db.change(500, 1280)
+			obstacle(db)
+			db.outgrow()
+			db.run(3 * time.Minute)
+			require.False(t, db.hasSaid("took back"))
+		})
+	}
+}
+
+func TestHealthyPodGivesUpQuotaForALimitThatNeedsNoRoomOnTheNode(t *testing.T) {
+	db := newService(t, withReplicas(2), onNodes(1280, 4096))
+	db.change(500, 1280)
+	db.setQuota(db.namespace, simcluster.Size{MemoryLimit: 2560 * mi})
+	db.outgrow()
+	db.within(3*time.Minute, db.runs)
+}
+
+func TestHealthyPodDoesNotGiveUpAFractionOfAMebibyte(t *testing.T) {
+	has := simcluster.Guaranteed(500, 1280*mi-100_000)
+	db := newService(t, withReplicas(2), withQuota(2560), sized(has.Resources()))
+	db.change(500, 1280)
+	db.outgrow()
+	db.run(3 * time.Minute)
+	require.False(t, db.hasSaid("took back"))
+}
+
+func TestNoPodGivesWayOverAndOver(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		replicas := rapid.IntRange(2, 3).Draw(t, "replicas")
+		sizes := []corev1.ResourceRequirements{resources(500, 500, 1024, 1024), resources(500, 0, 1024, 1024), resources(500, 0, 768, 1024)}
+		db := newService(t, withReplicas(replicas), sized(rapid.SampledFrom(sizes).Draw(t, "size")), (*setup).loadsData, func(c *setup) {
+			c.nodes = slices.Repeat([]int64{8192}, rapid.IntRange(1, replicas).Draw(t, "nodes"))
+			c.kubelet.HasCgroupFix = rapid.Bool().Draw(t, "has the fix for cgroups")
+		})
+		db.change(500, 1280)
+
+		spare := rapid.SampledFrom([]int64{0, 1, 2, 40, 4096})
+		for number, node := range db.Nodes() {
+			_, free := db.Free(node)
+			db.setNodeMemory(number, 8192-free/mi+spare.Draw(t, "spare MiB of a node"))
+		}
+		has := simcluster.SizeOf(granted(db.pod(0)))
+		db.setQuota(db.namespace, simcluster.Size{
+			MemoryRequest: int64(replicas)*has.MemoryRequest + spare.Draw(t, "spare MiB of requests")*mi,
+			MemoryLimit:   int64(replicas)*has.MemoryLimit + spare.Draw(t, "spare MiB of limits")*mi,
+		})
+		db.outgrow()
+		if rapid.Bool().Draw(t, "nothing is enough") {
+			db.need(0, 8192)
+		}
+		db.run(6 * time.Minute)
+
+		shrinks := slices.DeleteFunc(slices.Clone(db.said), func(said string) bool { return !strings.HasPrefix(said, "took back") })
+		require.LessOrEqual(t, len(shrinks), 2*(replicas-1), "a healthy pod gives up its request and its limit once at most")
+	})
 }

@@ -98,9 +98,12 @@ func (b *Budget) IsTooSmallFor(pod *pods.Replica, amount pods.Amount) bool {
 	return b.usage(pod, amount) > b.hard
 }
 
-// GainsFrom reports whether a pod would take less of the budget if its container had an amount.
-func (b *Budget) GainsFrom(pod *pods.Replica, amount pods.Amount) bool {
-	return b.covers(pod) && b.usage(pod, amount) < b.usage(pod, pod.Size[b.Resource])
+// FreedBy returns how much less of the budget a pod would take if its container had an amount.
+func (b *Budget) FreedBy(pod *pods.Replica, amount pods.Amount) int64 {
+	if !b.covers(pod) {
+		return 0
+	}
+	return b.usage(pod, pod.Size[b.Resource]) - b.usage(pod, amount)
 }
 
 // IsCounting reports whether the status of a quota may be wrong because a replica has just returned to an earlier size. A shortage

@@ -215,7 +215,8 @@ func TestFirstResizeWaitsForSlowInformers(t *testing.T) {
 	s.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": null}}}`)
 	s.awaitIdle()
 	require.EqualValues(t, 2, s.pods()[0].Generation, "it is resized once")
-	s.requireSuccessor("2Gi")
+	s.deletePod()
+	s.awaitMemory("db", 3072)
 }
 
 func TestWatchThatTimesOutIsAProblemUntilItWorks(t *testing.T) {

@@ -63,12 +63,15 @@ func (c *cluster) startNode(t *testing.T, g *guest, dir string, drives []string)
 		g.podPorts <- port
 	}
 	qemu := debian("qemu-system-x86_64", "-L", usr+"/share/qemu", "-L", usr+"/share/seabios",
-		"-accel", "tcg", "-cpu", "Nehalem", "-smp", "1", "-m", "6G", "-nodefaults", "-display", "none", "-no-reboot", "-serial", "file:console.log",
+		"-accel", "tcg", "-cpu", "Nehalem", "-m", "6G", "-nodefaults", "-display", "none", "-no-reboot", "-serial", "file:console.log",
+		// QEMU makes locked instructions atomic only if a second CPU could be added. Linux uses one as the memory barrier of virtio, and
+		// without that it can miss an interrupt, after which a drive hangs for ever. With nr_cpus=1, the guest ignores the empty slot.
+		"-smp", "1,maxcpus=2",
 		"-kernel", *toolsDir+"/vmlinuz", "-initrd", *toolsDir+"/initrd",
 		"-drive", "format=raw,if=virtio,snapshot=on,file="+*toolsDir+"/disk.img", "-drive", "format=raw,if=virtio,file=etc.tar",
 		// These turn off what is slow to emulate, and the checks that a starved guest would fail.
 		"-append", "console=ttyS0 loglevel=3 panic=1 log_buf_len=4M highres=off mitigations=off tsc=reliable no_timer_check nowatchdog "+
-			"norandmaps init_on_alloc=0 apparmor=0 ipv6.disable=1",
+			"norandmaps init_on_alloc=0 apparmor=0 ipv6.disable=1 nr_cpus=1",
 		"-netdev", network, "-device", "virtio-net-pci,netdev=net,romfile=")
 	if *databasesDir != "" {
 		qemu = slices.Insert(qemu, 1, "--preload", *databasesDir+"/latency.so")

@@ -35,6 +35,7 @@ func (d *database) createPostgresWith(limit int, flags string) {
 	d.createWithData(limit, "postgres -D /data/pg -h 0.0.0.0 -k /tmp -c max_connections=20 -c jit=off -c max_parallel_workers_per_gather=0 "+
 		"-c dynamic_shared_memory_type=posix -c synchronize_seqscans=off "+flags)
 	d.awaitPostgres()
+	d.awaitPod("the pod's status shows its container", pod.isRunning) // PostgreSQL can answer before the kubelet has reported that.
 }
 
 func (d *database) awaitPostgres() {

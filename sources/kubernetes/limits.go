@@ -49,7 +49,18 @@ func (h *limitHistory) record(p *pod, now time.Time) {
 		return
 	}
 	h.revisions = append(h.revisions, next)
-	h.revisions = h.revisions[max(0, len(h.revisions)-maxRevisions):]
+	for len(h.revisions) > maxRevisions {
+		h.forgetOldest()
+	}
+}
+
+// forgetOldest drops a revision. A confirmed one stays while the next is not, because its limit was still in force then.
+func (h *limitHistory) forgetOldest() {
+	oldest := 0
+	if !h.revisions[0].confirmed.IsZero() && h.revisions[1].confirmed.IsZero() {
+		oldest = 1
+	}
+	h.revisions = slices.Delete(h.revisions, oldest, oldest+1)
 }
 
 func (h *limitHistory) latest() *revision { return &h.revisions[len(h.revisions)-1] }
@@ -75,12 +86,14 @@ func (h *limitHistory) check(limit int64, began time.Time) {
 		h.checkUnexpected(limit, began)
 		return
 	}
-	found := false
 	for i, r := range slices.Backward(h.revisions) {
 		switch {
 		case matches(r):
-			h.revisions[i].confirmed, h.revisions[i].wasRead, found = began, true, true
-		case !found && r.confirmed.Before(began):
+			h.revisions[i].confirmed, h.revisions[i].wasRead = began, true
+			if limit > 0 {
+				return // Nudges start over, so an older revision may have the same limit and never have been in force.
+			}
+		case r.confirmed.Before(began):
 			h.revisions[i].confirmed = time.Time{}
 		}
 	}

@@ -199,6 +199,36 @@ func TestResizeOfAContainerThatIsAlreadyDeadCountsFromTheNextRun(t *testing.T) {
 	l.wantSamples("prod/db", kills, 128*mib, 128*mib, 192*mib)
 }
 
+func TestNudgeThatTakesSaysNothingOfAnEarlierOneWithItsLimit(t *testing.T) {
+	t.Parallel()
+	const nudged = 192*mib + kube.NudgeBytes
+	l := newRunningLab(t)
+	l.setStates(killed("a", hourAgo, in(0)))
+	for _, limit := range []int64{192 * mib, nudged, 192 * mib, nudged} {
+		l.resize("tidemark-agent", limit)
+	}
+	l.setPodCgroup(nudged)
+	time.Sleep(1500 * time.Millisecond) // kills are dated in seconds
+	died := time.Now()
+	l.setResizing(running("b", died), 192*mib)
+	l.setStates(killed("b", died, died))
+	l.wantSamples("prod/db", kills, 128*mib, 128*mib)
+	l.setStates(killed("c", in(10), in(10)))
+	l.wantSamples("prod/db", kills, 128*mib, 128*mib, 192*mib)
+}
+
+func TestLimitInForceOutlastsManyNudgesThatDoNotTake(t *testing.T) {
+	t.Parallel()
+	l := newRunningLab(t)
+	l.metrics.Store("") // Only the history tells the limit.
+	l.setStates(killed("a", hourAgo, in(0)))
+	for i := range int64(40) {
+		l.resize("tidemark-agent", 192*mib+i%kube.MaxNudges*kube.NudgeBytes)
+	}
+	l.setStates(killed("b", in(4), in(5)))
+	l.wantSamples("prod/db", kills, 128*mib, 128*mib)
+}
+
 func TestRunRightAfterALateResizeHasTheNewLimit(t *testing.T) {
 	t.Parallel()
 	l := newRunningLab(t)

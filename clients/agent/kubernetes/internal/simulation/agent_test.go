@@ -152,15 +152,14 @@ func (p *agentProcess) start(w *world, lease *kubernetes.Lease) *agentRun {
 	transport := &http.Transport{
 		DialContext:     func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) },
 		TLSClientConfig: &tls.Config{RootCAs: p.authority, CurvePreferences: []tls.CurveID{tls.X25519}},
-		IdleConnTimeout: 90 * time.Second, // As in the API server. A call could otherwise meet the webhook's closing of the connection.
+		// The HTTP server ends each request with a read deadline in the past, which bufconn applies in the background. That can be late
+		// enough to break the next call on the same connection.
+		DisableKeepAlives: true,
 	}
 	run.controller, run.probes, run.listener = controller, state.Handler(), listener
 	run.webhook = &http.Client{Transport: transport, Timeout: 5 * time.Second}
 	w.running.Go(func() { state.Run(ctx, monitor.ToServer(w.client), silent) })
-	w.running.Go(func() {
-		_ = process.Run(ctx) // It ends with the context.
-		transport.CloseIdleConnections()
-	})
+	w.running.Go(func() { _ = process.Run(ctx) }) // It ends with the context.
 	return run
 }
 

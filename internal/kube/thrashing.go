@@ -32,6 +32,9 @@ const (
 	pageBytes, scanBytes = 16 << 10, 128 << 10
 	// Reclaim takes about a quarter of the time that a scan spends in the kernel. Beyond this share, it waits for pages that it has lost.
 	mostReclaim = 0.4
+	// A scan is taken to spend at least this share of its CPU time in the kernel. The kernel only samples that share at its ticks, and
+	// can miss most of it when a drive with a limit on its reads keeps the scan in step with them.
+	leastKernelShare = 0.5
 
 	directReadsInterval = 10 * time.Minute
 )
@@ -94,14 +97,15 @@ func (l *DiskLoad) runningShare() float64 {
 // follows from their mean size. But reads of any size are no scan if the container waits for pages that the kernel has evicted, or
 // if page faults cause them, as the kernel reads a mapped file ahead of a scan before it faults.
 func (l *DiskLoad) scanShare() float64 {
+	share := max(0, min(1-l.MajorFaults/l.Reads, (l.ReadBytes/l.Reads-pageBytes)/(scanBytes-pageBytes)))
 	inKernel := l.Seconds - l.IOStallSeconds
 	if l.SystemSeconds > 0 && l.CPUSeconds > l.SystemSeconds {
-		inKernel *= l.SystemSeconds / l.CPUSeconds
+		inKernel *= max(l.SystemSeconds/l.CPUSeconds, leastKernelShare*share)
 	}
 	if l.MemoryStallSeconds*l.runningShare() > mostReclaim*inKernel {
 		return 0
 	}
-	return max(0, min(1-l.MajorFaults/l.Reads, (l.ReadBytes/l.Reads-pageBytes)/(scanBytes-pageBytes)))
+	return share
 }
 
 // isCostly leaves out the time in which the container waited for a CPU, or thrashing would go unnoticed on a busy node.

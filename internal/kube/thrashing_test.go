@@ -136,6 +136,31 @@ func TestOnlyThrashingIsReported(t *testing.T) {
 	}
 }
 
+// The kernel samples its own part of the CPU time at its ticks, and a drive with a limit on its reads can keep a scan in step with them.
+func TestScanIsNotThrashingIfLittleKernelTimeIsCounted(t *testing.T) {
+	t.Run("PostgreSQL on a real node, with 500 reads a second", func(t *testing.T) {
+		verdicts, _ := verdict([]kube.DiskLoad{{
+			Seconds: 12.54, UsageBytes: 127 << 20, LimitBytes: 128 << 20, CPUSeconds: 10.35, SystemSeconds: 0.82, CPUStallSeconds: 0.71,
+			MemoryWaitSeconds: 1.12, MemoryStallSeconds: 1.12, IOWaitSeconds: 1.5, IOStallSeconds: 1.5, Reads: 6269, ReadBytes: 800816 << 10,
+		}})
+		require.Empty(t, verdicts)
+	})
+	loads := recordedLoads(t)
+	for _, name := range []string{"scan-fast", "scan-narrow", "backup", "hot-beside-scan"} {
+		for _, lru := range []string{"mglru", "classic"} {
+			t.Run(name+" "+lru, func(t *testing.T) {
+				samples := loads[[3]string{name, lru, "128"}]
+				require.NotEmpty(t, samples)
+				for i := range samples {
+					samples[i].SystemSeconds /= 4
+				}
+				verdicts, _ := verdict(samples)
+				require.Empty(t, verdicts)
+			})
+		}
+	}
+}
+
 // Writes cause memory pressure too, so only the minimum rate of reads tells this load from thrashing. That minimum must not fall
 // while the container waits for CPU.
 func TestBulkWritesOnABusyNodeAreNotThrashing(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"testing"
 	"time"
 
@@ -33,6 +34,7 @@ import (
 
 const (
 	gib             = 1 << 30
+	neededMemory    = 1100 << 20 // by a container that is OOM-killed at the lab's limit
 	updaterInterval = 500 * time.Millisecond
 )
 
@@ -143,9 +145,35 @@ func TestUpdaterEvictsOnlyForAChange(t *testing.T) {
 }
 
 func TestUpdaterRescuesKilledPods(t *testing.T) {
-	const needed = 1100 << 20
+	l := startVPA(t, "Deployment", "Recreate")
+	l.Kubelet.Need("db", neededMemory, 0)
+	awaitRescue(l)
+}
+
+// The updater evicts either pod first. If it takes db-1, the StatefulSet waits for db-0 to be ready, and the updater waits for db-1 to
+// return. The guide has the user delete db-0 then.
+func TestGuideRescuesAnOrderedStatefulSet(t *testing.T) {
 	l := startVPA(t, "StatefulSet", "Recreate")
-	l.Kubelet.Need("db", needed, 0)
+	before := podUIDs(l)
+	l.Kubelet.Need("db", neededMemory, 0)
+	var after []types.UID
+	l.Eventually(func(t *assert.CollectT) {
+		after = nil
+		for _, pod := range l.Pods(t) {
+			after = append(after, pod.UID)
+		}
+		assert.NotSubset(t, after, before, "the updater has evicted no pod")
+	})
+	if slices.Contains(after, before[0]) {
+		t.Log("the updater has evicted db-1 first")
+		require.NoError(t, l.Client.CoreV1().Pods(l.Namespace).Delete(t.Context(), "db-0", metav1.DeleteOptions{}))
+	}
+	awaitRescue(l)
+}
+
+// awaitRescue waits until both pods run with more than neededMemory, and the server knows.
+func awaitRescue(l *relaytest.Lab) {
+	l.T.Helper()
 	l.AwaitReport("APPLIED", "")
 	l.Eventually(func(t *assert.CollectT) {
 		pods := l.Pods(t)
@@ -153,7 +181,7 @@ func TestUpdaterRescuesKilledPods(t *testing.T) {
 		for _, pod := range pods {
 			require.Len(t, pod.Status.ContainerStatuses, 2)
 			assert.NotNil(t, pod.Status.ContainerStatuses[1].State.Running)
-			assert.Greater(t, pod.Spec.Containers[1].Resources.Limits.Memory().Value(), int64(needed))
+			assert.Greater(t, pod.Spec.Containers[1].Resources.Limits.Memory().Value(), int64(neededMemory))
 		}
 	})
 }

@@ -146,6 +146,8 @@ func (r *replica) confirmResizes(previous *pod, now time.Time) {
 		case c.running == containerRun{}:
 		case c.running == before.running && hasChanged:
 			r.limits.confirmReported(r.pod, now)
+		case c.memoryLimit < c.reported.MemoryLimit:
+			// The kubelet refuses to lower the limit of a container that has just started, and then leaves the pod's cgroup alone.
 		case c.isActuating && !before.isActuating: // it may not live to show the result
 			r.limits.latest().confirmed = now
 		}

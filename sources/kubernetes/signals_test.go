@@ -217,6 +217,19 @@ func TestNudgeThatTakesSaysNothingOfAnEarlierOneWithItsLimit(t *testing.T) {
 	l.wantSamples("prod/db", kills, 128*mib, 128*mib, 192*mib)
 }
 
+func TestNudgeThatLowersTheLimitOfAStartingContainerConfirmsNothing(t *testing.T) {
+	t.Parallel()
+	l := newRunningLab(t)
+	l.metrics.Store("") // Only the history tells the limit.
+	l.setStates(killed("a", hourAgo, in(0)))
+	l.resize("tidemark-agent", 192*mib+2*kube.NudgeBytes)
+	l.resize("tidemark-agent", 192*mib+kube.NudgeBytes)
+	started := in(4)
+	l.setResizing(running("b", started), 192*mib+2*kube.NudgeBytes)
+	l.setStates(killed("b", started, started))
+	l.wantSamples("prod/db", kills, 128*mib, 128*mib)
+}
+
 func TestLimitInForceOutlastsManyNudgesThatDoNotTake(t *testing.T) {
 	t.Parallel()
 	l := newRunningLab(t)

@@ -9,10 +9,18 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
+// A container that dies at once can only be nudged as it starts, with a pair of nudges. The kubelet keeps a restart backoff for each
+// size that a container has had. So the first nudge starts the container with the limit that has been unused for the longest. The
+// second is waiting when the kubelet next looks at the container, and brings the limit into force if the container still runs. It
+// always sets the same limit, so that it uses up none of those that can give a start.
 const (
-	// Every nudge ends the kubelet's restart backoff. So after a burst of them, they slow down to its longest backoff.
-	nudgeBurst    = 32
-	nudgeInterval = 5 * time.Minute
+	// startLimits is how many limits the first nudges take in turn, which makes a round. They are one page apart.
+	startLimits = 13
+	// restingPages is what the second nudge adds to the size. That is above all start limits, and leaves room to nudge a run that lasts.
+	restingPages   = startLimits + 1
+	nudgesPerRound = 2 * startLimits
+	// longestNudgePause is the kubelet's longest backoff.
+	longestNudgePause = 5 * time.Minute
 	// nudgeRoom is the most that nudges add to a container.
 	nudgeRoom = kube.MaxNudges * kube.NudgeBytes
 )
@@ -50,7 +58,7 @@ func (r *repairer) repair(pod *replica) *Action {
 	if cgroup.Version != pod.ResourceVersion || isUnderWay {
 		return nil // The next event of the pod tells more.
 	}
-	isDue := cgroup.Nudges < nudgeBurst || r.since(cgroup.Nudged) > nudgeInterval
+	isDue := cgroup.Nudges < nudgesPerRound || r.restOfPause(pod) <= 0
 	mayNudge := !pod.IsResizing() && isDue
 	if running := pod.ContainerStatus.State.Running; running != nil {
 		// Earlier runs may have used up the nudges by dying at once. One that lasts is the chance that they did not give.
@@ -63,7 +71,11 @@ func (r *repairer) repair(pod *replica) *Action {
 		return nil
 	}
 	if pods.CountRestarts(pod.Pod) <= cgroup.Restarts {
-		return nil // The resize makes the kubelet start it again at once.
+		// Its next run may show that the limit is in force. A new limit starts that run at once, but the resting limit is in backoff.
+		if limit := pods.Memory.In(pod.Container.Resources.Limits); limit-kube.WithoutNudges(limit) == restingPages*kube.NudgeBytes {
+			return r.nudgeAsItStarts(pod)
+		}
+		return nil
 	}
 	for _, other := range kube.LongRunning(&pod.Spec) {
 		canBeNudged := kube.StatusOf(pod.Pod, other.Name).State.Running != nil && !pods.RestartsFor(other, pods.Memory)
@@ -79,28 +91,61 @@ func (r *repairer) repair(pod *replica) *Action {
 		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", which was down, as its resize did not take", writes...)
 	}
 	r.history.obstacle = "it is not replaced: " + why
-	if !mayNudge {
+	return r.nudgeAsItStarts(pod)
+}
+
+// nudgeAsItStarts makes the next nudge of a pair, if that is due.
+func (r *repairer) nudgeAsItStarts(pod *replica) *Action {
+	if pod.IsResizing() {
 		return nil
 	}
-	// Nudges come in pairs: the first starts the container, and the second is waiting when the kubelet next looks at it. The kubelet
-	// looks once a second, so it is important that the agent adds jitter to the delay between pairs.
-	if pause := 2*PollInterval - r.since(cgroup.Nudged); cgroup.Nudges%2 == 0 && pause > 0 {
+	// The kubelet looks at a container once a second. The agent adds jitter to this pause, so each pair meets another part of that second.
+	pause := r.restOfPause(pod)
+	if _, beginsPair := r.nudgedLimit(pod, pod.Container); beginsPair && pause > 0 {
 		r.revisitAfter(pause)
 		return nil
 	}
 	return r.nudge(pod, pod.Container)
 }
 
-// nudge adds a page to the memory limit of some containers, or returns nil if there is no room for that. It never takes one away
-// instead, because a kubelet lowers no limit of a container that has just started.
+// restOfPause returns how long the next pair of nudges has yet to wait. The backoff of each start limit is ten seconds after one round,
+// and doubles with every further round. The pause stays ahead of that, as a pair that comes too early starts nothing.
+func (r *repairer) restOfPause(pod *replica) time.Duration {
+	cgroup, _ := r.staleCgroup(pod)
+	pause := 2 * PollInterval
+	for round := 0; round < cgroup.Nudges/nudgesPerRound && pause < longestNudgePause; round++ {
+		pause *= 3
+	}
+	return min(pause, longestNudgePause) - r.since(cgroup.Nudged)
+}
+
+// nudgedLimit returns the next memory limit of a container, and whether that begins a pair of nudges. A container that runs, or that
+// a nudge has just started, gets more than it has, because a kubelet lowers no limit so soon after a start.
+func (r *repairer) nudgedLimit(pod *replica, container *corev1.Container) (nudged int64, beginsPair bool) {
+	cgroup, _ := r.staleCgroup(pod)
+	limit := pods.Memory.In(container.Resources.Limits)
+	size := kube.WithoutNudges(limit)
+	resting := size + restingPages*kube.NudgeBytes
+	switch {
+	case kube.StatusOf(pod.Pod, container.Name).State.Running != nil:
+		return kube.Nudge(limit), false
+	case kube.WithoutNudges(resting) != size:
+		// With an uneven size, nudges pass for a part of it and add up. So they have to be as small as possible.
+		return kube.Nudge(limit), cgroup.Nudges%2 == 0
+	case size < limit && limit < resting:
+		return resting, false
+	default:
+		pages := 1 + (cgroup.Nudges/2)%startLimits
+		return size + int64(pages)*kube.NudgeBytes, true
+	}
+}
+
+// nudge changes the memory limit of some containers by a few pages, or returns nil if there is no room for that.
 func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action {
 	action := write(Nudged, PollInterval, "resized the pod "+pod.Name+" again to bring its memory limit into force")
 	for _, container := range containers {
 		gets, limit := container.Resources.DeepCopy(), pods.Memory.In(container.Resources.Limits)
-		nudged, size := kube.Nudge(limit), kube.WithoutNudges(limit)
-		if isDown := kube.StatusOf(pod.Pod, container.Name).State.Running == nil; isDown && limit-size >= nudgeRoom*3/4 {
-			nudged = size // Nudges must not add up. They start over while the container is down, so that the next run has some left.
-		}
+		nudged, _ := r.nudgedLimit(pod, container)
 		gets.Limits[corev1.ResourceMemory] = *pods.Memory.Quantity(nudged)
 		if pods.Memory.In(gets.Requests) == limit { // The pod's QoS class may depend on that.
 			if r.account().HasLessThan(pod.Replica, pods.Memory, nudgeRoom*int64(min(len(r.pods), kube.MaxNudges))) { // The ledger leaves out their nudges.

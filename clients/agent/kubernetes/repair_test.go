@@ -97,6 +97,18 @@ func TestRescueIsNotReportedAsMadeWhileTheWatchLags(t *testing.T) {
 	s.awaitPods(1)
 }
 
+func TestChangeThatIsUnderWayEndsWhenTheSourceConfirmsAKillAtItsLimit(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().start()
+	s.crash(1, nil)
+	s.resize(s.memoryAdvice("db", 2048, 2560))
+
+	confirmed := s.memoryAdvice("db", 2560, 2560)
+	confirmed.ConfirmedKillMemoryBytes = 2560 << 20
+	s.events <- confirmed
+	s.awaitApplied()
+}
+
 func TestPodWhoseRuntimeIsKilledIsRepairedLikeAnyOther(t *testing.T) {
 	t.Parallel()
 	s := newLab(t).newSite().withWebhook().start()

@@ -143,8 +143,15 @@ func (fs *facts) staleCgroup(pod *replica) (pods.Cgroup, bool) {
 	if !ok || !pod.IsOwnResize() {
 		return cgroup, false
 	}
-	if kube.WithoutNudges(fs.Recommendation.GetConfirmedKillMemoryBytes()) == pod.Size[pods.Memory].Limit {
+	latest := cmp.Or(fs.PodRecommendations[fs.Container], fs.Recommendation) // A change goes on with the one that began it.
+	if kube.WithoutNudges(latest.GetConfirmedKillMemoryBytes()) == pod.Size[pods.Memory].Limit {
 		return cgroup, false // The source has read the cgroup: the raise has taken, and was too small.
+	}
+	if running := pod.ContainerStatus.State.Running; running != nil && pod.IsReady() && pods.RestartsFor(pod.Container, pods.Memory) {
+		// Only a restart could prove its limit. So that counts as in force for as long as the container keeps running.
+		if fs.since(running.StartedAt.Time) > 5*PollInterval {
+			return cgroup, false
+		}
 	}
 	return cgroup, pod.Size[pods.Memory].Limit > cgroup.Limits[fs.Container]
 }

@@ -216,6 +216,22 @@ func TestHealthyPodIsNotRestartedToProveItsLimit(t *testing.T) {
 	require.Equal(t, 1, db.disruptions())
 }
 
+func TestLimitThatOnlyARestartCouldProveCountsAsInForceWhileTheContainerServes(t *testing.T) {
+	db := newService(t, withKubeletBug, restartsForMemory, withReplicas(1))
+	db.rescue(0, 1100, 1280, restart)
+	db.do(withoutWebhook)
+	db.run(15 * time.Second)
+	db.need(0, 900)
+	db.run(3 * time.Minute)
+	require.True(t, simcluster.IsServing(db.pod(0)))
+	require.Empty(t, db.lastWatch.Problem)
+	require.Equal(t, plan.Done, db.last.Outcome, db.last.Reason)
+
+	db.need(0, 1100)
+	db.run(time.Minute)
+	require.Contains(t, db.lastWatch.Problem, "did not take")
+}
+
 func TestRaiseOfARunningContainerNeedsNoRepair(t *testing.T) {
 	db := newService(t, withKubeletBug)
 	raised(db)

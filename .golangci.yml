@@ -28,7 +28,7 @@ linters:
     depguard:
       rules:
         recommender:
-          files: ["**/recommender/**", "!$test"]
+          files: ["**/recommender/**", "**/internal/rules/**", "**/internal/policy/**", "**/internal/backtest/**", "!$test"]
           deny:
             - {pkg: google.golang.org/grpc, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/internal/kube, desc: the recommender knows only numbers}
@@ -64,29 +64,39 @@ linters:
             - {pkg: github.com/tidemark-project/tidemark/clients, desc: shared code does not know its users}
             - {pkg: github.com/tidemark-project/tidemark/server, desc: shared code does not know its users}
             - {pkg: github.com/tidemark-project/tidemark/sources, desc: shared code does not know its users}
+            - {pkg: github.com/tidemark-project/tidemark/internal/agent, desc: shared code does not know its users}
+            - {pkg: github.com/tidemark-project/tidemark/internal/source, desc: shared code does not know its users}
         kubernetes:
-          files: ["**/internal/model/**", "**/internal/clickhouse/**", "**/recommender/**"]
+          files:
+            - "**/internal/backtest/**"
+            - "**/internal/clickhouse/**"
+            - "**/internal/model/**"
+            - "**/internal/policy/**"
+            - "**/internal/rules/**"
+            - "**/recommender/**"
           deny:
             - {pkg: k8s.io/client-go, desc: rules about Kubernetes are in internal/kube}
             - {pkg: k8s.io/api/, desc: rules about Kubernetes are in internal/kube}
         outside:
-          files: ["**/sources/**", "**/clients/**", "**/internal/relay/**", "!$test"]
+          files: ["**/sources/**", "**/clients/**", "**/internal/source/**", "**/internal/agent/**", "**/internal/relay/**", "**/internal/teamview/**", "!$test"]
           deny:
             - {pkg: github.com/tidemark-project/tidemark/server, desc: sources and clients know only the API}
         pods:
-          files: ["**/clients/agent/kubernetes/internal/pods/**"]
+          files: ["**/internal/agent/kubernetes/internal/pods/**"]
           deny:
-            - {pkg: github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan, desc: plan builds on room and room on pods}
-            - {pkg: github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room, desc: plan builds on room and room on pods}
+            - {pkg: github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan, desc: plan builds on room and room on pods}
+            - {pkg: github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room, desc: plan builds on room and room on pods}
         room:
-          files: ["**/clients/agent/kubernetes/internal/room/**", "**/clients/agent/kubernetes/internal/note/**"]
+          files: ["**/internal/agent/kubernetes/internal/room/**", "**/internal/agent/kubernetes/internal/note/**"]
           deny:
-            - {pkg: github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan, desc: plan builds on room and room on pods}
+            - {pkg: github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan, desc: plan builds on room and room on pods}
         server:
           files: ["**/server/**"]
           deny:
             - {pkg: github.com/tidemark-project/tidemark/sources, desc: the server does not know who asks}
+            - {pkg: github.com/tidemark-project/tidemark/internal/source, desc: the server does not know who asks}
             - {pkg: github.com/tidemark-project/tidemark/clients, desc: the server does not know who listens}
+            - {pkg: github.com/tidemark-project/tidemark/internal/agent, desc: the server does not know who listens}
         tests:
           files: ["!$test", "!**/internal/testenv/**", "!**/server/servertest/**", "!**/bench/**", $all]
           deny:
@@ -112,7 +122,7 @@ linters:
     presets: [common-false-positives, std-error-handling]
     rules:
       # Repositories still use the deprecated fields of a kustomization, so they have to be read.
-      - {path: internal/input/gitops/stage, linters: [staticcheck], text: SA1019}
+      - {path: internal/export/gitops/stage, linters: [staticcheck], text: SA1019}
 issues:
   max-issues-per-linter: 0
   max-same-issues: 0

@@ -6,13 +6,13 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/rules/external"
+	"github.com/tidemark-project/tidemark/internal/rules/threshold"
+	"github.com/tidemark-project/tidemark/internal/rules/twowindow"
+	"github.com/tidemark-project/tidemark/internal/rules/usagerule"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/external"
-	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/recommender/threshold"
-	"github.com/tidemark-project/tidemark/recommender/twowindow"
-	"github.com/tidemark-project/tidemark/recommender/usagerule"
 )
 
 const (

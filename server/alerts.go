@@ -8,7 +8,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/reason"
-	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/internal/state"
 )
 
 // This file turns the alerts of services into lines of the status.

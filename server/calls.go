@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/overrideapi"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
 var errNotReady = api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,

@@ -13,9 +13,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/tidemark-project/tidemark/server/api"
-	"github.com/tidemark-project/tidemark/server/queue"
-	"github.com/tidemark-project/tidemark/server/worker"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/server/internal/api"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
 	"github.com/tidemark-project/tidemark/storage"
 )
 
@@ -129,8 +129,8 @@ func (c *Config) validateEvaluations() error {
 	switch retries := c.retries(); {
 	case c.Workers < 0 || c.Workers > maxWorkers:
 		return fmt.Errorf("--workers %d is out of range: write a number from 1 to %d", c.Workers, maxWorkers)
-	case c.BatchSize < 0 || c.BatchSize > worker.MaxBatchSize:
-		return fmt.Errorf("--batch-size %d is out of range: write a number from 1 to %d", c.BatchSize, worker.MaxBatchSize)
+	case c.BatchSize < 0 || c.BatchSize > evaluation.MaxBatchSize:
+		return fmt.Errorf("--batch-size %d is out of range: write a number from 1 to %d", c.BatchSize, evaluation.MaxBatchSize)
 	case retries.MaxAttempts < 0:
 		return fmt.Errorf("--max-attempts %d is negative: write 1 for no retries", retries.MaxAttempts)
 	case retries.MinBackoff < 0:

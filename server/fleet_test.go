@@ -14,9 +14,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
-	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/api"
+	"github.com/tidemark-project/tidemark/server/internal/state"
 	"github.com/tidemark-project/tidemark/server/servertest"
-	"github.com/tidemark-project/tidemark/server/state"
 )
 
 func TestFleetShowsWhatTheLatestEvaluationSaw(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+	"github.com/tidemark-project/tidemark/server/internal/state"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
-	"github.com/tidemark-project/tidemark/server/queue"
-	"github.com/tidemark-project/tidemark/server/state"
 )
 
 // registerMetrics registers the gauges whose values are read at each scrape.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
 // replicaInterval is how soon the server notices that a replica has caught up. Asking costs no statement.

@@ -23,10 +23,11 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
+	"github.com/tidemark-project/tidemark/internal/tokens"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/server/api"
-	serverauth "github.com/tidemark-project/tidemark/server/auth"
-	"github.com/tidemark-project/tidemark/server/leader"
+	"github.com/tidemark-project/tidemark/server/internal/api"
+	serverauth "github.com/tidemark-project/tidemark/server/internal/auth"
+	"github.com/tidemark-project/tidemark/server/internal/leader"
 )
 
 // maxMessageBytes holds 10,000 requests of a batch.
@@ -136,16 +137,16 @@ func (s *Server) grpcServers(
 			),
 		)
 	}
-	authorize := serverauth.As("", serverauth.Operator)
+	authorize := serverauth.As("", tokens.Operator)
 	if s.callers != nil {
-		authorize = s.callers.Authorize
+		authorize = serverauth.ByToken(s.callers)
 	}
 	transport := insecure.NewCredentials()
 	if serving != nil {
 		transport = credentials.NewTLS(serving)
 	}
 	public, web = newServer(transport, authorize), newServer(insecure.NewCredentials(), authorize)
-	local = newServer(insecure.NewCredentials(), serverauth.As("local", serverauth.Source))
+	local = newServer(insecure.NewCredentials(), serverauth.As("local", tokens.Source))
 	s.register(public, web, local)
 	return public, web, local, nil
 }

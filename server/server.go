@@ -11,20 +11,21 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/tidemark-project/tidemark/recommender/policy"
-	"github.com/tidemark-project/tidemark/server/api"
-	serverauth "github.com/tidemark-project/tidemark/server/auth"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/tokens"
+	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/coverage"
 	"github.com/tidemark-project/tidemark/server/internal/gateway"
 	"github.com/tidemark-project/tidemark/server/internal/history"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
+	"github.com/tidemark-project/tidemark/server/internal/leader"
 	"github.com/tidemark-project/tidemark/server/internal/overrideapi"
 	"github.com/tidemark-project/tidemark/server/internal/overview"
 	"github.com/tidemark-project/tidemark/server/internal/pools"
-	"github.com/tidemark-project/tidemark/server/leader"
-	"github.com/tidemark-project/tidemark/server/queue"
-	"github.com/tidemark-project/tidemark/server/state"
-	"github.com/tidemark-project/tidemark/server/worker"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/worker"
 	"github.com/tidemark-project/tidemark/storage"
 )
 
@@ -44,7 +45,7 @@ type Server struct {
 	agents     *coverage.Agents // nil with Config.WithoutAgents
 	policies   atomic.Pointer[policy.Set]
 	policyFile atomic.Pointer[[]byte] // their source; nil without --policy
-	callers    *serverauth.Callers    // nil if everybody may call
+	callers    *tokens.Callers        // nil if everybody may call
 	elector    *leader.Elector        // nil if there is one server only
 	local      *bufconn.Listener      // for DialLocal
 	health     *health.Server
@@ -92,7 +93,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		s.externalURL = external
 	}
 	if config.Tokens != "" {
-		callers, err := serverauth.Load(config.Tokens)
+		callers, err := tokens.Load(config.Tokens)
 		if err != nil {
 			return nil, err
 		}
@@ -110,7 +111,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		Queue: s.queue, State: s.state, Read: tables.Histories, Policies: s.policies.Load, Metrics: worker.NewMetrics(s.registry), Log: log,
 		BatchSize: int(config.BatchSize), IsSoleLeader: s.leaseHeld,
 	}
-	s.worker.MemoryPeaks, _ = tables.(worker.MemoryPeaks)
+	s.worker.MemoryPeaks, _ = tables.(evaluation.MemoryPeaks)
 	if tables, ok := tables.(recycler); ok {
 		s.worker.Recycle = func(histories map[string]*storage.History) {
 			tables.Recycle(histories)

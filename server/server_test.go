@@ -32,8 +32,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
+	"github.com/tidemark-project/tidemark/server/internal/worker"
 	"github.com/tidemark-project/tidemark/server/servertest"
-	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 func recommendations(s *servertest.Server) tidemarkv1.RecommendationServiceClient {

@@ -20,6 +20,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/source/cron"
+	"github.com/tidemark-project/tidemark/internal/source/external"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -250,7 +252,7 @@ func TestSlowAdviceHarmsNobodyElse(t *testing.T) {
 			}
 			return recommender.Advice{Time: time.Now(), Size: size.Size{Replicas: replicas}}, nil
 		}
-		source := &sources.External{Server: h.client, Tables: h, Ask: ask, Interval: time.Minute, Logger: h.logger()}
+		source := &external.External{Server: h.client, Tables: h, Ask: ask, Interval: time.Minute, Logger: h.logger()}
 		stop := run(t, source)
 		wait(2 * time.Second)
 		require.Equal(t, 48, h.takeAdvice())
@@ -276,7 +278,7 @@ func TestOutages(t *testing.T) {
 				tidemarkv1.RecommendationServiceClient
 				tidemarkv1.RunServiceClient
 			}{h.client, tidemarkv1.NewRunServiceClient(h)}
-			return &sources.Schedules{Server: client, File: schedules, Logger: h.logger(), Monitor: h.monitor}
+			return &cron.Schedules{Server: client, File: schedules, Logger: h.logger(), Monitor: h.monitor}
 		},
 		"clickhouse": func(h *harness) interface{ Run(context.Context) } {
 			return &sources.ClickHouse{Server: h.client, Tables: h.Tables, Interval: 2 * time.Second, Logger: h.logger(), Monitor: h.monitor}
@@ -287,7 +289,7 @@ func TestOutages(t *testing.T) {
 				advice++
 				return recommender.Advice{Size: size.Size{Replicas: advice}}, nil
 			}
-			return &sources.External{Server: h.client, Tables: h, Ask: ask, Interval: time.Minute, Logger: h.logger(), Monitor: h.monitor}
+			return &external.External{Server: h.client, Tables: h, Ask: ask, Interval: time.Minute, Logger: h.logger(), Monitor: h.monitor}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -18,8 +18,6 @@ var (
 	_ server.Tables = storage.DB(nil)
 
 	_ = sources.ClickHouse{Tables: storage.DB(nil)}
-	_ = sources.External{Tables: storage.DB(nil)}
-	_ = sources.Prometheus{Tables: storage.DB(nil)}
 )
 
 func TestMain(m *testing.M) { clickhousetest.Main(m) }

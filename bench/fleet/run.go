@@ -14,9 +14,9 @@ import (
 
 	"github.com/tidemark-project/tidemark/bench/internal/testbed"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 // run is one fleet in operation.
@@ -122,7 +122,7 @@ func (r *run) awaitStatus(ctx context.Context, isAwaited func(*tidemarkv1.GetSta
 func (r *run) isSteady(firstScrape time.Time) func(*tidemarkv1.GetStatusResponse) bool {
 	return func(status *tidemarkv1.GetStatusResponse) bool {
 		unfinished := status.GetRoutine().GetWaiting() + status.GetRunning()
-		return unfinished < worker.MaxBatchSize && r.feeder.samples.Load() >= r.samplesIn(time.Since(firstScrape)-sendInterval)
+		return unfinished < evaluation.MaxBatchSize && r.feeder.samples.Load() >= r.samplesIn(time.Since(firstScrape)-sendInterval)
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 	kubernetesclient "k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
-	"github.com/tidemark-project/tidemark/internal/relay/teamview"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes"
+	"github.com/tidemark-project/tidemark/internal/teamview"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )

@@ -14,15 +14,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/backtest"
+	"github.com/tidemark-project/tidemark/internal/backtest/html"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/input/csvfile"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/backtest"
-	"github.com/tidemark-project/tidemark/recommender/backtest/html"
-	"github.com/tidemark-project/tidemark/recommender/policy"
-	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 // backtestCmd replays usage.
@@ -140,7 +140,7 @@ func (c *backtestCmd) contenders(policies *policy.Set) ([]backtest.Contender, er
 }
 
 func policyFor(policies *policy.Set, service *backtest.Service) *recommender.Policy {
-	return worker.PolicyFor(policies, service.Name, &tidemarkv1.Workload{Container: service.Container}, service.Labels)
+	return evaluation.PolicyFor(policies, service.Name, &tidemarkv1.Workload{Container: service.Container}, service.Labels)
 }
 
 // recordings returns the recordings to replay.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/backtest"
 	"github.com/tidemark-project/tidemark/internal/labelname"
-	"github.com/tidemark-project/tidemark/recommender/backtest"
-	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

@@ -9,8 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/policyimport"
-	"github.com/tidemark-project/tidemark/recommender/policy"
 )
 
 // policyCmd is for people who write policy files.

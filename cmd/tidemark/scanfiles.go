@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/backtest"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/backtest"
 )
 
 // recordedFleet is the end of a recording: the sizes of its services, and as much of their usage as a server looks at.

@@ -17,8 +17,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/labelname"
-	"github.com/tidemark-project/tidemark/recommender/policy"
-	"github.com/tidemark-project/tidemark/sources/prometheus"
+	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 )
 
 // listMetadata returns the labels and annotations that policies and pools depend on, as kube-state-metrics does not export them by default.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
-	"github.com/tidemark-project/tidemark/sources/cron"
+	"github.com/tidemark-project/tidemark/internal/source/cron"
 )
 
 // schedulesCmd is for people who write schedule files.

@@ -14,9 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/source/cron"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	clickhousesource "github.com/tidemark-project/tidemark/sources/clickhouse"
-	"github.com/tidemark-project/tidemark/sources/cron"
+	"github.com/tidemark-project/tidemark/sources"
 )
 
 // sourceCmd is one of the sources.
@@ -71,7 +71,7 @@ func (c *sourceCronCmd) Run(ctx context.Context, logger *slog.Logger) error {
 			return nil
 		}
 		logger.InfoContext(ctx, "source is running", "source", "cron", "server", c.Server, "period", c.Period)
-		source := cron.Cron{Server: client, Period: c.Period, Logger: logger, Monitor: m}
+		source := sources.Cron{Server: client, Period: c.Period, Logger: logger, Monitor: m}
 		source.Run(ctx)
 		return nil
 	})
@@ -103,7 +103,7 @@ func (c *sourceClickhouseCmd) run(ctx context.Context, tables *clickhouse.DB, lo
 	}
 	return c.runSource(ctx, name, &c.clientFlags, logger, func(client *tidemark.Client, m *monitor.Monitor) error {
 		logger.InfoContext(ctx, "source is running", "source", "clickhouse", "server", c.Server, "poll_interval", c.PollInterval)
-		source := clickhousesource.ClickHouse{
+		source := sources.ClickHouse{
 			Server: client, Tables: tables.RecentSignals(), Interval: c.PollInterval, ObserveOnly: c.ObserveOnly, Logger: logger, Monitor: m,
 		}
 		source.Run(ctx)

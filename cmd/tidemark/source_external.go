@@ -11,7 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/input/httpconfig"
-	"github.com/tidemark-project/tidemark/sources/external"
+	"github.com/tidemark-project/tidemark/internal/source/external"
 )
 
 // sourceExternalCmd asks an outside recommender.

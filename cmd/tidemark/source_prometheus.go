@@ -16,10 +16,10 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/relay/teamview"
+	"github.com/tidemark-project/tidemark/internal/source/prometheus"
+	"github.com/tidemark-project/tidemark/internal/teamview"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
 const defaultServiceName = "{{.Namespace}}/{{.Name}}"

@@ -10,13 +10,13 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
-	"github.com/tidemark-project/tidemark/server/auth"
+	"github.com/tidemark-project/tidemark/internal/tokens"
 )
 
 // tokenCmd creates a token.
 type tokenCmd struct {
-	Name string    `arg:"" help:"Name of the caller in the server's log, without spaces."`
-	Role auth.Role `arg:"" enum:"viewer,source,agent,operator" help:"What the caller may do: ${enum}."`
+	Name string      `arg:"" help:"Name of the caller in the server's log, without spaces."`
+	Role tokens.Role `arg:"" enum:"viewer,source,agent,operator" help:"What the caller may do: ${enum}."`
 
 	Tenant            []string `sep:"none" placeholder:"NAME,..." help:"Restrict the token to the services of these tenants. A tenant is the part of a service's name before the first slash."`
 	WorkloadNamespace []string `sep:"none" placeholder:"NAME,..." help:"Namespaces in which a source with --tenant may report workloads, or * for any. By default the names of the tenants."`
@@ -42,7 +42,7 @@ Example:
 // Run prints or writes a new token, and the line by which a server accepts it.
 func (c *tokenCmd) Run(stdout io.Writer) error {
 	token := rand.Text()
-	line, err := auth.Grant{
+	line, err := tokens.Grant{
 		Name: c.Name, Role: c.Role, Tenants: splitNames(c.Tenant), Namespaces: splitNames(c.WorkloadNamespace), Clusters: splitNames(c.WorkloadCluster),
 	}.Line(token)
 	if err != nil {

@@ -26,8 +26,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/demo/fleet"
 	"github.com/tidemark-project/tidemark/internal/engine"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender/policy"
 )
 
 var (

@@ -11,14 +11,14 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/demo/fleet"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 const (
@@ -176,7 +176,7 @@ func (p *past) save(ctx context.Context, tables *clickhouse.DB) error {
 }
 
 func policyFor(policies *policy.Set, service *fleet.Service) *recommender.Policy {
-	return worker.PolicyFor(policies, service.Name, service.Workload, service.Labels)
+	return evaluation.PolicyFor(policies, service.Name, service.Workload, service.Labels)
 }
 
 // sampleOf returns a sample of the first replica.

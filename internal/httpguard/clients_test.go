@@ -27,9 +27,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/engine/npmconfig"
 	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/input/httpconfig"
+	"github.com/tidemark-project/tidemark/internal/source/external"
+	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/sources/external"
-	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
 const (

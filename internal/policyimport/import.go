@@ -18,7 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
-	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/internal/policy"
 )
 
 type manifest struct {

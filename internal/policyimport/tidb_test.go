@@ -7,11 +7,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/policyimport"
+	"github.com/tidemark-project/tidemark/internal/rules/external"
+	"github.com/tidemark-project/tidemark/internal/rules/threshold"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/external"
-	"github.com/tidemark-project/tidemark/recommender/policy"
-	"github.com/tidemark-project/tidemark/recommender/threshold"
 )
 
 const manifests = `

@@ -36,7 +36,7 @@ run_on = $(if $1,$2 $1 $(ARGS),true)
 
 # The tests of these packages run a whole server on real tables, which takes about two seconds for each. The three exceptions have many
 # quick tests too, and mark the others with testenv.Slow. The agent's simulation runs a whole server as well.
-STACK_PACKAGES = $(filter-out ./cmd/tidemark ./internal/clickhouse ./sources/prometheus $(KUBE_PACKAGES),$(call packages,testenv.stacktest)) \
+STACK_PACKAGES = $(filter-out ./cmd/tidemark ./internal/clickhouse ./internal/source/prometheus $(KUBE_PACKAGES),$(call packages,testenv.stacktest)) \
   $(filter %/simulation,$(OTHER_PACKAGES))
 
 # The packages that need Kubernetes or a whole server take long to link and have few quick tests, so they are left out unless PKG names them.
@@ -84,7 +84,7 @@ test-race: engine ## Run the quick and slow tests of concurrent code with the ra
 
 .PHONY: test-race-core
 test-race-core: ## Run test-race on the queue, the state and the workers.
-	@$(MAKE) --no-print-directory test-race PKG="./server/queue ./server/state ./server/worker"
+	@$(MAKE) --no-print-directory test-race PKG="./server/internal/queue ./server/internal/state ./server/internal/worker"
 
 .PHONY: test-kube
 test-kube: engine controlplane ## Run the tests that need an API server, on a released Kubernetes from conda-forge.
@@ -93,7 +93,7 @@ test-kube: engine controlplane ## Run the tests that need an API server, on a re
 .PHONY: test-deployers
 test-deployers: engine controlplane $(HELM) ## Run releases and rollbacks of the real Helm and kubectl beside the server, the source and the agent.
 	@PATH="$(dir $(HELM)):$$PATH" $(ON_RELEASED_KUBERNETES) $(call go_test,deployers) -v -count=1 -timeout 20m -parallel=6 \
-	  ./clients/agent/kubernetes -run '^Test(Helm|ClientSideApply|PodThatStartsTooSmall|PodThatAPolicyRefuses)' $(ARGS)
+	  ./internal/agent/kubernetes -run '^Test(Helm|ClientSideApply|PodThatStartsTooSmall|PodThatAPolicyRefuses)' $(ARGS)
 
 .PHONY: test-kubedev
 test-kubedev: engine $(KUBEDEV) ## Run them on a newer Kubernetes with more controllers, and with the race detector.
@@ -197,7 +197,7 @@ test-sequences: engine ## Check the brake and holds under 200 sequences of resta
 
 .PHONY: test-guarantees
 test-guarantees: ## Check the agent's six guarantees in 300 random sequences on the simulated cluster.
-	@GOGC=400 $(call go_test,guarantees) -count=1 -timeout 60m ./clients/agent/kubernetes/internal/simulation -run Guarantees -sequences 300 $(ARGS)
+	@GOGC=400 $(call go_test,guarantees) -count=1 -timeout 60m ./internal/agent/kubernetes/internal/simulation -run Guarantees -sequences 300 $(ARGS)
 
 .PHONY: test-source-scale
 test-source-scale: build engine controlplane ## Measure the memory of the Kubernetes source and agent with 10,000 pods (minutes).

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	agent "github.com/tidemark-project/tidemark/clients/agent/kubernetes"
+	agent "github.com/tidemark-project/tidemark/internal/agent/kubernetes"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"

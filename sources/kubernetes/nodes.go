@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 	"github.com/tidemark-project/tidemark/internal/nodepool"
-	"github.com/tidemark-project/tidemark/sources/internal/ingest"
+	"github.com/tidemark-project/tidemark/internal/source/ingest"
 )
 
 // reportsNodes is false for a source that sees only some namespaces, to which the room of all other pods would look idle.

@@ -24,8 +24,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/source/ingest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/sources/internal/ingest"
 )
 
 // Config says what a source reads and where it writes. Cluster, Server and Logger are required.

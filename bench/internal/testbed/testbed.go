@@ -20,9 +20,9 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 const (
@@ -213,7 +213,7 @@ func AwaitSweep(ctx context.Context, client *tidemark.Client, services int) erro
 
 // ReadAll reads the history of every service once, in the batches and with as many readers as the server has by default.
 func (b *Testbed) ReadAll(ctx context.Context, services int) error {
-	const batchSize, workers = worker.MaxBatchSize, 2
+	const batchSize, workers = evaluation.MaxBatchSize, 2
 	var readers errgroup.Group
 	readers.SetLimit(workers)
 	for names := range slices.Chunk(serviceNames(services), batchSize) {

@@ -13,14 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
-	"github.com/tidemark-project/tidemark/server/api"
 )
 
 const holdUntil = "tidemark.dev/hold-until"
@@ -179,25 +177,6 @@ func TestFiltersMatchNamesAndLabelsOfAnyShape(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, test.want, strings.Join(names(response.GetRecommendations()), " "), test)
 	}
-}
-
-type lease bool
-
-func (l lease) Held() bool { return bool(l) }
-
-func TestSlotIsClaimedOnlyUnderTheLeaseAndOnTime(t *testing.T) {
-	runs := &api.Runs{Table: start(t).DB, Lease: lease(true)}
-	report := func(run *tidemarkv1.Run) error {
-		_, err := runs.ReportRun(t.Context(), &tidemarkv1.ReportRunRequest{Run: run})
-		return err
-	}
-	first, second := newRun("sweep", "ours", time.Now().Add(-time.Hour)), newRun("sweep", "ours", time.Now())
-	require.NoError(t, report(first))
-	runs.Lease = lease(false)
-	require.NoError(t, report(first), "a run under way goes on")
-	requireError(t, report(second), codes.Unavailable, "Lease")
-	second.LastSlotTime = timestamppb.New(time.Now().Add(time.Hour))
-	requireError(t, report(second), codes.InvalidArgument, "last_slot_time")
 }
 
 type panickingTables struct{ *clickhouse.DB }

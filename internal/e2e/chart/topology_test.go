@@ -24,7 +24,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/process"
-	"github.com/tidemark-project/tidemark/server/auth"
+	tokenfile "github.com/tidemark-project/tidemark/internal/tokens"
 )
 
 // TestDataFlows runs the pods of each topology. They share one node, whose kubelet serves metrics.
@@ -61,7 +61,7 @@ func testOnePod(t *testing.T, r *release, db *workload) {
 	assert.Contains(t, get(t, nil, "http://"+server.address(intstr.FromString("http"))), "<title>Tidemark")
 
 	// The agent, a policy and a token need no restart.
-	line, err := auth.Grant{Name: "ann", Role: "viewer"}.Line("secret")
+	line, err := tokenfile.Grant{Name: "ann", Role: "viewer"}.Line("secret")
 	require.NoError(t, err)
 	r.install(db.agentValues, "policy.policies[0].name=reloaded,policy.policies[0].services=*/*", "auth.extraTokens={"+line+"}")
 	assert.Equal(t, server.PodTemplateSpec, r.deployments()["tidemark"].Spec.Template)
@@ -161,9 +161,9 @@ func testSeveralServers(t *testing.T, r *release, db *workload) {
 
 func testReportOnly(t *testing.T, r *release, db *workload) {
 	tokens := map[string]string{"source": "source-secret", "agent": "agent-secret"}
-	source, err := auth.Grant{Name: "eu-source", Role: "source", Tenants: []string{"eu"}, Namespaces: []string{"*"}}.Line(tokens["source"])
+	source, err := tokenfile.Grant{Name: "eu-source", Role: "source", Tenants: []string{"eu"}, Namespaces: []string{"*"}}.Line(tokens["source"])
 	require.NoError(t, err)
-	agent, err := auth.Grant{Name: "eu-agent", Role: "agent", Tenants: []string{"eu"}}.Line(tokens["agent"])
+	agent, err := tokenfile.Grant{Name: "eu-agent", Role: "agent", Tenants: []string{"eu"}}.Line(tokens["agent"])
 	require.NoError(t, err)
 	central := r.inNewNamespace("restricted")
 	central.install("tls.enabled=true,sources.kubernetes.enabled=false", "auth.extraTokens={"+source+","+agent+"}")

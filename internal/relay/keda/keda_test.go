@@ -16,8 +16,8 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes"
 	"github.com/tidemark-project/tidemark/internal/relay/keda"
 	"github.com/tidemark-project/tidemark/internal/relay/keda/externalscaler"
 	"github.com/tidemark-project/tidemark/internal/testenv/relaytest"

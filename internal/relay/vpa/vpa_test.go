@@ -13,8 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes"
 	"github.com/tidemark-project/tidemark/internal/relay"
 	"github.com/tidemark-project/tidemark/internal/relay/vpa"
 	"github.com/tidemark-project/tidemark/internal/testenv/relaytest"

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 // Diff is what changes in a fleet under other policies.
@@ -50,7 +50,7 @@ type Amounts struct {
 
 // Histories is what a comparison reads. *clickhouse.DB implements it.
 type Histories interface {
-	worker.MemoryPeaks
+	evaluation.MemoryPeaks
 	Histories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error)
 }
 
@@ -60,7 +60,7 @@ type Comparison struct{ Before, After *policy.Set }
 // Affects reports whether a service gets other rules.
 func (c Comparison) Affects(service string, workload *tidemarkv1.Workload, labels map[string]string) bool {
 	return c.Before.Hold != c.After.Hold ||
-		!sameRules(worker.PolicyFor(c.Before, service, workload, labels), worker.PolicyFor(c.After, service, workload, labels))
+		!sameRules(evaluation.PolicyFor(c.Before, service, workload, labels), evaluation.PolicyFor(c.After, service, workload, labels))
 }
 
 // Decide reads the histories of services, and decides for each under both files.
@@ -69,7 +69,7 @@ func (c Comparison) Decide(ctx context.Context, tables Histories, services []str
 	if err != nil {
 		return nil, err
 	}
-	if err := worker.AddOlderUsage(ctx, tables, histories, c.Before, c.After); err != nil {
+	if err := evaluation.AddOlderUsage(ctx, tables, histories, c.Before, c.After); err != nil {
 		return nil, err
 	}
 	var changes []*tidemarkv1.PolicyChange
@@ -79,7 +79,7 @@ func (c Comparison) Decide(ctx context.Context, tables Histories, services []str
 		old, wasShort := lastingSize(c.Before, service, history)
 		got, isShort := lastingSize(c.After, service, history)
 		changes = append(changes, &tidemarkv1.PolicyChange{
-			Service: service, Policy: worker.PolicyFor(c.After, service, history.Workload, history.Labels).Name,
+			Service: service, Policy: evaluation.PolicyFor(c.After, service, history.Workload, history.Labels).Name,
 			Before: model.SizeToAPI(old), After: model.SizeToAPI(got), Short: isShort && !wasShort,
 		})
 	}
@@ -101,7 +101,7 @@ func Compare(ctx context.Context, db *clickhouse.DB, before, after *policy.Set, 
 			affected = append(affected, service.Name)
 		}
 	}
-	for batch := range slices.Chunk(affected, worker.MaxBatchSize) {
+	for batch := range slices.Chunk(affected, evaluation.MaxBatchSize) {
 		changes, err := comparison.Decide(ctx, db, batch)
 		if err != nil {
 			return nil, err
@@ -148,7 +148,7 @@ func sameRules(a, b *recommender.Policy) bool {
 // lastingSize returns the size that a service ends up with: the recommended one, as far as the policy allows applying it.
 // Cool-downs, hours and the like only say when. It also reports whether the policy allows less than the service needs.
 func lastingSize(set *policy.Set, service string, history *model.History) (size.Size, bool) {
-	p := worker.PolicyFor(set, service, history.Workload, history.Labels)
+	p := evaluation.PolicyFor(set, service, history.Workload, history.Labels)
 	decision := recommender.Decide(p, &history.History)
 	has, lasting := history.Current, decision.Recommended
 	if cpu := decision.Lasting; cpu != (recommender.LastingCPU{}) {

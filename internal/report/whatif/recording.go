@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/backtest"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/backtest"
 )
 
 // Recording yields the usage of all services since a time. Each begins with the size that it has now.

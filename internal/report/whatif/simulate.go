@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/backtest"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/rules/external"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/backtest"
-	"github.com/tidemark-project/tidemark/recommender/external"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/api"
 )
 
 // codec writes each message as one line, like `tidemark get -o json`, and reads strictly.

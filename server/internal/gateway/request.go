@@ -21,7 +21,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/api"
 )
 
 const (

@@ -11,11 +11,11 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidemark-project/tidemark/internal/policy"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/server"
 	"github.com/tidemark-project/tidemark/server/internal/history"
-	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/internal/state"
 )
 
 // BenchmarkFleet has the sizes of 100,000 services, a million revisions in the last day and 100,000 on each of 8 days before. 5,000

@@ -14,16 +14,17 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/policy"
-	"github.com/tidemark-project/tidemark/server/api"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
-	"github.com/tidemark-project/tidemark/server/state"
-	"github.com/tidemark-project/tidemark/server/worker"
+	"github.com/tidemark-project/tidemark/server/internal/api"
+	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/worker"
 )
 
 const (
@@ -191,7 +192,7 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 		return false, err
 	}
 	model.AddFacts(h)
-	p := worker.PolicyFor(s.policies(), q.service, h.Workload, h.Labels)
+	p := evaluation.PolicyFor(s.policies(), q.service, h.Workload, h.Labels)
 	response.Sizes = sizePoints(q, h.Changes, recommender.Authors(p, &h.History))
 	response.Settings = settingPoints(q, h.EffectiveSettings())
 

@@ -11,15 +11,15 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/page"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
-	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 const (
@@ -46,7 +46,7 @@ func (s *Service) ListResizes(ctx context.Context, request *tidemarkv1.ListResiz
 	}
 	most := min(cmp.Or(int(request.GetMaxResizes()), defaultResizes), maxResizes)
 	response := &tidemarkv1.ListResizesResponse{StartTime: timestamppb.New(q.start)}
-	for batch := range slices.Chunk(services, worker.MaxBatchSize) {
+	for batch := range slices.Chunk(services, evaluation.MaxBatchSize) {
 		histories, err := s.tables.SizeHistories(ctx, batch, time.Now())
 		if err != nil {
 			return nil, err
@@ -113,7 +113,7 @@ func (s *Service) resizesIn(q query, service string, h *model.History) []*tidema
 	if s.Overrides != nil {
 		h.Pins = s.Overrides().Pins(service, h.Now)
 	}
-	p := worker.PolicyFor(s.policies(), service, h.Workload, h.Labels)
+	p := evaluation.PolicyFor(s.policies(), service, h.Workload, h.Labels)
 	return resizesOf(service, sizePoints(q, h.Changes, recommender.Authors(p, &h.History)))
 }
 

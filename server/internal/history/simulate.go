@@ -12,18 +12,18 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/backtest"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/backtest"
-	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/page"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
-	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 // Simulate compares a policy with the one in force and with what happened. One simulation runs at a time, on one core.
@@ -55,7 +55,7 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 	if err != nil {
 		return nil, err
 	}
-	inForce := worker.PolicyFor(s.policies(), service, h.Workload, h.Labels)
+	inForce := evaluation.PolicyFor(s.policies(), service, h.Workload, h.Labels)
 	requested, err := requestedPolicy(request, h, *inForce)
 	if err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func requestedPolicy(request *tidemarkv1.SimulateRequest, h *model.History, inFo
 		if err != nil {
 			return nil, api.FieldError("policy_file", page.Shorten(err.Error(), 1500))
 		}
-		return worker.PolicyFor(set, request.GetService(), h.Workload, h.Labels), nil
+		return evaluation.PolicyFor(set, request.GetService(), h.Workload, h.Labels), nil
 	}
 	if profile := request.GetProfile(); slices.Contains(whatif.Profiles(), profile) {
 		inForce.Rule = policy.Profile(profile)

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/page"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
 const (

@@ -9,10 +9,10 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/page"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
-	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
 // A size that is refused may have said that the service is larger now, or on hold. The call succeeds all the same, and its caller

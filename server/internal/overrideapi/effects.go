@@ -6,16 +6,16 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/override"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
-	"github.com/tidemark-project/tidemark/server/state"
-	"github.com/tidemark-project/tidemark/server/worker"
+	"github.com/tidemark-project/tidemark/server/internal/state"
 )
 
 // This file says in words what a call does, and what stands against it.
@@ -100,7 +100,7 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 	if missed != (size.Size{}) {
 		effect.Obstacles = append(effect.Obstacles, fmt.Sprintf("it does not get %s: %s", model.DescribeAmounts(missed), whyNotPinned(r)))
 	}
-	if overruled := findOverruled(worker.PolicyFor(s.worker.Policies(), pin.Service, h.Workload, h.Labels), pin.Size, r); len(overruled) > 0 {
+	if overruled := findOverruled(evaluation.PolicyFor(s.worker.Policies(), pin.Service, h.Workload, h.Labels), pin.Size, r); len(overruled) > 0 {
 		effect.Obstacles = append(effect.Obstacles, "while it lasts, the pin overrules what the service's team has set: "+strings.Join(overruled, ", "))
 	}
 	if model.HasReason(r, reason.NoAgent) {

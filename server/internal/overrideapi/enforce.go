@@ -6,13 +6,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/override"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
-	"github.com/tidemark-project/tidemark/server/queue"
-	"github.com/tidemark-project/tidemark/server/state"
-	"github.com/tidemark-project/tidemark/server/worker"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+	"github.com/tidemark-project/tidemark/server/internal/state"
 )
 
 // evaluationTimeout is how long a call waits for the new recommendations. Its overrides are in force either way.
@@ -43,7 +43,7 @@ func (s *Service) Enforce() {
 	s.worker.EnforceOverrides(names(services))
 	for _, one := range services {
 		trigger := queue.Manual
-		if len(services) > worker.MaxBatchSize && one.Alert == nil { // A whole fleet must not queue ahead of the next OOM kill.
+		if len(services) > evaluation.MaxBatchSize && one.Alert == nil { // A whole fleet must not queue ahead of the next OOM kill.
 			trigger = queue.Periodic
 		}
 		_, _, _ = s.worker.Queue.Enqueue(one.Service, trigger) // refused only when the server stops

@@ -17,15 +17,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/server/api"
-	"github.com/tidemark-project/tidemark/server/auth"
+	"github.com/tidemark-project/tidemark/server/internal/api"
+	"github.com/tidemark-project/tidemark/server/internal/auth"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
 	"github.com/tidemark-project/tidemark/server/internal/override"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
-	"github.com/tidemark-project/tidemark/server/state"
-	"github.com/tidemark-project/tidemark/server/worker"
+	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/worker"
 )
 
 const (

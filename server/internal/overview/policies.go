@@ -3,14 +3,14 @@ package overview
 import (
 	"context"
 
+	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender/policy"
-	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/page"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
-	"github.com/tidemark-project/tidemark/server/state"
-	"github.com/tidemark-project/tidemark/server/worker"
+	"github.com/tidemark-project/tidemark/server/internal/state"
 )
 
 // ListPolicies returns the policies in force, each with the number of the caller's services that it sizes.
@@ -62,7 +62,7 @@ func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicy
 		return nil, err
 	}
 	defer s.comparing.Release(1)
-	services, more := s.state.List(&state.Filter{}, request.GetPageToken(), worker.MaxBatchSize)
+	services, more := s.state.List(&state.Filter{}, request.GetPageToken(), evaluation.MaxBatchSize)
 	response := &tidemarkv1.DiffPolicyResponse{Services: int32(len(services)), Total: int32(s.state.Len())}
 	if more {
 		response.NextPageToken = services[len(services)-1].GetService()

@@ -18,11 +18,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/nodepool"
 	"github.com/tidemark-project/tidemark/internal/nodepool/poolapi"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
+	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/server/api"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
-	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/internal/api"
+	"github.com/tidemark-project/tidemark/server/internal/state"
 )
 
 const (

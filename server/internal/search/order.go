@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 

@@ -1,0 +1,336 @@
+package kubernetes
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/lru"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/kube/watch"
+)
+
+var podKind = builtInKind{"", "pods", &corev1.Pod{}}
+
+// rights returns what it takes to watch a kind.
+func (k builtInKind) rights() []right {
+	return []right{{"list", k.group, k.resource}, {"watch", k.group, k.resource}}
+}
+
+// isForbidden reports whether one of the rights to watch a kind is missing.
+func (k builtInKind) isForbidden(missing []right) bool {
+	return slices.ContainsFunc(k.rights(), func(r right) bool { return slices.Contains(missing, r) })
+}
+
+// caches are the pods and workloads of a namespace or of the whole cluster. They are a reader once they are synced.
+type caches struct {
+	controller *Controller
+	informers  map[builtInKind]*watch.Informer
+}
+
+// startCaches runs informers until ctx ends. It returns nil if the agent lacks rights that it needs for them.
+func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) *caches {
+	isForbidden := func(kind builtInKind) bool { return kind.isForbidden(missing) }
+	if slices.ContainsFunc([]builtInKind{podKind, builtInKinds[pods.StatefulSet], builtInKinds[pods.Deployment]}, isForbidden) {
+		return nil
+	}
+	// The permissions of earlier releases lack the other kinds.
+	kinds := slices.DeleteFunc(slices.AppendSeq([]builtInKind{podKind}, maps.Values(builtInKinds)), isForbidden)
+	c := &caches{controller: k, informers: map[builtInKind]*watch.Informer{}}
+	for _, kind := range kinds {
+		subject := watch.Subject(kind.resource, namespace)
+		c.informers[kind] = watch.New(watch.Config{
+			Client: watch.RESTClient(kind.client(k.actuator.Client), kind.resource, namespace, ""), Example: kind.example, Strip: strip, Handler: c,
+			Indexers: cache.Indexers{
+				byWorkload:           func(object any) ([]string, error) { return []string{c.keyOf(object).path()}, nil },
+				cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
+				byBoost:              boostedNamespace,
+				inTransit:            indexInTransit,
+			},
+			Subject: subject, Remedy: "apply examples/kubernetes/base/rbac.yaml",
+			Report: func(err error) { k.options.Monitor.SetProblem(subject, err) }, Logger: k.actuator.Logger,
+		})
+	}
+	for kind, informer := range c.informers {
+		running.Go(func() {
+			informer.Run(ctx)
+			k.options.Monitor.SetProblem(watch.Subject(kind.resource, namespace), nil)
+			for _, object := range informer.List() {
+				c.OnDelete(object)
+			}
+		})
+	}
+	return c
+}
+
+func boostedNamespace(object any) ([]string, error) {
+	if pod, ok := object.(*corev1.Pod); ok && len(boostedContainers(pod)) > 0 {
+		return []string{pod.Namespace}, nil
+	}
+	return nil, nil
+}
+
+// watches reports whether the workloads of a kind are reconciled. The caches may be nil.
+func (c *caches) watches(kind string) bool {
+	builtIn, ok := builtInKinds[kind]
+	if c == nil {
+		return false
+	}
+	return !ok || c.informers[builtIn] != nil
+}
+
+// serve gives the caches to a namespace once they are synced. Its workloads are reconciled then, and once more when ctx ends, which
+// clears their problems.
+func (c *caches) serve(ctx context.Context, n *namespace) {
+	if !cache.WaitForCacheSync(ctx.Done(), c.informers[podKind].HasSynced) {
+		return
+	}
+	// A change needs only the informer of pods, and reads its workload from the API server. So a rescue hardly waits for the others.
+	late := time.AfterFunc(time.Second, n.setStarted)
+	defer late.Stop()
+	for _, informer := range c.informers {
+		if !cache.WaitForCacheSync(ctx.Done(), informer.HasSynced) {
+			return
+		}
+	}
+	n.caches.Store(c)
+	n.setStarted()
+	c.enqueueAll(n.name)
+	<-ctx.Done()
+	c.enqueueAll(n.name)
+}
+
+// enqueueAll has every workload of a namespace reconciled.
+func (c *caches) enqueueAll(namespace string) {
+	for _, informer := range c.informers {
+		objects, _ := informer.ByIndex(cache.NamespaceIndex, namespace) // It fails only for an unknown index.
+		for _, object := range objects {
+			c.controller.enqueue(c.keyOf(object))
+		}
+	}
+}
+
+// OnAdd implements cache.ResourceEventHandler.
+func (c *caches) OnAdd(object any, isInitial bool) {
+	pod, isPod := object.(*corev1.Pod)
+	if isPod && !isInitial {
+		c.controller.admission.checkCalled(pod)
+		c.controller.awaitedPods.Delete(c.keyOf(pod))
+	}
+	isBoosted := isPod && len(boostedContainers(pod)) > 0
+	if isBoosted && c.controller.Covers(pod.Namespace) {
+		c.controller.follow(pod.Namespace) // The boost has to end even if no recommendation arrives.
+	}
+	c.OnUpdate(nil, object)
+}
+
+// OnDelete implements cache.ResourceEventHandler.
+func (c *caches) OnDelete(object any) {
+	if tombstone, ok := object.(cache.DeletedFinalStateUnknown); ok {
+		object = tombstone.Obj
+	}
+	c.OnUpdate(object, nil)
+}
+
+// OnUpdate implements cache.ResourceEventHandler. One of the objects may be nil.
+func (c *caches) OnUpdate(old, object any) {
+	oldPod, _ := old.(*corev1.Pod)
+	pod, _ := object.(*corev1.Pod)
+	c.controller.cgroups.Observe(oldPod, pod, time.Now())
+	c.controller.sharer.neighbours.observe(oldPod, pod)
+	if object == nil {
+		object = old
+	}
+	if key := c.keyOf(object); c.controller.namespace(key.namespace) != nil {
+		c.controller.enqueue(key)
+	}
+}
+
+// keyOf returns the workload that an object is or belongs to. It is empty if there is none.
+func (c *caches) keyOf(object any) workloadKey {
+	switch object := object.(type) {
+	case *corev1.Pod:
+		return c.controller.actuator.Operators.ownerOf(object)
+	case runtime.Object:
+		return keyOf(pods.NewWorkload(object))
+	default:
+		return workloadKey{}
+	}
+}
+
+// getWorkload asks the API server for the workloads of operators, as custom resources are not watched.
+func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
+	actuator, informer := c.controller.actuator, c.informers[builtInKinds[key.kind]]
+	if informer == nil {
+		return actuator.getWorkload(ctx, key)
+	}
+	object, ok, _ := informer.GetByKey(key.path())
+	if !ok {
+		return nil, apierrors.NewNotFound(appsv1.Resource(key.kind), key.name)
+	}
+	w := pods.NewWorkload(object.(runtime.Object))
+	if kind, _ := w.FindOwner(actuator.Operators.enabled()); kind != nil {
+		return actuator.getWorkload(ctx, key)
+	}
+	actuator.addNotes(w)
+	return w, nil
+}
+
+func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, error) {
+	objects, err := c.informers[podKind].ByIndex(byWorkload, keyOf(w).path())
+	for _, job := range w.ActiveJobs {
+		more, _ := c.informers[podKind].ByIndex(byWorkload, w.Namespace+"/"+job) // It fails only for an unknown index.
+		objects = append(objects, more...)
+	}
+	found := make([]corev1.Pod, len(objects))
+	for i, object := range objects {
+		found[i] = *object.(*corev1.Pod)
+	}
+	slices.SortFunc(found, func(a, b corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
+	return found, err
+}
+
+var ownsSelector = metav1.NewFieldsV1(`{"f:spec":{"f:selector":{}}}`)
+
+// strip reduces an object to what the agent reads from its caches.
+func strip(object runtime.Object) runtime.Object {
+	stripWorkload := func(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) {
+		stripMeta(meta)
+		stripMeta(&template.ObjectMeta)
+		stripSpec(&template.Spec)
+	}
+	switch object := object.(type) {
+	case *appsv1.StatefulSet: // Its labels and its creator may show an operator.
+		labels, entries := object.Labels, object.ManagedFields
+		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
+		object.Labels = labels
+		if i := slices.IndexFunc(entries, pods.IsCreator); i >= 0 {
+			object.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: entries[i].Manager, FieldsV1: ownsSelector}}
+		}
+		object.Spec.VolumeClaimTemplates = nil
+	case *appsv1.Deployment:
+		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
+	case *appsv1.DaemonSet:
+		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
+	case *batchv1.CronJob:
+		stripWorkload(&object.ObjectMeta, &object.Spec.JobTemplate.Spec.Template)
+	case *corev1.Pod:
+		labels := object.Labels
+		stripMeta(&object.ObjectMeta)
+		object.Labels = labels // The anti-affinities of other pods select it by them.
+		placement := object.Spec
+		stripSpec(&object.Spec)
+		if placement.NodeName == "" { // Lent CPU makes room for it only on a node that it may run on.
+			object.Spec.NodeSelector, object.Spec.Affinity, object.Spec.Tolerations = placement.NodeSelector, placement.Affinity, placement.Tolerations
+		} else if terms := room.RequiredAntiAffinity(&placement); len(terms) > 0 {
+			object.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: terms}}
+		}
+		stripStatus(object)
+		maps.DeleteFunc(object.Annotations, func(key, _ string) bool {
+			return !strings.HasPrefix(key, kube.BoostPrefix) && !strings.HasPrefix(key, kube.InitPrefix)
+		})
+		if len(object.Annotations) == 0 {
+			object.Annotations = nil
+		}
+	}
+	return object
+}
+
+func stripMeta(meta *metav1.ObjectMeta) {
+	meta.Labels, meta.Annotations = stripKeys(meta.Labels), stripKeys(meta.Annotations)
+	var resizes []metav1.ManagedFieldsEntry
+	for _, entry := range meta.ManagedFields {
+		if entry.Subresource == "resize" {
+			resizes = append(resizes, entry)
+		}
+	}
+	meta.ManagedFields = resizes
+}
+
+func stripKeys(all map[string]string) map[string]string {
+	kept := map[string]string{}
+	for key, value := range all {
+		switch {
+		case strings.Contains(key, "tidemark.dev/"), key == pods.ContainerAnnotation, strings.HasSuffix(key, operator.HashLabelSuffix):
+			kept[key] = value
+		}
+	}
+	return kept
+}
+
+// anyAffinity stands for the affinity of a pod. The scope of a quota depends on whether there is one.
+var anyAffinity = &corev1.Affinity{}
+
+func stripSpec(spec *corev1.PodSpec) {
+	var affinity *corev1.Affinity
+	if spec.Affinity != nil {
+		affinity = anyAffinity
+	}
+	*spec = corev1.PodSpec{
+		NodeName: spec.NodeName, Resources: spec.Resources, Containers: spec.Containers, InitContainers: spec.InitContainers, Overhead: spec.Overhead,
+		Priority: spec.Priority, PriorityClassName: spec.PriorityClassName, RestartPolicy: spec.RestartPolicy,
+		ActiveDeadlineSeconds: spec.ActiveDeadlineSeconds, Affinity: affinity,
+	}
+	for _, containers := range [][]corev1.Container{spec.Containers, spec.InitContainers} {
+		for i, c := range containers {
+			c.Resources.Requests, c.Resources.Limits = shareAmounts(c.Resources.Requests), shareAmounts(c.Resources.Limits)
+			containers[i] = corev1.Container{Name: c.Name, Resources: c.Resources, ResizePolicy: c.ResizePolicy, RestartPolicy: c.RestartPolicy}
+		}
+	}
+}
+
+// recentAmounts holds the requests and limits that were seen last, by their text.
+var recentAmounts = lru.New(1000)
+
+// shareAmounts returns an equal list that other cached objects may have too, so nobody may change it. Each list takes over 600 bytes,
+// and the replicas of a workload nearly always have the same.
+func shareAmounts(list corev1.ResourceList) corev1.ResourceList {
+	if len(list) == 0 {
+		return list
+	}
+	var key strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(list)) {
+		amount := list[name]
+		key.WriteString(string(name) + "=" + amount.String() + " ")
+	}
+	if shared, ok := recentAmounts.Get(key.String()); ok {
+		return shared.(corev1.ResourceList)
+	}
+	recentAmounts.Add(key.String(), list)
+	return list
+}
+
+func stripStatus(pod *corev1.Pod) {
+	s := &pod.Status
+	*s = corev1.PodStatus{
+		Phase: s.Phase, ObservedGeneration: s.ObservedGeneration, Conditions: s.Conditions, NominatedNodeName: s.NominatedNodeName,
+		ContainerStatuses: s.ContainerStatuses, InitContainerStatuses: s.InitContainerStatuses, StartTime: s.StartTime,
+	}
+	for _, statuses := range [][]corev1.ContainerStatus{s.ContainerStatuses, s.InitContainerStatuses} {
+		for i, c := range statuses {
+			// Resources are the largest part of what is kept, and nearly always those of the spec.
+			spec := pods.FindContainer(&pod.Spec, c.Name)
+			hasBoth := spec != nil && c.Resources != nil
+			if hasBoth && pods.SameResources(spec.Resources, *c.Resources) {
+				c.Resources = &spec.Resources
+			}
+			statuses[i] = corev1.ContainerStatus{
+				Name: c.Name, State: c.State, LastTerminationState: c.LastTerminationState, RestartCount: c.RestartCount, Resources: c.Resources,
+			}
+		}
+	}
+}

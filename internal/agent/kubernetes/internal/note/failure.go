@@ -1,0 +1,305 @@
+package note
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// How long what has failed is not tried again.
+const (
+	RetrySize = time.Hour
+	// retryDenial is for the test whether pods are refused for their size. A second cause may have hidden that, and be gone by then.
+	retryDenial = 7 * time.Minute
+	// RetryRollout is long because each attempt restarts pods.
+	RetryRollout = 24 * time.Hour
+	// RetryFixedCPU is for a node that resizes no CPU. It may get another configuration.
+	RetryFixedCPU = 30 * 24 * time.Hour
+)
+
+// maxFixedCPUNodes bounds the note of a workload whose pods have been on many such nodes.
+const maxFixedCPUNodes = 20
+
+// Refusal is a size that the kubelet of a node has not granted. The resources that are not to blame are empty.
+type Refusal struct {
+	Node       string
+	Size       pods.Size
+	Reason     string
+	RetryAfter time.Duration
+}
+
+func newFailure(size pods.Size, why string, until time.Time) *kube.Failure {
+	return &kube.Failure{Size: size.Requirements(), Reason: why, Until: metav1.NewTime(until)}
+}
+
+// recent returns nil in place of a failure that is over.
+func (n Note) recent(failure *kube.Failure) *kube.Failure {
+	if failure == nil || n.now.After(failure.Until.Time) {
+		return nil
+	}
+	return failure
+}
+
+// join adds a refusal to what other nodes have refused before. Otherwise two refusals would take turns.
+func (n Note) join(earlier *kube.Failure, refusal Refusal) *kube.Failure {
+	failure := newFailure(refusal.Size, refusal.Reason, n.now.Add(refusal.RetryAfter))
+	failure.Nodes = []string{refusal.Node}
+	if n.recent(earlier) == nil || len(earlier.Nodes) == 0 {
+		return failure
+	}
+	failure.Size = pods.SizeOf(earlier.Size).Overlaid(refusal.Size).Requirements()
+	failure.Nodes = slices.Compact(slices.Sorted(slices.Values(append(failure.Nodes, earlier.Nodes...))))
+	return failure
+}
+
+// Failure returns the size that was taken back recently, or nil.
+func (n Note) Failure() *kube.Failure { return n.recent(n.data.Failure) }
+
+// DescribeFailure says what has failed, and when it is tried again. It may be called only if there is a Failure.
+func (n Note) DescribeFailure() string {
+	failure := n.Failure()
+	if len(failure.Nodes) > 0 && n.IsAhead() { // New pods still get the size, so nothing was restored.
+		return fmt.Sprintf("%s, and is not asked again until %s", failure.Reason, failure.Until.UTC().Format(time.RFC3339))
+	}
+	return describeFailure(n.Size(), failure)
+}
+
+func describeFailure(restored pods.Size, failure *kube.Failure) string {
+	until := failure.Until.UTC().Format(time.RFC3339)
+	if failure.NoNodeSince != nil {
+		until = "a node has room, or " + until
+	}
+	return fmt.Sprintf("restored %s, as %s; %s is not tried again until %s", restored, failure.Reason, pods.SizeOf(failure.Size), until)
+}
+
+// Attempt is a change of one resource.
+type Attempt struct {
+	Resource pods.Resource
+	From, To pods.Amount
+	IsShort  bool // the pod is out of memory or, for the size of new pods, any replica is
+
+	// The rest is for a resize in place, and empty for the size of new pods.
+	Node         string
+	AwaitsRepair bool // its last limit may not be in force
+}
+
+// MayTry reports whether a change stops short of the Failure.
+func (n Note) MayTry(a Attempt) bool {
+	failure := n.Failure()
+	if failure == nil {
+		return true
+	}
+	failed, restored := pods.SizeOf(failure.Size)[a.Resource], n.Size()[a.Resource]
+	if failure.IsOn(a.Node) {
+		restored = a.From // Other nodes may have granted the noted size.
+	}
+	direction := cmp.Compare(failed.Request, restored.Request)
+	switch {
+	case failed.Request == 0: // The other resource has failed.
+		return true
+	case direction == 0: // Likewise, unless a kubelet has refused the limit alone.
+		return !failure.IsOn(a.Node) || failed == restored
+	case cmp.Compare(a.To.Request, failed.Request) == -direction:
+		return true
+	case a.Node == "" && len(failure.Nodes) == 0: // New pods could not start with it.
+		return false
+	default: // A pod that is out of memory tries a raise which has only failed elsewhere.
+		raisesMemory := a.Resource == pods.Memory && direction > 0
+		return raisesMemory && a.IsShort && !failure.IsOn(a.Node)
+	}
+}
+
+// RecordRefusal says that a kubelet has refused a resize for another reason than a lack of room at the moment.
+func (n Note) RecordRefusal(refusal Refusal) Note {
+	n.data.Failure = n.join(n.data.Failure, refusal)
+	return n
+}
+
+// RecordNoRoom says that a kubelet had no room for a raise.
+func (n Note) RecordNoRoom(refusal Refusal) Note {
+	n.data.Refusal = n.join(n.data.Refusal, refusal)
+	return n
+}
+
+// HadNoRoomOn reports whether the last such answer was from the kubelet of a node.
+func (n Note) HadNoRoomOn(node string) bool {
+	refusal := n.withoutExpired().Refusal
+	return refusal != nil && refusal.IsOn(node)
+}
+
+// WhyNoRoom returns a kubelet's recent answer if it would defer a raise again, and otherwise "".
+func (n Note) WhyNoRoom(a Attempt) string {
+	refusal := n.recent(n.data.Refusal)
+	if a.AwaitsRepair {
+		refusal = n.data.Refusal // Another resize that waits would hold up the repair of the one that was granted.
+	}
+	if refusal == nil || !refusal.IsOn(a.Node) || !a.To.Exceeds(a.From) {
+		return ""
+	}
+	switch refused := pods.SizeOf(refusal.Size)[a.Resource].Request; {
+	case refused == 0: // The other resource had no room.
+		return ""
+	case a.To.Request <= a.From.Request && refused > a.From.Request: // A limit alone takes no room.
+		return ""
+	default:
+		return refusal.Reason
+	}
+}
+
+// Fallbacks returns the sizes that new pods can go back to, the latest first.
+func (n Note) Fallbacks() []pods.Size {
+	if rollback := n.data.Rollback; rollback != nil {
+		return []pods.Size{pods.SizeOf(*cmp.Or(n.data.Previous, &rollback.Resources))}
+	}
+	if n.Size() == n.Template() {
+		return nil // The size is not the agent's.
+	}
+	if previous, ok := n.Previous(); ok && previous != n.Size() {
+		return []pods.Size{previous, n.Template()}
+	}
+	return []pods.Size{n.Template()}
+}
+
+// CannotStart says why a new pod did not start with a size, and what it gets instead.
+type CannotStart struct {
+	Failed, Fallback pods.Size
+	Reason           string
+	// FoundNoNode is false if the pod was refused. For SeemedToFit, see kube.Failure.
+	FoundNoNode, SeemedToFit bool
+}
+
+// RecordCannotStart goes back to an earlier size. During a rollout, the caller has to restore the template too.
+func (n Note) RecordCannotStart(c CannotStart) Note {
+	if earlier := n.Failure(); earlier != nil && len(earlier.Nodes) == 0 {
+		for r, failed := range pods.SizeOf(earlier.Size) {
+			if c.Failed[r] == c.Fallback[r] && failed.Exceeds(c.Failed[r]) { // Otherwise the two resources would fail in turns.
+				c.Failed[r] = failed
+			}
+		}
+	}
+	n = n.replaceSize(c.Fallback)
+	d := &n.data
+	d.Failure, d.Time, d.Ahead = newFailure(c.Failed, c.Reason, n.now.Add(RetrySize)), metav1.NewTime(n.now), false
+	if previous, _ := n.Previous(); c.Fallback.IsBelow(previous) {
+		d.Previous = nil // The template is the last resort of new pods. Running ones do not shrink to it for a sibling.
+	}
+	if d.Rollback != nil {
+		d.Template, d.Failure.Until = pods.CPUAndMemory(d.Rollback.Resources), metav1.NewTime(n.now.Add(RetryRollout))
+		d.Rollback = nil
+	} else if c.FoundNoNode {
+		d.Failure.NoNodeSince, d.Failure.SeemedToFit = new(metav1.NewTime(n.now)), c.SeemedToFit
+	}
+	return n
+}
+
+// RecordFailureOver says that there is room for the failed size by now, or that a person has chosen another.
+func (n Note) RecordFailureOver() Note {
+	n.data.Failure = nil
+	return n
+}
+
+// Denial returns the recent refusal of new pods for a cause that the agent cannot see, or nil.
+func (n Note) Denial() *kube.Denial {
+	if n.data.Denial == nil || n.now.After(n.data.Denial.Until.Time) {
+		return nil
+	}
+	return n.data.Denial
+}
+
+// SizeAtStart returns what the webhook gives a new pod. That is Size, unless the API server has denied that.
+func (n Note) SizeAtStart() pods.Size {
+	size := n.Size()
+	for _, r := range pods.Resources {
+		if n.IsDenied(r, size[r]) && size[r] != n.Template()[r] {
+			size[r] = pods.SizeOf(*n.data.Denial.Instead)[r]
+		}
+	}
+	return size
+}
+
+// IsDenied reports whether new pods may be refused with an amount. Nobody knows where the bound lies between the size that was
+// admitted and the one that was not.
+func (n Note) IsDenied(r pods.Resource, amount pods.Amount) bool {
+	denial := n.Denial()
+	if denial == nil || denial.Instead == nil {
+		return false
+	}
+	denied, admitted := pods.SizeOf(denial.Size)[r], pods.SizeOf(*denial.Instead)[r]
+	if denied.Exceeds(admitted) {
+		return amount.Exceeds(admitted)
+	}
+	return admitted.Exceeds(denied) && admitted.Exceeds(amount)
+}
+
+// RecordDenial says that new pods are refused with SizeAtStart, and takes the next step to find out whether that is the cause. They get
+// the last size that was admitted, then the template's, and the noted one again if neither has helped. Sizes that are not possible
+// are left out.
+func (n Note) RecordDenial(why string, isPossible func(pods.Size) bool) Note {
+	last := n.Denial()
+	if last != nil && last.Instead == nil && isSameRefusal(last.Reason, why) {
+		return n // The size has turned out not to be the cause of this one.
+	}
+	candidates := []*corev1.ResourceRequirements{n.data.Admitted, new(n.data.Template)}
+	if n.SizeAtStart() != n.Size() {
+		candidates, why = candidates[1:], last.Reason // The first has been tried.
+	}
+	denial := &kube.Denial{Size: n.data.Size, Reason: why, Time: metav1.NewTime(n.now), Until: metav1.NewTime(n.now.Add(RetrySize))}
+	refused := n.SizeAtStart()
+	n.data.Denial = denial
+	for _, size := range candidates {
+		denial.Instead = size
+		if size != nil && n.SizeAtStart() != refused && isPossible(n.SizeAtStart()) {
+			return n
+		}
+	}
+	denial.Instead, denial.Until = nil, metav1.NewTime(n.now.Add(retryDenial))
+	return n
+}
+
+// changingWords matches the names of pods and the numbers in a refusal, which may be others with each attempt.
+var changingWords = regexp.MustCompile(`\S*[-\d]\S*`)
+
+func isSameRefusal(a, b string) bool {
+	return changingWords.ReplaceAllString(a, "") == changingWords.ReplaceAllString(b, "")
+}
+
+// RecordAdmitted says that the workload has all its pods. If they were refused for another cause, that is gone, and says nothing about
+// the next refusal.
+func (n Note) RecordAdmitted() Note {
+	if denial := n.Denial(); denial != nil && denial.Instead == nil {
+		n.data.Denial = nil
+	}
+	return n
+}
+
+// ExtraCPUFailure returns the recent refusal of a kubelet to add temporary CPU or to take back a boost, or nil.
+func (n Note) ExtraCPUFailure() *kube.Failure { return n.recent(n.data.TemporaryFailure) }
+
+// RecordExtraCPURefusal records such a refusal.
+func (n Note) RecordExtraCPURefusal(refusal Refusal) Note {
+	n.data.TemporaryFailure = n.join(n.data.TemporaryFailure, refusal)
+	return n
+}
+
+// FixedCPUNodes returns the nodes that have kept a boost of the service.
+func (n Note) FixedCPUNodes() []string {
+	return cmp.Or(n.recent(n.data.FixedCPU), &kube.Failure{}).Nodes
+}
+
+// RecordKeptBoost adds such a node.
+func (n Note) RecordKeptBoost(refusal Refusal) Note {
+	if len(n.FixedCPUNodes()) >= maxFixedCPUNodes {
+		n.data.FixedCPU = nil
+	}
+	refusal.RetryAfter = RetryFixedCPU
+	n.data.FixedCPU = n.join(n.data.FixedCPU, refusal)
+	return n
+}

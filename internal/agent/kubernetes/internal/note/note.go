@@ -1,0 +1,391 @@
+// Package note owns what the Kubernetes agent has to remember of a service through its own restarts. A note is an annotation of the
+// workload. It stores the size of the service for the webhook, and the sizes that have failed, and it alone says whether one of those
+// may be tried again.
+//
+// A Note is a value. Each method that is named after something that happened returns a changed copy, and nobody else sets a field.
+// Each resource is in one of these states:
+//
+//	State      New pods get        It begins with       It ends when
+//	template   the template        no note              a size is recorded
+//	noted      the noted size      RecordSize           any other state begins
+//	ahead      the noted size      RecordAhead          all pods have the size, or it is withdrawn
+//	lowering   the size before     RecordScaleDown      all pods are lowered, or the scale-down is withdrawn
+//	edited     the template        a new template       no pod is from the earlier template, or a size is recorded
+//	rollout    the template        RecordRollout        all pods run with the template, or it is restored
+//	failed     the last that ran   RecordCannotStart    its time is over, or a node has room
+//	denied     the last admitted   RecordDenial         its time is over, or no other size is admitted either
+//
+// The note also has the evictions of the last day (moves.go), and the memory that pods have served with before a raise (served.go).
+//
+// The JSON is kube.Note, which the sources read too. It is released, so it only gains fields.
+package note
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// maxEarlierSizes is how many sizes a note remembers after they were replaced. Older pods have been resized in place since.
+const maxEarlierSizes = 3
+
+// Note is what is known of one container of a workload, at one time.
+type Note struct {
+	data   kube.Note
+	stored *kube.Note // as it was read; nil if the workload has none
+	now    time.Time
+}
+
+// Read returns the note of a container as it applies to the present template. Without an annotation, the note says that new pods get
+// the template.
+func Read(w *pods.Workload, container string, now time.Time) Note {
+	n := Note{stored: kube.ReadNote(w.Annotations, container), now: now}
+	if n.stored != nil {
+		n.data = *n.stored
+	}
+	declared := pods.FindContainer(&w.Template.Spec, container)
+	if declared == nil {
+		return n // A webhook injects the container, so only its pods can show a change.
+	}
+	if n.stored == nil {
+		return n.AssumeTemplate(pods.CPUAndMemory(declared.Resources))
+	}
+	template := pods.SizeOf(declared.Resources)
+	if template == n.Template() {
+		return n
+	}
+	holds := n.stored.HoldsFor(declared.Resources)
+	for _, r := range pods.Resources {
+		if !holds[r] {
+			n = n.forget(r, template[r]).RecordEdit(r)
+		}
+	}
+	n.data.Template = pods.CPUAndMemory(declared.Resources)
+	return n
+}
+
+// forget drops all that the note says about a resource which has another amount in the template now.
+func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
+	replace := func(has *corev1.ResourceRequirements) *corev1.ResourceRequirements {
+		if has == nil {
+			return nil
+		}
+		return new(pods.SizeOf(*has).With(r, declared).Requirements())
+	}
+	n = n.replaceSize(n.Size().With(r, declared)).RecordScaleDown(r, 0)
+	d := &n.data
+	d.Previous, d.Admitted, d.Origin, d.Rollback = replace(d.Previous), replace(d.Admitted), replace(d.Origin), nil
+	if r == pods.Memory {
+		d.LimitAlone, d.MemoryBinds = false, false
+	}
+	if d.Failure != nil {
+		d.Failure = new(*d.Failure)
+		d.Failure.Size = *replace(&d.Failure.Size)
+	}
+	if d.Denial != nil {
+		d.Denial = new(*d.Denial)
+		d.Denial.Size, d.Denial.Instead = *replace(&d.Denial.Size), replace(d.Denial.Instead)
+	}
+	return n
+}
+
+// AssumeTemplate says what the container gets without a note. It is for a note that is not stored yet.
+func (n Note) AssumeTemplate(declared corev1.ResourceRequirements) Note {
+	n.data.Template, n.data.Size = declared, declared
+	return n
+}
+
+// IsStored reports whether the workload had the annotation.
+func (n Note) IsStored() bool { return n.stored != nil }
+
+// NeedsWrite reports whether the note says more than the workload's annotation does.
+func (n Note) NeedsWrite() bool {
+	if n.stored == nil {
+		return !n.IsEmpty()
+	}
+	return !equality.Semantic.DeepEqual(&n.data, n.stored)
+}
+
+// IsEmpty reports whether the note gives new pods nothing, and has nothing that is under way or has failed.
+func (n Note) IsEmpty() bool {
+	d := n.withoutExpired()
+	switch {
+	case n.Size() != n.Template(), d.Origin != nil, len(d.OwnInit) > 0, d.MemoryBinds:
+		return false
+	case d.Rollback != nil, d.Lowering != [2]int64{}, d.Temporary, d.LimitAlone:
+		return false
+	default:
+		return cmp.Or(d.Failure, d.Refusal, d.TemporaryFailure, d.FixedCPU) == nil && len(d.Moves) == 0
+	}
+}
+
+func (n Note) withoutExpired() kube.Note {
+	d := n.data
+	d.Failure, d.TemporaryFailure, d.FixedCPU = n.recent(d.Failure), n.recent(d.TemporaryFailure), n.recent(d.FixedCPU)
+	d.Denial, d.Moves, d.Leaving = n.Denial(), n.Moves().within(retryLeftNode), n.Leaving()
+	if d.Refusal != nil && n.now.Sub(d.Refusal.Until.Time) > RetrySize { // Until then it may hold for a pod that awaits a repair.
+		d.Refusal = nil
+	}
+	return d
+}
+
+// Followers says which init containers get the size too.
+type Followers struct {
+	IsMain bool               // only the main container has followers
+	Own    map[string][2]bool // see kube.Note.OwnInit
+}
+
+// ToStore returns the content of the annotation.
+func (n Note) ToStore(followers Followers) *kube.Note {
+	d := n.withoutExpired()
+	d.Main, d.OwnInit, d.Time.Time = followers.IsMain, followers.Own, cmp.Or(d.Time.Time, n.now)
+	return &d
+}
+
+// IsMain reports whether the container was its workload's main one.
+func (n Note) IsMain() bool { return n.data.Main }
+
+// Template returns what the container gets without the note.
+func (n Note) Template() pods.Size { return pods.SizeOf(n.data.Template) }
+
+// Size returns the size of the service. New pods start with it, unless they are denied: see SizeAtStart.
+func (n Note) Size() pods.Size { return n.Template().Overlaid(pods.SizeOf(n.data.Size)) }
+
+// Changed returns when the size last changed, or was found to be ahead. It is zero for a note that is not stored.
+func (n Note) Changed() time.Time { return n.data.Time.Time }
+
+// Previous returns the last size that ran before the present one, and whether there is one.
+func (n Note) Previous() (pods.Size, bool) {
+	if n.data.Previous == nil {
+		return pods.Size{}, false
+	}
+	return pods.SizeOf(*n.data.Previous), true
+}
+
+// HasGiven reports whether a pod with an amount may have got that from the note, now or earlier.
+func (n Note) HasGiven(r pods.Resource, amount pods.Amount) bool {
+	if amount.Request == n.Template()[r].Request && !n.IsRollingOut() {
+		return false
+	}
+	given := append([]corev1.ResourceRequirements{n.data.Size}, n.data.Earlier...)
+	if n.data.Failure != nil { // Releases up to 0.5.0 kept no earlier sizes.
+		given = append(given, n.data.Failure.Size)
+	}
+	return slices.ContainsFunc(given, func(size corev1.ResourceRequirements) bool {
+		return amount.Request > 0 && pods.SizeOf(size)[r].Request == amount.Request
+	})
+}
+
+// replaceSize sets the size, and remembers what new pods have got from the one before.
+func (n Note) replaceSize(size pods.Size) Note {
+	var given pods.Size
+	for r, amount := range n.Size() {
+		isOurs := amount != n.Template()[r] || n.IsRollingOut()
+		if isOurs && amount != size[r] {
+			given[r] = amount
+		}
+	}
+	if given != (pods.Size{}) {
+		earlier := n.data.Earlier[:min(len(n.data.Earlier), maxEarlierSizes-1)]
+		n.data.Earlier = append([]corev1.ResourceRequirements{given.Requirements()}, earlier...)
+	}
+	n.data.Size = size.Requirements()
+	return n
+}
+
+// RecordSize gives the service another size. The replicas show whether the one before has run, and whether it was admitted.
+func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
+	before := n.Size()
+	if size == before {
+		return n
+	}
+	hasRun := len(replicas) == 0 || slices.ContainsFunc(replicas, func(pod *pods.Replica) bool {
+		// A pod that has had more memory all along does not show that the size is enough.
+		hadMore := pod.Granted[pods.Memory].Request > before[pods.Memory].Request && pod.OwnResize.Before(n.Changed())
+		return pod.HasStarted() && !pod.Granted.IsBelow(before) && !hadMore
+	})
+	previous, hasPrevious := n.Previous()
+	switch {
+	case n.IsRollingOut(): // The way back is that of the rollout.
+	case n.IsAhead() && hasPrevious, !hasRun && hasPrevious:
+		n.data.Previous = new(previous.AtMost(size).Requirements())
+	default:
+		n.data.Previous = new(before.Requirements())
+	}
+	isNewer := func(pod *pods.Replica) bool { // One that is smaller has missed the webhook.
+		return pod.CreationTimestamp.After(n.Changed()) && !pod.Granted.IsBelow(n.SizeAtStart())
+	}
+	if n.IsStored() && slices.ContainsFunc(replicas, isNewer) {
+		n.data.Admitted = new(n.SizeAtStart().Requirements())
+	}
+	for _, r := range pods.Resources {
+		n.data.Edited[r] = n.data.Edited[r] && size[r] == before[r]
+	}
+	n.data.Time = metav1.NewTime(n.now)
+	if size[pods.Memory].Exceeds(before[pods.Memory]) {
+		n = n.recordServed(replicas)
+	}
+	return n.replaceSize(size)
+}
+
+// RecordShrunkForSibling says that a healthy pod has gone back to an amount so that another replica can run. New pods must not take
+// that room.
+func (n Note) RecordShrunkForSibling(r pods.Resource, amount pods.Amount) Note {
+	if !n.Size()[r].Exceeds(amount) {
+		return n
+	}
+	n.data.Time = metav1.NewTime(n.now)
+	return n.replaceSize(n.Size().With(r, amount))
+}
+
+// IsEdited reports whether a resource has been changed in the template, and pods from before that may be left. What those have
+// must not be noted.
+func (n Note) IsEdited(r pods.Resource) bool { return n.data.Edited[r] }
+
+// RecordEdit says that the template has changed in a resource.
+func (n Note) RecordEdit(r pods.Resource) Note {
+	n.data.Edited[r] = true
+	return n
+}
+
+// RecordEditRolledOut ends the state that RecordEdit begins.
+func (n Note) RecordEditRolledOut(r pods.Resource) Note {
+	n.data.Edited[r] = false
+	return n
+}
+
+// RecordKilledBelowTemplate says that a pod was OOM-killed with less memory than even the template has. New pods then get the noted
+// memory although it is the template's.
+func (n Note) RecordKilledBelowTemplate() Note {
+	n.data.MemoryBinds = true
+	return n
+}
+
+// RecordMemoryTurnedOff ends that, as an edit of the template's memory does.
+func (n Note) RecordMemoryTurnedOff() Note {
+	n.data.MemoryBinds = false
+	return n
+}
+
+// IsAhead reports whether a running pod cannot get the size in place. New pods get it all the same, as they may run elsewhere.
+func (n Note) IsAhead() bool { return n.data.Ahead }
+
+// RecordAhead begins that state.
+func (n Note) RecordAhead() Note {
+	n.data.Ahead, n.data.Time = true, metav1.NewTime(n.now)
+	return n
+}
+
+// RecordCaughtUp ends it.
+func (n Note) RecordCaughtUp() Note {
+	n.data.Ahead = false
+	return n
+}
+
+// ScaleDown returns the request to which the pods are being lowered, or 0.
+func (n Note) ScaleDown(r pods.Resource) int64 { return n.data.Lowering[r] }
+
+// RecordScaleDown says that the first pod is about to be lowered to a request. With 0, that is over.
+func (n Note) RecordScaleDown(r pods.Resource, request int64) Note {
+	n.data.Lowering[r] = request
+	return n
+}
+
+// HasLimitAlone reports whether a pod's memory limit has risen above a request that it equalled, as there was no room for the request.
+func (n Note) HasLimitAlone() bool { return n.data.LimitAlone }
+
+// RecordResize says that a pod asks for another size in place.
+func (n Note) RecordResize(has, gets pods.Size) Note {
+	if has[pods.Memory].IsGuaranteed() && !gets[pods.Memory].IsGuaranteed() && gets[pods.Memory].Limit > has[pods.Memory].Limit {
+		n.data.LimitAlone = true
+	}
+	return n
+}
+
+// RecordRequestsFollowed says that all pods request as much memory as their limits again.
+func (n Note) RecordRequestsFollowed() Note {
+	size := n.Size()
+	size[pods.Memory].Request = size[pods.Memory].Capacity()
+	n.data.LimitAlone = false
+	return n.replaceSize(size)
+}
+
+// HasLentCPU reports whether running pods may have temporary CPU beyond the size.
+func (n Note) HasLentCPU() bool { return n.data.Temporary }
+
+// RecordLentCPU begins that state.
+func (n Note) RecordLentCPU() Note {
+	n.data.Temporary = true
+	return n
+}
+
+// RecordCPUReturned ends it.
+func (n Note) RecordCPUReturned() Note {
+	n.data.Temporary = false
+	return n
+}
+
+// IsRollingOut reports whether the agent has given the size to the template, and not all pods run with it yet.
+func (n Note) IsRollingOut() bool { return n.data.Rollback != nil }
+
+// Rollback returns what the template had before that rollout, or nil.
+func (n Note) Rollback() *kube.Rollback { return n.data.Rollback }
+
+// RecordRollout says that the agent gives the template a size. The pods have run with another.
+func (n Note) RecordRollout(gets, ran pods.Size, had kube.Rollback) Note {
+	previous, rollback := new(ran.Requirements()), &had
+	if n.IsRollingOut() { // The last rollout has not finished, so its size has not run.
+		previous, rollback = n.data.Previous, n.data.Rollback
+	}
+	n = n.startOver(gets, gets)
+	n.data.Previous, n.data.Rollback = previous, rollback
+	return n
+}
+
+// RecordRolledOut ends that state.
+func (n Note) RecordRolledOut() Note {
+	n.data.Rollback = nil
+	return n
+}
+
+// RecordField says that the agent changes the size in a custom resource. Memory that was added in place stays in the note, because new
+// pods would have the size that was killed if the field were reverted.
+func (n Note) RecordField(has, gets pods.Size) Note {
+	origin, size := *cmp.Or(n.data.Origin, &n.data.Template), n.Size()
+	if !n.IsStored() || !gets[pods.Memory].Exceeds(pods.SizeOf(origin)[pods.Memory]) {
+		return n.startOver(gets, gets)
+	}
+	for _, r := range pods.Resources {
+		if gets[r] != has[r] {
+			size[r] = gets[r]
+		}
+	}
+	n = n.startOver(size, gets)
+	n.data.Origin = &origin
+	return n
+}
+
+// IsOrigin reports whether a size is what a custom resource had before the agent raised it.
+func (n Note) IsOrigin(size pods.Size) bool {
+	return n.data.Origin != nil && pods.SizeOf(*n.data.Origin) == size
+}
+
+// startOver returns a note for a template that the agent has written. It keeps only what does not depend on the size.
+func (n Note) startOver(size, template pods.Size) Note {
+	d := n.replaceSize(size).data
+	n.data = kube.Note{
+		Size: d.Size, Template: template.Requirements(), Time: metav1.NewTime(n.now), Earlier: d.Earlier, Served: d.Served,
+		Temporary: d.Temporary, TemporaryFailure: d.TemporaryFailure, FixedCPU: d.FixedCPU, Moves: d.Moves, Leaving: d.Leaving,
+	}
+	for _, r := range pods.Resources {
+		n.data.Edited[r] = size[r] == template[r]
+	}
+	return n
+}

@@ -1,0 +1,329 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+const (
+	// maxMissing is how long a pod may be missing until it counts as refused.
+	maxMissing = 20 * time.Second
+	// maxSizeTrials is how long it takes to try all earlier sizes for a pod that is refused.
+	maxSizeTrials = 3 * maxMissing
+	// maxPending is how long a new pod may wait for a node if no cluster autoscaler says that it adds one. The agent waits twice as
+	// long if it may not read the Events.
+	maxPending = time.Minute
+	// maxAnnouncement is how long Karpenter may take to say so. It drops Events beyond a burst, and repeats them after two minutes.
+	maxAnnouncement = 150 * time.Second
+	// maxNodeStart is how long such a node may take. It is the Cluster Autoscaler's --max-node-provision-time.
+	maxNodeStart = 15 * time.Minute
+	// maxKeptFallbacks bounds the room that one workload keeps from others, as in a large scale-out.
+	maxKeptFallbacks = 5
+)
+
+// starter goes back to an earlier size if a new pod is refused or finds no node.
+type starter struct {
+	*facts
+
+	placement       *placement
+	budgets         *budgets
+	gate            *gate
+	withdrawer      *withdrawer
+	fieldChanger    *fieldChanger
+	templateChanger *templateChanger
+}
+
+// reviewFailure ends a failure for want of a node as soon as one has room. The caches cannot tell that.
+func (s *starter) reviewFailure() {
+	failure := s.note.Failure()
+	if failure == nil || failure.NoNodeSince == nil || s.Constraints == nil {
+		return
+	}
+	if s.hasFoundRoom(failure) {
+		s.note = s.note.RecordFailureOver()
+	}
+}
+
+// hasFoundRoom reports whether there is room by now for a size with which a pod found no node.
+func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
+	failed, since := pods.SizeOf(failure.Size), failure.NoNodeSince.Time
+	if s.findPod(func(pod *replica) bool { return pod.Size.Has(failed) && pod.FindsNoRoom() }) != nil {
+		return false // The scheduler says that there is none.
+	}
+	hasGotIt := func(pod *replica) bool {
+		return pod.OwnResize.After(since) && pod.IsGranted() && !pod.Granted.IsBelow(failed)
+	}
+	if s.findPod(hasGotIt) != nil {
+		return true
+	}
+	pod := s.findPod(func(pod *replica) bool { return pod.Granted.IsBelow(failed) })
+	if pod == nil {
+		return false
+	}
+	isAnyAway := s.set.LacksPod() || s.set.Others > 0 || s.set.CountPlaced() < len(s.pods) // The room that it has left is not new.
+	canTell := s.requireConstraints().SeesAllPods && !failure.SeemedToFit && !isAnyAway
+	return s.placement.findNodeWithRoom(pod, failed, func(node *corev1.Node) bool { return canTell || !node.CreationTimestamp.Time.Before(since) }) != nil
+}
+
+// observeMissingPod keeps track of how long a pod has been missing. No event says that it still is, or that it is still Pending.
+func (s *starter) observeMissingPod() {
+	switch {
+	case !s.set.LacksPod():
+		s.history.missingSince = time.Time{}
+	case s.history.missingSince.IsZero() && s.Agent.watches():
+		s.history.missingSince = s.now
+		if s.isResumingATry() {
+			s.history.missingSince = s.note.Denial().Time.Time
+		}
+	}
+	if s.set.LacksPod() {
+		s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(s.history.missingSince)/10)))
+	}
+	mayBeOurFault := s.note.IsStored() || s.Workload.Operated != nil
+	for _, pod := range s.pods {
+		if mayBeOurFault && pod.FindsNoRoom() {
+			s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(pod.CreationTimestamp.Time)/30)))
+		}
+	}
+}
+
+// isResumingATry reports whether the last agent has stopped while it tried a size for a refused pod. That try does not begin anew.
+func (s *starter) isResumingATry() bool {
+	denial := s.note.Denial()
+	if denial == nil || s.findPod(func(pod *replica) bool { return !pod.CreationTimestamp.Before(&denial.Time) }) != nil {
+		return false
+	}
+	if s.history.missingSince.Sub(s.Agent.Started) > 2*PollInterval {
+		return false // This agent has seen all pods.
+	}
+	return denial.Time.Time.Before(s.Agent.Started) && s.since(denial.Time.Time) < maxSizeTrials
+}
+
+// isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
+func (s *starter) isPodOverdue(changed time.Time) bool {
+	return s.set.LacksPod() && min(s.since(s.history.missingSince), s.since(changed)) > maxMissing+time.Duration(s.Workload.MinReadySeconds)*time.Second
+}
+
+// findRefusal says why the API server refuses a pod that is overdue, in its own words where those are known. It returns "" if the pod may
+// only be late.
+func (s *starter) findRefusal() string {
+	if words := s.set.FindRefusal(s.requireConstraints().FailedCreates); words != "" {
+		return QuoteRefusal(words)
+	}
+	switch obstacle := s.budgets.checkNewPod(s.nextSize()); {
+	case obstacle != nil:
+		return obstacle.Reason
+	case s.Workload.Kind == pods.CronJob: // Its Job may be suspended.
+		return ""
+	case !s.Workload.IsCustom():
+		return "see the events of the " + s.Workload.Kind
+	case s.HasLostPod:
+		return "see the log of its operator"
+	default: // An operator may take minutes to make a pod.
+		return ""
+	}
+}
+
+// unblockRefusedPods gives new pods an earlier size while they are refused with the agent's. The words of a refusal are free text, so
+// only trying tells whether the size is the cause.
+func (s *starter) unblockRefusedPods() *Action {
+	fallbacks, changed := s.note.Fallbacks(), s.note.Changed()
+	if denial := s.note.Denial(); denial != nil && denial.Time.After(changed) {
+		changed = denial.Time.Time
+	}
+	if len(fallbacks) == 0 || !s.isPodOverdue(changed) {
+		return nil
+	}
+	if !s.note.IsRollingOut() && s.Agent.Webhook != WebhookRegistered {
+		return nil // New pods do not start with the noted size.
+	}
+	for _, r := range pods.Resources {
+		if s.isOff(r) {
+			fallbacks[0][r] = s.note.Size()[r] // It would be given back to the template at once.
+		}
+	}
+	if fallbacks[0] == s.note.Size() {
+		fallbacks = fallbacks[len(fallbacks)-1:]
+	}
+	why, obstacle := s.findRefusal(), s.budgets.checkNewPod(s.nextSize())
+	switch {
+	case why == "":
+		return nil
+	case obstacle == nil && s.Shares.KeepsQuotaFor(s.Workload): // Lent CPU has been reclaimed, and the controller has yet to try again.
+		return nil
+	case obstacle == nil && !s.note.IsRollingOut():
+		return s.unlessRejected(s.tryAdmittedSize(why))
+	case obstacle != nil && obstacle.budget != nil && !fallbacks[0].IsBelow(s.note.Size()): // A quota admits no larger pod either.
+		return nil
+	default: // A quota or a LimitRange forbids the size in place too.
+		return s.unlessRejected(s.restoreSize(note.CannotStart{Failed: s.note.Size(), Fallback: fallbacks[0], Reason: "new pods were refused (" + why + ")"}))
+	}
+}
+
+// tryAdmittedSize has new pods start with the next size that may get in. The service keeps its size, so they are resized in place.
+func (s *starter) tryAdmittedSize(why string) *Action {
+	if s.nextSize() != s.note.Size() && s.LastGiven != s.nextSize() && !s.isResumingATry() {
+		return nil // The present size has not had its try. The controller of a Job or an old ReplicaSet keeps its backoff when the note changes.
+	}
+	n := s.note.RecordDenial(why, func(size pods.Size) bool { return s.budgets.checkNewPod(size) == nil })
+	switch n.SizeAtStart() {
+	case s.nextSize():
+		return nil
+	case n.Size():
+		return write(Restored, PollInterval, fmt.Sprintf("new pods get %s again, as they are refused with other sizes too (%s)", n.Size(), why), s.setNote(n))
+	default:
+		return write(Restored, PollInterval, describeDenial(n), s.setNote(n))
+	}
+}
+
+func describeDenial(n note.Note) string {
+	return fmt.Sprintf("new pods were refused (%s), so they start with %s instead of %s until %s",
+		n.Denial().Reason, n.SizeAtStart(), n.Size(), n.Denial().Until.UTC().Format(time.RFC3339))
+}
+
+// unblockPendingPods gives less to the next pod that finds no node with a size from the agent: what new pods get by now, then the last
+// size that ran, and last that of the template. Before that last step, running pods shrink for it (sibling.go).
+func (s *starter) unblockPendingPods() *Action {
+	return s.firstAction(func(pod *replica) *Action {
+		if s.hasGivenMoreThan(pod, s.nextSize()) && s.placement.isStranded(pod, time.Time{}) {
+			why := fmt.Sprintf("gave the pod %s the %s of new pods, as %s", pod.Name, s.nextSize(), pod.DescribeNoRoom())
+			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize())...)
+		}
+		fallbacks := s.note.Fallbacks()
+		i := slices.IndexFunc(fallbacks, func(size pods.Size) bool { return s.hasGivenMoreThan(pod, size) })
+		if i < 0 || !s.placement.isStranded(pod, pod.OwnResize) { // Each size gets its own chance.
+			return nil
+		}
+		failed := s.note.Size().AtMost(pod.Size)
+		fallback := failed
+		for _, r := range pods.Resources {
+			if pod.FindsNoRoomFor(r) || s.note.IsRollingOut() { // A template is restored as a whole.
+				fallback[r] = failed.AtMost(fallbacks[i])[r]
+			}
+		}
+		return s.restoreSize(note.CannotStart{
+			Failed: failed, Fallback: fallback, Reason: pod.DescribeNoRoom(),
+			FoundNoNode: true, SeemedToFit: s.placement.findOtherNode(pod, failed) != nil,
+		})
+	})
+}
+
+// roomForFallbacks returns room for the pods that somebody else has replaced, and that are Pending only because of the agent's size.
+// They get an earlier size if no node comes, so the raises of other services must leave them that.
+func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
+	var waiting []*replica
+	for _, pod := range s.pods {
+		hasJustShrunk := pod.FindsNoRoom() && s.since(pod.OwnResize) < maxPending // The scheduler may not have tried again yet.
+		if hasJustShrunk || s.hasGivenMoreThan(pod, s.note.Template()) {
+			waiting = append(waiting, pod)
+		}
+	}
+	chosen := map[string]bool{}
+	if leaving := s.note.Leaving(); leaving != nil && len(waiting) > 0 { // One of them has its old room.
+		waiting, chosen[leaving.From] = waiting[1:], true
+	}
+	for _, pod := range waiting[:min(len(waiting), maxKeptFallbacks)] {
+		for _, size := range append([]pods.Size{pod.Size}, s.note.Fallbacks()...) {
+			size = pod.Size.AtMost(size)
+			if node := s.placement.findNodeWithRoom(pod, size, func(node *corev1.Node) bool { return !chosen[node.Name] }); node != nil {
+				kept, chosen[node.Name] = append(kept, room.KeepRoom(s.Workload, pod.UID, node.Name, s.successor(pod).TotalSize(size))), true
+				break
+			}
+		}
+	}
+	return kept
+}
+
+// hasGivenMoreThan reports whether a pod finds no node, and requests more than a size because of the agent.
+func (fs *facts) hasGivenMoreThan(pod *replica, size pods.Size) bool {
+	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
+		return pod.FindsNoRoomFor(r) && pod.Size[r].Request > size[r].Request && fs.note.HasGiven(r, pod.Size[r])
+	})
+}
+
+// restoreSize puts an earlier size in force: in the note, in the template if the agent has changed that, and in pods without a node.
+func (s *starter) restoreSize(failure note.CannotStart) *Action {
+	n := s.note.RecordCannotStart(failure)
+	writes := []Write{s.setNote(n)}
+	if rollback := s.note.Rollback(); rollback != nil {
+		writes = []Write{s.templateChanger.setTemplate(rollback.Resources, rollback.Revision), s.setNote(n)}
+	}
+	for _, pod := range s.pods {
+		if s.hasGivenMoreThan(pod, n.Size()) {
+			writes = append(writes, s.shrinkPending(pod, n.Size())...)
+		}
+	}
+	return write(Restored, PollInterval, n.DescribeFailure(), append(writes, s.withdrawer.askForGranted()...)...)
+}
+
+// shrinkPending gives less to a pod that has no node. Requests cannot be removed in place, nor those of init containers changed, so it
+// may have to be replaced.
+func (s *starter) shrinkPending(pod *replica, size pods.Size) []Write {
+	if s.placement.wouldPreempt(pod, 1, s.note.Template(), size) {
+		size = s.note.Template()
+	}
+	size = pod.Size.AtMost(pod.Size.Resized(size))
+	keepsMore := func(r pods.Resource) bool {
+		return pod.Total(r, size[r]).Request > s.successor(pod).Total(r, size[r]).Request
+	}
+	resize := pod.resize(size)
+	if size == pod.Size || slices.ContainsFunc(pods.Resources, keepsMore) || isRefusedResize(s.Rejections[resize.ID()]) {
+		writes, _ := s.gate.evict(eviction{pod: pod}) // A pod without a node may always go.
+		return writes
+	}
+	return []Write{resize}
+}
+
+// revertField reverts a recent change of the field with which a new pod is refused or finds no node.
+func (s *starter) revertField() *Action {
+	f, _ := s.findField()
+	if f == nil || !f.isAsRecorded() {
+		return nil
+	}
+	if s.since(f.last.Time.Time) > note.RetryRollout {
+		return nil // The size has run for a day, so something else is wrong.
+	}
+	good, bad, isReverted := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To), f.last.IsRecentRevert(s.now)
+	if isReverted {
+		good, bad = bad, pods.SizeOf(f.last.Failure.Size)
+	}
+	var why string
+	var writes []Write
+	switch pod := s.findPod(func(pod *replica) bool { return pod.Size.Has(bad) && s.placement.isStranded(pod, time.Time{}) }); {
+	case pod != nil && isReverted && s.hasGivenMoreThan(pod, good): // The note has kept the memory, and has to let go of it too.
+		return nil
+	case pod != nil && bad.IsAbove(good): // Operators wait for a Pending pod rather than replace it.
+		why, writes = pod.DescribeNoRoom(), s.shrinkPending(pod, good)
+	case !isReverted && s.isRefusedFor(f):
+		why = "new pods were refused (" + s.findRefusal() + ")"
+	default:
+		return nil
+	}
+	revert := *f.last
+	if !isReverted {
+		revert = f.last.Reverted(why, s.now)
+		writes = append([]Write{patchField(s.now, f.Field, s.fieldChanger.setFields(f, good), revert)}, writes...)
+	}
+	return s.unlessRejected(write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, revert.DescribeFailure()), writes...))
+}
+
+// isRefusedFor reports whether the last change of a field may be why a pod is refused. A revert replaces pods, so it is no mere trial.
+func (s *starter) isRefusedFor(f *field) bool {
+	from, to := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To)
+	if !s.isPodOverdue(f.last.Time.Time) {
+		return false
+	}
+	if s.budgets.checkNewPod(to) != nil {
+		return to.IsAbove(from)
+	}
+	wasAdmitted := s.findPod(func(pod *replica) bool { return pod.CreationTimestamp.After(f.last.Time.Time) }) != nil
+	return !wasAdmitted && s.findRefusal() != ""
+}

@@ -1,0 +1,178 @@
+package plan
+
+import (
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// loader completes the facts when they are made.
+type loader struct{ *facts }
+
+func loadFacts(s *Snapshot, now time.Time) *facts {
+	lasting, r := *s, model.Lasting(s.Recommendation)
+	lasting.Recommendation = r
+	p := &loader{&facts{
+		Snapshot: &lasting, now: now, note: note.Read(s.Workload, s.Container, now), history: s.History, revisit: Never, replicas: s.Workload.Replicas,
+		current: pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
+	}}
+	p.set = pods.NewSet(s.Workload, s.Container, s.Pods)
+	for _, pod := range p.set.Replicas {
+		p.pods = append(p.pods, newReplica(pod))
+	}
+	p.hideExtraCPU(s.Recommendation)
+	p.roundCPU()
+	p.keepLimitAndRequestEqual()
+	p.note = p.readNote()
+	p.loadKeptRoom()
+	p.reviewPendingRoom()
+	if p.note.Leaving() != nil {
+		p.revisitAfter(BlockedInterval) // That state also ends with time.
+	}
+	return p.facts
+}
+
+// readNote returns the note of the service, completed by what only its pods tell.
+func (l *loader) readNote() note.Note {
+	n := l.note
+	if n.IsStored() {
+		return n.RecordReplicas(l.set)
+	}
+	if l.set.Declared() == nil && len(l.pods) > 0 {
+		if pod := l.findPod(func(pod *replica) bool { return l.isShort(pod) && !pod.WasResized() }); pod != nil {
+			return n.AssumeTemplate(pod.Size.Requirements()) // It shows what the injector gives, which may be less than the service has.
+		}
+		return n.AssumeTemplate(l.pods[0].Size.Resized(l.current).Requirements())
+	}
+	for _, r := range pods.Resources {
+		if l.mayHaveEarlierPods(r) {
+			n = n.RecordEdit(r)
+		}
+	}
+	if pod := l.findPod(l.waitsWithARescue); pod != nil { // The note was removed during a move, and the pod still needs its way back.
+		n = n.RecordSize(n.Size().With(pods.Memory, pod.Size[pods.Memory]), l.set.Replicas).RecordAhead()
+	}
+	return n
+}
+
+// waitsWithARescue reports whether a pod finds no node with the recommended memory, after a kill at the memory of its template.
+func (l *loader) waitsWithARescue(pod *replica) bool {
+	has, declared := pod.Size[pods.Memory], l.note.Template()[pods.Memory]
+	if !l.looksAfterPods() || !pod.FindsNoRoomFor(pods.Memory) || has.Request <= declared.Request {
+		return false
+	}
+	return l.wasKilledAt(declared) && (has.Request == l.current[pods.Memory].Request || has.Request == l.target[pods.Memory].Request)
+}
+
+// roundCPU allows for sources that read requests as floating-point numbers, and turn 8050m into 8051m.
+func (l *loader) roundCPU() {
+	reported, target := l.current[pods.CPU].Request, &l.target[pods.CPU].Request
+	if reported <= 1 || *target == reported-1 {
+		return
+	}
+	if l.findPod(func(pod *replica) bool { return pod.Size[pods.CPU].Request == reported-1 }) == nil {
+		return
+	}
+	l.current[pods.CPU].Request--
+	if *target == reported {
+		*target--
+	}
+}
+
+// keepLimitAndRequestEqual gives a raise of memory a request that equals its limit, while the two are apart only because of a full
+// node. The server sees a limit above the request, and would keep it so for good.
+func (l *loader) keepLimitAndRequestEqual() {
+	if !l.note.HasLimitAlone() {
+		return
+	}
+	if target := &l.target[pods.Memory]; l.raises(pods.Memory) {
+		target.Request = target.Capacity()
+	}
+}
+
+// hideExtraCPU takes the extra CPU out of the sizes of the pods. The recommendation is the whole one.
+func (l *loader) hideExtraCPU(r *tidemarkv1.Recommendation) {
+	l.readTemporaryCPU(r)
+	t := &l.temporary
+	t.lasting = l.findLastingCPU(r)
+	for _, pod := range l.pods {
+		if pod.Boost != nil {
+			pod.SetLastingCPU(pods.Amount{Request: pod.Boost.Request, Limit: pod.Boost.Limit})
+			until, _ := kube.BoostKeptUntil(pod.Annotations)
+			pod.IsBoostKept = until.After(l.now)
+			continue
+		}
+		if lasting := pod.CPU.MovedTo(t.lasting); l.hasTemporaryCPU(pod, lasting) {
+			pod.SetLastingCPU(pod.CPU.AtMost(lasting))
+		}
+	}
+}
+
+func (l *loader) readTemporaryCPU(r *tidemarkv1.Recommendation) {
+	t := &l.temporary
+	t.current, t.target = pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[pods.CPU], pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits())[pods.CPU]
+	movesOnlyLimit := model.CPULimitChange(r) != 0 && t.target.Request == t.current.Request
+	raisesOnlyLimit := movesOnlyLimit && t.target.Exceeds(t.current)
+	isStated, isNoted := r.GetLastingCpu() != nil || movesOnlyLimit, l.note.HasLentCPU()
+	t.isActive = isStated || isNoted
+	t.isWanted = t.target != l.target[pods.CPU] || raisesOnlyLimit
+	t.isAlone = isStated && !model.Differs(l.Recommendation.GetCurrent(), l.Recommendation.GetTarget())
+	followsLoad := model.IsTemporary(r, size.CPU) && HasReason(r, reason.FollowsLoad)
+	t.keepInPlace = model.IsSurge(r) || followsLoad
+	cause := model.Adjustment(r, size.CPU).GetCause()
+	isUnseen := cause == reason.CPUAtLimit || reason.IsPlanned(cause)
+	t.isForBursts = isUnseen && !model.IsSurge(r)
+}
+
+// declaredCPU returns the CPU in the template. It is empty for a container that is injected.
+func (l *loader) declaredCPU() pods.Amount {
+	if container := l.set.Declared(); container != nil {
+		return pods.SizeOf(container.Resources)[pods.CPU]
+	}
+	return pods.Amount{}
+}
+
+// findLastingCPU returns what the pods return to. Temporary CPU hides lasting changes from the source, so the agent may know better
+// than the recommendation.
+func (l *loader) findLastingCPU(r *tidemarkv1.Recommendation) pods.Amount {
+	t, next, current, target := &l.temporary, l.note.Size()[pods.CPU], l.current[pods.CPU], l.target[pods.CPU]
+	if r == nil {
+		return next
+	}
+	isFromTemplate := l.note.IsStored() && next == l.declaredCPU()
+	isWithinSurge := current.Request < next.Request && next.Request < t.current.AtLeast(t.target).Request
+	if isFromTemplate && isWithinSurge {
+		return next // The template was raised during the surge.
+	}
+	isLowering := l.lowers(pods.CPU) && !l.set.HasOutdatedPods()
+	isOnTheWay := target.Request <= next.Request && next.Request < current.Request
+	if isLowering && isOnTheWay {
+		return next // A lasting scale-down has been made.
+	}
+	if target.Request == current.Request && r.GetTargetLimits() != nil {
+		return target
+	}
+	return current
+}
+
+// hasTemporaryCPU reports whether what a pod has beyond a lasting amount is from a surge.
+func (l *loader) hasTemporaryCPU(pod *replica, lasting pods.Amount) bool {
+	switch {
+	case !l.temporary.isActive, !pod.CPU.Exceeds(lasting):
+		return false
+	case pod.CPU == l.target[pods.CPU]: // It has got a lasting raise.
+		return false
+	case l.Recommendation != nil && pod.CPU == pod.CPU.MovedTo(l.temporary.current): // The server says so.
+		return true
+	case pod.CPU == l.declaredCPU(): // It has started with that, unless a surge has just reached the template's amount.
+		return pod.HasOwnAmount(pods.CPU) && pod.CPU == pod.CPU.MovedTo(l.temporary.target)
+	default:
+		return pod.IsOwnResize()
+	}
+}

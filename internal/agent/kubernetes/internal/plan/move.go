@@ -1,0 +1,165 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/reason"
+)
+
+// A replica that cannot get its memory where it is moves: the agent evicts it, and its successor has the full size. If no node has
+// room, that pod is Pending, which is what makes an autoscaler add one. If none comes, cannotstart.go gives it the size that it had.
+
+const (
+	// DownInterval is how often the agent looks for room while a replica is down for lack of it.
+	DownInterval = 5 * time.Second
+	// makeRoomTime is how long others have to make room on a node before a pod leaves it.
+	makeRoomTime = 5 * time.Second
+	// restartTime is how long after an OOM kill a container that runs again has nothing to lose yet.
+	restartTime = 30 * time.Second
+	// maxResize is how long a kubelet may take for a resize without naming an obstacle.
+	maxResize = 2 * time.Minute
+	// shortageTime is how long a replica that runs has to stay short until it moves, and also the time between two such moves.
+	shortageTime = 10 * time.Minute
+)
+
+// mover asks the gate to evict the pods that cannot get their size in place.
+type mover struct {
+	*facts
+
+	fitter *fitter
+	gate   *gate
+}
+
+// moveKilledPod evicts the next pod that was OOM-killed again because it cannot get more memory in place, whatever the obstacle is.
+func (m *mover) moveKilledPod() *Action {
+	return m.firstAction(func(pod *replica) *Action {
+		if !m.lacksNotedMemory(pod) || !m.isKilledAgain(pod) {
+			return nil
+		}
+		m.revisitAfter(DownInterval)
+		if m.since(m.note.Changed()) < makeRoomTime || m.mayGrowInPlace(pod) {
+			return nil
+		}
+		return m.move(eviction{pod: pod}, "it was OOM-killed again at "+pods.Memory.Quantity(pod.Granted[pods.Memory].Capacity()).String())
+	})
+}
+
+// lacksNotedMemory reports whether a successor of a pod would have more memory.
+func (m *mover) lacksNotedMemory(pod *replica) bool {
+	if !m.note.IsStored() || m.note.IsRollingOut() || m.note.IsEdited(pods.Memory) {
+		return false // The template decides, and its controller replaces the pod.
+	}
+	// A raise in place stops a mebibyte short of a bound, to leave room for nudges. That is not worth an eviction.
+	const mebibyte = 1 << 20
+	return m.nextSize()[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()+mebibyte
+}
+
+// isKilledAgain reports whether a pod has just been OOM-killed although it had got all that there was for it.
+func (m *mover) isKilledAgain(pod *replica) bool {
+	killed := pod.KillTime()
+	awaitsRaise := pod.IsDeferred() && pod.Size != pod.Granted
+	switch {
+	case killed.IsZero():
+		return false
+	case pod.IsRunning() && m.since(killed) > restartTime:
+		return false // It has got past what killed it.
+	case !pod.WasKilledSinceResize() && !awaitsRaise && !m.needsNewPod(pod):
+		return false // It has got more since, which may be enough.
+	case killed.After(m.note.Changed()):
+		return true
+	}
+	// The agent may have come late. It does not wait for one more kill then, as the kubelet backs off for up to five minutes.
+	runs := pod.ContainerStatus.RestartCount
+	if pod.IsDown() {
+		runs++
+	}
+	return runs > 1 && killed.Sub(pods.LastTermination(pod.ContainerStatus).StartedAt.Time) < shortTime
+}
+
+// mayGrowInPlace reports whether a pod is getting more memory where it is, or can by now. The next step of its change gives it that.
+func (m *mover) mayGrowInPlace(pod *replica) bool {
+	switch {
+	case pod.IsBlocked(), pod.rejection != nil:
+		return false
+	case pod.Size[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity():
+		return !pod.IsOwnResize() || m.since(pod.OwnResize) < maxResize
+	}
+	gets, _ := m.fitter.fitPod(pod, pod.Size.GrownTo(m.nextSize()))
+	return gets[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
+}
+
+// move evicts a pod, or returns nil if the gate keeps it.
+func (m *mover) move(e eviction, why string) *Action {
+	writes, whyNot := m.gate.evict(e)
+	if whyNot != "" {
+		m.history.obstacle = "it is not moved: " + whyNot
+		return nil
+	}
+	pod, gets := e.pod, m.gate.successorSize(e)
+	if !m.gate.needsOtherNode(e) {
+		reason := fmt.Sprintf("evicted the pod %s, as %s, and cannot be resized in place; its successor gets %s", pod.Name, why, gets)
+		return write(Replaced, PollInterval, reason, writes...)
+	}
+	reason := fmt.Sprintf("evicted the pod %s, as %s, and its node %s has no room for more; its successor gets %s", pod.Name, why, pod.Spec.NodeName, gets)
+	action := write(Moved, PollInterval, reason, writes...)
+	action.MovedPod = pod.Name
+	return action
+}
+
+// moveShortPod evicts a pod that runs but has stayed short on its node, if the policy asks for that.
+func (m *mover) moveShortPod() *Action {
+	short := slices.DeleteFunc(slices.Clone(m.pods), func(pod *replica) bool { return !m.suffersOnItsNode(pod) })
+	if len(short) == 0 || !m.looksAfterPods() {
+		m.history.shortSince = time.Time{}
+		return nil
+	}
+	if m.history.shortSince.IsZero() {
+		m.history.shortSince = m.now
+	}
+	hasLasted := m.since(m.history.shortSince) >= shortageTime || HasReason(m.Recommendation, reason.CPUShortage)
+	if !m.Recommendation.GetMovesWhenShort() || !hasLasted {
+		return nil
+	}
+	slices.SortStableFunc(short, func(a, b *replica) int { return pods.LeaderLast(a.Replica, b.Replica) })
+	for _, pod := range short {
+		if m.whyStaysShort(pod) == "" {
+			return m.move(m.evictionOfShort(pod), "it has stayed short for ten minutes")
+		}
+	}
+	return nil
+}
+
+// suffersOnItsNode reports whether a pod is throttled or running out of memory, and its node has no room for the raise that would end that.
+func (m *mover) suffersOnItsNode(pod *replica) bool {
+	isThrottled := HasReason(m.Recommendation, reason.CPUShortage)
+	if pod.temporaryConstraint.isOnFullNode() {
+		return isThrottled
+	}
+	if !pod.constraint.isOnFullNode() || !m.note.IsAhead() {
+		return false
+	}
+	if isThrottled {
+		return m.nextSize()[pods.CPU].Capacity() > pod.Granted[pods.CPU].Capacity()
+	}
+	return m.rankOf(pod) <= room.RankRescue && m.lacksNotedMemory(pod)
+}
+
+// evictionOfShort has a throttled pod leave with its temporary CPU. Its successor would otherwise fit on the same node again.
+func (m *mover) evictionOfShort(pod *replica) eviction {
+	return eviction{pod: pod, isHealthy: true, takesLentCPU: pod.temporaryConstraint.isOnFullNode()}
+}
+
+// whyStaysShort says what keeps a pod that serves on its node, although the policy would have it moved. It says nothing if it may move.
+func (m *mover) whyStaysShort(pod *replica) string {
+	if m.note.Moves().CountWithin(shortageTime) > 0 {
+		return "another pod has moved within ten minutes"
+	}
+	if m.note.Moves().HaveLeft(pod.Spec.NodeName) {
+		return "a pod has left that node today already"
+	}
+	return m.gate.whyStays(m.evictionOfShort(pod))
+}

@@ -1,0 +1,185 @@
+package plan
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// This file has what the facts say about the recommendation, and how urgent it is.
+
+const (
+	// rescueDelay is how long a rescue restarts no healthy pod. Meanwhile the pod that was killed recovers.
+	rescueDelay = 10 * time.Minute
+	// shortTime is how long after an OOM kill a pod gets memory before the others.
+	shortTime = time.Hour
+)
+
+const (
+	rolling = tidemarkv1.Disruption_DISRUPTION_ROLLING
+	restart = tidemarkv1.Disruption_DISRUPTION_RESTART
+)
+
+// IsHeld reports whether the server holds back all changes of a service.
+func IsHeld(r *tidemarkv1.Recommendation) bool {
+	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return reason.IsHold(why.GetCode()) })
+}
+
+// HasReason reports whether a recommendation has a reason with one of some codes.
+func HasReason(r *tidemarkv1.Recommendation, codes ...string) bool {
+	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return slices.Contains(codes, why.GetCode()) })
+}
+
+// allows reports whether the recommendation allows a disruption.
+func (fs *facts) allows(disruption tidemarkv1.Disruption) bool {
+	return fs.Recommendation.GetDisruption() >= disruption
+}
+
+// modeOf returns the mode of a resource. Servers up to 0.5.0 send none, and only their reasons tell that nothing is to be applied.
+func (fs *facts) modeOf(r pods.Resource) tidemarkv1.Mode {
+	modes := fs.Recommendation.GetModes()
+	if modes == nil && !model.HasChange(fs.Recommendation) && HasReason(fs.Recommendation, reason.Off, reason.ObserveOnly) {
+		return tidemarkv1.Mode_MODE_OBSERVE_ONLY
+	}
+	return [...]tidemarkv1.Mode{pods.CPU: modes.GetCpu(), pods.Memory: modes.GetMemory()}[r]
+}
+
+func (fs *facts) isOff(r pods.Resource) bool { return fs.modeOf(r) == tidemarkv1.Mode_MODE_OFF }
+
+// isSized reports whether the policy lets a resource rise.
+func (fs *facts) isSized(r pods.Resource) bool {
+	return !fs.isOff(r) && fs.modeOf(r) != tidemarkv1.Mode_MODE_OBSERVE_ONLY
+}
+
+func (fs *facts) raises(r pods.Resource) bool { return fs.target[r].Request > fs.current[r].Request }
+
+func (fs *facts) lowers(r pods.Resource) bool {
+	return fs.target[r].Request > 0 && fs.target[r].Request < fs.current[r].Request
+}
+
+// resized is Size.Resized, and also completes a limit that was cut when its request rose.
+func (fs *facts) resized(has, target pods.Size) pods.Size {
+	gets := has.Resized(target)
+	for _, r := range pods.Resources {
+		hasRequest := fs.raises(r) && gets[r].Request == target[r].Request
+		if hasRequest && gets[r].Limit > gets[r].Request {
+			gets[r].Limit = max(gets[r].Limit, target[r].Limit)
+		}
+	}
+	return gets
+}
+
+func (fs *facts) keepOnlyRaises() {
+	for _, r := range pods.Resources {
+		if !fs.raises(r) {
+			fs.target[r] = pods.Amount{}
+		}
+	}
+}
+
+// followsLoad reports whether the recommendation changes only the CPU, to follow the load. Such changes come so often that one may
+// replace another halfway.
+func (fs *facts) followsLoad() bool {
+	r := fs.Recommendation
+	if r.GetTarget().GetMemoryBytes() != r.GetCurrent().GetMemoryBytes() {
+		return false
+	}
+	return model.IsTemporary(r, size.CPU) || fs.temporary.keepInPlace
+}
+
+// findAutoscaler returns a HorizontalPodAutoscaler that forbids a change of a request, or nil. One that scales by its utilization
+// would respond to smaller pods with more replicas, which then need even less, and so on. So the request falls only at the minimum
+// of replicas, and CPU rises only at the maximum, or to undo the harm of such a fall.
+func (fs *facts) findAutoscaler(r pods.Resource, from, to int64) *kube.Autoscaler {
+	if to > from && model.IsUrgent(fs.Recommendation, size.CPU) {
+		return nil
+	}
+	for _, a := range fs.requireConstraints().Horizontal {
+		isUnseen := to < from || fs.temporary.isForBursts
+		switch {
+		case !a.ScalesBy(r.Name(), fs.Container):
+		case isUnseen && fs.Workload.Replicas <= a.MinReplicas:
+		case to > from && fs.Workload.Replicas >= a.MaxReplicas:
+		default:
+			return &a
+		}
+	}
+	return nil
+}
+
+func (fs *facts) isRescue() bool { return model.IsRescue(fs.Recommendation) }
+
+// isRecovering reports whether an ordinary change comes right after the raise for an OOM kill. The age of the note counts too, or a
+// workload that keeps being killed could never be given a larger size by a restart.
+func (fs *facts) isRecovering() bool {
+	if fs.isRescue() || !fs.note.IsStored() || fs.since(fs.note.Changed()) >= rescueDelay {
+		return false
+	}
+	return fs.findPod(func(pod *replica) bool { return fs.since(pod.KillTime()) < rescueDelay }) != nil
+}
+
+func (fs *facts) isShort(pod *replica) bool { return isShort(pod.Replica, fs.now) }
+
+// isShort reports whether a pod is down after an OOM kill, or has had one recently.
+func isShort(pod *pods.Replica, now time.Time) bool {
+	if pod.KillTime().IsZero() {
+		return false
+	}
+	return pod.IsDown() || now.Sub(pod.KillTime()) < shortTime
+}
+
+// needsNewPod reports whether a replica is out of memory, and its kubelet or the API server refuses to resize it. That says nothing
+// against a new pod with more.
+func (fs *facts) needsNewPod(pod *replica) bool {
+	if !fs.isShort(pod) {
+		return false
+	}
+	if pod.rejection != nil || pod.IsRefusedForGood() {
+		return true
+	}
+	failure := fs.note.Failure()
+	if failure == nil || !failure.IsOn(pod.Spec.NodeName) {
+		return false
+	}
+	return pods.SizeOf(failure.Size)[pods.Memory].Exceeds(pod.Granted[pods.Memory])
+}
+
+// wasKilledAt reports whether the server knows of an OOM kill with at least an amount of memory.
+func (fs *facts) wasKilledAt(memory pods.Amount) bool {
+	return memory.Capacity() > 0 && memory.Capacity() <= kube.WithoutNudges(fs.Recommendation.GetKilledMemoryBytes())
+}
+
+// rankOf returns the rank of a lasting raise of a pod.
+func (fs *facts) rankOf(pod *replica) room.Rank {
+	switch {
+	case fs.isShort(pod) && !pod.IsReady():
+		return room.RankDown
+	case fs.isShort(pod), model.IsUrgent(fs.Recommendation, size.CPU):
+		return room.RankRescue
+	case fs.findPod(fs.isShort) != nil: // The rescue is for another replica.
+		return room.RankRaise
+	case fs.isRescue():
+		return room.RankRescue
+	default:
+		return room.RankRaise
+	}
+}
+
+// rank returns the rank of what the planner asks for: that of its neediest pod.
+func (fs *facts) rank() room.Rank {
+	if fs.isBorrowing {
+		return room.RankLent
+	}
+	best := room.RankRaise
+	for _, pod := range fs.pods {
+		best = min(best, fs.rankOf(pod))
+	}
+	return best
+}

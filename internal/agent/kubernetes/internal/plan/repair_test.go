@@ -1,0 +1,281 @@
+package plan_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// withKubeletBug has the kubelets leave the cgroup of a pod as it is when they resize a container that is down.
+func withKubeletBug(c *setup) { c.kubelet.HasCgroupFix = false }
+
+func TestRaiseOfAContainerThatIsDownComesIntoForceWithTheLeastHarm(t *testing.T) {
+	for name, test := range map[string]struct {
+		setup      func(*setup)
+		change     func(*service)
+		disruption tidemarkv1.Disruption
+		evictions  int
+		runs       bool
+	}{
+		"it runs for a moment":          {(*setup).loadsData, nil, rolling, 0, true},
+		"a container beside it runs":    {withSidecar, nil, rolling, 0, true},
+		"that one would restart":        {all(withSidecar, withPod(restartsSidecar)), nil, rolling, 1, true},
+		"it dies at once":               {nil, nil, rolling, 1, true},
+		"its policy allows no eviction": {nil, nil, none, 0, false},
+		"it has data in an emptyDir":    {mounting("data", "/data", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}), nil, rolling, 0, false},
+		"a new pod would not be larger": {nil, withoutWebhook, rolling, 0, false},
+		"the size cannot be noted":      {nil, rejecting[plan.SetNote](errors.New("forbidden")), rolling, 0, false},
+		"it would get no successor":     {ordered, func(db *service) { db.makeUnready(0) }, rolling, 0, false},
+		"the agent restarts meanwhile":  {nil, func(db *service) { db.restartTimes = []time.Time{db.Now().Add(2 * tick)} }, rolling, 1, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, withKubeletBug, withReplicas(2), test.setup)
+			db.do(test.change)
+			db.need(1, 1200)
+			db.Step(db.Now().Add(db.lasts))
+			db.rescue(1, 1200, 1280, test.disruption)
+			db.run(time.Minute)
+			require.Equal(t, test.evictions, db.evictions(), db.last.Reason)
+			require.Equal(t, test.runs, simcluster.IsServing(db.pod(1)), db.last.Reason)
+			require.Zero(t, db.disruptions())
+			if !test.runs {
+				require.NotEqual(t, plan.Done, db.last.Outcome)
+			}
+		})
+	}
+}
+
+func restartsSidecar(pod *corev1.Pod) {
+	pod.Spec.Containers[1].ResizePolicy = []corev1.ContainerResizePolicy{{ResourceName: corev1.ResourceMemory, RestartPolicy: corev1.RestartContainer}}
+}
+
+// rejecting has the API server answer all writes of a type with an error.
+func rejecting[W plan.Write](err error) func(*service) {
+	return func(db *service) {
+		db.reject = func(write plan.Write) error {
+			if _, ok := write.(W); ok {
+				return err
+			}
+			return nil
+		}
+	}
+}
+
+func TestPodIsNotReplacedForItsSidecarWhileItsMainContainerRuns(t *testing.T) {
+	for _, followsMain := range []bool{true, false} {
+		db := newService(t, withKubeletBug, withReplicas(1), withSidecar, restartsForMemory)
+		if followsMain {
+			db.recommend(500, 1024, restart)
+		}
+		db.need(0, 1000)
+		db.SetProgram("prod/*/"+sidecar, simcluster.Program{Memory: 200 * mi})
+		db.follow(sidecar).recommend(100, 256, restart).Reasons = reasons(reason.KilledForMemory)
+		db.run(time.Minute)
+		require.Zero(t, db.evictions())
+		require.Zero(t, db.pod(0).Status.ContainerStatuses[0].RestartCount)
+	}
+}
+
+func TestPodIsNotReplacedForItsCgroupIfItsSuccessorWouldFindNoNode(t *testing.T) {
+	db := onFullNode(t, withKubeletBug, withoutRoom, onNodes(2248))
+	db.rescue(0, 1100, 1600, none)
+	db.run(tick)
+	db.Cordon(db.Nodes()[0]) // That rules out a move.
+	db.recommendation.Disruption = rolling
+	db.run(time.Minute)
+	require.Zero(t, db.evictions())
+}
+
+func TestPodsAreNotReplacedForTheirCgroupsAgainAndAgain(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.Webhooks = append(db.Webhooks, simcluster.Webhook{Mutate: func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = db.template() }})
+	db.rescue(0, 1100, 1280, rolling)
+	db.run(2 * time.Minute)
+	require.Equal(t, 1, db.evictions())
+	require.True(t, db.hasSaid("replacing its predecessor did not help"))
+}
+
+// A container that dies at once has a chance to get its limit only when the first nudge of a pair starts it.
+func TestPairsOfNudgesKeepStartingAContainerThatStaysDown(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.rescue(0, 1100, 1280, none)
+	status := func() corev1.ContainerStatus { return db.pod(0).Status.ContainerStatuses[0] }
+	pairs, starts := 0, 0
+	for end := db.Now().Add(20 * time.Minute); db.Now().Before(end); {
+		nudges := db.nudges
+		db.advance(time.Second)
+		if db.nudges == nudges || db.nudges%2 == 0 {
+			continue
+		}
+		restarts := status().RestartCount
+		db.advance(time.Second)
+		pairs++
+		if status().RestartCount > restarts {
+			starts++
+		}
+		require.EqualValues(t, 1280, memoryOf(asked(db.pod(0))))
+	}
+	require.GreaterOrEqual(t, pairs, 40)
+	require.GreaterOrEqual(t, starts, pairs*9/10, "the kubelet's own restarts may spoil a few")
+}
+
+// A kubelet refuses to lower the limit of a container that has just started, so such a pair could not take.
+func TestSecondNudgeOfAPairRaisesTheLimitWhateverCameBefore(t *testing.T) {
+	for _, earlierNudges := range []int{1, 2} {
+		db := newService(t, withKubeletBug, withReplicas(1))
+		db.rescue(0, 1100, 1280, none)
+		db.run(30 * time.Second)
+
+		// A run that was seen has got the highest nudge, and has died before the kubelet applied that.
+		highest := simcluster.SizeOf(asked(db.pod(0)))
+		highest.MemoryLimit = 1280*mi + kube.MaxNudges*kube.NudgeBytes
+		highest.MemoryRequest = highest.MemoryLimit
+		require.NoError(t, db.Resize(byAgent, db.pod(0), container, highest.Resources()))
+		for range earlierNudges {
+			db.cgroups.CountNudge(db.pod(0), db.Now())
+		}
+
+		limit := func() int64 { return simcluster.SizeOf(asked(db.pod(0))).MemoryLimit }
+		lowerings := 0
+		for range 60 {
+			before := limit()
+			db.advance(time.Second)
+			if started := limit(); started < before {
+				lowerings++
+				db.advance(time.Second)
+				require.Greater(t, limit(), started)
+			}
+		}
+		require.Greater(t, lowerings, 5)
+	}
+}
+
+func TestContainerThatDiedAsAPairReachedItDoesNotWaitForItsBackoff(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.rescue(0, 1100, 1280, none)
+	db.run(30 * time.Second)
+	isResting := func() bool { return simcluster.SizeOf(asked(db.pod(0))).MemoryLimit > 1280*mi+10*kube.NudgeBytes }
+	db.within(tick, isResting)
+	db.Step(db.Now().Add(tick))
+
+	snapshot := db.snapshot(plan.Pending)
+	db.readConstraints(snapshot)
+	cgroup := snapshot.Cgroups[db.pod(0).UID]
+	cgroup.Version, cgroup.Restarts = db.pod(0).ResourceVersion, pods.CountRestarts(db.pod(0))
+	snapshot.Cgroups[db.pod(0).UID] = cgroup
+	require.Equal(t, plan.Nudged, plan.Next(snapshot, db.Now()).Event)
+}
+
+func TestNudgesOfAnUnevenSizeAddUpSlowly(t *testing.T) {
+	const size = 1280*mi + 1000
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.rescue(0, 1100, 1280, none)
+	db.recommendation.Target.MemoryBytes, db.recommendation.TargetLimits.MemoryBytes = size, size
+	db.run(time.Hour)
+	require.Greater(t, db.nudges, 50)
+	require.Less(t, simcluster.SizeOf(asked(db.pod(0))).MemoryLimit, int64(size+mi))
+}
+
+func TestNudgesSlowDownForAContainerThatStaysDown(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.rescue(0, 1100, 1280, none)
+	db.run(4 * time.Minute)
+	require.Contains(t, db.lastWatch.Problem, "did not take")
+	db.run(time.Hour)
+	nudges := db.nudges
+	db.run(31 * time.Minute)
+	require.Equal(t, 12, db.nudges-nudges, "a pair every five minutes")
+}
+
+func TestPersonsResizeIsNotRepaired(t *testing.T) {
+	db := newService(t, withKubeletBug)
+	db.recommend(500, 1024, rolling)
+	db.need(1, 1100)
+	db.resizeByHand(resources(500, 0, 1280, 1280), 1)
+	db.run(time.Minute)
+	require.Zero(t, db.nudges+db.evictions())
+}
+
+func TestHealthyPodIsNotRestartedToProveItsLimit(t *testing.T) {
+	db := newService(t, withKubeletBug, restartsForMemory, withReplicas(1))
+	db.recommend(500, 2048, restart)
+	db.run(30 * time.Second)
+	db.confirm()
+	db.restart()
+	db.run(time.Minute)
+	require.Equal(t, 1, db.disruptions())
+}
+
+func TestLimitThatOnlyARestartCouldProveCountsAsInForceWhileTheContainerServes(t *testing.T) {
+	db := newService(t, withKubeletBug, restartsForMemory, withReplicas(1))
+	db.rescue(0, 1100, 1280, restart)
+	db.do(withoutWebhook)
+	db.run(15 * time.Second)
+	db.need(0, 900)
+	db.run(3 * time.Minute)
+	require.True(t, simcluster.IsServing(db.pod(0)))
+	require.Empty(t, db.lastWatch.Problem)
+	require.Equal(t, plan.Done, db.last.Outcome, db.last.Reason)
+
+	db.need(0, 1100)
+	db.run(time.Minute)
+	require.Contains(t, db.lastWatch.Problem, "did not take")
+}
+
+func TestRaiseOfARunningContainerNeedsNoRepair(t *testing.T) {
+	db := newService(t, withKubeletBug)
+	raised(db)
+	db.restart()
+	db.run(time.Minute)
+	require.Zero(t, db.nudges)
+	require.Equal(t, plan.Done, db.last.Outcome)
+}
+
+func TestPodIsNotReplacedForItsCgroupBeforeItHasFailedWithItsNewLimit(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.rescue(0, 1100, 1280, rolling)
+	db.step(plan.Applying)
+	require.Empty(t, db.step(plan.Pending).Writes, "the kubelet has not seen the resize")
+
+	db.Step(db.Now().Add(tick))
+	lagging := db.snapshot(plan.Pending)
+	db.readConstraints(lagging)
+	lagging.Pods[0].ResourceVersion = "newer"
+	require.Empty(t, plan.Next(lagging, db.Now()).Writes, "the watch has not shown what has happened since")
+
+	waiting := db.snapshot(plan.Pending)
+	db.readConstraints(waiting)
+	waiting.Pods[0] = *waiting.Pods[0].DeepCopy()
+	waiting.Pods[0].Status.ContainerStatuses[0].RestartCount = 0
+	require.Empty(t, plan.Next(waiting, db.Now()).Writes, "the kubelet has not started it again")
+
+	require.Equal(t, plan.Replaced, db.step(plan.Pending).Event)
+}
+
+func TestPodWhoseRaiseHasNotTakenIsNotReplacedByASmallerOne(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.recommend(500, 1100, rolling)
+	db.run(15 * time.Second)
+	db.do(rejecting[plan.SetNote](errors.New("forbidden")))
+	db.rescue(0, 1200, 1280, rolling)
+	db.run(30 * time.Second)
+	require.Zero(t, db.evictions())
+}
+
+func TestPodThatWasRescuedWhileItWasDownKeepsItsCPULimitUntilItRuns(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1), sized(resources(500, 500, 1024, 1024)))
+	db.rescue(0, 1100, 1280, none)
+	db.recommendation.Target.CpuMillis, db.recommendation.TargetLimits.CpuMillis = 900, 900
+	db.run(tick)
+	require.Equal(t, pods.SizeOf(resources(500, 500, 1280, 1280)), pods.SizeOf(asked(db.pod(0))), "its cgroup would keep the limit")
+}

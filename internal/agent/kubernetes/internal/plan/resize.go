@@ -1,0 +1,328 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// resizer closes the difference between each pod and its Wanted size, in place where that is possible.
+type resizer struct {
+	*facts
+
+	guard           *guard
+	placement       *placement
+	fitter          *fitter
+	podSizer        *podSizer
+	noteKeeper      *noteKeeper
+	explainer       *explainer
+	withdrawer      *withdrawer
+	templateChanger *templateChanger
+}
+
+// grow gives the next pod its increases in place.
+func (rs *resizer) grow() *Action {
+	for _, pod := range rs.pods {
+		size := rs.sizeAtOnce(pod)
+		if size == pod.Size {
+			continue
+		}
+		if pod.Spec.NodeName == "" && pod.Size.IsBelow(size) {
+			continue // With more it would fit on fewer nodes.
+		}
+		action := rs.resizePod(pod, size, NextStepDelay)
+		if rs.unlessRejected(action) != nil {
+			return action
+		}
+		if part := rs.growMemoryAlone(pod, size[pods.Memory]); part != nil {
+			return part
+		}
+		if err := action.Rejection(rs.Rejections); isRefusedResize(err) {
+			pod.rejection = err
+		}
+		rs.rejectedRaise = cmp.Or(rs.rejectedRaise, action)
+		rs.revisitAfter(BlockedInterval)
+	}
+	return nil
+}
+
+// growMemoryAlone follows a resize that the API server has rejected. A policy engine does not say where its bound is, so a pod that is
+// out of memory also asks for half of its raise, a quarter, and so on down to a thirty-second of what it has.
+func (rs *resizer) growMemoryAlone(pod *replica, want pods.Amount) *Action {
+	has, unit := pod.Size[pods.Memory], rs.unit(pods.Memory)
+	halve := func(from, to int64) int64 { return from + (to-from)/2/unit*unit }
+	for want.Exceeds(has) {
+		action := rs.resizePod(pod, pod.Size.With(pods.Memory, want), NextStepDelay)
+		err := action.Rejection(rs.Rejections)
+		if err == nil {
+			return action
+		}
+		want = pods.Amount{Request: halve(has.Request, want.Request), Limit: halve(has.Limit, want.Limit)}
+		isWorthIt := has.Limit > 0 && isUsefulRaise(has.Limit, want.Limit)
+		if !isWorthIt || !rs.isShort(pod) || !isRefusedResize(err) {
+			break
+		}
+	}
+	return nil
+}
+
+// isUsefulRaise reports whether more memory is enough to make a difference to a container that is killed.
+func isUsefulRaise(from, to int64) bool { return to-from >= from/32 }
+
+// answerRejectedRaise has the pods of a change replaced through their template if only a new pod can have the raise, and otherwise
+// names the rejection.
+func (rs *resizer) answerRejectedRaise() *Action {
+	action, err := rs.rejectedRaise, rs.rejectedRaise.Rejection(rs.Rejections)
+	if err == nil || !rs.isResizingInPlace() {
+		return nil
+	}
+	if isImpossibleInPlace(err) {
+		action = cmp.Or(rs.guard.checkQuiet(), rs.templateChanger.rollOut(err.Error()))
+	}
+	isRollingOut := action.Outcome == Change && action.Rejection(rs.Rejections) == nil
+	pod := rs.findPod(func(pod *replica) bool { return pod.rejection != nil && rs.isShort(pod) })
+	if pod == nil || isRollingOut || rs.note.IsRollingOut() {
+		return action
+	}
+	pod.constraint = cutTo(constrain("API server", "%s", describeRejection(pod.rejection)), pods.Memory, pod.Size[pods.Memory], pod.Wanted[pods.Memory])
+	pod.Wanted = pod.Size
+	return rs.explainer.explainRemainder()
+}
+
+// sizeAtOnce returns the part of its change that a pod can get without waiting for the others.
+func (rs *resizer) sizeAtOnce(pod *replica) pods.Size {
+	size := pod.Wanted
+	isDownUnderLimit := pod.IsDown() && pod.Size[pods.CPU].Limit > 0
+	if isDownUnderLimit && rs.Recommendation.GetWorkload() != nil {
+		size[pods.CPU] = pod.Size[pods.CPU] // The pod's cgroup would keep its CPU limit, and a nudge repairs only memory.
+	}
+	if !rs.mayShrinkAtOnce(pod) {
+		size = pod.Size.GrownTo(size)
+	}
+	for _, r := range pods.Resources {
+		if !pod.IsRunning() || !pods.RestartsFor(pod.Container, r) {
+			continue
+		}
+		if rs.mayRestartAtOnce(pod) {
+			continue
+		}
+		size[r] = pod.Size[r]
+	}
+	return size
+}
+
+// mayShrinkAtOnce reports whether a pod also gets its decreases now. One that is not ready has nothing to lose by them.
+func (rs *resizer) mayShrinkAtOnce(pod *replica) bool {
+	if !rs.isResizingInPlace() || pod.IsReady() || rs.Recommendation.GetNeedsRestart() {
+		return false
+	}
+	return rs.guard.checkQuiet() == nil && rs.podSizer.checkScaleDown() == nil
+}
+
+// mayRestartAtOnce reports whether a container that runs may be restarted without regard to the other replicas.
+func (rs *resizer) mayRestartAtOnce(pod *replica) bool {
+	if pod.IsReady() {
+		return false
+	}
+	return rs.guard.checkRestart("") == nil && rs.guard.checkUnprotected("", pod) == nil
+}
+
+// shrink resizes the next pod that loses something or restarts, when all others are well.
+func (rs *resizer) shrink() *Action {
+	remaining := slices.DeleteFunc(slices.Clone(rs.pods), func(pod *replica) bool { return pod.Size == pod.Wanted })
+	if len(remaining) == 0 {
+		return nil
+	}
+	pod := slices.MinFunc(remaining, rs.shrinkOrder)
+	if obstacle := cmp.Or(rs.podSizer.checkScaleDown(), rs.guard.checkSteady()); obstacle != nil {
+		return obstacle
+	}
+	if rs.Recommendation.GetNeedsRestart() && pod.Wanted[pods.Memory].Request < pod.Size[pods.Memory].Request {
+		return rs.templateChanger.rollOut("the recommendation lowers their memory only with a restart")
+	}
+	if why := pod.RestartReason(pod.Wanted); why != "" {
+		if obstacle := cmp.Or(rs.guard.checkRestart(why), rs.guard.checkRescueOver(why), rs.guard.checkDisruptionBudgets(why, pod)); obstacle != nil {
+			return obstacle
+		}
+	}
+	action := rs.resizePod(pod, pod.Wanted, PollInterval)
+	if err := action.Rejection(rs.Rejections); isImpossibleInPlace(err) {
+		return rs.templateChanger.rollOut(err.Error())
+	}
+	return action
+}
+
+// shrinkLaggingPod is shrink between two changes, for a pod that has started without the noted size.
+func (rs *resizer) shrinkLaggingPod() *Action {
+	return rs.firstAction(func(pod *replica) *Action {
+		if pod.Size == pod.Wanted || rs.guard.checkSteady() != nil {
+			return nil
+		}
+		if why := pod.RestartReason(pod.Wanted); why != "" {
+			if obstacle := cmp.Or(rs.guard.checkRestart(why), rs.guard.checkRescueOver(why), rs.guard.checkDisruptionBudgets(why, pod)); obstacle != nil {
+				rs.history.obstacle = obstacle.Reason
+				return nil
+			}
+		}
+		return rs.resizePod(pod, pod.Wanted, NextStepDelay)
+	})
+}
+
+// shrinkOrder puts the leader last. Of the others, a pod that asks not to be disrupted does not hold up the rest, and one on a node
+// where a rescue lacks room goes first.
+func (rs *resizer) shrinkOrder(a, b *replica) int {
+	place := func(pod *replica) int {
+		switch {
+		case pod.protection(rs.now) != "" && pod.RestartReason(pod.Wanted) != "":
+			return 1
+		case rs.Shares.IsCrowded(pod.Spec.NodeName):
+			return -1
+		default:
+			return 0
+		}
+	}
+	return cmp.Or(pods.LeaderLast(a.Replica, b.Replica), cmp.Compare(place(a), place(b)))
+}
+
+// resizePod asks for another size of a pod in place. A raise is noted afterwards, so that nothing holds it up. A scale-down is recorded
+// before, because a pod that is below the note for no known reason is raised again.
+func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) *Action {
+	var raised pods.Size
+	for _, r := range pods.Resources {
+		if size[r].Exceeds(pod.Size[r]) {
+			raised[r] = size[r]
+		}
+	}
+	after, _ := rs.noteKeeper.nextNote(raised)
+	before := rs.note
+	for _, r := range pods.Resources {
+		if rs.isResizingInPlace() && rs.lowers(r) && size[r].Request < pod.Size[r].Request {
+			before, after = before.RecordScaleDown(r, size[r].Request), after.RecordScaleDown(r, size[r].Request)
+		}
+	}
+	writes := append(rs.setNoteIfChanged(before), pod.resize(size))
+	if raised != (pods.Size{}) {
+		writes = append([]Write{pod.resize(size)}, rs.setNoteIfChanged(after.RecordResize(pod.Size, size))...)
+	}
+	writes = append(rs.fitter.probes(pod.Size, size), writes...)
+	action := write(ResizedPod, delay, "resized the pod "+pod.Name+" in place", writes...).resizing(pod.Size, size)
+	if size == rs.podSizer.notedSize(pod) && !pod.CreationTimestamp.Time.Before(rs.note.Changed()) {
+		action.Event, action.Reason = SizedNewPod, "gave the new pod "+pod.Name+" the noted size of "+size.String()
+	}
+	action.isRescue = rs.isShort(pod) && raised[pods.Memory].Request > 0
+	return action
+}
+
+// awaitResizes waits until the kubelets have given all pods what they ask for, and the agent's own rollout is over.
+func (rs *resizer) awaitResizes() *Action {
+	if rs.Workload.RollingOut && rs.isOwnRollout() {
+		return rs.templateChanger.rollOut("its template was changed before")
+	}
+	for _, pod := range rs.pods {
+		switch obstacle := pod.Obstacle(); {
+		case pod.Unschedulable() != nil:
+			return rs.guard.checkScheduled()
+		case obstacle == nil:
+			if !pod.IsGranted() || kube.Condition(pod.Pod, corev1.PodResizeInProgress) != nil {
+				return wait(PollInterval, "the pod %s is being resized", pod.Name)
+			}
+		case obstacle.Reason == corev1.PodReasonError: // such as memory that is in use
+			return wait(BlockedInterval, "the node of the pod %s could not resize it yet: %s", pod.Name, obstacle.Message)
+		case obstacle.Reason == corev1.PodReasonInfeasible:
+			return rs.replaceOrWithdraw("the node of the pod " + pod.Name + " cannot do it: " + obstacle.Message)
+		case pod.IsDeferred() && pod.constraint != nil: // The kubelet makes the resize when there is room.
+			return rs.explainer.explainRemainder()
+		default: // It is the resize of another container.
+			return wait(BlockedInterval, "the node of the pod %s has no room at the moment: %s", pod.Name, obstacle.Message)
+		}
+	}
+	return nil
+}
+
+// replaceOrWithdraw has the pods replaced, since a node cannot resize one. If that is refused, no pod asks any longer for what it has
+// not got.
+func (rs *resizer) replaceOrWithdraw(why string) *Action {
+	action := rs.templateChanger.rollOut(why)
+	if err := action.Rejection(rs.Rejections); err != nil {
+		action = &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
+	}
+	if action.isRefusal() {
+		action.Event, action.Writes = TookBackResize, rs.withdrawer.withdrawAllResizes()
+	}
+	return action
+}
+
+// moveToLargerNodes has the pods replaced if one has outgrown its node, and there is or can be a larger one.
+func (rs *resizer) moveToLargerNodes() *Action {
+	pod := rs.findPod(func(pod *replica) bool {
+		if pod.constraint == nil || pod.constraint.budget == nil {
+			return false
+		}
+		b, want := pod.constraint.budget, pod.Size.Resized(rs.target)
+		hasOutgrown := b.Node() != "" && b.IsTooSmallFor(pod.Replica, want[b.Resource])
+		return hasOutgrown && rs.placement.checkLargestNode(want, rs.set.Nodes()) == nil
+	})
+	if pod == nil {
+		return nil
+	}
+	if why := rs.placement.whyBound(pod); why != "" {
+		pod.constraint.cut.cause += "; no larger node helps, as " + why
+		return nil
+	}
+	action := rs.templateChanger.rollOut("the pod " + pod.Name + " has outgrown its node")
+	if action.isRefusal() {
+		pod.constraint.cut.cause += "; " + action.Reason
+		return nil
+	}
+	return action
+}
+
+// resizesInitContainers is the feature that a node declares from Kubernetes 1.36 on, if it resizes init containers in place.
+const resizesInitContainers = "InPlacePodVerticalScalingInitContainers"
+
+// shrinkFollowers lowers the followers of the next pod to the size of its main container, where its node can do that. Until then the
+// pod reserves their requests, so its scale-down has freed nothing. If the API server refuses, they stay until the pod is replaced.
+func (rs *resizer) shrinkFollowers() *Action {
+	if !rs.isMain() || rs.Workload.IsCustom() { // Only their size in the pod tells which init containers of an operator follow.
+		return nil
+	}
+	return rs.firstAction(func(pod *replica) *Action {
+		if !pod.IsReady() || !slices.Contains(rs.ledger().NodeOf(pod.Replica).Status.DeclaredFeatures, resizesInitContainers) {
+			return nil
+		}
+		following := rs.followersIn(pod)
+		for _, init := range pod.Spec.InitContainers {
+			has := pods.SizeOf(init.Resources)
+			gets := has
+			for _, r := range pods.Resources {
+				if following[init.Name][r] && pod.Size[r].Request < has[r].Request {
+					gets[r] = has[r].AtMost(pod.Size[r])
+				}
+			}
+			if gets != has {
+				change := fmt.Sprintf("resized the init container %s of the pod %s in place: %s", init.Name, pod.Name, has.DescribeChange(gets))
+				return write(ResizedPod, NextStepDelay, change, ResizePod{pod.Pod, init.Name, gets.ApplyTo(init.Resources)})
+			}
+		}
+		return nil
+	})
+}
+
+// isRescued reports whether all that is left of a rescue is for the kubelets to do. It need not wait for a rollout to end, which may
+// take until a person promotes it: new pods get the size from the note.
+func (rs *resizer) isRescued() bool {
+	switch {
+	case !rs.isRescue(), !rs.note.IsStored():
+		return false
+	case rs.set.CountMissing() > 0, rs.replicas != rs.Workload.Replicas, rs.isOwnRollout():
+		return false
+	default:
+		return rs.findPod(func(pod *replica) bool { return pod.Size != pod.Wanted || pod.constraint != nil }) == nil
+	}
+}

@@ -1,0 +1,174 @@
+package plan
+
+import (
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// Service is a container of a workload, and its recommendation.
+type Service struct {
+	Workload       *pods.Workload
+	Container      string
+	Pods           []corev1.Pod               // those of other workloads are ignored
+	Recommendation *tidemarkv1.Recommendation // nil if none is known
+}
+
+// HasContainer reports whether the template or a pod has the container. One that is injected cannot be seen while there are no pods.
+func (s *Service) HasContainer() bool {
+	hasIt := func(pod corev1.Pod) bool { return pods.FindContainer(&pod.Spec, s.Container) != nil }
+	if s.Workload.IsAsleep() {
+		return true
+	}
+	return hasIt(corev1.Pod{Spec: s.Workload.Template.Spec}) || slices.ContainsFunc(s.Pods, hasIt)
+}
+
+// HasKilledPod reports whether a pod is not ready after an OOM kill of the container.
+func (s *Service) HasKilledPod() bool {
+	return slices.ContainsFunc(s.Pods, func(pod corev1.Pod) bool {
+		return !pods.KillTime(kube.StatusOf(&pod, s.Container)).IsZero() && kube.Condition(&pod, corev1.PodReady) == nil
+	})
+}
+
+// Snapshot is everything that a decision depends on.
+type Snapshot struct {
+	Service
+
+	Mode       Mode
+	Agent      Agent
+	History    History                   // from the last Action
+	Main       string                    // the workload's main container, if it is known
+	IsReported bool                      // a source reports the service's size, so the agent does not
+	Cgroups    map[types.UID]pods.Cgroup // of the pods whose memory limit may not be in force
+	// PodRecommendations are the latest ones of all services in the workload's pods, by container.
+	PodRecommendations map[string]*tidemarkv1.Recommendation
+	// HasLostPod says that the webhook has seen a new pod of the workload, which the API server has not created.
+	HasLostPod bool
+	// IsJustTurnedOff says that the webhook leaves new pods alone, although the recommendation may not have the mode off yet.
+	IsJustTurnedOff bool
+	// LastGiven is the size that the webhook has given the last new pod. It is known only while the note has a denial.
+	LastGiven pods.Size
+	Shares    *room.Shares // the latest result of room.Share, or nil
+	// Constraints is nil in a snapshot from the agent's caches. See Action.NeedsConstraints.
+	Constraints *Constraints
+	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
+	// again after each, so that the plan can go another way.
+	Rejections map[string]error
+}
+
+// Mode says why Next is called.
+type Mode int
+
+// Only Applying moves a service towards its target, as the agent limits the rate of changes and reports each step.
+const (
+	Watching Mode = iota // something has happened in the cluster
+	Pending              // likewise, between two steps of a change
+	Applying             // it is the turn of the recommendation
+)
+
+// Agent is the configuration and the state of the agent.
+type Agent struct {
+	// Started is when it began to watch the cluster, or took over from another replica. It is zero for an agent that is only called to
+	// apply recommendations.
+	Started        time.Time
+	Pause          agent.Pause
+	Webhook        Webhook
+	ForceConflicts bool
+	DryRun         bool
+	MayPatchPods   bool      // in the namespace of the workload
+	LargestNode    pods.Size // what a cluster autoscaler can add, as requests; empty if it is not stated
+}
+
+// Webhook is the state of the admission webhook, which gives new pods the noted size.
+type Webhook int
+
+// The states of the webhook.
+const (
+	NoWebhook Webhook = iota
+	WebhookStarting
+	WebhookRegistered
+)
+
+func (a Agent) watches() bool { return !a.Started.IsZero() }
+
+// IsStarting reports whether the agent may not have seen all services yet.
+func (a Agent) IsStarting(now time.Time) bool {
+	return a.watches() && now.Sub(a.Started) < BlockedInterval
+}
+
+// IsStopped reports whether a person has paused the agent.
+func IsStopped(pause agent.Pause) bool {
+	return pause == agent.PausedByToggle || pause == agent.PausedByStopFile
+}
+
+// History is what the agent remembers of a service between steps. Losing it only repeats a wait or an attempt.
+type History struct {
+	missingSince    time.Time // since when a pod is missing
+	refusedEviction string    // why the API server has refused the last eviction or its successor, apart from budgets
+	obstacle        string    // what last kept the agent from giving a pod its size
+	awaited         awaitedSuccessor
+	pendingRoom     pendingRoom
+
+	// These are from the last step that applied a recommendation.
+	attempted         time.Time
+	allowed           map[types.UID]pods.Size // see rememberClaims
+	lacksTemporaryCPU bool                    // for want of room
+	holders           string                  // who holds the room on a full node, with the names of all namespaces
+
+	shortSince time.Time // since when a pod suffers on a full node
+	notice     string    // the last Action.Notice
+	noticed    time.Time
+}
+
+// HasSameHolders reports whether two histories name the same pods as holding a full node.
+func (h History) HasSameHolders(other History) bool { return h.holders == other.holders }
+
+// Constraints is what the agent reads only when it may have to write. What it has no permission for is empty.
+type Constraints struct {
+	Horizontal []kube.Autoscaler // of the workload
+	Vertical   *kube.Autoscaler  // one that resizes its pods, or nil
+
+	LimitRanges []corev1.LimitRange
+	Quotas      []corev1.ResourceQuota
+	Nodes       []corev1.Node // nil if they are unknown
+	// Neighbours are the pods that the agent knows of on the nodes of the workload's pods or, with HasAllNodes, on all nodes. It knows
+	// of those in other namespaces than its own only with SeesAllPods.
+	Neighbours               []*room.Neighbour
+	HasAllNodes, SeesAllPods bool
+	Kept                     []room.KeptRoom   // for the evicted pods of all other services
+	Departed                 []*room.Neighbour // see room.Inventory
+	Volumes                  map[string]Volume // by the name of their claim; see Action.NeedsVolumes
+	// ScaleUps says when a cluster autoscaler began to add a node, by the pod that waits for it. It is nil if that is unknown.
+	ScaleUps map[types.UID]time.Time
+	// FailedCreates are the Events by which controllers say that a pod was refused. They are read only if the workload lacks one.
+	FailedCreates []corev1.Event
+
+	DisruptionBudgets    []policyv1.PodDisruptionBudget
+	DisruptionBudgetsErr error // why they are unknown
+
+	// Err says which of the above could not be read, except for the budgets. Only a rescue goes on without them, and it then takes
+	// nothing away and leaves the replicas alone.
+	Err error
+
+	Siblings []*pods.Workload // the other workloads of its custom resource
+	Members  []Service        // the other services whose size its field sets; see SharedContainers
+}
+
+// Volume is the PersistentVolume of a claim.
+type Volume struct {
+	Affinity     *corev1.NodeSelector // nil if every node reaches it
+	Labels       map[string]string    // older volumes name their zone and region only there
+	IsLocal      bool                 // it is a disk or a directory of one node
+	AttachesOnce bool                 // only the pods of one node can use it at a time
+	GoesWithPod  bool                 // its claim is being deleted, or belongs to the pod
+	Err          error                // why it could not be read
+}

@@ -1,0 +1,230 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
+)
+
+// A pod may have extra CPU: temporary CPU for a surge, or its startup boost. Only the lender and the booster act on it. All
+// others see the recommendation and the pods without it, so they can neither write it down nor restart a pod for it.
+
+const (
+	// retryFullNode is how long a node that had no room is not asked again, and retrySeenNode the same for an agent that sees all pods.
+	retryFullNode = 2 * time.Minute
+	retrySeenNode = 15 * time.Second
+)
+
+// temporaryCPU is the CPU of a recommendation with its temporary part.
+type temporaryCPU struct {
+	current, target pods.Amount
+	lasting         pods.Amount // what pods return to
+
+	isActive    bool // pods may have temporary CPU, or are to get some
+	isWanted    bool // the target has some
+	isAlone     bool // the target changes nothing else
+	keepInPlace bool // a lasting change of CPU beside it must not replace pods now
+	isForBursts bool // the raise answers throttling at low usage or a plan, which no autoscaler sees
+}
+
+// lender gives temporary CPU to running pods, and takes it back.
+type lender struct {
+	*facts
+
+	budgets   *budgets
+	podSizer  *podSizer
+	explainer *explainer
+}
+
+// wantedCPU returns the CPU that a pod should have, with the temporary part. Between changes, it only keeps the pod between the
+// current size and the target: a new pod catches up, and a raise that has reached only some pods ends when it is withdrawn.
+func (l *lender) wantedCPU(pod *replica) pods.Amount {
+	t, want := &l.temporary, pod.CPU
+	current, target := want.MovedTo(t.current), want.MovedTo(t.target)
+	least, most := target, target
+	if l.Mode != Applying {
+		least, most = target.AtMost(current), target.AtLeast(current)
+	}
+	if !t.isActive {
+		return want
+	}
+	isNewer := l.Mode != Applying || pod.OtherResize.After(l.Recommendation.GetEvaluateTime().AsTime().Add(-time.Second))
+	isPersons := pod.OtherResize.After(pod.OwnResize) && want != current
+	if isPersons && isNewer {
+		return want
+	}
+	if pod.HasExtraCPU && pod.Boost == nil {
+		want = want.AtMost(most.AtLeast(want.MovedTo(t.lasting)).AtLeast(pod.Size[pods.CPU]))
+	}
+	if t.isWanted && !l.isOff(pods.CPU) { // Under off, a new pod keeps the CPU of its manifest.
+		want = want.AtLeast(least)
+	}
+	return want
+}
+
+// applyTemporaryCPU gives the next pod its temporary CPU, or takes that back. It waits for neither rollouts nor other pods.
+func (l *lender) applyTemporaryCPU() *Action {
+	if IsHeld(l.Recommendation) {
+		return nil
+	}
+	var actual *planner
+	for i, pod := range l.pods {
+		want := l.wantedCPU(pod)
+		if want == pod.CPU {
+			continue
+		}
+		if want.Exceeds(pod.CPU) && !pod.IsRunning() {
+			continue // The cgroup of a pod that is down would keep its limit.
+		}
+		if actual == nil {
+			actual = newPlanner(l.withExtraCPU())
+		}
+		has := pods.Size{pods.CPU: pod.CPU}
+		gets, constraint := actual.fitter.fit(actual.pods[i], has, pods.Size{pods.CPU: want}, func(_ pods.Resource, amount pods.Amount) *Action {
+			return l.checkTemporaryCPU(actual, actual.pods[i], amount)
+		})
+		pod.temporaryConstraint = constraint
+		l.revisitAfter(BlockedInterval) // No event says that there is room again.
+		if gets == has {
+			continue
+		}
+		method := "changed the temporary CPU of the pod " + pod.Name + " in place"
+		action := write(ResizedPod, NextStepDelay, method, pod.resizeCPU(gets[pods.CPU])).resizing(has, gets)
+		if err := action.Rejection(l.Rejections); err != nil {
+			pod.temporaryConstraint = constrain("API server", "the pod %s cannot be resized in place: %v", pod.Name, err)
+			continue
+		}
+		if want.Exceeds(pod.CPU) {
+			action.Writes = append(l.setNoteIfChanged(l.note.RecordLentCPU()), action.Writes...)
+		}
+		return action
+	}
+	if l.Mode == Applying {
+		l.history.lacksTemporaryCPU = l.findPod(func(pod *replica) bool { return pod.temporaryConstraint != nil && pod.temporaryConstraint.lacksRoom }) != nil
+	}
+	return nil
+}
+
+// checkTemporaryCPU returns what keeps a pod from an amount. The pod is one of actual, which is from withExtraCPU.
+func (l *lender) checkTemporaryCPU(actual *planner, pod *replica, amount pods.Amount) *Action {
+	if pods.RestartsFor(pod.Container, pods.CPU) {
+		return constrain("resizePolicy", "its container restarts when its cpu is resized, and temporary CPU allows no restart")
+	}
+	if !amount.Exceeds(pod.CPU) {
+		return l.budgets.checkLimitRanges(pod, pods.CPU, amount)
+	}
+	if failure := l.note.ExtraCPUFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) {
+		return lackRoom(pod, "%s", failure.Reason)
+	}
+	if amount.Request > pod.CPU.Request {
+		if obstacle := l.checkTemporaryRequest(pod, amount.Request); obstacle != nil {
+			return obstacle
+		}
+	}
+	if obstacle := cmp.Or(l.budgets.checkLimitRanges(pod, pods.CPU, amount), l.checkCeiling(pod, amount)); obstacle != nil {
+		return obstacle
+	}
+	raise := room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}
+	if node := actual.account().FindFullNodeOf(pod.Replica, raise); node != nil {
+		return refuseForBudget(node)
+	}
+	return actual.budgets.checkQuotas(actual.set.Replicas, l.set.CountMissing(), raise)
+}
+
+// checkTemporaryRequest returns what keeps a pod from a higher request, while its limit may still rise.
+func (l *lender) checkTemporaryRequest(pod *replica, request int64) *Action {
+	if l.Workload.RestartsStuckResizes() {
+		return constrain(l.Workload.Resource().String(), "the operator would restart the pod if its node had no room")
+	}
+	current := l.temporary.current.Request
+	if autoscaler := l.findAutoscaler(pods.CPU, current, request); autoscaler != nil && request > current {
+		return constrain("HorizontalPodAutoscaler "+autoscaler.Name, "the HorizontalPodAutoscaler %s can still add replicas", autoscaler.Name)
+	}
+	if pod.IsCritical() && !l.requireConstraints().SeesAllPods {
+		return lackRoom(pod, "the kubelet would evict other pods to make room for this critical one, and the agent cannot tell what is free")
+	}
+	return nil
+}
+
+// awaitTemporaryCPU waits until the kubelets have applied what they were asked for, and then names what has cut that.
+func (l *lender) awaitTemporaryCPU() *Action {
+	if !l.temporary.isActive {
+		return nil
+	}
+	for _, pod := range l.pods {
+		isResizing := pod.AwaitsOwnResize() && pod.GrantedCPU() != pod.CPU
+		if pod.IsRunning() && isResizing {
+			return wait(l.pollSince(pod.OwnResize), "the pod %s is being resized", pod.Name)
+		}
+	}
+	if pod := l.explainer.findConstrained(func(pod *replica) *Action { return pod.temporaryConstraint }); pod != nil {
+		if pod.temporaryConstraint.lacksRoom && l.Shares.IsIdle(pod.Replica) { // That is nothing for a person to look into.
+			return wait(RefusedInterval, "it gets no temporary CPU that it would not use, as others need the room of the %s", pod.temporaryConstraint.Constraint)
+		}
+		remainder := l.explainer.explain(pod, pod.temporaryConstraint)
+		remainder.Delay = BlockedInterval
+		return remainder
+	}
+	if pod := l.findPod(func(pod *replica) bool {
+		awaitsEndOfBoost := pod.Boost != nil && l.temporary.isWanted
+		return awaitsEndOfBoost || l.wantedCPU(pod) != pod.CPU
+	}); pod != nil {
+		return l.podSizer.awaitStart(pod)
+	}
+	return nil
+}
+
+// reclaimLentCPU takes extra CPU from the next pod whose ceiling says that others need it.
+func (l *lender) reclaimLentCPU() *Action {
+	return l.firstAction(func(pod *replica) *Action {
+		ceiling, ok := l.Shares.CeilingOf(pod.Replica)
+		if !ok || !pod.HasExtraCPU {
+			return nil
+		}
+		keeps := l.fitUnder(pod, ceiling.Most)
+		if keeps == pod.CPU {
+			return nil
+		}
+		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: keeps})
+		return write(GaveWay, NextStepDelay, fmt.Sprintf("took back lent CPU of the pod %s, as %s: %s", pod.Name, ceiling.Why, change), pod.resizeCPU(keeps))
+	})
+}
+
+// fitUnder returns the CPU that a pod keeps under a ceiling. That is never less than its lasting CPU.
+func (l *lender) fitUnder(pod *replica, most pods.Amount) pods.Amount {
+	lasting := pod.LastingCPU()
+	keeps := pod.CPU.AtMost(most).AtLeast(lasting)
+	switch {
+	case keeps == pod.CPU:
+		return keeps
+	case pod.Boost != nil: // Any resize ends a boost, so what was left of it would stay for good.
+		return lasting
+	case keeps.Limit == 0:
+		return keeps
+	case pod.IsGuaranteed():
+		least := min(keeps.Request, keeps.Limit)
+		keeps = pods.Amount{Request: least, Limit: least}
+	case keeps.Request >= keeps.Limit && pod.IsGuaranteedBut(pods.CPU): // It would become Guaranteed.
+		keeps.Request = lasting.Request
+	default: // A limit takes no room on a node, so it stays there.
+		keeps.Request = min(keeps.Request, keeps.Limit)
+	}
+	if l.budgets.checkLimitRanges(pod, pods.CPU, keeps) != nil { // such as a ratio of the limit to the request
+		return lasting
+	}
+	return keeps
+}
+
+// checkCeiling keeps a pod from temporary CPU that others need.
+func (l *lender) checkCeiling(pod *replica, amount pods.Amount) *Action {
+	ceiling, ok := l.Shares.CeilingOf(pod.Replica)
+	if !ok || !amount.Exceeds(ceiling.Most.AtLeast(pod.CPU)) {
+		return nil
+	}
+	action := constrain(ceiling.Name, "%s", ceiling.Why)
+	action.lacksRoom, action.fullNode = true, ceiling.Node()
+	return action
+}

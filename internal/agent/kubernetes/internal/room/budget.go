@@ -1,0 +1,187 @@
+package room
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+)
+
+const (
+	// maxQuotaLag is how long the status of a quota may take to count what a pod has returned.
+	maxQuotaLag = 20 * time.Second
+	// maxListLag is how long after its admission a pod may be missing from a list.
+	maxListLag = 4 * time.Second
+)
+
+// budgetID identifies a budget in the whole cluster.
+type budgetID struct {
+	node             string // empty for a quota
+	namespace, quota string // empty for a node
+	key              string // such as "limits.memory"
+}
+
+func (id budgetID) countsLimits() bool { return strings.HasPrefix(id.key, "limits.") }
+
+// Budget is an amount of a resource that the pods of a workload share with each other and with others: an entry of a ResourceQuota,
+// or a node. Only the Ledger knows how much of it is free.
+type Budget struct {
+	Name     string // such as "ResourceQuota team"
+	Resource pods.Resource
+
+	id   budgetID
+	hard int64
+
+	// These are for a quota.
+	scope     *corev1.ResourceQuotaSpec
+	counted   int64     // the usage in its status
+	countedAt time.Time // when that last changed; zero if it is unknown
+}
+
+func budgetOfNode(node *corev1.Node, r pods.Resource) *Budget {
+	return &Budget{
+		Name: "node " + node.Name, Resource: r, id: budgetID{node: node.Name, key: "allocatable " + r.String()}, hard: r.In(node.Status.Allocatable),
+	}
+}
+
+// budgetsOfQuota returns a budget for each entry of a quota that is about a resource.
+func budgetsOfQuota(quota *corev1.ResourceQuota, r pods.Resource) (budgets []*Budget) {
+	for _, key := range []corev1.ResourceName{r.Name(), "requests." + r.Name(), "limits." + r.Name()} {
+		if hard, ok := quota.Spec.Hard[key]; ok {
+			budgets = append(budgets, &Budget{
+				Name: "ResourceQuota " + quota.Name, Resource: r, id: budgetID{namespace: quota.Namespace, quota: quota.Name, key: string(key)},
+				hard: r.AmountOf(hard), scope: &quota.Spec, counted: r.AmountOf(quota.Status.Used[key]), countedAt: lastCounted(quota),
+			})
+		}
+	}
+	return budgets
+}
+
+// AllNodes returns a budget that stands for the requests on all nodes together, which is what a pod without a node lacks.
+func AllNodes(r pods.Resource) *Budget { return &Budget{Resource: r} }
+
+// IsAllNodes reports whether the budget is from AllNodes.
+func (b *Budget) IsAllNodes() bool { return !b.isQuota() && b.id.node == "" }
+
+// LimitsCPU reports whether a quota has an entry for CPU.
+func LimitsCPU(quota corev1.ResourceQuota) bool { return len(budgetsOfQuota(&quota, pods.CPU)) > 0 }
+
+// lastCounted returns when the status of a quota was last written, or zero if it does not say.
+func lastCounted(quota *corev1.ResourceQuota) (last time.Time) {
+	for _, entry := range quota.ManagedFields {
+		if entry.Subresource != "status" || entry.Time == nil {
+			continue
+		}
+		if entry.Time.After(last) {
+			last = entry.Time.Time
+		}
+	}
+	return last
+}
+
+// Node returns the name of the budget's node. It is empty for a quota, and for AllNodes.
+func (b *Budget) Node() string { return b.id.node }
+
+// Capacity describes the whole budget, such as "4Gi of limits.memory".
+func (b *Budget) Capacity() string {
+	whole := pods.Size{}.With(b.Resource, pods.Amount{Request: b.hard}).InWholeMebibytes()
+	return fmt.Sprintf("%s of %s", b.Resource.Quantity(whole[b.Resource].Request), b.id.key)
+}
+
+// IsTooSmallFor reports whether a pod alone would exceed the budget if its container had an amount.
+func (b *Budget) IsTooSmallFor(pod *pods.Replica, amount pods.Amount) bool {
+	return b.usage(pod, amount) > b.hard
+}
+
+// FreedBy returns how much less of the budget a pod would take if its container had an amount.
+func (b *Budget) FreedBy(pod *pods.Replica, amount pods.Amount) int64 {
+	if !b.covers(pod) {
+		return 0
+	}
+	return b.usage(pod, pod.Size[b.Resource]) - b.usage(pod, amount)
+}
+
+// IsCounting reports whether the status of a quota may be wrong because a replica has just returned to an earlier size. A shortage
+// would then seem to go on, and cost one healthy pod after another its memory.
+func (b *Budget) IsCounting(replicas []*pods.Replica, earlier pods.Size, now time.Time) bool {
+	if b.countedAt.IsZero() {
+		return false
+	}
+	for _, pod := range replicas {
+		if pod.Size[b.Resource].Exceeds(earlier[b.Resource]) || now.Sub(pod.OwnResize) >= maxQuotaLag {
+			continue
+		}
+		if pod.OwnResize.After(b.countedAt) {
+			return true // A controller updates the usage some time after a resize.
+		}
+		if now.Sub(b.countedAt) < maxListLag {
+			return true // The missing replica counts from its admission on, which is before it can be listed.
+		}
+	}
+	return false
+}
+
+func (b *Budget) isQuota() bool { return b.scope != nil }
+
+func (b *Budget) covers(pod *pods.Replica) bool {
+	return b.id.node == "" || b.id.node == pod.Spec.NodeName
+}
+
+// in returns what the budget counts of an amount: its request or its limit.
+func (b *Budget) in(amount pods.Amount) int64 {
+	if b.id.countsLimits() {
+		return amount.Limit
+	}
+	return amount.Request
+}
+
+// of returns what the budget counts of a size.
+func (b *Budget) of(size pods.Size) int64 { return b.in(size[b.Resource]) }
+
+// usage returns what a pod takes of the budget if its container has an amount.
+func (b *Budget) usage(pod *pods.Replica, amount pods.Amount) int64 {
+	return b.in(pod.Total(b.Resource, amount))
+}
+
+// growth returns how much more of the budget some replicas take if they have what they want, and those that gets selects at least an
+// amount. If gets is nil, it selects all.
+func (b *Budget) growth(replicas []*pods.Replica, amount pods.Amount, gets func(*pods.Replica) bool) (more int64) {
+	for _, pod := range replicas {
+		if !b.covers(pod) {
+			continue
+		}
+		planned := b.usage(pod, pod.Wanted[b.Resource])
+		if gets == nil || gets(pod) {
+			planned = max(planned, b.usage(pod, amount))
+		}
+		more += max(0, planned-b.usage(pod, pod.Size[b.Resource]))
+	}
+	return more
+}
+
+// isInScope reports whether a quota counts a pod that has requests. A scope that is not known counts it.
+func isInScope(quota *corev1.ResourceQuotaSpec, pod class) bool {
+	selectors := slices.Clone(cmp.Or(quota.ScopeSelector, &corev1.ScopeSelector{}).MatchExpressions)
+	for _, scope := range quota.Scopes {
+		selectors = append(selectors, corev1.ScopedResourceSelectorRequirement{ScopeName: scope, Operator: corev1.ScopeSelectorOpExists})
+	}
+	return !slices.ContainsFunc(selectors, func(s corev1.ScopedResourceSelectorRequirement) bool {
+		switch s.ScopeName {
+		case corev1.ResourceQuotaScopeTerminating, corev1.ResourceQuotaScopeNotTerminating:
+			return pod.hasDeadline != (s.ScopeName == corev1.ResourceQuotaScopeTerminating)
+		case corev1.ResourceQuotaScopePriorityClass:
+			hasClass := slices.Contains(s.Values, pod.priorityClass)
+			if len(s.Values) == 0 {
+				hasClass = pod.priorityClass != ""
+			}
+			return hasClass != (s.Operator == corev1.ScopeSelectorOpIn || s.Operator == corev1.ScopeSelectorOpExists)
+		default:
+			return s.ScopeName == corev1.ResourceQuotaScopeCrossNamespacePodAffinity && !pod.hasAffinity
+		}
+	})
+}

@@ -1,0 +1,255 @@
+// Package kubernetes resizes StatefulSets, Deployments, DaemonSets and CronJobs, and the pods of operators through their custom
+// resources (Operators).
+//
+// CPU and memory are changed in place. Pods that shrink or restart do so one at a time. Where resizing in place is not possible,
+// the pod template is changed, if the recommendation allows restarts. The number of replicas is
+// changed if the recommendation changes it. A workload that is scaled to zero stays so.
+//
+// Every call of Apply reads the state of the cluster, takes one step and returns; the agent calls again until the sizes match.
+// All that matters is kept in the cluster, so after a restart the agent continues where it left off. Package plan decides each step.
+//
+// After pods were resized in place, the template keeps its old size, as changing it would restart them. The size is noted on
+// the workload instead. A Controller gives it to new pods, and repairs resizes that were not applied. With an Actuator alone, a new
+// pod has the size of the template until the agent notices it and tells the server (Size).
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// stepTimeout bounds one step, which is a few requests.
+const stepTimeout = 30 * time.Second
+
+// Actuator resizes workloads. It implements agent.Actuator.
+type Actuator struct {
+	Client kubernetes.Interface
+	// Dynamic keeps the groups of a recommendation. Without it, they are refused.
+	Dynamic dynamic.Interface
+	// Workload is the namespace and name of a service's workload, with {tenant} and {name} for the parts of the service's
+	// key. By default it is the recommendation's workload, or "{tenant}/{name}" if that is absent.
+	Workload string
+	// Container is resized where there are several and the pod template does not say which is the service, by the annotation
+	// kubectl.kubernetes.io/default-container. The container of a recommendation's workload takes precedence.
+	Container string
+	// ForceConflicts changes a template, a custom resource or a number of replicas also where somebody else has set it, such as Helm
+	// or an operator. The annotation tidemark.dev/hand-over does that for the applied fields of one object.
+	ForceConflicts bool
+	// DryRun has the API server check changes without making them.
+	DryRun bool
+	// Operators are the kinds of custom resource that are changed. It may be nil.
+	Operators *Operators
+	// LargestNode is the allocatable CPU and memory of the largest node that a cluster autoscaler can add. If it is nil, the
+	// present nodes count as the largest, unless Karpenter has made them.
+	LargestNode *tidemarkv1.Size
+	Logger      *slog.Logger
+
+	notes atomic.Pointer[memory] // see rememberedNotes
+}
+
+// HeedsNeedsRestart implements agent.Restarter.
+func (*Actuator) HeedsNeedsRestart() {}
+
+// AppliesTemporaryCPU implements agent.InPlaceResizer.
+func (*Actuator) AppliesTemporaryCPU() bool { return true }
+
+// Apply takes the next step towards the target of a recommendation. It succeeds when nothing is left to do.
+func (a *Actuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error) {
+	if err := a.checkCluster(r); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	if len(r.GetGroups()) > 0 {
+		return nil, a.applyGroups(ctx, nil, r)
+	}
+	s, err := a.newStep(ctx, nil, r)
+	if err != nil {
+		return nil, err
+	}
+	size, _, err := s.apply(ctx)
+	return size, err
+}
+
+// Size returns the size of a service, or nil if it has no pods. If its pods differ, the smallest one counts.
+func (a *Actuator) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	return a.smallestSize(ctx, a, &tidemarkv1.Recommendation{Service: service}, plan.Agent{})
+}
+
+func (a *Actuator) smallestSize(ctx context.Context, from reader, r *tidemarkv1.Recommendation, self plan.Agent) (*tidemarkv1.Size, error) {
+	service, err := a.findService(ctx, from, r)
+	if err != nil {
+		return nil, err
+	}
+	if service.Pods, err = from.listPods(ctx, service.Workload); err != nil {
+		return nil, fmt.Errorf("%s: %w", service.Workload, err)
+	}
+	return plan.SmallestSize(&plan.Snapshot{Service: service, Agent: self}), nil
+}
+
+// step is one decision for a service and its execution. Recommendations and events in the cluster both lead to one.
+type step struct {
+	plan.Snapshot
+
+	actuator    *Actuator
+	controller  *Controller      // nil if the Actuator is used alone
+	isAdmitting bool             // it is for a pod that the webhook has been asked about
+	incomplete  []*pods.Workload // see readIncompleteWorkloads
+	evictions   int              // how many had begun when it read the kept room
+}
+
+// newStep reads what it takes to apply a recommendation.
+func (a *Actuator) newStep(ctx context.Context, k *Controller, r *tidemarkv1.Recommendation) (*step, error) {
+	service, err := a.findService(ctx, a, r)
+	if err != nil {
+		return nil, err
+	}
+	s := a.stepFor(k, service)
+	s.Mode = plan.Applying
+	if err := s.readCluster(ctx); err != nil {
+		return nil, fmt.Errorf("%s: %w", s.Workload, err)
+	}
+	if !s.HasContainer() {
+		return nil, refuse("%s: it has no container %q", s.Workload, s.Container)
+	}
+	return s, nil
+}
+
+func (a *Actuator) stepFor(k *Controller, service plan.Service) *step {
+	s := &step{actuator: a, controller: k, Snapshot: plan.Snapshot{
+		Service: service, IsReported: a.reportedWorkload(service.Recommendation) != nil, Rejections: map[string]error{},
+		Agent: plan.Agent{ForceConflicts: a.ForceConflicts, DryRun: a.DryRun, LargestNode: pods.SizeFromAPI(a.LargestNode, nil)},
+	}}
+	if k != nil {
+		k.describe(&s.Snapshot)
+	}
+	return s
+}
+
+// run decides and executes. It writes only what was decided from the API server's own answers, not from the caches. After a write
+// is rejected it decides again, and fails if the plan has no other way.
+func (s *step) run(ctx context.Context) (plan.Action, error) {
+	for {
+		action := plan.Next(&s.Snapshot, time.Now())
+		hasRead, err := s.readWhatIsNeeded(ctx, &action)
+		if err != nil {
+			return action, err
+		}
+		if hasRead {
+			continue
+		}
+		if err := s.checkMayWrite(); err != nil {
+			return action, err
+		}
+		if err := action.Rejection(s.Rejections); err != nil {
+			return action, err
+		}
+		if !s.shareStake(&action) {
+			s.readKeptRoom()
+			continue
+		}
+		written, err := s.execute(ctx, action)
+		if err == nil {
+			s.History = action.History
+		}
+		if !isRejection(err) {
+			return action, err
+		}
+		s.Rejections[action.Writes[written].ID()] = err
+		if written > 0 {
+			s.Constraints = nil
+		}
+	}
+}
+
+// checkMayWrite fails if the agent has lost its lease or the namespace. It follows the reads, which may have taken a while.
+func (s *step) checkMayWrite() error {
+	if s.controller == nil {
+		return nil
+	}
+	return cmp.Or(s.controller.election.check(), s.controller.selection.check(s.Workload.Namespace))
+}
+
+// readWhatIsNeeded adds to the snapshot what an action has lacked, and reports whether that was anything.
+func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Action) (bool, error) {
+	if s.Constraints == nil {
+		if !action.NeedsConstraints && len(action.Writes) == 0 {
+			return false, nil
+		}
+		return true, s.readAgain(ctx)
+	}
+	if action.NeedsAllPods {
+		s.readAllPods()
+	}
+	if len(action.NeedsVolumes) > 0 {
+		s.readVolumes(ctx, action.NeedsVolumes)
+	}
+	return action.NeedsAllPods || len(action.NeedsVolumes) > 0, nil
+}
+
+// apply runs the step, and returns what agent.Controller's ApplyWithLimits does.
+func (s *step) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+	var partial *tidemarkv1.Size // for a server that has no other way to learn of a change that was cut
+	action, err := s.run(ctx)
+	switch {
+	case err != nil:
+	case action.Outcome == plan.Done, action.Outcome == plan.Change && s.actuator.DryRun:
+		size, limits := action.Size.ToAPI(s.Workload)
+		if len(s.Pods) == 0 || s.Workload.IsAsleep() {
+			limits = nil
+		}
+		return size, limits, nil
+	case action.Cause != nil:
+		err = action.Cause
+	default:
+		details := &agent.Error{
+			Err: errors.New(action.Reason), Outcome: deferred, RetryAfter: action.Delay, Delegated: action.Delegated, NotStarted: action.NotStarted,
+		}
+		if action.Outcome == plan.Refuse {
+			details.Outcome, details.Constraint = refused, action.Constraint
+		}
+		if rest := action.Remainder; rest != nil {
+			details.Remainder = &agent.Error{Err: fmt.Errorf("%s: %s", s.Workload, rest.Reason), Outcome: refused, Constraint: rest.Constraint}
+		}
+		if details.Constraint != "" && !s.IsReported {
+			partial = plan.SmallestSize(&s.Snapshot)
+		}
+		err = details
+	}
+	return partial, nil, fmt.Errorf("%s: %w", s.Workload, err)
+}
+
+const (
+	deferred = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED
+	refused  = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED
+)
+
+// wait is an error that says why a change has to wait.
+func wait(delay time.Duration, format string, args ...any) error {
+	return &agent.Error{Err: fmt.Errorf(format, args...), Outcome: deferred, RetryAfter: delay}
+}
+
+// refuse is an error that says why a change is not made unless somebody changes the workload or the cluster.
+func refuse(format string, args ...any) error {
+	return &agent.Error{Err: fmt.Errorf(format, args...), Outcome: refused, RetryAfter: plan.RefusedInterval}
+}
+
+func isRefused(err error) bool {
+	details, ok := errors.AsType[*agent.Error](err)
+	return ok && details.Outcome == refused
+}

@@ -1,0 +1,134 @@
+package kubernetes
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+)
+
+// A note is an annotation of its workload. Where the workload is custom or has a strict operator, it is one of the custom resource
+// instead, and where that must not be annotated or is unknown, it is kept in memory.
+
+// noteLifetime is how long the notes of a StatefulSet stay in memory after their last change. They are kept by its name, and so outlast
+// an operator that makes it again.
+const noteLifetime = 30 * 24 * time.Hour
+
+// memory holds the annotations that objects would have. The zero value is empty.
+type memory struct {
+	mu    sync.Mutex
+	memos map[string]memo
+}
+
+type memo struct {
+	annotations map[string]string
+	expires     time.Time
+}
+
+// set keeps an annotation. A nil value removes it.
+func (m *memory) set(key, annotation string, value *string, lifetime time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	annotations := merged(m.memos[key].annotations) // Snapshots share the map.
+	delete(annotations, annotation)
+	if value != nil {
+		annotations[annotation] = *value
+	}
+	if m.memos == nil {
+		m.memos = map[string]memo{}
+	}
+	m.memos[key] = memo{annotations, time.Now().Add(lifetime)}
+}
+
+func (m *memory) get(key string) map[string]string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.memos, func(_ string, old memo) bool { return time.Now().After(old.expires) })
+	return m.memos[key].annotations
+}
+
+func (a *Actuator) rememberedNotes() *memory {
+	a.notes.CompareAndSwap(nil, &memory{})
+	return a.notes.Load()
+}
+
+// scopeOf returns what precedes the annotation of a note on a custom resource, which may have several StatefulSets.
+func scopeOf(w *pods.Workload) string { return w.Name + "." }
+
+// addNotes gives a StatefulSet with a strict operator the notes that are kept elsewhere.
+func (a *Actuator) addNotes(w *pods.Workload) {
+	if w.StrictOperator == "" {
+		return
+	}
+	onResource := map[string]string{}
+	if resource := w.Resource(); resource != nil {
+		for name, value := range resource.GetAnnotations() {
+			if container, ok := strings.CutPrefix(name, scopeOf(w)+kube.NotePrefix); ok {
+				onResource[kube.NotePrefix+container] = value
+			}
+		}
+	}
+	w.Annotations = merged(w.Annotations, onResource, a.rememberedNotes().get(keyOf(w).path()))
+}
+
+func (s *step) setNote(ctx context.Context, note *kube.Note) error {
+	var value *string
+	if note != nil {
+		text, err := json.Marshal(note)
+		if err != nil {
+			return err
+		}
+		value = new(string(text))
+	}
+	annotation, resource := kube.NotePrefix+s.Container, s.Workload.Resource()
+	var err error
+	switch {
+	case s.Workload.StrictOperator != "":
+		err = s.setNoteElsewhere(ctx, annotation, value)
+	case !s.Workload.IsCustom():
+		err = s.annotateWorkload(ctx, annotation, value)
+	case resource.Kind.Annotate:
+		err = s.annotateResource(ctx, resource, annotation, value)
+	case !s.actuator.DryRun:
+		s.actuator.Operators.remember(resource, annotation, value)
+	}
+	if err != nil {
+		return fmt.Errorf("note the size on the workload: %w", err)
+	}
+	return nil
+}
+
+// setNoteElsewhere also removes a note that an earlier release has put on the StatefulSet.
+func (s *step) setNoteElsewhere(ctx context.Context, annotation string, value *string) error {
+	if resource := s.Workload.Resource(); resource != nil && resource.Kind.Annotate {
+		if err := s.annotateResource(ctx, resource, scopeOf(s.Workload)+annotation, value); err != nil {
+			return err
+		}
+		value = nil // Memory may have an earlier one, from when the resource could not be read.
+	}
+	if !s.actuator.DryRun {
+		s.actuator.rememberedNotes().set(keyOf(s.Workload).path(), annotation, value, noteLifetime)
+	}
+	return s.annotateWorkload(ctx, annotation, nil)
+}
+
+func annotationPatch(uid types.UID, annotation string, value *string) object {
+	return object{"metadata": object{"uid": uid, "annotations": object{annotation: value}}}
+}
+
+func (s *step) annotateWorkload(ctx context.Context, annotation string, value *string) error {
+	return s.patchWorkload(ctx, types.MergePatchType, annotationPatch(s.Workload.UID, annotation, value), s.options(noteManager))
+}
+
+func (s *step) annotateResource(ctx context.Context, r *operator.Resource, annotation string, value *string) error {
+	return s.actuator.Operators.patch(ctx, r, r.Unstructured, types.MergePatchType, annotationPatch(r.GetUID(), annotation, value), s.options(noteManager))
+}

@@ -1,0 +1,60 @@
+package kubernetes
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// This file has what the Controller tells people between two changes.
+
+// reportOutage keeps a service from reading as applied while it lacks a pod or one is down, and ends that when the reason is empty.
+func (k *Controller) reportOutage(s *step, why string) {
+	host, r := k.sharer.host.Load(), s.Recommendation
+	if host == nil || r == nil || model.HasChange(r) {
+		return // The steps of a change have their own reports.
+	}
+	const over = int64(-1)
+	reported, isKnown := k.outages.Load(r.GetService())
+	switch {
+	case why != "" && reported != r.GetRevision():
+		k.outages.Store(r.GetService(), r.GetRevision())
+		host.ReportState(r, &agent.Error{Err: fmt.Errorf("%s: %s", s.Workload, why), Outcome: refused})
+	case why != "", reported == over:
+	case pods.NewSet(s.Workload, s.Container, s.Pods).LacksPod(), s.HasKilledPod() && len(s.Cgroups) > 0: // An agent that has just started cannot tell yet for how long.
+	case isKnown, model.LacksReplicas(r): // The second is from an earlier agent.
+		k.outages.Store(r.GetService(), over)
+		host.ReportState(r, nil)
+	}
+}
+
+// warnIfOptedOut tells the team of a workload that has opted out if its new pods lose a rescue by that. The agent must not write to such
+// a workload, so it repeats the Event after a restart.
+func (k *Controller) warnIfOptedOut(ctx context.Context, w *pods.Workload) {
+	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
+	for _, item := range items {
+		r := item.(*tidemarkv1.Recommendation)
+		if r.GetWorkload().GetKind() != w.Kind {
+			continue
+		}
+		if !w.OptedOut() {
+			k.warned.Delete(r.GetService())
+			continue
+		}
+		container := r.GetWorkload().GetContainer()
+		warning := plan.DescribeKilledTemplate(note.Read(w, container, time.Now()), r)
+		if warning == "" {
+			continue
+		}
+		if _, hasWarned := k.warned.LoadOrStore(r.GetService(), nil); !hasWarned {
+			k.actuator.createEvent(ctx, w, plan.TemplateTooSmall, "container "+container+": "+warning)
+		}
+	}
+}

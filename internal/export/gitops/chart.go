@@ -1,0 +1,251 @@
+package gitops
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"helm.sh/helm/v4/pkg/ignore"
+
+	"github.com/tidemark-project/tidemark/internal/export/helmchart"
+)
+
+// These limit one chart with its subcharts. Each inclusion counts, so links and dependencies cannot multiply without end.
+const (
+	maxChartEntries = 20_000
+	maxChartBytes   = 32 << 20
+)
+
+var errChartTooLarge = errors.New("it has more than 20,000 files or 32 MiB")
+
+// chart lists the files of a chart in the repository, with those of the subcharts that are there too.
+type chart struct {
+	name      string
+	isLibrary bool
+	files     []chartFile
+	err       error // why the list is incomplete
+
+	// These say what its templates mention.
+	readsFiles, readsResources, makesDeployers bool
+
+	entries int
+	open    []string // the directories that are being listed
+}
+
+// chartFile is a file of a chart.
+type chartFile struct {
+	name string // as Helm knows it
+	path string // in the repository, without links
+	role fileRole
+	keys []string // lead to the values of the subchart that has the file
+}
+
+type fileRole int
+
+const (
+	dataFile     fileRole = iota // Only .Files shows it to a template.
+	metadataFile                 // Helm reads it, and it has no amounts.
+	templateFile
+	manifestFile // It is a template without placeholders.
+	defaultsFile
+)
+
+// isChart reports whether a directory of the repository is a chart.
+func (r *Rendering) isChart(directory string) bool {
+	return directory != "" && r.repository.has(path.Join(directory, "Chart.yaml"))
+}
+
+// chartAround returns the directory of the innermost chart that has a path, or "".
+func (r *Repository) chartAround(name string) string {
+	for name != "." {
+		name = path.Dir(name)
+		if _, ok := slices.BinarySearch(r.files, path.Join(name, "Chart.yaml")); ok {
+			return name
+		}
+	}
+	return ""
+}
+
+// chartIn returns the chart in a directory. No edit adds or removes a file, so it is listed once.
+func (r *Rendering) chartIn(directory string) *chart {
+	if c := r.repository.charts[directory]; c != nil {
+		return c
+	}
+	metadata, _ := r.newReading().values(path.Join(directory, "Chart.yaml")) // Helm will name the error.
+	c := &chart{name: cmp.Or(Text(metadata, "name"), path.Base(directory)), isLibrary: Text(metadata, "type") == "library"}
+	c.err = (&chartLister{Rendering: r, chart: c}).addChart(directory)
+	r.repository.charts[directory] = c
+	return c
+}
+
+// chartLister adds the files of a chart or of one of its subcharts.
+type chartLister struct {
+	*Rendering
+	*chart
+	prefix  string // of their names
+	keys    []string
+	ignored *ignore.Rules
+	added   map[string]bool // the names of its subcharts
+}
+
+func (l *chartLister) addChart(directory string) (err error) {
+	reading := l.newReading()
+	rules, _ := reading.read(path.Join(directory, ignore.HelmIgnore)) // The file is optional.
+	if l.ignored, err = ignore.Parse(bytes.NewReader(rules)); err != nil {
+		return fmt.Errorf("%s: %w", ignore.HelmIgnore, err)
+	}
+	l.ignored.AddDefaults()
+	l.added = map[string]bool{}
+	for _, file := range []string{"Chart.yaml", "requirements.yaml"} {
+		metadata, _ := reading.values(path.Join(directory, file))
+		for _, dependency := range Items(metadata, "dependencies") {
+			relative, isLocal := strings.CutPrefix(Text(dependency, "repository"), "file://")
+			subchart, exists := l.repository.directory(path.Join(directory, relative))
+			if !isLocal || !exists {
+				continue
+			}
+			if err := l.addSubchart(subchart, Text(dependency, "name")); err != nil {
+				return err
+			}
+		}
+	}
+	return l.addDirectory(directory, "")
+}
+
+func (l *chartLister) addSubchart(directory, name string) error {
+	const deepest = 10
+	if l.added[name] || !l.isChart(directory) {
+		return nil
+	}
+	if len(l.keys) == deepest {
+		return fmt.Errorf("its subcharts are nested more than %d deep, or depend on each other", deepest)
+	}
+	l.added[name] = true
+	inner := &chartLister{Rendering: l.Rendering, chart: l.chart, prefix: path.Join(l.prefix, "charts", name), keys: append(slices.Clip(l.keys), name)}
+	return inner.addChart(directory)
+}
+
+// addDirectory adds a directory of the repository, which has a name within the chart.
+func (l *chartLister) addDirectory(directory, name string) error {
+	if slices.Contains(l.open, directory) {
+		return fmt.Errorf("%s includes itself", directory)
+	}
+	l.open = append(l.open, directory)
+	defer func() { l.open = l.open[:len(l.open)-1] }()
+	entries, err := fs.ReadDir(l.repository.root.FS(), directory)
+	if err != nil {
+		return err
+	}
+	l.entries += len(entries)
+	if l.entries > maxChartEntries {
+		return errChartTooLarge
+	}
+	for _, entry := range entries {
+		if err := l.addEntry(path.Join(directory, entry.Name()), path.Join(name, entry.Name())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var archiveVersion = regexp.MustCompile(`-v?\d+\.\d+.*\.tgz$`)
+
+func (l *chartLister) addEntry(entry, name string) error {
+	resolved, isDirectory, err := l.repository.resolve(entry)
+	if err != nil {
+		return fmt.Errorf("%s: %w", entry, err)
+	}
+	info, err := l.repository.root.Stat(resolved)
+	if err != nil {
+		return err
+	}
+	isSubchart := path.Dir(name) == "charts"
+	switch {
+	case slices.Contains(strings.Split(resolved, "/"), ".git"):
+		return nil // It may have a token, which a template could put into a message.
+	case name == "crds", l.ignored.Ignore(name, info):
+		return nil
+	case isDirectory && isSubchart:
+		return l.addSubchart(resolved, path.Base(name))
+	case isDirectory:
+		return l.addDirectory(resolved, name)
+	case isSubchart && path.Ext(name) != ".tgz":
+		return nil
+	case isSubchart && l.added[archiveVersion.ReplaceAllString(path.Base(name), "")]:
+		return nil // It is a copy of a directory, and the next build replaces it.
+	}
+	l.files = append(l.files, chartFile{name: path.Join(l.prefix, name), path: resolved, role: l.classify(name, resolved), keys: l.keys})
+	return nil
+}
+
+var resourcesValue = regexp.MustCompile(`[."]\w*[rR]esources`)
+
+// classify returns the role of a file, and notes what it mentions.
+func (l *chartLister) classify(name, resolved string) fileRole {
+	switch {
+	case name == "values.yaml":
+		return defaultsFile
+	case name == "Chart.yaml", name == "requirements.yaml", name == "values.schema.json":
+		return metadataFile
+	case path.Dir(name) == "charts":
+		l.readsFiles = true // The archive may be a library that does.
+		return metadataFile
+	case !strings.HasPrefix(name, "templates/"):
+		return dataFile
+	}
+	content, _ := l.repository.readAll(resolved) // Loading the chart will name the error.
+	l.readsFiles = l.readsFiles || bytes.Contains(content, []byte(".Files"))
+	l.readsResources = l.readsResources || resourcesValue.Match(content)
+	l.makesDeployers = l.makesDeployers || anyDeployerKind.Match(content)
+	if isManifest(name) && !bytes.Contains(content, []byte("{{")) {
+		return manifestFile
+	}
+	return templateFile
+}
+
+var anyDeployerKind = regexp.MustCompile(`kind: *["']?(Application|ApplicationSet|Kustomization|HelmRelease)\b`)
+
+// load reads the files of a chart that its templates can use.
+func (r *reading) load(c *chart) (files []helmchart.File, err error) {
+	size := 0
+	for _, file := range c.files {
+		if file.role == dataFile && !c.readsFiles {
+			continue
+		}
+		if file.role == dataFile {
+			r.visible[file.path] = true
+		} else {
+			r.files[file.path] = file.role == defaultsFile || file.role == manifestFile
+		}
+		content, isReplaced := r.replaced[file.path]
+		if !isReplaced {
+			if content, err = r.repository.readAll(file.path); err != nil {
+				return nil, fmt.Errorf("%s: %w", file.path, err)
+			}
+		}
+		size += len(content)
+		if size > maxChartBytes {
+			return nil, errChartTooLarge
+		}
+		files = append(files, helmchart.File{Name: file.name, Content: content})
+	}
+	return files, c.err
+}
+
+// defaultsOf returns the values of a chart that Helm cannot load, on top of those of its subcharts.
+func (r *reading) defaultsOf(c *chart) map[string]any {
+	files := slices.DeleteFunc(slices.Clone(c.files), func(file chartFile) bool { return file.role != defaultsFile })
+	slices.SortStableFunc(files, func(a, b chartFile) int { return len(b.keys) - len(a.keys) })
+	defaults := map[string]any{}
+	for _, file := range files {
+		values, _ := r.values(file.path) // What cannot be read sets nothing.
+		defaults = mergeValues(defaults, nest(file.keys, values))
+	}
+	return defaults
+}

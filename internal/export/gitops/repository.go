@@ -1,0 +1,312 @@
+package gitops
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/kustomize/api/konfig"
+
+	"github.com/tidemark-project/tidemark/internal/export/helmchart"
+	"github.com/tidemark-project/tidemark/internal/input/textfile"
+)
+
+const (
+	// maxEntries bounds the files and directories that are listed.
+	maxEntries = 1_000_000
+	// maxFileBytes is the size of the largest file that is read. Without the schemas of its CRDs, it must fit into textfile.MaxBytes.
+	maxFileBytes = 128 << 20
+)
+
+// Repository is a Git repository, and the part of it that may be written to. All paths in this package have slashes, and begin at its top.
+type Repository struct {
+	// ReleaseNames has the releases that run, by the name of their chart. Render uses it for the charts that nothing here installs.
+	ReleaseNames map[string][]string
+
+	top       string // absolute, and without links
+	root      *os.Root
+	writable  string   // a directory or a file
+	files     []string // sorted
+	gitConfig string   // empty if there is none
+	programs  []string // the files of Helmfile, Jsonnet and CUE that are not YAML
+	scripts   []string // those of shells, make and Terraform
+
+	charts     map[string]*chart // by their directory
+	scripted   map[string]bool   // see MayInstallByScript; nil until that is called
+	helm       helmchart.Renderer
+	heapAtOpen uint64
+}
+
+// Open lists the repository around a directory or a file, which is the part that may be written to.
+//
+// Outside of Git, the working directory stands in for the repository if it is above that part.
+func Open(writable string) (*Repository, error) {
+	resolved, err := filepath.EvalSymlinks(writable)
+	if err == nil {
+		resolved, err = filepath.Abs(resolved)
+	}
+	if err == nil {
+		resolved, err = filepath.EvalSymlinks(resolved) // The working directory may have links too.
+	}
+	if err != nil {
+		return nil, err
+	}
+	info, err := os.Stat(resolved)
+	if err != nil {
+		return nil, err
+	}
+	r := &Repository{top: findTop(resolved), charts: map[string]*chart{}, heapAtOpen: liveHeap()}
+	listed := "."
+	if r.top == resolved && !info.IsDir() {
+		r.top, listed = filepath.Dir(resolved), filepath.Base(resolved)
+	}
+	r.writable, _ = r.relative(resolved)
+	if r.root, err = os.OpenRoot(r.top); err != nil {
+		return nil, err
+	}
+	if config, err := r.readAll(".git/config"); err == nil {
+		r.gitConfig = string(config)
+	}
+	if err := r.list(listed); err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
+	return r, nil
+}
+
+// Close releases the repository's directory, and ends the process that renders charts.
+func (r *Repository) Close() error {
+	r.helm.Close()
+	return r.root.Close()
+}
+
+func findTop(writable string) string {
+	for directory := writable; directory != filepath.Dir(directory); directory = filepath.Dir(directory) {
+		if _, err := os.Lstat(filepath.Join(directory, ".git")); err == nil {
+			return directory
+		}
+	}
+	working, err := os.Getwd()
+	if err == nil {
+		working, err = filepath.EvalSymlinks(working)
+	}
+	if home, _ := os.UserHomeDir(); err != nil || working == home {
+		return writable
+	}
+	if strings.HasPrefix(writable, working+string(filepath.Separator)) {
+		return working
+	}
+	return writable
+}
+
+// relative converts an absolute path, and reports whether it is in the repository.
+func (r *Repository) relative(absolute string) (name string, ok bool) {
+	name, err := filepath.Rel(r.top, absolute)
+	return filepath.ToSlash(name), err == nil && filepath.IsLocal(name)
+}
+
+// list finds the files that may have objects.
+func (r *Repository) list(listed string) error {
+	entries := 0
+	err := fs.WalkDir(r.root.FS(), listed, func(name string, entry fs.DirEntry, err error) error {
+		entries++
+		switch {
+		case err != nil:
+			return err
+		case entries > maxEntries:
+			return fmt.Errorf("%s has more than a million files, which is too many to tell what it deploys", r.top)
+		case entry.IsDir() && r.isForeign(name):
+			return fs.SkipDir
+		case entry.IsDir():
+		case IsKustomization(name), name == r.writable, isManifest(name):
+			r.files = append(r.files, name)
+		case isHelmfile(name), languages[path.Ext(name)] != "":
+			r.programs = append(r.programs, name)
+		case scriptName.MatchString(path.Base(name)):
+			r.scripts = append(r.scripts, name)
+		}
+		return nil
+	})
+	slices.Sort(r.files)
+	return err
+}
+
+// isForeign reports whether a directory has the files of something else, such as a submodule or another work tree.
+func (r *Repository) isForeign(directory string) bool {
+	if isWithin(r.writable, directory) {
+		return false
+	}
+	if base := path.Base(directory); base == ".git" || base == "node_modules" {
+		return true
+	}
+	_, err := r.root.Lstat(path.Join(directory, ".git"))
+	return err == nil
+}
+
+// isHidden reports whether a file is in a hidden directory, other than those that the user has named.
+func (r *Repository) isHidden(name string) bool {
+	for directory := path.Dir(name); !isWithin(r.writable, directory); directory = path.Dir(directory) {
+		if strings.HasPrefix(path.Base(directory), ".") {
+			return true
+		}
+	}
+	return false
+}
+
+// sampleDirectories have files that nobody deploys. The name test is not among them, as it is often an environment.
+var sampleDirectories = []string{"tests", "testdata", "test-data", "fixtures", "example", "examples", "samples", "docs"}
+
+// IsSample reports whether a file is in a directory of examples or test data, other than those that the user has named.
+func (r *Repository) IsSample(name string) bool {
+	for directory := path.Dir(name); !isWithin(r.writable, directory); directory = path.Dir(directory) {
+		if slices.Contains(sampleDirectories, path.Base(directory)) {
+			return true
+		}
+	}
+	return false
+}
+
+func isManifest(name string) bool {
+	return slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(path.Ext(name)))
+}
+
+// IsKustomization reports whether a file has one of the names that Kustomize looks for.
+func IsKustomization(name string) bool {
+	return slices.Contains(konfig.RecognizedKustomizationFileNames(), path.Base(name))
+}
+
+// isWithin reports whether a path is a directory, or is below it.
+func isWithin(name, directory string) bool {
+	return directory == "." || name == directory || strings.HasPrefix(name, directory+"/")
+}
+
+// MayWrite reports whether a file is in the part that may be written to. Hidden directories, submodules and links are not.
+func (r *Repository) MayWrite(name string) bool {
+	if !isWithin(name, r.writable) || r.isHidden(name) {
+		return false
+	}
+	for directory := path.Dir(name); directory != "."; directory = path.Dir(directory) {
+		if r.isForeign(directory) {
+			return false
+		}
+	}
+	resolved, _, err := r.resolve(name)
+	return err == nil && resolved == name
+}
+
+// Contains reports whether a path is below the directory that the user has named, although it may not be written to.
+func (r *Repository) Contains(name string) bool { return isWithin(name, r.writable) }
+
+// Covers reports whether a path is within the part that may be written to.
+func (r *Repository) Covers(name string) bool { return isWithin(name, r.writable) && !r.isHidden(name) }
+
+// IsNamed reports whether a path is the part that may be written to, and that is less than the whole repository.
+func (r *Repository) IsNamed(name string) bool { return name == r.writable && name != "." }
+
+// WritableFiles returns the files with YAML or JSON that may be written to.
+func (r *Repository) WritableFiles() []string {
+	return slices.DeleteFunc(slices.Clone(r.files), func(name string) bool { return !r.MayWrite(name) })
+}
+
+// filesIn returns the listed files below a directory.
+func (r *Repository) filesIn(directory string) []string {
+	if directory == "." {
+		return r.files
+	}
+	begin, _ := slices.BinarySearch(r.files, directory+"/")
+	end, _ := slices.BinarySearch(r.files, directory+"0") // the character after the slash
+	return r.files[begin:end]
+}
+
+var (
+	errMissing = errors.New("it is not in the repository")
+	errOutside = errors.New("it is outside the repository")
+)
+
+// resolve returns a path without links, and whether it is a directory.
+func (r *Repository) resolve(name string) (resolved string, isDirectory bool, err error) {
+	if !filepath.IsLocal(name) {
+		return "", false, errOutside
+	}
+	absolute, err := filepath.EvalSymlinks(filepath.Join(r.top, name))
+	if err != nil {
+		return "", false, errMissing
+	}
+	resolved, ok := r.relative(absolute)
+	if !ok {
+		return "", false, errOutside
+	}
+	info, err := r.root.Stat(resolved)
+	if err != nil {
+		return "", false, errMissing
+	}
+	return resolved, info.IsDir(), nil
+}
+
+// directory returns a path without links, and whether it is a directory of the repository.
+func (r *Repository) directory(name string) (resolved string, ok bool) {
+	resolved, isDirectory, _ := r.resolve(path.Clean(strings.TrimLeft(name, "/")))
+	return resolved, isDirectory
+}
+
+// kustomizationIn returns the kustomization file of a directory, or "".
+func (r *Repository) kustomizationIn(directory string) string {
+	for _, base := range konfig.RecognizedKustomizationFileNames() {
+		if name := path.Join(directory, base); r.has(name) {
+			return name
+		}
+	}
+	return ""
+}
+
+func (r *Repository) has(name string) bool {
+	_, err := r.root.Lstat(name)
+	return err == nil
+}
+
+// tooLargeError says that a file is past a limit.
+type tooLargeError struct{ limit int }
+
+func (e tooLargeError) Error() string {
+	return fmt.Sprintf("it is larger than the limit of %d MiB", e.limit>>20)
+}
+
+// readAll returns a file as it is.
+func (r *Repository) readAll(resolved string) ([]byte, error) {
+	info, err := r.root.Stat(resolved)
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() { // Opening a pipe would wait for ever.
+		return nil, errors.New("it is not a file")
+	}
+	if info.Size() > maxFileBytes {
+		return nil, tooLargeError{maxFileBytes}
+	}
+	file, err := r.root.Open(resolved)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	content := make([]byte, info.Size())
+	_, err = io.ReadFull(file, content)
+	return content, err
+}
+
+// read returns a file without the schemas of its CRDs.
+func (r *Repository) read(resolved string) ([]byte, error) {
+	content, err := r.readAll(resolved)
+	if err != nil {
+		return nil, err
+	}
+	content, _ = cutSchemas(content)
+	if len(content) > textfile.MaxBytes {
+		return nil, tooLargeError{textfile.MaxBytes}
+	}
+	return content, nil
+}

@@ -1,0 +1,163 @@
+package policy
+
+import (
+	"slices"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/rules/external"
+	"github.com/tidemark-project/tidemark/internal/rules/threshold"
+	"github.com/tidemark-project/tidemark/internal/rules/twowindow"
+	"github.com/tidemark-project/tidemark/internal/rules/usagerule"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// parameters returns the name of a rule in the file and its fields. After these are read, changed returns the rule that they make.
+func parameters(r recommender.Rule) (name string, values yamlfile.Fields, changed func() recommender.Rule) {
+	switch r := r.(type) {
+	case usagerule.Rule:
+		return "usage", yamlfile.Fields{
+			{Name: "cpu_percentile", To: (*share)(&r.CPUPercentile)},
+			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
+			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
+			{Name: "memory_headroom", To: (*share)(&r.MemoryHeadroom)},
+			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
+			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
+		}, func() recommender.Rule { return r }
+	case usagerule.Live:
+		return "live", yamlfile.Fields{
+			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
+			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
+			{Name: "memory_headroom", To: (*share)(&r.MemoryHeadroom)},
+			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
+			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
+		}, func() recommender.Rule { return r }
+	case usagerule.Burstable:
+		return "burstable", yamlfile.Fields{
+			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
+			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
+			{Name: "request_window", To: (*duration)(&r.RequestWindow)},
+			{Name: "request_headroom", To: (*share)(&r.RequestHeadroom)},
+			{Name: "limit_headroom", To: (*share)(&r.LimitHeadroom)},
+			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
+		}, func() recommender.Rule { return r }
+	case twowindow.Rule:
+		return "two_window", yamlfile.Fields{
+			{Name: "small_window", To: (*duration)(&r.SmallWindow)},
+			{Name: "large_window", To: (*duration)(&r.LargeWindow)},
+			{Name: "min_cpu_use", To: (*share)(&r.MinCPUUse)},
+			{Name: "max_cpu_use", To: (*share)(&r.MaxCPUUse)},
+			{Name: "stable_memory_headroom", To: (*share)(&r.StableMemoryHeadroom)},
+			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
+			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
+		}, func() recommender.Rule { return r }
+	case threshold.Rule:
+		return "threshold", yamlfile.Fields{
+			{Name: "cpu", To: thresholdFields(&r.CPU, &r.CPUTemplates)},
+			{Name: "memory", To: thresholdFields(&r.Memory, &r.MemoryTemplates)},
+			{Name: "for", To: (*duration)(&r.Duration)},
+			{Name: "templates", To: list[threshold.Template]{to: &r.Templates, value: templateFields}},
+		}, func() recommender.Rule { return r }
+	case external.Rule:
+		return "external", yamlfile.Fields{
+			{Name: "max_age", To: (*duration)(&r.MaxAge)},
+		}, func() recommender.Rule { return r }
+	default:
+		return "", nil, nil
+	}
+}
+
+func thresholdFields(t *threshold.Thresholds, groups *[]string) yamlfile.Fields {
+	return yamlfile.Fields{
+		{Name: "max", To: (*share)(&t.Max)},
+		{Name: "min", To: (*share)(&t.Min)},
+		{Name: "templates", To: list[string]{to: groups, value: func(name *string) any { return (*groupName)(name) }}},
+	}
+}
+
+func templateFields(t *threshold.Template) any {
+	return yamlfile.Fields{
+		{Name: "name", To: (*name)(&t.Name)},
+		{Name: "cpu", To: (*cpu)(&t.CPUMillis)},
+		{Name: "memory", To: (*memory)(&t.MemoryBytes)},
+		{Name: "max_replicas", To: (*count)(&t.MaxReplicas)},
+	}
+}
+
+// rule is the name of a profile, or the name of a rule with parameters.
+type rule struct{ to *recommender.Rule }
+
+func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	if n.Kind == yaml.ScalarNode {
+		v.readProfile(r, n)
+		return
+	}
+	if n.Kind != yaml.MappingNode || len(n.Content) != 2 {
+		r.Failf(n, "is not a rule: write %s, or one rule with parameters, such as {usage: {cpu_headroom: 20%%}}", yamlfile.OneOf(profileNames()))
+		return
+	}
+	// What is not given stays as the defaults have it if they have the same rule.
+	starts := []recommender.Rule{*v.to}
+	for _, profile := range profiles {
+		starts = append(starts, profile.rule)
+	}
+	var known []string
+	pairs := r.Pairs(n, "usage")
+	if len(pairs) == 0 {
+		return
+	}
+	key := pairs[0].Key
+	for _, start := range starts {
+		name, fields, changed := parameters(start)
+		if name == key.Value {
+			r.Read(pairs[0].Value, fields)
+			useOneHeadroom(r, pairs[0].Value.Path, fields)
+			*v.to = changed()
+			return
+		}
+		known = append(known, name)
+	}
+	slices.Sort(known)
+	r.Failf(key, "unknown rule: %s", yamlfile.Suggest(key.Value, slices.Compact(known)))
+}
+
+// useOneHeadroom lets a memory_headroom that is given alone count for spiky usage too, so that it is what the service gets.
+func useOneHeadroom(r *yamlfile.Reader, path string, fields yamlfile.Fields) {
+	const steady, spiky = "memory_headroom", "spiky_memory_headroom"
+	where, hasSteady := r.Places[path+"."+steady]
+	if _, hasSpiky := r.Places[path+"."+spiky]; !hasSteady || hasSpiky {
+		return
+	}
+	for _, field := range fields {
+		if headroom, ok := field.To.(*share); ok && field.Name == spiky {
+			*headroom, r.Places[path+"."+spiky] = 0, where
+		}
+	}
+}
+
+func (v rule) readProfile(r *yamlfile.Reader, n yamlfile.Node) {
+	for _, profile := range profiles {
+		if profile.name == n.Value {
+			*v.to = profile.rule
+			delete(r.Places, n.Path)
+			name, _, _ := parameters(profile.rule)
+			r.Places[n.Path+"."+name] = n.Place()
+			return
+		}
+	}
+	r.Failf(n, "unknown rule %.40q: %s", n.Value, yamlfile.Suggest(n.Value, profileNames()))
+}
+
+func (v rule) parts() yamlfile.Fields {
+	name, values, _ := parameters(*v.to)
+	return yamlfile.Fields{{Name: name, To: values}}
+}
+
+func profileNames() []string {
+	names := make([]string, len(profiles))
+	for i, profile := range profiles {
+		names[i] = profile.name
+	}
+	return names
+}

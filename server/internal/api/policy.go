@@ -1,0 +1,77 @@
+package api
+
+import (
+	"context"
+
+	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/report/whatif"
+	"github.com/tidemark-project/tidemark/internal/scope"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/state"
+)
+
+// Policy implements PolicyService.
+type Policy struct {
+	tidemarkv1.UnsafePolicyServiceServer
+
+	File     func() *[]byte // returns nil for the built-in policy
+	Policies func() *policy.Set
+	State    *state.State
+}
+
+// GetPolicy returns the policy file in force.
+func (p *Policy) GetPolicy(context.Context, *tidemarkv1.GetPolicyRequest) (*tidemarkv1.GetPolicyResponse, error) {
+	response := &tidemarkv1.GetPolicyResponse{}
+	if content := p.File(); content != nil {
+		response.Content = *content
+	}
+	return response, nil
+}
+
+// GetServicePolicy returns the settings that apply to one service. They include no selectors, which may name other tenants.
+func (p *Policy) GetServicePolicy(ctx context.Context, request *tidemarkv1.GetServicePolicyRequest) (*tidemarkv1.GetServicePolicyResponse, error) {
+	service := request.GetService()
+	if err := scope.FromContext(ctx).Check(service); err != nil {
+		return nil, err
+	}
+	r, err := p.State.Get(service)
+	if err != nil {
+		return nil, err
+	}
+	set := p.Policies()
+	found, values := evaluation.PolicyFor(set, service, r.GetWorkload(), r.GetLabels()), set.ExplainMain(service, r.GetWorkload().GetContainer(), r.GetLabels())
+	if main, isSidecar := model.MainService(service, r.GetWorkload()); isSidecar {
+		values = set.ExplainSidecar(main, r.GetWorkload().GetContainer(), r.GetLabels())
+	}
+	response := &tidemarkv1.GetServicePolicyResponse{Name: found.Name, Profile: policy.ProfileOf(found.Rule), Profiles: whatif.Profiles()}
+	response.TeamSettings = teamSettings(set, r)
+	if set.Hold {
+		response.Settings = append(response.Settings, &tidemarkv1.PolicySetting{Name: "hold", Value: "true"})
+	}
+	for _, value := range values {
+		response.Settings = append(response.Settings, &tidemarkv1.PolicySetting{Name: value.Field, Value: value.Value, IsDefault: value.IsBuiltIn()})
+	}
+	return response, nil
+}
+
+var teamOutcomes = map[policy.TeamOutcome]tidemarkv1.TeamSettingOutcome{
+	policy.TeamApplied:    tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_APPLIED,
+	policy.TeamCut:        tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_CUT,
+	policy.TeamOverridden: tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_OVERRIDDEN,
+	policy.TeamIgnored:    tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_IGNORED,
+	policy.TeamInvalid:    tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_INVALID,
+}
+
+// teamSettings returns what the team of a service has set.
+func teamSettings(set *policy.Set, r *tidemarkv1.Recommendation) (all []*tidemarkv1.TeamSetting) {
+	settings := set.TeamSettings(r.GetService(), r.GetWorkload().GetContainer(), r.GetLabels())
+	if main, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); isSidecar {
+		settings = set.SidecarTeamSettings(main, r.GetLabels())
+	}
+	for _, s := range settings {
+		all = append(all, &tidemarkv1.TeamSetting{Name: s.Name, Origin: s.Origin, Value: s.Value, Outcome: teamOutcomes[s.Outcome], Message: s.Message})
+	}
+	return all
+}

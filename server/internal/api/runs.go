@@ -1,0 +1,327 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/scope"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+)
+
+const (
+	lostAfter         = time.Minute      // how long the source of a run may be silent
+	takeoverGrace     = 20 * time.Second // after a start or an outage, in which every source that is alive gets a report through
+	maxClockError     = time.Minute      // how early a slot may be claimed
+	schedulesPerQuery = 200              // the longest names fit into ClickHouse's max_query_size
+)
+
+// Runs implements RunService. All it knows is in the table.
+type Runs struct {
+	tidemarkv1.UnsafeRunServiceServer
+
+	Table RunTable
+	// Lease, if set, says whether this server is sure to be the only leader. Otherwise it gives out no slots.
+	Lease interface{ Held() bool }
+
+	mu        sync.Mutex // one report after the other, so that a slot has one owner
+	available time.Time  // since when reports are recorded without an outage; zero during one, and before the first report
+}
+
+// RunTable is where runs are recorded.
+type RunTable interface {
+	// Runs returns up to limit runs of the named schedules, or of all: first those in progress, then the newest.
+	Runs(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error)
+	// SaveRuns stores all runs or none. Of several for one slot, that with the highest revision counts.
+	SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error
+}
+
+// scheduleLister has the optional methods of a RunTable. Without them, a token with tenants finds its runs only among the newest of all.
+type scheduleLister interface {
+	Schedules(ctx context.Context) ([]string, error)
+	LatestRuns(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error)
+}
+
+var _ scheduleLister = (*clickhouse.DB)(nil)
+
+// ListRuns returns the runs in the caller's scope: those under way, then the newest.
+func (r *Runs) ListRuns(ctx context.Context, request *tidemarkv1.ListRunsRequest) (*tidemarkv1.ListRunsResponse, error) {
+	tenants := scope.FromContext(ctx)
+	stored, err := r.read(ctx, tenants, request)
+	if err != nil {
+		return nil, err
+	}
+	var runs []*tidemarkv1.Run
+	for _, run := range stored {
+		run.Resumable = isLost(run)
+		if run.GetResumable() {
+			run.State = tidemarkv1.RunState_RUN_STATE_LOST
+		}
+		if name, ok := tenants.Reveal(run.GetSchedule()); ok {
+			run.Schedule = name
+			runs = append(runs, run)
+		}
+	}
+	slices.SortStableFunc(runs, func(a, b *tidemarkv1.Run) int { // the table does not know which ones are lost
+		switch {
+		case isRunning(a) && !isRunning(b):
+			return -1
+		case isRunning(b) && !isRunning(a):
+			return 1
+		default:
+			return b.GetSlotTime().AsTime().Compare(a.GetSlotTime().AsTime())
+		}
+	})
+	runs = runs[:min(len(runs), pageSize(request.GetPageSize()))]
+	return &tidemarkv1.ListRunsResponse{Runs: page.Fit(runs, page.MaxBytes)}, nil
+}
+
+// read returns at least the newest runs of the named schedules, or of all that the caller may see.
+func (r *Runs) read(ctx context.Context, tenants *scope.Scope, request *tidemarkv1.ListRunsRequest) (runs []*tidemarkv1.Run, err error) {
+	requested, query := request.GetSchedules(), r.Table.Runs
+	lister, ok := r.Table.(scheduleLister)
+	if request.GetLatestOnly() {
+		if !ok {
+			return nil, FieldError("latest_only", "is not supported by this server's tables")
+		}
+		query = lister.LatestRuns
+	}
+	names := slices.Clone(requested)
+	for _, name := range requested {
+		names = append(names, tenants.Qualify(name))
+	}
+	if len(requested) == 0 {
+		if tenants == nil || !ok {
+			return query(ctx, nil, maxPageSize)
+		}
+		if names, err = lister.Schedules(ctx); err != nil {
+			return nil, err
+		}
+	}
+	names = slices.DeleteFunc(names, func(name string) bool {
+		_, visible := tenants.Reveal(name)
+		return !visible
+	})
+	slices.Sort(names)
+	for chunk := range slices.Chunk(slices.Compact(names), schedulesPerQuery) {
+		found, err := query(ctx, chunk, maxPageSize)
+		if err != nil {
+			return nil, err
+		}
+		runs = append(runs, found...)
+	}
+	return runs, nil
+}
+
+func isRunning(run *tidemarkv1.Run) bool {
+	return run.GetState() == tidemarkv1.RunState_RUN_STATE_RUNNING
+}
+
+// isLost reports whether a run is stored as under way, but its source has handed it over or is silent.
+func isLost(run *tidemarkv1.Run) bool {
+	return isRunning(run) && (run.GetSource() == "" || time.Since(run.GetReportTime().AsTime()) > lostAfter)
+}
+
+const lastReportTimeout = 10 * time.Second
+
+// ReportRun claims a slot, records the progress of its run, or passes the run to another source.
+func (r *Runs) ReportRun(ctx context.Context, request *tidemarkv1.ReportRunRequest) (*tidemarkv1.ReportRunResponse, error) {
+	report := request.GetRun()
+	tenants, name := scope.FromContext(ctx), report.GetSchedule()
+	err := cmp.Or(
+		checkSlotTime("run.slot_time", report.GetSlotTime()), checkSlotTime("run.last_slot_time", report.GetLastSlotTime()), tenants.CheckName(name),
+	)
+	if err != nil {
+		return nil, err
+	}
+	report.Schedule = tenants.Qualify(name)
+	if report.GetState() == tidemarkv1.RunState_RUN_STATE_FAILED {
+		// A source that is being stopped waits only a moment. If its report ended with its call, a busy server would keep the run
+		// from the next source for a minute.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lastReportTimeout)
+		defer cancel()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	answer, err := r.recordLocked(ctx, request)
+	switch {
+	case clickhouse.IsOutage(err):
+		r.available = time.Time{}
+	case err == nil && r.available.IsZero():
+		r.available = time.Now()
+	}
+	if answer != nil {
+		answer = proto.CloneOf(answer) // the table may keep it
+		answer.Schedule = name
+	}
+	return &tidemarkv1.ReportRunResponse{Run: answer}, err
+}
+
+// recordLocked stores what a report changes, and returns the answer to it. r.mu must be held.
+func (r *Runs) recordLocked(ctx context.Context, request *tidemarkv1.ReportRunRequest) (*tidemarkv1.Run, error) {
+	report := request.GetRun()
+	known, err := r.Table.Runs(ctx, []string{report.GetSchedule()}, maxPageSize)
+	if err != nil {
+		return nil, err
+	}
+	isClaim := !slices.ContainsFunc(known, func(run *tidemarkv1.Run) bool { return sameRun(run, report) })
+	if isClaim && r.Lease != nil && !r.Lease.Held() {
+		return nil, Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,
+			"no run can start until the leader has renewed its Lease; try again")
+	}
+	var answer *tidemarkv1.Run
+	var changed []*tidemarkv1.Run
+	if request.GetTakeOver() {
+		answer, changed = r.takeOverLocked(known, report)
+	} else {
+		answer, changed = applyReport(known, request)
+	}
+	for _, run := range changed {
+		run.Revision++
+		if run.GetState() != tidemarkv1.RunState_RUN_STATE_LOST {
+			run.ReportTime = timestamppb.Now()
+		}
+	}
+	if len(changed) > 0 {
+		err = r.Table.SaveRuns(ctx, changed)
+	}
+	return answer, err
+}
+
+// takeOverLocked gives a lost run to the source of the report. While the server or its table was away, every source was silent, so
+// they first get time to report. r.mu must be held.
+func (r *Runs) takeOverLocked(known []*tidemarkv1.Run, report *tidemarkv1.Run) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
+	i := slices.IndexFunc(known, func(run *tidemarkv1.Run) bool { return sameSlot(run, report) })
+	if i < 0 {
+		return nil, nil
+	}
+	run := known[i]
+	switch {
+	case sameRun(run, report): // the call is repeated, or the source never heard that the run is its own
+	case !isLost(run):
+		return nil, nil
+	case run.GetSource() == "":
+		run.Message = "resumed after its source was stopped"
+	case r.available.IsZero() || time.Since(r.available) < takeoverGrace:
+		return nil, nil
+	default:
+		run.Message = "taken over from " + run.GetSource()
+	}
+	if !isRunning(run) {
+		return run, nil
+	}
+	run.Source = report.GetSource()
+	applyDeadline(run)
+	return run, []*tidemarkv1.Run{run}
+}
+
+func sameRun(a, b *tidemarkv1.Run) bool {
+	return a.GetSource() == b.GetSource() && sameSlot(a, b)
+}
+
+func sameSlot(a, b *tidemarkv1.Run) bool {
+	return a.GetSlotTime().AsTime().Equal(b.GetSlotTime().AsTime())
+}
+
+// checkSlotTime refuses a slot in the future, after which nobody could claim earlier ones.
+func checkSlotTime(field string, slot *timestamppb.Timestamp) error {
+	if early := time.Until(slot.AsTime()); early > maxClockError {
+		return FieldError(field, fmt.Sprintf("is %s in the future: correct the clock of the source", early.Round(time.Second)))
+	}
+	return nil
+}
+
+// applyReport returns the answer to a report, and the runs that it changes.
+func applyReport(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
+	report := request.GetRun()
+	var newest *tidemarkv1.Run // nil before the first one: all that it is asked for is empty then
+	for _, run := range known {
+		if sameRun(run, report) {
+			return updateRun(run, request)
+		}
+		if newest == nil || run.GetSlotTime().AsTime().After(newest.GetSlotTime().AsTime()) {
+			newest = run
+		}
+	}
+	if !report.GetSlotTime().AsTime().After(newest.GetLastSlotTime().AsTime()) {
+		return newest, nil // another source was first
+	}
+	if isRunning(report) {
+		allowed, ended := applyConcurrencyPolicy(known, request)
+		if !allowed {
+			return newest, nil
+		}
+		useOwnClock(report)
+		return report, append(ended, report)
+	}
+	if newest.GetState() == report.GetState() && newest.GetMessage() == report.GetMessage() && newest.GetTiming() == report.GetTiming() {
+		newest.Slots += report.GetSlots() // one row for all that were left out in a row
+		newest.LastSlotTime, newest.NextSlotTime = report.GetLastSlotTime(), report.GetNextSlotTime()
+		return newest, []*tidemarkv1.Run{newest}
+	}
+	return report, []*tidemarkv1.Run{report}
+}
+
+// useOwnClock makes a run start now, as the clock of its source may be wrong. It may take as long as before.
+func useOwnClock(run *tidemarkv1.Run) {
+	if run.GetStartTime() == nil {
+		return
+	}
+	difference := time.Since(run.GetStartTime().AsTime())
+	run.StartTime = timestamppb.Now()
+	if run.GetDeadlineTime() != nil {
+		run.DeadlineTime = timestamppb.New(run.GetDeadlineTime().AsTime().Add(difference))
+	}
+}
+
+// updateRun records how a run gets on. One that is over stays as it is.
+func updateRun(run *tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
+	if !isRunning(run) {
+		return run, nil
+	}
+	report := request.GetRun()
+	run.State, run.Message = report.GetState(), report.GetMessage()
+	run.Completions, run.Succeeded, run.Failed = report.GetCompletions(), report.GetSucceeded(), report.GetFailed()
+	if request.GetHandOver() {
+		run.State, run.Source = tidemarkv1.RunState_RUN_STATE_RUNNING, ""
+	}
+	applyDeadline(run)
+	return run, []*tidemarkv1.Run{run}
+}
+
+// applyDeadline fails a run that is under way for too long.
+func applyDeadline(run *tidemarkv1.Run) {
+	if deadline := run.GetDeadlineTime(); isRunning(run) && deadline != nil && !time.Now().Before(deadline.AsTime()) {
+		run.State, run.Message = tidemarkv1.RunState_RUN_STATE_FAILED, "past its deadline"
+	}
+}
+
+// applyConcurrencyPolicy reports whether a new run may start, and ends those that must not go on beside it.
+func applyConcurrencyPolicy(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (allowed bool, ended []*tidemarkv1.Run) {
+	policy := request.GetConcurrencyPolicy()
+	keepLost := request.GetKeepLostRuns() && policy != tidemarkv1.ConcurrencyPolicy_CONCURRENCY_POLICY_REPLACE
+	for _, run := range known {
+		switch {
+		case isLost(run) && !keepLost:
+			run.State = tidemarkv1.RunState_RUN_STATE_LOST
+		case isRunning(run) && policy == tidemarkv1.ConcurrencyPolicy_CONCURRENCY_POLICY_FORBID:
+			return false, nil
+		case isRunning(run) && policy == tidemarkv1.ConcurrencyPolicy_CONCURRENCY_POLICY_REPLACE:
+			run.State = tidemarkv1.RunState_RUN_STATE_REPLACED
+		default:
+			continue
+		}
+		ended = append(ended, run)
+	}
+	return true, ended
+}

@@ -1,0 +1,117 @@
+package api
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/report/savings"
+	"github.com/tidemark-project/tidemark/internal/scope"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/storage"
+)
+
+// History is what ClickHouse knows of the past of services.
+type History interface {
+	// Peaks returns the highest usage of a replica of each service since the given time. No names select all services.
+	Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error)
+	// PastRecommendations returns those since the given time and the one before, oldest first. No names select all services.
+	PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]storage.Past, error)
+}
+
+// GetSavings compares current sizes with peak usage and recommendations.
+func (r *Recommendations) GetSavings(
+	ctx context.Context, request *tidemarkv1.GetSavingsRequest,
+) (*tidemarkv1.GetSavingsResponse, error) {
+	filter, err := newFilter(ctx, request.GetFilter())
+	if err != nil {
+		return nil, err
+	}
+	period := recommender.Window // as explanations do
+	if request.GetPeriod() != nil {
+		period = request.GetPeriod().AsDuration()
+	}
+	recommendations, _ := r.State.List(filter, "", math.MaxInt)
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	response := &tidemarkv1.GetSavingsResponse{Total: newTotal(len(recommendations))}
+	if request.GetWithPools() {
+		response.Pools = r.poolsOfCaller(ctx)
+	}
+	if len(recommendations) == 0 {
+		return response, nil
+	}
+	services, covered, err := savings.Read(ctx, r.History, recommendations, period)
+	if err != nil {
+		return nil, err
+	}
+	for _, service := range services {
+		addTo(response.GetTotal(), service)
+	}
+	response.Total.Provisional = provisionalTotal(services)
+	response.Services, response.PastPeriod = savings.Largest(services, pageSize(request.GetPageSize())), durationpb.New(covered)
+	return response, nil
+}
+
+// poolsOfCaller returns the node pools, or nil if the caller may not see them. A failure is only noted, as the requests are of use
+// without the pools.
+func (r *Recommendations) poolsOfCaller(ctx context.Context) *tidemarkv1.ListPoolsResponse {
+	if r.ListPools == nil || scope.FromContext(ctx) != nil {
+		return nil
+	}
+	pools, err := r.ListPools(ctx, &tidemarkv1.ListPoolsRequest{})
+	if err != nil {
+		return &tidemarkv1.ListPoolsResponse{Notes: []string{"The node pools cannot be read: " + err.Error()}}
+	}
+	return pools
+}
+
+func newTotal(services int) *tidemarkv1.TotalSavings {
+	return &tidemarkv1.TotalSavings{
+		Services: int32(services), Current: &tidemarkv1.Resources{}, Peak: &tidemarkv1.Resources{}, Recommended: &tidemarkv1.Resources{},
+		Past: &tidemarkv1.PastSavings{Saved: &tidemarkv1.Resources{}, Added: &tidemarkv1.Resources{}},
+	}
+}
+
+func addTo(total *tidemarkv1.TotalSavings, s *tidemarkv1.ServiceSavings) {
+	totals, peak := savings.TotalsOf(s), model.SizeFromAPI(s.GetPeak())
+	peak.Replicas = int64(s.GetCurrent().GetReplicas())
+	add(total.GetCurrent(), totals.Current.ToAPI())
+	add(total.GetPeak(), savings.NewTotals(peak, peak, s.GetMeanReplicas()).Current.ToAPI())
+	add(total.GetRecommended(), totals.Recommended.ToAPI())
+	add(total.GetPast().GetSaved(), s.GetPast().GetSaved())
+	add(total.GetPast().GetAdded(), s.GetPast().GetAdded())
+	total.Past.Changes += s.GetPast().GetChanges()
+	total.Past.Delay = addDurations(total.GetPast().GetDelay(), s.GetPast().GetDelay())
+}
+
+// provisionalTotal sums the recommended sizes, with the provisional ones in their place. It returns nil if there are none.
+func provisionalTotal(services []*tidemarkv1.ServiceSavings) *tidemarkv1.Resources {
+	if !slices.ContainsFunc(services, func(s *tidemarkv1.ServiceSavings) bool { return s.GetProvisional() != nil }) {
+		return nil
+	}
+	var sum savings.Amount
+	for _, service := range services {
+		sum = sum.Plus(savings.EstimatedTotals(service).Recommended)
+	}
+	return sum.ToAPI()
+}
+
+// addDurations avoids time.Duration, which overflows at 292 years: 26 hours for each of 100,000 services.
+func addDurations(a, b *durationpb.Duration) *durationpb.Duration {
+	const maxSeconds = 315_576_000_000 // of a valid Duration: 10,000 years
+	nanos := a.GetNanos() + b.GetNanos()
+	return &durationpb.Duration{Seconds: min(a.GetSeconds()+b.GetSeconds()+int64(nanos/1e9), maxSeconds), Nanos: nanos % 1e9}
+}
+
+func add(to, amount *tidemarkv1.Resources) {
+	to.CpuCores += amount.GetCpuCores()
+	to.MemoryGib += amount.GetMemoryGib()
+}

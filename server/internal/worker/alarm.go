@@ -1,0 +1,87 @@
+package worker
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/storage"
+)
+
+// Raises are never braked. An alarm tells a person when there are too many, whatever has asked for them.
+
+// raiseTime returns since when a decision's raise of CPU or memory counts for the alarm, as Unix time in milliseconds, or 0.
+func (w *Worker) raiseTime(service string, h *storage.History, p *recommender.Policy, d *recommender.Decision) (since int64) {
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		if d.Target.Get(r) <= d.Current.Get(r) || isRoutine(p, d, r) {
+			continue
+		}
+		latest, _ := w.State.Get(service) // nil if it is new
+		isNew := d.Recommended.Get(r) > model.SizeFromAPI(latest.GetRecommended()).Get(r)
+		// When a fleet is first sized, its usage often shows that many services are too small. That is no fault of a source.
+		wasSized := latest.GetDataTime() != nil && latest.GetState() != tidemarkv1.RecommendationState_RECOMMENDATION_STATE_NO_DATA
+		switch a := d.Adjustment(r); {
+		case isNew && (wasSized || a.Cause == reason.EngineSetting):
+			return h.Now.UnixMilli()
+		case a.Cause == reason.KilledForMemory && len(h.Signals) > 0 && h.Now.Sub(h.Signals[len(h.Signals)-1].Time) > recommender.Window:
+			// A new source reports the kills of months at once.
+		case a.Urgent: // These two times are stored, so the alarm outlasts a restart.
+			since = max(since, h.SignalArrival.UnixMilli())
+		case a.Cause == reason.EngineSetting:
+			since = max(since, time.UnixMicro(latest.GetRevision()).UnixMilli())
+		}
+	}
+	return since
+}
+
+// isRoutine reports whether a raise only follows the load or a plan, as those of a whole fleet do every morning.
+func isRoutine(p *recommender.Policy, d *recommender.Decision, r size.Resource) bool {
+	switch {
+	case reason.IsPlanned(d.Adjustment(r).Cause):
+		return true
+	case d.Adjustment(r).Temporary:
+		return p.Traits().FollowsLoad || d.Lasting.Target.RequestMillis <= d.Current.CPUMillis
+	case d.Adjustment(r).Urgent:
+		return false
+	case r == size.CPU:
+		return p.Traits().FollowsLoad
+	default:
+		return p.Traits().RequestWindow > 0 && d.CurrentLimits.Known && d.TargetLimits.MemoryBytes == d.CurrentLimits.MemoryBytes
+	}
+}
+
+// DescribeMassRescues returns a sentence if more than the brake's share of the fleet was offered a raise within the last hour, or else one
+// for each tenant where that is so. A faulty source is then more likely than so many services that need more at once. A share of 0
+// turns the check off.
+func DescribeMassRescues(share float64, all []*state.Summary) (sentences []string) {
+	if share == 0 {
+		return nil
+	}
+	b, rescued := newBudgets(share, all, func(*state.Summary) bool { return true }), map[string]int{}
+	hourAgo := time.Now().Add(-time.Hour).UnixMilli()
+	for _, service := range all {
+		if service.Rescued > hourAgo {
+			b.use(rescued, service.Service)
+		}
+	}
+	describe := func(budget, pattern string) string {
+		return fmt.Sprintf("%d of the %d services in %q were offered more memory or CPU within an hour: "+
+			"if a source is at fault, stop it and run `tidemark discard`", rescued[budget], b.services[budget], pattern)
+	}
+	if rescued[fleetBudget] > b.capacity(fleetBudget) {
+		return []string{describe(fleetBudget, "*")}
+	}
+	for _, tenant := range slices.Sorted(maps.Keys(rescued)) {
+		if tenant != smallTenantsBudget && rescued[tenant] > b.capacity(tenant) {
+			sentences = append(sentences, describe(tenant, tenant+"/*"))
+		}
+	}
+	return sentences
+}

@@ -1,0 +1,117 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+)
+
+const (
+	// slowRead is the time from which reading a batch makes the later ones smaller.
+	slowRead = 15 * time.Second
+	// growAfter is how long batches stay small before twice their size is tried.
+	growAfter = time.Minute
+	// limitLifetime is when a limit ends anyway, as batches that are never full do not show whether larger ones would succeed.
+	limitLifetime = time.Hour
+	// probeTimeout is how long ClickHouse may take to say that it knows nothing about probeService.
+	probeTimeout = 10 * time.Second
+	probeService = "tidemark/is-clickhouse-there"
+)
+
+// batchLimit keeps batches smaller than BatchSize while ClickHouse lacks the time or the memory for whole ones. The zero value is
+// no limit.
+type batchLimit struct {
+	mu      sync.Mutex
+	size    int
+	changed time.Time
+	cause   error
+}
+
+// of returns the size of the next batch.
+func (l *batchLimit) of(most int) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.size == 0 {
+		return most
+	}
+	return min(l.size, most)
+}
+
+// halve notes that a batch of a size was too much.
+func (l *batchLimit) halve(size int, cause error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if half := (size + 1) / 2; l.size == 0 || half < l.size {
+		l.size, l.changed, l.cause = half, time.Now(), cause
+	}
+}
+
+// noteRead adapts the limit to how long reading a batch has taken.
+func (l *batchLimit) noteRead(size, most int, took time.Duration) {
+	if took >= slowRead && size > l.of(most)/2 {
+		l.halve(size, fmt.Errorf("reading %d services took %s", size, took.Round(time.Second)))
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.size == 0 {
+		return
+	}
+	twice := took * time.Duration(2*l.size) / time.Duration(max(1, size))
+	couldDouble := size >= l.size/2 && twice <= slowRead/2 // A small batch says nothing about a large one.
+	if couldDouble && time.Since(l.changed) >= growAfter {
+		l.size, l.changed = 2*l.size, time.Now()
+	}
+	if l.size >= most || time.Since(l.changed) >= limitLifetime {
+		l.size = 0
+	}
+}
+
+func (l *batchLimit) end() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.size = 0
+}
+
+// Slowness says why batches are small although ClickHouse answers, or returns "".
+func (w *Worker) Slowness() string {
+	l := &w.limit
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.size == 0 || errors.Is(l.cause, clickhouse.ErrTooLarge) {
+		return ""
+	}
+	return fmt.Sprintf("ClickHouse answers slowly, so services are evaluated %d at a time: give it more CPU or memory, or raise its limits for queries (%v)",
+		l.size, l.cause)
+}
+
+// overload is an error for which the size of a batch is to blame, or its only service.
+type overload struct{ cause error }
+
+func (o overload) Error() string {
+	return "ClickHouse answers other queries, but not this one: " + o.cause.Error()
+}
+
+// Is makes an overload transient if ClickHouse as a whole was short of memory. Which queries fail then is a matter of chance.
+func (o overload) Is(target error) bool {
+	return target == queue.ErrTransient && clickhouse.IsShortOfMemory(o.cause)
+}
+
+// blame returns an overload if a query has run out of time or memory while a small one succeeds. Otherwise it returns the error.
+func (w *Worker) blame(ctx context.Context, err error) error {
+	if !clickhouse.IsOverload(err) || ctx.Err() != nil {
+		return err
+	}
+	if !errors.Is(err, clickhouse.ErrTooLarge) {
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		if _, failure := w.readNow(ctx, []string{probeService}); failure != nil {
+			return err
+		}
+	}
+	return overload{err}
+}

@@ -1,0 +1,351 @@
+package worker
+
+import (
+	"cmp"
+	"container/list"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+	"github.com/tidemark-project/tidemark/server/internal/state"
+)
+
+const (
+	// startTimeout is how long a scale-down may wait for an agent while others wait for its place. It counts for five more
+	// minutes, so the next one has the place within the hour.
+	startTimeout = 54 * time.Minute
+	// rolloutTimeout is the same for a scale-down that has begun.
+	rolloutTimeout = 6 * time.Hour
+	// retryDelay is how long a service that has lost its place waits before it queues again.
+	retryDelay = time.Hour
+	// reservationTime is how long a place is kept for a scale-down that is not published yet.
+	reservationTime = 5 * time.Minute
+	// catchUpTime is how long agents and sources need after an outage or a restart to report what happened meanwhile.
+	catchUpTime = 3 * time.Minute
+)
+
+var braked = recommender.Reason{
+	Code:    reason.Brake,
+	Message: "scale-down deferred: the hourly budget (--brake) is used up until earlier ones are an hour old",
+}
+
+// Brake limits how many services are scaled down within any hour, so that wrong usage data cannot shrink a whole fleet.
+//
+// Each of its budgets has a number of places. A service has one in all of its budgets while its target is below its current size,
+// because an agent may apply that at any moment, and afterwards until state.ScaleDown.End. Other services wait in the order of
+// their arrival.
+//
+// Services without an agent get only the places that no other waits for. They still need one, because a program that polls, or an agent
+// that starts, may apply their targets.
+type Brake struct {
+	share float64 // of all services; 0 is no limit
+
+	mu       sync.Mutex
+	places   map[string]time.Time // until when each is kept, even if the state shows no scale-down
+	budgets  budgets              // as of the latest review
+	used     map[string]int       // places, by budget
+	waiting  list.List
+	elements map[string]*list.Element // of waiting
+	evicted  map[string]time.Time     // when services had to give up their place
+}
+
+// NewBrake returns a brake that lets a share of the fleet be scaled down within an hour; 0 is no limit. Lowered says when services
+// were told to scale down before.
+func NewBrake(share float64, lowered map[string]time.Time) *Brake {
+	b := &Brake{
+		share: share, places: map[string]time.Time{}, used: map[string]int{}, elements: map[string]*list.Element{}, evicted: map[string]time.Time{},
+	}
+	for service, at := range lowered {
+		b.keep(service, at.Add(time.Hour))
+	}
+	return b
+}
+
+// RestoreBrake fills the brake from the loaded state. It withdraws the scale-downs that do not fit, such as after a restart with
+// a lower --brake.
+func (w *Worker) RestoreBrake() {
+	// It is not stored how much usage a service has, so here any counts. New places wait for the evaluations.
+	budgets := newBudgets(w.Brake.share, w.State.Summaries(), func(s *state.Summary) bool { return s.Revision > 0 })
+	excess := w.Brake.restore(w.State.ScaleDowns(time.Now().Add(-time.Hour)), w.State.HeldBy(reason.Brake), budgets)
+	w.amend(excess, func(s subject, d *recommender.Decision) { d.Brake(s.policy(w.Policies()), braked) })
+	w.ReviewBrake()
+}
+
+// ReviewBrake passes the places of finished and stalled scale-downs on to waiting services. Call it every few seconds.
+func (w *Worker) ReviewBrake() {
+	if w.Brake.share == 0 {
+		return
+	}
+	if w.Outage() != nil {
+		w.Brake.keepPlaces()
+		return
+	}
+	all := w.State.Summaries()
+	budgets := newBudgets(w.Brake.share, all, func(s *state.Summary) bool { return s.IsSizable })
+	scaleDowns, unserved := w.State.ScaleDowns(time.Now()), map[string]bool{}
+	for _, one := range all {
+		if one.HasReason(reason.NoAgent) {
+			unserved[one.Service] = true
+		}
+	}
+	w.Brake.count(scaleDowns, budgets)
+	var changed []string
+	if w.isSoleLeader() {
+		changed = w.Brake.admitWaiting(w.State.Has, unserved)
+		changed = append(changed, w.Brake.admitWaiting(w.State.Has, nil)...)
+	}
+	changed = append(changed, w.Brake.review(scaleDowns, unserved)...)
+	slices.Sort(changed) // Neighbours are read faster.
+	for _, service := range changed {
+		if w.State.Has(service) {
+			_, _, _ = w.Queue.Enqueue(service, queue.Periodic) // refused only when the server stops
+		}
+	}
+}
+
+// brake holds a scale-down back unless the service has a place.
+func (w *Worker) brake(service string, p *recommender.Policy, d *recommender.Decision) {
+	switch {
+	case w.Brake.share == 0:
+	case !d.NeedsBrake():
+		w.Brake.leaveQueue(service)
+	case w.State.IsScalingDown(service) && !w.Brake.holds(service): // it keeps its place, even if there are too many now
+	case !w.isSoleLeader():
+		w.Brake.joinQueue(service)
+		d.Brake(p, braked)
+	case !w.Brake.admit(service):
+		d.Brake(p, braked)
+	}
+}
+
+// isSoleLeader reports whether places may be given out. A second leader would give out the same ones.
+func (w *Worker) isSoleLeader() bool { return w.IsSoleLeader == nil || w.IsSoleLeader() }
+
+// admit reports whether a service has or gets a place. If not, it waits. It overtakes nobody, as places become free only in a
+// review, which offers them to the waiting services.
+func (b *Brake) admit(service string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if _, ok := b.evicted[service]; ok {
+		return false
+	}
+	// After a restart there are more places than the capacity, as a precaution. None of them may be used again.
+	needed := 1
+	if _, hasPlace := b.places[service]; hasPlace {
+		needed = 0
+	}
+	if _, isShort := b.budgets.short(b.used, service, needed); isShort {
+		b.wait(service)
+		return false
+	}
+	b.stopWaiting(service)
+	b.keep(service, time.Now().Add(reservationTime))
+	return true
+}
+
+// holds reports whether a service is waiting for a place.
+func (b *Brake) holds(service string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.elements[service] != nil || !b.evicted[service].IsZero()
+}
+
+func (b *Brake) joinQueue(service string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if _, ok := b.evicted[service]; !ok {
+		b.wait(service)
+	}
+}
+
+func (b *Brake) leaveQueue(service string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.stopWaiting(service)
+}
+
+// keepPlaces lets no place expire during an outage, in which agents cannot report.
+func (b *Brake) keepPlaces() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for service := range b.places {
+		b.keep(service, time.Now().Add(catchUpTime))
+	}
+}
+
+// restore takes over the places and the queue of the previous leader, and returns the open scale-downs that do not fit.
+func (b *Brake) restore(scaleDowns map[string]state.ScaleDown, waiting []string, budgets budgets) (excess []string) {
+	if b.share == 0 {
+		return nil
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now, used := time.Now(), map[string]int{}
+	var unstarted []string
+	for _, service := range oldestFirst(scaleDowns) {
+		b.places[service] = now.Add(catchUpTime)
+		if d := scaleDowns[service]; d.Begun || d.End.After(now) {
+			budgets.use(used, service)
+		} else if d.Open {
+			unstarted = append(unstarted, service)
+		}
+	}
+	for _, service := range unstarted {
+		if _, isShort := budgets.short(used, service, 1); isShort {
+			excess = append(excess, service)
+		} else {
+			budgets.use(used, service)
+		}
+	}
+	for _, service := range slices.Concat(waiting, excess) {
+		if _, ok := b.places[service]; ok {
+			b.evicted[service] = now
+		} else {
+			b.wait(service)
+		}
+	}
+	return excess
+}
+
+// count frees the places that have expired, and counts the others against the current budgets.
+func (b *Brake) count(scaleDowns map[string]state.ScaleDown, budgets budgets) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	maps.DeleteFunc(b.places, func(_ string, until time.Time) bool { return !until.After(now) })
+	for service, d := range scaleDowns {
+		b.keep(service, d.End)
+	}
+	b.budgets, b.used = budgets, map[string]int{}
+	for service := range b.places {
+		budgets.use(b.used, service)
+	}
+}
+
+// admitWaiting gives the free places to the waiting services that are not skipped, and returns those.
+func (b *Brake) admitWaiting(exists func(string) bool, skipped map[string]bool) (admitted []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for next := b.waiting.Front(); next != nil && b.used[fleetBudget] < b.budgets.capacity(fleetBudget); {
+		service, _ := next.Value.(string)
+		next = next.Next()
+		if _, isShort := b.budgets.short(b.used, service, 1); isShort || skipped[service] {
+			continue
+		}
+		b.stopWaiting(service)
+		if exists(service) {
+			b.keep(service, time.Now().Add(reservationTime))
+			admitted = append(admitted, service)
+		}
+	}
+	return admitted
+}
+
+// review returns the services that may queue again or have lost their place, and need an evaluation.
+func (b *Brake) review(scaleDowns map[string]state.ScaleDown, unserved map[string]bool) (changed []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for service, at := range b.evicted {
+		if _, ok := b.places[service]; !ok && time.Since(at) >= retryDelay {
+			delete(b.evicted, service)
+			changed = append(changed, service)
+		}
+	}
+	lacksAgent := func(service string, d state.ScaleDown) bool { return unserved[service] && d.Open && !d.Begun }
+	for _, service := range b.evict(scaleDowns, lacksAgent, unserved) {
+		b.evicted[service] = time.Now().Add(-retryDelay) // It queues again as soon as its place is free, since its agent may come.
+		changed = append(changed, service)
+	}
+	return append(changed, b.evict(scaleDowns, func(_ string, d state.ScaleDown) bool { return isStalled(d) }, nil)...)
+}
+
+// evict takes as many places from the scale-downs that must yield as services are waiting for in their budgets. Waiting services that
+// are skipped do not count. b.mu must be held.
+func (b *Brake) evict(scaleDowns map[string]state.ScaleDown, mustYield func(string, state.ScaleDown) bool, skipped map[string]bool) (evicted []string) {
+	now := time.Now()
+	stalled := maps.Clone(scaleDowns)
+	maps.DeleteFunc(stalled, func(service string, d state.ScaleDown) bool {
+		return !mustYield(service, d) || !b.evicted[service].IsZero()
+	})
+	if len(stalled) == 0 {
+		return nil
+	}
+	wanted := map[string]int{} // places, by the budget that lacks them
+	for service := range b.elements {
+		if budget, isShort := b.budgets.short(b.used, service, 1); isShort && !skipped[service] {
+			wanted[budget]++
+		}
+	}
+	// A place that is free only in an hour does not make up for one that could be free in minutes.
+	comingSoon, coming := map[string]int{}, map[string]int{}
+	freesSoon := func(service string) bool {
+		return !scaleDowns[service].Begun && scaleDowns[service].End.Sub(now) <= time.Hour-startTimeout
+	}
+	expect := func(service string) {
+		b.budgets.use(coming, service)
+		if freesSoon(service) {
+			b.budgets.use(comingSoon, service)
+		}
+	}
+	for service := range b.evicted {
+		if _, ok := b.places[service]; ok {
+			expect(service)
+		}
+	}
+	for _, service := range oldestFirst(stalled) {
+		expected := coming
+		if freesSoon(service) {
+			expected = comingSoon
+		}
+		if slices.ContainsFunc(b.budgets.of(service), func(budget string) bool { return wanted[budget] > expected[budget] }) {
+			expect(service)
+			b.evicted[service], b.places[service] = now, now // from here on, the state says how long it counts
+			evicted = append(evicted, service)
+		}
+	}
+	return evicted
+}
+
+func isStalled(d state.ScaleDown) bool {
+	timeout := startTimeout
+	if d.Begun {
+		timeout = rolloutTimeout
+	}
+	return d.Open && (d.Refused || time.Since(d.Since) >= timeout)
+}
+
+func oldestFirst(scaleDowns map[string]state.ScaleDown) []string {
+	return slices.SortedFunc(maps.Keys(scaleDowns), func(a, b string) int {
+		return cmp.Or(scaleDowns[a].Since.Compare(scaleDowns[b].Since), cmp.Compare(a, b))
+	})
+}
+
+// keep gives a service a place, at least until the given time. b.mu must be held.
+func (b *Brake) keep(service string, until time.Time) {
+	before, hasPlace := b.places[service]
+	if !hasPlace {
+		b.budgets.use(b.used, service)
+	}
+	if !hasPlace || until.After(before) {
+		b.places[service] = until
+	}
+}
+
+// wait adds a service to the queue. b.mu must be held.
+func (b *Brake) wait(service string) {
+	if b.elements[service] == nil {
+		b.elements[service] = b.waiting.PushBack(service)
+	}
+}
+
+// stopWaiting removes a service from the queue. b.mu must be held.
+func (b *Brake) stopWaiting(service string) {
+	if element := b.elements[service]; element != nil {
+		b.waiting.Remove(element)
+		delete(b.elements, service)
+	}
+}

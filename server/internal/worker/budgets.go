@@ -1,0 +1,75 @@
+package worker
+
+import (
+	"maps"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/server/internal/state"
+)
+
+// minPlaces is how many services a budget allows within an hour, however few it covers.
+const minPlaces = 10
+
+// The names of the budgets that are no tenant's. No tenant has a slash in its name.
+const (
+	fleetBudget = "/fleet"
+	// smallTenantsBudget covers the tenants whose share is below minPlaces. Without it, each of many small tenants could use up its
+	// minPlaces from the share of a large one.
+	smallTenantsBudget = "/small"
+)
+
+// budgets limits changes to a share of the services of the fleet, of each tenant, and of the small tenants together.
+type budgets struct {
+	share    float64
+	services map[string]int // by budget
+}
+
+// newBudgets returns the budgets for those of the services that count.
+func newBudgets(share float64, all []*state.Summary, counts func(*state.Summary) bool) budgets {
+	tenants := map[string]int{}
+	for _, service := range all {
+		if counts(service) {
+			tenants[model.Tenant(service.Service)]++
+		}
+	}
+	b := budgets{share: share, services: maps.Clone(tenants)}
+	for tenant, count := range tenants {
+		b.services[fleetBudget] += count
+		if b.isSmall(tenant) {
+			b.services[smallTenantsBudget] += count
+		}
+	}
+	return b
+}
+
+func (b budgets) isSmall(tenant string) bool { return b.share*float64(b.services[tenant]) < minPlaces }
+
+func (b budgets) capacity(budget string) int {
+	return max(minPlaces, int(b.share*float64(b.services[budget])))
+}
+
+// of returns the budgets that a service counts against, the narrowest first.
+func (b budgets) of(service string) []string {
+	tenant := model.Tenant(service)
+	if b.isSmall(tenant) {
+		return []string{tenant, smallTenantsBudget, fleetBudget}
+	}
+	return []string{tenant, fleetBudget}
+}
+
+// use counts a service against its budgets.
+func (b budgets) use(used map[string]int, service string) {
+	for _, budget := range b.of(service) {
+		used[budget]++
+	}
+}
+
+// short returns the narrowest budget of a service that has fewer than so many places free, if there is one.
+func (b budgets) short(used map[string]int, service string, free int) (budget string, ok bool) {
+	for _, budget := range b.of(service) {
+		if b.capacity(budget)-used[budget] < free {
+			return budget, true
+		}
+	}
+	return "", false
+}

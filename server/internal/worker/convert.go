@@ -1,0 +1,207 @@
+package worker
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/report/savings"
+	"github.com/tidemark-project/tidemark/internal/sentence"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+)
+
+var (
+	states = map[recommender.State]tidemarkv1.RecommendationState{
+		recommender.StateOK:      tidemarkv1.RecommendationState_RECOMMENDATION_STATE_OK,
+		recommender.StateHeld:    tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD,
+		recommender.StateNoData:  tidemarkv1.RecommendationState_RECOMMENDATION_STATE_NO_DATA,
+		recommender.StateLimited: tidemarkv1.RecommendationState_RECOMMENDATION_STATE_LIMITED,
+	}
+	disruptions = map[recommender.Disruption]tidemarkv1.Disruption{
+		"":                            tidemarkv1.Disruption_DISRUPTION_ROLLING,
+		recommender.DisruptionNone:    tidemarkv1.Disruption_DISRUPTION_NONE,
+		recommender.DisruptionRolling: tidemarkv1.Disruption_DISRUPTION_ROLLING,
+		recommender.DisruptionRestart: tidemarkv1.Disruption_DISRUPTION_RESTART,
+	}
+	modes = map[recommender.Mode]tidemarkv1.Mode{
+		"":                          tidemarkv1.Mode_MODE_ENFORCE,
+		recommender.ModeEnforce:     tidemarkv1.Mode_MODE_ENFORCE,
+		recommender.ModeUpOnly:      tidemarkv1.Mode_MODE_UP_ONLY,
+		recommender.ModeObserveOnly: tidemarkv1.Mode_MODE_OBSERVE_ONLY,
+		recommender.ModeOff:         tidemarkv1.Mode_MODE_OFF,
+	}
+	apiTriggers = map[queue.Trigger]tidemarkv1.Trigger{
+		queue.Periodic: tidemarkv1.Trigger_TRIGGER_PERIODIC,
+		queue.Manual:   tidemarkv1.Trigger_TRIGGER_MANUAL,
+		queue.Signal:   tidemarkv1.Trigger_TRIGGER_SIGNAL,
+		queue.Surge:    tidemarkv1.Trigger_TRIGGER_SIGNAL,
+	}
+)
+
+func toAPI(service string, h *model.History, p *recommender.Policy, d *recommender.Decision) *tidemarkv1.Recommendation {
+	r := &tidemarkv1.Recommendation{
+		Service: service, Labels: h.Labels, Policy: p.Name, Disruption: disruptions[d.Disruption], State: states[d.State],
+		Current: model.SizeToAPI(d.Current), Need: model.SizeToAPI(d.Need),
+		Recommended: model.SizeToAPI(d.Recommended), Target: model.SizeToAPI(d.Target),
+		Workload: h.Workload, CurrentLimits: model.LimitsToAPI(d.CurrentLimits), TargetLimits: model.LimitsToAPI(d.TargetLimits),
+		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons), Groups: groupsToAPI(service, d.Groups),
+		NeedsRestart: d.NeedsRestart, RecommendedLimits: model.LimitsToAPI(d.RecommendedLimits),
+		Withheld: withheldToAPI(d.Withheld), SizesReplicas: new(d.SizesReplicas), Adjustments: model.AdjustmentsToAPI(d),
+		LastingCpu: model.LastingToAPI(d.Lasting), MeanReplicas: savings.MeanReplicas(&h.History), MovesWhenShort: p.MoveWhenShort,
+		Modes: &tidemarkv1.Modes{Cpu: modes[d.Modes.CPU], Memory: modes[d.Modes.Memory]}, PolicyDisruption: disruptions[d.PolicyDisruption],
+		KilledMemoryBytes: d.KilledMemoryBytes, ConfirmedKillMemoryBytes: labelname.Amount(h.Labels[labelname.ConfirmedKill]),
+		Causes: sentence.Causes(d),
+	}
+	if boost := d.StartupBoost; boost != (recommender.StartupBoost{}) {
+		r.StartupBoost = &tidemarkv1.StartupBoost{Factor: boost.Factor, CpuMillis: int32(boost.CPUMillis), Duration: durationpb.New(boost.Duration)}
+	}
+	if _, isOptedOut := labelname.FindOptOut(h.Labels); isOptedOut { // New pods get their manifest, while exports go on.
+		r.Modes, r.StartupBoost = &tidemarkv1.Modes{Cpu: tidemarkv1.Mode_MODE_OFF, Memory: tidemarkv1.Mode_MODE_OFF}, nil
+	}
+	if d.Provisional != (size.Size{}) {
+		r.Provisional = model.SizeToAPI(d.Provisional)
+	}
+	if d.Partial != (size.Size{}) {
+		r.Partial, r.PartialLimits = model.SizeToAPI(d.Partial), model.LimitsToAPI(d.PartialLimits)
+	}
+	if plans := d.Plans; plans != (recommender.PlannedSizes{}) {
+		r.Planned = &tidemarkv1.PlannedSizes{
+			Manifest: model.SizeToAPI(plans.Manifest), ManifestLimits: model.LimitsToAPI(plans.ManifestLimits),
+			MeanCurrent: model.SizeToAPI(plans.MeanCurrent), MeanRecommended: model.SizeToAPI(plans.MeanRecommended),
+		}
+	}
+	if !d.DataTime.IsZero() {
+		r.DataTime = timestamppb.New(d.DataTime)
+	}
+	return r
+}
+
+// lastChange returns the latest change of a service, or nil.
+func (w *Worker) lastChange(service string, h *model.History, p *recommender.Policy) *tidemarkv1.LastChange {
+	return sentence.LastChange(p, &h.History, func() *tidemarkv1.Recommendation {
+		published, _ := w.State.Get(service) // It is nil for a new service.
+		return published
+	})
+}
+
+// summarizePreview gives a preview its summary. What an agent has said about the published target holds for the same target in it.
+func (w *Worker) summarizePreview(preview *tidemarkv1.Recommendation) {
+	reported := proto.CloneOf(preview)
+	if published, err := w.State.Get(preview.GetService()); err == nil && proto.Equal(published.GetTarget(), preview.GetTarget()) {
+		reported.Revision, reported.ScalingReport = published.GetRevision(), published.GetScalingReport()
+	}
+	preview.Summary = sentence.Summarize(reported)
+}
+
+// restrictAPI applies a function that holds changes back to a recommendation, and reports whether that has changed it.
+func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommender.Decision)) bool {
+	d := recommender.Decision{
+		Current: model.SizeFromAPI(r.GetCurrent()), CurrentLimits: model.LimitsFromAPI(r.GetCurrentLimits()),
+		Target: model.SizeFromAPI(r.GetTarget()), TargetLimits: model.LimitsFromAPI(r.GetTargetLimits()),
+		Recommended: model.SizeFromAPI(r.GetRecommended()), Reasons: make([]recommender.Reason, 0, len(r.GetReasons())+1),
+		RecommendedLimits: model.LimitsFromAPI(r.GetRecommendedLimits()), Lasting: model.LastingFromAPI(r.GetLastingCpu()),
+	}
+	for _, resource := range size.Resources {
+		d.Withheld[resource] = slices.Contains(r.GetWithheld(), model.ResourceKey(resource))
+		a := model.Adjustment(r, resource)
+		d.Adjustments[resource] = recommender.Adjustment{Cause: a.GetCause(), Urgent: a.GetUrgent(), Temporary: a.GetTemporary()}
+		d.Verdicts[resource].Obstacle.Code = sentence.CauseOf(r, resource).GetObstacle().GetCode()
+	}
+	withheld := d.Withheld
+	for _, why := range r.GetReasons() {
+		d.Reasons = append(d.Reasons, recommender.Reason{Code: why.GetCode(), Message: why.GetMessage()})
+	}
+	for _, g := range r.GetGroups() {
+		d.Groups = append(d.Groups, recommender.Group{Current: model.SizeFromAPI(g.GetCurrent()), Target: model.SizeFromAPI(g.GetTarget())})
+	}
+	restrict(subject{r.GetService(), r.GetWorkload(), r.GetLabels()}, &d)
+	if len(d.Reasons) == len(r.GetReasons()) && d.Withheld == withheld { // Every restriction of the target gives a reason.
+		return false
+	}
+	r.Withheld, r.Adjustments, r.LastingCpu = withheldToAPI(d.Withheld), model.AdjustmentsToAPI(&d), model.LastingToAPI(d.Lasting)
+	r.Target, r.TargetLimits, r.Reasons = model.SizeToAPI(d.Target), model.LimitsToAPI(d.TargetLimits), reasonsToAPI(d.Reasons)
+	for i, g := range r.GetGroups() {
+		g.Target = model.SizeToAPI(d.Groups[i].Target)
+	}
+	for _, resource := range size.Resources {
+		cause, obstacle := sentence.CauseOf(r, resource), d.Verdicts[resource].Obstacle
+		if cause != nil && obstacle.Code != cause.GetObstacle().GetCode() {
+			cause.Obstacle = sentence.Clause(resource, obstacle)
+		}
+	}
+	if d.Disruption == recommender.DisruptionNone { // Only temporary CPU is left.
+		r.Disruption = disruptions[d.Disruption]
+	}
+	r.State = cmp.Or(states[d.State], r.GetState())
+	return true
+}
+
+func withheldToAPI(withheld [3]bool) (keys []string) {
+	for _, resource := range size.Resources {
+		if withheld[resource] {
+			keys = append(keys, model.ResourceKey(resource))
+		}
+	}
+	return keys
+}
+
+func floorsToAPI(floors []recommender.Floor) []*tidemarkv1.Floor {
+	converted := make([]*tidemarkv1.Floor, len(floors))
+	for i, floor := range floors {
+		converted[i] = &tidemarkv1.Floor{
+			Resource: model.ResourceKey(floor.Resource), Amount: floor.Amount, Limit: floor.Limit, Urgent: floor.Urgent, Decides: floor.Decides,
+			Cause: &tidemarkv1.Reason{Code: floor.Cause.Code, Message: floor.Cause.Message}, Temporary: floor.Temporary,
+		}
+		if !floor.End.IsZero() {
+			converted[i].EndTime = timestamppb.New(floor.End)
+		}
+	}
+	return converted
+}
+
+func reasonsToAPI(reasons []recommender.Reason) (converted []*tidemarkv1.Reason) {
+	for _, why := range reasons {
+		converted = append(converted, &tidemarkv1.Reason{Code: why.Code, Message: why.Message})
+	}
+	return converted
+}
+
+func stepsToAPI(steps []recommender.Step) []*tidemarkv1.Step {
+	converted := make([]*tidemarkv1.Step, 0, len(steps))
+	for _, step := range steps {
+		values := make([]*tidemarkv1.Value, 0, len(step.Values))
+		for _, value := range step.Values {
+			values = append(values, &tidemarkv1.Value{Name: value.Name, Value: value.Value})
+		}
+		lines := make([]*tidemarkv1.StepLine, 0, len(step.Lines))
+		for _, line := range step.Lines {
+			lines = append(lines, &tidemarkv1.StepLine{Text: line.Text, Amount: line.Amount})
+		}
+		converted = append(converted, &tidemarkv1.Step{Name: step.Name, Text: step.Text, Values: values, Lines: lines})
+	}
+	return converted
+}
+
+// SizeFromAPI returns the size of a message of the API.
+func SizeFromAPI(s *tidemarkv1.Size) size.Size {
+	return model.SizeFromAPI(s)
+}
+
+// TriggersToAPI returns the triggers as the API has them.
+func TriggersToAPI(triggers []queue.Trigger) []tidemarkv1.Trigger {
+	converted := make([]tidemarkv1.Trigger, 0, len(triggers))
+	for _, trigger := range triggers {
+		if !slices.Contains(converted, apiTriggers[trigger]) {
+			converted = append(converted, apiTriggers[trigger])
+		}
+	}
+	return converted
+}

@@ -1,0 +1,88 @@
+package worker
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/storage"
+)
+
+// addGroups tells the services that are groups so, and reads the groups of those whose policy has any. In the tables a group is a
+// service like any other, so its last change survives a restart.
+func (w *Worker) addGroups(ctx context.Context, histories map[string]*storage.History) error {
+	policies := w.Policies()
+	templates := map[string]recommender.Groups{} // by base
+	var services []string
+	for service, h := range histories {
+		main, _ := model.MainService(service, h.Workload)
+		if base, name, ok := model.CutGroup(main); ok && w.State.Has(base) { // whoever reports its size may know nothing of the label
+			if _, ok := policies.For(base, w.labelsOf(base)).Groups.Template(name); ok {
+				h.Group = name
+			}
+		}
+		groups := evaluation.PolicyFor(policies, service, h.Workload, h.Labels).Groups
+		if len(groups.Templates) == 0 || h.Group != "" || h.Labels[labelname.Group] != "" {
+			continue
+		}
+		templates[service] = groups
+		for _, template := range groups.Templates {
+			services = append(services, model.GroupService(service, template.Name))
+		}
+		services = append(services, w.namesWithPrefix(service+".")...)
+	}
+	if len(services) == 0 {
+		return nil
+	}
+	slices.Sort(services)
+	found, err := w.readNow(ctx, slices.Compact(services))
+	for service, h := range found {
+		base, name, ok := model.CutGroup(service)
+		groups, isBase := templates[base]
+		if _, hasTemplate := groups.Template(name); !ok || !isBase || !hasTemplate && h.Labels[labelname.Group] != name {
+			continue
+		}
+		if histories[base].Groups == nil {
+			histories[base].Groups = map[string]*recommender.History{}
+		}
+		histories[base].Groups[name] = &h.History
+	}
+	return err
+}
+
+func (w *Worker) labelsOf(service string) map[string]string {
+	latest, _ := w.State.Get(service) // nil if it is unknown
+	return latest.GetLabels()
+}
+
+// namesWithPrefix returns the known services that begin with a prefix. Among them are the groups whose template has left the policy.
+func (w *Worker) namesWithPrefix(prefix string) []string {
+	names := w.State.Names()
+	first, _ := slices.BinarySearch(names, prefix)
+	end := first
+	for end < len(names) && strings.HasPrefix(names[end], prefix) {
+		end++
+	}
+	return names[first:end]
+}
+
+func groupsToAPI(service string, groups []recommender.Group) (converted []*tidemarkv1.Group) {
+	for _, g := range groups {
+		group := &tidemarkv1.Group{
+			Name: g.Name, Service: model.GroupService(service, g.Name), StorageBytes: g.StorageBytes,
+			Current: model.SizeToAPI(g.Current), Recommended: model.SizeToAPI(g.Recommended), Target: model.SizeToAPI(g.Target),
+		}
+		if !g.ChangeTime.IsZero() {
+			group.ChangeTime = timestamppb.New(g.ChangeTime)
+		}
+		converted = append(converted, group)
+	}
+	return converted
+}

@@ -1,0 +1,278 @@
+package worker
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/storage"
+)
+
+// HoldUntilLabel is the label that freezes a service until a day, such as "2026-12-24".
+const HoldUntilLabel = "tidemark.dev/hold-until"
+
+// subject is what the policy and the holds of a service depend on.
+type subject struct {
+	name     string
+	workload *tidemarkv1.Workload
+	labels   map[string]string
+}
+
+func (s subject) policy(policies *policy.Set) *recommender.Policy {
+	return evaluation.PolicyFor(policies, s.name, s.workload, s.labels)
+}
+
+// BlockScaleDowns holds every scale-down back for a reason, until it is called with an empty one. It reports whether that is a
+// change. Call EnforceHolds afterwards.
+func (w *Worker) BlockScaleDowns(why recommender.Reason) (changed bool) {
+	before := w.blocker()
+	w.blocked.Store(&why)
+	return why != before
+}
+
+func (w *Worker) blocker() recommender.Reason {
+	if why := w.blocked.Load(); why != nil {
+		return *why
+	}
+	return recommender.Reason{}
+}
+
+// EnforceHolds withdraws the published changes that the policy file's hold or BlockScaleDowns forbids. It needs no ClickHouse.
+func (w *Worker) EnforceHolds() {
+	if policies := w.Policies(); policies.Hold || w.blocker().Code != "" {
+		w.amend(w.State.Names(), func(s subject, d *recommender.Decision) { w.hold(s, policies, d) })
+	}
+}
+
+// EnforceHoldLabels does the same for services whose hold label has just been read, as their evaluation may be far back in the queue.
+func (w *Worker) EnforceHoldLabels(services []storage.Service) {
+	var held []string
+	labels := map[string]map[string]string{}
+	for _, service := range services {
+		if len(labelHold(service.Labels)) == 0 {
+			continue
+		}
+		if latest, err := w.State.Get(service.Name); err == nil && len(labelHold(latest.GetLabels())) == 0 {
+			held, labels[service.Name] = append(held, service.Name), service.Labels
+		}
+	}
+	w.amend(held, func(s subject, d *recommender.Decision) {
+		s.labels = labels[s.name]
+		w.hold(s, w.Policies(), d)
+	})
+}
+
+// EnforceRefusal does the same for a service for which Refusal has just begun to return a reason.
+func (w *Worker) EnforceRefusal(service string) {
+	w.amend([]string{service}, func(s subject, d *recommender.Decision) { w.hold(s, w.Policies(), d) })
+}
+
+// amend restricts published recommendations in the same way as fresh decisions.
+func (w *Worker) amend(services []string, restrict func(subject, *recommender.Decision)) {
+	w.State.Amend(services, func(r *tidemarkv1.Recommendation) bool { return restrictAPI(r, restrict) })
+}
+
+// hold applies the holds of the policy file, of labels, of BlockScaleDowns and of Refusal.
+func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) {
+	reasons := labelHold(s.labels)
+	day, _ := findHoldDay(s.labels)
+	end, _ := time.Parse(time.DateOnly, day) // It is zero unless the label is a date.
+	if policies.Hold || len(reasons) > 1 {   // These holds last until somebody ends or corrects them.
+		end = time.Time{}
+	}
+	if policies.Hold {
+		reasons = []recommender.Reason{{Code: reason.Hold, Message: "all changes are on hold while the policy file has hold: true"}}
+	}
+	for _, why := range reasons {
+		d.HoldUntil(why, end)
+		addReason(d, why) // the Kubernetes agent also repairs resizes while the target is the current size
+	}
+	if why := w.blocker(); why.Code != "" {
+		d.HoldScaleDown(s.policy(policies), why)
+	}
+	if w.Refusal == nil {
+		return
+	}
+	if why := w.Refusal(s.name); why.Code != "" {
+		d.HoldScaleDown(s.policy(policies), why)
+		addReason(d, why) // The next server learns of the refusal from it.
+	}
+}
+
+// labelHold returns why labels hold a service, if they do. A hold that cannot be read lasts until it is corrected.
+func labelHold(labels map[string]string) []recommender.Reason {
+	invalid := func(format string, args ...any) []recommender.Reason {
+		return []recommender.Reason{
+			{Code: reason.HoldUntil, Message: "changes are on hold until " + HoldUntilLabel + " is corrected"},
+			{Code: reason.HoldInvalid, Message: fmt.Sprintf(format, args...)},
+		}
+	}
+	for name := range labels {
+		if name != HoldUntilLabel && strings.HasPrefix(labelname.Restore(strings.ToLower(name)), "tidemark.dev/hold") {
+			return invalid("the label %.80q is unknown: write %s", name, HoldUntilLabel)
+		}
+	}
+	day, place := findHoldDay(labels)
+	if place == "" {
+		return nil
+	}
+	until, err := time.Parse(time.DateOnly, day)
+	if err != nil {
+		return invalid("%s is %.80q: write a date such as 2026-12-24", place, day)
+	}
+	if !time.Now().Before(until) {
+		return nil
+	}
+	return []recommender.Reason{{Code: reason.HoldUntil, Message: "changes are on hold until " + day + " by " + place}}
+}
+
+// findHoldDay returns the value of the longest hold in any of the places of a team's settings, and words for that place. A value that is
+// no date holds longest.
+func findHoldDay(labels map[string]string) (day, place string) {
+	for _, origin := range labelname.Origins {
+		value, ok := labels[string(origin)+labelname.HoldUntil]
+		if !ok {
+			continue
+		}
+		if _, err := time.Parse(time.DateOnly, value); err != nil {
+			return value, origin.Describe(HoldUntilLabel)
+		}
+		if value > day {
+			day, place = value, origin.Describe(HoldUntilLabel)
+		}
+	}
+	return day, place
+}
+
+// checkPolicy fails if the service may be meant to have another policy.
+func (s subject) checkPolicy(policies *policy.Set) error {
+	main, isSidecar := model.MainService(s.name, s.workload)
+	check := policies.UncertainMain
+	if isSidecar {
+		check = policies.Uncertain
+	}
+	_, labelsMissing := s.labels[model.LabelsMissing]
+	return check(main, s.workload.GetContainer(), s.labels, labelsMissing)
+}
+
+// policyForPins returns the policy of a pinned service of which only the team's settings cannot be read, or else nil. Those limit no
+// pin, so they must not hold it. They count as wrong instead, which holds all other scale-downs.
+func (s subject) policyForPins(policies *policy.Set, h *recommender.History) *recommender.Policy {
+	isInForce := func(pin recommender.Pin) bool {
+		return !pin.Start.After(h.Now) && (pin.End.IsZero() || pin.End.After(h.Now))
+	}
+	if !slices.ContainsFunc(h.Pins, isInForce) {
+		return nil
+	}
+	unread := s.checkPolicy(policies)
+	s.labels = maps.Clone(s.labels)
+	delete(s.labels, labelname.AnnotationsMissing)
+	if unread == nil || s.checkPolicy(policies) != nil {
+		return nil
+	}
+	known := s.policy(policies)
+	p := *known
+	p.Central = cmp.Or(known.Central, known)
+	p.Remarks = append(slices.Clip(p.Remarks), recommender.Reason{Code: reason.PolicyUncertain, Message: unread.Error()})
+	return &p
+}
+
+// holdUncertain lets only a rescue pass if the service may be meant to have another policy, unless the decision has allowed for that.
+func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
+	isAllowedFor := slices.ContainsFunc(d.Reasons, func(why recommender.Reason) bool { return why.Code == reason.PolicyUncertain })
+	if err := s.checkPolicy(policies); err != nil && !isAllowedFor {
+		why := recommender.Reason{Code: reason.PolicyUncertain, Message: err.Error()}
+		if d.IsRescue() {
+			d.HoldScaleDown(s.policy(policies), why)
+		} else {
+			d.Hold(why)
+		}
+		addReason(d, why)
+	}
+	if cause := s.labels[model.LabelsMissing]; cause == model.LabelsTooLarge || cause == model.LabelsNotUTF8 {
+		addReason(d, recommender.Reason{Code: reason.LabelsDropped, Message: "some labels are ignored (" + cause +
+			"): labels must be valid UTF-8, and at most 64 KiB together"})
+	}
+}
+
+// rescueFirst separates an urgent raise from the scale-down of another resource, once an agent could not apply them together.
+func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommender.Decision) {
+	if !d.IsUrgent() || !d.Current.Exceeds(d.Target) {
+		return
+	}
+	latest, _ := w.State.Get(service) // nil if it is new
+	isSeparate := model.HasReason(latest, reason.RescueFirst)
+	if isSeparate || model.IsRejection(latest.GetScalingReport().GetOutcome()) {
+		d.HoldScaleDown(p, recommender.Reason{
+			Code:    reason.RescueFirst,
+			Message: "scale-down deferred until the service has its urgent raise, as the agent's last change did not succeed",
+		})
+	}
+}
+
+// holdCollision keeps a service as it is while several workloads map to it, or its workload belongs to another service.
+func (w *Worker) holdCollision(service string, h *storage.History, d *recommender.Decision) {
+	var owner string
+	if h.Labels[model.LabelOutOfScope] == "" {
+		owner = w.State.Owner(service, h.Workload)
+	}
+	switch {
+	case owner != "":
+		other := "a service of another tenant"
+		if model.Tenant(owner) == model.Tenant(service) {
+			other = "the service " + owner
+		}
+		d.Reasons = []recommender.Reason{
+			{Code: reason.NameCollision, Message: "its workload already is " + other +
+				": delete the service that is outdated, or give each cluster a --cluster-name"},
+			{Code: reason.WorkloadTaken, Message: "agents ignore it"},
+		}
+	case h.Conflict != "" && h.Labels[labelname.PodsDiffer] != "":
+		d.Reasons = []recommender.Reason{
+			{Code: reason.NameCollision, Message: h.Conflict + ", so no size fits them all: size them yourself, or give them the same memory"},
+			{Code: reason.PodsDiffer, Message: "nothing is changed meanwhile, not even after an OOM kill"},
+		}
+	case h.Conflict != "":
+		d.Reasons = []recommender.Reason{{Code: reason.NameCollision, Message: h.Conflict +
+			"; tell them apart by {{.Kind}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}
+	default:
+		return
+	}
+	d.Recommended, d.RecommendedLimits = d.Current, d.CurrentLimits
+	d.Target, d.TargetLimits = d.Current, d.CurrentLimits
+	d.Lasting.Recommended, d.Lasting.Target, d.StartupBoost = d.Lasting.Current, d.Lasting.Current, recommender.StartupBoost{}
+	d.State, d.Groups, d.Floors, d.Partial = recommender.StateHeld, nil, nil, size.Size{}
+	memory := d.Verdicts[size.Memory]
+	d.Plans, d.Verdicts = recommender.PlannedSizes{}, [3]recommender.Verdict{}
+	if memory.Urgent { // Its team has to learn that nothing answers the kill.
+		d.Verdicts[size.Memory] = recommender.Verdict{Cause: memory.Cause, Urgent: true}
+	}
+}
+
+// noteMissingAgent says so if no agent would apply a change. It holds nothing back.
+func (w *Worker) noteMissingAgent(s subject, d *recommender.Decision) {
+	isPending := d.Changes() || slices.ContainsFunc(d.Groups, func(g recommender.Group) bool { return g.Target.Replicas != g.Current.Replicas })
+	if w.WhyUnserved == nil || !isPending {
+		return
+	}
+	if why := w.WhyUnserved(&tidemarkv1.Recommendation{Service: s.name, Workload: s.workload, Labels: s.labels}); why != "" {
+		addReason(d, recommender.Reason{Code: reason.NoAgent, Message: why})
+	}
+}
+
+func addReason(d *recommender.Decision, why recommender.Reason) {
+	if !slices.ContainsFunc(d.Reasons, func(r recommender.Reason) bool { return r.Code == why.Code }) {
+		d.Reasons = append(d.Reasons, why)
+	}
+}

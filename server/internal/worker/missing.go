@@ -1,0 +1,108 @@
+package worker
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/storage"
+)
+
+const (
+	// fleetSample is how many services are read to tell whether most of the fleet is missing.
+	fleetSample = 100
+	// lossTime is how long that verdict holds. Sources soon write their services again, and the others must not be deleted then.
+	lossTime = time.Hour
+)
+
+var rowsMissing = recommender.Reason{
+	Code: reason.RowsMissing,
+	Message: "ClickHouse has suddenly lost the sizes or the usage of most services, so none is deleted: " +
+		"run `tidemark schema check` on each replica, restore a backup, or use `tidemark delete`",
+}
+
+// removeGone deletes services that are gone. If most of the fleet has vanished at once, the tables are at fault, as on a replica
+// that has never replicated. Agents would take that for the end of their services, so these are kept without a target.
+func (w *Worker) removeGone(ctx context.Context, gone []string, histories map[string]*storage.History, epoch int64, failures map[string]error) error {
+	var vanished []*tidemarkv1.Recommendation
+	for _, service := range gone {
+		if latest := w.published(service); latest != nil && hasVanished(latest, histories[service]) {
+			vanished = append(vanished, latest)
+		}
+	}
+	isNew := func(r *tidemarkv1.Recommendation) bool { return !model.HasReason(r, reason.RowsMissing) }
+	if slices.ContainsFunc(vanished, isNew) {
+		isLost, err := w.isFleetLost(ctx)
+		if err != nil {
+			return err
+		}
+		if !isLost {
+			vanished = slices.DeleteFunc(vanished, isNew)
+		}
+	}
+	var kept []state.Answer
+	for _, r := range vanished {
+		withdraw(r, rowsMissing)
+		kept = append(kept, state.Answer{Recommendation: r, Epoch: epoch})
+		gone = slices.DeleteFunc(gone, func(service string) bool { return service == r.GetService() })
+	}
+	if len(kept) > 0 {
+		if err := w.State.Put(ctx, kept); err != nil {
+			return err
+		}
+	}
+	return isolate(ctx, gone, failures, func(services []string) error { return w.State.DeleteAsOf(ctx, epoch, services...) })
+}
+
+// published returns the latest recommendation of a service, or nil if it has none yet.
+func (w *Worker) published(service string) *tidemarkv1.Recommendation {
+	latest, _ := w.State.Get(service) // nil if it is unknown
+	if latest.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING {
+		return nil
+	}
+	return latest
+}
+
+// hasVanished reports whether the tables lack the sizes or all the usage of a service that nobody has deleted, and that has not been
+// idle for long.
+func hasVanished(latest *tidemarkv1.Recommendation, h *storage.History) bool {
+	hadUsage := time.Since(latest.GetDataTime().AsTime()) < forgetAfter-24*time.Hour || model.HasReason(latest, reason.RowsMissing)
+	return h == nil || len(h.Changes) == 0 || h.Exists() && len(h.Usage) == 0 && hadUsage
+}
+
+// isFleetLost reports whether more than half of an even sample of the fleet has vanished, now or within the lossTime. When it
+// finds that, it has all services evaluated.
+func (w *Worker) isFleetLost(ctx context.Context) (bool, error) {
+	if time.Since(time.Unix(w.lost.Load(), 0)) < lossTime {
+		return true, nil
+	}
+	sample, names := map[string]*tidemarkv1.Recommendation{}, w.State.Names()
+	for i := 0; i < len(names); i += 1 + len(names)/fleetSample {
+		if latest := w.published(names[i]); latest != nil {
+			sample[names[i]] = latest
+		}
+	}
+	failures := map[string]error{}
+	histories, err := readEach(ctx, w.readNow, slices.Collect(maps.Keys(sample)), failures)
+	vanished := 0
+	for service, latest := range sample {
+		if failures[service] == nil && hasVanished(latest, histories[service]) {
+			vanished++
+		}
+	}
+	if err != nil || 2*vanished <= len(sample)-len(failures) {
+		return false, err
+	}
+	w.lost.Store(time.Now().Unix())
+	for _, service := range names {
+		_, _, _ = w.Queue.Enqueue(service, queue.Periodic) // refused only when the server stops
+	}
+	return true, nil
+}

@@ -1,0 +1,83 @@
+package worker
+
+import (
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/gather"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+)
+
+const (
+	// After promptBatches in quick succession, routine batches are batchInterval apart.
+	batchInterval = 10 * time.Second
+	promptBatches = 12
+	// The sweep of a small fleet asks for less than one service in each batchInterval, so there is little to share. Its shorter tick
+	// only bounds the cost of services that change all the time.
+	smallFleet         = 60
+	smallInterval      = 2 * time.Second
+	promptSmallBatches = 60
+	// fullPoll is how soon a worker notices that a batch has become full.
+	fullPoll = 100 * time.Millisecond
+	// A surge has a batch of its own, unless more than promptSurges come in quick succession or more than one in each surgeInterval.
+	// Then it waits up to maxSurgeWait for the next routine batch.
+	promptSurges  = 10
+	surgeInterval = 15 * time.Second
+	maxSurgeWait  = 3 * time.Second
+)
+
+// pacer lets routine requests gather in the queue when they keep coming, as reading one service costs ClickHouse as much as reading
+// a hundred more. A full batch never waits, and urgent requests have a worker of their own.
+type pacer struct {
+	once                   sync.Once
+	taking                 chan struct{} // a lock; a mutex would stop the clock of testing/synctest
+	routine, small, surges *gather.Tick
+}
+
+// takeBatch returns the next batch, when it is full or due.
+func (w *Worker) takeBatch() map[string]*queue.Evaluation {
+	p, size := &w.pacer, w.batchSize()
+	p.once.Do(func() {
+		p.taking = make(chan struct{}, 1)
+		p.routine, p.surges = gather.NewTick(batchInterval, promptBatches), gather.NewTick(surgeInterval, promptSurges)
+		p.small = gather.NewTick(smallInterval, promptSmallBatches)
+	})
+	p.taking <- struct{}{}
+	defer func() { <-p.taking }()
+	tick := p.routine
+	if w.State.Len() < smallFleet {
+		tick = p.small
+	}
+
+	var surgeSeen time.Time
+	for {
+		if surgeSeen.IsZero() && w.Queue.HasSurge() {
+			isRare := p.surges.Delay() == 0
+			p.surges.Ran() // Those that wait count too, or a steady flow would still get extra batches.
+			if isRare {
+				return w.Queue.Take(size)
+			}
+			surgeSeen = time.Now()
+		}
+		delay := routineDelay(w.Queue, tick)
+		if !surgeSeen.IsZero() {
+			delay = min(delay, maxSurgeWait-time.Since(surgeSeen))
+		}
+		if delay <= 0 || w.Queue.IsReady(size) {
+			break
+		}
+		time.Sleep(min(delay, fullPoll))
+	}
+	batch := w.Queue.TakeWithSurges(size)
+	tick.Ran()
+	return batch
+}
+
+// routineDelay returns how long the next batch may still gather. The time that a request has spent behind full batches counts, or the
+// last services of each sweep would wait once more.
+func routineDelay(q *queue.Queue, tick *gather.Tick) time.Duration {
+	if routine := q.Stats().Routine; routine.Waiting > 0 && time.Since(routine.Oldest) >= batchInterval {
+		return 0
+	}
+	return tick.Delay()
+}

@@ -1,0 +1,472 @@
+// Package worker evaluates the services that the queue gives out: it reads what is known of them, decides, and stores what
+// has changed.
+package worker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
+	"github.com/tidemark-project/tidemark/storage"
+)
+
+const (
+	// forgetAfter is how long a service may use nothing until it is forgotten.
+	forgetAfter = 7 * 24 * time.Hour
+	// forgetAsleepAfter is the same for a service that is asleep, such as a monthly job.
+	forgetAsleepAfter = 100 * 24 * time.Hour
+)
+
+// Worker evaluates services. Several goroutines may call Run.
+type Worker struct {
+	Queue    *queue.Queue
+	State    *state.State
+	Read     func(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error)
+	Policies func() *policy.Set
+	Brake    *Brake
+	Metrics  *Metrics
+	Log      *slog.Logger
+	// BatchSize is how many services are evaluated together. 0 means evaluation.MaxBatchSize.
+	BatchSize int
+	// MemoryPeaks, if set, serves memory windows of more than 8 days.
+	MemoryPeaks evaluation.MemoryPeaks
+	// Overrides, if set, returns the holds and pins of people.
+	Overrides func() Overrides
+	// Refusal, if set, returns why a service must not be scaled down although its tables allow it, or the zero Reason.
+	Refusal func(service string) recommender.Reason
+	// WhyUnserved, if set, returns "" if the service with that name, workload and labels has an agent, and else the message of NO_AGENT.
+	WhyUnserved func(*tidemarkv1.Recommendation) string
+	// IsSoleLeader, if set, returns false while another server may be leading too.
+	IsSoleLeader func() bool
+	// Recycle, if set, gets the histories of each batch once it is evaluated. Rules must then not keep any part of a history.
+	Recycle func(map[string]*storage.History)
+
+	pacer   pacer
+	limit   batchLimit
+	blocked atomic.Pointer[recommender.Reason] // see BlockScaleDowns
+	lost    atomic.Int64                       // Unix time at which most of the fleet was found missing
+	waiting atomic.Int32                       // calls that wait for ClickHouse
+	outage  atomic.Pointer[error]              // why the latest of them failed
+}
+
+// Run evaluates until the queue is shut down. When the context ends, it gives up what is under way.
+func (w *Worker) Run(ctx context.Context) {
+	for {
+		batch := w.takeBatch()
+		if len(batch) == 0 {
+			return
+		}
+		w.evaluate(ctx, batch)
+	}
+}
+
+// RunUrgent takes a batch only when a person or a signal waits, so that they need not wait for the batches of other workers. It
+// leaves surges to those, and so stays free for an OOM kill.
+func (w *Worker) RunUrgent(ctx context.Context) {
+	for w.Queue.AwaitUrgent() {
+		if batch := w.Queue.TakeUrgent(w.batchSize()); len(batch) > 0 {
+			w.evaluate(ctx, batch)
+		}
+	}
+}
+
+func (w *Worker) batchSize() int { return w.limit.of(cmp.Or(w.BatchSize, evaluation.MaxBatchSize)) }
+
+// evaluate answers a batch. After an outage it begins anew, as what it had read is out of date.
+func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluation) {
+	var failures map[string]error
+	err := w.RetryOutages(ctx, func() error {
+		for {
+			failures = map[string]error{}
+			if err := w.tryBatch(ctx, batch, failures); !errors.Is(err, state.ErrOutdated) {
+				return err
+			}
+		}
+	})
+	if tooMuch, ok := errors.AsType[overload](err); ok && len(batch) > 1 {
+		w.limit.halve(len(batch), tooMuch.cause)
+		w.evaluateInParts(ctx, batch)
+		return
+	} else if ok { // One service was to blame, and not the size of its batches.
+		w.limit.end()
+	}
+	w.Queue.Reclaim(batch)
+	if ctx.Err() != nil {
+		err = queue.ErrShutDown
+	}
+	for service, evaluation := range batch {
+		if err != nil {
+			failures[service] = err
+		}
+		w.finish(ctx, service, evaluation, failures[service])
+	}
+}
+
+// evaluateInParts answers a batch that was too much at once.
+func (w *Worker) evaluateInParts(ctx context.Context, batch map[string]*queue.Evaluation) {
+	w.Queue.Lend(batch)
+	var urgent, routine []string
+	for _, service := range slices.Sorted(maps.Keys(batch)) {
+		if batch[service].Urgent() {
+			urgent = append(urgent, service)
+		} else {
+			routine = append(routine, service)
+		}
+	}
+	for rest := slices.Concat(urgent, routine); len(rest) > 0; {
+		count := min(len(rest), w.batchSize(), (len(batch)+1)/2)
+		part := make(map[string]*queue.Evaluation, count)
+		for _, service := range rest[:count] {
+			part[service] = batch[service]
+		}
+		w.evaluate(ctx, part)
+		rest = rest[count:]
+	}
+}
+
+// tryBatch reads, decides and stores. Services that cannot be evaluated are added to the failures, and harm no others. Those that get
+// a signal while the batch is read leave it, and are answered on their own.
+func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluation, failures map[string]error) error {
+	epoch, began := w.State.Epoch(), time.Now()
+	w.Queue.Lend(batch)
+	histories, err := readEach(clickhouse.Bounded(ctx), w.readForPolicies, slices.Sorted(maps.Keys(batch)), failures)
+	if err != nil {
+		return w.blame(ctx, err)
+	}
+	w.limit.noteRead(len(batch), cmp.Or(w.BatchSize, evaluation.MaxBatchSize), time.Since(began))
+	w.Queue.Reclaim(batch)
+	if w.Recycle != nil {
+		defer w.Recycle(histories)
+	}
+	answers := map[string]state.Answer{}
+	var gone []string
+	for service, evaluation := range batch {
+		if failures[service] != nil {
+			continue
+		}
+		history := histories[service]
+		if history == nil || isGone(history) {
+			gone = append(gone, service)
+			w.Queue.EnqueueAt(service, time.Time{})
+			continue
+		}
+		policy, decision, err := w.decide(service, history, w.overrides())
+		if err != nil {
+			failures[service] = err
+			continue
+		}
+		w.brake(service, policy, &decision)
+		recommendation := toAPI(service, history, policy, &decision)
+		recommendation.Triggers, recommendation.LastChange = TriggersToAPI(evaluation.Triggers), w.lastChange(service, history, policy)
+		usage := summary.UsageOf(&history.History, history.Labels)
+		if lasting := decision.Lasting.Current.RequestMillis; lasting > 0 { // Temporary CPU takes nothing from the savings.
+			usage.Saved.CPUMillis += float64(history.Current.CPUMillis-lasting) * cmp.Or(recommendation.GetMeanReplicas(), float64(history.Current.Replicas))
+		}
+		usage.Rescued = w.raiseTime(service, history, policy, &decision)
+		w.wakeAfter(service, history.Now, decision.Expires)
+		answers[service] = state.Answer{Recommendation: recommendation, Signal: history.LastArrival(), Epoch: epoch, Usage: usage}
+	}
+	err = isolate(ctx, slices.Collect(maps.Keys(answers)), failures, func(services []string) error {
+		part := make([]state.Answer, 0, len(services))
+		for _, service := range services {
+			part = append(part, answers[service])
+		}
+		return clickhouse.RescuesFirst(ctx, func(ctx context.Context) error { return w.State.Put(ctx, part) })
+	})
+	if err != nil {
+		return err
+	}
+	return w.removeGone(ctx, gone, histories, epoch, failures)
+}
+
+// wakeAfter has a service evaluated again just after its decision expires, so that it need not wait for a sweep.
+func (w *Worker) wakeAfter(service string, now, expires time.Time) {
+	var at time.Time
+	if !expires.Before(now) {
+		at = expires.Add(time.Second) // Some floors include their last second.
+	}
+	w.Queue.EnqueueAt(service, at)
+}
+
+type readFunc func(ctx context.Context, services []string) (map[string]*storage.History, error)
+
+// readEach returns what is known of the services. Those whose data cannot be read are added to the failures.
+func readEach(ctx context.Context, read readFunc, services []string, failures map[string]error) (map[string]*storage.History, error) {
+	histories := make(map[string]*storage.History, len(services))
+	return histories, isolate(ctx, services, failures, func(services []string) error {
+		found, err := read(ctx, services)
+		if err == nil {
+			maps.Copy(histories, found)
+		}
+		return err
+	})
+}
+
+func (w *Worker) readNow(ctx context.Context, services []string) (map[string]*storage.History, error) {
+	return w.Read(ctx, services, time.Now())
+}
+
+// readForPolicies reads the histories of services, each as far back as its policy looks, with its groups and the other
+// containers of its pods.
+func (w *Worker) readForPolicies(ctx context.Context, services []string) (map[string]*storage.History, error) {
+	histories, err := w.readNow(ctx, services)
+	if err != nil {
+		return nil, err
+	}
+	if err := w.addContainers(ctx, histories); err != nil {
+		return nil, err
+	}
+	if err := w.addGroups(ctx, histories); err != nil || w.MemoryPeaks == nil {
+		return histories, err
+	}
+	return histories, evaluation.AddOlderUsage(ctx, w.MemoryPeaks, histories, w.Policies())
+}
+
+// isolate makes one call for all services. If that fails, it finds those that are to blame by halves, and adds them to the failures.
+// It returns only errors for which no service is to blame.
+func isolate(ctx context.Context, services []string, failures map[string]error, call func([]string) error) error {
+	if len(services) == 0 {
+		return nil
+	}
+	err := call(services)
+	switch {
+	case err == nil, ctx.Err() != nil:
+		return err
+	case clickhouse.IsOutage(err), clickhouse.IsOverload(err), errors.Is(err, state.ErrOutdated): // No service is to blame.
+		return err
+	}
+	if len(services) == 1 {
+		failures[services[0]] = err
+		return nil
+	}
+	half := len(services) / 2
+	if err := isolate(ctx, services[:half], failures, call); err != nil {
+		return err
+	}
+	return isolate(ctx, services[half:], failures, call)
+}
+
+// RetryOutages repeats a call until ClickHouse answers. While it is unavailable, no service is to blame, and the batch waits.
+func (w *Worker) RetryOutages(ctx context.Context, call func() error) error {
+	waits := false
+	delays := backoff.NewExponentialBackOff()
+	delays.InitialInterval, delays.MaxInterval = 100*time.Millisecond, 3*time.Second
+	var result error
+	_, err := backoff.Retry(ctx, func() (any, error) {
+		if result = call(); clickhouse.IsOutage(result) {
+			return nil, result
+		}
+		return nil, nil
+	}, backoff.WithBackOff(delays), backoff.WithMaxElapsedTime(0), backoff.WithNotify(func(err error, _ time.Duration) {
+		w.outage.Store(&err)
+		if !waits && w.waiting.Add(1) == 1 {
+			w.Log.Error("ClickHouse is unavailable; evaluations wait", "error", err)
+		}
+		waits = true
+	}))
+	wasLastToWait := waits && w.waiting.Add(-1) == 0
+	if wasLastToWait && err == nil {
+		w.Log.Info("ClickHouse is back")
+	}
+	return cmp.Or(err, result)
+}
+
+// Outage returns why ClickHouse cannot be read or written, or nil if nothing waits for it.
+func (w *Worker) Outage() error {
+	if w.waiting.Load() == 0 {
+		return nil
+	}
+	return *w.outage.Load()
+}
+
+// Find makes sure that services are known. It looks for unknown ones in ClickHouse, up to one batch of them, and returns
+// state.ErrNotFound if one is not there.
+func (w *Worker) Find(ctx context.Context, services ...string) error {
+	unknown := slices.DeleteFunc(slices.Clone(services), w.State.Has)
+	if len(unknown) == 0 {
+		return nil
+	}
+	unknown = unknown[:min(len(unknown), evaluation.MaxBatchSize)]
+	failures := map[string]error{}
+	histories, err := readEach(ctx, w.readNow, unknown, failures)
+	if err != nil {
+		return err
+	}
+	if len(services) == 1 && len(failures) == 1 {
+		return failures[services[0]]
+	}
+	var missing error
+	var found []storage.Service
+	for _, service := range unknown {
+		if h := histories[service]; h != nil && !isGone(h) {
+			found = append(found, storage.Service{Name: service, Size: h.Current, Limits: h.Limits, Labels: h.Labels, Workload: h.Workload})
+		} else if err := failures[service]; err != nil {
+			missing = fmt.Errorf("%w: %q cannot be read: %w", state.ErrNotFound, service, err)
+		} else {
+			missing = notFound(service, h)
+		}
+	}
+	w.State.Add(found)
+	return missing
+}
+
+// notFound says why a service counts as gone. Sizes are sometimes written without replicas by mistake.
+func notFound(service string, h *storage.History) error {
+	hasHadSize := h != nil && len(h.Changes) > 0
+	if hasHadSize && !h.Exists() {
+		return fmt.Errorf("%w: %q has no replicas", state.ErrNotFound, service)
+	}
+	return fmt.Errorf("%w: %q", state.ErrNotFound, service)
+}
+
+// isGone reports whether a service has been removed, or nothing has been heard of it for too long.
+func isGone(h *storage.History) bool {
+	if len(h.Changes) == 0 || !h.Exists() {
+		return true
+	}
+	longAgo := h.Now.Add(-forgetAfter)
+	if h.Asleep {
+		longAgo = h.Now.Add(-forgetAsleepAfter)
+	}
+	resized := h.Changes[len(h.Changes)-1].Time
+	heard := slices.MaxFunc([]time.Time{resized, h.SizeArrival, h.LastArrival()}, time.Time.Compare)
+	return len(h.Since(longAgo)) == 0 && heard.Before(longAgo)
+}
+
+// decide says how big a service should be. If a rule panics, only this service fails.
+func (w *Worker) decide(service string, h *storage.History, overrides Overrides) (p *recommender.Policy, d recommender.Decision, err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("a fault in the rules: %v", cause)
+			w.Log.Error("an evaluation panicked", "service", service, "cause", cause, "stack", string(debug.Stack()))
+		}
+	}()
+	policies := w.Policies()
+	s := subject{service, h.Workload, h.Labels}
+	p = s.policy(policies)
+	model.AddFacts(h)
+	h.Pins = overrides.Pins(service, h.Now)
+	p = cmp.Or(s.policyForPins(policies, &h.History), p)
+	h.PendingRescueBytes = w.pendingRescue(service, h)
+	d = recommender.Decide(p, &h.History)
+	w.hold(s, policies, &d)
+	holdForOverrides(s, p, overrides, &d)
+	holdUncertain(s, policies, &d)
+	w.rescueFirst(service, p, &d)
+	w.holdCollision(service, h, &d)
+	w.noteMissingAgent(s, &d)
+	observes := d.Modes.Memory == recommender.ModeObserveOnly || d.Modes.Memory == recommender.ModeOff
+	staysAsItIs := h.Workload != nil && !d.Changes()
+	if observes && staysAsItIs { // no pod is replaced to repair an earlier resize
+		d.Disruption = recommender.DisruptionNone
+	}
+	return p, d, nil
+}
+
+// pendingRescue returns the memory that the latest recommendation urgently asks for, or 0.
+func (w *Worker) pendingRescue(service string, h *storage.History) int64 {
+	if len(h.Signals)+len(h.NearLimit)+len(h.Trouble) == 0 {
+		return 0 // This spares a sweep from decoding each recommendation.
+	}
+	latest, _ := w.State.Get(service) // nil if it is new
+	if !model.IsUrgent(latest, size.Memory) {
+		return 0
+	}
+	return latest.GetRecommended().GetMemoryBytes()
+}
+
+// Explain says how big a service should be, and how that comes about. Nothing is stored or shown to others.
+func (w *Worker) Explain(ctx context.Context, service string) (*tidemarkv1.EvaluateResponse, error) {
+	histories, err := w.readForPolicies(ctx, []string{service})
+	if err != nil {
+		return nil, err
+	}
+	history := histories[service]
+	if history == nil || !history.Exists() {
+		return nil, notFound(service, history)
+	}
+	p, decision, err := w.decide(service, history, w.overrides())
+	if err != nil {
+		return nil, err
+	}
+	if w.Brake != nil && w.Brake.holds(service) {
+		decision.Brake(p, braked)
+	}
+	preview := toAPI(service, history, p, &decision)
+	preview.LastChange = w.lastChange(service, history, p)
+	w.summarizePreview(preview)
+	return &tidemarkv1.EvaluateResponse{Recommendation: preview, Steps: stepsToAPI(decision.Steps), Floors: floorsToAPI(decision.Floors)}, nil
+}
+
+// Preview is like Explain, without the floors.
+func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recommendation, []*tidemarkv1.Step, error) {
+	response, err := w.Explain(ctx, service)
+	return response.GetRecommendation(), response.GetSteps(), err
+}
+
+func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.Evaluation, err error) {
+	w.Metrics.finished(evaluation, err)
+	if err != nil && !errors.Is(err, queue.ErrShutDown) {
+		w.Log.Warn("an evaluation failed", "service", service, "error", err)
+	}
+	if gaveUp := w.Queue.Finish(service, err); gaveUp {
+		w.showFailure(ctx, service, err)
+	}
+}
+
+// withdraw makes a recommendation say why its service cannot be evaluated, and withdraws its target: the service may have another
+// size by now, from which any old target could be a scale-down.
+func withdraw(r *tidemarkv1.Recommendation, why recommender.Reason) {
+	r.Target, r.TargetLimits, r.Adjustments = r.GetCurrent(), r.GetCurrentLimits(), nil
+	if lasting := r.GetLastingCpu(); lasting != nil {
+		lasting.Target = lasting.GetCurrent()
+	}
+	for _, g := range r.GetGroups() {
+		g.Target = g.GetCurrent()
+	}
+	kept := slices.DeleteFunc(r.Reasons, func(r *tidemarkv1.Reason) bool {
+		return !reason.IsHold(r.GetCode()) && r.GetCode() != reason.WorkloadTaken
+	})
+	r.Reasons = append(reasonsToAPI([]recommender.Reason{why}), kept...)
+	r.State, r.EvaluateTime = tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED, timestamppb.Now()
+}
+
+// showFailure withdraws the target of a service whose evaluations keep failing.
+func (w *Worker) showFailure(ctx context.Context, service string, cause error) {
+	fail := func(r *tidemarkv1.Recommendation) bool {
+		withdraw(r, recommender.Reason{Code: reason.EvaluationFailed, Message: strings.ToValidUTF8(cause.Error(), "?")})
+		return true
+	}
+	epoch := w.State.Epoch()
+	r, err := w.State.Get(service)
+	if err != nil { // it is gone
+		return
+	}
+	fail(r)
+	if err := w.State.Put(ctx, []state.Answer{{Recommendation: r, Epoch: epoch}}); err != nil {
+		w.Log.Error("a failure could not be stored", "service", service, "error", err)
+		w.State.Amend([]string{service}, fail)
+	}
+}

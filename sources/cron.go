@@ -1,0 +1,77 @@
+package sources
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/source/poll"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// Cron requests an evaluation of every service once per period. The requests are spread evenly over the period, in alphabetical
+// order, as ClickHouse reads neighbours together several times faster.
+type Cron struct {
+	Server  tidemarkv1.RecommendationServiceClient
+	Period  time.Duration
+	Logger  *slog.Logger
+	Monitor *monitor.Monitor // optional
+
+	listed   time.Time
+	services []poll.Service // by name
+}
+
+// Run works until the context ends.
+func (c *Cron) Run(ctx context.Context) {
+	poll.Repeat(ctx, time.Second, c.Logger, poll.Monitored(c.Monitor, "cron", c.sweep))
+}
+
+// sweep requests an evaluation of each service that has had none since it was last due. The server knows when services were
+// evaluated, so a source that restarts neither skips nor repeats any.
+func (c *Cron) sweep(ctx context.Context) error {
+	now := time.Now()
+	if now.Sub(c.listed) >= c.Period {
+		if err := c.listServices(ctx, now); err != nil {
+			return err
+		}
+	}
+	var due []*poll.Service
+	var requests []*tidemarkv1.EnqueueRequest
+	for i := range c.services {
+		service := &c.services[i]
+		offset := time.Duration(float64(c.Period) * float64(i) / float64(len(c.services)))
+		latest := now.Add(-offset).Truncate(c.Period).Add(offset)
+		if service.Evaluated.Before(latest) {
+			due = append(due, service)
+			requests = append(requests, &tidemarkv1.EnqueueRequest{Service: service.Name, Trigger: tidemarkv1.Trigger_TRIGGER_PERIODIC})
+		}
+	}
+	queued, err := poll.Enqueue(ctx, c.Server, c.Logger, requests)
+	if err != nil {
+		return err
+	}
+	for _, service := range due {
+		service.Evaluated = now
+	}
+	if len(queued) > 0 {
+		c.Logger.DebugContext(ctx, "enqueued", "services", len(queued))
+	}
+	return nil
+}
+
+func (c *Cron) listServices(ctx context.Context, now time.Time) error {
+	var services []poll.Service
+	err := poll.List(ctx, c.Server, nil, func(r *tidemarkv1.Recommendation) {
+		service := poll.Service{Name: r.GetService(), Evaluated: now}
+		if r.GetEvaluateTime() != nil { // otherwise it is new, and the server is about to evaluate it
+			service.Evaluated = r.GetEvaluateTime().AsTime()
+		}
+		services = append(services, service)
+	})
+	if err != nil {
+		return err
+	}
+	c.listed, c.services = now, services
+	return nil
+}

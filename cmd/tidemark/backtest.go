@@ -20,6 +20,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/input/csvfile"
 	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -98,7 +99,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 		}
 	}
 	if c.Output == "json" {
-		encoder := json.NewEncoder(jsonWriter{stdout})
+		encoder := json.NewEncoder(printable.JSONWriter{Out: stdout})
 		encoder.SetIndent("", "  ")
 		return encoder.Encode(all)
 	}

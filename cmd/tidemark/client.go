@@ -15,6 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/printable"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -75,9 +76,9 @@ func withSuggestion(ctx context.Context, client *tidemark.Client, service string
 	switch nearest := yamlfile.Nearest(name, known); {
 	case !hasTenant && len(known) > 0 && known[0] != service:
 		nearest = yamlfile.OneOf(known[:min(len(known), 3)])
-		return fmt.Errorf("%s; did you mean %s?", printable(status.Convert(err).Message()), printable(nearest))
+		return fmt.Errorf("%s; did you mean %s?", printable.Text(status.Convert(err).Message()), printable.Text(nearest))
 	case hasTenant && nearest != "" && nearest != name:
-		return fmt.Errorf("%s; did you mean %s?", printable(status.Convert(err).Message()), printable(tenant+"/"+nearest))
+		return fmt.Errorf("%s; did you mean %s?", printable.Text(status.Convert(err).Message()), printable.Text(tenant+"/"+nearest))
 	default:
 		return err
 	}
@@ -139,7 +140,7 @@ func (f *clientFlags) explain(ctx context.Context, err error) error {
 	if !errors.As(err, &carrier) {
 		return err
 	}
-	code, message := carrier.GRPCStatus().Code(), printable(carrier.GRPCStatus().Message())
+	code, message := carrier.GRPCStatus().Code(), printable.Text(carrier.GRPCStatus().Message())
 	fromServer := tidemark.Reason(err) != tidemarkv1.ErrorReason_ERROR_REASON_UNSPECIFIED
 	switch {
 	case code == codes.Unauthenticated && f.Token == "" && f.TokenFile == "":

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -109,9 +110,9 @@ func formatChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
 		return "0"
 	}
 	if target == 0 || target == current {
-		return formatAmount(resource, current)
+		return report.FormatAmount(resource, current)
 	}
-	return formatAmount(resource, current) + "→" + formatAmount(resource, target)
+	return report.FormatAmount(resource, current) + "→" + report.FormatAmount(resource, target)
 }
 
 // formatChangeOrHeld is like formatChange. Without a target, it shows in parentheses what is held back, "4→(2)", or provisional, "4→(~2)".
@@ -148,15 +149,13 @@ func heldAmount(r *tidemarkv1.Recommendation, resource size.Resource) string {
 	case differs(r.GetTarget()):
 		return ""
 	case differs(r.GetRecommended()):
-		return formatAmount(resource, sizeOf(r.GetRecommended()).Get(resource))
+		return report.FormatAmount(resource, sizeOf(r.GetRecommended()).Get(resource))
 	case differs(r.GetProvisional()):
-		return "~" + formatAmount(resource, sizeOf(r.GetProvisional()).Get(resource))
+		return "~" + report.FormatAmount(resource, sizeOf(r.GetProvisional()).Get(resource))
 	default:
 		return ""
 	}
 }
-
-const provisionalNote = "Sizes with ~ are provisional: the service is too new to be scaled down, its usage has gaps, or its memory setting is unknown."
 
 // legend remembers which marks a table has, to explain them below it.
 type legend struct{ held, provisional bool }
@@ -173,7 +172,7 @@ func (l *legend) print(notes notes) {
 		notes.printf("Sizes in parentheses are recommended, but held back.")
 	}
 	if l.provisional {
-		notes.printf(provisionalNote)
+		notes.printf(report.ProvisionalNote)
 	}
 }
 
@@ -200,7 +199,7 @@ func formatTotalChange(s savings.Sized) string {
 		parts = append(parts, sign(saved.CPUMillis)+recommender.Amount(size.CPU, int64(math.Abs(saved.CPUMillis))))
 	}
 	if saved.MemoryBytes != 0 {
-		parts = append(parts, sign(saved.MemoryBytes)+formatAmount(size.Memory, int64(math.Abs(saved.MemoryBytes))))
+		parts = append(parts, sign(saved.MemoryBytes)+report.FormatAmount(size.Memory, int64(math.Abs(saved.MemoryBytes))))
 	}
 	return orDash(strings.Join(parts, ", "))
 }
@@ -222,8 +221,8 @@ func formatGroups(r *tidemarkv1.Recommendation) (text string) {
 func formatLimitChanges(from, to *tidemarkv1.Limits) string {
 	var texts []string
 	for _, resource := range []size.Resource{size.CPU, size.Memory} {
-		text := formatLimit(resource, from)
-		if after := formatLimit(resource, to); after != text && to != nil {
+		text := report.FormatLimit(resource, from)
+		if after := report.FormatLimit(resource, to); after != text && to != nil {
 			text += "→" + after
 		}
 		texts = append(texts, text)
@@ -231,34 +230,11 @@ func formatLimitChanges(from, to *tidemarkv1.Limits) string {
 	return strings.Join(texts, "/")
 }
 
-// formatLimit prints a limit, "none" if there is none, or a dash if that is not known.
-func formatLimit(resource size.Resource, limits *tidemarkv1.Limits) string {
-	amount := model.LimitsFromAPI(limits).Get(resource)
-	if limits != nil && amount == 0 {
-		return "none"
-	}
-	return formatAmount(resource, amount)
-}
-
-// formatAmount prints an amount for people: memory has at most two decimals, as in "6.5Gi".
-func formatAmount(resource size.Resource, amount int64) string {
-	switch {
-	case amount == 0: // not known
-		return "-"
-	case resource == size.Memory && amount >= 1<<30:
-		return strconv.FormatFloat(math.Round(100*float64(amount)/(1<<30))/100, 'f', -1, 64) + "Gi"
-	case resource == size.Memory && amount >= 1<<20:
-		return strconv.FormatFloat(math.Round(float64(amount)/(1<<20)), 'f', -1, 64) + "Mi"
-	default:
-		return resource.Format(amount)
-	}
-}
-
 // formatSize prints a size in one word: "1500m/6Gi/3".
 func formatSize(s *tidemarkv1.Size) string {
 	amounts := make([]string, len(size.Resources))
 	for i, resource := range size.Resources {
-		amounts[i] = formatAmount(resource, sizeOf(s).Get(resource))
+		amounts[i] = report.FormatAmount(resource, sizeOf(s).Get(resource))
 	}
 	return strings.Join(amounts, "/")
 }

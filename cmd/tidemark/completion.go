@@ -10,6 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/printable"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -82,7 +83,7 @@ func (c *completeCmd) Run(ctx context.Context, stdout io.Writer, app *kong.Kong)
 	}
 	lines := ""
 	for _, word := range c.complete(ctx, command, flag, last) {
-		if strings.HasPrefix(word, last) && printable(word) == word {
+		if strings.HasPrefix(word, last) && printable.Text(word) == word {
 			lines += word + "\n"
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -154,7 +155,7 @@ func printGroups(out io.Writer, groups []*tidemarkv1.Group) error {
 				cells = append(cells, formatSize(s))
 			}
 		}
-		rows.add(append(cells, formatAmount(size.Memory, g.GetStorageBytes()), age(g.GetChangeTime()))...)
+		rows.add(append(cells, report.FormatAmount(size.Memory, g.GetStorageBytes()), age(g.GetChangeTime()))...)
 	}
 	return rows.flush(out)
 }

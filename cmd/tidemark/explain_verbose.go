@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/report"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -32,14 +33,14 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 		}
 		cells := []string{"  " + row.name}
 		for _, resource := range size.Resources {
-			cells = append(cells, formatAmount(resource, sizeOf(row.size).Get(resource)))
+			cells = append(cells, report.FormatAmount(resource, sizeOf(row.size).Get(resource)))
 		}
 		sizes.add(cells...)
 	}
 	if r.GetCurrentLimits() != nil {
-		sizes.add("  current limits", formatLimit(size.CPU, r.GetCurrentLimits()), formatLimit(size.Memory, r.GetCurrentLimits()))
-		sizes.add("  recommended limits", formatLimit(size.CPU, r.GetRecommendedLimits()), formatLimit(size.Memory, r.GetRecommendedLimits()))
-		sizes.add("  target limits", formatLimit(size.CPU, r.GetTargetLimits()), formatLimit(size.Memory, r.GetTargetLimits()))
+		sizes.add("  current limits", report.FormatLimit(size.CPU, r.GetCurrentLimits()), report.FormatLimit(size.Memory, r.GetCurrentLimits()))
+		sizes.add("  recommended limits", report.FormatLimit(size.CPU, r.GetRecommendedLimits()), report.FormatLimit(size.Memory, r.GetRecommendedLimits()))
+		sizes.add("  target limits", report.FormatLimit(size.CPU, r.GetTargetLimits()), report.FormatLimit(size.Memory, r.GetTargetLimits()))
 	}
 
 	printSentences(out, r)
@@ -85,7 +86,7 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 // printTemporaryCPU says what a service has without a surge, and what it gets for a start.
 func printTemporaryCPU(out io.Writer, r *tidemarkv1.Recommendation) {
 	if lasting := model.Lasting(r); lasting != r {
-		printLine(out, "  without temporary CPU: request %s, limit %s", formatChangeOrHeld(lasting, size.CPU), formatLimit(size.CPU, lasting.GetTargetLimits()))
+		printLine(out, "  without temporary CPU: request %s, limit %s", formatChangeOrHeld(lasting, size.CPU), report.FormatLimit(size.CPU, lasting.GetTargetLimits()))
 	}
 	boost := r.GetStartupBoost()
 	if boost == nil {

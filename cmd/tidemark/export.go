@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/export/manifest"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
@@ -202,7 +203,7 @@ func (c *exportCmd) usable(all []*tidemarkv1.Recommendation, notes notes) (usabl
 			unevaluated = append(unevaluated, r.GetService())
 		case r.SizesReplicas == nil: // A server that has just been upgraded still has such recommendations too.
 			return nil, fmt.Errorf("%s was evaluated by an older release, which does not say what the policy forbids: "+
-				"upgrade the server, and wait until it has evaluated all services", printable(r.GetService()))
+				"upgrade the server, and wait until it has evaluated all services", printable.Text(r.GetService()))
 		default:
 			usable = append(usable, r)
 		}
@@ -248,7 +249,7 @@ func noteOutOfScope(entries []manifest.Entry, notes notes) {
 func nameSome(services []string) string {
 	const few = 3
 	if len(services) <= few {
-		return printable(strings.Join(services, ", "))
+		return printable.Text(strings.Join(services, ", "))
 	}
 	return nameSome(services[:few]) + " and " + grouped(len(services)-few) + " more"
 }
@@ -299,7 +300,7 @@ func printDocuments(out io.Writer, documents []manifest.Document) error {
 		}
 		encoded, err := json.Marshal(document.Object)
 		if err == nil {
-			encoded, err = toYAML(encoded)
+			encoded, err = printable.YAML(encoded)
 		}
 		if err == nil {
 			_, err = out.Write(encoded)

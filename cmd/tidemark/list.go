@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -40,7 +41,7 @@ func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger
 	peaks := map[*tidemarkv1.Recommendation]*tidemarkv1.Size{}
 	rows := newPrinter(stdout, c.outputFlags, recommendationColumns, append(slices.Clone(wideRecommendationColumns),
 		column[*tidemarkv1.Recommendation]{"PEAK", func(r *tidemarkv1.Recommendation) string {
-			return formatAmount(size.CPU, sizeOf(peaks[r]).CPUMillis) + "/" + formatAmount(size.Memory, sizeOf(peaks[r]).MemoryBytes)
+			return report.FormatAmount(size.CPU, sizeOf(peaks[r]).CPUMillis) + "/" + report.FormatAmount(size.Memory, sizeOf(peaks[r]).MemoryBytes)
 		}}))
 	var legend legend
 	err := c.withClient(ctx, func(client *tidemark.Client) error {

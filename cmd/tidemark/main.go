@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/printable"
 )
 
 // version is set by the build.
@@ -182,7 +183,7 @@ func formatHelp(value *kong.Value) string {
 func newLogger(stderr io.Writer, level slog.Level, format string) *slog.Logger {
 	options := &slog.HandlerOptions{Level: level}
 	if format == "json" {
-		return slog.New(slog.NewJSONHandler(jsonWriter{stderr}, options))
+		return slog.New(slog.NewJSONHandler(printable.JSONWriter{Out: stderr}, options))
 	}
 	return slog.New(slog.NewTextHandler(stderr, options))
 }

@@ -6,23 +6,20 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/alecthomas/kong"
 	"github.com/schollz/progressbar/v3"
-	yamlnode "go.yaml.in/yaml/v4"
 	"golang.org/x/term"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/apimachinery/pkg/util/duration"
-	"sigs.k8s.io/yaml"
+
+	"github.com/tidemark-project/tidemark/internal/printable"
 )
 
 // outputFlags choose how results are printed.
@@ -100,7 +97,7 @@ type table struct {
 func (t *table) add(cells ...string) {
 	row := make([]string, len(cells))
 	for i, cell := range cells {
-		row[i] = printable(cell)
+		row[i] = printable.Text(cell)
 	}
 	t.rows = append(t.rows, row)
 }
@@ -125,9 +122,6 @@ func (t *table) flush(out io.Writer) error {
 	return err
 }
 
-// unsafeInYAML matches what JSON may contain unescaped, but JSONToYAML refuses or takes for a line break.
-var unsafeInYAML = regexp.MustCompile(`[\x7f-\x9f\x{2028}\x{2029}\x{fffe}\x{ffff}]`)
-
 // printEncoded prints a message as a line of JSON or as a YAML document.
 func printEncoded(out io.Writer, format string, message proto.Message) error {
 	encoded, err := protojson.Marshal(message)
@@ -135,7 +129,7 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 		return err
 	}
 	if format == "yaml" {
-		document, err := toYAML(encoded)
+		document, err := printable.YAML(encoded)
 		if err != nil {
 			return err
 		}
@@ -146,90 +140,13 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 	if err := json.Compact(&line, encoded); err != nil { // protojson varies its spaces
 		return err
 	}
-	_, err = fmt.Fprintln(jsonWriter{out}, line.String())
+	_, err = fmt.Fprintln(printable.JSONWriter{Out: out}, line.String())
 	return err
 }
 
-// toYAML converts JSON, with its keys sorted.
-func toYAML(encoded []byte) ([]byte, error) {
-	encoded = unsafeInYAML.ReplaceAllFunc(encoded, func(char []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(char)[0]) })
-	document, err := yaml.JSONToYAML(encoded)
-	if err != nil {
-		return nil, err
-	}
-	return printableYAML(document)
-}
-
-// isHidden reports whether a terminal would obey or hide a character of JSON or YAML. Their line breaks are part of the syntax.
-func isHidden(r rune) bool { return !unicode.IsGraphic(r) && r != '\n' }
-
-// printableYAML escapes the characters that YAML allows as they are, but a terminal would obey or hide, such as U+202E.
-// Escapes work only in double quotes.
-func printableYAML(document []byte) ([]byte, error) {
-	if !bytes.ContainsFunc(document, isHidden) {
-		return document, nil
-	}
-	var root yamlnode.Node
-	if err := yamlnode.Unmarshal(document, &root); err != nil {
-		return nil, err
-	}
-	quoteHidden(&root)
-	document, err := yamlnode.Dump(&root)
-	var escaped bytes.Buffer
-	for line := range strings.Lines(string(document)) {
-		printLine(&escaped, "%s", strings.TrimSuffix(line, "\n"))
-	}
-	return escaped.Bytes(), err
-}
-
-func quoteHidden(node *yamlnode.Node) {
-	if printable(node.Value) != node.Value {
-		node.Style = yamlnode.DoubleQuotedStyle
-	}
-	for _, child := range node.Content {
-		quoteHidden(child)
-	}
-}
-
-// jsonWriter escapes the JSON that is written to it. Each write must be whole values, as those of json.Encoder and slog are.
-type jsonWriter struct{ out io.Writer }
-
-func (w jsonWriter) Write(encoded []byte) (int, error) {
-	if _, err := w.out.Write(appendPrintableJSON(nil, string(encoded))); err != nil {
-		return 0, err
-	}
-	return len(encoded), nil
-}
-
-// appendPrintableJSON appends JSON, and escapes what a terminal would obey or hide. For JSON from ClickHouse, it also writes bytes that
-// are not UTF-8 as the text \xff, and unescapes the slashes in the names of services.
-func appendPrintableJSON(out []byte, text string) []byte {
-	for text != "" {
-		r, length := utf8.DecodeRuneInString(text)
-		switch {
-		case strings.HasPrefix(text, `\\`):
-			out, length = append(out, `\\`...), 2
-		case strings.HasPrefix(text, `\/`):
-			out, length = append(out, '/'), 2
-		case r == utf8.RuneError && length == 1:
-			out = fmt.Appendf(out, `\\x%02x`, text[0])
-		case isHidden(r):
-			for _, unit := range utf16.AppendRune(nil, r) {
-				out = fmt.Appendf(out, `\u%04x`, unit)
-			}
-		default:
-			out = append(out, text[:length]...)
-		}
-		text = text[length:]
-	}
-	return out
-}
-
 // printLine prints one line, escaped. Names, labels and messages come from outside, so all text for people goes through
-// printLine, printError or a table. JSON goes through a jsonWriter.
-func printLine(out io.Writer, format string, args ...any) {
-	fmt.Fprintln(out, printable(fmt.Sprintf(format, args...)))
-}
+// printLine, printError or a table. JSON goes through a printable.JSONWriter.
+func printLine(out io.Writer, format string, args ...any) { printable.Line(out, format, args...) }
 
 // printError prints the error of a command, escaped. Further lines are indented, so that none passes for another message.
 func printError(out io.Writer, err error) {
@@ -238,22 +155,6 @@ func printError(out io.Writer, err error) {
 		printLine(out, "%s%s", prefix, line)
 		prefix = "  "
 	}
-}
-
-// printable escapes what a terminal would obey or hide, as Go does: \n, \x1b, \u202e. Backslashes stay as they are, so text
-// that is already quoted is not escaped twice.
-func printable(text string) string {
-	var escaped strings.Builder
-	for text != "" {
-		r, length := utf8.DecodeRuneInString(text)
-		char := text[:length]
-		if !unicode.IsGraphic(r) || r == utf8.RuneError {
-			char = strings.Trim(strconv.Quote(char), `"`)
-		}
-		escaped.WriteString(char)
-		text = text[length:]
-	}
-	return escaped.String()
 }
 
 // enumName returns an enum's value without the prefix that all its values have: "HELD". One that is not set is a dash.

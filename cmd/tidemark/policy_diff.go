@@ -15,6 +15,8 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/printable"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -55,7 +57,7 @@ func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer, notes notes) 
 	}
 	diff.Baseline = before.name
 	if c.Output == "json" {
-		return json.NewEncoder(jsonWriter{stdout}).Encode(diff)
+		return json.NewEncoder(printable.JSONWriter{Out: stdout}).Encode(diff)
 	}
 	heading := stdout
 	if c.Policy != "" {
@@ -174,9 +176,9 @@ func printDiff(stdout io.Writer, d *whatif.Diff) error {
 		row := []string{change.Service, change.Policy}
 		for _, r := range size.Resources {
 			before, after := size.Size(change.Before), size.Size(change.After)
-			text := formatAmount(r, after.Get(r))
+			text := report.FormatAmount(r, after.Get(r))
 			if before.Get(r) != after.Get(r) {
-				text = formatAmount(r, before.Get(r)) + "→" + text
+				text = report.FormatAmount(r, before.Get(r)) + "→" + text
 			}
 			row = append(row, text)
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/nodepool"
+	"github.com/tidemark-project/tidemark/internal/printable"
 )
 
 // poolRow has the cells of a pool. Its fields are exported for the template.
@@ -71,7 +72,7 @@ func describePools(report nodepool.Report, currency string) []string {
 // printParagraphs escapes and wraps each paragraph, and indents its further lines.
 func printParagraphs(out io.Writer, paragraphs []string, columns int) error {
 	for _, paragraph := range paragraphs {
-		lines := wrap(strings.Fields(printable(paragraph)), " ", columns-2)
+		lines := wrap(strings.Fields(printable.Text(paragraph)), " ", columns-2)
 		if _, err := fmt.Fprintln(out, strings.Join(lines, "\n  ")); err != nil {
 			return err
 		}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/nodepool/poolapi"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -222,7 +223,7 @@ func savingsChange(resource size.Resource) func(*tidemarkv1.ServiceSavings) stri
 
 func savingsPeak(resource size.Resource) func(*tidemarkv1.ServiceSavings) string {
 	return func(s *tidemarkv1.ServiceSavings) string {
-		return formatAmount(resource, sizeOf(s.GetPeak()).Get(resource))
+		return report.FormatAmount(resource, sizeOf(s.GetPeak()).Get(resource))
 	}
 }
 
@@ -262,7 +263,7 @@ func printTotal(stdout io.Writer, total *tidemarkv1.TotalSavings) error {
 		return err
 	}
 	if provisional := total.GetProvisional(); provisional != nil {
-		printLine(stdout, "%s With them, the total would be %s cores and %s GiB.", provisionalNote, formatTotal(provisional.GetCpuCores()), formatTotal(provisional.GetMemoryGib()))
+		printLine(stdout, "%s With them, the total would be %s cores and %s GiB.", report.ProvisionalNote, formatTotal(provisional.GetCpuCores()), formatTotal(provisional.GetMemoryGib()))
 	}
 	return nil
 }

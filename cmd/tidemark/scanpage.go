@@ -13,6 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/internal/export/manifest"
+	"github.com/tidemark-project/tidemark/internal/printable"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/chart"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -55,7 +57,7 @@ func (r *scanReport) printPage(ctx context.Context, out io.Writer, client tidema
 		return err
 	}
 	hash := sha256.Sum256([]byte(pageScript))
-	functions := template.FuncMap{"printable": printable, "spaced": strings.NewReplacer("→", " →\u00a0").Replace}
+	functions := template.FuncMap{"printable": printable.Text, "spaced": strings.NewReplacer("→", " →\u00a0").Replace}
 	return template.Must(template.New("").Funcs(functions).Parse(pageTemplate)).Execute(out, map[string]any{
 		"Report": r, "Rows": rows, "Style": template.CSS(pageStyle), "Script": template.JS(pageScript),
 		"ScriptHash": base64.StdEncoding.EncodeToString(hash[:]),
@@ -69,10 +71,10 @@ func newPageRow(ctx context.Context, client tidemarkv1.HistoryServiceClient, ser
 		return row, fmt.Errorf("read the usage of %s: %w", service.Name, err)
 	}
 	for _, resource := range []size.Resource{size.CPU, size.Memory} {
-		row.Charts = append(row.Charts, chart.New(resource, history, entry.Recommendation, func(amount int64) string { return formatAmount(resource, amount) }))
+		row.Charts = append(row.Charts, chart.New(resource, history, entry.Recommendation, func(amount int64) string { return report.FormatAmount(resource, amount) }))
 	}
 	for _, why := range entry.GetReasons() {
-		row.Reasons = append(row.Reasons, printable(why.GetMessage()))
+		row.Reasons = append(row.Reasons, printable.Text(why.GetMessage()))
 	}
 	if entry.Change() == 0 {
 		return row, nil

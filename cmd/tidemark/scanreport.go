@@ -11,7 +11,9 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -86,9 +88,9 @@ func newScanReport(input *scanInput, services []*tidemarkv1.ServiceSummary, pric
 
 func newScanRow(service *tidemarkv1.ServiceSummary, prices savings.Prices) *scanRow {
 	r := service.GetRecommendation()
-	row := &scanRow{ServiceSummary: service, Namespace: orDash(printable(namespaceOf(r))), Risks: model.RisksOfSize(service)}
+	row := &scanRow{ServiceSummary: service, Namespace: orDash(printable.Text(namespaceOf(r))), Risks: model.RisksOfSize(service)}
 	row.scanSum = scanSum{
-		Name: printable(r.GetService()), Services: 1, AtRisk: min(len(row.Risks), 1),
+		Name: printable.Text(r.GetService()), Services: 1, AtRisk: min(len(row.Risks), 1),
 		Totals: savings.TotalsOf(r), Estimated: savings.EstimatedTotals(r), prices: prices,
 	}
 	if model.HasReason(r, reason.InitFollows) {
@@ -147,15 +149,15 @@ func formatRequestAndLimit(r *tidemarkv1.Recommendation, resource size.Resource)
 	}
 	current, recommended := savings.Sizes(r)
 	_, estimate := savings.Estimate(r)
-	has := formatAmount(resource, current.Get(resource))
+	has := report.FormatAmount(resource, current.Get(resource))
 	if has == "-" && r.GetCurrentLimits() != nil && resource != size.Replicas {
 		has = "none"
 	}
-	request = cell(has, formatAmount(resource, recommended.Get(resource)))
+	request = cell(has, report.FormatAmount(resource, recommended.Get(resource)))
 	if estimate.Get(resource) != recommended.Get(resource) {
-		request = has + "→~" + formatAmount(resource, estimate.Get(resource))
+		request = has + "→~" + report.FormatAmount(resource, estimate.Get(resource))
 	}
-	return request, cell(formatLimit(resource, r.GetCurrentLimits()), formatLimit(resource, r.GetRecommendedLimits()))
+	return request, cell(report.FormatLimit(resource, r.GetCurrentLimits()), report.FormatLimit(resource, r.GetRecommendedLimits()))
 }
 
 // ObjectionNames returns the objections in a word or two each.
@@ -212,7 +214,7 @@ func (r *scanReport) addNotes() {
 		for _, why := range row.Objections {
 			i := slices.IndexFunc(r.Notes, func(note scanNote) bool { return note.Name == objectionName(why) })
 			if i < 0 {
-				i, r.Notes = len(r.Notes), append(r.Notes, scanNote{Name: objectionName(why), Example: row.Name + ": " + printable(why.GetMessage())})
+				i, r.Notes = len(r.Notes), append(r.Notes, scanNote{Name: objectionName(why), Example: row.Name + ": " + printable.Text(why.GetMessage())})
 			}
 			r.Notes[i].Services++
 		}
@@ -243,7 +245,7 @@ func (r *scanReport) summarize() {
 			formatTotal(reserved.Cores()), formatTotal(reserved.GiB()))
 	}
 	if estimate != sum {
-		say("%s With them, requests would go to %s cores and %s GiB.%s", provisionalNote,
+		say("%s With them, requests would go to %s cores and %s GiB.%s", report.ProvisionalNote,
 			formatTotal(estimate.Recommended.Cores()), formatTotal(estimate.Recommended.GiB()), r.describeMoney(freedBy(estimate, r.All.estimatedReserved)))
 	}
 	if note := describeUnknownSettings(all); note != "" {

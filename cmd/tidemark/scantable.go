@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -67,8 +68,8 @@ func (r *scanReport) printServices(out io.Writer, l layout) {
 	for _, row := range r.Rows {
 		peak := sizeOf(row.GetPeak())
 		lines = append(lines, line{row.Name, choose(
-			row.CPU, unlessSame(row.CPULimit, row.CPU), formatAmount(size.CPU, peak.CPUMillis),
-			row.Memory, unlessSame(row.MemoryLimit, row.Memory), formatAmount(size.Memory, peak.MemoryBytes), row.Replicas, row.Money(),
+			row.CPU, unlessSame(row.CPULimit, row.CPU), report.FormatAmount(size.CPU, peak.CPUMillis),
+			row.Memory, unlessSame(row.MemoryLimit, row.Memory), report.FormatAmount(size.Memory, peak.MemoryBytes), row.Replicas, row.Money(),
 		), slices.Concat(row.Risks, row.ObjectionNames())})
 	}
 	widths, nameWidth, noteWidth := make([]int, len(lines[0].cells)), 0, 0

@@ -17,6 +17,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/printable"
 )
 
 const maxScriptBytes = 32 << 20
@@ -155,7 +156,7 @@ var numberType = regexp.MustCompile(`^(?:Nullable\(|LowCardinality\(|SimpleAggre
 var formula = regexp.MustCompile(`(^|;)([\pZ"]*[=+@-])`)
 
 // csvText escapes a cell. Unlike fleetcsv it leaves dates, arrays and the like alone, as programs read them.
-func csvText(cell string) string { return formula.ReplaceAllString(printable(cell), "$1'$2") }
+func csvText(cell string) string { return formula.ReplaceAllString(printable.Text(cell), "$1'$2") }
 
 type csvResult struct {
 	out      *csv.Writer
@@ -208,7 +209,7 @@ func (r *jsonResult) Row(values []*string) error {
 		if i > 0 {
 			line = append(line, ',')
 		}
-		line = appendPrintableJSON(line, r.keys[i]+valueOr(value, "null"))
+		line = printable.AppendJSON(line, r.keys[i]+valueOr(value, "null"))
 	}
 	_, err := r.out.Write(append(line, "}\n"...))
 	return err

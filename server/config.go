@@ -19,9 +19,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// Config says how a server runs. Its fields are flags of the command line, and the defaults in their tags apply only there.
-// In Go, Listen is required, an empty HTTPListen disables the console, and a zero Brake is off: the usual value is 0.05.
-// Workers, BatchSize, MaxAttempts and the backoffs take their defaults when they are 0.
+// Config says how a server runs. Its fields are flags of the command line.
+// In Go, Listen is required, and an empty HTTPListen disables the console. Any other field that is zero takes its default.
 type Config struct {
 	Listen      string `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
 	HTTPListen  string `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for the console, the HTTP API, /metrics, /healthz and /readyz. Empty to disable."`
@@ -84,13 +83,26 @@ type Tables interface {
 	api.RunTable
 }
 
-// Share is a part of a whole, written as "5%". "off" is 0.
+// Share is a part of a whole, written as "5%" or "off".
 type Share float64
+
+// BrakeOff is the value of Config.Brake that lets any number of services scale down at once.
+const BrakeOff Share = -1
+
+const defaultBrake Share = 0.05
+
+// brakeShare returns the share of the fleet that may scale down within an hour, or 0 if there is no limit.
+func (c *Config) brakeShare() float64 {
+	if c.Brake == BrakeOff {
+		return 0
+	}
+	return float64(cmp.Or(c.Brake, defaultBrake))
+}
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (s *Share) UnmarshalText(text []byte) error {
 	if string(text) == "off" {
-		*s = 0
+		*s = BrakeOff
 		return nil
 	}
 	percent, ok := strings.CutSuffix(string(text), "%")
@@ -131,6 +143,8 @@ func (c *Config) validateEvaluations() error {
 		return fmt.Errorf("--workers %d is out of range: write a number from 1 to %d", c.Workers, maxWorkers)
 	case c.BatchSize < 0 || c.BatchSize > evaluation.MaxBatchSize:
 		return fmt.Errorf("--batch-size %d is out of range: write a number from 1 to %d", c.BatchSize, evaluation.MaxBatchSize)
+	case c.Brake != BrakeOff && !(c.Brake >= 0 && c.Brake <= 1):
+		return fmt.Errorf("the Brake %v is out of range: write a share up to 1, such as 0.05, or server.BrakeOff", c.Brake)
 	case retries.MaxAttempts < 0:
 		return fmt.Errorf("--max-attempts %d is negative: write 1 for no retries", retries.MaxAttempts)
 	case retries.MinBackoff < 0:

@@ -153,7 +153,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	if err := s.worker.RetryOutages(ctx, func() error { return s.completeRescues(ctx) }); err != nil && ctx.Err() == nil {
 		s.log.Warn("it is unknown whether the causes of the latest rescues are stored", "error", err)
 	}
-	s.worker.Brake = worker.NewBrake(float64(s.config.Brake), lowered)
+	s.worker.Brake = worker.NewBrake(s.config.brakeShare(), lowered)
 	if s.ingest != nil {
 		s.ingest.RememberSizes(services)
 	}

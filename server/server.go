@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"log/slog"
 	"net/url"
 	"sync/atomic"
@@ -74,6 +75,7 @@ type recycler interface {
 
 // New checks the settings and puts the parts together. Nothing runs yet.
 func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
+	config.Lease = cmp.Or(config.Lease, "tidemark/tidemark")
 	if err := config.validate(); err != nil {
 		return nil, err
 	}

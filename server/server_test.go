@@ -285,7 +285,7 @@ func TestBrakeBoundsHowManyAreLowered(t *testing.T) {
 			tables.SetSize(name, size.Size{CPUMillis: 8000, MemoryBytes: 32 << 30, Replicas: 1}, nil)
 			tables.SetUsage(name, 400, 1<<30)
 		}
-		s := servertest.StartOn(t, tables, server.Config{Brake: 0.05})
+		s := servertest.StartOn(t, tables, server.Config{})
 		lowered := func() int32 {
 			time.Sleep(time.Minute)
 			response, err := recommendations(s).ListRecommendations(t.Context(), &tidemarkv1.ListRecommendationsRequest{
@@ -302,7 +302,7 @@ func TestBrakeBoundsHowManyAreLowered(t *testing.T) {
 		}
 		require.EqualValues(t, 20, lowered(), "whoever needs a little more keeps its turn")
 		s.Stop(t)
-		s = servertest.StartOn(t, tables, server.Config{Brake: 0.05})
+		s = servertest.StartOn(t, tables, server.Config{})
 		require.EqualValues(t, 20, lowered(), "a restart is no new hour")
 		response, err := tidemarkv1.NewQueueServiceClient(s.Conn).GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
 		require.NoError(t, err)
@@ -317,7 +317,7 @@ func TestBrakeBoundsHowManyAreLowered(t *testing.T) {
 			s.Evaluate(t, r.GetService())
 		}
 		s.Stop(t)
-		s = servertest.StartOn(t, tables, server.Config{Brake: 0.05})
+		s = servertest.StartOn(t, tables, server.Config{})
 		require.Zero(t, lowered(), "those that have been applied count, too")
 	})
 }
@@ -330,7 +330,7 @@ func TestBrakeLetsAKilledServiceHaveMoreMemory(t *testing.T) {
 			tables.SetSize(name, size.Size{CPUMillis: 8000, MemoryBytes: 32 << 30, Replicas: 1}, nil)
 			tables.SetUsage(name, 400, 1<<30)
 		}
-		s := servertest.StartOn(t, tables, server.Config{Brake: 0.05})
+		s := servertest.StartOn(t, tables, server.Config{})
 		time.Sleep(time.Minute)
 		for i := range 30 {
 			name := fmt.Sprintf("prod/%d", i)

@@ -283,7 +283,7 @@ func (s *Server) statusOf(texts []string, services *state.State, stats queue.Sta
 		texts = append(texts, fmt.Sprintf("agents could not change %d services, such as %s: %s", count, service, failure))
 	}
 	summaries := services.Summaries()
-	texts = append(texts, worker.DescribeMassRescues(float64(s.config.Brake), summaries)...)
+	texts = append(texts, worker.DescribeMassRescues(s.config.brakeShare(), summaries)...)
 	if oldest := stats.Urgent.Oldest; !oldest.IsZero() && time.Since(oldest) > longWait {
 		texts = append(texts, fmt.Sprintf("a signal has waited for %s", time.Since(oldest).Round(time.Second)))
 	}

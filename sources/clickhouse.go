@@ -1,6 +1,7 @@
 package sources
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -29,7 +30,7 @@ type ClickHouse struct {
 	Tables interface {
 		Signals(ctx context.Context, lookback time.Duration) ([]model.Arrival, error)
 	}
-	Interval time.Duration
+	Interval time.Duration // default: two seconds
 	// ObserveOnly logs what the server would recommend instead of requesting evaluations. The signals still count in evaluations
 	// that others request, unless the policy only observes them too.
 	ObserveOnly bool
@@ -41,7 +42,7 @@ type ClickHouse struct {
 
 // Run works until the context ends.
 func (c *ClickHouse) Run(ctx context.Context) {
-	poll.Repeat(ctx, c.Interval, c.Logger, poll.Monitored(c.Monitor, "signals", c.poll))
+	poll.Repeat(ctx, cmp.Or(c.Interval, 2*time.Second), c.Logger, poll.Monitored(c.Monitor, "signals", c.poll))
 }
 
 func (c *ClickHouse) poll(ctx context.Context) error {

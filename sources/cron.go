@@ -1,6 +1,7 @@
 package sources
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -14,7 +15,7 @@ import (
 // order, as ClickHouse reads neighbours together several times faster.
 type Cron struct {
 	Server  tidemarkv1.RecommendationServiceClient
-	Period  time.Duration
+	Period  time.Duration // default: ten minutes
 	Logger  *slog.Logger
 	Monitor *monitor.Monitor // optional
 
@@ -24,6 +25,7 @@ type Cron struct {
 
 // Run works until the context ends.
 func (c *Cron) Run(ctx context.Context) {
+	c.Period = cmp.Or(c.Period, 10*time.Minute)
 	poll.Repeat(ctx, time.Second, c.Logger, poll.Monitored(c.Monitor, "cron", c.sweep))
 }
 

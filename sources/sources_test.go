@@ -168,7 +168,7 @@ func TestCronAsksForEveryServiceOncePerPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, 100)
 		cron := func() *sources.Cron {
-			return &sources.Cron{Server: h.client, Period: 10 * time.Minute, Logger: h.logger()}
+			return &sources.Cron{Server: h.client, Logger: h.logger()}
 		}
 		wait(10 * time.Minute)
 		stop := run(t, cron())
@@ -201,7 +201,7 @@ func TestCronAsksForEveryServiceOncePerPeriod(t *testing.T) {
 func TestSignalIsAnsweredOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, 3)
-		defer run(t, &sources.ClickHouse{Server: h.client, Tables: h.Tables, Interval: 2 * time.Second, Logger: h.logger()})()
+		defer run(t, &sources.ClickHouse{Server: h.client, Tables: h.Tables, Logger: h.logger()})()
 		wait(time.Minute)
 		require.Empty(t, h.takeAsked())
 

@@ -74,7 +74,7 @@ func Example_ownTables() {
 		},
 		kill: recommender.Signal{Time: time.Now(), Kill: true, MemoryBytes: 1 << 30},
 	}
-	s, err := server.New(server.Config{Listen: "localhost:0", Brake: 0.05}, tables, slog.New(slog.DiscardHandler))
+	s, err := server.New(server.Config{Listen: "localhost:0"}, tables, slog.New(slog.DiscardHandler))
 	if err != nil {
 		log.Fatal(err)
 	}

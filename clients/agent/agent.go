@@ -43,6 +43,11 @@ const (
 	lastReports = 5 * time.Second
 )
 
+// NoLimit is the value of Config.MaxChangesPerMinute that lets any number of services change at once.
+const NoLimit = -1
+
+const defaultChangesPerMinute = 60
+
 // Config says what an agent does.
 type Config struct {
 	Client   *tidemark.Client
@@ -51,7 +56,7 @@ type Config struct {
 	Filter *tidemarkv1.Filter
 	// Name is the name of the agent in its reports.
 	Name string
-	// MaxChangesPerMinute is the maximum number of services that begin to change within a minute; 0 for no limit.
+	// MaxChangesPerMinute is the maximum number of services that begin to change within a minute: 60 by default, or NoLimit.
 	// Services that are running out of memory are counted separately, so that no other change delays them. An attempt that
 	// fails or is refused does not count, and is repeated only when no first attempt needs the token. Surges of CPU have 50 times
 	// the limit to themselves, and so has giving that CPU back.
@@ -109,6 +114,7 @@ type service struct {
 
 // New returns an agent.
 func New(config Config) *Agent {
+	config.MaxChangesPerMinute = cmp.Or(config.MaxChangesPerMinute, defaultChangesPerMinute)
 	a := &Agent{
 		Config:   config,
 		backoff:  workqueue.NewTypedItemExponentialFailureRateLimiter[string](minRetry, maxRetry),

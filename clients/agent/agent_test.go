@@ -167,7 +167,7 @@ func run(t *testing.T, actuator agent.Actuator, change func(*agent.Config), test
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
 		require.NoError(t, err)
 
-		config := agent.Config{Client: client, Actuator: actuator, Name: "test", Logger: slog.New(slog.DiscardHandler)}
+		config := agent.Config{Client: client, Actuator: actuator, Name: "test", MaxChangesPerMinute: agent.NoLimit, Logger: slog.New(slog.DiscardHandler)}
 		if change != nil {
 			change(&config)
 		}
@@ -424,7 +424,7 @@ func TestEveryServiceEndsWithItsTarget(t *testing.T) {
 	for round := range 20 {
 		t.Run(fmt.Sprint(round), func(t *testing.T) {
 			w := &world{t: t, sizes: map[string]*tidemarkv1.Recommendation{}, busy: map[string]bool{}}
-			limit := func(c *agent.Config) { c.MaxChangesPerMinute = []int{0, 2, 60}[rand.IntN(3)] }
+			limit := func(c *agent.Config) { c.MaxChangesPerMinute = []int{agent.NoLimit, 2, 60}[rand.IntN(3)] }
 			run(t, w, limit, func(t *testing.T, s *server, a *agent.Agent) {
 				newest := map[string]*tidemarkv1.Recommendation{}
 				for revision := range int64(200) {

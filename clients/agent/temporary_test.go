@@ -21,7 +21,7 @@ func temporary(service string, from, to int32) *tidemarkv1.Recommendation {
 	return r
 }
 
-func withDefaultRate(c *agent.Config) { c.MaxChangesPerMinute = 60 }
+func withDefaultRate(c *agent.Config) { c.MaxChangesPerMinute = 0 }
 
 func TestTemporaryCPUOfAFleetTakesAMinuteAndDelaysNothingElse(t *testing.T) {
 	for name, limits := range map[string][2]int32{"surges": {1000, 2000}, "giving back": {2000, 1000}} {

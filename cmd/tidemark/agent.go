@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -57,7 +58,7 @@ func (f *agentFlags) tryRun(ctx context.Context, kind string, logger *slog.Logge
 			config := agent.Config{
 				Client: client, Name: f.Name, Logger: logger, Monitor: m, CheckRole: true,
 				Filter:              &tidemarkv1.Filter{Services: f.Service, LabelSelector: f.Selector},
-				MaxChangesPerMinute: f.MaxChangesPerMinute, StopFile: f.StopFile,
+				MaxChangesPerMinute: cmp.Or(f.MaxChangesPerMinute, agent.NoLimit), StopFile: f.StopFile,
 			}
 			if err := configure(&config); err != nil {
 				return err

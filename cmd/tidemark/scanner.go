@@ -41,7 +41,7 @@ func (in *scanInput) scan(ctx context.Context, config server.Config, notes notes
 		defer stop()
 	}
 	config.Listen, config.Listener, config.Insecure = "localhost:0", bufconn.Listen(inMemoryBuffer), true
-	config.WithoutAgents = true
+	config.WithoutAgents, config.Brake = true, server.BrakeOff
 	var tables struct{ *clickhouse.DB } // opened after all settings have been checked
 	s, err := server.New(config, &tables, scanLogger(notes))
 	if err != nil {

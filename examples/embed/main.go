@@ -60,7 +60,7 @@ func run(ctx context.Context, logger *slog.Logger) error {
 		return err
 	}
 
-	s, err := server.New(server.Config{Listen: *listen, HTTPListen: *httpListen, Brake: 0.05}, db, logger)
+	s, err := server.New(server.Config{Listen: *listen, HTTPListen: *httpListen}, db, logger)
 	if err != nil {
 		return err
 	}

@@ -48,7 +48,8 @@ func (l *lab) runAgent(s *servertest.Server, config *rest.Config) (stop func()) 
 	require.NoError(l.t, err)
 	log := slog.New(slog.NewTextHandler(l.t.Output(), nil))
 	running := agent.New(agent.Config{
-		Client: tidemark.FromConn(s.Conn), Actuator: &kubernetes.Actuator{Client: client, Logger: log}, Name: "test", Logger: log,
+		MaxChangesPerMinute: agent.NoLimit,
+		Client:              tidemark.FromConn(s.Conn), Actuator: &kubernetes.Actuator{Client: client, Logger: log}, Name: "test", Logger: log,
 	})
 	ctx, cancel := context.WithCancel(l.t.Context())
 	done := make(chan error)

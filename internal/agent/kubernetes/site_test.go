@@ -233,7 +233,8 @@ func (s *site) start() *site {
 	s.options.Monitor = monitor.New("agent")
 	s.controller = observe(kubernetes.NewController(&s.actuator, s.options))
 	s.running = agent.New(agent.Config{
-		Client: client, Actuator: s.controller, Logger: s.actuator.Logger,
+		MaxChangesPerMinute: agent.NoLimit,
+		Client:              client, Actuator: s.controller, Logger: s.actuator.Logger,
 		Monitor: s.options.Monitor, DryRun: s.actuator.DryRun, CheckRole: true,
 	})
 	ctx, cancel := context.WithCancel(s.t.Context())

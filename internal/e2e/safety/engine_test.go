@@ -19,6 +19,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server"
 )
 
 // engine is a database behind a relay that can stop passing on requests, as a broken network does.
@@ -109,7 +110,7 @@ func TestHoldNeedsNoClickHouse(t *testing.T) {
 	e := startEngine(t)
 	e.add(large, 400, nil, names(50)...)
 	s := newSite(t, e.DB)
-	s.config.Brake = 0
+	s.config.Brake = server.BrakeOff
 	s.startServer()
 	changing := s.watch()
 	s.await("scale-downs", func() bool { return changing() == 50 })
@@ -132,7 +133,7 @@ func TestBrakeCountsEachResourceAndSurvivesRestarts(t *testing.T) {
 	e := startEngine(t)
 	e.add(large, 8500, nil, names(40)...) // more CPU, less memory
 	s := newSite(t, e.DB)
-	s.config.Brake = 0
+	s.config.Brake = server.BrakeOff
 	s.startServer()
 	require.Len(t, s.scalingDown(), 40)
 

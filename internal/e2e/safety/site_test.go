@@ -1,6 +1,7 @@
 package safety
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -111,7 +112,7 @@ func (a actuator) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidem
 
 func (s *site) startAgent(perMinute int, apply actuator) {
 	s.stopAgent()
-	made := agent.New(agent.Config{Client: s.Client, Actuator: apply, Name: "test", MaxChangesPerMinute: perMinute, Logger: quiet})
+	made := agent.New(agent.Config{Client: s.Client, Actuator: apply, Name: "test", MaxChangesPerMinute: cmp.Or(perMinute, agent.NoLimit), Logger: quiet})
 	s.stopAgent = background(func(ctx context.Context) {
 		err := made.Run(ctx)
 		assert.Error(s.t, ctx.Err(), "the agent ended: %v", err)

@@ -136,7 +136,8 @@ func (l *Lab) RelayConfig() relay.Config {
 // RunAgent runs an agent until it is stopped or the test ends.
 func (l *Lab) RunAgent(name string, actuator agent.Actuator) (stop func()) {
 	return l.Go(agent.New(agent.Config{
-		Client: l.Stack.Client, Actuator: actuator, Name: name, StopFile: l.StopFile, Logger: l.logger.With("agent", name),
+		MaxChangesPerMinute: agent.NoLimit,
+		Client:              l.Stack.Client, Actuator: actuator, Name: name, StopFile: l.StopFile, Logger: l.logger.With("agent", name),
 		Filter: &tidemarkv1.Filter{AllContainers: true},
 	}).Run)
 }

@@ -19,10 +19,10 @@ type limiter struct {
 	pausedUntil time.Time
 }
 
-// newLimiter allows perMinute changes within any minute, or any number if that is negative. The burst comes out of the same
+// newLimiter allows perMinute changes within any minute, or any number if that is not positive. The burst comes out of the same
 // allowance, so after a larger one the others are further apart.
 func newLimiter(perMinute, burst int) *limiter {
-	if perMinute < 0 {
+	if perMinute <= 0 {
 		return &limiter{}
 	}
 	const rounding, maxPause = time.Microsecond, 500 * time.Millisecond

@@ -36,7 +36,7 @@ func TestGrowthGoesFirstWithinTheLimit(t *testing.T) {
 
 func TestGrowthDoesNotWaitUntilTheNextMinute(t *testing.T) {
 	actuator := &recorder{}
-	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 0 /* the default */ }, func(t *testing.T, s *server, _ *agent.Agent) {
+	run(t, actuator, withDefaultRate, func(t *testing.T, s *server, _ *agent.Agent) {
 		for i := range int64(300) {
 			s.recommend(advice(fmt.Sprintf("prod/%d", i), i+1, 2000, 1000))
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/server/internal/state"
 )
@@ -86,10 +87,7 @@ func describeEvictable(services []*state.Summary) (lines []string) {
 			continue
 		}
 		slices.Sort(names)
-		named := strings.Join(names[:min(len(names), maxExamples)], ", ")
-		if more := len(names) - maxExamples; more > 0 {
-			named += fmt.Sprintf(" and %d more", more)
-		}
+		named := phrase.List(names, maxExamples)
 		lines = append(lines, fmt.Sprintf("%s may evict %s despite a policy that allows no restart, while a replica that outgrows its node stays down: "+
 			"set `disruption: rolling` with another profile than `live` or `burstable`, or annotate the pods with `%s`", evictor.name, named, evictor.protection))
 	}

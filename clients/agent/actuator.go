@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -85,17 +85,14 @@ func explain(err error) (report *tidemarkv1.ReportScalingRequest, retryAfter tim
 		return &tidemarkv1.ReportScalingRequest{Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED}, 0
 	}
 	const maxMessage, maxConstraint = 1000, 300 // the API allows 1,024 and 320 characters
-	message := strings.ToValidUTF8(err.Error(), "\uFFFD")
-	if len(message) > maxMessage {
-		message = strings.ToValidUTF8(message[:maxMessage], "") + "…"
-	}
+	message := phrase.Shorten(err.Error(), maxMessage)
 	report = &tidemarkv1.ReportScalingRequest{Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED, Message: message}
 	details, ok := errors.AsType[*Error](err)
 	if !ok {
 		return report, 0
 	}
 	report.Outcome = cmp.Or(details.Outcome, report.GetOutcome())
-	report.Constraint = strings.ToValidUTF8(details.Constraint[:min(len(details.Constraint), maxConstraint)], "")
+	report.Constraint = phrase.Shorten(details.Constraint, maxConstraint)
 	if details.NotStarted {
 		report.NotStarted, report.Message = true, model.NotStartedMessage(message)
 	}

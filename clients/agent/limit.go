@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 )
 
 // limiter gives out tokens to begin a change. An attempt that fails gives its token back, and costs only a short pause. So failing
@@ -41,7 +43,7 @@ func (l *limiter) await(ctx context.Context, freeFor time.Duration) {
 		if delay <= 0 {
 			return
 		}
-		sleep(ctx, min(delay, max(l.pause, time.Millisecond))) // a token may be given back meanwhile
+		ctxtime.Sleep(ctx, min(delay, max(l.pause, time.Millisecond))) // a token may be given back meanwhile
 	}
 }
 
@@ -85,11 +87,4 @@ func (l *limiter) fail(token time.Time) {
 	l.pausedUntil = time.Now().Add(max(0, time.Until(l.pausedUntil)) + l.pause)
 	l.mu.Unlock()
 	l.giveBack(token)
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

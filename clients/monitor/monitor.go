@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -55,7 +56,7 @@ func New(name string) *Monitor { return For(&tidemarkv1.Component{Name: name}) }
 // For returns the monitor of a component with the given name, kind and public name.
 func For(identity *tidemarkv1.Component) *Monitor {
 	m := &Monitor{
-		name: truncate(identity.GetName(), maxNameLength), publicName: truncate(identity.GetPublicName(), maxNameLength), kind: identity.GetKind(),
+		name: phrase.Shorten(identity.GetName(), maxNameLength), publicName: phrase.Shorten(identity.GetPublicName(), maxNameLength), kind: identity.GetKind(),
 		registry: prometheus.NewRegistry(), changed: make(chan struct{}, 1),
 		problems: map[string]string{}, warnings: map[string]string{},
 	}
@@ -122,7 +123,7 @@ func (m *Monitor) set(texts map[string]string, subject string, err error) {
 	if err == nil {
 		delete(texts, subject)
 	} else {
-		texts[subject] = truncate(err.Error(), maxTextLength)
+		texts[subject] = phrase.Shorten(err.Error(), maxTextLength)
 	}
 	if texts[subject] != before {
 		m.notify()
@@ -149,10 +150,6 @@ func list(bySubject map[string]string) []string {
 		return append(texts[:maxTexts-1], fmt.Sprintf("and %d more", len(texts)-maxTexts+1))
 	}
 	return texts
-}
-
-func truncate(text string, length int) string {
-	return strings.ToValidUTF8(text[:min(len(text), length)], "?")
 }
 
 // Handler serves /metrics, /healthz and /readyz.

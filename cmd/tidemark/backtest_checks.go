@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/backtest"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -131,7 +132,7 @@ func (c *inputChecks) allWarnings() (warnings []string) {
 		}
 	}
 	for _, warning := range slices.Sorted(maps.Keys(c.warnings)) {
-		warnings = append(warnings, warning+": "+firstFew(c.warnings[warning], 3))
+		warnings = append(warnings, warning+": "+phrase.List(slices.Sorted(slices.Values(c.warnings[warning])), 3))
 	}
 	return warnings
 }
@@ -153,15 +154,6 @@ func (c *inputChecks) print(notes notes) {
 	}
 	if len(unused) > 0 {
 		notes.printf("note: columns of --services that are read as labels, which no policy selects by: %s",
-			firstFew(slices.Collect(maps.Keys(unused)), 20))
+			phrase.List(slices.Sorted(maps.Keys(unused)), 20))
 	}
-}
-
-// firstFew sorts names and lists the first of them: "a, b and 7 more".
-func firstFew(names []string, most int) string {
-	slices.Sort(names)
-	if len(names) <= most {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %s more", strings.Join(names[:most], ", "), grouped(len(names)-most))
 }

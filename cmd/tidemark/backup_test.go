@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
@@ -104,7 +105,7 @@ func TestBackupUnderWritesRestoresEverything(t *testing.T) {
 	writing, stopWriting := context.WithCancel(t.Context())
 	var writer errgroup.Group
 	writer.Go(func() error {
-		for ; writing.Err() == nil; pause(writing, 20*time.Millisecond) {
+		for ; writing.Err() == nil; ctxtime.Sleep(writing, 20*time.Millisecond) {
 			if status, _, stderr := command(t, "sql", kills); status != 0 {
 				return fmt.Errorf("a write failed: %s", stderr)
 			}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"log/slog"
-	"time"
 
 	"github.com/tidemark-project/tidemark/internal/demo"
 	"github.com/tidemark-project/tidemark/internal/engine"
@@ -25,12 +24,4 @@ func (c *demoCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger
 		return err
 	}
 	return demo.Run(ctx, c.Config, stdout)
-}
-
-// pause waits, less if the context ends.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/alecthomas/kong"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -17,6 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/export/manifest"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -125,10 +125,10 @@ func noteWithheld(all []*tidemarkv1.Recommendation, notes notes) (withoutRequest
 		}
 	}
 	if len(withoutRequests) > 0 {
-		notes.printf("The missing requests of %s are left out. To export them, write set_missing_requests: true in the policy.", nameSome(withoutRequests))
+		notes.printf("The missing requests of %s are left out. To export them, write set_missing_requests: true in the policy.", phrase.List(withoutRequests, 3))
 	}
 	if len(others) > 0 {
-		notes.printf("A change of %s is left out, as the policy or doubtful data forbid it. tidemark explain or scan --explain says why.", nameSome(others))
+		notes.printf("A change of %s is left out, as the policy or doubtful data forbid it. tidemark explain or scan --explain says why.", phrase.List(others, 3))
 	}
 	return withoutRequests
 }
@@ -209,13 +209,13 @@ func (c *exportCmd) usable(all []*tidemarkv1.Recommendation, notes notes) (usabl
 		}
 	}
 	if len(colliding) > 0 {
-		notes.printf("Left out for a name collision, which tidemark explain describes: %s.", nameSome(colliding))
+		notes.printf("Left out for a name collision, which tidemark explain describes: %s.", phrase.List(colliding, 3))
 	}
 	if len(unevaluated) > 0 && (c.Check || c.All) {
-		return nil, fmt.Errorf("the evaluation of %s is pending or has failed: see tidemark list --state PENDING,FAILED", nameSome(unevaluated))
+		return nil, fmt.Errorf("the evaluation of %s is pending or has failed: see tidemark list --state PENDING,FAILED", phrase.List(unevaluated, 3))
 	}
 	if len(unevaluated) > 0 {
-		notes.printf("Left out, as the evaluation is pending or has failed: %s.", nameSome(unevaluated))
+		notes.printf("Left out, as the evaluation is pending or has failed: %s.", phrase.List(unevaluated, 3))
 	}
 	return usable, nil
 }
@@ -228,7 +228,7 @@ func noteDeepCuts(entries []manifest.Entry, notes notes) {
 		}
 	}
 	if len(services) > 0 {
-		notes.printf("A limit of %s falls by more than half. Check that it is enough for a start, or take smaller steps with max_change.", nameSome(services))
+		notes.printf("A limit of %s falls by more than half. Check that it is enough for a start, or take smaller steps with max_change.", phrase.List(services, 3))
 	}
 }
 
@@ -241,17 +241,8 @@ func noteOutOfScope(entries []manifest.Entry, notes notes) {
 		}
 	}
 	if len(services) > 0 {
-		notes.printf("The token that reports %s does not cover its namespace or cluster. Check that the workload belongs to that tenant.", nameSome(services))
+		notes.printf("The token that reports %s does not cover its namespace or cluster. Check that the workload belongs to that tenant.", phrase.List(services, 3))
 	}
-}
-
-// nameSome names the first few services, and counts the others.
-func nameSome(services []string) string {
-	const few = 3
-	if len(services) <= few {
-		return printable.Text(strings.Join(services, ", "))
-	}
-	return nameSome(services[:few]) + " and " + grouped(len(services)-few) + " more"
 }
 
 // choose returns the entries to print, and how many of them change. Under --all, a change below --min-change is not made.

@@ -14,6 +14,8 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
+	"golang.org/x/text/language"
+	"golang.org/x/text/message"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -176,11 +178,7 @@ func age(t *timestamppb.Timestamp) string {
 
 // grouped prints a number as people read it: 1,204.
 func grouped[N int | int64](n N) string {
-	text := strconv.FormatInt(int64(n), 10)
-	for end := len(text) - 3; end > 0; end -= 3 {
-		text = text[:end] + "," + text[end:]
-	}
-	return text
+	return message.NewPrinter(language.English).Sprint(n)
 }
 
 // newProgressBar returns a bar that is shown if standard error is a terminal. A total of -1 means unknown.

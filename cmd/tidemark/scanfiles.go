@@ -12,6 +12,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/backtest"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -52,7 +53,7 @@ func (c *scanCmd) fileInput(ctx context.Context) (*scanInput, error) {
 		input.warnings = append(input.warnings, "the recording ends on "+fleet.end.UTC().Format("Jan 2, 2006")+", which the scan takes for today")
 	}
 	if ended := fleet.dropEnded(); len(ended) > 0 {
-		input.warnings = append(input.warnings, "left out, as their usage ends a week or more before that of the others: "+firstFew(ended, 3))
+		input.warnings = append(input.warnings, "left out, as their usage ends a week or more before that of the others: "+phrase.List(slices.Sorted(slices.Values(ended)), 3))
 	}
 	fleet.moveTo(time.Now())
 	return input, nil

@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 )
@@ -122,10 +123,7 @@ func (in *scanInput) warnOfIgnoredSettings(ctx context.Context, db *clickhouse.D
 	if len(names) == 0 {
 		return nil
 	}
-	which := slices.Min(names)
-	if len(names) > 1 {
-		which += fmt.Sprintf(" and %d more", len(names)-1)
-	}
+	which := phrase.List(slices.Sorted(slices.Values(names)), 1)
 	in.warnings = append(in.warnings, "the built-in policy ignores what teams have set for "+which+": pass your server's policy file with --policy")
 	return nil
 }

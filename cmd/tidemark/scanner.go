@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/engine"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
@@ -119,6 +120,6 @@ func waitForSweep(ctx context.Context, client *tidemark.Client) error {
 		if err != nil || len(page.GetRecommendations()) == 0 {
 			return err
 		}
-		pause(ctx, 100*time.Millisecond)
+		ctxtime.Sleep(ctx, 100*time.Millisecond)
 	}
 }

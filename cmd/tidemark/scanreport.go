@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/report"
@@ -289,5 +290,5 @@ func describeUnknownSettings(all []*tidemarkv1.Recommendation) string {
 		return ""
 	}
 	return fmt.Sprintf("The memory setting of %s is unknown, which keeps up to %s GiB. State it with the annotation %s, or with "+
-		"memory_setting in a policy: none, an amount such as 2Gi, or a share such as 50%%.", nameSome(services), formatTotal(kept.GiB()), labelname.MemorySetting)
+		"memory_setting in a policy: none, an amount such as 2Gi, or a share such as 50%%.", phrase.List(services, 3), formatTotal(kept.GiB()), labelname.MemorySetting)
 }

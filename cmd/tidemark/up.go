@@ -20,6 +20,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/engine"
 	"github.com/tidemark-project/tidemark/internal/engine/datadir"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
@@ -140,7 +141,7 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 				if datadir.Dir(c.Data).Address() == "" { // the disk was full
 					claim.Announce(address)
 				}
-				pause(ctx, time.Second)
+				ctxtime.Sleep(ctx, time.Second)
 			}
 		}()
 		return run(ctx)
@@ -272,7 +273,7 @@ func waitForServer(ctx context.Context, flags clientFlags) error {
 			if status.Code(err) != codes.Unavailable {
 				return err
 			}
-			pause(ctx, 50*time.Millisecond)
+			ctxtime.Sleep(ctx, 50*time.Millisecond)
 		}
 	})
 }

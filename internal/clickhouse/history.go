@@ -5,13 +5,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -197,7 +197,7 @@ func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error 
 		defer h.mu.Unlock()
 		h.history([]byte(service)).Advice = &recommender.Advice{
 			Time: h.clamp(time.UnixMilli(arrived)), Size: model.ValidSize(cpu, memory, replicas), ForGroup: forGroup > 0,
-			Message: strings.ToValidUTF8(message[:min(len(message), maxMessageBytes)], model.Replacement),
+			Message: phrase.Shorten(message, maxMessageBytes),
 		}
 	}, &service, &arrived, &cpu, &memory, &replicas, &message, &forGroup)
 	return cmp.Or(db.tolerateRead(h, "service_advice", err), db.tolerateRead(h, "service_group_advice", err))

@@ -23,6 +23,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/demo/fleet"
 	"github.com/tidemark-project/tidemark/internal/engine"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -233,7 +234,7 @@ func (d *demo) scrape(ctx context.Context) {
 			d.say(green, "ClickHouse is up again")
 		}
 		down = err
-		pause(ctx, interval/parts)
+		ctxtime.Sleep(ctx, interval/parts)
 	}
 }
 
@@ -248,7 +249,7 @@ func (d *demo) wait(ctx context.Context, what string, call func() error) error {
 		if time.Now().After(deadline) || errors.Is(err, errKeepsExiting) {
 			return fmt.Errorf("wait until %s: %w", what, err)
 		}
-		pause(ctx, 200*time.Millisecond)
+		ctxtime.Sleep(ctx, 200*time.Millisecond)
 	}
 }
 
@@ -309,7 +310,7 @@ func (d *demo) waitForSweep(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	pause(ctx, time.Second) // the agent changes what has to change
+	ctxtime.Sleep(ctx, time.Second) // the agent changes what has to change
 	d.say(green, "all %d services have been evaluated, and %d of them resized", len(d.fleet.Services), d.resizes.Load())
 	return nil
 }
@@ -336,7 +337,7 @@ func (d *demo) invite(killed string) {
 // showStatus prints a line every ten seconds until the context ends.
 func (d *demo) showStatus(ctx context.Context) error {
 	for {
-		pause(ctx, 10*time.Second)
+		ctxtime.Sleep(ctx, 10*time.Second)
 		status, err := d.client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -350,13 +351,5 @@ func (d *demo) showStatus(ctx context.Context) error {
 		for _, problem := range status.GetProblems() {
 			d.say(red, "   %s", problem)
 		}
-	}
-}
-
-// pause waits, less if the context ends.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/demo/fleet"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nodepool"
@@ -68,7 +69,7 @@ func (c *cluster) report(ctx context.Context, tables *clickhouse.DB) {
 		request := poolapi.EncodeNodes(c.schedule(c.fleet.Size))
 		request.Source = nodesSource
 		_ = tables.SaveNodes(ctx, request, time.Now()) // The demo already says when ClickHouse is down.
-		pause(ctx, time.Minute)
+		ctxtime.Sleep(ctx, time.Minute)
 	}
 }
 

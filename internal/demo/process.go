@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 )
 
 // process is a command of this program that the demo runs in a process of its own, and starts again whenever that ends.
@@ -40,7 +42,7 @@ func (d *demo) start(name string, args ...string) *process {
 			}
 			d.say(red, "✗ %s has exited (%v), restarting in 3 s: %s", name, err, d.lastLogLine(name))
 			p.exits.Add(1)
-			pause(ctx, 3*time.Second)
+			ctxtime.Sleep(ctx, 3*time.Second)
 		}
 	}()
 	return p

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -94,7 +95,7 @@ func (d *demo) kill(ctx context.Context, i int) error {
 		d.fleet.FillMemory(i, used)
 		d.say(dim, "  it uses %s of %s", memory(int64(used)), memory(limit))
 		_ = d.fleet.Scrape(ctx, d.tables, time.Now(), i) // scrape reports outages
-		pause(ctx, fillTime/steps)
+		ctxtime.Sleep(ctx, fillTime/steps)
 	}
 	_, err := d.runOutOfMemory(ctx, i, oomKill)
 	return err
@@ -103,7 +104,7 @@ func (d *demo) kill(ctx context.Context, i int) error {
 // keepKilling kills one service after the other. None is killed twice, which would be a crash loop.
 func (d *demo) keepKilling(ctx context.Context, services []int) {
 	for _, i := range services {
-		pause(ctx, killInterval-fillTime)
+		ctxtime.Sleep(ctx, killInterval-fillTime)
 		if ctx.Err() != nil {
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/quantity"
 )
 
 // LongRunning returns the containers of a pod that keep running, native sidecars included.
@@ -138,7 +139,7 @@ var evictedUsage = regexp.MustCompile(`Container (\S+) was using (\w+),`)
 // UsageAtEviction returns the memory that a container of an evicted pod was using, or 0 if that was within its request.
 func UsageAtEviction(o *corev1.Pod, container string) int64 {
 	for _, match := range evictedUsage.FindAllStringSubmatch(o.Status.Message, -1) {
-		if usage, err := ParseQuantity(match[2]); err == nil && match[1] == container {
+		if usage, err := quantity.Parse(match[2]); err == nil && match[1] == container {
 			return usage.Value()
 		}
 	}

@@ -2,28 +2,15 @@ package kube
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
 	"math"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-)
 
-// ParseQuantity is like resource.ParseQuantity, for text that the API server has not checked. It refuses long numbers and exponents such
-// as that of 1e-999999999, which take minutes and gigabytes to parse or to compare.
-func ParseQuantity(text string) (resource.Quantity, error) {
-	const longestText, longestExponent = 40, 2
-	exponent := ""
-	if at := strings.IndexAny(text, "eE"); at >= 0 {
-		exponent = strings.TrimLeft(text[at+1:], "+-")
-	}
-	if len(text) > longestText || len(exponent) > longestExponent {
-		return resource.Quantity{}, fmt.Errorf("%.40q is no usable quantity: write one such as 500m or 2Gi", text)
-	}
-	return resource.ParseQuantity(text)
-}
+	"github.com/tidemark-project/tidemark/internal/quantity"
+)
 
 // DropHugeQuantities removes from a pod the requests and limits that no node can have. The API server accepts one such as 1e3000000, and
 // each sum with it would have millions of digits.
@@ -44,7 +31,7 @@ func DropHugeQuantities(spec *corev1.PodSpec) {
 	}
 }
 
-// CheckedQuantity stands in for a quantity while JSON is checked. Decoding fails unless ParseQuantity takes the value, so the same JSON
+// CheckedQuantity stands in for a quantity while JSON is checked. Decoding fails unless quantity.Parse takes the value, so the same JSON
 // can then be decoded into the types of Kubernetes.
 type CheckedQuantity struct{}
 
@@ -53,7 +40,7 @@ func (*CheckedQuantity) UnmarshalJSON(data []byte) error {
 	if string(data) == "null" {
 		return nil
 	}
-	_, err := ParseQuantity(strings.TrimSpace(strings.Trim(string(data), `"`)))
+	_, err := quantity.Parse(strings.TrimSpace(strings.Trim(string(data), `"`)))
 	return err
 }
 

@@ -47,16 +47,3 @@ func TestOnlyHugeLimitsOfAPodAreDropped(t *testing.T) {
 	require.Len(t, limits, 1)
 	require.EqualValues(t, 2000, kube.ContainersOf(spec)[0].CPULimit)
 }
-
-func FuzzParseQuantity(f *testing.F) {
-	for _, text := range []string{"500m", "2Gi", "1E", "1e99", "1e-999999999"} {
-		f.Add(text)
-	}
-	f.Fuzz(func(t *testing.T, text string) {
-		quantity, err := kube.ParseQuantity(text)
-		if err == nil {
-			require.Zero(t, quantity.Cmp(resource.MustParse(text)))
-			require.Less(t, len(quantity.AsDec().String()), 200)
-		}
-	})
-}

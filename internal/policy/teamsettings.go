@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -71,7 +72,8 @@ func (s *Set) readSettings(labels map[string]string) (all []*setting) {
 		if _, isSelector := slices.BinarySearch(s.labelNames, label); isSelector {
 			continue // The policy file has given this label a meaning of its own.
 		}
-		name, value = shorten(name), shorten(value)
+		const maxLength = 80 // No valid name or value is longer.
+		name, value = phrase.Shorten(name, maxLength), phrase.Shorten(value, maxLength)
 		fullName := labelname.OwnPrefix + name
 		if labelname.HasWrongDomain(name) {
 			fullName = name
@@ -82,15 +84,6 @@ func (s *Set) readSettings(labels map[string]string) (all []*setting) {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(b.Name, a.Name)) // So mode-cpu comes before mode.
 	})
 	return all[:min(len(all), maxSettings)]
-}
-
-// shorten cuts a text that is longer than any valid name or value. The rest is marked, so that it cannot pass for a valid one.
-func shorten(text string) string {
-	const maxLength = 80
-	if len(text) > maxLength {
-		text = text[:maxLength] + "…"
-	}
-	return strings.ToValidUTF8(text, "?")
 }
 
 // rank is lowest for the origin that wins. Misspelled settings come last.

@@ -9,9 +9,9 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/quantity"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -174,8 +174,8 @@ func (p perResource) isNear(other perResource) bool {
 
 // isNear reports whether two quantities differ by at most a tenth, or by an amount that is negligible at any size.
 func isNear(a, b string, negligible float64) bool {
-	x, errA := kube.ParseQuantity(a)
-	y, errB := kube.ParseQuantity(b)
+	x, errA := quantity.Parse(a)
+	y, errB := quantity.Parse(b)
 	if errA != nil || errB != nil {
 		return a == b
 	}

@@ -6,6 +6,9 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/tidemark-project/tidemark/internal/phrase"
+	"github.com/tidemark-project/tidemark/internal/quantity"
 )
 
 // The errors of ParseCPU and ParseMemory; each comes wrapped with the text and what would be right.
@@ -21,10 +24,6 @@ var (
 	// ErrNoUnit says that the memory is less than 1Mi, as when "8" stands for 8Gi.
 	ErrNoUnit = errors.New("less than 1Mi")
 )
-
-// maxTextLength bounds what is handed to the parser: no sensible quantity is longer, and an exponent with many digits
-// would make the parser work for minutes.
-const maxTextLength = 32
 
 // quantityKind is what differs between a CPU and a memory quantity.
 type quantityKind struct {
@@ -66,26 +65,26 @@ func ParseMemory(text string) (int64, error) {
 // parse turns text into a whole number of the kind's smallest unit. The quantity type keeps the number and its scale
 // apart; reading the number alone would take "1" for one millicore.
 func (k quantityKind) parse(text string) (int64, error) {
-	if len(text) > maxTextLength || exponentDigits(text) > 2 {
+	parsed, err := quantity.Parse(text)
+	if errors.Is(err, quantity.ErrTooLong) {
 		return 0, k.fail(text, ErrTooLarge, "write at most "+k.shown)
 	}
 
-	quantity, err := resource.ParseQuantity(text)
 	if err != nil || !strings.ContainsAny(text, "0123456789") { // Kubernetes reads a bare "Gi" as 0
 		return 0, k.fail(text, ErrSyntax, "write "+k.example)
 	}
 
-	if quantity.Sign() < 0 {
+	if parsed.Sign() < 0 {
 		return 0, k.fail(text, ErrNegative, "write 0 or more, "+k.example)
 	}
 
 	// The comparison comes before the conversion, which wraps around silently.
-	if quantity.Cmp(*resource.NewScaledQuantity(k.limit, k.scale)) > 0 {
+	if parsed.Cmp(*resource.NewScaledQuantity(k.limit, k.scale)) > 0 {
 		return 0, k.fail(text, ErrTooLarge, "write at most "+k.shown)
 	}
 
-	amount := quantity.ScaledValue(k.scale)
-	if resource.NewScaledQuantity(amount, k.scale).Cmp(quantity) != 0 {
+	amount := parsed.ScaledValue(k.scale)
+	if resource.NewScaledQuantity(amount, k.scale).Cmp(parsed) != 0 {
 		return 0, k.fail(text, ErrTooFine, "write a multiple of "+k.unit+k.suffixHint(text))
 	}
 
@@ -102,19 +101,5 @@ func (k quantityKind) suffixHint(text string) string {
 }
 
 func (k quantityKind) fail(text string, cause error, remedy string) error {
-	if len(text) > maxTextLength {
-		text = text[:maxTextLength] + "..."
-	}
-
-	return fmt.Errorf("%s %q: %w: %s", k.name, text, cause, remedy)
-}
-
-// exponentDigits counts the digits after an "e" or "E", leading zeros and all.
-func exponentDigits(text string) int {
-	at := strings.LastIndexAny(text, "eE")
-	if at < 0 {
-		return 0
-	}
-
-	return len(strings.TrimLeft(text[at+1:], "+-"))
+	return fmt.Errorf("%s %q: %w: %s", k.name, phrase.Shorten(text, 40), cause, remedy)
 }

@@ -62,7 +62,7 @@ func TestParseErrorsSayWhatIsWrongAndWhatIsRight(t *testing.T) {
 		{"too much memory", size.ParseMemory, "1025Ti", size.ErrTooLarge, "at most 1Pi"},
 		{"beyond int64", size.ParseMemory, "9999999999999999999999", size.ErrTooLarge, "at most 1Pi"},
 		{"exponent", size.ParseCPU, "1e2147483647", size.ErrTooLarge, "at most 1M cores"},
-		{"long", size.ParseCPU, strings.Repeat("9", 1000), size.ErrTooLarge, `9...": quantity too large`},
+		{"long", size.ParseCPU, strings.Repeat("9", 1000), size.ErrTooLarge, `9…": quantity too large`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

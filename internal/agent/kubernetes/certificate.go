@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
@@ -124,7 +125,7 @@ func (a *admission) maintainBundle(ctx context.Context) error {
 			a.actuator.Logger.WarnContext(ctx, "the admission webhook is off", "error", err)
 			a.options.Monitor.SetProblem("admission", fmt.Errorf("the admission webhook is off: %w", err))
 		}
-		sleep(ctx, time.Second) // in case something else keeps resetting the caBundle
+		ctxtime.Sleep(ctx, time.Second) // in case something else keeps resetting the caBundle
 		select {
 		case <-changed:
 		case <-time.After(delay):

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 )
 
 // A standby takes over about two seconds after a planned stop, and within 20 seconds of a crash.
@@ -155,7 +156,7 @@ func (e *election) awaitPredecessors(ctx context.Context) {
 				e.recordHolder("", time.Time{})
 			}
 		}
-		sleep(ctx, leaseRetryPeriod)
+		ctxtime.Sleep(ctx, leaseRetryPeriod)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 )
 
 const (
@@ -88,7 +89,7 @@ func (k *Controller) findMissing(ctx context.Context, namespace string, rights [
 		if err != nil {
 			k.options.Monitor.SetProblem(subject, fmt.Errorf("ask the Kubernetes API server for the agent's permissions: %w", err))
 			failed()
-			sleep(ctx, plan.PollInterval)
+			ctxtime.Sleep(ctx, plan.PollInterval)
 			continue
 		}
 		if !review.Status.Allowed {
@@ -97,13 +98,6 @@ func (k *Controller) findMissing(ctx context.Context, namespace string, rights [
 		rights = rights[1:]
 	}
 	return append(missing, rights...)
-}
-
-func sleep(ctx context.Context, delay time.Duration) {
-	select {
-	case <-time.After(delay):
-	case <-ctx.Done():
-	}
 }
 
 // namespace is one in which the agent looks after workloads.
@@ -229,7 +223,7 @@ func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, 
 			k.actuator.Logger.WarnContext(ctx, "permissions are missing", "error", warning)
 		}
 		k.options.Monitor.SetWarning(subject, warning)
-		sleep(ctx, rightsInterval)
+		ctxtime.Sleep(ctx, rightsInterval)
 	}
 }
 

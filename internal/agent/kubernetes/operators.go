@@ -19,6 +19,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
@@ -222,6 +223,6 @@ func (k *Controller) awaitInstalled(ctx context.Context, kind *operator.Kind) {
 			k.options.Monitor.SetWarning(subject, fmt.Errorf("%s: the cluster does not serve %s as %s with the kind %s: install the operator",
 				subject, kind.Type, strings.Join(kind.Versions, " or "), kind.Kind))
 		}
-		sleep(ctx, plan.BlockedInterval)
+		ctxtime.Sleep(ctx, plan.BlockedInterval)
 	}
 }

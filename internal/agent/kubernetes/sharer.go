@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -114,7 +115,7 @@ func (s *sharer) listStakes() (stakes []room.Stake, workloads []workloadKey) {
 // run shares the room until ctx ends.
 func (s *sharer) run(ctx context.Context) error {
 	for {
-		sleep(ctx, shareInterval)
+		ctxtime.Sleep(ctx, shareInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

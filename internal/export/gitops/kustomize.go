@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/kustomize/kyaml/openapi"
 
 	"github.com/tidemark-project/tidemark/internal/export/yamledit"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 )
 
 // settings are what Flux or Argo CD add to the kustomization of a root.
@@ -175,9 +176,5 @@ func (s *stage) describe(err error) string {
 		text = "in" + text[at+len("accumulation of path"):]
 	}
 	text = stagedName.ReplaceAllStringFunc(text, func(name string) string { return s.originals[strings.TrimLeft(name, "./")] })
-	text = strings.Join(strings.Fields(text), " ")
-	if len(text) > longest {
-		return strings.ToValidUTF8(text[:longest], "") + "…"
-	}
-	return text
+	return phrase.Shorten(strings.Join(strings.Fields(text), " "), longest)
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/export/gitops"
 	"github.com/tidemark-project/tidemark/internal/export/yamledit"
-	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/quantity"
 )
 
 // plan is one way to make an update.
@@ -88,7 +88,7 @@ func (p *planner) tracedPlans(u *update, o *gitops.Object) (plans []plan, why *o
 			pending = append(pending, w)
 			continue
 		}
-		if _, err := kube.ParseQuantity(s.value().Value); err != nil {
+		if _, err := quantity.Parse(s.value().Value); err != nil {
 			return nil, p.notWritten(o, w.path)
 		}
 		e := edit{s.source, s.mapping, yamledit.Field{Key: s.key, Value: w.value, IsNumber: w.isNumber && s.value().ShortTag() != "!!str"}}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/export/gitops"
 	"github.com/tidemark-project/tidemark/internal/export/yamledit"
-	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/quantity"
 )
 
 // Patches, components, replacements and layers of values all decide which amount has the last word. Nothing here interprets them. The
@@ -332,6 +332,6 @@ func mayBeAmount(n *yaml.Node) bool {
 	if n.Kind != yaml.ScalarNode || n.Value == "" {
 		return false
 	}
-	_, err := kube.ParseQuantity(n.Value)
+	_, err := quantity.Parse(n.Value)
 	return err == nil || strings.ContainsAny(n.Value, "${<")
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/export/gitops"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/quantity"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/sizing"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -256,14 +257,14 @@ func (u *update) allWrites() []write {
 func resourcesAt(tree any, block path) (r kube.Resources, err error) {
 	read := func(list string, of size.Resource) int64 {
 		at := block.with(list, model.ResourceKey(of))
-		quantity, parseErr := kube.ParseQuantity(cmp.Or(at.text(tree), "0"))
+		parsed, parseErr := quantity.Parse(cmp.Or(at.text(tree), "0"))
 		if parseErr != nil && err == nil {
 			err = notAnAmountError{at}
 		}
 		if of == size.CPU {
-			return quantity.MilliValue()
+			return parsed.MilliValue()
 		}
-		return quantity.Value()
+		return parsed.Value()
 	}
 	r.CPURequest, r.MemoryRequest = read("requests", size.CPU), read("requests", size.Memory)
 	r.CPULimit, r.MemoryLimit = read("limits", size.CPU), read("limits", size.Memory)

@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/quantity"
 )
 
 // Resource is a custom resource of a described kind.
@@ -212,7 +212,7 @@ func (f *Field) Resources() (corev1.ResourceRequirements, error) {
 			if amounts[string(name)] == nil {
 				continue
 			}
-			amount, err := kube.ParseQuantity(textOf(amounts[string(name)]))
+			amount, err := quantity.Parse(textOf(amounts[string(name)]))
 			if err != nil {
 				return has, fmt.Errorf("%s has %s.%s that is not a quantity", f, list.name, name)
 			}

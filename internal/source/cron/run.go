@@ -6,13 +6,13 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/source/poll"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -306,7 +306,7 @@ func (r *run) end(state tidemarkv1.RunState, message string) {
 // setMessage cuts a message to what the server accepts in a report.
 func (r *run) setMessage(message string) {
 	const longest = 1000
-	r.report.Message = strings.ToValidUTF8(message[:min(len(message), longest)], "")
+	r.report.Message = phrase.Shorten(message, longest)
 }
 
 // sendReport reports how the run gets on. The answer may be that it is over.

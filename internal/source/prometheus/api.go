@@ -24,6 +24,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/input/httpconfig"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 )
 
 // NewAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. The file says how to log in and whom to trust,
@@ -183,8 +184,8 @@ func (p *Prometheus) askAllNamespaces(
 			}
 			failure, ok := errors.AsType[*promapi.Error](err)
 			if ok {
-				failure.Type = promapi.ErrorType(shorten(string(failure.Type)))
-				failure.Msg = shorten(failure.Msg)
+				failure.Type = promapi.ErrorType(phrase.Shorten(string(failure.Type), maxMessageLength))
+				failure.Msg = phrase.Shorten(failure.Msg, maxMessageLength)
 			}
 			if ok && !isOwnError(failure) {
 				return fmt.Errorf("%w: %s: check --prometheus-url and --prometheus-http-config", errUnreachable, describeForeign(failure))
@@ -193,7 +194,7 @@ func (p *Prometheus) askAllNamespaces(
 				return fmt.Errorf("query Prometheus for %s: %w", name, err)
 			}
 			if len(warnings) > 0 { // a part that is missing would look like low usage
-				return fmt.Errorf("the answer of Prometheus for %s may be incomplete: %s", name, shorten(strings.Join(warnings, "; ")))
+				return fmt.Errorf("the answer of Prometheus for %s may be incomplete: %s", name, phrase.Shorten(strings.Join(warnings, "; "), maxMessageLength))
 			}
 			p.renameClusterLabel(answer)
 			mu.Lock()
@@ -204,8 +205,6 @@ func (p *Prometheus) askAllNamespaces(
 	}
 	return answers, group.Wait()
 }
-
-func shorten(message string) string { return fmt.Sprintf("%.*s", maxMessageLength, message) }
 
 // namespaceMatcher continues the selectors of cAdvisor's series, whose queries cost the most.
 func (p *Prometheus) namespaceMatcher() string {

@@ -13,6 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -422,10 +423,7 @@ func (c *seriesChecker) warn(f *fleet) {
 }
 
 func (m missingSeries) describe(services []string) error {
-	which := slices.Min(services)
-	if len(services) > 1 {
-		which += fmt.Sprintf(" and %d more", len(services)-1)
-	}
+	which := phrase.List(slices.Sorted(slices.Values(services)), 1)
 	cost := m.cost
 	switch {
 	case m.holdsCPU && m.holdsMemory:

@@ -16,10 +16,10 @@ import (
 	"google.golang.org/protobuf/protoadapt"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
-	"github.com/tidemark-project/tidemark/server/internal/page"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 	"github.com/tidemark-project/tidemark/server/internal/state"
 )
@@ -29,7 +29,7 @@ const maxErrorBytes = 2000
 
 // Error returns a gRPC error with its reason.
 func Error(code codes.Code, reason tidemarkv1.ErrorReason, message string, details ...protoadapt.MessageV1) error {
-	message = page.Shorten(message, maxErrorBytes)
+	message = phrase.Shorten(message, maxErrorBytes)
 	info := &errdetails.ErrorInfo{
 		Domain: "tidemark.dev", Reason: strings.TrimPrefix(reason.String(), "ERROR_REASON_"),
 	}

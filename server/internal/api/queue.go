@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/page"
@@ -143,7 +144,7 @@ func itemToAPI(item queue.Item) *tidemarkv1.QueueItem {
 		converted.EnqueueTime = timestamppb.New(item.Since)
 	}
 	if item.LastError != nil {
-		converted.LastError = page.Shorten(item.LastError.Error(), maxErrorBytes)
+		converted.LastError = phrase.Shorten(item.LastError.Error(), maxErrorBytes)
 	}
 	return converted
 }

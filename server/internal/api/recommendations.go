@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -106,7 +107,7 @@ func (r *Recommendations) BatchEnqueue(
 		result := &tidemarkv1.EnqueueResult{Result: &tidemarkv1.EnqueueResult_Outcome{Outcome: outcome}}
 		if err != nil {
 			failure := status.Convert(toStatus(ctx, err, r.Log)).Proto()
-			failure.Message = page.Shorten(failure.GetMessage(), maxBatchErrorBytes/len(refusals))
+			failure.Message = phrase.Shorten(failure.GetMessage(), maxBatchErrorBytes/len(refusals))
 			result.Result = &tidemarkv1.EnqueueResult_Error{Error: failure}
 		}
 		response.Results = append(response.Results, result)

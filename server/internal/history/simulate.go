@@ -16,6 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	"github.com/tidemark-project/tidemark/internal/scope"
@@ -23,7 +24,6 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/api"
-	"github.com/tidemark-project/tidemark/server/internal/page"
 )
 
 // Simulate compares a policy with the one in force and with what happened. One simulation runs at a time, on one core.
@@ -88,7 +88,7 @@ func requestedPolicy(request *tidemarkv1.SimulateRequest, h *model.History, inFo
 	if file, ok := request.GetPolicy().(*tidemarkv1.SimulateRequest_PolicyFile); ok {
 		set, err := policy.Parse("policy.yaml", []byte(file.PolicyFile))
 		if err != nil {
-			return nil, api.FieldError("policy_file", page.Shorten(err.Error(), 1500))
+			return nil, api.FieldError("policy_file", phrase.Shorten(err.Error(), 1500))
 		}
 		return evaluation.PolicyFor(set, request.GetService(), h.Workload, h.Labels), nil
 	}

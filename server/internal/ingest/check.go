@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -39,7 +40,7 @@ func split[T interface{ GetService() string }](
 
 // newRejection returns the rejection of one of so many items. It is short enough for all of them to fit into a response.
 func newRejection(index, items int, err error) *tidemarkv1.Rejection {
-	return &tidemarkv1.Rejection{Index: int32(index), Message: page.Shorten(err.Error(), page.MaxBytes/items)}
+	return &tidemarkv1.Rejection{Index: int32(index), Message: phrase.Shorten(err.Error(), page.MaxBytes/items)}
 }
 
 func checkSample(s *tidemarkv1.Sample) error {

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/server/internal/page"
 )
 
 const (
@@ -132,7 +132,7 @@ func (w *warner) warn(kind mistake, service, text string) {
 		return other.GetService() == service && other.GetMessage() == text
 	})
 	if !isRepeat && len(w.warnings) < maxResponseWarnings {
-		w.warnings = append(w.warnings, &tidemarkv1.Warning{Service: service, Message: page.Shorten(text, model.MaxProblemLength)})
+		w.warnings = append(w.warnings, &tidemarkv1.Warning{Service: service, Message: phrase.Shorten(text, model.MaxProblemLength)})
 	}
 }
 

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/server/internal/page"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
@@ -32,7 +32,7 @@ type refusal struct {
 // refuse notes that a size was not stored.
 func (s *Service) refuse(ctx context.Context, service, source string, cause error) {
 	tenants := scope.FromContext(ctx)
-	why := page.Shorten(cause.Error(), model.MaxProblemLength/2)
+	why := phrase.Shorten(cause.Error(), model.MaxProblemLength/2)
 	if !tenants.Contains(service) || !s.worker.State.Has(service) { // The name may be anything, and must not crowd out others.
 		subject := tokenOf(ctx)
 		if own := tenants.Tenants(); len(own) == 1 { // Then that tenant sees it too.

@@ -4,12 +4,12 @@ import (
 	"context"
 
 	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/api"
-	"github.com/tidemark-project/tidemark/server/internal/page"
 	"github.com/tidemark-project/tidemark/server/internal/state"
 )
 
@@ -81,7 +81,7 @@ func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicy
 func parse(field string, content []byte) (*policy.Set, error) {
 	set, err := policy.Parse("policy.yaml", content)
 	if err != nil {
-		return nil, api.FieldError(field, page.Shorten(err.Error(), 1500))
+		return nil, api.FieldError(field, phrase.Shorten(err.Error(), 1500))
 	}
 	return set, nil
 }

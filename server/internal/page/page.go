@@ -4,9 +4,10 @@ package page
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/tidemark-project/tidemark/internal/phrase"
 )
 
 // MaxBytes is the most that the items of a response take together.
@@ -31,19 +32,11 @@ func FitLines(lines []string, maxBytes int) []string {
 	const maxLineBytes = 16 << 10
 	lines = slices.Clone(lines)
 	for i := range lines {
-		lines[i] = Shorten(lines[i], maxLineBytes)
+		lines[i] = phrase.Shorten(lines[i], maxLineBytes)
 		maxBytes -= len(lines[i]) + itemOverhead
 		if maxBytes < 0 {
 			return append(lines[:i], fmt.Sprintf("and %d more", len(lines)-i))
 		}
 	}
 	return lines
-}
-
-// Shorten cuts a text after maxBytes. It also drops invalid UTF-8, which would fail the whole response.
-func Shorten(text string, maxBytes int) string {
-	if len(text) > maxBytes {
-		text = text[:maxBytes] + "…"
-	}
-	return strings.ToValidUTF8(text, "")
 }

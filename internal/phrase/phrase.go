@@ -1,0 +1,28 @@
+// Package phrase keeps texts and lists short enough for a message.
+package phrase
+
+import (
+	"strings"
+
+	"golang.org/x/text/language"
+	"golang.org/x/text/message"
+)
+
+// Shorten returns valid UTF-8, as the API needs it, of at most maxBytes. A text that had to be cut ends in "…", which is there
+// however small maxBytes is.
+func Shorten(text string, maxBytes int) string {
+	const mark = "…"
+	text = strings.ToValidUTF8(text, "\uFFFD")
+	if len(text) <= maxBytes {
+		return text
+	}
+	return strings.ToValidUTF8(text[:max(0, maxBytes-len(mark))], "") + mark
+}
+
+// List names the first few items, and counts the others: "a, b and 1,204 more".
+func List(items []string, most int) string {
+	if len(items) <= most {
+		return strings.Join(items, ", ")
+	}
+	return message.NewPrinter(language.English).Sprintf("%s and %d more", strings.Join(items[:most], ", "), len(items)-most)
+}

@@ -31,7 +31,7 @@ type agentKubernetesCmd struct {
 	DryRun            bool              `help:"Only log changes, after the API server has validated them."`
 	Kubeconfig        string            `type:"path" placeholder:"FILE" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
 	Context           string            `placeholder:"NAME" help:"Context in the kubeconfig."`
-	Namespace         []string          `placeholder:"NAME" help:"Only workloads in these namespaces. By default those that the recommendations name."`
+	Namespace         []string          `short:"n" placeholder:"NAME" help:"Only workloads in these namespaces. By default those that the recommendations name."`
 	NamespaceSelector namespaceSelector `placeholder:"LABELS" help:"Only workloads in namespaces with matching labels: sizing=tidemark, 'kubernetes.io/metadata.name notin (kube-system)'. A changed label takes effect without a restart. With --namespace, a namespace has to meet both."`
 	ClusterName       string            `placeholder:"NAME" help:"Name of this cluster, as its source reports it. Services of other clusters are ignored."`
 	AdmissionListen   string            `placeholder:"HOST:PORT" help:"Address to listen on for the admission webhook, which gives new pods their size. Off by default."`

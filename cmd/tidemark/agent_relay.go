@@ -21,7 +21,7 @@ import (
 type relayFlags struct {
 	Kubeconfig  string   `type:"path" placeholder:"FILE" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
 	Context     string   `placeholder:"NAME" help:"Context in the kubeconfig."`
-	Namespace   []string `placeholder:"NAME" help:"Only workloads in these namespaces. By default all."`
+	Namespace   []string `short:"n" placeholder:"NAME" help:"Only workloads in these namespaces. By default all."`
 	ClusterName string   `placeholder:"NAME" help:"Name of this cluster, if its source reports one. Services of other clusters are ignored."`
 	agentFlags
 }

@@ -21,6 +21,7 @@ type discardCmd struct {
 	Until    moment   `placeholder:"TIME" help:"End of the period. By default now."`
 	Usage    bool     `help:"Also discard CPU and memory usage, by whole slots of ten minutes. The gap can hold scale-downs, and may hide a true peak."`
 	DryRun   bool     `help:"Only count the input."`
+	namespaceFlag
 	clientFlags
 }
 

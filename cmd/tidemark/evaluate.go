@@ -14,6 +14,7 @@ import (
 // evaluateCmd evaluates services now.
 type evaluateCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
+	namespaceFlag
 	outputFlags
 	clientFlags
 }
@@ -34,6 +35,7 @@ func (c *evaluateCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 // enqueueCmd asks for evaluations.
 type enqueueCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
+	namespaceFlag
 	clientFlags
 }
 

@@ -22,6 +22,7 @@ type explainCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
 	Output   string   `short:"o" default:"text" enum:"text,json,yaml" help:"Output format: ${enum}."`
 	Verbose  bool     `env:"-" config:"-" help:"Also show all sizes, the arithmetic and the floors."`
+	namespaceFlag
 	clientFlags
 }
 

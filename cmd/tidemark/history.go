@@ -26,6 +26,7 @@ type historyCmd struct {
 	Since   moment        `env:"-" config:"-" placeholder:"TIME" help:"Where to begin, in place of --period: a time, or a duration before now such as 1h."`
 	Period  time.Duration `default:"8d" env:"-" config:"-" placeholder:"DURATION" help:"How far to look back: up to 90d, or 8d for a pattern."`
 	Output  string        `short:"o" default:"text" enum:"text,json,yaml" help:"Output format: ${enum}."`
+	namespaceFlag
 	clientFlags
 }
 

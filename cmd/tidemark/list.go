@@ -21,7 +21,6 @@ import (
 // listCmd lists recommendations.
 type listCmd struct {
 	filterFlags
-	Namespace string   `short:"n" env:"-" config:"-" placeholder:"TENANT" help:"Only the services of this tenant, which by default is their namespace."`
 	Reason    string   `env:"-" placeholder:"CODE" help:"Only services that have this reason, such as COOL_DOWN."`
 	Attention bool     `env:"-" help:"Only services that need attention."`
 	Sort      enumWord `env:"-" default:"NAME" enum:"NAME,PRIORITY,SAVINGS,CPU,MEMORY,REPLICAS,CHANGED" placeholder:"ORDER" help:"Sort by: ${enum}."`
@@ -33,7 +32,7 @@ type listCmd struct {
 // Run prints a row for each service.
 func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger, notes notes) error {
 	if c.Watch && c.isSearch() {
-		return errors.New("--watch cannot be combined with --namespace, --reason, --attention or --sort: for one tenant, write 'TENANT/*'")
+		return errors.New("--watch cannot be combined with --reason, --attention or --sort")
 	}
 	if c.Watch {
 		return follow(ctx, c.clientFlags, c.outputFlags, c.filterFlags, stdout, logger, notes)
@@ -75,7 +74,7 @@ func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger
 
 // isSearch reports whether the flags ask for more than a filter can say.
 func (c *listCmd) isSearch() bool {
-	return c.Namespace != "" || c.Reason != "" || c.Attention || c.Sort != "NAME"
+	return c.Reason != "" || c.Attention || c.Sort != "NAME"
 }
 
 // search calls visit with each service that matches.
@@ -83,9 +82,6 @@ func (c *listCmd) search(ctx context.Context, client *tidemark.Client, filter *t
 	request := &tidemarkv1.SearchServicesRequest{
 		Filter: filter, Reason: strings.ToUpper(c.Reason), DiscountRescued: true,
 		Order: tidemarkv1.ServiceOrder(tidemarkv1.ServiceOrder_value["SERVICE_ORDER_"+string(c.Sort)]),
-	}
-	if c.Namespace != "" {
-		request.Tenant = &c.Namespace
 	}
 	for value := range tidemarkv1.Attention_name {
 		if c.Attention && value > 0 {

@@ -66,6 +66,13 @@ func TestCommands(t *testing.T) {
 		{command: "list new/*", prints: []string{"NO_DATA"}, not: []string{"NO_DATA,NO_DATA"}},
 		{command: "list prod/*", prints: []string{"prod/orders", "prod/users"}, not: []string{"test/"}},
 		{command: "list -l tier=gold -o wide", prints: []string{"prod/orders", "tier=gold", "RECOMMENDED"}, not: []string{"users"}},
+		{command: "list -n prod", prints: []string{"prod/orders", "prod/users"}, not: []string{"test/"}},
+		{command: "list -n prod */orders test/*", prints: []string{"prod/orders"}, not: []string{"users", "test/"}},
+		{command: "get -n test orders", prints: []string{"test/orders"}, not: []string{"prod/"}},
+		{command: "delete -n prod test/orders", status: 1, prints: []string{`"test/orders" is not in --namespace prod`}},
+		{command: "savings -n 5", status: 1, prints: []string{"write --limit 5"}},
+		{command: "savings -n 5 -o csv", status: 1, prints: []string{"write --limit 5"}},
+		{command: "runs -n 5", status: 1, prints: []string{"unknown flag -n"}},
 		{command: "list --state failed", prints: []string{"SERVICE"}, not: []string{"prod"}},
 		{command: "list --state lost", status: 1, prints: []string{"tidemark: --state must be one of"}},
 		{command: "list -l tier==", prints: []string{"SERVICE"}, not: []string{"prod"}},
@@ -190,4 +197,14 @@ func TestWatchUntilInterrupted(t *testing.T) {
 	interrupt()
 	require.Equal(t, 130, <-status)
 	require.Empty(t, stderr.String())
+}
+
+func TestShortNIsTheNamespaceInEveryCommand(t *testing.T) {
+	parser, err := newParser(new(cli))
+	require.NoError(t, err)
+	for _, command := range parser.Model.Leaves(true) {
+		for _, flag := range command.Flags {
+			require.Equal(t, flag.Name == "namespace", flag.Short == 'n', "%s --%s", command.FullPath(), flag.Name)
+		}
+	}
 }

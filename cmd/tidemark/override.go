@@ -28,6 +28,7 @@ type decisionFlags struct {
 	Author   string `placeholder:"NAME" help:"Who decides. By default the name of your account. The name of the token is stored too."`
 	DryRun   bool   `help:"Only say what would happen."`
 	Output   string `short:"o" default:"text" enum:"text,json,yaml" help:"Output format: ${enum}."`
+	namespaceFlag
 	clientFlags
 }
 

@@ -19,6 +19,7 @@ import (
 type overridesCmd struct {
 	Services string `arg:"" optional:"" name:"service" help:"A service, or a pattern such as 'shop/*'."`
 	Ended    bool   `help:"Also list those that have ended within the last 90 days."`
+	namespaceFlag
 	outputFlags
 	clientFlags
 }

@@ -17,6 +17,7 @@ const itemStatePrefix = "ITEM_STATE_"
 type queueCmd struct {
 	Services []string   `arg:"" optional:"" name:"service" help:"Services or patterns such as 'prod/*'. By default all services."`
 	State    []enumWord `enum:"WAITING,RUNNING,BACKING_OFF,FAILED" placeholder:"STATE" help:"Only services in these states: ${enum}."`
+	namespaceFlag
 	outputFlags
 	clientFlags
 }

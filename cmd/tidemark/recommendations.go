@@ -18,6 +18,7 @@ import (
 type getCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
 	Watch    bool     `short:"w" help:"Keep running and show changes."`
+	namespaceFlag
 	outputFlags
 	clientFlags
 }
@@ -52,6 +53,7 @@ type filterFlags struct {
 	MinChange percent    `placeholder:"PERCENT" help:"Only services whose CPU, memory or replicas should change by at least this much, such as 20%. For a watch, the change must not be held back."`
 
 	AllContainers bool `help:"Also the sidecars (SERVICE:CONTAINER) of these services. A watch leaves them out otherwise."`
+	namespaceFlag
 }
 
 func (f *filterFlags) filter() *tidemarkv1.Filter {
@@ -61,24 +63,6 @@ func (f *filterFlags) filter() *tidemarkv1.Filter {
 		filter.States = append(filter.States, tidemarkv1.RecommendationState(value))
 	}
 	return filter
-}
-
-// restrictTo selects only the services of a tenant, if one is given.
-func (f *filterFlags) restrictTo(tenant string) error {
-	if tenant == "" {
-		return nil
-	}
-	if len(f.Services) == 0 {
-		f.Services = []string{"*"}
-	}
-	for i, service := range f.Services {
-		if !strings.Contains(service, "/") {
-			f.Services[i] = tenant + "/" + service
-		} else if !strings.HasPrefix(service, tenant+"/") {
-			return fmt.Errorf("%q is not in --namespace %s: leave out the flag, or the part before the slash", service, tenant)
-		}
-	}
-	return nil
 }
 
 // reportFilter is like filter, but it also selects changes that are held back. A watch may feed a scaler, and a report does not.

@@ -19,6 +19,7 @@ type reportCmd struct {
 	Outcome  enumWord `required:"" enum:"APPLIED,REFUSED,FAILED,DEFERRED" placeholder:"OUTCOME" help:"What happened: ${enum}."`
 	Revision int64    `placeholder:"N" help:"Revision of the recommendation. By default the latest one."`
 	Message  string   `short:"m" placeholder:"TEXT" help:"Explanation."`
+	namespaceFlag
 	clientFlags
 }
 
@@ -52,6 +53,7 @@ func (c *reportCmd) Run(ctx context.Context, stdout io.Writer) error {
 // deleteCmd has services forgotten.
 type deleteCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
+	namespaceFlag
 	clientFlags
 }
 

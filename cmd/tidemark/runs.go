@@ -14,7 +14,7 @@ import (
 // runsCmd lists what became of schedules.
 type runsCmd struct {
 	Schedules []string `arg:"" optional:"" name:"schedule" help:"Names of schedules. By default all schedules."`
-	Limit     int32    `short:"n" default:"50" help:"Maximum number of runs to show."`
+	Limit     int32    `default:"50" help:"Maximum number of runs to show."`
 	outputFlags
 	clientFlags
 }

@@ -48,7 +48,7 @@ func TestRunsAreShown(t *testing.T) {
 	require.NotContains(t, stdout, "other")
 	require.Regexp(t, `(?s)RUNNING.*MISSED.*LOST`, stdout, "what is under way, and then the newest")
 
-	_, stdout, _ = command(t, "runs", "nightly", "-n", "2")
+	_, stdout, _ = command(t, "runs", "nightly", "--limit", "2")
 	require.Contains(t, stdout, "6 scheduled: 1 started, 0 skipped, 5 missed, without older ones")
 }
 
@@ -61,9 +61,9 @@ func TestSavingsAreShown(t *testing.T) {
 		want []string
 	}{
 		{[]string{"savings"}, []string{"prod/users", "8Gi→", "ALL 3 SERVICES", "CPU (cores)", "memory (GiB)"}},
-		{[]string{"savings", "prod/orders", "-n", "5"}, []string{"prod/orders", "ALL 1 SERVICES"}},
-		{[]string{"savings", "--for", "2d", "-n", "1"}, []string{"SOONER", "and 2 more", "services had on average"}},
-		{[]string{"savings", "--namespace", "prod", "orders"}, []string{"prod/orders", "ALL 1 SERVICES"}},
+		{[]string{"savings", "prod/orders", "--limit", "5"}, []string{"prod/orders", "ALL 1 SERVICES"}},
+		{[]string{"savings", "--for", "2d", "--limit", "1"}, []string{"SOONER", "and 2 more", "services had on average"}},
+		{[]string{"savings", "-n", "prod", "orders"}, []string{"prod/orders", "ALL 1 SERVICES"}},
 		{[]string{"savings", "--namespace", "none"}, []string{"No services match"}},
 		{[]string{"savings", "none/*"}, []string{"No services match"}},
 		{[]string{"savings", "-o", "json"}, []string{`"total":{"services":3`}},

@@ -8,7 +8,7 @@ import (
 	"math"
 	"os"
 	"slices"
-	"strconv"
+	"strings"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -29,28 +29,10 @@ import (
 // savingsCmd compares what services have with what they use and should have.
 type savingsCmd struct {
 	filterFlags
-	Namespace string         `env:"-" config:"-" placeholder:"TENANT" help:"Only the services of this tenant, which by default is their namespace."`
-	For       model.Duration `placeholder:"DURATION" help:"Look back this far, from 1d to 90d, and show which requests would have been freed or added by applying every recommendation at once."`
-	Limit     rowLimit       `short:"n" default:"20" help:"Maximum number of services to show. CSV has all of them unless this is given."`
-	Output    string         `short:"o" default:"table" enum:"table,wide,json,yaml,csv" help:"Output format: table, wide, json, yaml or csv."`
+	For    model.Duration `placeholder:"DURATION" help:"Look back this far, from 1d to 90d, and show which requests would have been freed or added by applying every recommendation at once."`
+	Limit  int32          `default:"20" help:"Maximum number of services to show. CSV has all of them unless this is given."`
+	Output string         `short:"o" default:"table" enum:"table,wide,json,yaml,csv" help:"Output format: table, wide, json, yaml or csv."`
 	clientFlags
-}
-
-// rowLimit is the value of -n, which people who know kubectl take for a namespace.
-type rowLimit int32
-
-// Decode implements kong.MapperValue.
-func (l *rowLimit) Decode(ctx *kong.DecodeContext) error {
-	token, err := ctx.Scan.PopValue("number")
-	if err != nil {
-		return err
-	}
-	limit, err := strconv.ParseInt(token.String(), 0, 32)
-	if err != nil {
-		return fmt.Errorf("%q is not a number of services: -n is short for --limit here, so write --namespace for a namespace", token.String())
-	}
-	*l = rowLimit(limit)
-	return nil
 }
 
 // Run prints a row for each of the services with the largest differences, then the totals, and for the whole fleet its node pools.
@@ -58,10 +40,7 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 	if c.Limit < 0 {
 		return fmt.Errorf("--limit %d is negative: write how many services to show", c.Limit)
 	}
-	if err := c.restrictTo(c.Namespace); err != nil {
-		return err
-	}
-	request := &tidemarkv1.GetSavingsRequest{PageSize: int32(c.Limit)}
+	request := &tidemarkv1.GetSavingsRequest{PageSize: c.Limit}
 	columns := savingsColumns
 	if c.For > 0 {
 		if days := time.Duration(c.For).Hours() / 24; days < 1 || days > 90 {
@@ -71,6 +50,9 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 		columns = pastColumns
 	}
 	return c.withClient(ctx, func(client *tidemark.Client) error {
+		if err := c.checkNumericNamespace(ctx, client); err != nil {
+			return err
+		}
 		filter, err := c.reportFilter(ctx, client, notes)
 		if err != nil {
 			return err
@@ -113,6 +95,21 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 		}
 		return printBill(stdout, response.GetPools())
 	})
+}
+
+// checkNumericNamespace fails for "-n 5" unless there is such a namespace. People also know -n as a number of rows, as in head, and an
+// empty report would tell them that nothing can be saved.
+func (c *savingsCmd) checkNumericNamespace(ctx context.Context, client *tidemark.Client) error {
+	if c.Namespace == "" || strings.Trim(c.Namespace, "0123456789") != "" {
+		return nil
+	}
+	page, err := client.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{
+		Filter: &tidemarkv1.Filter{Services: []string{c.Namespace + "/*"}}, PageSize: 1,
+	})
+	if err == nil && len(page.GetRecommendations()) == 0 {
+		return fmt.Errorf("-n is short for --namespace, and the namespace %s has no services: for a number of rows, write --limit %[1]s", c.Namespace)
+	}
+	return err
 }
 
 // printBill prints the estimate for each node pool, and what has really happened to the nodes. The pools may be nil.

@@ -72,7 +72,7 @@ func TestSavingsAsCSVAreCompleteAndAgreeWithTheTable(t *testing.T) {
 	require.Contains(t, last, "savings_eur_per_month")
 
 	require.Regexp(t, `savings_eur_per_month,state.*\nprod/db-1000,prod,,2,,`, run("-o csv prod/db-1000"), "the peak is older than 8 days")
-	require.Len(t, read("-n 20 prod/db-00*"), 20)
+	require.Len(t, read("--limit 20 prod/db-00*"), 20)
 	require.Empty(t, read("none/*"))
 }
 

@@ -24,7 +24,7 @@ const engineHelp = "File that describes a database or runtime beside the built-i
 // kubernetesFlags say what is read of a cluster, and how its kubelets are reached.
 type kubernetesFlags struct {
 	Context        string        `placeholder:"NAME" group:"Kubernetes" help:"Context in the kubeconfig."`
-	Namespace      []string      `placeholder:"NAME" group:"Kubernetes" help:"Namespace to watch. Can be repeated. By default all."`
+	Namespace      []string      `short:"n" placeholder:"NAME" group:"Kubernetes" help:"Namespace to watch. Can be repeated. By default all."`
 	ClusterName    string        `placeholder:"NAME" group:"Kubernetes" help:"Name of the cluster, if one server has several. Give its agent the same."`
 	ScrapeInterval time.Duration `default:"15s" group:"Kubernetes" help:"How often to scrape each kubelet."`
 	SkipConfigMaps bool          `group:"Kubernetes" help:"Read no ConfigMaps. Memory settings in them are then unknown, which keeps the memory limits of those databases."`

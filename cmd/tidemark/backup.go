@@ -16,6 +16,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/engine/datadir"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 )
 
 type backupCmd struct {
@@ -55,7 +56,7 @@ func (c *backupCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 			err = snapshot.WriteFile(ctx, c.File)
 		}
 		if err == nil {
-			notes.printf("Backed up %s KiB of data.", grouped((snapshot.Manifest.Bytes+1023)>>10))
+			notes.printf("Backed up %s KiB of data.", phrase.Number((snapshot.Manifest.Bytes+1023)>>10))
 		}
 		return err
 	})

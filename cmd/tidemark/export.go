@@ -109,7 +109,7 @@ func (c *exportCmd) export(ctx context.Context, client *tidemark.Client, kustomi
 	if due == 0 && len(withoutRequests) == 0 {
 		notes.printf("No change is due.")
 	} else if due > 0 && c.Check {
-		return fmt.Errorf("a change is due for %s of the services", grouped(due))
+		return fmt.Errorf("a change is due for %s of the services", phrase.Number(due))
 	}
 	return c.checkRequests(withoutRequests)
 }
@@ -135,7 +135,7 @@ func noteWithheld(all []*tidemarkv1.Recommendation, notes notes) (withoutRequest
 
 func (c *exportCmd) checkRequests(withoutRequests []string) error {
 	if c.Check && len(withoutRequests) > 0 {
-		return fmt.Errorf("a request is missing for %s of the services", grouped(len(withoutRequests)))
+		return fmt.Errorf("a request is missing for %s of the services", phrase.Number(len(withoutRequests)))
 	}
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -97,9 +98,9 @@ func (c *exportCmd) checkPlacement(placement *manifest.Placement, notes notes) e
 	case placement.IsForeign:
 		return fmt.Errorf("no file in the repository of %s has any of the services: choose another directory, or mark their resources", c.Write)
 	case c.Check && len(placement.Changed) > 0:
-		return fmt.Errorf("the files of %s of the services would change", grouped(len(placement.Changed)))
+		return fmt.Errorf("the files of %s of the services would change", phrase.Number(len(placement.Changed)))
 	case c.Check && len(placement.LeftOut) > 0:
-		return fmt.Errorf("a change is due for %s of the services, which were left out", grouped(len(placement.LeftOut)))
+		return fmt.Errorf("a change is due for %s of the services, which were left out", phrase.Number(len(placement.LeftOut)))
 	case len(placement.Files) == 0:
 		notes.printf("No file has been changed.")
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -14,8 +13,6 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
-	"golang.org/x/text/language"
-	"golang.org/x/text/message"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -174,11 +171,6 @@ func age(t *timestamppb.Timestamp) string {
 		return "-"
 	}
 	return duration.HumanDuration(max(0, time.Since(t.AsTime()))) // the server's clock may be ahead
-}
-
-// grouped prints a number as people read it: 1,204.
-func grouped[N int | int64](n N) string {
-	return message.NewPrinter(language.English).Sprint(n)
 }
 
 // newProgressBar returns a bar that is shown if standard error is a terminal. A total of -1 means unknown.

@@ -35,6 +35,7 @@ policies:
 		{command: "hold web", status: 1, prints: []string{"did you mean prod/web?"}},
 		{command: "undo prod/web", status: 1, prints: []string{"no lasting change by Tidemark"}},
 		{command: "release prod/web", status: 1, prints: []string{"has no hold or pin"}},
+		{command: "hold -n lab * --dry-run", prints: []string{"lab/* is held"}, not: []string{"prod/"}},
 		{command: "hold * --dry-run", prints: []string{"prod/web: this change is withdrawn", "nothing has changed"}},
 		{command: "overrides", prints: []string{"There are no holds or pins"}},
 

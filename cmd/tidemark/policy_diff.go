@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/report"
@@ -143,9 +144,9 @@ func (c *policyDiffCmd) serverPolicy(ctx context.Context) (content []byte, err e
 
 func printDiff(stdout io.Writer, d *whatif.Diff) error {
 	fmt.Fprintf(stdout, "The policy of %s of %s services differs: %s would get smaller, %s would get larger, and %s would keep the same size.\n",
-		grouped(d.Affected), grouped(d.Services), grouped(d.Smaller), grouped(d.Larger), grouped(d.Affected-d.Smaller-d.Larger))
+		phrase.Number(d.Affected), phrase.Number(d.Services), phrase.Number(d.Smaller), phrase.Number(d.Larger), phrase.Number(d.Affected-d.Smaller-d.Larger))
 	if d.Short > 0 {
-		fmt.Fprintf(stdout, "%s of them would get less than they need.\n", grouped(d.Short))
+		fmt.Fprintf(stdout, "%s of them would get less than they need.\n", phrase.Number(d.Short))
 	}
 	if len(d.Changes) == 0 {
 		return nil
@@ -188,7 +189,7 @@ func printDiff(stdout io.Writer, d *whatif.Diff) error {
 		return err
 	}
 	if more := len(d.Changes) - most; more > 0 {
-		fmt.Fprintf(stdout, "and %s more (-o json lists all)\n", grouped(more))
+		fmt.Fprintf(stdout, "and %s more (-o json lists all)\n", phrase.Number(more))
 	}
 	return nil
 }
@@ -198,5 +199,5 @@ func inUnit(amount, unit int64) string {
 	if amount < 100*unit {
 		return fmt.Sprintf("%.3g", float64(amount)/float64(unit))
 	}
-	return grouped((amount + unit/2) / unit)
+	return phrase.Number((amount + unit/2) / unit)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/nodepool"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/printable"
 )
 
@@ -27,7 +28,7 @@ func newPoolRows(pools []nodepool.Pool) (rows []poolRow) {
 			return mark + nodepool.FormatCost(amount)
 		}
 		row := poolRow{
-			Name: pool.Name, Nodes: grouped(pool.Nodes) + "→~" + grouped(pool.SameTypes.Nodes), Binds: orDash(string(pool.Binds)), Pinned: grouped(pool.Pinned),
+			Name: pool.Name, Nodes: phrase.Number(pool.Nodes) + "→~" + phrase.Number(pool.SameTypes.Nodes), Binds: orDash(string(pool.Binds)), Pinned: phrase.Number(pool.Pinned),
 			Cost: cost("", pool.Cost), Packed: cost("~", pool.Packed.Cost), SameTypes: cost("~", pool.SameTypes.Cost), AnyType: cost("~", pool.AnyType.Cost),
 		}
 		if hasClusters && pool.Cluster != "" {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/nodepool/poolapi"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
@@ -85,7 +86,7 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 			return err
 		}
 		if more := int(response.GetTotal().GetServices()) - len(response.GetServices()); more > 0 {
-			fmt.Fprintf(stdout, "and %s more\n", grouped(more))
+			fmt.Fprintf(stdout, "and %s more\n", phrase.Number(more))
 		}
 		fmt.Fprintln(stdout)
 		if c.For > 0 {
@@ -167,7 +168,7 @@ func (c *savingsCmd) printCSV(
 	if len(rows) == 0 {
 		notes.printf("%s", c.noMatch())
 	} else if len(rows) > limit {
-		notes.printf("--limit leaves out %s of %s services.", grouped(len(rows)-limit), grouped(len(rows)))
+		notes.printf("--limit leaves out %s of %s services.", phrase.Number(len(rows)-limit), phrase.Number(len(rows)))
 	}
 	writer := fleetcsv.NewWriter(stdout, currency, min(covered, time.Duration(c.For)))
 	for _, r := range savings.Largest(rows, limit) {
@@ -242,7 +243,7 @@ func sooner(past *tidemarkv1.PastSavings) string {
 
 func printTotal(stdout io.Writer, total *tidemarkv1.TotalSavings) error {
 	var rows table
-	rows.add(fmt.Sprintf("ALL %s SERVICES", grouped(int(total.GetServices()))), "CURRENT", "PEAK USAGE", "RECOMMENDED", "CHANGE")
+	rows.add(fmt.Sprintf("ALL %s SERVICES", phrase.Number(int(total.GetServices()))), "CURRENT", "PEAK USAGE", "RECOMMENDED", "CHANGE")
 	for _, row := range []struct {
 		name                       string
 		current, peak, recommended float64
@@ -270,7 +271,7 @@ func formatTotal(amount float64) string {
 	if amount < 100 {
 		return fmt.Sprintf("%.2f", amount)
 	}
-	return grouped(int64(amount + 0.5))
+	return phrase.Number(int64(amount + 0.5))
 }
 
 func printPast(stdout io.Writer, response *tidemarkv1.GetSavingsResponse) {
@@ -282,6 +283,6 @@ func printPast(stdout io.Writer, response *tidemarkv1.GetSavingsResponse) {
 	fmt.Fprintf(stdout, "%s, services had on average %.1f cores and %.1f GiB more than recommended, and lacked %.1f cores and %.1f GiB.\n",
 		period, past.GetSaved().GetCpuCores(), past.GetSaved().GetMemoryGib(), past.GetAdded().GetCpuCores(), past.GetAdded().GetMemoryGib())
 	if past.GetChanges() > 0 {
-		fmt.Fprintf(stdout, "Changes made: %s, on average %s after they had been recommended.\n", grouped(int64(past.GetChanges())), sooner(past))
+		fmt.Fprintf(stdout, "Changes made: %s, on average %s after they had been recommended.\n", phrase.Number(int64(past.GetChanges())), sooner(past))
 	}
 }

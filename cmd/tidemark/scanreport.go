@@ -238,7 +238,7 @@ func (r *scanReport) summarize() {
 	}
 	say := func(format string, args ...any) { r.Summary = append(r.Summary, fmt.Sprintf(format, args...)) }
 	sum, estimate := r.All.Totals, r.All.Estimated
-	say("Services: %s in all, %s at risk, and %s more to resize.", grouped(r.All.Services), grouped(r.All.AtRisk), grouped(toResize))
+	say("Services: %s in all, %s at risk, and %s more to resize.", phrase.Number(r.All.Services), phrase.Number(r.All.AtRisk), phrase.Number(toResize))
 	say("All requests would go from %s to %s cores, and from %s to %s GiB.%s", formatTotal(sum.Current.Cores()), formatTotal(sum.Recommended.Cores()),
 		formatTotal(sum.Current.GiB()), formatTotal(sum.Recommended.GiB()), r.describeMoney(freedBy(sum, r.All.reserved)))
 	if reserved := r.All.reserved; reserved != (savings.Amount{}) {
@@ -253,7 +253,7 @@ func (r *scanReport) summarize() {
 		say("%s", note)
 	}
 	if withheld > 0 {
-		say("The policy or doubtful data forbid the sizes in parentheses, of %s of the services. The sums include them, and export leaves them out.", grouped(withheld))
+		say("The policy or doubtful data forbid the sizes in parentheses, of %s of the services. The sums include them, and export leaves them out.", phrase.Number(withheld))
 	}
 	if slices.ContainsFunc(all, func(r *tidemarkv1.Recommendation) bool { return model.HasReason(r, reason.SizeUnknown) }) {
 		say("Requests that are unknown count as 0, so the sums understate what the services have now.")

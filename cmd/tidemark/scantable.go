@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -32,7 +33,7 @@ func (r *scanReport) print(out io.Writer, l layout) error {
 		}
 	}
 	for _, note := range r.Notes {
-		words := strings.Fields(fmt.Sprintf("%s (%s), such as %s", note.Name, grouped(note.Services), note.Example))
+		words := strings.Fields(fmt.Sprintf("%s (%s), such as %s", note.Name, phrase.Number(note.Services), note.Example))
 		text.WriteString(strings.Join(wrap(words, " ", l.columns-2), "\n  ") + "\n")
 	}
 	if len(r.Notes) > 0 {
@@ -123,7 +124,7 @@ func (r *scanReport) printNamespaces(out io.Writer) error {
 	}
 	add("WORTH", "NAMESPACE", "SERVICES", "AT RISK", "CORES", "GIB")
 	for _, sum := range r.Namespaces {
-		add(sum.Money(), sum.Name, grouped(sum.Services), grouped(sum.AtRisk), sum.Cores(), sum.GiB())
+		add(sum.Money(), sum.Name, phrase.Number(sum.Services), phrase.Number(sum.AtRisk), sum.Cores(), sum.GiB())
 	}
 	rows.add()
 	return rows.flush(out)

@@ -1,4 +1,4 @@
-// Package phrase keeps texts and lists short enough for a message.
+// Package phrase makes texts, lists and numbers fit into a message.
 package phrase
 
 import (
@@ -24,5 +24,10 @@ func List(items []string, most int) string {
 	if len(items) <= most {
 		return strings.Join(items, ", ")
 	}
-	return message.NewPrinter(language.English).Sprintf("%s and %d more", strings.Join(items[:most], ", "), len(items)-most)
+	return strings.Join(items[:most], ", ") + " and " + Number(len(items)-most) + " more"
+}
+
+// Number prints a number as people read it: 1,204.
+func Number[N int | int64](n N) string {
+	return message.NewPrinter(language.English).Sprint(n)
 }

@@ -14,7 +14,7 @@ import (
 
 // shipped returns the built-in policy with a rule, written as in a file.
 func shipped(t require.TestingT, rule string) *recommender.Policy {
-	set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: "+rule+"}"))
+	set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: "+rule+"}"), "")
 	require.NoError(t, err)
 	return set.For("", nil)
 }

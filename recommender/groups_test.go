@@ -24,7 +24,7 @@ func groupPolicy(t require.TestingT, fields ...string) *recommender.Policy {
 	if !strings.Contains(text, "groups:") {
 		text = templates + ", " + text
 	}
-	set, err := policy.Parse("policy", []byte("defaults: {"+text+"}"))
+	set, err := policy.Parse("policy", []byte("defaults: {"+text+"}"), "")
 	require.NoError(t, err)
 	return set.For("prod/db", nil)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 	"github.com/tidemark-project/tidemark/storage"
@@ -22,11 +24,13 @@ import (
 // Config says how a server runs. Its fields are flags of the command line.
 // In Go, Listen is required, and an empty HTTPListen disables the console. Any other field that is zero takes its default.
 type Config struct {
-	Listen      string `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
-	HTTPListen  string `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for the console, the HTTP API, /metrics, /healthz and /readyz. Empty to disable."`
-	ExternalURL string `name:"external-url" placeholder:"URL" help:"URL of the console behind a reverse proxy, such as https://ops.example.com/tidemark. Its path becomes the path prefix."`
-	Policy      string `type:"path" placeholder:"FILE" help:"Policy file, reloaded when it changes."`
-	Brake       Share  `default:"5%" help:"Maximum share of services that may scale down within an hour, or off. At least 10 services always may."`
+	Listen      string           `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
+	HTTPListen  string           `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for the console, the HTTP API, /metrics, /healthz and /readyz. Empty to disable."`
+	ExternalURL string           `name:"external-url" placeholder:"URL" help:"URL of the console behind a reverse proxy, such as https://ops.example.com/tidemark. Its path becomes the path prefix."`
+	Policy      string           `type:"path" placeholder:"FILE" help:"Policy file, reloaded when it changes."`
+	DefaultMode recommender.Mode `default:"enforce" enum:"enforce,up-only,observe-only,off" placeholder:"MODE" help:"Mode of the services for which the policy file gives none: ${enum}."`
+	HoldFile    string           `type:"path" placeholder:"PATH" help:"Stop all changes while this file exists. Unlike tidemark hold, that needs no ClickHouse."`
+	Brake       Share            `default:"5%" help:"Maximum share of services that may scale down within an hour, or off. At least 10 services always may."`
 
 	Workers     Count         `default:"2" group:"Evaluations" placeholder:"N" help:"Number of batches to evaluate at a time, up to 64. One more worker is reserved for signals and manual requests."`
 	BatchSize   Count         `default:"500" group:"Evaluations" placeholder:"N" help:"Maximum number of services to read and evaluate together, up to 500."`
@@ -155,6 +159,8 @@ func (c *Config) validateEvaluations() error {
 	return nil
 }
 
+var defaultModes = []recommender.Mode{"", recommender.ModeEnforce, recommender.ModeUpOnly, recommender.ModeObserveOnly, recommender.ModeOff}
+
 // validate finds settings that contradict each other.
 func (c *Config) validate() error {
 	if err := cmp.Or(c.validatePrices(), c.validateEvaluations()); err != nil {
@@ -169,6 +175,8 @@ func (c *Config) validate() error {
 	switch {
 	case !local && c.Listener == nil && c.Tokens == "" && !c.Insecure:
 		return fmt.Errorf("--listen %s would accept unauthenticated calls from other machines: give --tokens, or --insecure if the network is trusted", c.Listen)
+	case !slices.Contains(defaultModes, c.DefaultMode):
+		return fmt.Errorf("--default-mode %.40q is unknown: write enforce, up-only, observe-only or off", c.DefaultMode)
 	case (c.TLSCert == "") != (c.TLSKey == ""):
 		return fmt.Errorf("--tls-cert and --tls-key must be given together")
 	case c.TLSClientCA != "" && c.TLSCert == "":

@@ -3,7 +3,10 @@ package server
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/wait"
@@ -22,14 +25,15 @@ const (
 	leaseGrace = time.Minute
 )
 
-// followFiles reloads the policy file, the tokens and the certificate until the context ends. While one has an error, its last
-// good version stays in force and nothing is scaled down.
+// followFiles reloads the policy file, the hold file, the tokens and the certificate until the context ends. While one has an error,
+// its last good version stays in force and nothing is scaled down.
 func (s *Server) followFiles(ctx context.Context) {
 	var reloader policyReloader
 	wait.UntilWithContext(ctx, func(context.Context) {
 		before := s.policies.Load()
 		policyErr := reloader.reload(s)
 		s.SetProblem("policy", policyErr)
+		s.followHoldFile()
 		why := s.checkLease()
 		if readable := s.reloadSecurity(); !readable || policyErr != nil {
 			why = recommender.Reason{Code: reason.ConfigInvalid, Message: "scale-down blocked: the server cannot read one of its files; see tidemark status"}
@@ -72,17 +76,37 @@ func (s *Server) checkLease() (why recommender.Reason) {
 // loadPolicies reads the policy file for the first time.
 func (s *Server) loadPolicies() error {
 	if s.config.Policy == "" {
-		s.policies.Store(policy.Default())
-		return nil
+		policies, err := policy.Load("", s.config.DefaultMode)
+		s.setPolicies(policies)
+		return err
 	}
 	content, err := yamlfile.ReadFile(s.config.Policy)
 	if err != nil {
 		return fmt.Errorf("--policy: %w", err)
 	}
-	policies, err := policy.Parse(s.config.Policy, content)
-	s.policies.Store(policies)
+	policies, err := policy.Parse(s.config.Policy, content, s.config.DefaultMode)
+	if err != nil {
+		return err
+	}
+	s.setPolicies(policies)
 	s.policyFile.Store(&content)
-	return err
+	return nil
+}
+
+// setPolicies puts the policies of a file into force.
+func (s *Server) setPolicies(written *policy.Set) {
+	s.written = written
+	s.held = written.WithHold(fmt.Sprintf("the server's hold file %s exists, as with the chart's value `hold`", s.config.HoldFile))
+	s.followHoldFile()
+}
+
+// followHoldFile begins or ends the hold of --hold-file. A file that cannot be looked for counts as present.
+func (s *Server) followHoldFile() {
+	if _, err := os.Stat(s.config.HoldFile); errors.Is(err, fs.ErrNotExist) { // as for an empty path
+		s.policies.Store(s.written)
+	} else {
+		s.policies.Store(s.held)
+	}
 }
 
 // policyReloader remembers the previous read of the policy file.
@@ -110,14 +134,14 @@ func (r *policyReloader) reload(s *Server) error {
 	}
 	if r.content == nil || !bytes.Equal(content, r.content) {
 		r.content = content
-		r.policies, r.parseErr = policy.Parse(s.config.Policy, content)
+		r.policies, r.parseErr = policy.Parse(s.config.Policy, content, s.config.DefaultMode)
 		if r.parseErr != nil || !r.policies.Hold {
 			return r.problem
 		}
 	}
 	r.problem = r.parseErr
 	if r.problem == nil {
-		s.policies.Store(r.policies)
+		s.setPolicies(r.policies)
 		s.policyFile.Store(&content)
 		s.log.Info("the policy file has changed; every service is evaluated again", "hold", r.policies.Hold)
 	}

@@ -2,14 +2,20 @@ package server_test
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server"
+	"github.com/tidemark-project/tidemark/server/servertest"
 )
 
 func TestRecommendationHasItsModesAndTheKilledMemory(t *testing.T) {
@@ -74,5 +80,55 @@ policies:
 		require.Contains(t, warnings, "Karpenter may evict db/0, db/1, db/2 and 2 more despite")
 		require.Contains(t, warnings, "the Cluster Autoscaler may evict db/other despite")
 		require.NotContains(t, strings.Join(status.GetProblems(), "\n"), "may evict")
+	})
+}
+
+func TestDefaultModeHoldsWithoutAPolicyAndThroughAReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "policy.yaml")
+		require.NoError(t, os.WriteFile(file, []byte("defaults: {mode: enforce}"), 0o600))
+		for _, policy := range []string{"", file} {
+			s := servertest.StartOn(t, servertest.NewTables(), server.Config{Policy: policy, DefaultMode: recommender.ModeObserveOnly})
+			if policy != "" {
+				require.NoError(t, os.WriteFile(file, []byte("policies: [{name: db, services: prod/db, mode: enforce}]"), 0o600))
+				time.Sleep(5 * time.Second)
+			}
+			s.AddService(t, "prod/web", nil)
+			s.Kill("prod/web")
+			r := s.Evaluate(t, "prod/web")
+			require.Greater(t, r.GetRecommended().GetMemoryBytes(), r.GetCurrent().GetMemoryBytes())
+			require.Equal(t, r.GetCurrent().String(), r.GetTarget().String())
+		}
+	})
+}
+
+func TestHoldFileStopsAllChangesWhateverThePolicyFileSays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		config := server.Config{Policy: filepath.Join(t.TempDir(), "policy.yaml"), HoldFile: filepath.Join(t.TempDir(), "hold"), WithoutAgents: true}
+		require.NoError(t, os.WriteFile(config.Policy, []byte("hold: false"), 0o600))
+		require.NoError(t, os.WriteFile(config.HoldFile, nil, 0o600))
+		s := servertest.StartOn(t, servertest.NewTables(), config)
+		s.AddService(t, "prod/db", nil)
+		s.Kill("prod/db")
+		s.Evaluate(t, "prod/db")
+		isRaised := func() bool {
+			time.Sleep(time.Minute)
+			response, err := recommendations(s).GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: "prod/db"})
+			require.NoError(t, err)
+			return response.GetRecommendation().GetTarget().GetMemoryBytes() > response.GetRecommendation().GetCurrent().GetMemoryBytes()
+		}
+		require.False(t, isRaised(), "the file was there at the start")
+		status, err := tidemarkv1.NewQueueServiceClient(s.Conn).GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
+		require.NoError(t, err)
+		require.Contains(t, strings.Join(status.GetWarnings(), "\n"), config.HoldFile)
+
+		require.NoError(t, os.WriteFile(config.Policy, []byte("defaults: {mode: enforce}"), 0o600))
+		require.False(t, isRaised(), "a new policy does not end the hold")
+		require.NoError(t, os.Remove(config.HoldFile))
+		require.True(t, isRaised())
+
+		require.NoError(t, os.WriteFile(config.Policy, []byte("defaults: {mode: "), 0o600))
+		require.NoError(t, os.WriteFile(config.HoldFile, nil, 0o600))
+		require.False(t, isRaised(), "an invalid policy does not prevent the hold")
 	})
 }

@@ -40,29 +40,30 @@ type Server struct {
 	log      *slog.Logger
 	registry *prometheus.Registry
 
-	queue      *queue.Queue
-	state      *state.State
-	worker     *worker.Worker
-	agents     *coverage.Agents // nil with Config.WithoutAgents
-	policies   atomic.Pointer[policy.Set]
-	policyFile atomic.Pointer[[]byte] // their source; nil without --policy
-	callers    *tokens.Callers        // nil if everybody may call
-	elector    *leader.Elector        // nil if there is one server only
-	local      *bufconn.Listener      // for DialLocal
-	health     *health.Server
-	calls      *api.Recommendations
-	ingest     *ingest.Service      // nil if the tables take no samples
-	history    *history.Service     // nil if the tables keep no history
-	overview   *overview.Service    // nil likewise
-	pools      *pools.Service       // nil likewise
-	overrides  *overrideapi.Service // nil if the tables keep no holds and pins
-	components ingest.Components
-	ready      atomic.Bool // the state is loaded
-	start      time.Time
-	problems   problems
-	damage     damage
-	replica    replicaHold
-	burst      burst
+	queue         *queue.Queue
+	state         *state.State
+	worker        *worker.Worker
+	agents        *coverage.Agents // nil with Config.WithoutAgents
+	policies      atomic.Pointer[policy.Set]
+	policyFile    atomic.Pointer[[]byte] // their source; nil without --policy
+	written, held *policy.Set            // the file's policies without and with the hold of --hold-file; only followFiles changes them
+	callers       *tokens.Callers        // nil if everybody may call
+	elector       *leader.Elector        // nil if there is one server only
+	local         *bufconn.Listener      // for DialLocal
+	health        *health.Server
+	calls         *api.Recommendations
+	ingest        *ingest.Service      // nil if the tables take no samples
+	history       *history.Service     // nil if the tables keep no history
+	overview      *overview.Service    // nil likewise
+	pools         *pools.Service       // nil likewise
+	overrides     *overrideapi.Service // nil if the tables keep no holds and pins
+	components    ingest.Components
+	ready         atomic.Bool // the state is loaded
+	start         time.Time
+	problems      problems
+	damage        damage
+	replica       replicaHold
+	burst         burst
 
 	externalURL *url.URL     // nil without --external-url
 	consoleURL  atomic.Value // string

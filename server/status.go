@@ -291,8 +291,8 @@ func (s *Server) statusOf(texts []string, services *state.State, stats queue.Sta
 	usage := s.problems.usage
 	s.problems.mu.Unlock()
 	reported, warnings := components.Status()
-	if s.policies.Load().Hold {
-		warnings = append(warnings, "the policy file has `hold: true`, so nothing is resized, even after an OOM kill: remove that line to end the hold")
+	if policies := s.policies.Load(); policies.Hold {
+		warnings = append(warnings, policies.HoldCause+", so nothing is resized, even after an OOM kill: remove that to end the hold")
 	}
 	alerts := services.Alerts()
 	return api.Status{

@@ -60,7 +60,7 @@ type recording struct {
 // Run replays and prints.
 func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
 	debug.SetGCPercent(400) // almost nothing outlives a decision, and there are millions
-	policies, err := loadPolicies(c.Policy)
+	policies, err := policy.Load(c.Policy, "")
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (c *backtestCmd) contenders(policies *policy.Set) ([]backtest.Contender, er
 		case "static-2x":
 			contenders = append(contenders, backtest.Static(name, policyOf))
 		default:
-			named, err := policy.Parse("--rule", []byte("defaults: {rule: "+name+"}"))
+			named, err := policy.Parse("--rule", []byte("defaults: {rule: "+name+"}"), "")
 			if err != nil {
 				return nil, fmt.Errorf("--rule: unknown rule %q: use policy, balanced, lean, live, burstable, stable, window-3h, window-30h or static-2x", name)
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/policyimport"
+	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // policyCmd is for people who write policy files.
@@ -25,12 +26,18 @@ type policyCmd struct {
 // policyCheckCmd checks files.
 type policyCheckCmd struct {
 	Files []string `arg:"" name:"file" help:"Policy files."`
+	defaultModeFlag
+}
+
+// defaultModeFlag repeats the server's flag for the commands that read its policy file.
+type defaultModeFlag struct {
+	DefaultMode recommender.Mode `default:"enforce" enum:"enforce,up-only,observe-only,off" placeholder:"MODE" help:"Mode of the services for which the file gives none, as on the server: ${enum}. The chart has observe-only."`
 }
 
 // Run prints the problems of each file. Warnings do not make it fail.
 func (c *policyCheckCmd) Run(stdout io.Writer, notes notes) error {
 	return checkFiles(stdout, c.Files, func(file string) error {
-		set, err := policy.Load(file)
+		set, err := policy.Load(file, c.DefaultMode)
 		if err != nil {
 			return err
 		}
@@ -61,19 +68,6 @@ func checkFiles(stdout io.Writer, files []string, check func(file string) error)
 	return nil
 }
 
-// policyFlag names the policy file in force.
-type policyFlag struct {
-	Policy string `placeholder:"FILE" help:"Current policy file. By default the built-in policy."`
-}
-
-// loadPolicies reads a policy file. Without one it returns the default policies.
-func loadPolicies(file string) (*policy.Set, error) {
-	if file == "" {
-		return policy.Default(), nil
-	}
-	return policy.Load(file)
-}
-
 // policyExplainCmd explains the policy of a service.
 type policyExplainCmd struct {
 	Service   string            `arg:"" placeholder:"TENANT/NAME" help:"The service, or SERVICE:CONTAINER for a sidecar."`
@@ -82,7 +76,8 @@ type policyExplainCmd struct {
 
 	Annotation          map[string]string `env:"-" config:"-" placeholder:"NAME=VALUE" help:"Annotation of its workload, such as tidemark.dev/min-memory=8Gi."`
 	NamespaceAnnotation map[string]string `env:"-" config:"-" placeholder:"NAME=VALUE" help:"Annotation of its namespace."`
-	policyFlag
+	Policy              string            `placeholder:"FILE" help:"Current policy file. By default the built-in policy."`
+	defaultModeFlag
 }
 
 // labels returns the labels that a source would give the service.
@@ -96,7 +91,7 @@ func (c *policyExplainCmd) labels() map[string]string {
 
 // Run prints a row for each value.
 func (c *policyExplainCmd) Run(stdout io.Writer) error {
-	set, err := loadPolicies(c.Policy)
+	set, err := policy.Load(c.Policy, c.DefaultMode)
 	if err != nil {
 		return err
 	}

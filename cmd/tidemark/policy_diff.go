@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,9 +9,6 @@ import (
 	"io"
 	"slices"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
@@ -20,15 +18,17 @@ import (
 	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // policyDiffCmd compares what services get under two policy files.
 type policyDiffCmd struct {
-	File       string            `arg:"" help:"New policy file, or - for standard input."`
-	Policy     string            `placeholder:"FILE" help:"Policy file to compare with. By default the server's policy, or the built-in one if no server provides it."`
-	Output     string            `short:"o" default:"table" enum:"table,json" help:"Output format: table, or json with every service that changes."`
-	ClickHouse clickhouse.Config `embed:"" group:"ClickHouse"`
+	File        string            `arg:"" help:"New policy file, or - for standard input."`
+	Policy      string            `placeholder:"FILE" help:"Policy file to compare with. By default the server's policy, or the built-in one if no server provides it."`
+	DefaultMode recommender.Mode  `default:"" enum:",enforce,up-only,observe-only,off" placeholder:"MODE" help:"Mode of the services for which a file gives none. By default the server's, or enforce if no server is asked."`
+	Output      string            `short:"o" default:"table" enum:"table,json" help:"Output format: table, or json with every service that changes."`
+	ClickHouse  clickhouse.Config `embed:"" group:"ClickHouse"`
 	clientFlags
 }
 
@@ -39,11 +39,11 @@ func (*policyDiffCmd) Help() string {
 
 // Run reads the history of all services that get another policy, and decides for each under both files.
 func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
-	after, err := readPolicyFile(c.File)
+	before, err := c.baseline(ctx, notes)
 	if err != nil {
 		return err
 	}
-	before, err := c.baseline(ctx, notes)
+	after, err := readPolicyFile(c.File, before.DefaultMode)
 	if err != nil {
 		return err
 	}
@@ -75,12 +75,12 @@ type policyFile struct {
 	content []byte
 }
 
-func readPolicyFile(name string) (policyFile, error) {
+func readPolicyFile(name string, defaultMode recommender.Mode) (policyFile, error) {
 	content, err := readInput(name)
 	if err != nil {
 		return policyFile{}, err
 	}
-	set, err := policy.Parse(name, content)
+	set, err := policy.Parse(name, content, defaultMode)
 	return policyFile{set, name, content}, err
 }
 
@@ -88,7 +88,9 @@ func readPolicyFile(name string) (policyFile, error) {
 func (c *policyDiffCmd) compare(ctx context.Context, before, after policyFile, progress func(batch, total int)) (diff *whatif.Diff, err error) {
 	var fromServer error
 	if slices.Equal(c.ClickHouse.Addr, []string{"localhost:9000"}) && c.ClickHouse.Database == "tidemark" {
-		request := &tidemarkv1.DiffPolicyRequest{PolicyFile: after.content, BaselineFile: append([]byte{}, before.content...)}
+		request := &tidemarkv1.DiffPolicyRequest{
+			PolicyFile: after.content, BaselineFile: append([]byte{}, before.content...), DefaultMode: string(c.DefaultMode),
+		}
 		fromServer = c.withClient(ctx, func(client *tidemark.Client) (err error) {
 			diff, err = whatif.Ask(ctx, client, request, progress)
 			return err
@@ -111,35 +113,35 @@ func (c *policyDiffCmd) compare(ctx context.Context, before, after policyFile, p
 // baseline returns the policies to compare with.
 func (c *policyDiffCmd) baseline(ctx context.Context, notes notes) (policyFile, error) {
 	if c.Policy != "" {
-		return readPolicyFile(c.Policy)
+		return readPolicyFile(c.Policy, c.DefaultMode)
 	}
-	content, err := c.serverPolicy(ctx)
-	switch {
-	case ctx.Err() != nil:
+	inForce, err := c.serverPolicy(ctx)
+	if ctx.Err() != nil {
 		return policyFile{}, ctx.Err()
-	case err != nil:
-		notes.printf("warning: cannot read the server's policy: %v. To compare with a file, use --policy.", err)
-		return policyFile{Set: policy.Default(), name: "the built-in policy, which may not be the one in force"}, nil
-	case len(content) == 0:
-		return policyFile{Set: policy.Default(), name: "the built-in policy, which the server at " + c.Server + " uses"}, nil
 	}
-	name := "the policy of the server at " + c.Server
-	set, err := policy.Parse(name, content)
-	return policyFile{set, name, content}, err
+	file := policyFile{name: "the built-in policy, which the server at " + c.Server + " uses", content: inForce.GetContent()}
+	if err != nil {
+		notes.printf("warning: cannot read the server's policy: %v. To compare with a file, use --policy.", err)
+		file.name = "the built-in policy, which may not be the one in force"
+	}
+	defaultMode := cmp.Or(c.DefaultMode, recommender.Mode(inForce.GetDefaultMode()))
+	if len(file.content) == 0 {
+		file.Set, err = policy.Load("", defaultMode)
+		return file, err
+	}
+	file.name = "the policy of the server at " + c.Server
+	file.Set, err = policy.Parse(file.name, file.content, defaultMode)
+	return file, err
 }
 
-func (c *policyDiffCmd) serverPolicy(ctx context.Context) (content []byte, err error) {
+func (c *policyDiffCmd) serverPolicy(ctx context.Context) (response *tidemarkv1.GetPolicyResponse, err error) {
 	err = c.withClient(ctx, func(client *tidemark.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
-		response, err := client.GetPolicy(ctx, &tidemarkv1.GetPolicyRequest{})
-		if status.Code(err) == codes.Unimplemented {
-			return fmt.Errorf("the server at %s is too old to provide it", c.Server)
-		}
-		content = response.GetContent()
+		response, err = client.GetPolicy(ctx, &tidemarkv1.GetPolicyRequest{})
 		return err
 	})
-	return content, err
+	return response, err
 }
 
 func printDiff(stdout io.Writer, d *whatif.Diff) error {

@@ -7,11 +7,11 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
 )
@@ -47,10 +47,27 @@ func TestPolicyDiffSaysWhatItComparesWith(t *testing.T) {
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	older := grpc.NewServer() // it has no PolicyService
-	go func() { _ = older.Serve(listener) }()
-	defer older.Stop()
-	require.Regexp(t, `(?s)too old.*with the built-in policy.* 1 would get larger`, diff(listener.Addr().String()))
-	older.Stop()
+	require.NoError(t, listener.Close())
 	require.Regexp(t, `(?s)cannot read the server's policy.*with the built-in policy.* 1 would get larger`, diff(listener.Addr().String()))
+}
+
+func TestPolicyCommandsKnowTheDefaultMode(t *testing.T) {
+	testenv.Slow(t)
+	stack := stacktest.Start(t, server.Config{DefaultMode: recommender.ModeObserveOnly})
+	require.NoError(t, stack.DB.SaveSizes(t.Context(), []model.Service{{Name: "prod/db", Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}}}))
+	stdoutOf(t, "evaluate", "prod/db", "--server", stack.Addr)
+	withoutMode := writePolicy(t, "policies: [{name: db, services: prod/db, min: {cpu: 4}}]")
+	withMode := writePolicy(t, "policies: [{name: db, services: prod/db, min: {cpu: 4}, mode: up-only}]")
+
+	require.Contains(t, stdoutOf(t, "policy", "diff", withoutMode, "--server", stack.Addr), " 0 would get larger")
+	require.Contains(t, stdoutOf(t, "policy", "diff", withMode, "--server", stack.Addr), " 1 would get larger")
+	require.Contains(t, stdoutOf(t, "policy", "diff", withoutMode, "--server", stack.Addr, "--default-mode=enforce"), " 1 would get larger")
+
+	require.Regexp(t, `mode.cpu +built in +enforce`, stdoutOf(t, "policy", "explain", "prod/db", "--policy", withoutMode))
+	require.Regexp(t, `mode.cpu +built in +observe-only`, stdoutOf(t, "policy", "explain", "prod/db", "--policy", withoutMode, "--default-mode=observe-only"))
+
+	status, _, stderr := command(t, "policy", "check", "--default-mode=observe-only", withoutMode, withMode)
+	require.Zero(t, status)
+	require.Contains(t, stderr, withoutMode+`: warning: line 1: policies[0].name: it has no mode, so its services get the default mode "observe-only"`)
+	require.NotContains(t, stderr, withMode)
 }

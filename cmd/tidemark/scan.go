@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -128,7 +129,7 @@ func (c *scanCmd) input(ctx context.Context, notes notes) (*scanInput, error) {
 	if len(c.Usage) > 0 {
 		return c.fileInput(ctx)
 	}
-	policies, err := loadPolicies(c.Policy)
+	policies, err := policy.Load(c.Policy, "")
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube/promservice"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -119,7 +120,7 @@ func (f *scanFlags) connectThroughCluster(ctx context.Context, source *prometheu
 	if err != nil {
 		return "", err
 	}
-	policies, err := loadPolicies(f.Policy)
+	policies, err := policy.Load(f.Policy, "")
 	if err != nil {
 		return "", err
 	}

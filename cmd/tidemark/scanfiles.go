@@ -13,6 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/phrase"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -27,7 +28,7 @@ type recordedFleet struct {
 
 // fileInput returns the input for a scan of the files that backtest reads.
 func (c *scanCmd) fileInput(ctx context.Context) (*scanInput, error) {
-	policies, err := loadPolicies(c.Policy)
+	policies, err := policy.Load(c.Policy, "")
 	if err != nil {
 		return nil, err
 	}

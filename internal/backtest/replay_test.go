@@ -197,7 +197,7 @@ func TestKillsDuringAChangeRaiseMemoryOnce(t *testing.T) {
 func playProfiles(t *testing.T, service *backtest.Service, check func(backtest.Track)) {
 	t.Helper()
 	for _, name := range []string{"balanced", "lean"} {
-		set, err := policy.Parse(name, []byte("defaults: {rule: "+name+"}"))
+		set, err := policy.Parse(name, []byte("defaults: {rule: "+name+"}"), "")
 		require.NoError(t, err)
 		contender := backtest.ByPolicy(name, nil, func(*backtest.Service) *recommender.Policy { return set.For("", nil) })
 		check(backtest.Play(service, contender.New(service)))

@@ -130,7 +130,7 @@ func (d *demo) loadFleet() (err error) {
 		return errors.New("the fleet is empty: --fleet must be at least 1")
 	}
 	d.fleet = fleet.New(services)
-	d.policies, err = policy.Parse("policy.yaml", policyFile)
+	d.policies, err = policy.Parse("policy.yaml", policyFile, "")
 	return err
 }
 

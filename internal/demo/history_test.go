@@ -15,7 +15,7 @@ import (
 )
 
 func TestScenarioHasItsServicesAtAnyTimeOfDay(t *testing.T) {
-	policies, err := policy.Parse("policy.yaml", policyFile)
+	policies, err := policy.Parse("policy.yaml", policyFile, "")
 	require.NoError(t, err)
 	for n := range 40 {
 		now := time.Date(2026, time.March, 4, 0, 37*n, 7*n, 0, time.UTC)
@@ -36,7 +36,7 @@ func TestScenarioHasItsServicesAtAnyTimeOfDay(t *testing.T) {
 }
 
 func TestThrashingDatabaseIsHelped(t *testing.T) {
-	policies, err := policy.Parse("policy.yaml", policyFile)
+	policies, err := policy.Parse("policy.yaml", policyFile, "")
 	require.NoError(t, err)
 	now := time.Date(2026, time.March, 4, 15, 7, 0, 0, time.UTC)
 	f := fleet.New(fleet.MakeUp(6, 1, now))
@@ -50,7 +50,7 @@ func TestThrashingDatabaseIsHelped(t *testing.T) {
 }
 
 func TestPastFollowsThePolicies(t *testing.T) {
-	policies, err := policy.Parse("policy.yaml", policyFile)
+	policies, err := policy.Parse("policy.yaml", policyFile, "")
 	require.NoError(t, err)
 	now := time.Date(2026, time.March, 4, 15, 7, 0, 0, time.UTC)
 	f := fleet.New(fleet.MakeUp(300, 1, now))

@@ -15,7 +15,7 @@ policies:
   - {name: gold, services: "shop/*", labels: {tier: gold, team: a}}
   - {name: prod, services: "prod/*"}
   - {name: proxies, containers: proxy, labels: {mesh: "*", team: a}}
-`))
+`), "")
 	require.NoError(t, err)
 	require.Equal(t, []string{"mesh", "team", "tier"}, set.LabelNames())
 	for _, test := range []struct {
@@ -52,7 +52,7 @@ policies:
 }
 
 func TestLabelAlsoMatchesUnderItsPrometheusName(t *testing.T) {
-	set, err := policy.Parse("policy.yaml", []byte("policies: [{name: db, labels: {app.kubernetes.io/name: db}}]"))
+	set, err := policy.Parse("policy.yaml", []byte("policies: [{name: db, labels: {app.kubernetes.io/name: db}}]"), "")
 	require.NoError(t, err)
 	require.Equal(t, []string{"app.kubernetes.io/name", "app_kubernetes_io_name"}, set.LabelNames())
 	for _, name := range set.LabelNames() {

@@ -17,7 +17,7 @@ func parseOffer(t *testing.T, entry, offer string) *policy.Set {
 defaults: {cool_down: 1h, teams: {may_set: [policy], policies: [web], up_to: {min: {memory: 8Gi, replicas: 3}}}}
 policies:
   - {name: db, services: prod/db, %s}
-  - {name: web, %s}`, entry, offer))
+  - {name: web, %s}`, entry, offer), "")
 	require.NoError(t, err)
 	return set
 }

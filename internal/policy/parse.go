@@ -4,14 +4,18 @@ import (
 	"slices"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Parse reads the content of a policy file. The name stands in front of each problem. An empty file and a field without a value are
+// Parse reads the content of a policy file. Where the file gives no mode, defaultMode applies, or enforce if that is empty.
+//
+// The error lists every problem as "name:line:column: field: what is wrong: remedy". An empty file and a field without a value are
 // errors, as they may be left from an interrupted write.
-func Parse(name string, data []byte) (*Set, error) {
+func Parse(name string, data []byte, defaultMode recommender.Mode) (*Set, error) {
 	r := yamlfile.NewReader(name)
 	r.MaxItems = 1000 // each policy is compared with all earlier ones
-	set := &Set{places: r.Places, byName: map[string]*entry{}}
+	set := newSet(defaultMode)
+	set.places, set.HoldCause = r.Places, "the policy file has `hold: true`"
 	if top, ok := r.Document(data); ok {
 		readSet(r, top, set)
 	}
@@ -33,7 +37,7 @@ func readSet(r *yamlfile.Reader, top yamlfile.Node, set *Set) {
 		r.Failf(top, "the file is empty: write defaults, policies or both")
 		return
 	}
-	defaults := &entry{path: "defaults", policy: builtIn, teams: builtInTeamRules}
+	defaults := &entry{path: "defaults", policy: set.base(), teams: builtInTeamRules}
 	var policies yamlfile.Node
 	r.Read(top, yamlfile.Fields{
 		{Name: "hold", To: (*yamlfile.Bool)(&set.Hold)},

@@ -2,6 +2,7 @@
 package policy
 
 import (
+	"cmp"
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -10,6 +11,10 @@ import (
 type Set struct {
 	// Hold says that no service may change.
 	Hold bool
+	// HoldCause names what keeps Hold in force, as in "the policy file has `hold: true`".
+	HoldCause string
+	// DefaultMode is the mode of each resource for which the file gives none.
+	DefaultMode recommender.Mode
 
 	entries    []*entry                  // in the order of the file; the last one has the defaults and matches every service
 	places     map[string]yamlfile.Place // of the values in the file, for Explain
@@ -31,18 +36,43 @@ type entry struct {
 	teams        teamRules
 }
 
-// Load reads a policy file. Its error lists every problem as "file:line:column: field: what is wrong: remedy".
-func Load(path string) (*Set, error) {
+// Load reads a policy file, or returns the policies that apply without one if the path is empty. See [Parse] for the default mode and
+// the error.
+func Load(path string, defaultMode recommender.Mode) (*Set, error) {
+	if path == "" {
+		set := newSet(defaultMode)
+		set.entries = []*entry{{policy: set.base()}}
+		return set, nil
+	}
 	data, err := yamlfile.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	return Parse(path, data)
+	return Parse(path, data, defaultMode)
 }
 
-// Default returns the policies that apply without a file.
+// Default returns the policies that apply without a file and without a default mode.
 func Default() *Set {
-	return &Set{entries: []*entry{{policy: builtIn}}}
+	set, _ := Load("", "") // It reads no file.
+	return set
+}
+
+func newSet(defaultMode recommender.Mode) *Set {
+	return &Set{DefaultMode: cmp.Or(defaultMode, recommender.ModeEnforce), byName: map[string]*entry{}}
+}
+
+// base returns what the file's defaults build on.
+func (s *Set) base() recommender.Policy {
+	p := builtIn
+	p.Modes = recommender.Modes{CPU: s.DefaultMode, Memory: s.DefaultMode, Replicas: s.DefaultMode}
+	return p
+}
+
+// WithHold returns the same policies under a hold that does not come from their file.
+func (s *Set) WithHold(cause string) *Set {
+	held := *s
+	held.Hold, held.HoldCause = true, cause
+	return &held
 }
 
 // For returns the policy of a service: the first that matches its name and labels, or else the defaults, with what its team has set in

@@ -47,6 +47,7 @@ defaults:
   #lower_hours: []
 
   # enforce, observe-only (computed and shown, never applied), up-only or off. A single value applies to all three.
+  # Without this field, the server's --default-mode applies, which is observe-only in the Helm chart.
   #mode: {cpu: enforce, memory: enforce, replicas: enforce}
 
   # Whether OOM kills and evictions, requests rejected as out of memory, memory near the limit, thrashing (pressure) and shortages

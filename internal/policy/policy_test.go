@@ -16,6 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v4"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/rules/twowindow"
 	"github.com/tidemark-project/tidemark/internal/rules/usagerule"
@@ -37,7 +39,7 @@ func TestBrokenFiles(t *testing.T) {
 			const mark = "# Problems:\n"
 			content, want, _ := bytes.Cut(data, []byte(mark))
 
-			_, err = policy.Parse("#", content)
+			_, err = policy.Parse("#", content, "")
 			require.Error(t, err)
 			got := strings.ReplaceAll("\n"+err.Error(), "\n#:", "\n# ")[1:] + "\n"
 			if *update {
@@ -56,7 +58,7 @@ func exampleWithEverything() string {
 
 func TestExampleSaysWhatHoldsAnyway(t *testing.T) {
 	for name, content := range map[string]string{"as it is": policy.Example, "with everything": exampleWithEverything()} {
-		set, err := policy.Parse("policy.yaml", []byte(content))
+		set, err := policy.Parse("policy.yaml", []byte(content), "")
 		require.NoError(t, err, name)
 		require.False(t, set.Hold)
 		want := *policy.Default().For("a/b", nil)
@@ -68,7 +70,7 @@ func TestExampleSaysWhatHoldsAnyway(t *testing.T) {
 }
 
 func TestRequestsThatFollowTheLoadHaveFineStepsUnlessTheFileHasItsOwn(t *testing.T) {
-	set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: burstable}\npolicies: [{name: own, services: own/*, step: {cpu: 100m}}]"))
+	set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: burstable}\npolicies: [{name: own, services: own/*, step: {cpu: 100m}}]"), "")
 	require.NoError(t, err)
 	require.Contains(t, set.Explain("a/b", nil), policy.Value{Field: "step.cpu", Value: "5m", Source: "built in"})
 	require.Contains(t, set.Explain("own/b", nil), policy.Value{Field: "step.cpu", Value: "100m", Source: "policy, line 2"})
@@ -89,7 +91,7 @@ func TestBuiltInMaximumIsSoftAndYieldsToAMinimum(t *testing.T) {
 		{"min: {cpu: 96}", "min: {cpu: 1}", 64, 256, [3]bool{size.CPU: true, size.Memory: true}},
 	} {
 		set, err := policy.Parse("policy.yaml", fmt.Appendf(nil,
-			"defaults: {%s}\npolicies: [{name: a, services: a/b, %s}, {name: b, containers: proxy, %[2]s}]", test.defaults, test.policy))
+			"defaults: {%s}\npolicies: [{name: a, services: a/b, %s}, {name: b, containers: proxy, %[2]s}]", test.defaults, test.policy), "")
 		require.NoError(t, err)
 		for _, p := range []*recommender.Policy{set.For("a/b", nil), set.ForSidecar("a/b", "proxy", nil)} {
 			require.Equal(t, test.cores*1000, p.Max.CPUMillis, test)
@@ -101,7 +103,7 @@ func TestBuiltInMaximumIsSoftAndYieldsToAMinimum(t *testing.T) {
 }
 
 func TestExampleDoesNotCutALargeService(t *testing.T) {
-	set, err := policy.Parse("policy.yaml", []byte(exampleWithEverything()))
+	set, err := policy.Parse("policy.yaml", []byte(exampleWithEverything()), "")
 	require.NoError(t, err)
 	large := size.Size{CPUMillis: 96_000, MemoryBytes: 384 << 30, Replicas: 1}
 	history := recommender.History{Now: time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC), Current: large}
@@ -112,7 +114,7 @@ func TestUnfinishedFileIsNotTheDefaultPolicy(t *testing.T) {
 	for _, text := range []string{
 		"", "\ufeff\n", "# policies\n", "---\n", "\x00\x00", "x-base: &base {mode: off}\n", "pol", "defaults:\n", "policies:\n  - name: a\n",
 	} {
-		_, err := policy.Parse("policy.yaml", []byte(text))
+		_, err := policy.Parse("policy.yaml", []byte(text), "")
 		require.Error(t, err, text)
 	}
 }
@@ -121,7 +123,7 @@ func TestMergedFieldsCountAsThePolicysOwn(t *testing.T) {
 	set, err := policy.Parse("policy.yaml", []byte(`policies:
   - &first {name: a, services: a/*, max: {cpu: 32}, rule: {usage: {cpu_headroom: 30 %}}}
   - {<<: *first, name: b, services: b/*}
-`))
+`), "")
 	require.NoError(t, err)
 	require.Equal(t, set.Explain("a/db", nil), set.Explain("b/db", nil))
 	require.Contains(t, set.Explain("b/db", nil), policy.Value{Field: "rule.usage.cpu_headroom", Value: "30%", Source: "policy, line 2"})
@@ -145,7 +147,7 @@ func TestExampleHasEveryField(t *testing.T) {
 			value["???"] = 1
 			text, err := yaml.Dump(example)
 			require.NoError(t, err)
-			_, err = policy.Parse("", text)
+			_, err = policy.Parse("", text, "")
 			if listed := regexp.MustCompile(`unknown (?:field|rule): write (.*)`).FindStringSubmatch(fmt.Sprint(err)); listed != nil {
 				for _, name := range regexp.MustCompile(`, | or `).Split(listed[1], -1) {
 					possible[parent+"."+name] = true
@@ -167,7 +169,7 @@ func TestExampleHasEveryField(t *testing.T) {
 }
 
 func TestFirstMatchingPolicyHolds(t *testing.T) {
-	set, err := policy.Load("testdata/fleet.yaml")
+	set, err := policy.Load("testdata/fleet.yaml", "")
 	require.NoError(t, err)
 	gold, data := map[string]string{"tier": "gold"}, map[string]string{"team": "data-eu", "kind": "batch/nightly"}
 	for _, test := range []struct {
@@ -194,7 +196,7 @@ func TestFirstMatchingPolicyHolds(t *testing.T) {
 }
 
 func TestPolicyInheritsWhatItDoesNotSay(t *testing.T) {
-	set, err := policy.Load("testdata/fleet.yaml")
+	set, err := policy.Load("testdata/fleet.yaml", "")
 	require.NoError(t, err)
 	builtIn, defaults := policy.Default().For("", nil), set.For("", nil)
 
@@ -220,13 +222,13 @@ func TestExamplesLoad(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
 	for _, file := range files {
-		_, err := policy.Load(file)
+		_, err := policy.Load(file, "")
 		require.NoError(t, err)
 	}
 }
 
 func TestExampleShrinksEveryNightAndOnWeekends(t *testing.T) {
-	set, err := policy.Load("../../examples/policies/shrink-at-night.yaml")
+	set, err := policy.Load("../../examples/policies/shrink-at-night.yaml", "")
 	require.NoError(t, err)
 	hours := set.For("", nil).LowerHours
 	for at := time.Date(2026, 5, 4, 0, 0, 0, 0, hours[0].Zone); at.Day() < 11; at = at.Add(time.Hour) {
@@ -237,7 +239,7 @@ func TestExampleShrinksEveryNightAndOnWeekends(t *testing.T) {
 }
 
 func TestExampleShrinksAfterThreeQuietHours(t *testing.T) {
-	set, err := policy.Load("../../examples/policies/two-windows.yaml")
+	set, err := policy.Load("../../examples/policies/two-windows.yaml", "")
 	require.NoError(t, err)
 	now := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	grew := now.Add(-4 * time.Hour)
@@ -266,7 +268,7 @@ func BenchmarkFor(b *testing.B) {
 	for i := range 50 {
 		fmt.Fprintf(&file, "  - {name: p%d, services: [\"prod-%d/orders-*\", \"test-%d/*\"], labels: {tier: \"gold*\"}}\n", i, i, i)
 	}
-	set, err := policy.Parse("bench.yaml", []byte(file.String()))
+	set, err := policy.Parse("bench.yaml", []byte(file.String()), "")
 	require.NoError(b, err)
 	services := make([]string, 100_000)
 	for i := range services {
@@ -278,5 +280,35 @@ func BenchmarkFor(b *testing.B) {
 		for _, service := range services {
 			set.For(service, labels)
 		}
+	}
+}
+
+func TestOnlyAWrittenModeLeavesTheDefaultMode(t *testing.T) {
+	const observes, enforces = recommender.ModeObserveOnly, recommender.ModeEnforce
+	teamEnforces := map[string]string{}
+	kube.TeamSettingsIn(map[string]string{"tidemark.dev/mode": "enforce"}).AddTo(teamEnforces, labelname.OnWorkload)
+	teamChooses := map[string]string{}
+	kube.TeamSettingsIn(map[string]string{"tidemark.dev/policy": "large"}).AddTo(teamChooses, labelname.OnWorkload)
+	for _, test := range []struct {
+		file        string
+		labels      map[string]string
+		cpu, memory recommender.Mode
+	}{
+		{"defaults: {max: {cpu: 8}}", nil, observes, observes},
+		{"hold: false", nil, observes, observes},
+		{"policies: [{name: other, services: prod/other, mode: enforce}]", nil, observes, observes},
+		{"policies: [{name: db, services: prod/db, min: {cpu: 2}}]", nil, observes, observes},
+		{"policies: [{name: proxy, containers: proxy, max: {cpu: 2}}]", nil, observes, observes},
+		{"defaults: {teams: {may_set: [min]}}", teamEnforces, observes, observes},
+		{"{defaults: {teams: {may_set: [policy], policies: [large]}}, policies: [{name: large, min: {cpu: 2}}]}", teamChooses, observes, observes},
+		{"policies: [{name: db, services: prod/db, mode: {memory: enforce}}]", nil, observes, enforces},
+		{"{defaults: {mode: enforce}, policies: [{name: db, services: prod/db}]}", nil, enforces, enforces},
+		{"defaults: {teams: {may_set: [mode]}}", teamEnforces, enforces, enforces},
+	} {
+		set, err := policy.Parse("policy.yaml", []byte(test.file), observes)
+		require.NoError(t, err)
+		main, sidecar := set.For("prod/db", test.labels).Modes, set.ForSidecar("prod/db", "proxy", test.labels).Modes
+		require.Equal(t, []recommender.Mode{test.cpu, test.memory}, []recommender.Mode{main.CPU, main.Memory}, test.file)
+		require.Equal(t, []bool{test.cpu == observes, test.memory == observes}, []bool{sidecar.CPU == observes, sidecar.Memory == observes}, test.file)
 	}
 }

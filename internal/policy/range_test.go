@@ -13,7 +13,7 @@ import (
 
 func TestRangeOfMemoryPerCoreRaisesWhatIsTooSmall(t *testing.T) {
 	const mebibyte = 1 << 20
-	policies, err := policy.Parse("autopilot.yaml", []byte("defaults: {memory_per_core: 1Gi-6.5Gi}"))
+	policies, err := policy.Parse("autopilot.yaml", []byte("defaults: {memory_per_core: 1Gi-6.5Gi}"), "")
 	require.NoError(t, err)
 	now := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	for _, c := range []struct{ usedCPU, usedMemory, wantCPU, wantMemory int64 }{
@@ -42,7 +42,7 @@ func TestRangeOfMemoryPerCoreRaisesWhatIsTooSmall(t *testing.T) {
 	for text, want := range map[string]string{
 		"6Gi-1Gi": "is no range", "1Gi-1.5Gi": "is no range", "1-6.5Gi": "less than 1Mi", "1Gi-6.5Gi, rule: live": "moves CPU alone",
 	} {
-		_, err := policy.Parse("policy.yaml", []byte("defaults: {memory_per_core: "+text+"}"))
+		_, err := policy.Parse("policy.yaml", []byte("defaults: {memory_per_core: "+text+"}"), "")
 		require.ErrorContains(t, err, want)
 	}
 }

@@ -28,7 +28,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Add([]byte(exampleWithEverything()), "cache/a", "", "")
 	f.Fuzz(func(t *testing.T, data []byte, service, label, value string) {
-		set, err := policy.Parse("fuzz.yaml", data)
+		set, err := policy.Parse("fuzz.yaml", data, "")
 		if err != nil {
 			for line := range strings.Lines(err.Error()) {
 				require.Regexp(t, `^(fuzz\.yaml:[1-9]\d*:[1-9]\d*: \S|and \d+ more)`, line)
@@ -42,7 +42,7 @@ func FuzzParse(f *testing.F) {
 			return // The defaults alone would name policies that are not there.
 		}
 		text := fileOf(want)
-		again, err := policy.Parse("again.yaml", []byte(text))
+		again, err := policy.Parse("again.yaml", []byte(text), "")
 		require.NoError(t, err, text)
 		got := again.Explain("", nil)
 		for i := range want {

@@ -139,7 +139,7 @@ func requireFields(t *testing.T, file string, fields yamlfile.Fields) {
 	for _, field := range fields {
 		names = append(names, field.Name)
 	}
-	_, err := Parse("file", []byte(file))
+	_, err := Parse("file", []byte(file), "")
 	require.ErrorContains(t, err, "write "+yamlfile.OneOf(names))
 }
 

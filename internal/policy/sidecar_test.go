@@ -23,7 +23,7 @@ policies:
     lower_hours: {from: "22:00", to: "06:00"}
     signals: observe-only
   - {name: proxies, containers: [istio-proxy], max: {memory: 1Gi}}
-`))
+`), "")
 	require.NoError(t, err)
 	main, builtIn := set.For("prod/orders-db", nil), policy.Default().For("", nil)
 	require.Equal(t, "databases", main.Name)
@@ -56,7 +56,7 @@ policies:
   - {name: proxies, services: prod/*, containers: proxy, disruption: restart}
   - {name: live, services: prod/live, rule: live}
   - {name: groups, services: prod/groups, rule: threshold, groups: {templates: [{name: small, cpu: 2}]}}
-`))
+`), "")
 	require.NoError(t, err)
 	require.Equal(t, recommender.DisruptionRestart, set.ForSidecar("prod/db", "proxy", nil).Disruption)
 	require.Equal(t, recommender.DisruptionNone, set.ForSidecar("prod/live", "proxy", nil).Disruption)
@@ -69,7 +69,7 @@ func TestContainersThatMatchNothingAreAnError(t *testing.T) {
 		`{name: a, containers: "prod/db:proxy"}`:                   "matches no container",
 		`{name: a, containers: "*"}, {name: b, containers: proxy}`: "never applies",
 	} {
-		_, err := policy.Parse("policy.yaml", []byte("policies: ["+policies+"]"))
+		_, err := policy.Parse("policy.yaml", []byte("policies: ["+policies+"]"), "")
 		require.ErrorContains(t, err, want)
 	}
 }
@@ -79,7 +79,7 @@ func TestSidecarFollowsAPolicyThatSelectsItsMainContainer(t *testing.T) {
 policies:
   - {name: databases, services: prod/*, containers: db, include_main: true, disruption: none, mode: observe-only}
   - {name: queues, services: live/*, containers: queue, include_main: true, rule: live}
-`))
+`), "")
 	require.NoError(t, err)
 	for _, test := range []struct {
 		service, main string

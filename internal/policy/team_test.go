@@ -48,7 +48,7 @@ policies:
 `
 
 func parseTeams(t require.TestingT) *policy.Set {
-	set, err := policy.Parse("policy.yaml", []byte(fileWithTeams))
+	set, err := policy.Parse("policy.yaml", []byte(fileWithTeams), "")
 	require.NoError(t, err)
 	return set
 }
@@ -154,7 +154,7 @@ func TestTeamAdaptsItsPolicyWithinTheCentralBounds(t *testing.T) {
 func TestTeamsMaximumIsChosenButItsMinimumLeavesTheBuiltInOneSoft(t *testing.T) {
 	set, err := policy.Parse("policy.yaml", []byte(`
 defaults: {teams: {may_set: [min, max, policy], policies: [other]}}
-policies: [{name: own, services: own/*, max: {cpu: 8}}, {name: other, mode: enforce}]`))
+policies: [{name: own, services: own/*, max: {cpu: 8}}, {name: other, mode: enforce}]`), "")
 	require.NoError(t, err)
 	assert.False(t, set.For("shop/db", teamLabels("max-cpu=8")).SoftMax[size.CPU])
 	assert.True(t, set.For("shop/db", teamLabels("min-cpu=2")).SoftMax[size.CPU])
@@ -164,7 +164,7 @@ policies: [{name: own, services: own/*, max: {cpu: 8}}, {name: other, mode: enfo
 }
 
 func TestProfileKeepsItsOwnWindowOverAShorterOne(t *testing.T) {
-	set, err := policy.Parse("policy.yaml", []byte(`defaults: {rule: {usage: {memory_window: 1d}}, teams: {may_set: [profile]}}`))
+	set, err := policy.Parse("policy.yaml", []byte(`defaults: {rule: {usage: {memory_window: 1d}}, teams: {may_set: [profile]}}`), "")
 	require.NoError(t, err)
 	assert.Equal(t, policy.Profile("lean"), set.For("shop/db", teamLabels("profile=lean")).Rule)
 }
@@ -197,7 +197,7 @@ func TestRulesForTeamsAreRefusedOnlyWhereTheyCannotWork(t *testing.T) {
 		`services: a/*, teams: {may_set: [profile], profiles: []}`:     "offers no profile",
 		`services: a/*, teams: {may_set: [mode], profiles: []}`:        "",
 	} {
-		_, err := policy.Parse("policy.yaml", []byte("policies: [{name: a, "+fields+"}]"))
+		_, err := policy.Parse("policy.yaml", []byte("policies: [{name: a, "+fields+"}]"), "")
 		if want == "" {
 			assert.NoError(t, err, fields)
 		} else {
@@ -258,7 +258,7 @@ func drawAnnotations(t *rapid.T) map[string]string {
 }
 
 func TestFileWithoutTeamsIgnoresAllAnnotations(t *testing.T) {
-	set, err := policy.Parse("policy.yaml", []byte(`policies: [{name: large, labels: {tidemark.dev/policy: large}, min: {cpu: 8}}]`))
+	set, err := policy.Parse("policy.yaml", []byte(`policies: [{name: large, labels: {tidemark.dev/policy: large}, min: {cpu: 8}}]`), "")
 	require.NoError(t, err)
 	require.Empty(t, set.For("shop/db", teamLabels("policy=large")).Remarks, "the label is the file's own selector")
 	rapid.Check(t, func(t *rapid.T) {
@@ -308,7 +308,7 @@ func requireWithinBounds(t require.TestingT, set *policy.Set, service string, la
 }
 
 func TestOptOutCountsWhereverASettingDoesAndNeedsNoRight(t *testing.T) {
-	set, err := policy.Parse("policy.yaml", []byte("policies: [{name: logs, containers: log, mode: enforce}]"))
+	set, err := policy.Parse("policy.yaml", []byte("policies: [{name: logs, containers: log, mode: enforce}]"), "")
 	require.NoError(t, err)
 	for settings, want := range map[string]recommender.Mode{
 		"opt-out=true":                                  recommender.ModeObserveOnly,

@@ -22,6 +22,9 @@ func (s *Set) Warnings() []string {
 				warnings = append(warnings, fmt.Sprintf("line %d: %s.%s: %s", where.Line, e.path, field, text))
 			}
 		}
+		if s.lacksMode(e) {
+			warn("name", fmt.Sprintf("it has no mode, so its services get the default mode %q: write a mode here or under defaults", s.DefaultMode))
+		}
 		warn("lower_hours", findShortHours(e.policy.LowerHours)...)
 		warn("lower_hours", findMissingMornings(e.policy.LowerHours)...)
 
@@ -46,11 +49,25 @@ func (s *Set) Warnings() []string {
 	return warnings
 }
 
+// lacksMode reports whether a policy selects services, but leaves them in a default mode under which nothing is resized.
+func (s *Set) lacksMode(e *entry) bool {
+	if s.DefaultMode == recommender.ModeEnforce || s.DefaultMode == recommender.ModeUpOnly {
+		return false
+	}
+	if e.selectors() == 0 || e.isForSidecars() {
+		return false // These follow the mode of another policy.
+	}
+	return !slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool {
+		return source(s.places, e.path, fieldOf("mode", r)) != "built in"
+	})
+}
+
+func (e *entry) isForSidecars() bool { return len(e.containers) > 0 && !e.includesMain }
+
 // findBolderMode finds a mode that a policy has for its services, and returns a bolder one that their teams can choose instead, or "".
 // Such a policy looks like a protection. One that bounds the teams' modes itself has been thought about.
 func (s *Set) findBolderMode(e *entry) (size.Resource, recommender.Mode) {
-	isForSidecars := len(e.containers) > 0 && !e.includesMain
-	if e.selectors() == 0 || isForSidecars {
+	if e.selectors() == 0 || e.isForSidecars() {
 		return 0, ""
 	}
 	for _, r := range size.Resources {

@@ -18,7 +18,7 @@ func TestGapsInHoursAreNamed(t *testing.T) {
 		`[{days: [mon-fri], from: "22:00", to: "06:00"}]`:                     `^$`,
 		`[{from: "22:00", to: "06:00"}, {days: [sat, sun]}]`:                  `^$`,
 	} {
-		set, err := policy.Parse("policy.yaml", []byte("defaults:\n  lower_hours: "+hours))
+		set, err := policy.Parse("policy.yaml", []byte("defaults:\n  lower_hours: "+hours), "")
 		require.NoError(t, err)
 		require.Regexp(t, want, strings.Join(set.Warnings(), "\n"), hours)
 	}
@@ -32,7 +32,7 @@ func TestMinimumsAndMovesThatDoNothingAreNamed(t *testing.T) {
 		`move_when_short: true, rule: {live: {}}`:                                                        `the rule changes everything in place`,
 		`move_when_short: true`: `^$`,
 	} {
-		set, err := policy.Parse("policy.yaml", []byte("defaults: {"+fields+"}"))
+		set, err := policy.Parse("policy.yaml", []byte("defaults: {"+fields+"}"), "")
 		require.NoError(t, err)
 		require.Regexp(t, want, strings.Join(set.Warnings(), "\n"), fields)
 	}
@@ -54,7 +54,7 @@ func TestModeThatTeamsCanOverrideIsNamed(t *testing.T) {
 		set, err := policy.Parse("policy.yaml", []byte(`defaults: {mode: observe-only, teams: {may_set: [mode], policies: [web]}}
 policies:
   - {name: db, services: prod/db, `+fields+`}
-  - {name: web, mode: up-only}`))
+  - {name: web, mode: up-only}`), "")
 		require.NoError(t, err)
 		require.Regexp(t, want, strings.Join(set.Warnings(), "\n"), fields)
 	}

@@ -134,7 +134,7 @@ func (i *Importer) PolicyFile() (string, error) {
 		return "", errors.New("there is no TidbClusterAutoScaler and no VerticalPodAutoscaler: pass the output of kubectl get vpa --all-namespaces -o yaml")
 	}
 	text := "policies:\n" + i.policies.String() + i.vpaPolicies()
-	if _, err := policy.Parse("imported policies", []byte(text)); err != nil {
+	if _, err := policy.Parse("imported policies", []byte(text), ""); err != nil {
 		return "", err
 	}
 	return text, nil

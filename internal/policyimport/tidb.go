@@ -108,7 +108,7 @@ func (i *Importer) addComponent(service string, c *component) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(&i.policies, "  - name: %q\n    services: [%q]\n    rule:%s\n    groups:\n      templates:\n", policyName(service), service, rule)
+	fmt.Fprintf(&i.policies, "  - name: %q\n    services: [%q]\n    mode: {replicas: enforce}\n    rule:%s\n    groups:\n      templates:\n", policyName(service), service, rule)
 	for _, template := range templates {
 		fmt.Fprintf(&i.policies, "        - {%s}\n", template)
 	}

@@ -49,7 +49,7 @@ func convert(text string) (*policy.Set, []string, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	set, err := policy.Parse("imported", []byte(file))
+	set, err := policy.Parse("imported", []byte(file), "")
 	return set, importer.Notes(), err
 }
 

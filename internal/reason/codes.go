@@ -71,7 +71,7 @@ var Groups = []Group{
 		{Name: NoData, Meaning: "The rule has no data to go by."},
 	}},
 	{Title: "Why a change waits", Codes: []Code{
-		{Name: Hold, traits: stopsAll, Meaning: "A person has run `tidemark hold`, or the policy file has `hold: true`."},
+		{Name: Hold, traits: stopsAll, Meaning: "A person has run `tidemark hold`, set the chart's value `hold`, or written `hold: true` in the policy file."},
 		{Name: HoldUntil, traits: stopsAll, Meaning: "The service has the annotation or label `tidemark.dev/hold-until`."},
 		{Name: Brake, traits: onlyDelays, Meaning: "The hourly budget of scale-downs is used up."},
 		{Name: RescueFirst, traits: onlyDelays, Meaning: "An agent could not apply the scale-down, so the rescue comes without it."},

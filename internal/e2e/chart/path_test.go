@@ -41,7 +41,7 @@ func (r *release) powers(service string) string {
 			state = "dry"
 		}
 	}
-	policies, err := policy.Parse("policy.yaml", []byte(r.policy()))
+	policies, err := policy.Parse("policy.yaml", []byte(r.policy()), "")
 	require.NoError(r.t, err)
 	p := policies.For(service, nil)
 	return fmt.Sprintf("%s %s %s", state, p.Modes.Memory, p.Disruption)

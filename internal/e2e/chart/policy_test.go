@@ -119,7 +119,7 @@ func TestSchemaRefusesWrongPolicies(t *testing.T) {
 		"policies: [{name: a, service: a/b}]":                   "service",
 		"policies: [{name: a, services: a/b, min: {cpu: 2GB}}]": "2GB",
 	} {
-		_, err := policy.Parse("file", []byte(text))
+		_, err := policy.Parse("file", []byte(text), "")
 		require.Error(t, err, text)
 		for _, flag := range r.policyFlags(text) {
 			_, err := r.try("helm", "template", chart, "--set=image.repository=tidemark", flag)
@@ -141,7 +141,7 @@ func TestSchemaAcceptsValidPolicies(t *testing.T) {
 		texts = append(texts, doctest.Read(t, "examples/policies/"+filepath.Base(file)))
 	}
 	for _, text := range texts {
-		_, err := policy.Parse("file", []byte(text))
+		_, err := policy.Parse("file", []byte(text), "")
 		require.NoError(t, err)
 		for _, flag := range r.policyFlags(text) {
 			r.run("helm", "template", chart, "--set=image.repository=tidemark", flag)

@@ -27,7 +27,7 @@ func TestMemoryHeadroomGrowsWithTheDistanceFromMeanToPeak(t *testing.T) {
 			h.Usage = append(h.Usage, recommender.Slot{Start: 600 * i, MemoryBytes: test.usual, MemoryReplicas: 1})
 		}
 		h.Usage[500].MemoryBytes = 1000
-		set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: "+test.rule+"}"))
+		set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: "+test.rule+"}"), "")
 		require.NoError(t, err)
 		require.InDelta(t, test.want, set.For("", nil).Rule.Need(h).Size.MemoryBytes, 1, "%+v", test)
 	}

@@ -371,7 +371,9 @@ type DiffPolicyRequest struct {
 	// The content of the file to compare with. Default: the policies in force. Empty content stands for the built-in policy.
 	BaselineFile []byte `protobuf:"bytes,2,opt,name=baseline_file,json=baselineFile,proto3,oneof" json:"baseline_file,omitempty"`
 	// The next_page_token of the page before.
-	PageToken     string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// The mode of the services for which these files give none. Default: that of the server.
+	DefaultMode   string `protobuf:"bytes,4,opt,name=default_mode,json=defaultMode,proto3" json:"default_mode,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -423,6 +425,13 @@ func (x *DiffPolicyRequest) GetBaselineFile() []byte {
 func (x *DiffPolicyRequest) GetPageToken() string {
 	if x != nil {
 		return x.PageToken
+	}
+	return ""
+}
+
+func (x *DiffPolicyRequest) GetDefaultMode() string {
+	if x != nil {
+		return x.DefaultMode
 	}
 	return ""
 }
@@ -604,7 +613,7 @@ const file_tidemark_v1_overview_service_proto_rawDesc = "" +
 	"\aprofile\x18\x02 \x01(\tR\aprofile\x128\n" +
 	"\tselectors\x18\x03 \x03(\v2\x1a.tidemark.v1.PolicySettingR\tselectors\x126\n" +
 	"\bsettings\x18\x04 \x03(\v2\x1a.tidemark.v1.PolicySettingR\bsettings\x12\x1a\n" +
-	"\bservices\x18\x05 \x01(\x05R\bservices\"\xb1\x01\n" +
+	"\bservices\x18\x05 \x01(\x05R\bservices\"\x82\x02\n" +
 	"\x11DiffPolicyRequest\x12+\n" +
 	"\vpolicy_file\x18\x01 \x01(\fB\n" +
 	"\xbaH\az\x05\x18\x80\x80\x80\x02R\n" +
@@ -612,7 +621,8 @@ const file_tidemark_v1_overview_service_proto_rawDesc = "" +
 	"\rbaseline_file\x18\x02 \x01(\fB\n" +
 	"\xbaH\az\x05\x18\x80\x80\x80\x02H\x00R\fbaselineFile\x88\x01\x01\x12'\n" +
 	"\n" +
-	"page_token\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\tpageTokenB\x10\n" +
+	"page_token\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\tpageToken\x12O\n" +
+	"\fdefault_mode\x18\x04 \x01(\tB,\xbaH)r'2%^(enforce|up-only|observe-only|off)?$R\vdefaultModeB\x10\n" +
 	"\x0e_baseline_file\"\xa3\x01\n" +
 	"\x12DiffPolicyResponse\x123\n" +
 	"\achanges\x18\x01 \x03(\v2\x19.tidemark.v1.PolicyChangeR\achanges\x12\x1a\n" +

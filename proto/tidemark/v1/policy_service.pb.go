@@ -126,7 +126,9 @@ func (*GetPolicyRequest) Descriptor() ([]byte, []int) {
 type GetPolicyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The last valid version of the file that the server has read. Empty if the server uses the built-in policy.
-	Content       []byte `protobuf:"bytes,1,opt,name=content,proto3" json:"content,omitempty"`
+	Content []byte `protobuf:"bytes,1,opt,name=content,proto3" json:"content,omitempty"`
+	// The mode of the services for which the file gives none, such as "observe-only".
+	DefaultMode   string `protobuf:"bytes,2,opt,name=default_mode,json=defaultMode,proto3" json:"default_mode,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -166,6 +168,13 @@ func (x *GetPolicyResponse) GetContent() []byte {
 		return x.Content
 	}
 	return nil
+}
+
+func (x *GetPolicyResponse) GetDefaultMode() string {
+	if x != nil {
+		return x.DefaultMode
+	}
+	return ""
 }
 
 // GetServicePolicyRequest asks for the policy of a service.
@@ -443,9 +452,10 @@ var File_tidemark_v1_policy_service_proto protoreflect.FileDescriptor
 const file_tidemark_v1_policy_service_proto_rawDesc = "" +
 	"\n" +
 	" tidemark/v1/policy_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\"\x12\n" +
-	"\x10GetPolicyRequest\"-\n" +
+	"\x10GetPolicyRequest\"P\n" +
 	"\x11GetPolicyResponse\x12\x18\n" +
-	"\acontent\x18\x01 \x01(\fR\acontent\"?\n" +
+	"\acontent\x18\x01 \x01(\fR\acontent\x12!\n" +
+	"\fdefault_mode\x18\x02 \x01(\tR\vdefaultMode\"?\n" +
 	"\x17GetServicePolicyRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\"\xdb\x01\n" +

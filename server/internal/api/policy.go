@@ -23,7 +23,7 @@ type Policy struct {
 
 // GetPolicy returns the policy file in force.
 func (p *Policy) GetPolicy(context.Context, *tidemarkv1.GetPolicyRequest) (*tidemarkv1.GetPolicyResponse, error) {
-	response := &tidemarkv1.GetPolicyResponse{}
+	response := &tidemarkv1.GetPolicyResponse{DefaultMode: string(p.Policies().DefaultMode)}
 	if content := p.File(); content != nil {
 		response.Content = *content
 	}

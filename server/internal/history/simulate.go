@@ -56,7 +56,7 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 		return nil, err
 	}
 	inForce := evaluation.PolicyFor(s.policies(), service, h.Workload, h.Labels)
-	requested, err := requestedPolicy(request, h, *inForce)
+	requested, err := requestedPolicy(request, h, *inForce, s.policies().DefaultMode)
 	if err != nil {
 		return nil, err
 	}
@@ -84,9 +84,9 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 	return response, nil
 }
 
-func requestedPolicy(request *tidemarkv1.SimulateRequest, h *model.History, inForce recommender.Policy) (*recommender.Policy, error) {
+func requestedPolicy(request *tidemarkv1.SimulateRequest, h *model.History, inForce recommender.Policy, defaultMode recommender.Mode) (*recommender.Policy, error) {
 	if file, ok := request.GetPolicy().(*tidemarkv1.SimulateRequest_PolicyFile); ok {
-		set, err := policy.Parse("policy.yaml", []byte(file.PolicyFile))
+		set, err := policy.Parse("policy.yaml", []byte(file.PolicyFile), defaultMode)
 		if err != nil {
 			return nil, api.FieldError("policy_file", phrase.Shorten(err.Error(), 1500))
 		}

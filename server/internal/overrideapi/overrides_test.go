@@ -251,7 +251,7 @@ func TestWithoutTheirTableDecisionsFailAndNothingIsScaledDown(t *testing.T) {
 
 	e.Stop()
 	require.Equal(t, codes.Unavailable, status.Code(hold()))
-	require.ErrorContains(t, hold(), "`hold: true` in the server's policy file")
+	require.ErrorContains(t, hold(), "`hold: true` in the policy file")
 	require.True(t, model.ScalesDown(s.get("shop/db")))
 
 	restartWith(nil)

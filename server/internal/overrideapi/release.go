@@ -169,8 +169,8 @@ func (s *Service) nothingToRelease(tenants *scope.Scope, request *tidemarkv1.Rel
 	default:
 		message += fmt.Sprintf(", but the hold of %q applies, which only a token for all its tenants may release", others[0].Pattern)
 	}
-	if s.worker.Policies().Hold {
-		message += "; the policy file has `hold: true`, which ends only when you remove that line"
+	if policies := s.worker.Policies(); policies.Hold {
+		message += "; " + policies.HoldCause + ", and that hold ends only when you remove it"
 	}
 	return api.Error(codes.FailedPrecondition, tidemarkv1.ErrorReason_ERROR_REASON_NOTHING_TO_DO, message)
 }

@@ -39,7 +39,7 @@ const (
 	maxAhead = 5 * 365 * 24 * time.Hour
 
 	// OutageHint ends the error of a call that fails because ClickHouse is away.
-	OutageHint = "to stop all changes meanwhile, write `hold: true` in the server's policy file, which needs no ClickHouse"
+	OutageHint = "to stop all changes meanwhile, set the chart's value `hold` or write `hold: true` in the policy file, which needs no ClickHouse"
 )
 
 // Tables is what the service reads and writes. *clickhouse.DB implements it.

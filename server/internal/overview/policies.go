@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/tidemark-project/tidemark/internal/evaluation"
@@ -9,6 +10,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/state"
 )
@@ -46,17 +48,19 @@ func toSettings(values []policy.Value) (settings []*tidemarkv1.PolicySetting) {
 
 // DiffPolicy decides for a page of services under two policy files. The token of a page is the last service on the page before.
 func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicyRequest) (*tidemarkv1.DiffPolicyResponse, error) {
-	after, err := parse("policy_file", request.GetPolicyFile())
+	before := s.policies()
+	defaultMode := cmp.Or(recommender.Mode(request.GetDefaultMode()), before.DefaultMode)
+	after, err := parse("policy_file", request.GetPolicyFile(), defaultMode)
 	if err != nil {
 		return nil, err
 	}
-	before := s.policies()
-	if request.BaselineFile != nil && len(request.GetBaselineFile()) == 0 {
-		before = policy.Default()
+	if len(request.GetBaselineFile()) > 0 {
+		before, err = parse("baseline_file", request.GetBaselineFile(), defaultMode)
 	} else if request.BaselineFile != nil {
-		if before, err = parse("baseline_file", request.GetBaselineFile()); err != nil {
-			return nil, err
-		}
+		before, err = policy.Load("", defaultMode)
+	}
+	if err != nil {
+		return nil, err
 	}
 	if err := s.comparing.Acquire(ctx, 1); err != nil {
 		return nil, err
@@ -78,8 +82,8 @@ func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicy
 	return response, err
 }
 
-func parse(field string, content []byte) (*policy.Set, error) {
-	set, err := policy.Parse("policy.yaml", content)
+func parse(field string, content []byte, defaultMode recommender.Mode) (*policy.Set, error) {
+	set, err := policy.Parse("policy.yaml", content, defaultMode)
 	if err != nil {
 		return nil, api.FieldError(field, phrase.Shorten(err.Error(), 1500))
 	}

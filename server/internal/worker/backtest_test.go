@@ -87,7 +87,7 @@ func TestBacktestAndServerGiveTheSameSizesForTheSameSamples(t *testing.T) {
   - {name: live, services: "live/*", rule: live}
   - {name: stable, services: "stable/*", rule: stable}
   - {name: short, services: "short/*", rule: {two_window: {memory_window: 3h}}}
-  - {name: long, services: "long/*", rule: {usage: {memory_window: 10d}}}`))
+  - {name: long, services: "long/*", rule: {usage: {memory_window: 10d}}}`), "")
 	require.NoError(t, err)
 	policyOf := func(s *backtest.Service) *recommender.Policy { return policies.For(s.Name, nil) }
 

@@ -92,7 +92,7 @@ func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) 
 		end = time.Time{}
 	}
 	if policies.Hold {
-		reasons = []recommender.Reason{{Code: reason.Hold, Message: "all changes are on hold while the policy file has hold: true"}}
+		reasons = []recommender.Reason{{Code: reason.Hold, Message: "all changes are on hold while " + policies.HoldCause}}
 	}
 	for _, why := range reasons {
 		d.HoldUntil(why, end)

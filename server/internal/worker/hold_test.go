@@ -68,7 +68,7 @@ func (p pinnedTo) Pins(string, time.Time) []recommender.Pin { return []recommend
 func TestUnreadSettingsOfATeamHoldScaleDownsButNoPin(t *testing.T) {
 	policies, err := policy.Parse("policy.yaml", []byte(`
 defaults: {max: {cpu: 2}, teams: {may_set: [min]}}
-policies: [{name: gold, labels: {tier: gold}}]`))
+policies: [{name: gold, labels: {tier: gold}}]`), "")
 	require.NoError(t, err)
 	w := &Worker{State: state.New(nil), Policies: func() *policy.Set { return policies }}
 	h := &model.History{Labels: map[string]string{"tidemark.dev/annotations-missing": "namespaces"}}

@@ -124,18 +124,13 @@ func (d *Decision) Brake(p *Policy, why Reason) {
 	d.keepInPlace()
 }
 
-// Adjustment describes how the target changes a resource. It is zero if the target leaves the resource as it is. A decision that
-// was restored from the answer of an earlier release has no Adjustments, so the codes of its reasons stand in for them.
+// Adjustment describes how the target changes a resource. It is zero if the target leaves the resource as it is.
 func (d *Decision) Adjustment(r size.Resource) Adjustment {
 	direction := d.direction(r, d.Target, d.TargetLimits)
 	if d.Target.Get(r) == 0 || direction == 0 {
 		return Adjustment{}
 	}
 	a := d.Adjustments[r]
-	if a == (Adjustment{}) {
-		a.Urgent = r == size.Memory && slices.ContainsFunc(d.Reasons, func(why Reason) bool { return reason.IsOutOfMemory(why.Code) })
-		a.Temporary = r == size.CPU && hasCode(d.Reasons, reason.FollowsLoad)
-	}
 	a.Urgent = a.Urgent && direction > 0
 	return a
 }

@@ -148,7 +148,7 @@ func scaleUp(service string, revision int64) *tidemarkv1.Recommendation {
 func rescue(service string, revision int64) *tidemarkv1.Recommendation {
 	r := advice(service, revision, 2000, 2000)
 	r.Target.MemoryBytes *= 2
-	r.Reasons = []*tidemarkv1.Reason{{Code: "KILLED_FOR_MEMORY"}}
+	r.Adjustments = []*tidemarkv1.Adjustment{{Resource: "memory", Cause: "KILLED_FOR_MEMORY", Urgent: true}}
 	return r
 }
 

@@ -27,6 +27,7 @@ func TestServiceWhoseReplicasAreDownIsNotShownAsOK(t *testing.T) {
 		require.Equal(t, test.want, formatState(&tidemarkv1.Recommendation{
 			State: tidemarkv1.RecommendationState_RECOMMENDATION_STATE_OK, Reasons: []*tidemarkv1.Reason{{Code: test.code}}, ScalingReport: test.report,
 			Current: &tidemarkv1.Size{MemoryBytes: 2 << 30}, Target: &tidemarkv1.Size{MemoryBytes: test.target << 30},
+			Adjustments: []*tidemarkv1.Adjustment{{Resource: "memory", Cause: test.code, Urgent: reason.IsOutOfMemory(test.code)}},
 		}), name)
 	}
 }

@@ -52,21 +52,17 @@ func CPULimitChange(r *tidemarkv1.Recommendation) int32 {
 	return r.GetTargetLimits().GetCpuMillis() - r.GetCurrentLimits().GetCpuMillis()
 }
 
-// IsUrgent reports whether a target raises a resource, and the service cannot wait for that. Releases up to 0.3.0 say that only by
-// the codes of their reasons.
+// IsUrgent reports whether a target raises a resource, and the service cannot wait for that.
 func IsUrgent(r *tidemarkv1.Recommendation, resource size.Resource) bool {
 	raisesLimit := resource == size.CPU && CPULimitChange(r) > 0
 	if SizeFromAPI(r.GetTarget()).Get(resource) <= SizeFromAPI(r.GetCurrent()).Get(resource) && !raisesLimit {
 		return false
 	}
-	if a := Adjustment(r, resource); a != nil {
-		return a.GetUrgent()
-	}
-	return resource == size.Memory && slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return reason.IsOutOfMemory(why.GetCode()) })
+	return Adjustment(r, resource).GetUrgent()
 }
 
-// IsTemporary reports whether another change of a resource will soon replace the present one. Between changes, and from releases up
-// to 0.3.0, only the code of a reason says that.
+// IsTemporary reports whether another change of a resource will soon replace the present one. Between changes, only the code of a
+// reason says that.
 func IsTemporary(r *tidemarkv1.Recommendation, resource size.Resource) bool {
 	if a := Adjustment(r, resource); a != nil {
 		return a.GetTemporary()

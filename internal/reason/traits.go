@@ -73,8 +73,7 @@ func IsPlanned(code string) bool { return has(code, planned) }
 // IsChoice reports whether a floor with the code is somebody's choice, and says nothing about what the service needs.
 func IsChoice(code string) bool { return has(code, choice) }
 
-// IsOutOfMemory reports whether a code says that a service has run out of memory, or is about to. Releases up to 0.3.0 have no
-// other way to say or to see that a raise of memory is urgent.
+// IsOutOfMemory reports whether a code says that a service has run out of memory, or is about to.
 func IsOutOfMemory(code string) bool { return has(code, outOfMemory) }
 
 // IsShortage reports whether a code says that a service suffers for lack of its Resource.

@@ -112,14 +112,13 @@ func newStatus(containers []*container, before status) status {
 	}
 	s.Size, s.Recommended = formatSum(cpu, memory), estimated+formatSum(wantedCPU, wantedMemory)
 
-	state := cmp.Or(s.State, "Unknown") // Servers up to 0.5.0 send no summary.
-	sized := metav1.Condition{Type: "Sized", Status: metav1.ConditionFalse, Reason: state, Message: s.Message}
+	sized := metav1.Condition{Type: "Sized", Status: metav1.ConditionFalse, Reason: s.State, Message: s.Message}
 	if s.State == sentence.Sized {
 		sized.Status = metav1.ConditionTrue
 	}
 	blocked := metav1.Condition{Type: "RescueBlocked", Status: metav1.ConditionFalse, Reason: "NotBlocked"}
 	if foremost.RescueBlocked {
-		blocked.Status, blocked.Reason, blocked.Message = metav1.ConditionTrue, state, s.Message
+		blocked.Status, blocked.Reason, blocked.Message = metav1.ConditionTrue, s.State, s.Message
 	}
 	for _, condition := range []metav1.Condition{sized, blocked} {
 		if old := meta.FindStatusCondition(before.Conditions, condition.Type); old != nil && old.Status == condition.Status {

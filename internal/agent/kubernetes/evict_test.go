@@ -99,7 +99,7 @@ func TestEvictionIsNotRepeatedOnceThePolicyOrTheWorkloadForbidsIt(t *testing.T) 
 		"policy": {func(s *site) {
 			r := s.memoryAdvice("db", 2048, 3072)
 			afterKill(r)
-			r.Disruption = none
+			r.Disruption, r.PolicyDisruption = none, none
 			s.events <- r
 			s.awaitReceived()
 		}, "allows no restart"},

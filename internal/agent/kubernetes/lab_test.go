@@ -252,7 +252,7 @@ func describe(r corev1.ResourceRequirements) string {
 // advice recommends a size to a service that has one core and 2 GiB.
 func (l *lab) advice(disruption tidemarkv1.Disruption, cpuMillis int32, gibibytes int64, from, to int32) *tidemarkv1.Recommendation {
 	return &tidemarkv1.Recommendation{
-		Service: l.namespace + "/db", Revision: 7, Disruption: disruption,
+		Service: l.namespace + "/db", Revision: 7, Disruption: disruption, PolicyDisruption: disruption,
 		Current: &tidemarkv1.Size{CpuMillis: 1000, MemoryBytes: 2 << 30, Replicas: from},
 		Target:  &tidemarkv1.Size{CpuMillis: cpuMillis, MemoryBytes: gibibytes << 30, Replicas: to},
 	}

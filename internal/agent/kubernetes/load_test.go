@@ -109,7 +109,7 @@ func TestNewAgentDoesNotNudgeAPodThatGotOnlyCPU(t *testing.T) {
 	l := newLab(t)
 	l.addStatefulSet(1, restartsFor(corev1.ResourceCPU)) // so the run is no older than the resize
 	r := l.memoryAdvice("db", 2048, 2048)
-	r.Target.CpuMillis, r.Disruption = 1500, restart
+	r.Target.CpuMillis, r.Disruption, r.PolicyDisruption = 1500, restart, restart
 	require.NoError(t, l.apply(r, nil))
 
 	s := l.newSite().start()

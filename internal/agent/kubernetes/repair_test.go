@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -82,7 +81,7 @@ func TestRescueIsNotReportedAsMadeWhileTheWatchLags(t *testing.T) {
 	defer catchUp()
 
 	rescue := s.memoryAdvice("db", 2048, 3072)
-	rescue.Reasons = []*tidemarkv1.Reason{{Code: reason.KilledForMemory}}
+	afterKill(rescue)
 	var err error
 	require.Eventually(t, func() bool {
 		_, _, err = s.controller.ApplyWithLimits(t.Context(), rescue)
@@ -135,7 +134,7 @@ func TestPodThatDiesAtOnceIsReplaced(t *testing.T) {
 			s := newLab(t).newSite().withWebhook().start()
 			s.crash(test.replicas, test.set)
 			r := s.memoryAdvice("db", 2048, 3072)
-			r.Disruption = test.disruption
+			r.Disruption, r.PolicyDisruption = test.disruption, test.disruption
 			s.events <- r
 			for deadline := time.Now().Add(patience); s.readyPods() < int(test.replicas); time.Sleep(10 * time.Millisecond) {
 				require.GreaterOrEqual(t, len(s.pods()), int(test.replicas)-1, "one at a time")
@@ -197,7 +196,7 @@ func TestPodThatMustNotBeReplacedIsNamed(t *testing.T) {
 		prepare(s)
 		before, r := s.pods()[0].UID, s.memoryAdvice("db", 2048, 3072)
 		if problem == "disruption: none" {
-			r.Disruption = none
+			r.Disruption, r.PolicyDisruption = none, none
 		}
 		s.start().resize(r)
 		checks = append(checks, func() {

@@ -263,7 +263,7 @@ func (l *lab) memoryAdvice(container string, from, to int64) *tidemarkv1.Recomme
 		CurrentLimits: &tidemarkv1.Limits{CpuMillis: cpuLimit, MemoryBytes: from << 20},
 		Target:        &tidemarkv1.Size{CpuMillis: cpu, MemoryBytes: to << 20},
 		TargetLimits:  &tidemarkv1.Limits{CpuMillis: cpuLimit, MemoryBytes: to << 20},
-		Disruption:    rolling,
+		Disruption:    rolling, PolicyDisruption: rolling,
 	}
 }
 

@@ -459,7 +459,7 @@ func (d *database) recommend(workload int, from, to int64, changes ...func(*tide
 		require.EqualValues(t, d.replicas, a.GetSize().GetReplicas())
 	}, patience, 20*time.Millisecond)
 	r := &tidemarkv1.Recommendation{
-		Service: a.GetService(), Revision: time.Now().UnixMicro(), Workload: a.GetWorkload(), Labels: a.GetLabels(), Disruption: rolling,
+		Service: a.GetService(), Revision: time.Now().UnixMicro(), Workload: a.GetWorkload(), Labels: a.GetLabels(), Disruption: rolling, PolicyDisruption: rolling,
 		Current: a.GetSize(), CurrentLimits: a.GetLimits(), Target: proto.CloneOf(a.GetSize()), TargetLimits: proto.CloneOf(a.GetLimits()),
 	}
 	r.Target.MemoryBytes, r.TargetLimits.MemoryBytes = to<<30, to<<30
@@ -483,10 +483,14 @@ func because(code string) func(*tidemarkv1.Recommendation) {
 	return func(r *tidemarkv1.Recommendation) { r.Reasons = append(r.Reasons, &tidemarkv1.Reason{Code: code}) }
 }
 
-var afterKill = because(reason.KilledForMemory)
+// afterKill makes a raise of memory a rescue.
+func afterKill(r *tidemarkv1.Recommendation) {
+	because(reason.KilledForMemory)(r)
+	r.Adjustments = []*tidemarkv1.Adjustment{{Resource: "memory", Cause: reason.KilledForMemory, Urgent: true}}
+}
 
 func allowing(disruption tidemarkv1.Disruption) func(*tidemarkv1.Recommendation) {
-	return func(r *tidemarkv1.Recommendation) { r.Disruption = disruption }
+	return func(r *tidemarkv1.Recommendation) { r.Disruption, r.PolicyDisruption = disruption, disruption }
 }
 
 func withReplicas(replicas int32) func(*tidemarkv1.Recommendation) {

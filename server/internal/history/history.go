@@ -142,6 +142,9 @@ func (s *Service) GetHistory(ctx context.Context, request *tidemarkv1.GetHistory
 	if err := reads.Wait(); err != nil {
 		return nil, err
 	}
+	for _, record := range records {
+		state.Complete(record)
+	}
 	sizes := response.GetSizes()
 	addSentences(sizes, records) // Each is about the step from the size before, which thinning may drop.
 	response.Sizes = thinSizes(q, sizes)

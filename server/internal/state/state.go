@@ -68,6 +68,7 @@ type record struct {
 	observed   int64      // epoch of the newest read that found the service, or found it gone
 	scaleDown  *ScaleDown // nil if there is no recent one
 	changing   bool       // the target is not the current size
+	mustSave   bool       // the tables lack its adjustments, without which the change would pass for a person's
 	hasReport  bool
 	deleted    bool
 	pending    bool      // known, and not evaluated yet: watchers are not told
@@ -100,8 +101,8 @@ func New(save func(context.Context, []storage.Change) error) *State {
 	return s
 }
 
-// Load restores what was saved before. It is called once, before anything else. It leaves out damaged records and returns
-// their services.
+// Load restores what was saved before. It is called once, before anything else. It completes the answers that lack fields,
+// leaves out damaged records and returns their services.
 func (s *State) Load(saved []storage.Record) (damaged []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +113,15 @@ func (s *State) Load(saved []storage.Record) (damaged []string) {
 			damaged = append(damaged, old.Service)
 			continue
 		}
+		storedAdjustments := len(r.GetAdjustments())
+		if Complete(r) {
+			if old.Encoded, err = proto.Marshal(r); err != nil {
+				damaged = append(damaged, old.Service)
+				continue
+			}
+		}
 		s.show(storage.Change{Recommendation: r, Encoded: old.Encoded, Deleted: old.Deleted})
+		s.records[old.Service].mustSave = len(r.GetAdjustments()) > storedAdjustments
 	}
 	s.issued, s.began = s.revision, s.revision
 	s.forgotten = min(s.revision, time.Now().Add(-deletionMemory).UnixMicro()) // older ones were not loaded
@@ -176,7 +185,7 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 			if answer.Epoch < old.amended {
 				return nil, ErrOutdated
 			}
-			isStored := !old.pending && !s.isUnsaved(answer.GetService())
+			isStored := !old.pending && !old.mustSave && !s.isUnsaved(answer.GetService())
 			if isStored && sameAnswer(before, answer.Recommendation) {
 				continue
 			}
@@ -371,7 +380,7 @@ func (s *State) replace(c storage.Change) *record {
 		summary: summary.New(c.Recommendation, c.Encoded, old.summary.Evaluation), index: old.index,
 		changing: isChanging(c.Recommendation), scaleDown: old.scaleDown.next(c.Recommendation, c.Deleted),
 		signal: old.signal, amended: old.amended, observed: old.observed, claim: old.claim,
-		hasReport: c.Recommendation.GetScalingReport() != nil,
+		hasReport: c.Recommendation.GetScalingReport() != nil, mustSave: old.mustSave && revision == old.revision,
 	}
 	s.records[service] = r
 	if !r.deleted {

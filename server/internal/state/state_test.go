@@ -48,18 +48,6 @@ func TestOnlyChangesGetARevision(t *testing.T) {
 	require.Greater(t, put(3000, "it used 1.85 cores"), first)
 }
 
-func TestAnswerOfAnOlderReleaseIsReplaced(t *testing.T) {
-	s, _ := newState(t, "a/b")
-	for _, sizesReplicas := range []*bool{nil, new(false)} {
-		a := answer("a/b", 2000, nil)
-		a.SizesReplicas = sizesReplicas
-		require.NoError(t, s.Put(t.Context(), []state.Answer{a}))
-		r, err := s.Get("a/b")
-		require.NoError(t, err)
-		require.Equal(t, sizesReplicas, r.SizesReplicas)
-	}
-}
-
 func TestNothingIsShownThatWasNotSaved(t *testing.T) {
 	away := errors.New("away")
 	s := state.New(func(context.Context, []model.Change) error { return away })
@@ -214,7 +202,7 @@ func TestJobIsNotShownAsAppliedWhileItRunsAtAKilledSize(t *testing.T) {
 			a := answer("a/b", 1000, nil)
 			a.Current, a.Target = &tidemarkv1.Size{MemoryBytes: memory, Replicas: test.replicas}, &tidemarkv1.Size{MemoryBytes: 2 << 30}
 			a.Workload, a.KilledMemoryBytes = &tidemarkv1.Workload{Kind: test.kind}, 1<<30
-			a.Reasons = []*tidemarkv1.Reason{{Code: "KILLED_FOR_MEMORY"}}
+			a.Adjustments = []*tidemarkv1.Adjustment{{Resource: "memory", Cause: "KILLED_FOR_MEMORY", Urgent: true}}
 			require.NoError(t, s.Put(t.Context(), []state.Answer{a}))
 			r, err := s.Get("a/b")
 			require.NoError(t, err)

@@ -37,7 +37,7 @@ func (a *Action) scaling(from, to int32) *Action {
 func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string {
 	changes := slices.Clone(a.changes)
 	for i, change := range changes {
-		change.Cause = a.causeWithoutTarget(change, r)
+		change.Cause = a.causeWithoutTarget(change)
 		changes[i] = change.Following(r)
 		isRepair := change.Cause.GetCode() == reason.KilledForMemory && !model.HasChange(r)
 		if isRepair && changes[i].Cause.GetCode() != reason.KilledForMemory {
@@ -51,12 +51,9 @@ func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string
 }
 
 // causeWithoutTarget returns why a pod is resized although the recommendation asks for no such change, as after a release.
-func (a *Action) causeWithoutTarget(change sentence.Change, r *tidemarkv1.Recommendation) *tidemarkv1.Reason {
+func (a *Action) causeWithoutTarget(change sentence.Change) *tidemarkv1.Reason {
 	if a.isRescue && change.Resource == size.Memory {
 		return sentence.Clause(size.Memory, recommender.Finding{Reason: recommender.Reason{Code: reason.KilledForMemory}})
-	}
-	if r.GetSummary() == nil {
-		return nil // A server up to 0.5.0 gives no causes, so it may well have asked for this.
 	}
 	return &tidemarkv1.Reason{Message: "that is the size of its workload"}
 }

@@ -346,7 +346,7 @@ func TestKilledPodIsEvictedOnlyIfItGetsALargerSuccessorAtOnce(t *testing.T) {
 			db.rescue(1, 1100, 1280, none)
 			db.run(20 * time.Second)
 			db.do(test.change)
-			db.recommendation.Disruption = rolling
+			db.recommendation.Disruption, db.recommendation.PolicyDisruption = rolling, rolling
 			db.run(15 * time.Second)
 			require.Equal(t, test.stays == "", db.evictions() == 1, db.last.Reason)
 			require.Contains(t, db.last.Reason, test.stays)

@@ -32,7 +32,7 @@ func TestFieldFollowsARescueOnlyWhereAnOrdinaryChangeWouldChangeIt(t *testing.T)
 	}{
 		"no switchover": {func(c *setup) { c.switchover = false }, func(*service) {}},
 		"Flux":          {appliedBy("kustomize-controller"), func(*service) {}},
-		"no restarts":   {nil, func(db *service) { db.recommendation.Disruption = none }},
+		"no restarts":   {nil, func(db *service) { db.recommendation.Disruption, db.recommendation.PolicyDisruption = none, none }},
 		"observe-only":  {nil, func(db *service) { db.recommendation.Reasons = reasons(reason.ObserveOnly) }},
 		"a hold":        {nil, (*service).hold},
 		"a pause":       {nil, func(db *service) { db.agent.Pause = agent.PausedByOutage }},
@@ -203,7 +203,7 @@ func TestOperatorReplacesNoPodsForASizeThatItsFieldHasOrThatOnlyFollowsTheLoad(t
 		},
 		"a scale-down in place has been allowed restarts since": func(db *service) {
 			db.change(500, 512)
-			db.recommendation.Disruption = rolling
+			db.recommendation.Disruption, db.recommendation.PolicyDisruption = rolling, rolling
 		},
 		"a rescue has been withdrawn": func(db *service) {
 			rescued(db)

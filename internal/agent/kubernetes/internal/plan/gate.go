@@ -132,12 +132,9 @@ func (g *gate) whyNotRestarted(pod *replica) string {
 
 // strictestDisruption returns what all services of the pod allow, and whose policy that is.
 func (g *gate) strictestDisruption() (strictest tidemarkv1.Disruption, whose string) {
-	allowedBy := func(r *tidemarkv1.Recommendation) tidemarkv1.Disruption {
-		return cmp.Or(r.GetPolicyDisruption(), r.GetDisruption()) // Servers up to 0.5.0 send only the second.
-	}
-	strictest, whose = allowedBy(g.Recommendation), "its policy"
+	strictest, whose = g.Recommendation.GetPolicyDisruption(), "its policy"
 	for _, container := range slices.Sorted(maps.Keys(g.PodRecommendations)) {
-		other := allowedBy(g.PodRecommendations[container])
+		other := g.PodRecommendations[container].GetPolicyDisruption()
 		if other == tidemarkv1.Disruption_DISRUPTION_UNSPECIFIED {
 			continue // It has not been evaluated.
 		}

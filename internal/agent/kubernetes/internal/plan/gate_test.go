@@ -429,7 +429,7 @@ func TestPeopleAreToldToDeleteAPodOnlyIfThatHelpsAndHarmsNobody(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			db := onFullNode(t, owned, test.setup)
 			db.do(test.change)
-			db.recommend(500, 1280, none).Reasons = reasons(reason.KilledForMemory)
+			afterKill(db.recommend(500, 1280, none))
 			db.run(20 * time.Second)
 			require.Equal(t, test.isAdvised, db.hasSaid("delete the pod"), db.last.Reason)
 		})
@@ -589,7 +589,8 @@ func TestOnlyAReplicaThatIsDownFollowsItsSpreadWithoutAWayBack(t *testing.T) {
 		db.addNode(largeNodeCPU, 4096)
 		db.do(underKarpenter, kill)
 		r := db.recommend(500, 1280, rolling)
-		r.Reasons, r.MovesWhenShort = reasons(reason.KilledForMemory), true
+		r.MovesWhenShort = true
+		afterKill(r)
 		db.run(20 * time.Second)
 		require.Equal(t, evictions, db.evictions(), db.last.Reason)
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -410,11 +409,11 @@ func TestSuccessorOfAPodThatWasKilledBelowItsTemplateStartsWithThatMemory(t *tes
 	require.EqualValues(t, 512, memoryOf(asked(db.pod(0))))
 }
 
-func TestKilledPodIsLeftAloneIfAnEarlierServerOnlyObserves(t *testing.T) {
+func TestKilledPodIsLeftAloneIfThePolicyOnlyObserves(t *testing.T) {
 	db := newService(t)
 	db.recommend(500, 1024, none)
 	db.run(tick)
-	db.recommendation.Reasons = reasons(reason.ObserveOnly)
+	db.recommendation.Modes = &tidemarkv1.Modes{Cpu: tidemarkv1.Mode_MODE_OBSERVE_ONLY, Memory: tidemarkv1.Mode_MODE_OBSERVE_ONLY}
 	db.need(everyReplica, 800)
 	db.setTemplate(resources(500, 0, 512, 512))
 	db.run(time.Minute)

@@ -320,7 +320,7 @@ func TestReplicaThatIsDownStaysIfItsNodeMakesRoom(t *testing.T) {
 	db.rescue(0, 1100, 1280, none)
 	db.run(20 * time.Second)
 	db.Delete("a person", simcluster.List[*corev1.Pod](db.Cluster, foreign)[0])
-	db.recommendation.Disruption = rolling
+	db.recommendation.Disruption, db.recommendation.PolicyDisruption = rolling, rolling
 	db.run(30 * time.Second)
 	require.Zero(t, db.evictions())
 	require.True(t, db.runs())
@@ -331,7 +331,7 @@ func TestPodWhoseSidecarIsKilledMovesOnlyOnceItHasBeenUnreadyForAWhile(t *testin
 	db.recommend(500, 1024, rolling)
 	proxy := db.follow(sidecar)
 	db.SetProgram("prod/*/"+sidecar, simcluster.Program{Memory: 150 * mi})
-	proxy.recommend(100, 256, rolling).Reasons = reasons(reason.KilledForMemory)
+	afterKill(proxy.recommend(100, 256, rolling))
 	db.run(25 * time.Second)
 	require.Zero(t, db.evictions())
 	db.within(20*time.Second, db.runs)
@@ -357,7 +357,7 @@ func TestThrottledReplicaMovesOnlyAsFarAsARestartIsAllowed(t *testing.T) {
 		"a single replica": {withReplicas(1), nil, "does not allow restarting a single replica"},
 		"the other is not ready": {nil, func(db *service) {
 			db.makeUnready(1)
-			db.recommendation.Disruption = restart
+			db.recommendation.Disruption, db.recommendation.PolicyDisruption = restart, restart
 		}, "only 1 of its 2 replicas are ready"},
 		"a budget":                  {nil, withBudget("db", 0), "allows no disruption now"},
 		"it asks not to be stopped": {annotated("karpenter.sh/do-not-disrupt", "true"), nil, "asks not to be disrupted"},
@@ -442,6 +442,9 @@ func TestReplicaThatWasShortOnlyForAWhileDoesNotMove(t *testing.T) {
 	isShort := func(code string, length time.Duration) {
 		r := db.recommend(500, 1280, rolling)
 		r.MovesWhenShort, r.Reasons = true, reasons(code)
+		if code == reason.KilledForMemory {
+			afterKill(r)
+		}
 		db.runLong(length)
 	}
 	isShort(reason.KilledForMemory, 6*time.Minute)
@@ -459,7 +462,7 @@ func TestThrottledReplicaDoesNotMoveIfItsNodeIsNotWhatThrottlesIt(t *testing.T) 
 			r.MovesWhenShort, r.Reasons = true, reasons(reason.CPUShortage)
 		},
 		"a LimitRange": func(db *service) {
-			db.recommendation.Disruption = none
+			db.recommendation.Disruption, db.recommendation.PolicyDisruption = none, none
 			db.run(10 * time.Second)
 			db.do(limitingCPU(corev1.LimitRangeItem{Max: resources(500, 0, 0, 0).Requests}), allowing(rolling))
 			db.offer(db.recommendation)

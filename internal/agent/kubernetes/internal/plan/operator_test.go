@@ -26,7 +26,7 @@ func parseObject(t *testing.T, text string) *unstructured.Unstructured {
 func decide(w *pods.Workload, memory int64, replicas int32, siblings ...*pods.Workload) plan.Action {
 	r := &tidemarkv1.Recommendation{
 		Current: &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 1024 * mi, Replicas: 3},
-		Target:  &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: memory * mi, Replicas: replicas}, Disruption: restart,
+		Target:  &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: memory * mi, Replicas: replicas}, Disruption: restart, PolicyDisruption: restart,
 	}
 	snapshot := &plan.Snapshot{
 		Service: plan.Service{Workload: w, Container: container, Recommendation: r}, Mode: plan.Applying, Constraints: &plan.Constraints{Siblings: siblings},

@@ -42,12 +42,9 @@ func (fs *facts) allows(disruption tidemarkv1.Disruption) bool {
 	return fs.Recommendation.GetDisruption() >= disruption
 }
 
-// modeOf returns the mode of a resource. Servers up to 0.5.0 send none, and only their reasons tell that nothing is to be applied.
+// modeOf returns the mode of a resource.
 func (fs *facts) modeOf(r pods.Resource) tidemarkv1.Mode {
 	modes := fs.Recommendation.GetModes()
-	if modes == nil && !model.HasChange(fs.Recommendation) && HasReason(fs.Recommendation, reason.Off, reason.ObserveOnly) {
-		return tidemarkv1.Mode_MODE_OBSERVE_ONLY
-	}
 	return [...]tidemarkv1.Mode{pods.CPU: modes.GetCpu(), pods.Memory: modes.GetMemory()}[r]
 }
 

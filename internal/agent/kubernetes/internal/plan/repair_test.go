@@ -11,7 +11,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -79,7 +78,7 @@ func TestPodIsNotReplacedForItsSidecarWhileItsMainContainerRuns(t *testing.T) {
 		}
 		db.need(0, 1000)
 		db.SetProgram("prod/*/"+sidecar, simcluster.Program{Memory: 200 * mi})
-		db.follow(sidecar).recommend(100, 256, restart).Reasons = reasons(reason.KilledForMemory)
+		afterKill(db.follow(sidecar).recommend(100, 256, restart))
 		db.run(time.Minute)
 		require.Zero(t, db.evictions())
 		require.Zero(t, db.pod(0).Status.ContainerStatuses[0].RestartCount)
@@ -91,7 +90,7 @@ func TestPodIsNotReplacedForItsCgroupIfItsSuccessorWouldFindNoNode(t *testing.T)
 	db.rescue(0, 1100, 1600, none)
 	db.run(tick)
 	db.Cordon(db.Nodes()[0]) // That rules out a move.
-	db.recommendation.Disruption = rolling
+	db.recommendation.Disruption, db.recommendation.PolicyDisruption = rolling, rolling
 	db.run(time.Minute)
 	require.Zero(t, db.evictions())
 }

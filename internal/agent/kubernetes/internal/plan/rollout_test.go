@@ -16,7 +16,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -68,7 +67,9 @@ func withBudget(workload string, maxUnavailable int32) func(*service) {
 }
 
 func allowing(disruption tidemarkv1.Disruption) func(*service) {
-	return func(db *service) { db.recommendation.Disruption = disruption }
+	return func(db *service) {
+		db.recommendation.Disruption, db.recommendation.PolicyDisruption = disruption, disruption
+	}
 }
 
 func secondIsUnready(db *service) { db.makeUnready(1) }
@@ -124,7 +125,7 @@ func TestTemplateChangesOnlyIfAllPodsMayBeReplaced(t *testing.T) {
 		"a pod that is not ready":       {nil, steps(secondIsUnready), "only 2 of 3 are ready"},
 		"one that need not be":          {nil, steps(secondIsUnready, allowing(restart)), ""},
 		"no pod that a budget protects": {all(withReplicas(1), onNodes(1500)), steps(withBudget("db", 0), allowing(restart), func(db *service) { db.makeUnready(0) }), ""},
-		"a rescue":                      {nil, steps(func(db *service) { db.recommendation.Reasons = reasons(reason.KilledForMemory) }), "a rescue restarts no healthy pod"},
+		"a rescue":                      {nil, steps(func(db *service) { afterKill(db.recommendation) }), "a rescue restarts no healthy pod"},
 		"a quota that allows nothing":   {withQuota(3072), nil, "ResourceQuota team"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -85,7 +85,10 @@ func (v *server) raiseFloors(current pods.Size) {
 
 func (v *server) recommendationFor(current pods.Size) (r *tidemarkv1.Recommendation, target pods.Size) {
 	s, lasting := v.service, cpuIn(v.service.template())
-	r = &tidemarkv1.Recommendation{Service: s.id(), Disruption: v.disruption, Workload: &tidemarkv1.Workload{Name: s.name}, MovesWhenShort: v.movesWhenShort}
+	r = &tidemarkv1.Recommendation{
+		Service: s.id(), Disruption: v.disruption, PolicyDisruption: v.disruption,
+		Workload: &tidemarkv1.Workload{Name: s.name}, MovesWhenShort: v.movesWhenShort,
+	}
 	target = current
 	if floor := v.memoryFloor * mi; floor > current[pods.Memory].Limit {
 		target[pods.Memory] = pods.Amount{Request: floor, Limit: floor}

@@ -66,7 +66,10 @@ func (s *service) recommend(cpuMillis int32, memory int64, disruption tidemarkv1
 		declared = pods.FindContainer(&s.pod(0).Spec, s.container)
 	}
 	has := declared.Resources
-	r := &tidemarkv1.Recommendation{Service: s.id(), Disruption: disruption, EvaluateTime: timestamppb.New(s.Now()), Workload: &tidemarkv1.Workload{Name: s.name}}
+	r := &tidemarkv1.Recommendation{
+		Service: s.id(), Disruption: disruption, PolicyDisruption: disruption,
+		EvaluateTime: timestamppb.New(s.Now()), Workload: &tidemarkv1.Workload{Name: s.name},
+	}
 	if s.container != s.mainContainer() {
 		r.Workload.Container = s.container
 	}
@@ -80,7 +83,12 @@ func (s *service) recommend(cpuMillis int32, memory int64, disruption tidemarkv1
 // rescue has a replica OOM-killed until it has what it needs, and recommends more.
 func (s *service) rescue(replica int, need, memory int64, disruption tidemarkv1.Disruption) {
 	s.need(replica, need)
-	s.recommend(int32(cpuIn(s.template())[0]), memory, disruption).Reasons = reasons(reason.KilledForMemory)
+	afterKill(s.recommend(int32(cpuIn(s.template())[0]), memory, disruption))
+}
+
+// afterKill makes a raise of memory a rescue.
+func afterKill(r *tidemarkv1.Recommendation) {
+	r.Reasons, r.Adjustments = reasons(reason.KilledForMemory), []*tidemarkv1.Adjustment{{Resource: "memory", Cause: reason.KilledForMemory, Urgent: true}}
 }
 
 func reasons(code string) []*tidemarkv1.Reason { return []*tidemarkv1.Reason{{Code: code}} }

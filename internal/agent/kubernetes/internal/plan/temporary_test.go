@@ -344,7 +344,7 @@ func TestOrdinaryPriorityBorrowsCPUWithoutSight(t *testing.T) {
 
 func TestLastingCPULimitDoesNotOvercommitAFullNodeInARescue(t *testing.T) {
 	db := newService(t, withReplicas(1), withSight, sized(resources(500, 500, 1024, 2048)), func(c *setup) { c.freeCPU = 500 })
-	db.recommend(900, 1280, none).Reasons = reasons(reason.KilledForMemory)
+	afterKill(db.recommend(900, 1280, none))
 	db.run(15 * time.Second)
 	db.requireCPU(half)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -13,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -22,12 +23,15 @@ import (
 	"github.com/tidemark-project/tidemark/server"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
 	"github.com/tidemark-project/tidemark/server/servertest"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
-// sizeTables are tables in memory that take sizes, so that a test can measure waits on a fake clock.
+// sizeTables are tables in memory that take sizes and kills, so that a test can measure waits on a fake clock.
 type sizeTables struct {
 	*servertest.Tables
 	unusedTables
+
+	kills *sync.Map
 }
 
 type unusedTables struct{ ingest.Tables }
@@ -38,6 +42,25 @@ func (sizeTables) Components(context.Context) ([]*tidemarkv1.Component, error) {
 
 func (sizeTables) SizesSince(context.Context, []string, time.Time) (map[string][]recommender.Change, error) {
 	return map[string][]recommender.Change{}, nil
+}
+
+// SaveSamples takes only OOM kills, and keeps the last of each service.
+func (t sizeTables) SaveSamples(_ context.Context, samples []model.Sample) error {
+	for _, sample := range samples {
+		t.kills.Store(sample.Service, recommender.Signal{Time: sample.Time, Kill: true, MemoryBytes: int64(sample.Value)})
+	}
+	return nil
+}
+
+func (t sizeTables) Histories(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
+	histories, err := t.Tables.Histories(ctx, services, now)
+	for service, history := range histories {
+		if stored, ok := t.kills.Load(service); ok {
+			kill := stored.(recommender.Signal)
+			history.Signals, history.SignalArrival = []recommender.Signal{kill}, kill.Time
+		}
+	}
+	return histories, err
 }
 
 func (t sizeTables) NewestSizes(ctx context.Context, names []string) (map[string]model.Service, error) {
@@ -64,16 +87,11 @@ func TestBusyServerLetsOnlyRoutineSizesWait(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				client, applied := startWithScaleDowns(t, 6)
-				for _, a := range applied[1:] { // They use up what a quiet server stores without a wait.
-					_, err := client.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{a}})
-					require.NoError(t, err)
-				}
-
+				client, applied := startBusyServer(t)
 				ctx, cancel := context.WithTimeout(t.Context(), test.timeout)
 				defer cancel()
 				begin := time.Now()
-				_, err := client.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: applied[:1], Urgent: test.urgent})
+				_, err := client.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{applied}, Urgent: test.urgent})
 				require.NoError(t, err)
 				require.Equal(t, test.wantWait, time.Since(begin).Round(time.Second))
 			})
@@ -81,14 +99,16 @@ func TestBusyServerLetsOnlyRoutineSizesWait(t *testing.T) {
 	}
 }
 
-// startWithScaleDowns runs a server that offers a scale-down to each of some services, and returns the sizes that confirm those.
-func startWithScaleDowns(t *testing.T, count int) (client tidemarkv1.IngestServiceClient, applied []*tidemarkv1.Allocation) {
+// startBusyServer runs a server that has just stored as many routine sizes as it takes without a wait. It offers one more service a
+// scale-down from 4 GiB, and applied is the size that confirms it.
+func startBusyServer(t *testing.T) (client *tidemark.Client, applied *tidemarkv1.Allocation) {
 	t.Helper()
-	tables := sizeTables{Tables: servertest.NewTables()}
+	tables := sizeTables{Tables: servertest.NewTables(), kills: &sync.Map{}}
 	var services []model.Service
-	for i := range count {
+	for i := range 6 {
 		services = append(services, model.Service{
 			Name: fmt.Sprint("prod/db-", i), Source: "source eu", Size: size.Size{CPUMillis: 2000, MemoryBytes: 4096 * mib, Replicas: 1},
+			Limits: size.Limits{Known: true, CPUMillis: 2000, MemoryBytes: 4096 * mib},
 		})
 	}
 	require.NoError(t, tables.SaveSizes(t.Context(), services))
@@ -105,49 +125,51 @@ func startWithScaleDowns(t *testing.T, count int) (client tidemarkv1.IngestServi
 	t.Cleanup(func() { require.NoError(t, conn.Close()) })
 	time.Sleep(time.Minute) // for the server's start
 
+	client = tidemark.FromConn(conn)
+	var sizes []*tidemarkv1.Allocation
 	for _, service := range services {
-		response, err := tidemarkv1.NewRecommendationServiceClient(conn).Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: service.Name})
-		require.NoError(t, err)
-		r := response.GetRecommendation()
+		r := evaluateOn(t, client, service.Name)
 		require.True(t, model.ScalesDown(r), r)
-		applied = append(applied, &tidemarkv1.Allocation{Service: service.Name, Source: service.Source, Size: r.GetTarget()})
+		sizes = append(sizes, &tidemarkv1.Allocation{Service: service.Name, Source: service.Source, Size: r.GetTarget(), Limits: r.GetTargetLimits()})
 	}
-	return tidemarkv1.NewIngestServiceClient(conn), applied
+	for _, a := range sizes[1:] {
+		_, err := client.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{a}})
+		require.NoError(t, err)
+	}
+	return client, sizes[0]
+}
+
+func evaluateOn(t *testing.T, client *tidemark.Client, service string) *tidemarkv1.Recommendation {
+	t.Helper()
+	response, err := client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: service})
+	require.NoError(t, err)
+	return response.GetRecommendation()
 }
 
 func TestKillJustAfterAScaleDownIsAnsweredWithTheSizeThatWaits(t *testing.T) {
-	testenv.Slow(t)
-	s := start(t)
-	var applied []*tidemarkv1.Allocation
-	for i := range 8 {
-		service := fmt.Sprint("prod/db-", i)
-		s.addIdle(service)
-		r := s.evaluate(service)
-		require.True(t, model.ScalesDown(r), r)
-		s.write(&tidemarkv1.Allocation{Service: service, Source: "source eu", Size: r.GetCurrent(), Limits: r.GetCurrentLimits()})
-		applied = append(applied, &tidemarkv1.Allocation{Service: service, Source: "source eu", Size: r.GetTarget(), Limits: r.GetTargetLimits()})
-	}
-	for _, a := range applied {
+	synctest.Test(t, func(t *testing.T) {
+		client, applied := startBusyServer(t)
 		stored := make(chan error, 1)
 		go func() {
-			_, err := s.Client.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{a}})
+			_, err := client.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{applied}})
 			stored <- err
 		}()
-		select {
-		case err := <-stored: // The first few do not wait.
-			require.NoError(t, err)
-			continue
-		case <-time.After(2 * time.Second):
-		}
-		limit := a.GetLimits().GetMemoryBytes()
-		require.Empty(t, s.send(&tidemarkv1.Sample{Service: a.GetService(), Metric: model.MetricMemoryKill, Value: float64(limit)}))
-		r := s.evaluate(a.GetService())
+		time.Sleep(2 * time.Second)
+		require.Empty(t, stored, "the size waits for others")
+
+		killed, limit := time.Now(), applied.GetLimits().GetMemoryBytes()
+		response, err := client.WriteSamples(t.Context(), &tidemarkv1.WriteSamplesRequest{Samples: []*tidemarkv1.Sample{
+			{Service: applied.GetService(), Metric: model.MetricMemoryKill, Value: float64(limit)},
+		}})
+		require.NoError(t, err)
+		require.Empty(t, response.GetRejections())
+		require.Empty(t, response.GetWarnings())
+		r := evaluateOn(t, client, applied.GetService())
 		require.Equal(t, limit, r.GetCurrentLimits().GetMemoryBytes())
 		require.Equal(t, int64(4096*mib), r.GetTargetLimits().GetMemoryBytes(), "the scale-down is undone: %v", r)
 		require.NoError(t, <-stored)
-		return
-	}
-	t.Fatal("no size has waited for others")
+		require.Less(t, time.Since(killed), time.Second, "neither the kill nor the size waits any longer")
+	})
 }
 
 func TestRaiseByHandWithdrawsAScaleDownWithoutWaitingForABatch(t *testing.T) {

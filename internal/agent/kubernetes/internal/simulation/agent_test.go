@@ -184,8 +184,7 @@ func (c *writeCounter) RoundTrip(request *http.Request) (*http.Response, error) 
 		return c.RoundTripper.RoundTrip(request)
 	}
 	response, err := c.RoundTripper.RoundTrip(request)
-	onlyAsks := request.Method == http.MethodGet || request.URL.Query().Has("dryRun") || strings.HasSuffix(request.URL.Path, "reviews")
-	if err != nil || onlyAsks || response.StatusCode != http.StatusOK {
+	if err != nil || onlyAsks(request) || response.StatusCode != http.StatusOK {
 		return response, err
 	}
 	c.run.writes.Add(1)
@@ -194,6 +193,11 @@ func (c *writeCounter) RoundTrip(request *http.Request) (*http.Response, error) 
 		c.process.hasCrashed.Store(true)
 	}
 	return response, nil
+}
+
+// onlyAsks reports whether a request to the API server changes nothing.
+func onlyAsks(request *http.Request) bool {
+	return request.Method == http.MethodGet || request.URL.Query().Has("dryRun") || strings.HasSuffix(request.URL.Path, "reviews")
 }
 
 // kill ends the agent at once.

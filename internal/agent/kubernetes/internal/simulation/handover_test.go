@@ -2,8 +2,10 @@ package simulation
 
 import (
 	"encoding/json"
+	"errors"
 	"flag"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -53,17 +55,32 @@ func TestAgentTakesOverFromEachRelease(t *testing.T) {
 			var h handover
 			require.NoError(t, yaml.UnmarshalStrict(text, &h))
 			c := changes[name]
-			simulateFrom(t, c.policy, func(w *world) { h.restore(w, c.workload) }, func(w *world) { c.takeOver(w, &h) })
+			restore := func(w *world) { h.restore(w, c.workload) }
+			if h.NewPod != nil {
+				simulateFrom(t, c.policy, restore, func(w *world) { c.askWebhook(w, h.NewPod) })
+			}
+			simulateFrom(t, c.policy, restore, c.takeOver)
 		})
 	}
 }
 
-func (c change) takeOver(w *world, h *handover) {
+// askWebhook checks what a new pod gets while the objects are as the release has left them. The agent's writes fail here, because it
+// may go on with the change in its first second, and new pods then rightly get another size.
+func (c change) askWebhook(w *world, want map[string]sim.Size) {
+	c.configure(w)
+	w.agent.beforeRequest.Store(new(func(request *http.Request) error {
+		if onlyAsks(request) {
+			return nil
+		}
+		return errors.New("the API server takes no writes")
+	}))
+	w.step()
+	assert.Equal(w.t, want, w.sizesOfNewPod(c.workload), "the sizes of a new pod")
+}
+
+func (c change) takeOver(w *world) {
 	c.configure(w)
 	w.step()
-	if h.NewPod != nil {
-		assert.Equal(w.t, h.NewPod, w.sizesOfNewPod(c.workload), "the sizes of a new pod")
-	}
 	require.NoError(w.t, c.finish(w, c.workload))
 	if !c.replacesPods {
 		assert.Empty(w.t, slices.Concat(w.records(c.workload, sim.Evicted), w.records(c.workload, sim.Replaced)), "no pod is replaced")

@@ -40,7 +40,7 @@ func TestHistoryShowsWhenWorkloadsSleep(t *testing.T) {
 		"preview":     {events{scale(100, 0), deleted}, nil},
 		"old-job":     {append(runs(3, 30), deleted), nil},
 	}
-	var workloads []workload
+	workloads := []workload{database("awake")} // Its usage shows that the source has made further rounds.
 	for name, test := range tests {
 		workloads = append(workloads, database(name, func(w *workload) { w.Kind, w.At = "Deployment", test.events.apply }))
 	}
@@ -48,8 +48,8 @@ func TestHistoryShowsWhenWorkloadsSleep(t *testing.T) {
 	bothWays(t, func(t *testing.T, s *site) {
 		for range 2 { // a restart changes nothing
 			stop := s.start(prom.URL)
-			s.awaitServices("shop/office", "shop/long-asleep", "shop/export", "shop/frequent")
-			time.Sleep(5 * time.Second)
+			s.awaitServices("shop/office", "shop/long-asleep", "shop/export", "shop/frequent", "shop/awake")
+			s.awaitRounds("shop/awake")
 			stop()
 			for name, test := range tests {
 				if test.want == nil {
@@ -121,17 +121,17 @@ func TestJobsOfAnOperatorAreNoReplicasOfItsDatabase(t *testing.T) {
 
 func TestSizeThatAnAgentGivesToASleepingWorkloadStays(t *testing.T) {
 	t.Parallel()
-	cluster := prometheustest.NewCluster(database("web"))
+	cluster := prometheustest.NewCluster(database("web"), database("awake"))
 	s := newSite(t)
 	s.start(prometheustest.Start(t, cluster, prometheustest.Config{}).URL)
-	s.awaitServices("shop/web")
+	s.awaitServices("shop/web", "shop/awake")
 	cluster.Change(0, func(w *workload) { w.Replicas = 0 })
 	eventually(t, "the sleep", func() bool { return s.sizes()["shop/web"].Asleep })
 
 	reported := s.sizes()["shop/web"]
 	reported.Size.MemoryBytes, reported.Limits.MemoryBytes, reported.Time = gib, gib, time.Time{}
 	require.NoError(t, s.DB.SaveSizes(t.Context(), []model.Service{reported}))
-	time.Sleep(3 * time.Second) // the source reads what others have stored
+	s.awaitRounds("shop/awake") // In each, the source reads what others have stored.
 	cluster.Change(0, func(w *workload) { w.Labels = map[string]string{"tier": "silver"} })
 
 	eventually(t, "the new label", func() bool { return s.sizes()["shop/web"].Labels["tier"] == "silver" })

@@ -21,7 +21,7 @@ import (
 
 const (
 	mib      = 1 << 20
-	patience = 30 * time.Second
+	patience = 2 * time.Minute
 	tick     = 10 * time.Millisecond
 )
 

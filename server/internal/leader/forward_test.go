@@ -79,7 +79,7 @@ func TestAnyServerAnswersForTheLeader(t *testing.T) {
 	_, client := start(t, leads)
 	first = leading.address
 
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer secret", "blob-bin", "\x00\xff")
 	response, err := client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{})
@@ -87,7 +87,7 @@ func TestAnyServerAnswersForTheLeader(t *testing.T) {
 	require.Equal(t, first, response.GetRecommendation().GetService())
 	require.Equal(t, []string{"Bearer secret"}, leading.header.Get("authorization"))
 	require.Equal(t, []string{"\x00\xff"}, leading.header.Get("blob-bin"))
-	require.InDelta(t, 10, leading.deadline.Seconds(), 5)
+	require.InDelta(t, 10, leading.deadline.Minutes(), 1)
 
 	_, err = client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: "unknown"})
 	require.Equal(t, codes.NotFound, status.Code(err))

@@ -67,27 +67,45 @@ func (s overruled) await(service, code string, has bool) {
 	require.Eventually(s.t, func() bool { return model.HasReason(s.get(service), code) == has }, time.Minute, 20*time.Millisecond, "%s %s %v", service, code, has)
 }
 
-func TestHoldsAndPinsBeginAndEndOnTime(t *testing.T) {
-	s := overruled{stacktest.Start(t, server.Config{}), t}
+// overrule holds shop/db and pins all of shop, and returns the pin.
+func (s overruled) overrule(terms func(services string) *tidemarkv1.OverrideTerms) *tidemarkv1.Override {
+	s.t.Helper()
 	s.add("shop/db", "shop/db:log", "shop/web")
-	soon := func(services string) *tidemarkv1.OverrideTerms {
+	_, err := s.Client.Hold(s.t.Context(), &tidemarkv1.HoldRequest{Terms: terms("shop/db")})
+	require.NoError(s.t, err)
+	pinned, err := s.Client.Pin(s.t.Context(), &tidemarkv1.PinRequest{Terms: terms("shop/*"), Size: &tidemarkv1.Size{MemoryBytes: 16 << 30}})
+	require.NoError(s.t, err)
+	require.EqualValues(s.t, 2, pinned.GetResult().GetTotalServices(), "no sidecar")
+	return pinned.GetResult().GetOverrides()[0]
+}
+
+// These last long, because a short override could come and go between two reads on a busy machine.
+func TestHoldsAndPinsBeginOnTime(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	pin := s.overrule(func(services string) *tidemarkv1.OverrideTerms {
 		return &tidemarkv1.OverrideTerms{
 			Services: services, StartTime: timestamppb.New(time.Now().Add(3 * time.Second)),
-			End: &tidemarkv1.OverrideTerms_Duration{Duration: durationpb.New(3 * time.Second)},
+			End: &tidemarkv1.OverrideTerms_Duration{Duration: durationpb.New(time.Hour)},
 		}
-	}
-	_, err := s.Client.Hold(t.Context(), &tidemarkv1.HoldRequest{Terms: soon("shop/db")})
-	require.NoError(t, err)
-	pinned, err := s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{Terms: soon("shop/*"), Size: &tidemarkv1.Size{MemoryBytes: 16 << 30}})
-	require.NoError(t, err)
-	require.EqualValues(t, 2, pinned.GetResult().GetTotalServices(), "no sidecar")
-	pin := pinned.GetResult().GetOverrides()[0]
-
-	s.await("shop/db:log", reason.Hold, true)
+	})
 	s.await("shop/web", reason.Pinned, true)
 	require.False(t, time.Now().Before(pin.GetStartTime().AsTime()))
+	s.await("shop/db:log", reason.Hold, true)
+}
+
+// These begin later too, so the server has to remember their end after their start.
+func TestHoldsAndPinsEndOnTime(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	pin := s.overrule(func(services string) *tidemarkv1.OverrideTerms {
+		return &tidemarkv1.OverrideTerms{
+			Services: services, StartTime: timestamppb.New(time.Now().Add(time.Second)),
+			End: &tidemarkv1.OverrideTerms_Duration{Duration: durationpb.New(3 * time.Second)},
+		}
+	})
+	hasEnded := func() bool { return !time.Now().Before(pin.GetEndTime().AsTime()) }
+	require.Eventually(t, func() bool { return model.HasReason(s.get("shop/web"), reason.Pinned) || hasEnded() }, time.Minute, 20*time.Millisecond)
 	s.await("shop/web", reason.Pinned, false)
-	require.False(t, time.Now().Before(pin.GetEndTime().AsTime()))
+	require.True(t, hasEnded())
 	s.await("shop/db", reason.Hold, false)
 	require.True(t, model.ScalesDown(s.get("shop/db")))
 }

@@ -21,7 +21,11 @@ import (
 // resize reports a size as the Prometheus source does, which cannot tell who has made it.
 func (s overruled) resize(service string, to size.Size, limits size.Limits) {
 	time.Sleep(2 * time.Millisecond) // Sizes are dated in milliseconds.
-	require.NoError(s.t, s.DB.SaveSizes(s.t.Context(), []model.Service{{Name: service, Time: time.Now(), Size: to, Limits: limits}}))
+	s.resizeAt(time.Now(), service, to, limits)
+}
+
+func (s overruled) resizeAt(at time.Time, service string, to size.Size, limits size.Limits) {
+	require.NoError(s.t, s.DB.SaveSizes(s.t.Context(), []model.Service{{Name: service, Time: at, Size: to, Limits: limits}}))
 	_, err := s.Client.Evaluate(s.t.Context(), &tidemarkv1.EvaluateRequest{Service: service})
 	require.NoError(s.t, err)
 }
@@ -218,12 +222,13 @@ func TestUndoThatBeginsLaterKeepsARaiseByHand(t *testing.T) {
 	s := overruled{stacktest.Start(t, server.Config{}), t}
 	s.add("shop/db")
 	s.follow("shop/db")
-	_, err := s.Client.Undo(t.Context(), &tidemarkv1.UndoRequest{
-		Terms: &tidemarkv1.OverrideTerms{Services: "shop/db", StartTime: timestamppb.New(time.Now().Add(3 * time.Second))},
-	})
+	start := time.Now().Add(3 * time.Second)
+	_, err := s.Client.Undo(t.Context(), &tidemarkv1.UndoRequest{Terms: &tidemarkv1.OverrideTerms{Services: "shop/db", StartTime: timestamppb.New(start)}})
 	require.NoError(t, err)
+	raised := start.Add(-time.Second) // also if a busy machine stores it after the start
+	time.Sleep(time.Until(raised))
 	byHand := size.Size{CPUMillis: 6000, MemoryBytes: 40 << 30, Replicas: 1}
-	s.resize("shop/db", byHand, size.Limits{})
+	s.resizeAt(raised, "shop/db", byHand, size.Limits{})
 	s.await("shop/db", reason.Pinned, true)
 	require.Equal(t, byHand, model.SizeFromAPI(s.get("shop/db").GetTarget()))
 }

@@ -13,9 +13,8 @@ PROTOVALIDATE_VERSION := v1.2.2
 GOOGLE_GAX_VERSION    := 5.0.8
 UPLOT_VERSION         := 1.6.32
 
-# What `make breaking` compares the API with: the last commit of main that everybody has.
-AGAINST ?= $(shell git rev-parse -q --verify origin/main | grep -vx "$$(git rev-parse HEAD)" || git rev-parse -q --verify HEAD~1)
-# The releases that every build stays compatible with, oldest first, and their commits.
+# The releases, oldest first, and their commits. Every build opens the stored data of all of them. It keeps what the manual of the last
+# one shows, unless the changelog names the break.
 RELEASES     := 0.1.0 0.2.0 0.3.0 0.4.0 0.5.0 0.6.0
 COMMIT_0.1.0 := 41cfa5b
 COMMIT_0.2.0 := 86de13a
@@ -81,8 +80,8 @@ bench-sweep: build engine ## Measure evaluations of 100,000 services, including 
 	@cd bench && go run ./sweep --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/sweep.json"
 
 .PHONY: bench-fleet
-bench-fleet: build engine released ## Measure 10,000 and 100,000 services in operation, in turn with the last release (two hours; ARGS="--services 50000" on slow cores).
-	@cd bench && go run ./fleet --tidemark "$(CURDIR)/build/tidemark" --release "$(lastword $(RELEASE_DIRS))/tidemark" \
+bench-fleet: build engine last-release ## Measure 10,000 and 100,000 services in operation, in turn with the last release (two hours; ARGS="--services 50000" on slow cores).
+	@cd bench && go run ./fleet --tidemark "$(CURDIR)/build/tidemark" --release "$(LAST_RELEASE)/tidemark" \
 	  --out "$(CURDIR)/build/bench/fleet.json" $(ARGS)
 
 VPA_MODULE := k8s.io/autoscaler/vertical-pod-autoscaler
@@ -97,8 +96,8 @@ vpa:
 
 # VPA's admission controller listens on all addresses, so the benchmark gets a network of its own.
 .PHONY: bench-peer
-bench-peer: build engine controlplane vpa $(lastword $(RELEASE_DIRS))/tidemark ## Measure the whole system on 3,000 workloads, in turn with the last release and VPA (40 minutes).
-	@cd bench && $(ON_RELEASED_KUBERNETES) go run $(OWN_NETWORK) ./peer --tidemark "$(CURDIR)/build/tidemark" --release "$(lastword $(RELEASE_DIRS))/tidemark" \
+bench-peer: build engine controlplane vpa last-release ## Measure the whole system on 3,000 workloads, in turn with the last release and VPA (40 minutes).
+	@cd bench && $(ON_RELEASED_KUBERNETES) go run $(OWN_NETWORK) ./peer --tidemark "$(CURDIR)/build/tidemark" --release "$(LAST_RELEASE)/tidemark" \
 	  --vpa "$(CURDIR)/build/vpa" --vpa-crds "$$(go list -m -f '{{.Dir}}' $(VPA_MODULE))/deploy/vpa-v1-crd-gen.yaml" \
 	  --out "$(CURDIR)/build/bench/peer.json" $(ARGS)
 
@@ -108,8 +107,8 @@ bench-sizings: build engine controlplane ## Count the writes to the Sizings of 3
 	  --out "$(CURDIR)/build/bench/sizings.json" $(ARGS)
 
 .PHONY: bench-scan
-bench-scan: build engine released ## Measure what a scan of 300 workloads costs Prometheus, in turn with the last release. ARGS="--workloads 24" is quicker.
-	@cd bench && go run ./scan --tidemark "$(CURDIR)/build/tidemark" --release "$(lastword $(RELEASE_DIRS))/tidemark" \
+bench-scan: build engine last-release ## Measure what a scan of 300 workloads costs Prometheus, in turn with the last release. ARGS="--workloads 24" is quicker.
+	@cd bench && go run ./scan --tidemark "$(CURDIR)/build/tidemark" --release "$(LAST_RELEASE)/tidemark" \
 	  --out "$(CURDIR)/build/bench/scan.json" --page "$(CURDIR)/build/bench/scan.html" $(ARGS)
 
 .PHONY: bench-bill
@@ -131,7 +130,8 @@ torture: build engine $(KUBEDEV) ## Cut the power, kill servers and ClickHouse a
 soak: build engine controlplane ## Create and delete workloads for 30 minutes, and check that nothing grows.
 	@cd bench && $(ON_RELEASED_KUBERNETES) $(call go_test,soak) -v -count=1 -timeout 0 ./soak -tidemark "$(CURDIR)/build/tidemark" $(ARGS)
 
-# By default, Go shrinks each input that reaches new code for up to a minute, which would leave no time to try others.
+# By default, Go shrinks each input that reaches new code for up to a minute, which would leave no time to try others. A target
+# that ends with "context deadline exceeded" and writes no failing input has met a race in Go's fuzzer: https://go.dev/issue/75804.
 .PHONY: fuzz
 fuzz: ## Fuzz each parser for FUZZTIME.
 	@status=0; for package in $$(go list $(PKG) | sed "s|^$$(go list -m)|.|"); do \
@@ -157,7 +157,8 @@ lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style, common mi
 	@$(BUF) lint $(SCALER_PROTO)
 	@$(BUF) format --diff --exit-code $(SCALER_PROTO)
 
-# The Go modules beside the main one. Their code from before LINTED_SINCE was not all written for the linter.
+# The Go modules beside the main one. Only their lines that have changed since the last release are linted: the gate has seen the others
+# when they were new, or they are older than this check.
 MODULES       = $(patsubst %/go.mod,%,$(shell git ls-files --cached --others --exclude-standard '*/go.mod'))
 LINTED_SINCE := $(COMMIT_$(lastword $(RELEASES)))
 
@@ -216,12 +217,6 @@ console-deps: console/node_modules/.package-lock.json $(BUF) ## Install the cons
 
 console/node_modules/.package-lock.json: console/package-lock.json
 	@npm ci --loglevel error --no-audit --no-fund --prefix console >&2
-
-.PHONY: breaking
-breaking: $(BUF) ## List changes of the API since the commit AGAINST that break clients.
-	@git cat-file -e "$(AGAINST)^{commit}" 2>/dev/null || { echo "there is no commit '$(AGAINST)': fetch it, or set AGAINST to another" >&2; exit 2; }
-	@tree=$$(mktemp -d); trap 'rm -rf "$$tree"' EXIT; \
-	  git archive "$(AGAINST)" | tar -x -C "$$tree" && $(BUF) breaking --against "$$tree"
 
 .PHONY: vendor-proto
 vendor-proto: ## Update the third-party API definitions from their pinned packages.

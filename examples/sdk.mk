@@ -12,11 +12,7 @@ test-sdks: lint-sdks ## Lint, generate, type-check and run the Go, TypeScript, P
 
 .PHONY: test-types
 test-types: ## Run test-sdks without the examples in Go, which take long to compile.
-	@$(MAKE) --no-print-directory test-sdks ARGS="-run 'TestClients|PublicNames' -skip TestClients/Go"
-
-.PHONY: test-typescript
-test-typescript: ## Generate, type-check and run only the TypeScript example.
-	@$(MAKE) --no-print-directory e2e SUITE=sdk ARGS="-run TestClients/TypeScript"
+	@$(MAKE) --no-print-directory test-sdks ARGS="-run TestClients -skip TestClients/Go"
 
 # The console's linters also check the TypeScript example, which keeps them out of the package.json that users copy.
 .PHONY: lint-sdks

@@ -1,6 +1,6 @@
 # The tools that make installs. They are kept in the user's cache, so that all clones share them, and .tools is a link to that.
 # Each lies under its version, or under a checksum of its inputs, since the times of files differ from clone to clone. A new version
-# is thus a new target, and two branches never overwrite each other's tools.
+# is thus a new target, and two branches never overwrite each other's tools. Nothing removes old versions.
 GOLANGCI_LINT_VERSION      := 2.12.2
 GOTESTSUM_VERSION          := v1.13.0
 GRPCURL_VERSION            := 1.9.3
@@ -58,7 +58,9 @@ NATIVE_ENGINE := $(TOOLS)/native-clickhouse/$(NATIVE_ENGINE_VERSION)/node_module
 NATIVE_SERVER := $(dir $(NATIVE_ENGINE))nativeserver-$(call checksum,internal/testenv/nativeserver/main.go)
 
 RELEASE_DIRS := $(addprefix $(TOOLS)/releases/,$(RELEASES))
-export TIDEMARK_RELEASES := $(subst $() ,:,$(RELEASE_DIRS))
+LAST_RELEASE := $(lastword $(RELEASE_DIRS))
+export TIDEMARK_RELEASES     := $(subst $() ,:,$(RELEASE_DIRS))
+export TIDEMARK_LAST_RELEASE := $(LAST_RELEASE)
 
 # Tests start the API server that this variable names. It is kubedev, unless a suite puts $(ON_RELEASED_KUBERNETES) before its command.
 export TIDEMARK_KUBE_APISERVER := $(KUBEDEV)
@@ -83,8 +85,10 @@ conda = command -v micromamba >/dev/null || { echo "install micromamba: it fetch
 .PHONY: engine
 engine: .tools $(CHDB) ## Download the embedded ClickHouse for the demo and the tests.
 
-.PHONY: released
-released: .tools $(addsuffix /tidemark,$(RELEASE_DIRS)) ## Unpack each release into .tools/releases and build it there.
+# These unpack releases into .tools/releases, and build them there. Only the tests of stored data need more than the last.
+.PHONY: released last-release
+released: .tools $(addsuffix /tidemark,$(RELEASE_DIRS))
+last-release: .tools $(LAST_RELEASE)/tidemark
 
 .PHONY: controlplane
 controlplane: $(KUBERNETES)

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"sigs.k8s.io/yaml"
 )
@@ -23,73 +22,103 @@ func readYAML(t *testing.T, path ...string) (document map[string]any) {
 	return document
 }
 
-// leaves returns "path = value" for each scalar in a document. Items of a list have the same path.
-func leaves(path string, value any) (found []string) {
+// walk calls visit for each scalar, empty list and empty map in a document. Items of a list have the path of the list.
+func walk(path string, value any, visit func(path string, leaf any)) {
 	switch value := value.(type) {
 	case map[string]any:
 		for key, child := range value {
-			found = append(found, leaves(path+"."+key, child)...)
+			walk(strings.TrimPrefix(path+"."+key, "."), child, visit)
+		}
+		if len(value) > 0 {
+			return
 		}
 	case []any:
 		for _, child := range value {
-			found = append(found, leaves(path+"[]", child)...)
+			walk(path, child, visit)
 		}
-	default:
-		found = append(found, fmt.Sprint(path, " = ", value))
+		if len(value) > 0 {
+			return
+		}
 	}
-	return found
+	visit(path, value)
+}
+
+// schemaFacts returns what a JSON schema says about a value and all below it.
+func schemaFacts(name string, schema map[string]any) (facts []string) {
+	for keyword, content := range schema {
+		if keyword != "properties" && keyword != "definitions" {
+			walk(keyword, content, func(path string, leaf any) {
+				facts = append(facts, fmt.Sprintf("`%s` has the %s %v", name, path, leaf))
+			})
+			continue
+		}
+		children, _ := content.(map[string]any)
+		for key, child := range children {
+			childSchema, _ := child.(map[string]any)
+			facts = append(facts, schemaFacts(strings.TrimPrefix(name+"."+key, "."), childSchema)...)
+		}
+	}
+	return facts
 }
 
 func TestChartValuesKeepTheirTypesAndDefaults(t *testing.T) {
-	alwaysSince(t, second, func(t *testing.T, released, current build) {
-		for _, file := range []string{"values.yaml", "values.schema.json"} {
-			facts := func(b build) []string {
-				document := readYAML(t, b.sources, chart, file)
-				return append(shape("", document), leaves("", document)...)
-			}
-			assert.Empty(t, missing(facts(released), facts(current)), file)
-		}
-	})
+	released, current := builds(t)
+	describe := func(b build) []string {
+		facts := schemaFacts("", readYAML(t, b.sources, chart, "values.schema.json"))
+		walk("", readYAML(t, b.sources, chart, "values.yaml"), func(path string, leaf any) {
+			facts = append(facts, fmt.Sprintf("`%s` defaults to %#v", path, leaf))
+		})
+		return facts
+	}
+	before := describe(released)
+	require.Subset(t, before, []string{"`server.enabled` has the type boolean", "`server.enabled` defaults to true"})
+	assertKept(t, before, describe(current))
 }
 
-// generated matches what differs between two renderings or two versions of the chart: secrets, their checksums, the version, and
-// the bundled dashboard and alerts.
-var generated = regexp.MustCompile(`^Secret \S+\.(data|stringData)\.|\.caBundle = |checksum|helm\.sh/chart = |kubernetes\.io/version = |\.json = |^PrometheusRule \S+\.spec\.`)
+// unpromised matches what may differ between two renderings or two versions of the chart: secrets, their checksums, the version, the
+// bundled dashboard and alerts, and the permissions, of which the suite chart shows that they are enough.
+var unpromised = regexp.MustCompile(`^Secret \S+ (data|stringData)\.|\.caBundle$|checksum|helm\.sh/chart$|kubernetes\.io/version$|\.json$|` +
+	`^PrometheusRule \S+ spec\.|^(Cluster)?Role(Binding)? `)
 
-// `helm upgrade --reuse-values` gives a new chart the old one's defaults and none of its own, so that is what the chart gets here.
-func TestReleasedChartValuesHaveTheSameEffect(t *testing.T) {
-	since(t, second, func(t *testing.T, released, current build) {
-		upgraded := filepath.Join(t.TempDir(), "chart")
-		require.NoError(t, os.CopyFS(upgraded, os.DirFS(filepath.Join(current.sources, chart))))
-		defaults, err := os.ReadFile(filepath.Join(released.sources, chart, "values.yaml"))
-		require.NoError(t, err)
-		require.NoError(t, os.WriteFile(filepath.Join(upgraded, "values.yaml"), defaults, 0o600))
-
-		everything := "--values=" + filepath.Join(current.sources, "internal/e2e/compat/testdata/values.yaml")
-		for _, flags := range [][]string{
-			nil,
-			{everything},
-			{everything, "--set=clickhouse.addresses={a:9440,b:9440},clickhouse.tls.enabled=true,server.replicas=3"},
-			{everything, "--set=agent.namespaces={prod},vpa.enabled=true,keda.enabled=true,keda.insecure=true"},
-			{"--set=server.enabled=false,server.address=central.example:443,clusterName=eu,auth.existingSecret=central"},
-		} {
-			render := func(directory string) (facts []string) {
-				args := append([]string{"template", "tidemark", directory, "--set=image.repository=tidemark,image.tag=any"}, flags...)
-				for text := range strings.SplitSeq(released.tool(t, "helm", args...), "\n---\n") {
-					var object map[string]any
-					require.NoError(t, yaml.Unmarshal([]byte(text), &object))
-					metadata, _ := object["metadata"].(map[string]any)
-					for _, fact := range leaves(fmt.Sprint(object["kind"], " ", metadata["name"]), object) {
-						if !generated.MatchString(fact) {
-							facts = append(facts, fact)
-						}
-					}
-				}
-				return facts
+// render returns a fact for each field that the chart of a build makes. It is named by its key, unless it is a flag or a variable.
+func (b build) render(t *testing.T, flags ...string) (facts []string) {
+	args := append([]string{"template", "tidemark", chart, "--set=image.repository=tidemark,image.tag=any"}, flags...)
+	for text := range strings.SplitSeq(b.tool(t, "helm", args...), "\n---\n") {
+		var object map[string]any
+		require.NoError(t, yaml.Unmarshal([]byte(text), &object))
+		metadata, _ := object["metadata"].(map[string]any)
+		walk("", object, func(path string, leaf any) {
+			place := fmt.Sprint(object["kind"], " ", metadata["name"], " ", path)
+			if unpromised.MatchString(place) {
+				return
 			}
-			before := render(chart)
-			require.Greater(t, len(before), 50)
-			assert.Empty(t, missing(before, render(upgraded)), flags)
-		}
-	})
+			name, _, _ := strings.Cut(fmt.Sprint(leaf), "=")
+			if !isFlagOrVariable.MatchString(name) {
+				name = path[strings.LastIndex(path, ".")+1:]
+			}
+			facts = append(facts, fmt.Sprintf("`%s`: %s = %s", name, place, withoutBackticks(fmt.Append(nil, leaf))))
+		})
+	}
+	return facts
+}
+
+var isFlagOrVariable = regexp.MustCompile(`^(--[\w-]+|TIDEMARK_\w+)$`)
+
+// An upgrade keeps the user's own values, and takes the defaults of the new chart.
+func TestReleasedChartValuesHaveTheSameEffect(t *testing.T) {
+	released, current := builds(t)
+	byDefault := released.render(t)
+	everything := "--values=" + filepath.Join(current.sources, "internal/e2e/compat/testdata/values.yaml")
+	var breaks []string
+	for _, flags := range [][]string{
+		{everything},
+		{everything, "--set=clickhouse.addresses={a:9440,b:9440},clickhouse.tls.enabled=true,server.replicas=3"},
+		{everything, "--set=agent.namespaces={prod},vpa.enabled=true,keda.enabled=true,keda.insecure=true"},
+		{"--set=server.enabled=false,server.address=central.example:443,clusterName=eu,auth.existingSecret=central"},
+	} {
+		effect := missing(released.render(t, flags...), byDefault)
+		require.NotEmpty(t, effect, flags)
+		breaks = append(breaks, missing(effect, current.render(t, flags...))...)
+	}
+	assertAnnounced(t, breaks)
 }

@@ -1,3 +1,3 @@
-// Package compat checks that this build is compatible with every release. It has only tests, which run their binaries side by side.
-// Run them with "make test-compat".
+// Package compat checks that this build opens the data of every release, and keeps what the last release has offered, unless the
+// changelog names the break. It has only tests, which run the binaries side by side. Run them with "make test-compat".
 package compat

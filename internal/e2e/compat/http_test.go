@@ -11,7 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -62,19 +61,19 @@ func (b build) routes(t *testing.T) map[route]string {
 	return routes
 }
 
-// shape returns the path and the type of each value in a decoded JSON or YAML document.
-func shape(path string, value any) []string {
-	facts := []string{fmt.Sprintf("%s is a %T", path, value)}
+// shape returns a fact with the path and the type of each value in a decoded JSON document. A field is named by its own key.
+func shape(path, key string, value any) []string {
+	facts := []string{fmt.Sprintf("`%s` is a %T, at %s", key, value, path)}
 	switch value := value.(type) {
 	case nil:
 		return nil
 	case map[string]any:
 		for key, child := range value {
-			facts = append(facts, shape(path+"."+key, child)...)
+			facts = append(facts, shape(path+"."+key, key, child)...)
 		}
 	case []any:
 		for _, child := range value {
-			facts = append(facts, shape(path+"[]", child)...)
+			facts = append(facts, shape(path+"[]", key, child)...)
 		}
 	}
 	return facts
@@ -82,48 +81,56 @@ func shape(path string, value any) []string {
 
 // Both servers get the same requests. An empty body makes most writes fail, which shows that errors keep their status and form too.
 func TestHTTPRoutesAnswerAsBefore(t *testing.T) {
-	since(t, second, func(t *testing.T, released, current build) {
-		routes := released.routes(t)
-		require.Contains(t, routes, route{http.MethodGet, "/v1/status"})
-		assert.Subset(t, current.routes(t), routes)
-		for _, path := range []string{"/", "/healthz", "/readyz", "/metrics"} {
-			routes[route{http.MethodGet, path}] = ""
+	released, current := builds(t)
+	routes := released.routes(t)
+	require.Contains(t, routes, route{http.MethodGet, "/v1/status"})
+	now := current.routes(t)
+	var breaks []string
+	for r, rpc := range routes {
+		if now[r] != rpc {
+			breaks = append(breaks, fmt.Sprintf("%s `%s` calls %s", r.method, r.path, rpc))
+			delete(routes, r)
 		}
+	}
+	assertAnnounced(t, breaks)
+	for _, path := range []string{"/", "/healthz", "/readyz", "/metrics"} {
+		routes[route{http.MethodGet, path}] = ""
+	}
 
-		answers := func(b build) (facts []string) {
-			s := newSite(t)
-			defer s.up(b).Stop()
-			s.addService("prod/db")
-			s.addSignal("prod/db", "memory_kill_bytes")
-			s.await(raised, b, "get", "prod/db", "-o", "json")
-			for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodDelete} {
-				for r := range routes {
-					if r.method != method {
-						continue
-					}
-					status, answer := s.call(method, pathParameter.ReplaceAllString(r.path, "prod/db"), map[string]string{http.MethodPost: "{}"}[method])
-					name := fmt.Sprint(method, " ", r.path, " answers ", status)
-					facts = append(facts, name)
-					// The rest of an answer depends on timing. `buf breaking` checks all fields.
-					var document any
-					if json.Unmarshal([]byte(answer), &document) == nil && (status != http.StatusOK || strings.HasPrefix(r.path, "/v1/recommendations/")) {
-						facts = append(facts, shape(name+": ", document)...)
-					}
+	answers := func(b build) (facts []string) {
+		s := newSite(t)
+		defer s.up(b).Stop()
+		s.addService("prod/db")
+		s.addSignal("prod/db", "memory_kill_bytes")
+		s.await(raised, b, "get", "prod/db", "-o", "json")
+		for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodDelete} {
+			for r := range routes {
+				if r.method != method {
+					continue
+				}
+				status, answer := s.call(method, pathParameter.ReplaceAllString(r.path, "prod/db"), map[string]string{http.MethodPost: "{}"}[method])
+				name := fmt.Sprintf("%s `%s` answers %d", method, r.path, status)
+				facts = append(facts, name)
+				// The rest of an answer depends on timing. `buf breaking` checks all fields.
+				var document any
+				if json.Unmarshal([]byte(answer), &document) == nil && (status != http.StatusOK || strings.HasPrefix(r.path, "/v1/recommendations/")) {
+					facts = append(facts, shape(name+": ", r.path, document)...)
 				}
 			}
-			return facts
 		}
-		before := answers(released)
-		require.Contains(t, strings.Join(before, "\n"), ".target.memoryBytes is a string")
-		assert.Empty(t, missing(before, answers(current)))
-	})
+		return facts
+	}
+	before := answers(released)
+	require.Contains(t, strings.Join(before, "\n"), ".target.memoryBytes")
+	assertKept(t, before, answers(current))
 }
 
 var pathParameter = regexp.MustCompile(`\{[^}]+\}`)
 
 // These commands print JSON that is not a message of the API.
 func TestJSONOfCommandsKeepsItsFields(t *testing.T) {
-	fields := func(t *testing.T, b build) (facts []string) {
+	released, current := builds(t)
+	fields := func(b build) (facts []string) {
 		usage := "service,ts_unix,cpu_cores,mem_bytes\n"
 		for slot := range 10 * 24 * 6 {
 			usage += fmt.Sprintf("prod/db,%d,0.5,500000000\n", 1_790_000_400+600*slot)
@@ -143,11 +150,11 @@ func TestJSONOfCommandsKeepsItsFields(t *testing.T) {
 		for _, command := range commands {
 			var document any
 			require.NoError(t, json.Unmarshal([]byte(b.tool(t, b.binary, command...)), &document))
-			found := shape(command[0], document)
+			found := shape(command[0], "tidemark "+command[0], document)
 			require.Greater(t, len(found), 3)
 			facts = append(facts, found...)
 		}
 		return facts
 	}
-	compare(t, fields, func(t *testing.T, released, current []string) { assert.Empty(t, missing(released, current)) })
+	assertKept(t, fields(released), fields(current))
 }

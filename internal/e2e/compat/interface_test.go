@@ -2,18 +2,18 @@ package compat
 
 import (
 	"encoding/json"
+	"fmt"
+	"io/fs"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
@@ -30,26 +30,88 @@ func (b build) tool(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-func TestCommandLineIsCompatible(t *testing.T) {
-	describe := func(t *testing.T, b build) []string {
-		overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{
-			"cmd/tidemark/zz_describe.go": doctest.Path("internal/e2e/compat/testdata/describe.go"),
-		}})
-		require.NoError(t, err)
-		file := filepath.Join(t.TempDir(), "overlay.json")
-		require.NoError(t, os.WriteFile(file, overlay, 0o600))
-		return strings.Split(b.tool(t, "go", "run", "-overlay", file, "./cmd/tidemark"), "\n")
-	}
-	compare(t, describe, func(t *testing.T, released, current []string) {
-		require.Contains(t, released, "tidemark up --data reads TIDEMARK_DATA")
-		// These defaults apply to new tables only, so the parser does not have them. TestReleasedSchemaIsUnchanged checks them.
-		retention := regexp.MustCompile(`^tidemark schema \w+ --(sample|history)-days defaults`)
-		require.Empty(t, missing(slices.DeleteFunc(released, retention.MatchString), current))
-	})
+// writeOverlay returns a file for the flag -overlay of go, which puts other files in the place of some.
+func writeOverlay(t *testing.T, replacements map[string]string) string {
+	t.Helper()
+	overlay, err := json.Marshal(map[string]any{"Replace": replacements})
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "overlay.json")
+	require.NoError(t, os.WriteFile(file, overlay, 0o600))
+	return file
 }
 
+func TestCommandLineIsCompatible(t *testing.T) {
+	released, current := builds(t)
+	overlay := writeOverlay(t, map[string]string{"cmd/tidemark/zz_describe.go": doctest.Path("internal/e2e/compat/testdata/describe.go")})
+	describe := func(b build) (commands map[string][]string) {
+		require.NoError(t, json.Unmarshal([]byte(b.tool(t, "go", "run", "-overlay", overlay, "./cmd/tidemark")), &commands))
+		return commands
+	}
+	before, now := describe(released), describe(current)
+	require.Contains(t, before["tidemark up"], "tidemark up `--data` reads `TIDEMARK_DATA`")
+	var breaks []string
+	for command, facts := range before {
+		if _, ok := now[command]; !ok {
+			breaks = append(breaks, "`"+command+"` is a command")
+			continue
+		}
+		breaks = append(breaks, missing(facts, now[command])...)
+	}
+	assertAnnounced(t, breaks)
+}
+
+func TestProtosAreCompatible(t *testing.T) {
+	released, current := builds(t)
+	// A message of buf quotes first what has changed, or its number and then its name.
+	subject := regexp.MustCompile(`"([A-Za-z][^"]*)"`)
+	var breaks []string
+	for _, module := range []string{".", "internal/relay/keda"} {
+		var stderr strings.Builder
+		command := exec.CommandContext(t.Context(), "buf", "breaking", module, "--against", filepath.Join(released.sources, module))
+		command.Dir, command.Stderr = current.sources, &stderr
+		out, err := command.Output()
+		if err != nil {
+			require.NotEmpty(t, out, "%v: %s", err, &stderr)
+		}
+		for line := range strings.Lines(string(out)) {
+			name := subject.FindStringSubmatch(line)
+			require.NotNil(t, name, line)
+			breaks = append(breaks, "`"+name[1]+"`: "+strings.TrimSpace(line))
+		}
+	}
+	assertAnnounced(t, breaks)
+}
+
+// The examples import no internal package, so they compile inside this module as they would in a user's.
+func TestReleasedExamplesCompile(t *testing.T) {
+	released, current := builds(t)
+	programs, err := fs.Glob(os.DirFS(released.sources), "examples/*/main.go")
+	require.NoError(t, err)
+	require.Contains(t, programs, "examples/embed/main.go")
+	var breaks []string
+	for _, program := range programs {
+		example := filepath.Dir(program)
+		files, err := filepath.Glob(filepath.Join(released.sources, example, "*.go"))
+		require.NoError(t, err)
+		replacements := map[string]string{}
+		for _, file := range files {
+			replacements["released/"+filepath.Base(file)] = file
+		}
+		// Unlike go build, this does not take the time to link.
+		command := exec.CommandContext(t.Context(), "go", "list", "-export", "-overlay", writeOverlay(t, replacements), "./released")
+		command.Dir = current.sources
+		if out, err := command.CombinedOutput(); err != nil {
+			breaks = append(breaks, fmt.Sprintf("`%s` does not compile: %s", example, withoutBackticks(out)))
+		}
+	}
+	assertAnnounced(t, breaks)
+}
+
+// withoutBackticks keeps a program's message from naming anything in a fact.
+func withoutBackticks(message []byte) string { return strings.ReplaceAll(string(message), "`", "'") }
+
 func TestReleasedSchemaIsUnchanged(t *testing.T) {
-	alwaysSince(t, first, func(t *testing.T, released, current build) {
+	eachRelease(t, "compat", func(t *testing.T, released, current build) {
 		s := newSite(t)
 		statements := func(b build) []string { return strings.Split(s.run(b, "schema", "print"), ";\n") }
 		require.Empty(t, missing(statements(released), statements(current)), "add a migration instead")
@@ -58,19 +120,27 @@ func TestReleasedSchemaIsUnchanged(t *testing.T) {
 
 // The released schedules run in TestReleasedClientsWork.
 func TestReleasedPoliciesAreAccepted(t *testing.T) {
-	alwaysSince(t, first, func(t *testing.T, released, current build) {
-		s := newSite(t)
-		files, err := filepath.Glob(filepath.Join(released.sources, "examples/policies/*.yaml"))
-		require.NoError(t, err)
-		require.NotEmpty(t, files)
-		initial := filepath.Join(t.TempDir(), "policy.yaml")
-		require.NoError(t, os.WriteFile(initial, []byte(s.run(released, "policy", "init")), 0o600))
-		s.run(current, append([]string{"policy", "check", initial}, files...)...)
-	})
+	released, current := builds(t)
+	s := newSite(t)
+	initial := filepath.Join(t.TempDir(), "policy.yaml")
+	require.NoError(t, os.WriteFile(initial, []byte(s.run(released, "policy", "init")), 0o600))
+	s.run(current, "policy", "check", initial)
+
+	examples, err := fs.Glob(os.DirFS(released.sources), "examples/policies/*.yaml")
+	require.NoError(t, err)
+	require.NotEmpty(t, examples)
+	var breaks []string
+	for _, example := range examples {
+		if out, err := s.command(t.Context(), current, "policy", "check", filepath.Join(released.sources, example)).CombinedOutput(); err != nil {
+			breaks = append(breaks, fmt.Sprintf("`%s` is refused: %s", example, withoutBackticks(out)))
+		}
+	}
+	assertAnnounced(t, breaks)
 }
 
 func TestMetricsKeepTheirNamesTypesAndLabels(t *testing.T) {
-	scrape := func(t *testing.T, b build) (series []string) {
+	released, current := builds(t)
+	scrape := func(b build) (series []string) {
 		s := newSite(t)
 		defer s.up(b).Stop()
 		s.addService("prod/db")
@@ -83,15 +153,14 @@ func TestMetricsKeepTheirNamesTypesAndLabels(t *testing.T) {
 		families, err := parser.TextToMetricFamilies(strings.NewReader(text))
 		require.NoError(t, err)
 		for name, family := range families {
-			series = append(series, name+" is a "+family.GetType().String())
+			series = append(series, fmt.Sprintf("`%s` is a %s", name, family.GetType()))
 			for _, label := range family.GetMetric()[0].GetLabel() {
-				series = append(series, name+" has the label "+label.GetName())
+				series = append(series, fmt.Sprintf("`%s` has the label %s", name, label.GetName()))
 			}
 		}
 		return series
 	}
-	compare(t, scrape, func(t *testing.T, released, current []string) {
-		assert.Contains(t, released, "tidemark_queue_oldest_seconds has the label lane")
-		assert.Empty(t, missing(released, current))
-	})
+	before := scrape(released)
+	require.Contains(t, before, "`tidemark_queue_oldest_seconds` has the label lane")
+	assertKept(t, before, scrape(current))
 }

@@ -17,13 +17,14 @@ import (
 
 func TestMain(m *testing.M) { kubetest.Main(m) }
 
-func TestAgentOfThisBuildObeysAPerson(t *testing.T) {
-	_, current := builds(t, "compat")
-	obeyAPerson(t, current, current)
-}
-
-func TestReleasedAgentsObeyAPerson(t *testing.T) {
-	since(t, fourth, obeyAPerson)
+func TestAgentsObeyAPerson(t *testing.T) {
+	released, current := builds(t)
+	for _, agent := range []build{released, current} {
+		t.Run(agent.version, func(t *testing.T) {
+			t.Parallel()
+			obeyAPerson(t, agent, current)
+		})
+	}
 }
 
 func obeyAPerson(t *testing.T, agent, current build) {
@@ -57,7 +58,7 @@ template: {metadata: {labels: {app: db}}, spec: {containers: [{name: main, image
 	server := s.up(current)
 	s.start(current, append([]string{"source"}, append(inCluster, "--skip-usage")...)...)
 	s.await(service, current, "list")
-	s.exec("INSERT INTO service_usage SELECT ?, toStartOfTenMinutes(now()) - 600 * number, 2, 500, 1000, 0, 2, 5e8, 0, 20 FROM numbers(1000)", service)
+	s.exec(insertUsage+"SELECT ?, toStartOfTenMinutes(now()) - 600 * number, 2, 500, 1000, 0, 2, 5e8, 0, 20 FROM numbers(1000)", service)
 	s.await("4Gi→576Mi", current, "evaluate", service)
 	require.Contains(t, s.run(current, "hold", service), "withdrawn: CPU from 4 cores to 0.6 cores")
 	held := s.recommendation(current, "get", service)

@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
@@ -21,72 +20,48 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
-// The releases that tests name because they lack something, or are the first to have it.
-const first, second, third, fourth = "0.1.0", "0.2.0", "0.3.0", "0.4.0"
-
 // build is one version of Tidemark.
 type build struct{ version, sources, binary string }
 
-// isAfter reports whether a release is newer than one of those above.
-func (b build) isAfter(release string) bool {
-	return version.MustParse(b.version).GreaterThan(version.MustParse(release))
-}
-
-func (b build) isLast() bool {
-	directories := filepath.SplitList(os.Getenv("TIDEMARK_RELEASES"))
-	return b.version == filepath.Base(directories[len(directories)-1])
-}
-
-// builds returns the releases, oldest first, and the build under test. It makes the test a parallel one of a suite.
-func builds(t *testing.T, suite string) (releases []build, current build) {
+// releaseIn returns the release that make has built in a folder.
+func releaseIn(t *testing.T, directory string) build {
 	t.Helper()
+	sources, err := filepath.EvalSymlinks(directory)
+	require.NoError(t, err)
+	return build{filepath.Base(directory), sources, filepath.Join(sources, "tidemark")}
+}
+
+func thisBuild() build { return build{"current", doctest.Path("."), doctest.Path("build/tidemark")} }
+
+// builds returns the last release and the build under test. It makes the test a parallel one of the suite compat.
+func builds(t *testing.T) (released, current build) {
+	t.Helper()
+	testenv.Only(t, "compat")
+	t.Parallel()
+	return releaseIn(t, os.Getenv("TIDEMARK_LAST_RELEASE")), thisBuild()
+}
+
+// eachRelease runs a test of stored data against every release, in a suite.
+func eachRelease(t *testing.T, suite string, test func(t *testing.T, released, current build)) {
 	testenv.Only(t, suite)
 	t.Parallel()
-	for _, directory := range filepath.SplitList(os.Getenv("TIDEMARK_RELEASES")) {
-		sources, err := filepath.EvalSymlinks(directory)
-		require.NoError(t, err)
-		releases = append(releases, build{filepath.Base(directory), sources, filepath.Join(sources, "tidemark")})
-	}
-	require.NotEmpty(t, releases, "TIDEMARK_RELEASES")
-	return releases, build{"current", doctest.Path("."), doctest.Path("build/tidemark")}
-}
-
-// since runs a test against a release and each later one. The gate takes only the last, so that it does not grow with each new one.
-func since(t *testing.T, version string, test func(t *testing.T, released, current build)) {
-	alwaysSince(t, version, func(t *testing.T, released, current build) {
-		if !released.isLast() {
-			testenv.Long(t)
-		}
-		test(t, released, current)
-	})
-}
-
-// alwaysSince is like since, for a test that the gate runs against all those releases.
-func alwaysSince(t *testing.T, version string, test func(t *testing.T, released, current build)) {
-	releases, current := builds(t, "compat")
-	oldest := slices.IndexFunc(releases, func(b build) bool { return b.version == version })
-	require.GreaterOrEqual(t, oldest, 0, "TIDEMARK_RELEASES lacks %s", version)
-	for _, released := range releases[oldest:] {
-		t.Run(released.version, func(t *testing.T) {
+	directories := filepath.SplitList(os.Getenv("TIDEMARK_RELEASES"))
+	require.NotEmpty(t, directories, "TIDEMARK_RELEASES")
+	for _, directory := range directories {
+		t.Run(filepath.Base(directory), func(t *testing.T) {
 			t.Parallel()
-			test(t, released, current)
+			test(t, releaseIn(t, directory), thisBuild())
 		})
 	}
 }
 
-// compare reads something from this build once, and checks it against the same of each release. The gate takes only the last,
-// which has passed the same check against the earlier ones.
-func compare[T any](t *testing.T, read func(*testing.T, build) T, check func(t *testing.T, released, current T)) {
-	releases, current := builds(t, "compat")
-	now := read(t, current)
-	for _, released := range releases {
-		t.Run(released.version, func(t *testing.T) {
-			if !released.isLast() {
-				testenv.Long(t)
-			}
-			check(t, read(t, released), now)
-		})
-	}
+// isAtLeast reports whether a release is a certain one, or newer.
+func (b build) isAtLeast(release string) bool {
+	return version.MustParse(b.version).AtLeast(version.MustParse(release))
+}
+
+func (b build) isLastRelease() bool {
+	return b.version == filepath.Base(os.Getenv("TIDEMARK_LAST_RELEASE"))
 }
 
 // site is an installation. Its processes get its addresses from the environment, and nothing else from the developer's.
@@ -166,30 +141,22 @@ func (s *site) column(sql string) []string {
 	return rows
 }
 
-// addService writes a service with 1 GiB and two hours of usage. The INSERTs have no column lists.
+// The beginnings of INSERTs that suit the tables of every release.
+const (
+	insertUsage = `INSERT INTO service_usage
+		(service, slot, cpu_replicas, cpu_millis, cpu_total_millis, cpu_throttled_seconds, memory_replicas, memory_bytes, bad_samples, samples) `
+	insertSize = "INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas, labels, updated_at) "
+)
+
+// addService writes a service with 1 GiB and two hours of usage.
 func (s *site) addService(name string) {
 	s.t.Helper()
-	s.exec("INSERT INTO service_usage SELECT ?, toStartOfTenMinutes(now()) - 600 * number, 1, 500, 500, 0, 1, 5e8, 0, 20 FROM numbers(12)", name)
-	s.exec("INSERT INTO service_advice VALUES (?, 1000, 1073741824, 1, 'fine')", name)
-	s.exec("INSERT INTO service_allocations VALUES (?, 1000, 1073741824, 1, map('tier', 'gold'), now() - 7200)", name)
+	s.exec(insertUsage+"SELECT ?, toStartOfTenMinutes(now()) - 600 * number, 1, 500, 500, 0, 1, 5e8, 0, 20 FROM numbers(12)", name)
+	s.exec("INSERT INTO service_advice (service, cpu_millis, memory_bytes, replicas, message) VALUES (?, 1000, 1073741824, 1, 'fine')", name)
+	s.exec(insertSize+"VALUES (?, 1000, 1073741824, 1, map('tier', 'gold'), now() - 7200)", name)
 }
 
 func (s *site) addSignal(service, metric string) {
 	s.t.Helper()
-	s.exec("INSERT INTO prometheus_metrics VALUES (?, 'pod-0', ?, now64(3), 1073741824)", service, metric)
-}
-
-// missing returns the wanted lines that are not there.
-func missing(wanted, got []string) []string {
-	there := map[string]bool{}
-	for _, line := range got {
-		there[line] = true
-	}
-	var lost []string
-	for _, line := range wanted {
-		if !there[line] {
-			lost = append(lost, line)
-		}
-	}
-	return lost
+	s.exec("INSERT INTO prometheus_metrics (service, replica, metric_name, ts, value) VALUES (?, 'pod-0', ?, now64(3), 1073741824)", service, metric)
 }

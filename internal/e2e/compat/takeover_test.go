@@ -9,16 +9,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/process"
 )
 
 // Each case has a schedule of its own on one server. All wait the same minute for their runs to be lost.
 func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
-	releases, current := builds(t, "compat")
-	if testenv.SkipsLong() {
-		releases = releases[len(releases)-1:]
-	}
+	released, current := builds(t)
 	s := newSite(t)
 	s.startClickHouse(current)
 	s.run(current, "schema", "apply")
@@ -33,11 +29,8 @@ func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
 		{name: "killed", build: current, signal: syscall.SIGKILL, note: "taken over from"},
 		{name: "stalled", build: current, signal: syscall.SIGSTOP, note: "taken over from"},
 		{name: "stopped", build: current, signal: syscall.SIGTERM, note: "resumed"},
-	}
-	for i, released := range releases {
-		cases = append(cases,
-			testCase{name: fmt.Sprint("killed-release-", i), build: released, signal: syscall.SIGKILL, note: "taken over from"},
-			testCase{name: fmt.Sprint("stalled-release-", i), build: released, signal: syscall.SIGSTOP, note: "taken over from"})
+		{name: "killed-release", build: released, signal: syscall.SIGKILL, note: "taken over from"},
+		{name: "stalled-release", build: released, signal: syscall.SIGSTOP, note: "taken over from"},
 	}
 	for _, c := range cases {
 		s.addServices(c.name)
@@ -53,9 +46,7 @@ func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
 		c.another = s.start(current, "source", "cron", "--schedules", file)
 	}
 	for _, c := range cases {
-		for _, released := range releases {
-			s.await(`COMPLETE +20/20 .*`+c.note, released, "runs", c.name)
-		}
+		s.await(`COMPLETE +20/20 .*`+c.note, released, "runs", c.name)
 		c.another.Await(t, "run taken over")
 		if c.signal == syscall.SIGSTOP {
 			require.NoError(t, c.first.Signal(syscall.SIGCONT))
@@ -65,29 +56,10 @@ func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
 	}
 }
 
-func TestSourceEndsOrResumesItsRunOnAReleasedServer(t *testing.T) {
-	since(t, first, func(t *testing.T, released, current build) {
-		s := newSite(t)
-		s.up(released)
-		s.addServices("often")
-		s.await("often/db-19", released, "list")
-		file := s.writeSchedule("often")
-		source := s.start(current, "source", "cron", "--schedules", file)
-		s.await(`RUNNING .* [0-5]/20`, released, "runs")
-		source.Stop()
-		s.start(current, "source", "cron", "--schedules", file)
-		if released.version == first {
-			s.await(`(?s)COMPLETE +20/20.*FAILED.*the source was stopped`, released, "runs")
-		} else {
-			s.await(`COMPLETE +20/20 .*resumed`, released, "runs")
-		}
-	})
-}
-
 // addServices writes 20 services of a tenant.
 func (s *site) addServices(tenant string) {
 	s.t.Helper()
-	s.exec("INSERT INTO service_allocations SELECT concat(?, '/db-', toString(number)), 1000, 1073741824, 1, map(), now() FROM numbers(20)", tenant)
+	s.exec(insertSize+"SELECT concat(?, '/db-', toString(number)), 1000, 1073741824, 1, map(), now() FROM numbers(20)", tenant)
 }
 
 // writeSchedule returns a file with a schedule that is named after a tenant, and spreads its services over 9 seconds.

@@ -21,10 +21,10 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Release 0.1.0 has no tenants, and its agent finds every workload by the name of the service.
-func TestTokensOfRelease020LeadNoAgentOutOfTheirScope(t *testing.T) {
-	releases, current := builds(t, "compat")
-	for _, agent := range append(releases[1:], current) {
+// The last release's agent may run beside this server during an upgrade, and must not leave a scope then either.
+func TestTokensLeadNoAgentOutOfTheirScope(t *testing.T) {
+	released, current := builds(t)
+	for _, agent := range []build{released, current} {
 		t.Run(agent.version, func(t *testing.T) {
 			t.Parallel()
 			reportOutOfScope(t, agent, current)
@@ -95,7 +95,7 @@ template: {metadata: {labels: {app: %[1]s}}, spec: {containers: [{name: main, im
 	central.Stop()
 	awaitRaised("own")
 
-	// The manual of 0.2.0 says to scope the agent of each cluster to its tenant.
+	// An agent whose own token is limited to the tenant may follow that tenant's source.
 	startAgent("team-agent")
 	awaitRaised("own", "pay")
 }

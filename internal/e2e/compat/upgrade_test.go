@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,28 +18,50 @@ import (
 // schemaFlags are settings of the tables that an upgrade has to keep.
 var schemaFlags = []string{"--sample-days=5", "--history-days=200", "--signal=disk_full"}
 
-// dump returns the definition of each table and then its rows.
-func (s *site) dump() map[string][]string {
+// table is what a table has.
+type table struct {
+	// definition has a line for the engine, and one for each column and index.
+	definition []string
+	// rows have the values of the selected expression.
+	rows     []string
+	selected string
+}
+
+// migrated matches what migrations may change in a definition: settings of deduplication, syncing, merges, blocks and projections, and
+// the codec Gorilla of samples.
+var migrated = regexp.MustCompile(`Gorilla\(8\), |, (min_compress_block_size = 8192|lightweight_mutation_projection_mode = 'rebuild'|` +
+	`\w*deduplication_window\w* = 0|\w*fsync\w* = 1|(min_parts_to_merge_at_once|merge_selector_base|max_bytes_to_merge_at_max_space_in_pool) = \d+)`)
+
+// dump returns each table by its name.
+func (s *site) dump() map[string]table {
 	s.t.Helper()
-	tables := map[string][]string{}
-	for _, table := range s.column("SELECT name FROM system.tables WHERE database = 'tidemark' AND engine LIKE '%MergeTree'") {
-		columns := "*"
-		switch table { // A running product replaces the rows of these tables.
+	tables := map[string]table{}
+	for _, name := range s.column("SELECT name FROM system.tables WHERE database = 'tidemark' AND engine LIKE '%MergeTree'") {
+		var columns []string
+		switch name { // A running product replaces the rows of these tables.
 		case "service_recommendations":
-			columns = "service"
+			columns = []string{"service"}
 		case "component_reports", "component_identities":
-			columns = "name"
+			columns = []string{"name"}
+		default:
+			columns = s.column("SELECT concat('`', name, '`') FROM system.columns WHERE database = 'tidemark' AND table = '" + name + "' AND default_kind IN ('', 'DEFAULT')")
 		}
-		// Settings of deduplication, syncing, merges and blocks change, samples lose the codec Gorilla, and sizes get a projection. The
-		// rest of a definition has to stay.
-		const changed = `Gorilla\(8\), |, (min_compress_block_size = 8192|PROJECTION \w+ \(.*? GROUP BY service(, toMonday\(\w+\))?\)|` +
-			`lightweight_mutation_projection_mode = 'rebuild'|` +
-			`\w*deduplication_window\w* = 0|\w*fsync\w* = 1|(min_parts_to_merge_at_once|merge_selector_base|max_bytes_to_merge_at_max_space_in_pool) = \d+)`
-		definition := s.column("SELECT create_table_query FROM system.tables WHERE database = 'tidemark' AND name = '" + table + "'")[0]
-		tables[table] = append([]string{regexp.MustCompile(changed).ReplaceAllString(definition, "")},
-			s.column(fmt.Sprintf("SELECT toString(tuple(%s)) FROM %s SETTINGS final = 1", columns, table))...)
+		tables[name] = s.readTable(name, "toString(tuple("+strings.Join(columns, ", ")+"))")
 	}
 	return tables
+}
+
+func (s *site) readTable(name, selected string) table {
+	s.t.Helper()
+	definition := s.column(fmt.Sprintf(`SELECT engine_full AS line FROM system.tables WHERE database = 'tidemark' AND name = '%s'
+		UNION ALL SELECT concatWithSeparator(' ', name, type, default_kind, default_expression, compression_codec)
+			FROM system.columns WHERE database = 'tidemark' AND table = '%[1]s'
+		UNION ALL SELECT concatWithSeparator(' ', 'INDEX', name, expr, type_full)
+			FROM system.data_skipping_indices WHERE database = 'tidemark' AND table = '%[1]s'`, name))
+	for i, line := range definition {
+		definition[i] = migrated.ReplaceAllString(line, "")
+	}
+	return table{definition, s.column(fmt.Sprintf("SELECT %s FROM %s SETTINGS final = 1", selected, name)), selected}
 }
 
 // fill has a running release write to every table that it has, and returns the target of the service prod/db.
@@ -49,7 +72,7 @@ func (s *site) fill(released build) (target string) {
 	s.addSignal("prod/db", "memory_kill_bytes")
 	s.await(raised, released, "get", "prod/db", "-o", "json")
 	s.runSchedule(released)
-	if released.version != first {
+	if released.isAtLeast("0.2.0") {
 		slot := time.Now().Add(-time.Hour).Truncate(10 * time.Minute).Format(time.RFC3339)
 		s.mustCall(http.MethodPost, "/v1/usage", `{"slots": [{"service": "prod/limited", "startTime": "`+slot+`",
 			"cpuMillis": 100, "cpuTotalMillis": 100, "cpuReplicas": 1, "cpuThrottledSeconds": 3, "cpuPeakMillis": 400}]}`)
@@ -59,7 +82,7 @@ func (s *site) fill(released build) (target string) {
 		s.exec("INSERT INTO service_group_advice VALUES ('prod/limited', 2, 'busy')")
 		s.exec("INSERT INTO service_recommendation_groups VALUES ('prod/limited', 1, 'small', 1, 2, 2, 1000, 1073741824, 0, now())")
 	}
-	if released.isAfter(second) {
+	if released.isAtLeast("0.3.0") {
 		s.addSignal("prod/limited", "memory_page_cache_bytes")
 		s.addSignal("prod/limited", "memory_eviction")
 		s.exec("INSERT INTO service_settings VALUES ('prod/limited', true, now(), 'redis', 'maxmemory', 1e8, 2e8, 1073741824, 'fixed', false, now())")
@@ -67,7 +90,7 @@ func (s *site) fill(released build) (target string) {
 		s.exec("INSERT INTO signal_discards VALUES ('prod/limited', now() - 7200, now() - 3600)")
 		s.exec("INSERT INTO tenant_totals VALUES ('prod', toStartOfHour(now() - 7200), 1000, 1e9, 500, 5e8, 600, 6e8, now())")
 	}
-	if released.isAfter(third) {
+	if released.isAtLeast("0.4.0") {
 		s.run(released, "discard", "prod/limited", "--since=1m")
 		s.addService("prod/held")
 		s.addService("prod/pinned")
@@ -75,18 +98,26 @@ func (s *site) fill(released build) (target string) {
 		s.run(released, "hold", "prod/held", "--reason=a migration")
 		s.run(released, "pin", "prod/pinned", "--memory=3Gi", "--for=24h")
 	}
+	if released.isAtLeast("0.6.0") {
+		const resources = `{"cpuMillis": "4000", "memoryBytes": "17179869184"}`
+		s.mustCall(http.MethodPost, "/v1/nodes", `{"cluster": "eu", "source": "source eu",
+			"nodes": [{"name": "node-0", "pool": "general", "capacity": `+resources+`, "allocatable": `+resources+`}],
+			"podGroups": [{"namespace": "prod", "workload": "StatefulSet/db", "nodes": [0],
+				"containers": [{"service": "prod/db", "cpuMillis": "1000", "memoryBytes": "1073741824"}]}]}`)
+	}
 	return s.recommendation(released, "get", "prod/db").GetTarget().String()
 }
 
 // requireWhole checks that this build, which is running, has all that a release stored with fill.
-func (s *site) requireWhole(current build, before map[string][]string, target string) {
+func (s *site) requireWhole(current build, before map[string]table, target string) {
 	s.t.Helper()
 	s.run(current, "schema", "apply")
-	after := s.dump()
 	require.GreaterOrEqual(s.t, len(before), 8)
-	for table, rows := range before {
-		assert.Greater(s.t, len(rows), 1, "the release wrote nothing to %s", table)
-		assert.Empty(s.t, missing(rows, after[table]), table)
+	for name, stored := range before {
+		assert.NotEmpty(s.t, stored.rows, "the release wrote nothing to %s", name)
+		now := s.readTable(name, stored.selected) // It may have more columns.
+		assert.Empty(s.t, missing(stored.definition, now.definition), name)
+		assert.Empty(s.t, missing(stored.rows, now.rows), name)
 	}
 	s.eventually(func(t *assert.CollectT) {
 		assert.Empty(t, s.column("SELECT name FROM system.parts WHERE active AND table LIKE 'service_allocation%' AND empty(projections)"))
@@ -101,13 +132,17 @@ func (s *site) requireWhole(current build, before map[string][]string, target st
 		require.Regexp(s.t, "prod/held.*a migration", s.run(current, "overrides"))
 		require.EqualValues(s.t, 3<<30, s.recommendation(current, "evaluate", "prod/pinned").GetTarget().GetMemoryBytes())
 	}
+	if _, hasPools := before["node_pools"]; hasPools {
+		require.Contains(s.t, s.mustCall(http.MethodGet, "/v1/pools", ""), `"general"`)
+		require.Contains(s.t, s.mustCall(http.MethodGet, "/v1/pools:hours?cluster=eu", ""), `"hours"`)
+	}
 	s.addService("prod/new")
 	s.addSignal("prod/new", "disk_full")
 	require.Equal(s.t, []string{"disk_full"}, s.column("SELECT metric_name FROM recommendation_signals WHERE service = 'prod/new'"))
 }
 
 func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
-	alwaysSince(t, first, func(t *testing.T, released, current build) {
+	eachRelease(t, "compat", func(t *testing.T, released, current build) {
 		s := newSite(t)
 		up := s.up(released)
 		target := s.fill(released)
@@ -116,7 +151,7 @@ func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
 		before := s.dump()
 		engine.Stop()
 
-		if released.version != first { // which had no backups
+		if released.isAtLeast("0.2.0") { // the first with backups
 			backup, restored := filepath.Join(t.TempDir(), "backup.tar.gz"), newSite(t)
 			s.run(released, "backup", "--data", s.data, backup)
 			restored.run(current, "restore", backup)
@@ -129,49 +164,48 @@ func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
 		s.requireWhole(current, before, target)
 		up.Stop()
 
-		s.up(released) // a rollback
-		s.await("no problems found", released, append([]string{"schema", "check"}, schemaFlags...)...)
-		require.Equal(t, target, s.recommendation(released, "evaluate", "prod/db").GetTarget().String())
+		if released.isLastRelease() {
+			s.up(released) // a rollback
+			s.await("no problems found", released, append([]string{"schema", "check"}, schemaFlags...)...)
+			require.Equal(t, target, s.recommendation(released, "evaluate", "prod/db").GetTarget().String())
+		}
 	})
 }
 
 func TestReleasedTablesMigrateOnTheNativeServer(t *testing.T) {
-	releases, current := builds(t, "native")
-	for _, released := range releases {
-		t.Run(released.version, func(t *testing.T) {
-			t.Parallel()
-			s := newSite(t)
-			engine := &clickhousetest.Engine{Address: clickhousetest.Address{Addr: s.clickhouse, Username: "default"}, Listen: s.clickhouse, Directory: s.data}
-			engine.Start(t)
-			address := "--clickhouse-addr=" + s.clickhouse
-			up := s.up(released, address)
-			target := s.fill(released)
-			up.Stop()
-			before := s.dump()
+	eachRelease(t, "native", func(t *testing.T, released, current build) {
+		s := newSite(t)
+		engine := &clickhousetest.Engine{Address: clickhousetest.Address{Addr: s.clickhouse, Username: "default"}, Listen: s.clickhouse, Directory: s.data}
+		engine.Start(t)
+		address := "--clickhouse-addr=" + s.clickhouse
+		up := s.up(released, address)
+		target := s.fill(released)
+		up.Stop()
+		before := s.dump()
 
-			up = s.up(current, address)
-			s.requireWhole(current, before, target)
-			up.Stop()
+		up = s.up(current, address)
+		s.requireWhole(current, before, target)
+		up.Stop()
 
+		if released.isLastRelease() {
 			s.up(released, address) // a rollback
 			require.Equal(t, target, s.recommendation(released, "evaluate", "prod/db").GetTarget().String())
-		})
-	}
+		}
+	})
 }
 
 func TestServerOnOlderTablesNamesTheCommand(t *testing.T) {
-	since(t, first, func(t *testing.T, released, current build) {
-		s := newSite(t)
-		s.startClickHouse(current)
-		s.run(released, "schema", "apply")
-		s.addService("prod/db")
-		s.addSignal("prod/db", "memory_kill_bytes")
-		server := s.start(current, "server")
-		if s.run(released, "schema", "print") != s.run(current, "schema", "print") {
-			server.Await(t, "tidemark schema apply")
-			s.await("tidemark schema apply", current, "status")
-			s.run(current, "schema", "apply")
-		}
-		s.await(raised, current, "evaluate", "prod/db", "-o", "json") // without a restart
-	})
+	released, current := builds(t)
+	s := newSite(t)
+	s.startClickHouse(current)
+	s.run(released, "schema", "apply")
+	s.addService("prod/db")
+	s.addSignal("prod/db", "memory_kill_bytes")
+	server := s.start(current, "server")
+	if s.run(released, "schema", "print") != s.run(current, "schema", "print") {
+		server.Await(t, "tidemark schema apply")
+		s.await("tidemark schema apply", current, "status")
+		s.run(current, "schema", "apply")
+	}
+	s.await(raised, current, "evaluate", "prod/db", "-o", "json") // without a restart
 }

@@ -5,8 +5,6 @@ package node
 import (
 	"flag"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -65,11 +63,6 @@ func TestNode(t *testing.T) {
 	share("scale-down", replicasScaleDownOneAtATime)
 	share("sidecar", onlyKilledSidecarGetsMore)
 	share("burstable", burstableLimitStaysModest)
-	for _, release := range filepath.SplitList(os.Getenv("TIDEMARK_RELEASES")) {
-		version := strings.ReplaceAll(filepath.Base(release), ".", "-")
-		share("released-agent-"+version, func(_ *testing.T, s *scenario) { releasedAgentWorks(s, release) })
-		share("released-rbac-"+version, func(t *testing.T, s *scenario) { releasedPermissionsAreEnough(t, s, release) })
-	}
 	share("no-requests", missingRequestsAreExplained)
 	require.NoError(t, shared.Wait())
 
@@ -148,7 +141,7 @@ func prometheusAloneRescuesCrashLoop(t *testing.T, s *scenario) {
 }
 
 func killCountsOnceWithBothSources(t *testing.T, s *scenario) {
-	s.apply(s.example(checkout, "source-rbac.yaml"))
+	s.apply(s.example("source-rbac.yaml"))
 	s.up("--kubernetes", s.kubeconfigFlag("source"), "--prometheus-url", s.cluster.startPrometheus(t))
 	s.startAgent()
 	raised, limit := raiseByKill(s, "StatefulSet")
@@ -273,7 +266,7 @@ func successorStartsAtNewSize(t *testing.T, s *scenario) {
 
 func successorIsResizedWithoutWebhook(t *testing.T, s *scenario) {
 	s.upKubernetes()
-	s.startAgentOf(*binary, checkout)
+	s.startAgentWithoutWebhook()
 	raised, limit := raiseByKill(s, "StatefulSet")
 
 	s.need("db", 150)
@@ -292,7 +285,7 @@ func resizeWhileDownReachesCgroup(t *testing.T, s *scenario) {
 	s.upKubernetes()
 	s.create("StatefulSet", 1, hog("db", 150, memory(128, 128)))
 	s.awaitPod("the kubelet backs off", func(p pod) bool { return !p.isRunning() && p.container("db").RestartCount >= 2 })
-	s.startAgentOf(*binary, checkout) // without the webhook, a new pod is no way out
+	s.startAgentWithoutWebhook() // so a new pod is no way out
 	patched := s.first("the pod is patched", func(p pod) bool { return p.limit() > 128 })
 	require.False(t, patched.isRunning())
 	since, limit := s.awaitHolds("db", 150)
@@ -394,21 +387,4 @@ func killOfChildProcessCounts(t *testing.T, s *scenario) {
 	await(t, "the kill is a reason", func() bool {
 		return strings.Contains(s.mustTidemark("get", s.service, "--output=json"), "KILLED_FOR_MEMORY")
 	})
-}
-
-func releasedAgentWorks(s *scenario, release string) {
-	s.upKubernetes()
-	s.startAgentOf(filepath.Join(release, "tidemark"), release)
-	raiseByKill(s, "StatefulSet")
-}
-
-func releasedPermissionsAreEnough(t *testing.T, s *scenario, release string) {
-	s.upKubernetes()
-	s.startAgentOf(*binary, release)
-	raiseByKill(s, "StatefulSet")
-	if filepath.Base(release) == "0.1.0" { // whose agent watched nothing
-		await(t, "status names the missing permissions", func() bool { return strings.Contains(strings.Join(s.status().Warnings, "\n"), "watch") })
-	}
-	t.Log(s.status().Warnings)
-	s.mustTidemark("status")
 }

@@ -61,10 +61,10 @@ func (s *scenario) apply(manifest string) {
 }
 
 // example returns a manifest of the example, renamed so that no scenario has the permissions of another.
-func (s *scenario) example(root, file string) string {
+func (s *scenario) example(file string) string {
 	return strings.NewReplacer("namespace: prod", "namespace: "+s.namespace,
 		"tidemark-agent", s.namespace+"-agent", "tidemark-source", s.namespace+"-source",
-	).Replace(readFile(s.t, filepath.Join(root, "examples/kubernetes/base", file)))
+	).Replace(readFile(s.t, filepath.Join(checkout, "examples/kubernetes/base", file)))
 }
 
 // kubeconfigFlag returns the flag that makes Tidemark use the service account of the "agent" or the "source".
@@ -76,7 +76,7 @@ func (s *scenario) kubeconfigFlag(account string) string {
 
 // sourceFlags grants the source its permissions and returns its flags.
 func (s *scenario) sourceFlags() []string {
-	s.apply(s.example(checkout, "source-rbac.yaml"))
+	s.apply(s.example("source-rbac.yaml"))
 	return []string{s.kubeconfigFlag("source"), "--namespace", s.namespace}
 }
 
@@ -114,14 +114,14 @@ func (s *scenario) startSource() {
 // startAgent starts the agent with the example's permissions and webhook.
 func (s *scenario) startAgent(flags ...string) (stop func()) {
 	address, name := loopback(freePort()), s.namespace+"-agent"
-	documents := strings.Split(s.example(checkout, "admission.yaml"), "\n---\n")
+	documents := strings.Split(s.example("admission.yaml"), "\n---\n")
 	for i, document := range documents {
 		if strings.Contains(document, "\nkind: MutatingWebhookConfiguration") {
 			documents[i] = s.redirectWebhook(document, address)
 		}
 	}
 	s.apply(strings.Join(documents, "\n---\n"))
-	stop = s.startAgentOf(*binary, checkout, append(flags, "--namespace", s.namespace, "--admission-listen", address, "--admission-config", name)...)
+	stop = s.startAgentWithoutWebhook(append(flags, "--namespace", s.namespace, "--admission-listen", address, "--admission-config", name)...)
 	await(s.t, "the agent has published its certificate", func() bool {
 		config, err := s.cluster.client.AdmissionregistrationV1().MutatingWebhookConfigurations().Get(s.t.Context(), name, metav1.GetOptions{})
 		return err == nil && len(config.Webhooks[0].ClientConfig.CABundle) > 0
@@ -147,11 +147,11 @@ func (s *scenario) redirectWebhook(manifest, address string) string {
 	return string(redirected)
 }
 
-// startAgentOf starts the agent of a binary with the permissions of a checkout.
-func (s *scenario) startAgentOf(binary, root string, flags ...string) (stop func()) {
-	s.apply(s.example(root, "rbac.yaml"))
+// startAgentWithoutWebhook starts the agent with the permissions of the example, and registers no webhook for it.
+func (s *scenario) startAgentWithoutWebhook(flags ...string) (stop func()) {
+	s.apply(s.example("rbac.yaml"))
 	stop = start(s.t, s.dir, "agent", append([]string{
-		binary, "agent", "kubernetes", "--name=kubernetes", "--server", s.server, "--service", s.namespace + "/*", s.kubeconfigFlag("agent"),
+		*binary, "agent", "kubernetes", "--name=kubernetes", "--server", s.server, "--service", s.namespace + "/*", s.kubeconfigFlag("agent"),
 	}, flags...)...)
 	await(s.t, "the agent watches", func() bool { return s.status().Watchers > 0 })
 	return stop

@@ -1,4 +1,4 @@
-# Values that release 0.2.0 accepts.
+# Values that the last release accepts.
 image: {registry: "registry.example:5000", tag: 12345678}
 imagePullSecrets: [{name: login}]
 commonLabels: {team: platform, app.kubernetes.io/name: other}

@@ -10,6 +10,10 @@ on:
         description: Run every suite, and not only the gate.
         type: boolean
         default: false
+      reuse:
+        description: Skip the suites that have passed in the last nightly run, unless the files that they cover have changed since.
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -47,13 +51,16 @@ jobs:
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - if: ${{ !inputs.all }}
         run: bash .ci/run
-      # All attempts of a run share their results, so "Re-run failed jobs" repeats only the suites that have not passed.
+      # All attempts of a run share their results, so "Re-run failed jobs" repeats only the suites that have not passed. The
+      # nightly run begins without results, because a suite's list of folders can be too short.
       - if: inputs.all
         uses: actions/cache/restore@v4
         with:
           path: /cache/tidemark/results
           key: results-${{ github.run_id }}-${{ github.run_attempt }}
-          restore-keys: results-${{ github.run_id }}-
+          restore-keys: |
+            results-${{ github.run_id }}-
+            ${{ inputs.reuse && 'results-' || '' }}
       - if: inputs.all
         run: make test-all
         timeout-minutes: 345 # leaves the job time to save the results

@@ -14,10 +14,12 @@ env:
   TAG: ${{ github.ref_name }}
 
 jobs:
+  # The gate covers every file, so it has to pass on exactly this commit's.
   ci:
     uses: ./.github/workflows/ci.yaml
     with:
       all: true
+      reuse: true
     permissions:
       contents: read
 

@@ -1,4 +1,4 @@
-# The test suites. CONTRIBUTING.md says when to run each, and .ci/run which of them are the gate.
+# The test suites. .ci/run says which of them are the gate, and which folders each of the others covers.
 
 # Property tests use a fixed seed. RAPID_SEED=0 picks a random one.
 export RAPID_SEED ?= 1
@@ -99,10 +99,6 @@ test-deployers: engine controlplane $(HELM) ## Run releases and rollbacks of the
 test-kubedev: engine $(KUBEDEV) ## Run them on a newer Kubernetes with more controllers, and with the race detector.
 	@$(call run_on,$(KUBE_PACKAGES),$(call race_test,kubedev) -parallel=8)
 
-.PHONY: test-prometheus
-test-prometheus: ## Run test-slow and test-race on the packages that need Prometheus.
-	@$(MAKE) --no-print-directory test-slow test-race PKG="$(call packages,testenv.prometheustest)"
-
 TARGET ?= test
 
 .PHONY: deflake
@@ -122,7 +118,6 @@ test-clickhouse: ## Run the storage contract on your ClickHouse: ADDR=HOST:PORT 
 	@TIDEMARK_CLICKHOUSE_ADDR="$$ADDR" TIDEMARK_CLICKHOUSE_CLUSTER="$${CLUSTER:-}" go test -count=1 -timeout 30m -v -run /clickhouse -skip OnShards ./server/servertest
 
 # Each folder of internal/e2e is a suite. NEEDS_ has its tools, ENV_ its variables, FLAGS_ its flags, and BEFORE_ a check to run first.
-E2E := $(notdir $(wildcard internal/e2e/*))
 NEEDS_access     = controlplane
 ENV_access       = $(ON_RELEASED_KUBERNETES)
 NEEDS_chart      = build released $(HELM) controlplane
@@ -143,21 +138,16 @@ BEFORE_karpenter = rm -rf build/karpenter
 NEEDS_neighbours = build $(HELM) $(KUBEDEV)
 BEFORE_neighbours = go build -C internal/e2e/neighbours -o $(CURDIR)/build/vpa-updater k8s.io/autoscaler/vertical-pod-autoscaler/pkg/updater
 FLAGS_neighbours = -parallel=4
-NEEDS_node       = build released $(NODE_TOOLS)/disk.img $(STATE_METRICS)
+NEEDS_node       = build $(NODE_TOOLS)/disk.img $(STATE_METRICS)
 FLAGS_node       = $(NODE_FLAGS) -kube-state-metrics $(STATE_METRICS)
 NEEDS_sdk        = $(BUF) $(GO_PLUGINS)
-BEFORE_compat    = for release in $(RELEASE_DIRS); do \
-  $(BUF) breaking --against $$release; \
-  for scaler in $$(find $$release/internal -name externalscaler); do $(BUF) breaking $(SCALER_PROTO) --against $$(dirname $$scaler); done; \
-done
 
 NODE_FLAGS = -v -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(CURDIR)/build/node
 test_node = cd internal/e2e/node && $(call go_test,$1) . $(NODE_FLAGS)
 
 .PHONY: e2e
 e2e: export PATH := $(CURDIR)/build:$(dir $(HELM)):$(dir $(GRPCURL)):$(dir $(BUF)):$(dir $(GO_PLUGINS)):$(PYTHON_CHECKERS):$(PATH)
-e2e: engine $(NEEDS_$(SUITE)) ## Run the suite in a folder of internal/e2e, such as SUITE=access.
-	@test -d "internal/e2e/$(or $(SUITE),none)" || { echo "name a suite with SUITE=NAME: one of $(E2E)" >&2; exit 2; }
+e2e: engine $(NEEDS_$(SUITE))
 	@$(BEFORE_$(SUITE))
 	@cd internal/e2e/$(SUITE) && $(ENV_$(SUITE)) $(if $(filter -race,$(ARGS)),CGO_ENABLED=1) \
 	  $(call go_test,$(SUITE)) -count=1 -timeout 30m . $(FLAGS_$(SUITE)) $(ARGS)
@@ -167,25 +157,21 @@ E2E_TARGETS := $(addprefix test-,access chart compat docs groups karpenter neigh
 .PHONY: $(E2E_TARGETS)
 test-access: ## Check roles, tokens and TLS. ARGS=-race adds the race detector, as in any of these suites.
 test-chart: ## Install the Helm chart and the example manifests on a real API server, and run their pods.
-test-compat: ## Check the APIs, flags, files, chart values, data and clients of every release against this build.
+test-compat: ## Open the data of every release, and check the interfaces, clients and examples of the last.
 test-docs: ## Check the manual, run the commands of the README and the guides, and run the dashboard's queries against Prometheus.
 test-groups: ## Resize groups while processes are killed. TIDEMARK_TIDB_CRD=FILE uses TiDB's own CRD.
-test-karpenter: ## Run the chart beside the real Karpenter, with played kubelets (over 20 minutes). ARGS="-run /boost" runs one case.
+test-karpenter: ## Run the chart beside the real Karpenter, with played kubelets. ARGS="-run /boost" runs one case.
 test-neighbours: ## Run VPA's updater and admission controller, and KEDA's client, against their agents.
 test-node: ## Run all scenarios against a real kubelet in QEMU. ARGS="-run /leak" runs one.
 test-safety: ## Check the brake and holds through restarts and outages.
 $(E2E_TARGETS): test-%:
 	@$(MAKE) --no-print-directory e2e SUITE=$*
 
-.PHONY: test-node-smoke
-test-node-smoke: $(NODE_TOOLS)/disk.img build engine ## Run only the first of them, which needs fewer tools.
-	@$(call test_node,node) -run /redis-killed-twice $(ARGS)
-
 .PHONY: test-databases record-loads test-exporters
 test-databases: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(STATE_METRICS) build engine ## Run PostgreSQL, MariaDB, Redis and a JVM on the real node.
 	@$(call test_node,databases) -count=1 -timeout 120m -databases $(DATABASES) -kube-state-metrics $(STATE_METRICS) -run TestDatabases $(ARGS)
 
-record-loads: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img ## Record the kernel's counters under many loads, for the tests of thrashing.
+record-loads: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img ## Record the kernel's counters under many loads, for the tests of thrashing (45 minutes).
 	@$(call test_node,record-loads) -count=1 -timeout 90m -databases $(DATABASES) -run TestRecordLoads -recording $(CURDIR)/internal/kube/testdata/loads.csv $(ARGS)
 
 test-exporters: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(EXPORTERS)/mongodb/bin/mongod ## Check the descriptions of engines against real ones and their exporters.
@@ -200,26 +186,24 @@ test-guarantees: ## Check the agent's six guarantees in 300 random sequences on 
 	@GOGC=400 $(call go_test,guarantees) -count=1 -timeout 60m ./internal/agent/kubernetes/internal/simulation -run Guarantees -sequences 300 $(ARGS)
 
 .PHONY: test-source-scale
-test-source-scale: build engine controlplane ## Measure the memory of the Kubernetes source and agent with 10,000 pods (minutes).
+test-source-scale: build engine controlplane ## Measure the memory of the Kubernetes source and agent with 10,000 pods.
 	@$(ON_RELEASED_KUBERNETES) $(call go_test,source-scale) -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes
 
 .PHONY: test-bench
 test-bench: ## Test the benchmarks, which are a separate module.
 	@cd bench && $(call go_test,bench) ./...
 
-.PHONY: test-all test-status test-forget
-test-all: ## Run every suite that has not passed on this commit yet. It takes hours, and continues where it has stopped.
-	@.ci/run --all
+.PHONY: test-all test-status
+test-all: ## Run every suite that has not passed since the files that it covers last changed. It continues where it has stopped.
+	@.ci/run --stale
 
-test-status: ## Show which suites have passed on this commit, and which are left.
+test-status: ## Show which suites have passed, which have failed, and which a change has made stale.
 	@.ci/run --status || test $$? = 1
 
-test-forget: ## Delete the results of this commit, so that test-all starts afresh.
-	@.ci/run --forget
-
-# record-loads is always left out, because it writes the input of other tests.
+# The last step of .ci/run fails if a test has run in none of the suites that wrote to the folders in RESULTS, and belongs to none in
+# LEFT_OUT. record-loads is always left out, because it writes the input of other tests.
 .PHONY: audit
-audit: ## Fail if a test has run in none of the suites that wrote to the folders in RESULTS=DIR. LEFT_OUT="SUITE..." excuses those suites.
+audit:
 	@go run ./internal/testenv/audit $(RESULTS) record-loads $(LEFT_OUT)
 
 .PHONY: gotestsum

@@ -1,5 +1,5 @@
 // Package testenv decides which tests run, and has the harnesses of tests below it. Tests skip through this package, so that
-// the command audit can tell a test that waits for its suite from one that never runs. CONTRIBUTING.md lists the suites.
+// the command audit can tell a test that waits for its suite from one that never runs. .ci/run lists the suites.
 package testenv
 
 import (
@@ -22,7 +22,7 @@ func Only(tb testing.TB, name string) {
 	tb.Helper()
 	if suite() != name {
 		tb.Attr(SuiteAttr, name)
-		tb.Skipf("it belongs to the suite %s: see CONTRIBUTING.md", name)
+		tb.Skipf("it belongs to the suite %s: see .ci/run", name)
 	}
 }
 
@@ -31,7 +31,7 @@ func Only(tb testing.TB, name string) {
 func Slow(tb testing.TB) {
 	tb.Helper()
 	if suite() == "quick" || testing.Short() {
-		tb.Skip("it is slow: see CONTRIBUTING.md for its suite")
+		tb.Skip("it is slow: make test-slow runs it")
 	}
 }
 
@@ -46,7 +46,8 @@ func Long(tb testing.TB) {
 	}
 }
 
-// SkipsLong reports whether this is the gate. A test can then take fewer cases, if the suite long runs it with all.
+// SkipsLong reports whether this is the gate. A test can then leave out cases or a limit on its time, if a suite outside the gate
+// checks those.
 func SkipsLong() bool { return os.Getenv("TIDEMARK_SKIP_LONG") != "" }
 
 // Concurrent gives a test to `make test-race`, in a package whose other tests mostly compute or run SQL. The race detector would

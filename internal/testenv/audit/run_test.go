@@ -6,9 +6,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,19 +21,18 @@ import (
 )
 
 // standIns replace the programs that .ci/run calls. The one for make notes each suite, and runs the script that DURING_<suite> holds.
-// The one for timeout gets no CPU, as on a busy machine.
 var standIns = map[string]string{
 	"dpkg-query": "echo installed",
-	"timeout":    "sleep 0.1",
-	"make": `test -n "$RESULTS" || exit 0
+	"make": `if test "$1" = audit; then ls build/results/*/tests.json >"$NOTES/audited"; exit "${AUDIT_STATUS:-0}"; fi
+test -n "$RESULTS" || exit 0
 suite=${RESULTS##*/}
 echo "$suite" >>"$NOTES/suites"
 echo "{}" >"$RESULTS/tests.json"
-if test "$suite" = audit; then ls "$RESULTS"/../*/tests.json >"$NOTES/audited"; fi
 case $suite in *-*) ;; *) eval "eval \"\$DURING_$suite\"" ;; esac`,
 }
 
-// clone is a repository that has only .ci/run. The stored results and the stand-ins are in home, which it shares with its own clones.
+// clone is a repository with .ci/run, and with empty files at the paths that it names. The stored results and the stand-ins are in
+// home, which it shares with its own clones.
 type clone struct {
 	t               *testing.T
 	directory, home string
@@ -48,11 +47,34 @@ func newClone(t *testing.T) clone {
 	for name, script := range standIns {
 		writeFile(t, filepath.Join(c.home, "bin", name), "#!/bin/sh\n"+script+"\n")
 	}
-	writeFile(t, filepath.Join(c.directory, ".ci/run"), doctest.Read(t, ".ci/run"))
+	script := doctest.Read(t, ".ci/run")
+	for _, file := range coveredFiles(t, script) {
+		writeFile(t, filepath.Join(c.directory, file), "")
+	}
+	writeFile(t, filepath.Join(c.directory, ".ci/run"), script)
 	writeFile(t, filepath.Join(c.directory, ".gitignore"), "/build/\n")
 	c.git("init")
 	c.commit()
 	return c
+}
+
+// coveredFiles returns the files of the repository whose name is in the script, and a made-up file in each such folder.
+func coveredFiles(t *testing.T, script string) []string {
+	all, err := exec.CommandContext(t.Context(), "git", "-C", doctest.Path("."), "ls-files", "--cached", "--others", "--exclude-standard").Output()
+	require.NoError(t, err)
+	words := regexp.MustCompile(`[\w.-]+`).FindAllString(script, -1)
+	files := map[string]bool{}
+	for file := range strings.FieldsSeq(string(all)) {
+		if slices.Contains(words, filepath.Base(file)) {
+			files[file] = true
+		}
+		for folder := filepath.Dir(file); folder != "."; folder = filepath.Dir(folder) {
+			if slices.Contains(words, filepath.Base(folder)) {
+				files[folder+"/doc.go"] = true
+			}
+		}
+	}
+	return slices.Collect(maps.Keys(files))
 }
 
 func writeFile(t *testing.T, path, content string) {
@@ -71,7 +93,7 @@ func (c clone) command(name string, args ...string) *exec.Cmd {
 	command.Dir = c.directory
 	command.Env = append([]string{
 		"PATH=" + filepath.Join(c.home, "bin") + ":" + os.Getenv("PATH"),
-		"HOME=" + c.home, "NOTES=" + c.home, "TMPDIR=" + c.home, "TIDEMARK_TEST_IDLE_WAIT=0",
+		"HOME=" + c.home, "NOTES=" + c.home, "TMPDIR=" + c.home,
 	}, c.variables...)
 	return command
 }
@@ -116,79 +138,110 @@ func (c clone) pass(args ...string) outcome {
 	return o
 }
 
+// stale returns the suites that have no result for the files as they are.
+func (c clone) stale() (suites []string) {
+	for line := range strings.Lines(c.run("--status").output) {
+		if fields := strings.Fields(line); len(fields) == 3 && fields[2] == "stale" {
+			suites = append(suites, fields[1])
+		}
+	}
+	return suites
+}
+
 func TestRunOfAllSuitesIsFinishedInPartsAndInAnotherClone(t *testing.T) {
 	testenv.Slow(t)
 	c := newClone(t)
 	all := slices.Collect(maps.Keys(declaredSuites(t)))
 	gate := c.pass().suites
-	require.Equal(t, "audit", gate[len(gate)-1])
+	require.ElementsMatch(t, suitesOf(t, "gate"), gate)
+	require.Len(t, c.takeNotes("audited"), len(gate))
 
-	failed := c.with("DURING_chart=exit 1").run("--all")
+	failed := c.with("DURING_chart=exit 1").run("--stale")
 	require.Equal(t, 1, failed.status)
-	require.ElementsMatch(t, all, slices.Concat(gate[:len(gate)-1], failed.suites), "the gate's audit excuses suites, so it is repeated")
+	require.ElementsMatch(t, all, slices.Concat(gate, failed.suites))
 	status := c.run("--status")
 	require.Equal(t, 1, status.status)
-	require.Regexp(t, `(?s)chart +FAILED.*docs +ok.*audit +left`, status.output)
+	require.Regexp(t, `(?s)chart +FAILED.*docs +ok`, status.output)
 
 	fresh := c
 	fresh.directory = t.TempDir()
 	fresh.git("clone", c.directory, ".")
-	require.Equal(t, []string{"chart", "audit"}, fresh.pass("--all").suites)
+	require.Equal(t, []string{"chart"}, fresh.pass("--stale").suites)
 	require.Len(t, fresh.takeNotes("audited"), len(all), "the audit sees the tests of the earlier parts")
-	require.Empty(t, c.pass("--all").suites)
+	require.Empty(t, c.pass("--stale").suites)
+	require.Equal(t, 1, c.with("AUDIT_STATUS=1").run("--stale").status)
 	c.pass("--status")
+}
 
+func TestChangeVoidsTheGateAndTheSuitesThatCoverIt(t *testing.T) {
+	testenv.Slow(t)
+	c := newClone(t)
+	c.pass("--stale")
 	c.commit()
-	status = c.run("--status")
-	require.Equal(t, 1, status.status)
-	require.Contains(t, status.output, strconv.Itoa(len(all))+" have passed on the earlier")
-	c.pass("--status", "HEAD~1")
-}
-
-func TestPassedSuiteIsSkippedOnlyWhileItsResultHolds(t *testing.T) {
-	testenv.Slow(t)
-	edit := func(c clone) { writeFile(c.t, filepath.Join(c.directory, "new.go"), "") }
-	for name, change := range map[string]func(c clone){
-		"another commit":      clone.commit,
-		"an untracked file":   edit,
-		"an edited file":      func(c clone) { writeFile(c.t, filepath.Join(c.directory, ".gitignore"), "build\n") },
-		"a later failure":     func(c clone) { c.with("DURING_docs=exit 1").run("docs") },
-		"results are deleted": func(c clone) { c.pass("--forget") },
+	require.Empty(t, c.stale(), "a commit changes no file")
+	for file, want := range map[string][]string{
+		"LICENSE":                                   nil,
+		"internal/relay/vpa/new.go":                 {"neighbours", "kubedev"},
+		"internal/relay/vpa/new_test.go":            {"kubedev"},
+		"internal/relay/vpa/testdata/new.yaml":      {"kubedev"},
+		"internal/e2e/chart/testdata/new.yaml":      {"chart"},
+		"internal/agent/kubernetes/cnpg_test.go":    {"cnpg", "kubedev"},
+		"internal/e2e/neighbours/a name with é.txt": {"neighbours"},
 	} {
-		t.Run(name, func(t *testing.T) {
-			c := newClone(t)
-			c.pass("docs")
-			require.Empty(t, c.pass("--all", "docs").suites)
-			change(c)
-			require.Equal(t, []string{"docs"}, c.pass("--all", "docs").suites)
-		})
+		writeFile(t, filepath.Join(c.directory, file), "changed")
+		require.ElementsMatch(t, append(suitesOf(t, "gate"), want...), c.stale(), file)
+		c.commit()
+		c.git("reset", "--hard", "HEAD~1")
 	}
+	require.Empty(t, c.stale(), "the earlier results count again")
+
+	require.NoError(t, os.Remove(filepath.Join(c.directory, "internal/e2e/groups/doc.go")))
+	require.ElementsMatch(t, append(suitesOf(t, "gate"), "groups"), c.pass("--stale").suites)
+	writeFile(t, filepath.Join(c.directory, "go.mod"), "changed")
+	require.Len(t, c.stale(), len(declaredSuites(t)))
 }
 
-func TestRunOfSomethingElseThanTheCommitIsNotStored(t *testing.T) {
+func TestNoPassHidesAFailureOnTheSameFiles(t *testing.T) {
 	testenv.Slow(t)
-	for name, test := range map[string]struct {
-		isDirty          bool
-		variable, reason string
-		status           int
-	}{
-		"dirty before":   {isDirty: true, variable: "DURING_docs=rm new.go", reason: "uncommitted changes"},
-		"dirty after":    {variable: "DURING_docs=touch new.go", reason: "uncommitted changes", status: 1},
-		"another commit": {variable: "DURING_docs=git checkout HEAD~1", reason: "HEAD has moved", status: 1},
-		"fewer tests":    {variable: "ARGS=-run One", reason: "ARGS is set"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			c := newClone(t)
-			c.commit()
-			c.git("tag", "tested")
-			if test.isDirty {
-				writeFile(t, filepath.Join(c.directory, "new.go"), "")
-			}
-			o := c.with(test.variable).run("--all", "docs")
-			require.Equal(t, test.status, o.status, o.output)
-			require.Contains(t, o.output, test.reason)
-			require.Regexp(t, "docs +left", c.run("--status", "tested").output)
-		})
+	c := newClone(t)
+	c.pass("docs")
+	failed := c.with("DURING_docs=echo the cause; exit 1").run("docs")
+	require.Equal(t, 1, failed.status)
+	require.Equal(t, []string{"docs"}, failed.suites, "it is not retried")
+	require.Equal(t, 1, c.run("--status", "docs").status)
+
+	again := c.pass("--stale", "docs")
+	require.Equal(t, []string{"docs"}, again.suites)
+	require.Contains(t, again.output, "has failed on the same files before")
+	log := regexp.MustCompile(`before: see (.*)`).FindStringSubmatch(c.pass("--status", "docs").output)
+	require.NotNil(t, log)
+	content, err := os.ReadFile(log[1])
+	require.NoError(t, err)
+	require.Equal(t, "the cause\n", string(content))
+}
+
+func TestPassCountsOnlyForWhatTheSuiteHasTested(t *testing.T) {
+	testenv.Slow(t)
+	c := newClone(t)
+	edited := c.with("DURING_docs=echo new >README.md").run("--stale", "docs")
+	require.Equal(t, 1, edited.status)
+	require.Contains(t, edited.output, "have changed while it ran")
+	require.Contains(t, c.stale(), "docs")
+	c.git("checkout", "README.md")
+	require.Contains(t, c.stale(), "docs")
+
+	c.with("ARGS=-run One", "MAKEFLAGS=PKG=./server", `DURING_docs=test -z "$ARGS$MAKEFLAGS" && touch LICENSE.new`).pass("--stale", "docs")
+	require.NotContains(t, c.stale(), "docs", "nothing has narrowed it, and it does not cover the new file")
+}
+
+func TestCoveredFolderHasToExist(t *testing.T) {
+	testenv.Slow(t)
+	c := newClone(t)
+	c.git("mv", "internal/relay", "internal/relays")
+	for _, args := range [][]string{nil, {"--status"}} {
+		o := c.run(args...)
+		require.Equal(t, 2, o.status)
+		require.Contains(t, o.output, "covers internal/relay, which does not exist")
 	}
 }
 
@@ -209,7 +262,7 @@ func TestInterruptedSuiteEndsAndRunsAgain(t *testing.T) {
 			c := newClone(t)
 			// The suite exits with 0 when it is interrupted, as a server would.
 			script := `DURING_` + test.suite + `=trap "exit 0" INT TERM; echo $$ >"$NOTES/new"; mv "$NOTES/new" "$NOTES/pid"; while :; do sleep 0.1; done`
-			command := c.with(script).command("bash", ".ci/run", "--all", "generated", test.suite)
+			command := c.with(script).command("bash", ".ci/run", "--stale", "generated", test.suite)
 			command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 			require.NoError(t, command.Start())
 			group := -command.Process.Pid
@@ -232,7 +285,7 @@ func TestInterruptedSuiteEndsAndRunsAgain(t *testing.T) {
 			}, time.Minute, 20*time.Millisecond, "the suite is still running")
 
 			c.takeNotes("suites")
-			require.Equal(t, []string{test.suite}, c.pass("--all", "generated", test.suite).suites)
+			require.Equal(t, []string{test.suite}, c.pass("--stale", "generated", test.suite).suites)
 		})
 	}
 }
@@ -241,27 +294,17 @@ func TestNamesSelectGroupsAndSuites(t *testing.T) {
 	testenv.Slow(t)
 	c := newClone(t)
 	for args, want := range map[string][]string{
-		"check":             {"generated", "lint", "types"},
 		"node":              {"node", "databases", "install"},
-		"--only node":       {"node"},
 		"soak chart soak":   {"chart", "soak"},
 		"endurance torture": {"karpenter", "source-scale", "torture", "soak"},
 	} {
 		require.ElementsMatch(t, want, c.pass(strings.Fields(args)...).suites, args)
 	}
-	for _, args := range []string{"chart nod", "--all nod", "--only", "--only deep", "--al", "--status nod", "--forget chart"} {
+	require.Empty(t, c.takeNotes("audited"), "the audit needs the gate")
+	for _, args := range []string{"chart nod", "--stale nod", "--stal", "--status nod"} {
 		o := c.run(strings.Fields(args)...)
 		require.Equal(t, 2, o.status, args)
 		require.Empty(t, o.suites, args)
 	}
-	require.Regexp(t, `(?s)no suite 'nod'.*groups: check.*suites: generated`, c.run("nod").output)
-}
-
-func TestBusyMachineOnlyDelaysTimedSuites(t *testing.T) {
-	testenv.Slow(t)
-	c := newClone(t).with("TIDEMARK_TEST_IDLE_WAIT=1")
-	o := c.pass("chart", "soak", "audit")
-	require.Equal(t, []string{"chart", "soak", "audit"}, o.suites)
-	require.Equal(t, 1, strings.Count(o.output, "needs an idle machine"), o.output)
-	require.Regexp(t, "soak +ok .* on a busy machine", c.run("--status").output)
+	require.Regexp(t, `(?s)no group or suite 'nod'.*groups: deep.*suites: generated`, c.run("nod").output)
 }

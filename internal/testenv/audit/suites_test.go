@@ -15,21 +15,22 @@ func declaredSuites(t *testing.T) map[string]string {
 	for _, match := range regexp.MustCompile(`(?m)^suite (\S+) +(\S+)`).FindAllStringSubmatch(doctest.Read(t, ".ci/run"), -1) {
 		groups[match[1]] = match[2]
 	}
-	require.Contains(t, groups, "test")
+	require.Equal(t, "gate", groups["test"])
 	return groups
 }
 
-func TestContributingListsEachSuiteWithItsGroupAndWhetherItIsInTheGate(t *testing.T) {
-	row := regexp.MustCompile("(?m)^\\| `(\\S+)` \\| `(\\S+)` \\|[^|\n]+\\| ([^|\n]+) \\|[^|\n]+\\|$")
-	groups := map[string]string{}
-	var gate []string
-	for _, match := range row.FindAllStringSubmatch(doctest.Read(t, "CONTRIBUTING.md"), -1) {
-		group, suite, when := match[1], match[2], match[3]
-		groups[suite] = group
-		if when == "gate" {
-			gate = append(gate, suite)
+func suitesOf(t *testing.T, group string) (suites []string) {
+	for suite, itsGroup := range declaredSuites(t) {
+		if itsGroup == group {
+			suites = append(suites, suite)
 		}
 	}
-	require.Equal(t, declaredSuites(t), groups)
-	require.ElementsMatch(t, newClone(t).pass().suites, gate)
+	return suites
+}
+
+func TestContributingListsEachGroup(t *testing.T) {
+	page := doctest.Read(t, "CONTRIBUTING.md")
+	for _, group := range declaredSuites(t) {
+		require.Contains(t, page, "\n| `"+group+"` |")
+	}
 }

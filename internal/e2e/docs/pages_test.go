@@ -54,6 +54,24 @@ func TestREADMEListsEveryPage(t *testing.T) {
 	}
 }
 
+func TestREADMEHasTheFiguresOfTheEvidence(t *testing.T) {
+	evidence := strings.Join(strings.Fields(doctest.Read(t, "docs/reference/evidence.md")), " ")
+	var measured []string
+	for _, pattern := range []string{
+		`\| Tidemark \|(?:[^|]+\|){3} ([\d.]+), [\d.]+ s \|`,
+		`\| VPA \|(?:[^|]+\|){3} ([\d.]+), [\d.]+ s \|`,
+		`For 60 workloads, Tidemark takes .*? VPA ([\d.]+) cores`,
+		`For 60 workloads, Tidemark takes ([\d.]+) cores`,
+		"`google2011-jobs` \\| VPA \\|.*?`balanced` \\| \\**([\\d.]+) %",
+		"`google2011-jobs` \\| VPA \\| ([\\d.]+) %",
+	} {
+		found := matches(pattern, evidence)
+		require.Len(t, found, 1, pattern)
+		measured = append(measured, found[0])
+	}
+	require.Equal(t, measured, matches(`\*\*([\d.]+) `, doctest.Read(t, "README.md")), "the bold figures, in their order")
+}
+
 func TestMakeTargetsExist(t *testing.T) {
 	help, err := exec.Command("make", "-C", doctest.Path("."), "help").Output()
 	require.NoError(t, err)

@@ -46,7 +46,7 @@ func (p Package) Download(ctx context.Context, path string, logger *slog.Logger)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return fmt.Errorf("the disk of %s is full: free up 540 MiB for the ClickHouse engine", filepath.Dir(path))
+		return fmt.Errorf("the disk of %s is full: free up space for the ClickHouse engine: %w", filepath.Dir(path), err)
 	}
 	return fmt.Errorf("cannot download the ClickHouse engine: %w\n"+
 		"Set npm_config_registry to an npm mirror, or run \"npm pack %s\" on another machine\n"+
@@ -175,8 +175,10 @@ func extract(library io.Writer, tarball io.Reader) error {
 			return fmt.Errorf("not found in the package: %w", err)
 		}
 		if header.Name == "package/"+File && header.Size <= maxBytes {
-			_, err := io.Copy(library, files)
-			return err
+			if _, err := io.Copy(library, files); err != nil {
+				return fmt.Errorf("write its %d MiB: %w", header.Size>>20, err)
+			}
+			return nil
 		}
 	}
 }

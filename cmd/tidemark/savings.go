@@ -260,10 +260,19 @@ func printTotal(stdout io.Writer, total *tidemarkv1.TotalSavings) error {
 	if err := rows.flush(stdout); err != nil {
 		return err
 	}
+	if reserved := total.GetReserved(); reserved != nil {
+		printLine(stdout, "%s", describeReserved(reserved))
+	}
 	if provisional := total.GetProvisional(); provisional != nil {
 		printLine(stdout, "%s With them, the total would be %s cores and %s GiB.", report.ProvisionalNote, formatTotal(provisional.GetCpuCores()), formatTotal(provisional.GetMemoryGib()))
 	}
 	return nil
+}
+
+// describeReserved says which part of a change pods keep reserved.
+func describeReserved(reserved *tidemarkv1.Resources) string {
+	return fmt.Sprintf("Of that change, %s cores and %s GiB do not count as freed, since init containers may reserve them until their pods are replaced.",
+		formatTotal(reserved.GetCpuCores()), formatTotal(reserved.GetMemoryGib()))
 }
 
 // formatTotal prints cores or GiB, with decimals where they matter.

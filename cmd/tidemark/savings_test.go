@@ -1,7 +1,12 @@
 package main
 
 import (
+	"encoding/csv"
 	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -51,4 +57,68 @@ func TestSavingsShowPoolsOnlyForTheWholeFleet(t *testing.T) {
 	assert.Regexp(t, `(?s)db\\x1b +2→~1 +200 +~100 .*shop/db-0 pins the node a.*A note\\x1b`, savings())
 	assert.Contains(t, savings("-o", "json"), `"sameTypes":{"nodes":1,"monthlyCost":100}`)
 	assert.NotContains(t, savings("shop/*"), "POOL")
+}
+
+func TestScanAndSavingsAgreeOnWhatIsFreed(t *testing.T) {
+	testenv.Slow(t)
+	// Each namespace has one pod, which should go from 4 cores to 1200m. Only CPU has a price.
+	withInit := func(cores float64) map[string]float64 {
+		return map[string]float64{
+			`kube_pod_init_container_info{container="setup"}`:                             1,
+			`kube_pod_init_container_resource_requests{container="setup",resource="cpu"}`: cores,
+		}
+	}
+	cluster := prometheustest.NewCluster(
+		oversized("web", func(w *scannedWorkload) { w.Namespace = "plain" }),
+		oversized("web", func(w *scannedWorkload) { w.Namespace, w.Series = "same-init", withInit(4) }),
+		oversized("web", func(w *scannedWorkload) { w.Namespace, w.Series = "large-init", withInit(3) }),
+		oversized("web", func(w *scannedWorkload) { w.Namespace, w.SideCar = "sidecars", true }),
+	)
+	address := prometheustest.Start(t, cluster, prometheustest.Config{History: 4 * 24 * time.Hour}).URL.String()
+	flags := []string{"--prometheus-url", address, "--cpu-price", "20", "--backfill=4d", "--recall=4d"}
+	up := startUp(t, t.TempDir(), append(flags, "--brake", "off")...)
+	scan := func(format string) string {
+		status, stdout, stderr := scanning(t, append([]string{"scan", "-o", format}, flags...)...)
+		require.Zero(t, status, stderr)
+		return stdout
+	}
+	worthByTenant := func(t require.TestingT, text string) map[string]float64 {
+		rows, err := csv.NewReader(strings.NewReader(text)).ReadAll()
+		require.NoError(t, err)
+		worth := map[string]float64{}
+		for i := 1; i < len(rows); i++ {
+			cell := func(heading string) string { return rows[i][slices.Index(rows[0], heading)] }
+			money, err := strconv.ParseFloat(cell("savings_usd_per_month"), 64)
+			require.NoError(t, err)
+			require.Equal(t, strconv.FormatFloat(money/20, 'g', 6, 64), cell("savings_cores"))
+			worth[cell("tenant")] += money
+		}
+		return worth
+	}
+
+	table, worth := scan("table"), worthByTenant(t, scan("csv"))
+	require.InDeltaMapValues(t, map[string]float64{"plain": 56, "same-init": 0, "large-init": 20, "sidecars": 56}, worth, 0.001, table)
+	for tenant, money := range worth {
+		require.Regexp(t, fmt.Sprintf(`\n%s .* %s\n`, tenant, formatTotal(money)), table)
+	}
+	reserved := regexp.MustCompile(`Of that change, 2.80 cores and \S+ GiB do not count as freed`).FindString(table)
+	require.NotEmpty(t, reserved, table)
+
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		_, stdout, _ := command(t, "savings", "--server", up.server, "--all-containers", "-o", "csv")
+		assert.Equal(c, worth, worthByTenant(c, stdout))
+		_, stdout, _ = command(t, "savings", "--server", up.server, "--all-containers")
+		assert.Contains(c, stdout, reserved)
+	}, 3*time.Minute, time.Second)
+
+	client, err := (&clientFlags{Server: up.server}).newClient()
+	require.NoError(t, err)
+	defer client.Close()
+	tenants, err := client.ListTenants(t.Context(), &tidemarkv1.ListTenantsRequest{})
+	require.NoError(t, err)
+	inConsole := map[string]float64{}
+	for _, tenant := range tenants.GetTenants() {
+		inConsole[tenant.GetTenant()] = tenant.GetRequestedMonthlyCost() - tenant.GetRecommendedMonthlyCost()
+	}
+	require.InDeltaMapValues(t, worth, inConsole, 0.001)
 }

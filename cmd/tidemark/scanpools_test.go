@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/nodepool"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
@@ -85,12 +85,12 @@ func TestScanSaysWhichResizesAreNotEstimated(t *testing.T) {
 }
 
 func TestRoomOfAnInitContainerIsNotFreed(t *testing.T) {
-	service := func(name string, reasons ...*tidemarkv1.Reason) *tidemarkv1.ServiceSummary {
+	service := func(name string, labels map[string]string) *tidemarkv1.ServiceSummary {
 		return &tidemarkv1.ServiceSummary{Recommendation: &tidemarkv1.Recommendation{
-			Service: name, Reasons: reasons, Current: &tidemarkv1.Size{CpuMillis: 4000, Replicas: 2}, Recommended: &tidemarkv1.Size{CpuMillis: 1000, Replicas: 2},
+			Service: name, Labels: labels, Current: &tidemarkv1.Size{CpuMillis: 4000, Replicas: 2}, Recommended: &tidemarkv1.Size{CpuMillis: 1000, Replicas: 2},
 		}}
 	}
-	services := []*tidemarkv1.ServiceSummary{service("shop/db", &tidemarkv1.Reason{Code: reason.InitFollows}), service("shop/web")}
+	services := []*tidemarkv1.ServiceSummary{service("shop/db", map[string]string{labelname.InitFollows: "setup"}), service("shop/web", nil)}
 	report := newScanReport(&scanInput{}, services, savings.Prices{Core: 20}, "USD")
 	require.Equal(t, "120", report.All.Money())
 	require.Regexp(t, `requests worth 120 USD a month.\nOf that change, 6.00 cores and 0.00 GiB`, strings.Join(report.Summary, "\n"))

@@ -51,9 +51,6 @@ type scanSum struct {
 	Services, AtRisk  int
 	Totals, Estimated savings.Totals
 	prices            savings.Prices
-
-	// What init containers keep reserved of the differences in Totals and in Estimated.
-	reserved, estimatedReserved savings.Amount
 }
 
 // scanNote explains an objection by its first service.
@@ -94,9 +91,6 @@ func newScanRow(service *tidemarkv1.ServiceSummary, prices savings.Prices) *scan
 		Name: printable.Text(r.GetService()), Services: 1, AtRisk: min(len(row.Risks), 1),
 		Totals: savings.TotalsOf(r), Estimated: savings.EstimatedTotals(r), prices: prices,
 	}
-	if model.HasReason(r, reason.InitFollows) {
-		row.reserved, row.estimatedReserved = decreaseOf(row.Totals), decreaseOf(row.Estimated)
-	}
 	for _, why := range r.GetReasons() {
 		isKnown := slices.ContainsFunc(row.Objections, func(other *tidemarkv1.Reason) bool { return other.GetCode() == why.GetCode() })
 		if isObjection(why.GetCode()) && !slices.Contains(row.Risks, reason.Risk(why.GetCode())) && !isKnown {
@@ -110,16 +104,6 @@ func newScanRow(service *tidemarkv1.ServiceSummary, prices savings.Prices) *scan
 		row.Replicas = fmt.Sprintf("ø%.*f", min(max(1, 1-int(math.Floor(math.Log10(mean)))), 3), mean)
 	}
 	return row
-}
-
-// decreaseOf returns by how much requests fall, and 0 for those that rise.
-func decreaseOf(totals savings.Totals) savings.Amount {
-	return savings.Amount{CPUMillis: max(totals.Saved().CPUMillis, 0), MemoryBytes: max(totals.Saved().MemoryBytes, 0)}
-}
-
-// freedBy returns by how much requests fall, without what stays reserved.
-func freedBy(totals savings.Totals, reserved savings.Amount) savings.Amount {
-	return totals.Plus(savings.Totals{Recommended: reserved}).Saved()
 }
 
 // isObjection reports whether a reason says more than that the size follows the usage.
@@ -172,17 +156,13 @@ func (r *scanRow) ObjectionNames() (names []string) {
 func (s *scanSum) add(row *scanRow) {
 	s.Services, s.AtRisk = s.Services+1, s.AtRisk+row.AtRisk
 	s.Totals, s.Estimated = s.Totals.Plus(row.Totals), s.Estimated.Plus(row.Estimated)
-	s.reserved, s.estimatedReserved = s.reserved.Plus(row.reserved), s.estimatedReserved.Plus(row.estimatedReserved)
 }
 
 // change weighs what would be added and what would be taken alike.
-func (s *scanSum) change() float64 {
-	saved := s.Estimated.Saved()
-	return s.prices.Weight(savings.Amount{CPUMillis: math.Abs(saved.CPUMillis), MemoryBytes: math.Abs(saved.MemoryBytes)})
-}
+func (s *scanSum) change() float64 { return s.prices.Weight(s.Estimated.Changed()) }
 
 // Worth orders sums by what they would free, also without prices.
-func (s *scanSum) Worth() float64 { return s.prices.Weight(freedBy(s.Estimated, s.estimatedReserved)) }
+func (s *scanSum) Worth() float64 { return s.prices.Weight(s.Estimated.Freed()) }
 
 // Cores returns the requests of all replicas, now and as estimated: "24.00→7.20".
 func (s *scanSum) Cores() string { return s.format(savings.Amount.Cores) }
@@ -191,20 +171,23 @@ func (s *scanSum) Cores() string { return s.format(savings.Amount.Cores) }
 func (s *scanSum) GiB() string { return s.format(savings.Amount.GiB) }
 
 func (s *scanSum) format(amount func(savings.Amount) float64) string {
-	return formatTotal(amount(s.Totals.Current)) + "→" + s.mark(amount) + formatTotal(amount(s.Estimated.Recommended))
+	estimate := amount(s.Estimated.Recommended)
+	return formatTotal(amount(s.Totals.Current)) + "→" + mark(estimate, amount(s.Totals.Recommended)) + formatTotal(estimate)
 }
 
 // Money returns what the freed requests are worth in a month.
 func (s *scanSum) Money() string {
-	money := s.prices.Cost(freedBy(s.Estimated, s.estimatedReserved))
+	money := s.prices.Cost(s.Estimated.Freed())
+	tilde := mark(money, s.prices.Cost(s.Totals.Freed()))
 	if money < 0 {
-		return s.mark(s.prices.Cost) + "-" + formatTotal(-money)
+		return tilde + "-" + formatTotal(-money)
 	}
-	return s.mark(s.prices.Cost) + formatTotal(money)
+	return tilde + formatTotal(money)
 }
 
-func (s *scanSum) mark(amount func(savings.Amount) float64) string {
-	if amount(s.Estimated.Recommended) != amount(s.Totals.Recommended) {
+// mark returns a tilde if provisional sizes make a figure differ from the one for the recommended sizes.
+func mark(estimated, recommended float64) string {
+	if estimated != recommended {
 		return "~"
 	}
 	return ""
@@ -240,14 +223,13 @@ func (r *scanReport) summarize() {
 	sum, estimate := r.All.Totals, r.All.Estimated
 	say("Services: %s in all, %s at risk, and %s more to resize.", phrase.Number(r.All.Services), phrase.Number(r.All.AtRisk), phrase.Number(toResize))
 	say("All requests would go from %s to %s cores, and from %s to %s GiB.%s", formatTotal(sum.Current.Cores()), formatTotal(sum.Recommended.Cores()),
-		formatTotal(sum.Current.GiB()), formatTotal(sum.Recommended.GiB()), r.describeMoney(freedBy(sum, r.All.reserved)))
-	if reserved := r.All.reserved; reserved != (savings.Amount{}) {
-		say("Of that change, %s cores and %s GiB do not count as freed, since init containers may reserve them until their pods are replaced.",
-			formatTotal(reserved.Cores()), formatTotal(reserved.GiB()))
+		formatTotal(sum.Current.GiB()), formatTotal(sum.Recommended.GiB()), r.describeMoney(sum.Freed()))
+	if sum.Reserved != (savings.Amount{}) {
+		say("%s", describeReserved(sum.Reserved.ToAPI()))
 	}
 	if estimate != sum {
 		say("%s With them, requests would go to %s cores and %s GiB.%s", report.ProvisionalNote,
-			formatTotal(estimate.Recommended.Cores()), formatTotal(estimate.Recommended.GiB()), r.describeMoney(freedBy(estimate, r.All.estimatedReserved)))
+			formatTotal(estimate.Recommended.Cores()), formatTotal(estimate.Recommended.GiB()), r.describeMoney(estimate.Freed()))
 	}
 	if note := describeUnknownSettings(all); note != "" {
 		say("%s", note)

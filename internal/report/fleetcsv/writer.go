@@ -55,7 +55,7 @@ func (w *Writer) Flush() error {
 func (w *Writer) row(s *tidemarkv1.ServiceSummary) (headings, cells []string) {
 	add := func(heading, cell string) { headings, cells = append(headings, heading), append(cells, cell) }
 	r := model.ForSavings(s.GetRecommendation())
-	saved := savings.TotalsOf(r).Saved()
+	freed := savings.TotalsOf(r).Freed()
 	add("service", text(r.GetService()))
 	add("tenant", text(savings.Tenant(r.GetService())))
 	add("container", text(r.GetWorkload().GetContainer()))
@@ -67,8 +67,8 @@ func (w *Writer) row(s *tidemarkv1.ServiceSummary) (headings, cells []string) {
 	add("memory_recommended_gib", amount(r.GetRecommended().GetMemoryBytes(), 1<<30))
 	add("replicas", amount(r.GetCurrent().GetReplicas(), 1))
 	add("replicas_recommended", amount(r.GetRecommended().GetReplicas(), 1))
-	add("savings_cores", number(saved.Cores()))
-	add("savings_gib", number(saved.GiB()))
+	add("savings_cores", number(freed.Cores()))
+	add("savings_gib", number(freed.GiB()))
 	if w.currency != "" {
 		add("savings_"+strings.ToLower(w.currency)+"_per_month", number(s.GetMonthlySavings()))
 	}

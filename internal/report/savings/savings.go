@@ -3,7 +3,6 @@ package savings
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"strings"
 
@@ -114,10 +113,7 @@ func Saved(current, recommended size.Size) Amount { return NewTotals(current, re
 // Largest returns the services with the largest differences: first those that should have more of something, then the others.
 // Neither kind takes more than half of the places if the other needs them, too.
 func Largest[S Sized](services []S, places int) []S {
-	weight := func(s S) float64 {
-		saved := EstimatedTotals(s).Saved()
-		return Prices{}.Weight(Amount{math.Abs(saved.CPUMillis), math.Abs(saved.MemoryBytes)})
-	}
+	weight := func(s S) float64 { return Prices{}.Weight(EstimatedTotals(s).Changed()) }
 	slices.SortStableFunc(services, func(a, b S) int { return cmp.Compare(weight(b), weight(a)) })
 	var short, others []S
 	for _, service := range services {

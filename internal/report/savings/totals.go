@@ -1,23 +1,28 @@
 package savings
 
 import (
+	"math"
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 const day = 24 * time.Hour
 
-// Totals is what all replicas of a service reserve on average, at the current and at the recommended size. The difference is what
-// a month would free.
-type Totals struct{ Current, Recommended Amount }
+// Totals is what all replicas of a service request on average, at the current and at the recommended size.
+type Totals struct {
+	Current, Recommended Amount
+	Reserved             Amount // what the recommended size gives up, but its pods keep reserved for an init container
+}
 
 // NewTotals returns the totals of two sizes. Unless meanReplicas is 0, it stands in for the replicas of the current one.
 func NewTotals(current, recommended size.Size, meanReplicas float64) Totals {
 	if meanReplicas == 0 {
-		return Totals{Total(current), Total(recommended)}
+		return Totals{Current: Total(current), Recommended: Total(recommended)}
 	}
 	share := 1.0
 	if current.Replicas > 0 {
@@ -26,29 +31,71 @@ func NewTotals(current, recommended size.Size, meanReplicas float64) Totals {
 	times := func(s size.Size, replicas float64) Amount {
 		return Amount{float64(s.CPUMillis) * replicas, float64(s.MemoryBytes) * replicas}
 	}
-	return Totals{times(current, meanReplicas), times(recommended, meanReplicas*share)}
+	return Totals{Current: times(current, meanReplicas), Recommended: times(recommended, meanReplicas*share)}
+}
+
+// Resize is what the totals of a service depend on.
+type Resize struct {
+	Current, Recommended size.Size
+	MeanReplicas         float64 // as for NewTotals
+	InitFollows          bool    // see InitFollows
+}
+
+// Totals returns the totals of the two sizes.
+//
+// A pod reserves the request of its largest init container. If that has the size of the container, a lower request frees nothing
+// until the pod is replaced, although a replica that goes still does. An init container with a size of its own needs no rule here,
+// because no size below its request is recommended.
+func (r Resize) Totals() Totals {
+	totals := NewTotals(r.Current, r.Recommended, r.MeanReplicas)
+	if r.InitFollows {
+		givenUp := size.Size{
+			CPUMillis:   max(r.Current.CPUMillis-r.Recommended.CPUMillis, 0),
+			MemoryBytes: max(r.Current.MemoryBytes-r.Recommended.MemoryBytes, 0),
+			Replicas:    r.Recommended.Replicas,
+		}
+		totals.Reserved = NewTotals(r.Current, givenUp, r.MeanReplicas).Recommended
+	}
+	return totals
+}
+
+// InitFollows reports whether an init container was declared with the size of a service. Only a Recommendation says that.
+func InitFollows(s Sized) bool {
+	r, ok := s.(*tidemarkv1.Recommendation)
+	return ok && r.GetLabels()[labelname.InitFollows] != ""
 }
 
 // TotalsOf returns the totals of what Sizes returns.
 func TotalsOf(s Sized) Totals {
 	current, recommended := Sizes(s)
-	return NewTotals(current, recommended, s.GetMeanReplicas())
+	return Resize{current, recommended, s.GetMeanReplicas(), InitFollows(s)}.Totals()
 }
 
 // EstimatedTotals returns the totals of what Estimate returns.
 func EstimatedTotals(s Sized) Totals {
 	current, estimate := Estimate(s)
-	return NewTotals(current, estimate, s.GetMeanReplicas())
+	return Resize{current, estimate, s.GetMeanReplicas(), InitFollows(s)}.Totals()
 }
 
 // Plus returns the sum of two totals.
 func (t Totals) Plus(other Totals) Totals {
-	return Totals{t.Current.Plus(other.Current), t.Recommended.Plus(other.Recommended)}
+	return Totals{t.Current.Plus(other.Current), t.Recommended.Plus(other.Recommended), t.Reserved.Plus(other.Reserved)}
 }
 
-// Saved returns how much less the recommended size reserves. More is negative.
+// Saved returns how much less the recommended size requests. More is negative.
 func (t Totals) Saved() Amount {
 	return Amount{t.Current.CPUMillis - t.Recommended.CPUMillis, t.Current.MemoryBytes - t.Recommended.MemoryBytes}
+}
+
+// Freed is like Saved, without what stays reserved. Every figure for what a change is worth is the price of this amount.
+func (t Totals) Freed() Amount {
+	return Totals{Current: t.Current, Recommended: t.Recommended.Plus(t.Reserved)}.Saved()
+}
+
+// Changed returns by how much the requests change, in either direction.
+func (t Totals) Changed() Amount {
+	saved := t.Saved()
+	return Amount{math.Abs(saved.CPUMillis), math.Abs(saved.MemoryBytes)}
 }
 
 // MeanReplicas returns how many replicas a service had on average, if their number has both risen and fallen within the window of usage.

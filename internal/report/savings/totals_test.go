@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -45,5 +47,31 @@ func TestSavingsAreThoseOfAMonthAtEveryHour(t *testing.T) {
 				require.InDelta(t, c.want, saved.Cores(), 1e-9, "%s after %s", name, age)
 			}
 		}
+	}
+}
+
+func TestRoomOfAnInitContainerIsNotFreed(t *testing.T) {
+	cores := func(cores, replicas int32) *tidemarkv1.Size {
+		return &tidemarkv1.Size{CpuMillis: 1000 * cores, Replicas: replicas}
+	}
+	for name, test := range map[string]struct {
+		recommended, provisional *tidemarkv1.Size
+		meanReplicas             float64
+		freed, reserved          float64
+	}{
+		"a lower request":                 {recommended: cores(1, 2), reserved: 6},
+		"a provisional one":               {recommended: cores(4, 2), provisional: cores(1, 2), reserved: 6},
+		"a higher one":                    {recommended: cores(5, 2), freed: -2},
+		"a replica that goes":             {recommended: cores(1, 1), freed: 4, reserved: 3},
+		"replicas that come and go":       {recommended: cores(1, 2), meanReplicas: 5, reserved: 15},
+		"more replicas of a smaller size": {recommended: cores(1, 3), freed: -4, reserved: 9},
+	} {
+		r := &tidemarkv1.Recommendation{Current: cores(4, 2), Recommended: test.recommended, Provisional: test.provisional, MeanReplicas: test.meanReplicas}
+		require.InDelta(t, test.freed+test.reserved, savings.EstimatedTotals(r).Freed().Cores(), 1e-9, "%s, without an init container", name)
+
+		r.Labels = map[string]string{labelname.InitFollows: "setup"}
+		totals := savings.EstimatedTotals(r)
+		require.InDelta(t, test.freed, totals.Freed().Cores(), 1e-9, name)
+		require.InDelta(t, test.reserved, totals.Reserved.Cores(), 1e-9, name)
 	}
 }

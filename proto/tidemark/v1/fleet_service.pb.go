@@ -486,7 +486,7 @@ type ServiceSummary struct {
 	// When a replica last ran out of memory, if within 8 days.
 	OutOfMemoryTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=out_of_memory_time,json=outOfMemoryTime,proto3" json:"out_of_memory_time,omitempty"`
 	// What the requests that the recommended size would free are worth in a month, with all replicas. Negative if it requests more.
-	// For the effect on the bill, see PoolService.
+	// What pods keep reserved for init containers is not freed. For the effect on the bill, see PoolService.
 	MonthlySavings float64           `protobuf:"fixed64,5,opt,name=monthly_savings,json=monthlySavings,proto3" json:"monthly_savings,omitempty"`
 	Sidecars       []*ServiceSummary `protobuf:"bytes,6,rep,name=sidecars,proto3" json:"sidecars,omitempty"`
 	// Only if the request has a `period`.
@@ -721,8 +721,9 @@ type TenantSummary struct {
 	// A service without a recommendation counts with its requests.
 	Recommended *Resources `protobuf:"bytes,5,opt,name=recommended,proto3" json:"recommended,omitempty"`
 	// How many services are missing from `used`: they have no usage, or the server has not evaluated them since it started.
-	UsageUnknown           int32   `protobuf:"varint,6,opt,name=usage_unknown,json=usageUnknown,proto3" json:"usage_unknown,omitempty"`
-	RequestedMonthlyCost   float64 `protobuf:"fixed64,7,opt,name=requested_monthly_cost,json=requestedMonthlyCost,proto3" json:"requested_monthly_cost,omitempty"`
+	UsageUnknown         int32   `protobuf:"varint,6,opt,name=usage_unknown,json=usageUnknown,proto3" json:"usage_unknown,omitempty"`
+	RequestedMonthlyCost float64 `protobuf:"fixed64,7,opt,name=requested_monthly_cost,json=requestedMonthlyCost,proto3" json:"requested_monthly_cost,omitempty"`
+	// `requested_monthly_cost` less the `monthly_savings` of the services, so it includes what pods keep reserved for init containers.
 	RecommendedMonthlyCost float64 `protobuf:"fixed64,8,opt,name=recommended_monthly_cost,json=recommendedMonthlyCost,proto3" json:"recommended_monthly_cost,omitempty"`
 	// How many services should scale up and down, as in Direction.
 	ScaleUps   int32 `protobuf:"varint,9,opt,name=scale_ups,json=scaleUps,proto3" json:"scale_ups,omitempty"`

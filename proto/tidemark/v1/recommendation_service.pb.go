@@ -1463,7 +1463,10 @@ type TotalSavings struct {
 	Recommended *Resources             `protobuf:"bytes,4,opt,name=recommended,proto3" json:"recommended,omitempty"`
 	Past        *PastSavings           `protobuf:"bytes,5,opt,name=past,proto3" json:"past,omitempty"`
 	// Like `recommended`, with the provisional sizes of new services. Absent if none has one.
-	Provisional   *Resources `protobuf:"bytes,6,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	Provisional *Resources `protobuf:"bytes,6,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	// What `recommended` gives up, but pods keep reserved for init containers until they are replaced. It does not count as freed.
+	// Absent if there is none.
+	Reserved      *Resources `protobuf:"bytes,7,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1536,6 +1539,13 @@ func (x *TotalSavings) GetPast() *PastSavings {
 func (x *TotalSavings) GetProvisional() *Resources {
 	if x != nil {
 		return x.Provisional
+	}
+	return nil
+}
+
+func (x *TotalSavings) GetReserved() *Resources {
+	if x != nil {
+		return x.Reserved
 	}
 	return nil
 }
@@ -2024,14 +2034,15 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\x05state\x18\t \x01(\x0e2 .tidemark.v1.RecommendationStateR\x05state\x12\x16\n" +
 	"\x06policy\x18\n" +
 	" \x01(\tR\x06policy\x12#\n" +
-	"\rmean_replicas\x18\v \x01(\x01R\fmeanReplicas\"\xaa\x02\n" +
+	"\rmean_replicas\x18\v \x01(\x01R\fmeanReplicas\"\xde\x02\n" +
 	"\fTotalSavings\x12\x1a\n" +
 	"\bservices\x18\x01 \x01(\x05R\bservices\x120\n" +
 	"\acurrent\x18\x02 \x01(\v2\x16.tidemark.v1.ResourcesR\acurrent\x12*\n" +
 	"\x04peak\x18\x03 \x01(\v2\x16.tidemark.v1.ResourcesR\x04peak\x128\n" +
 	"\vrecommended\x18\x04 \x01(\v2\x16.tidemark.v1.ResourcesR\vrecommended\x12,\n" +
 	"\x04past\x18\x05 \x01(\v2\x18.tidemark.v1.PastSavingsR\x04past\x128\n" +
-	"\vprovisional\x18\x06 \x01(\v2\x16.tidemark.v1.ResourcesR\vprovisional\"\xb4\x01\n" +
+	"\vprovisional\x18\x06 \x01(\v2\x16.tidemark.v1.ResourcesR\vprovisional\x122\n" +
+	"\breserved\x18\a \x01(\v2\x16.tidemark.v1.ResourcesR\breserved\"\xb4\x01\n" +
 	"\vPastSavings\x12,\n" +
 	"\x05saved\x18\x01 \x01(\v2\x16.tidemark.v1.ResourcesR\x05saved\x12,\n" +
 	"\x05added\x18\x02 \x01(\v2\x16.tidemark.v1.ResourcesR\x05added\x12\x18\n" +
@@ -2186,37 +2197,38 @@ var file_tidemark_v1_recommendation_service_proto_depIdxs = []int32{
 	23, // 38: tidemark.v1.TotalSavings.recommended:type_name -> tidemark.v1.Resources
 	22, // 39: tidemark.v1.TotalSavings.past:type_name -> tidemark.v1.PastSavings
 	23, // 40: tidemark.v1.TotalSavings.provisional:type_name -> tidemark.v1.Resources
-	23, // 41: tidemark.v1.PastSavings.saved:type_name -> tidemark.v1.Resources
-	23, // 42: tidemark.v1.PastSavings.added:type_name -> tidemark.v1.Resources
-	38, // 43: tidemark.v1.PastSavings.delay:type_name -> google.protobuf.Duration
-	42, // 44: tidemark.v1.ReportScalingRequest.outcome:type_name -> tidemark.v1.ScalingOutcome
-	40, // 45: tidemark.v1.ReportScalingRequest.size:type_name -> tidemark.v1.Size
-	41, // 46: tidemark.v1.ReportScalingRequest.limits:type_name -> tidemark.v1.Limits
-	28, // 47: tidemark.v1.ReportScalingRequest.groups:type_name -> tidemark.v1.ReportScalingRequest.GroupsEntry
-	40, // 48: tidemark.v1.ReportScalingRequest.GroupsEntry.value:type_name -> tidemark.v1.Size
-	1,  // 49: tidemark.v1.RecommendationService.Enqueue:input_type -> tidemark.v1.EnqueueRequest
-	3,  // 50: tidemark.v1.RecommendationService.BatchEnqueue:input_type -> tidemark.v1.BatchEnqueueRequest
-	6,  // 51: tidemark.v1.RecommendationService.Evaluate:input_type -> tidemark.v1.EvaluateRequest
-	8,  // 52: tidemark.v1.RecommendationService.GetRecommendation:input_type -> tidemark.v1.GetRecommendationRequest
-	11, // 53: tidemark.v1.RecommendationService.ListRecommendations:input_type -> tidemark.v1.ListRecommendationsRequest
-	13, // 54: tidemark.v1.RecommendationService.WatchRecommendations:input_type -> tidemark.v1.WatchRecommendationsRequest
-	18, // 55: tidemark.v1.RecommendationService.GetSavings:input_type -> tidemark.v1.GetSavingsRequest
-	24, // 56: tidemark.v1.RecommendationService.ReportScaling:input_type -> tidemark.v1.ReportScalingRequest
-	26, // 57: tidemark.v1.RecommendationService.DeleteService:input_type -> tidemark.v1.DeleteServiceRequest
-	2,  // 58: tidemark.v1.RecommendationService.Enqueue:output_type -> tidemark.v1.EnqueueResponse
-	4,  // 59: tidemark.v1.RecommendationService.BatchEnqueue:output_type -> tidemark.v1.BatchEnqueueResponse
-	7,  // 60: tidemark.v1.RecommendationService.Evaluate:output_type -> tidemark.v1.EvaluateResponse
-	9,  // 61: tidemark.v1.RecommendationService.GetRecommendation:output_type -> tidemark.v1.GetRecommendationResponse
-	12, // 62: tidemark.v1.RecommendationService.ListRecommendations:output_type -> tidemark.v1.ListRecommendationsResponse
-	15, // 63: tidemark.v1.RecommendationService.WatchRecommendations:output_type -> tidemark.v1.WatchRecommendationsResponse
-	19, // 64: tidemark.v1.RecommendationService.GetSavings:output_type -> tidemark.v1.GetSavingsResponse
-	25, // 65: tidemark.v1.RecommendationService.ReportScaling:output_type -> tidemark.v1.ReportScalingResponse
-	27, // 66: tidemark.v1.RecommendationService.DeleteService:output_type -> tidemark.v1.DeleteServiceResponse
-	58, // [58:67] is the sub-list for method output_type
-	49, // [49:58] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	23, // 41: tidemark.v1.TotalSavings.reserved:type_name -> tidemark.v1.Resources
+	23, // 42: tidemark.v1.PastSavings.saved:type_name -> tidemark.v1.Resources
+	23, // 43: tidemark.v1.PastSavings.added:type_name -> tidemark.v1.Resources
+	38, // 44: tidemark.v1.PastSavings.delay:type_name -> google.protobuf.Duration
+	42, // 45: tidemark.v1.ReportScalingRequest.outcome:type_name -> tidemark.v1.ScalingOutcome
+	40, // 46: tidemark.v1.ReportScalingRequest.size:type_name -> tidemark.v1.Size
+	41, // 47: tidemark.v1.ReportScalingRequest.limits:type_name -> tidemark.v1.Limits
+	28, // 48: tidemark.v1.ReportScalingRequest.groups:type_name -> tidemark.v1.ReportScalingRequest.GroupsEntry
+	40, // 49: tidemark.v1.ReportScalingRequest.GroupsEntry.value:type_name -> tidemark.v1.Size
+	1,  // 50: tidemark.v1.RecommendationService.Enqueue:input_type -> tidemark.v1.EnqueueRequest
+	3,  // 51: tidemark.v1.RecommendationService.BatchEnqueue:input_type -> tidemark.v1.BatchEnqueueRequest
+	6,  // 52: tidemark.v1.RecommendationService.Evaluate:input_type -> tidemark.v1.EvaluateRequest
+	8,  // 53: tidemark.v1.RecommendationService.GetRecommendation:input_type -> tidemark.v1.GetRecommendationRequest
+	11, // 54: tidemark.v1.RecommendationService.ListRecommendations:input_type -> tidemark.v1.ListRecommendationsRequest
+	13, // 55: tidemark.v1.RecommendationService.WatchRecommendations:input_type -> tidemark.v1.WatchRecommendationsRequest
+	18, // 56: tidemark.v1.RecommendationService.GetSavings:input_type -> tidemark.v1.GetSavingsRequest
+	24, // 57: tidemark.v1.RecommendationService.ReportScaling:input_type -> tidemark.v1.ReportScalingRequest
+	26, // 58: tidemark.v1.RecommendationService.DeleteService:input_type -> tidemark.v1.DeleteServiceRequest
+	2,  // 59: tidemark.v1.RecommendationService.Enqueue:output_type -> tidemark.v1.EnqueueResponse
+	4,  // 60: tidemark.v1.RecommendationService.BatchEnqueue:output_type -> tidemark.v1.BatchEnqueueResponse
+	7,  // 61: tidemark.v1.RecommendationService.Evaluate:output_type -> tidemark.v1.EvaluateResponse
+	9,  // 62: tidemark.v1.RecommendationService.GetRecommendation:output_type -> tidemark.v1.GetRecommendationResponse
+	12, // 63: tidemark.v1.RecommendationService.ListRecommendations:output_type -> tidemark.v1.ListRecommendationsResponse
+	15, // 64: tidemark.v1.RecommendationService.WatchRecommendations:output_type -> tidemark.v1.WatchRecommendationsResponse
+	19, // 65: tidemark.v1.RecommendationService.GetSavings:output_type -> tidemark.v1.GetSavingsResponse
+	25, // 66: tidemark.v1.RecommendationService.ReportScaling:output_type -> tidemark.v1.ReportScalingResponse
+	27, // 67: tidemark.v1.RecommendationService.DeleteService:output_type -> tidemark.v1.DeleteServiceResponse
+	59, // [59:68] is the sub-list for method output_type
+	50, // [50:59] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_service_proto_init() }

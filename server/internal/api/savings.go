@@ -55,7 +55,7 @@ func (r *Recommendations) GetSavings(
 	for _, service := range services {
 		addTo(response.GetTotal(), service)
 	}
-	response.Total.Provisional = provisionalTotal(services)
+	response.Total.Provisional, response.Total.Reserved = provisionalTotal(services), reservedTotal(recommendations)
 	response.Services, response.PastPeriod = savings.Largest(services, pageSize(request.GetPageSize())), durationpb.New(covered)
 	return response, nil
 }
@@ -100,6 +100,18 @@ func provisionalTotal(services []*tidemarkv1.ServiceSavings) *tidemarkv1.Resourc
 	var sum savings.Amount
 	for _, service := range services {
 		sum = sum.Plus(savings.EstimatedTotals(service).Recommended)
+	}
+	return sum.ToAPI()
+}
+
+// reservedTotal sums what stays reserved for init containers. It returns nil if nothing does.
+func reservedTotal(recommendations []*tidemarkv1.Recommendation) *tidemarkv1.Resources {
+	var sum savings.Amount
+	for _, r := range recommendations {
+		sum = sum.Plus(savings.TotalsOf(r).Reserved)
+	}
+	if sum == (savings.Amount{}) {
+		return nil
 	}
 	return sum.ToAPI()
 }

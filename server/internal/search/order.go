@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/base64"
 	"fmt"
-	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -50,7 +49,7 @@ func (o *order) key(s *summary.Summary) float64 {
 	case tidemarkv1.ServiceOrder_SERVICE_ORDER_REPLICAS:
 		return float64(s.Current.Replicas)
 	case tidemarkv1.ServiceOrder_SERVICE_ORDER_SAVINGS:
-		return o.prices.Weight(s.Totals().Saved())
+		return o.prices.Weight(s.Totals().Freed())
 	case byChange:
 		return float64(s.Revision)
 	case byPriority:
@@ -63,8 +62,7 @@ func (o *order) key(s *summary.Summary) float64 {
 // priority puts a service into its class, and within that orders it by the size of its change.
 func (o *order) priority(s *summary.Summary) float64 {
 	class := o.classOf(s)
-	saved := s.Totals().Saved()
-	weight := o.prices.Weight(savings.Amount{CPUMillis: math.Abs(saved.CPUMillis), MemoryBytes: math.Abs(saved.MemoryBytes)})
+	weight := o.prices.Weight(s.Totals().Changed())
 	return weight/(weight+1000) - float64(class) // The first term is below 1.
 }
 

@@ -147,7 +147,7 @@ func (s *Service) toAPI(one *summary.Summary, sidecars []*summary.Summary, now t
 		return nil, err
 	}
 	service := &tidemarkv1.ServiceSummary{
-		Recommendation: recommendation, Attention: one.Attention(now), MonthlySavings: s.Prices.Cost(one.Totals().Saved()),
+		Recommendation: recommendation, Attention: one.Attention(now), MonthlySavings: s.Prices.Cost(one.Totals().Freed()),
 		Rescued: one.IsRescued(now),
 	}
 	if one.HasUsage {

@@ -34,7 +34,7 @@ func (s *Service) ListTenants(ctx context.Context, request *tidemarkv1.ListTenan
 		fleet.add(one, now)
 	}
 	largestFirst := func(a, b *sums) int {
-		return cmp.Or(cmp.Compare(s.Prices.Weight(b.requested), s.Prices.Weight(a.requested)), strings.Compare(a.tenant, b.tenant))
+		return cmp.Or(cmp.Compare(s.Prices.Weight(b.totals.Current), s.Prices.Weight(a.totals.Current)), strings.Compare(a.tenant, b.tenant))
 	}
 	response := &tidemarkv1.ListTenantsResponse{Total: int32(len(tenants)), Fleet: fleet.toAPI(s.Prices), Currency: s.Currency}
 	for _, tenant := range page.Sorted(slices.Collect(maps.Values(tenants)), int(request.GetSkip()), pageSize(request.GetPageSize()), largestFirst) {
@@ -45,18 +45,17 @@ func (s *Service) ListTenants(ctx context.Context, request *tidemarkv1.ListTenan
 
 // sums is a TenantSummary in one allocation, as there may be a tenant for each service.
 type sums struct {
-	tenant                              string
-	services, usageUnknown, rescued     int32
-	requested, used, recommended, saved savings.Amount
-	stillReserved                       savings.Amount
-	directions                          [tidemarkv1.Direction_DIRECTION_UNCHANGED + 1]int32
-	attention                           [lastAttention + 1]int32
+	tenant                          string
+	services, usageUnknown, rescued int32
+	totals                          savings.Totals
+	used, saved, stillReserved      savings.Amount
+	directions                      [tidemarkv1.Direction_DIRECTION_UNCHANGED + 1]int32
+	attention                       [lastAttention + 1]int32
 }
 
 func (s *sums) add(one *summary.Summary, now time.Time) {
 	s.services++
-	s.requested = s.requested.Plus(one.Totals().Current)
-	s.recommended = s.recommended.Plus(one.Totals().Recommended)
+	s.totals = s.totals.Plus(one.Totals())
 	s.used = s.used.Plus(one.Mean)
 	s.saved = s.saved.Plus(one.Saved)
 	s.stillReserved = s.stillReserved.Plus(one.StillReserved)
@@ -71,10 +70,11 @@ func (s *sums) add(one *summary.Summary, now time.Time) {
 }
 
 func (s *sums) toAPI(prices savings.Prices) *tidemarkv1.TenantSummary {
+	cost := prices.Cost(s.totals.Current)
 	tenant := &tidemarkv1.TenantSummary{
 		Tenant: s.tenant, Services: s.services, UsageUnknown: s.usageUnknown,
-		Requested: s.requested.ToAPI(), Used: s.used.ToAPI(), Recommended: s.recommended.ToAPI(),
-		RequestedMonthlyCost: prices.Cost(s.requested), RecommendedMonthlyCost: prices.Cost(s.recommended),
+		Requested: s.totals.Current.ToAPI(), Used: s.used.ToAPI(), Recommended: s.totals.Recommended.ToAPI(),
+		RequestedMonthlyCost: cost, RecommendedMonthlyCost: cost - prices.Cost(s.totals.Freed()),
 		Rescued: s.rescued, Saved: s.saved.ToAPI(), SavedMonthlyCost: prices.Cost(s.saved),
 		ScaleUps: s.directions[tidemarkv1.Direction_DIRECTION_UP], ScaleDowns: s.directions[tidemarkv1.Direction_DIRECTION_DOWN],
 	}

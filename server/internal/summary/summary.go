@@ -41,6 +41,7 @@ type Summary struct {
 	RecommendedChange    float64   // see LargestRecommendedChange
 	policy               unique.Handle[string]
 	isAtRisk             bool // see model.Risks
+	initFollows          bool // see savings.InitFollows
 	encoded              []byte
 	Evaluation
 }
@@ -59,7 +60,7 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 	}
 	s.Current, s.Recommended = savings.Sizes(r)
 	s.RecommendedChange, s.policy, s.isAtRisk = LargestRecommendedChange(r), unique.Make(r.GetPolicy()), len(model.Risks(r)) > 0
-	s.HasGroups, s.meanReplicas = len(r.GetGroups()) > 0, r.GetMeanReplicas()
+	s.HasGroups, s.meanReplicas, s.initFollows = len(r.GetGroups()) > 0, r.GetMeanReplicas(), savings.InitFollows(r)
 	for _, code := range reason.Alerts {
 		if i := slices.Index(codes, code); i >= 0 {
 			s.Alert = proto.CloneOf(reasons[i])
@@ -176,9 +177,9 @@ func LargestRecommendedChange(r *tidemarkv1.Recommendation) float64 {
 	return max(LargestChange(r), model.LargestChange(model.SizeWithGroups(r), recommended), provisional)
 }
 
-// Totals returns what the replicas reserve on average, at the current and at the recommended size.
+// Totals returns what the replicas request on average, at the current and at the recommended size.
 func (s *Summary) Totals() savings.Totals {
-	return savings.NewTotals(s.Current, s.Recommended, s.meanReplicas)
+	return savings.Resize{Current: s.Current, Recommended: s.Recommended, MeanReplicas: s.meanReplicas, InitFollows: s.initFollows}.Totals()
 }
 
 // Policy returns the name of the service's policy.

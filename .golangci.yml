@@ -46,6 +46,7 @@ linters:
             - "!**/internal/demo/*.go"
             - "!**/internal/engine/**"
             - "!**/internal/report/whatif/**"
+            - "!**/internal/scan/**"
             - "!**/internal/testenv/**"
             - "!**/server/**"
             - "!**/storage/**"
@@ -56,6 +57,7 @@ linters:
             - {pkg: github.com/tidemark-project/tidemark/internal/demo, desc: it links a driver}
             - {pkg: github.com/tidemark-project/tidemark/internal/engine, desc: it links a driver}
             - {pkg: github.com/tidemark-project/tidemark/internal/report/whatif, desc: it links a driver}
+            - {pkg: github.com/tidemark-project/tidemark/internal/scan, desc: it links a driver}
             - {pkg: github.com/tidemark-project/tidemark/server, desc: it links a driver}
             - {pkg: github.com/tidemark-project/tidemark/storage, desc: the types are in internal/model}
         shared:

@@ -201,7 +201,7 @@ console: console-deps ## Build the console into server/internal/console/dist, an
 check-console: console ## Lint and type-check the console, and fail when its committed build is out of date.
 	@npm --prefix console run --silent lint
 	@npm --prefix console run --silent check
-	@git diff --stat --exit-code HEAD -- server/internal/console/dist cmd/tidemark/scanpage || { echo "run make console and commit"; exit 1; }
+	@git diff --stat --exit-code HEAD -- server/internal/console/dist internal/scan/page || { echo "run make console and commit"; exit 1; }
 
 .PHONY: test-console
 test-console: build engine console-deps ## Test the console in Chromium (on the PATH, or in CHROMIUM). ARGS="-g kill" selects tests.

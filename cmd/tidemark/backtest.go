@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -17,12 +16,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/backtest"
 	"github.com/tidemark-project/tidemark/internal/backtest/html"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/evaluation"
-	"github.com/tidemark-project/tidemark/internal/input/csvfile"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/printable"
+	"github.com/tidemark-project/tidemark/internal/recording"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -51,8 +49,8 @@ func (c *backtestCmd) Help() string {
 their sizes would have changed.`
 }
 
-// recording is usage to replay.
-type recording struct {
+// namedRecording is usage to replay.
+type namedRecording struct {
 	name   string
 	source backtest.Source
 }
@@ -68,7 +66,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 	if err != nil {
 		return err
 	}
-	checks := newInputChecks(policies)
+	checks := recording.NewChecks(policies)
 	recordings, err := c.recordings(ctx, checks)
 	if err != nil {
 		return err
@@ -77,7 +75,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 	var all []backtest.Result
 	for _, r := range recordings {
 		progress := newProgressBar(-1)
-		results, err := backtest.Run(ctx, r.name, checks.inspect(r.source), contenders, func(int) { _ = progress.Add(1) })
+		results, err := backtest.Run(ctx, r.name, checks.Inspect(r.source), contenders, func(int) { _ = progress.Add(1) })
 		progress.Close()
 		if err != nil {
 			return err
@@ -88,7 +86,12 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 		played = append(played, html.Recording{Name: r.name, Results: results})
 		all = append(all, results...)
 	}
-	checks.print(notes)
+	for _, warning := range checks.Warnings() {
+		notes.printf("warning: %s", warning)
+	}
+	if unused := checks.UnusedLabels(); len(unused) > 0 {
+		notes.printf("note: columns of --services that are read as labels, which no policy selects by: %s", phrase.List(unused, 20))
+	}
 	if c.HTML != "" {
 		page, err := html.Render(time.Now(), played)
 		if err == nil {
@@ -108,7 +111,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 			return err
 		}
 	}
-	if c.Policy != "" && !checks.matched {
+	if c.Policy != "" && !checks.HasMatched() {
 		fmt.Fprintln(stdout)
 		printLine(stdout, "%s has no policy for these services, by their names and labels, so its defaults were replayed.", c.Policy)
 	}
@@ -117,7 +120,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 
 // contenders returns the rules to compare.
 func (c *backtestCmd) contenders(policies *policy.Set) ([]backtest.Contender, error) {
-	policyOf := func(service *backtest.Service) *recommender.Policy { return policyFor(policies, service) }
+	policyOf := func(service *backtest.Service) *recommender.Policy { return recording.PolicyFor(policies, service) }
 	var contenders []backtest.Contender
 	for _, name := range c.Rule {
 		switch name {
@@ -140,54 +143,32 @@ func (c *backtestCmd) contenders(policies *policy.Set) ([]backtest.Contender, er
 	return contenders, nil
 }
 
-func policyFor(policies *policy.Set, service *backtest.Service) *recommender.Policy {
-	return evaluation.PolicyFor(policies, service.Name, &tidemarkv1.Workload{Container: service.Container}, service.Labels)
-}
-
 // recordings returns the recordings to replay.
-func (c *backtestCmd) recordings(ctx context.Context, checks *inputChecks) ([]recording, error) {
+func (c *backtestCmd) recordings(ctx context.Context, checks *recording.Checks) ([]namedRecording, error) {
 	if c.FromClickHouse {
-		return []recording{{"ClickHouse", whatif.Recording(ctx, c.ClickHouse, time.Now().AddDate(0, 0, -c.Days))}}, nil
+		return []namedRecording{{"ClickHouse", whatif.Recording(ctx, c.ClickHouse, time.Now().AddDate(0, 0, -c.Days))}}, nil
 	}
 	exports := slices.Concat(c.CPUUsage, c.MemoryUsage)
 	if len(c.Usage) == 0 && len(exports) == 0 {
 		return nil, errors.New("nothing to replay: use --usage, --cpu-usage, --memory-usage or --from-clickhouse")
 	}
-	services, err := backtest.Services(c.Services...)
+	services, err := checks.ReadServices(c.Services)
 	if err != nil {
 		return nil, err
 	}
-	if len(c.Services) > 0 {
-		matchLabelNames(services, checks.policies.LabelNames())
-		checks.services = services
-	}
-	var recordings []recording
+	var recordings []namedRecording
 	add := func(path string, files backtest.Files) {
 		name, _, _ := strings.Cut(filepath.Base(path), ".")
-		recordings = append(recordings, recording{name, files.Recording(ctx, services)})
+		recordings = append(recordings, namedRecording{name, files.Recording(ctx, services)})
 	}
 	for _, path := range c.Usage {
 		add(path, backtest.Files{Usage: []string{path}})
 	}
 	if len(exports) > 0 {
-		checks.bothResources = len(c.CPUUsage) > 0 && len(c.MemoryUsage) > 0
+		checks.BothResources = len(c.CPUUsage) > 0 && len(c.MemoryUsage) > 0
 		add(exports[0], backtest.Files{CPU: c.CPUUsage, Memory: c.MemoryUsage})
 	}
 	return recordings, nil
-}
-
-// matchLabelNames spells labels as the policies do, so that the column "Cost Center" is the label cost-center.
-func matchLabelNames(services map[string]backtest.Service, names []string) {
-	for _, service := range services {
-		for _, name := range names {
-			for _, column := range slices.Sorted(maps.Keys(service.Labels)) {
-				if service.Labels[name] == "" && !slices.Contains(names, column) && csvfile.SameName(column, name) {
-					service.Labels[name] = service.Labels[column]
-					delete(service.Labels, column)
-				}
-			}
-		}
-	}
 }
 
 func (c *backtestCmd) print(stdout io.Writer, r html.Recording) error {

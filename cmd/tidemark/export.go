@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +18,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/report"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
 )
@@ -80,7 +80,7 @@ func (c *exportCmd) export(ctx context.Context, client *tidemark.Client, kustomi
 	if err != nil {
 		return err
 	}
-	if note := describeUnknownSettings(recommendations); note != "" {
+	if note := report.DescribeUnknownSettings(recommendations); note != "" {
 		notes.printf("%s", note)
 	}
 	selected := manifest.NewEntries(recommendations)
@@ -103,7 +103,7 @@ func (c *exportCmd) export(ctx context.Context, client *tidemark.Client, kustomi
 			notes.printf("%s", sentence)
 		}
 	}
-	if err := printDocuments(stdout, documents); err != nil {
+	if err := manifest.Print(stdout, documents); err != nil {
 		return err
 	}
 	if due == 0 && len(withoutRequests) == 0 {
@@ -171,7 +171,7 @@ func (c *exportCmd) withSource(ctx context.Context, notes notes, use func(*tidem
 	if err != nil {
 		return err
 	}
-	return input.scan(ctx, server.Config{Policy: c.Policy}, notes, use)
+	return runScan(ctx, input, server.Config{Policy: c.Policy}, notes, use)
 }
 
 // read returns the selected services. That there is none is an error, or a misspelled name would pass every check.
@@ -180,7 +180,7 @@ func (c *exportCmd) read(ctx context.Context, client *tidemark.Client) (selected
 		if err != nil {
 			return nil, err
 		}
-		if c.isInNamespace(r) && (c.Cluster == "" || c.Cluster == r.GetWorkload().GetCluster()) {
+		if report.IsInNamespaces(r, c.Namespace) && (c.Cluster == "" || c.Cluster == r.GetWorkload().GetCluster()) {
 			selected = append(selected, r)
 		}
 	}
@@ -273,32 +273,6 @@ func (c *exportCmd) checkOnePlace(entries []manifest.Entry) error {
 	}
 	if c.NoNamespace && len(namespaces) > 1 {
 		return fmt.Errorf("--no-namespace needs services of one namespace, but they are in %q: choose one with --namespace", sets.List(namespaces))
-	}
-	return nil
-}
-
-func printDocuments(out io.Writer, documents []manifest.Document) error {
-	for i, document := range documents {
-		if i > 0 && documents[i-1].Object != nil {
-			fmt.Fprintln(out, "---")
-		}
-		for _, comment := range document.Comments {
-			printLine(out, "# %s", comment)
-		}
-		if document.Object == nil {
-			fmt.Fprintln(out)
-			continue
-		}
-		encoded, err := json.Marshal(document.Object)
-		if err == nil {
-			encoded, err = printable.YAML(encoded)
-		}
-		if err == nil {
-			_, err = out.Write(encoded)
-		}
-		if err != nil {
-			return err
-		}
 	}
 	return nil
 }

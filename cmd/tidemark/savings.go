@@ -117,7 +117,7 @@ func (c *savingsCmd) checkNumericNamespace(ctx context.Context, client *tidemark
 func printBill(stdout io.Writer, pools *tidemarkv1.ListPoolsResponse) error {
 	if len(pools.GetPools())+len(pools.GetLeftOut()) > 0 {
 		fmt.Fprintln(stdout)
-		if err := printPools(stdout, poolapi.DecodeReport(pools), pools.GetCurrency(), narrowLayout.columns); err != nil {
+		if err := report.PrintPools(stdout, poolapi.DecodeReport(pools), pools.GetCurrency(), report.Columns); err != nil {
 			return err
 		}
 	}
@@ -125,7 +125,7 @@ func printBill(stdout io.Writer, pools *tidemarkv1.ListPoolsResponse) error {
 		if len(sentences) > 0 {
 			fmt.Fprintln(stdout)
 		}
-		if err := printParagraphs(stdout, sentences, narrowLayout.columns); err != nil {
+		if err := report.PrintParagraphs(stdout, sentences, report.Columns); err != nil {
 			return err
 		}
 	}
@@ -255,32 +255,18 @@ func printTotal(stdout io.Writer, total *tidemarkv1.TotalSavings) error {
 		if row.current > 0 {
 			change = fmt.Sprintf("%+.1f %%", 100*(row.recommended-row.current)/row.current)
 		}
-		rows.add(row.name, formatTotal(row.current), formatTotal(row.peak), formatTotal(row.recommended), change)
+		rows.add(row.name, report.FormatTotal(row.current), report.FormatTotal(row.peak), report.FormatTotal(row.recommended), change)
 	}
 	if err := rows.flush(stdout); err != nil {
 		return err
 	}
 	if reserved := total.GetReserved(); reserved != nil {
-		printLine(stdout, "%s", describeReserved(reserved))
+		printLine(stdout, "%s", report.DescribeReserved(reserved))
 	}
 	if provisional := total.GetProvisional(); provisional != nil {
-		printLine(stdout, "%s With them, the total would be %s cores and %s GiB.", report.ProvisionalNote, formatTotal(provisional.GetCpuCores()), formatTotal(provisional.GetMemoryGib()))
+		printLine(stdout, "%s With them, the total would be %s cores and %s GiB.", report.ProvisionalNote, report.FormatTotal(provisional.GetCpuCores()), report.FormatTotal(provisional.GetMemoryGib()))
 	}
 	return nil
-}
-
-// describeReserved says which part of a change pods keep reserved.
-func describeReserved(reserved *tidemarkv1.Resources) string {
-	return fmt.Sprintf("Of that change, %s cores and %s GiB do not count as freed, since init containers may reserve them until their pods are replaced.",
-		formatTotal(reserved.GetCpuCores()), formatTotal(reserved.GetMemoryGib()))
-}
-
-// formatTotal prints cores or GiB, with decimals where they matter.
-func formatTotal(amount float64) string {
-	if amount < 100 {
-		return fmt.Sprintf("%.2f", amount)
-	}
-	return phrase.Number(int64(amount + 0.5))
 }
 
 func printPast(stdout io.Writer, response *tidemarkv1.GetSavingsResponse) {

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
@@ -99,7 +100,7 @@ func TestScanAndSavingsAgreeOnWhatIsFreed(t *testing.T) {
 	table, worth := scan("table"), worthByTenant(t, scan("csv"))
 	require.InDeltaMapValues(t, map[string]float64{"plain": 56, "same-init": 0, "large-init": 20, "sidecars": 56}, worth, 0.001, table)
 	for tenant, money := range worth {
-		require.Regexp(t, fmt.Sprintf(`\n%s .* %s\n`, tenant, formatTotal(money)), table)
+		require.Regexp(t, fmt.Sprintf(`\n%s .* %s\n`, tenant, report.FormatTotal(money)), table)
 	}
 	reserved := regexp.MustCompile(`Of that change, 2.80 cores and \S+ GiB do not count as freed`).FindString(table)
 	require.NotEmpty(t, reserved, table)

@@ -6,17 +6,17 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/alecthomas/kong"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
+	"github.com/tidemark-project/tidemark/internal/scan"
+	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
 )
@@ -57,49 +57,63 @@ func (c *scanCmd) Run(ctx context.Context, command *kong.Context, stdout io.Writ
 		return err
 	}
 	config := server.Config{Policy: c.Policy, CPUPrice: c.CPUPrice, MemoryPrice: c.MemoryPrice, Currency: c.Currency}
-	return input.scan(ctx, config, notes, func(client *tidemark.Client) error {
-		services, currency, err := c.search(ctx, client)
+	query := scan.Query{
+		Services: c.Services, Selector: c.Selector, Namespaces: c.Namespace, MinChangePercent: float64(c.MinChange),
+		Prices: savings.Prices{Core: c.CPUPrice, GiB: c.MemoryPrice}, Currency: c.Currency,
+	}
+	return runScan(ctx, input, config, notes, func(client *tidemark.Client) error {
+		result, err := input.Search(ctx, client, query)
 		if err != nil {
 			return err
 		}
-		if c.Explain {
-			return c.explain(ctx, client, services, stdout)
-		}
-		if c.Pools {
-			return c.printOnlyPools(ctx, input, services, stdout)
-		}
-		switch c.Output {
-		case "json":
-			for _, service := range services {
-				if err := printEncoded(stdout, c.Output, service); err != nil {
-					return err
-				}
-			}
-			return nil
-		case "csv":
-			writer := fleetcsv.NewWriter(stdout, currency, 0)
-			for _, service := range services {
-				writer.Write(service)
-			}
-			return writer.Flush()
-		}
-		report := newScanReport(input, services, savings.Prices{Core: c.CPUPrice, GiB: c.MemoryPrice}, currency)
-		report.Bill, err = c.estimatePools(ctx, input, services)
-		if err != nil { // The sizes may have taken minutes, and are of use without the nodes.
-			report.Bill.Notes = []string{fmt.Sprintf("There is no estimate of the bill: %s.", err)}
-		}
-		if c.Output == "html" {
-			return report.printPage(ctx, stdout, client)
-		}
-		return report.print(stdout, c.layout())
+		return c.print(ctx, client, result, stdout)
 	})
 }
 
-func (c *scanCmd) layout() layout {
-	if c.Output == "wide" {
-		return wideLayout
+// runScan calls a function with a client of a scan, and makes its error readable.
+func runScan(ctx context.Context, input *scan.Input, config server.Config, notes notes, use func(*tidemark.Client) error) error {
+	local := clientFlags{Server: "the scan"}
+	return local.explain(ctx, input.Run(ctx, config, notes.stderr, use))
+}
+
+func (c *scanCmd) print(ctx context.Context, client *tidemark.Client, result *scan.Result, stdout io.Writer) error {
+	switch {
+	case c.Explain:
+		return c.explain(ctx, client, result.Services, stdout)
+	case c.Pools:
+		pools, err := result.Pools(ctx)
+		if err != nil {
+			return err
+		}
+		if c.Output == "json" {
+			return printEncoded(stdout, c.Output, pools.ToAPI())
+		}
+		return pools.Print(stdout, c.layout())
+	case c.Output == "json":
+		for _, service := range result.Services {
+			if err := printEncoded(stdout, c.Output, service); err != nil {
+				return err
+			}
+		}
+		return nil
+	case c.Output == "csv":
+		writer := fleetcsv.NewWriter(stdout, result.Currency, 0)
+		for _, service := range result.Services {
+			writer.Write(service)
+		}
+		return writer.Flush()
+	case c.Output == "html":
+		return result.Report(ctx).PrintPage(ctx, stdout, client)
+	default:
+		return result.Report(ctx).PrintTable(stdout, c.layout())
 	}
-	return narrowLayout
+}
+
+func (c *scanCmd) layout() scan.Layout {
+	if c.Output == "wide" {
+		return scan.Wide
+	}
+	return scan.Narrow
 }
 
 // check finds mistakes before the scan, which may take minutes.
@@ -125,50 +139,18 @@ func (c *scanCmd) check(command *kong.Context) error {
 	return c.chooseCluster(command)
 }
 
-func (c *scanCmd) input(ctx context.Context, notes notes) (*scanInput, error) {
-	if len(c.Usage) > 0 {
-		return c.fileInput(ctx)
-	}
+func (c *scanCmd) input(ctx context.Context, notes notes) (*scan.Input, error) {
 	policies, err := policy.Load(c.Policy, "")
 	if err != nil {
 		return nil, err
 	}
+	if len(c.Usage) > 0 {
+		return scan.FromFiles(ctx, c.Usage, c.Sizes, policies)
+	}
 	if len(c.Namespace) == 0 && c.ServiceName == defaultServiceName {
-		c.Namespace = namespacesOf(c.Services)
+		c.Namespace = scan.NamespacesOf(c.Services)
 	}
 	return c.prometheusInput(ctx, c.Selector != "" || len(policies.LabelNames()) > 0, notes)
-}
-
-// namespacesOf returns the namespaces that hold all services of the patterns, or nil if that may be any. Reading only those is cheaper.
-func namespacesOf(patterns []string) (namespaces []string) {
-	for _, pattern := range patterns {
-		namespace, _, ok := strings.Cut(pattern, "/")
-		if !ok || len(validation.IsDNS1123Label(namespace)) > 0 {
-			return nil
-		}
-		namespaces = append(namespaces, namespace)
-	}
-	return namespaces
-}
-
-// search returns the selected services, without their temporary CPU.
-func (c *scanCmd) search(ctx context.Context, client *tidemark.Client) (services []*tidemarkv1.ServiceSummary, currency string, err error) {
-	filter := &tidemarkv1.Filter{Services: c.Services, LabelSelector: c.Selector, AllContainers: true, MinRecommendedChangePercent: float64(c.MinChange)}
-	for page, err := range fleetcsv.Pages(ctx, client, &tidemarkv1.SearchServicesRequest{Order: tidemarkv1.ServiceOrder_SERVICE_ORDER_PRIORITY, Filter: filter}) {
-		if err != nil {
-			return nil, "", err
-		}
-		for _, service := range page.GetServices() {
-			if service.Recommendation = model.ForSavings(service.GetRecommendation()); c.isInNamespace(service.GetRecommendation()) {
-				services = append(services, service)
-			}
-		}
-		currency = page.GetCurrency()
-	}
-	if len(services) == 0 && c.MinChange == 0 && (len(c.Services) > 0 || c.Selector != "") {
-		return nil, "", errors.New("no services match: their names are NAMESPACE/WORKLOAD by default, and a scan without arguments lists them")
-	}
-	return services, currency, nil
 }
 
 func (c *scanCmd) explain(ctx context.Context, client *tidemark.Client, services []*tidemarkv1.ServiceSummary, stdout io.Writer) error {
@@ -187,4 +169,59 @@ func (c *scanCmd) explain(ctx context.Context, client *tidemark.Client, services
 		}
 	}
 	return nil
+}
+
+// scanFlags say which Prometheus a scan reads, and how it sizes.
+type scanFlags struct {
+	Namespace []string `short:"n" placeholder:"NAME" help:"Only these namespaces. By default all."`
+	Policy    string   `type:"path" placeholder:"FILE" group:"Prometheus" help:"Policy file for a scan. By default the built-in policy."`
+	prometheusFlags
+	Service     string `name:"prometheus-service" env:"-" config:"-" placeholder:"NAMESPACE/NAME" group:"Prometheus" help:"Service to read through the Kubernetes API server. A port and a path may follow: NAMESPACE/NAME:9090/prefix."`
+	Kubeconfig  string `type:"path" placeholder:"FILE" group:"Prometheus" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
+	Context     string `placeholder:"NAME" group:"Prometheus" help:"Context in the kubeconfig."`
+	ClusterName string `placeholder:"NAME" group:"Prometheus" help:"Name of the cluster, for series without the label cluster."`
+}
+
+// chooseCluster drops a URL from the environment or a config file if the command line names a cluster.
+func (f *scanFlags) chooseCluster(command *kong.Context) error {
+	for _, flag := range []string{"prometheus-service", "kubeconfig", "context"} {
+		if isTyped(command, flag) && isTyped(command, "prometheus-url") {
+			return fmt.Errorf("--prometheus-url cannot be combined with --%s: a scan reads only one Prometheus", flag)
+		} else if isTyped(command, flag) {
+			f.URL = nil
+		}
+	}
+	return nil
+}
+
+// prometheusInput returns the input for a scan of Prometheus. Without a URL, it looks for one in the cluster.
+func (f *scanFlags) prometheusInput(ctx context.Context, needsLabels bool, notes notes) (*scan.Input, error) {
+	for _, namespace := range f.Namespace {
+		if len(validation.IsDNS1123Label(namespace)) > 0 {
+			return nil, fmt.Errorf("--namespace: %.80q is not the name of a namespace: write one such as prod, without wildcards", namespace)
+		}
+	}
+	source, err := f.newSource(f.ClusterName, notes.stderr, scan.NewLogger(notes.stderr))
+	if err != nil {
+		return nil, err
+	}
+	source.Namespaces, source.NeedsNoLabels = f.Namespace, !needsLabels
+	if f.URL != nil {
+		if source.API, err = prometheus.NewAPI(f.URL, f.HTTPConfig); err != nil {
+			return nil, err
+		}
+		return scan.FromPrometheus(publicURL(f.URL), source), nil
+	}
+	if f.HTTPConfig != "" {
+		return nil, errors.New("--prometheus-http-config needs --prometheus-url, as the API server takes its login from the kubeconfig")
+	}
+	config, err := loadKubeconfig(f.Kubeconfig, f.Context)
+	if err != nil {
+		return nil, fmt.Errorf("--prometheus-url is missing, and there is no cluster to look for Prometheus in: %w", err)
+	}
+	policies, err := policy.Load(f.Policy, "")
+	if err != nil {
+		return nil, err
+	}
+	return scan.FromCluster(ctx, scan.Cluster{Config: config, Service: f.Service, Policies: policies}, source, notes.stderr)
 }

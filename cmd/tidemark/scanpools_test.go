@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -12,9 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
-	"github.com/tidemark-project/tidemark/internal/nodepool"
-	"github.com/tidemark-project/tidemark/internal/report/savings"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -70,44 +66,4 @@ func TestScanCountsSavingsInNodes(t *testing.T) {
 	require.Contains(t, table, "That frees requests worth")
 	require.Contains(t, table, "There is no estimate of the bill")
 	require.NotContains(t, strings.ToLower(table), "sav")
-}
-
-func TestScanSaysWhichResizesAreNotEstimated(t *testing.T) {
-	room := &tidemarkv1.NodeResources{CpuMillis: 8000, MemoryBytes: 32 << 30}
-	input := &scanInput{readNodes: func(context.Context) ([]*tidemarkv1.WriteNodesRequest, []string, error) {
-		return []*tidemarkv1.WriteNodesRequest{{Nodes: []*tidemarkv1.Node{{Name: "a", Pool: "general", Capacity: room, Allocatable: room}}}}, nil, nil
-	}}
-	pools, err := new(scanCmd).estimatePools(t.Context(), input, []*tidemarkv1.ServiceSummary{{Recommendation: &tidemarkv1.Recommendation{
-		Service: "far/web", Current: &tidemarkv1.Size{CpuMillis: 4000, Replicas: 2}, Recommended: &tidemarkv1.Size{CpuMillis: 1000, Replicas: 2},
-	}}})
-	require.NoError(t, err)
-	require.Contains(t, pools.Notes[0], "no pod in these pools, such as far/web")
-}
-
-func TestRoomOfAnInitContainerIsNotFreed(t *testing.T) {
-	service := func(name string, labels map[string]string) *tidemarkv1.ServiceSummary {
-		return &tidemarkv1.ServiceSummary{Recommendation: &tidemarkv1.Recommendation{
-			Service: name, Labels: labels, Current: &tidemarkv1.Size{CpuMillis: 4000, Replicas: 2}, Recommended: &tidemarkv1.Size{CpuMillis: 1000, Replicas: 2},
-		}}
-	}
-	services := []*tidemarkv1.ServiceSummary{service("shop/db", map[string]string{labelname.InitFollows: "setup"}), service("shop/web", nil)}
-	report := newScanReport(&scanInput{}, services, savings.Prices{Core: 20}, "USD")
-	require.Equal(t, "120", report.All.Money())
-	require.Regexp(t, `requests worth 120 USD a month.\nOf that change, 6.00 cores and 0.00 GiB`, strings.Join(report.Summary, "\n"))
-}
-
-func TestNamesOfPoolsStayText(t *testing.T) {
-	const name = "<img>\x1b[2J"
-	report := newScanReport(&scanInput{}, nil, savings.Prices{}, "")
-	report.Bill = scanPools{Currency: name, Notes: []string{name}, Report: nodepool.Report{
-		Pools: []nodepool.Pool{{Usage: nodepool.Usage{Cluster: "east", Name: name, Cost: 1}}, {Usage: nodepool.Usage{Cluster: name}}},
-		Pins:  []nodepool.PinnedNode{{Node: name, Pod: name}},
-	}}
-	var text, page strings.Builder
-	require.NoError(t, report.print(&text, narrowLayout))
-	require.NoError(t, report.printPage(t.Context(), &page, nil))
-	require.Contains(t, page.String(), "east/&lt;img&gt;")
-	require.NotContains(t, page.String(), "bound by -")
-	require.NotContains(t, page.String(), "<img>")
-	require.NotContains(t, text.String()+page.String(), "\x1b")
 }

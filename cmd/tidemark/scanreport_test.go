@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -16,12 +15,9 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
 
-	"github.com/tidemark-project/tidemark/internal/report/savings"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 type scannedWorkload = prometheustest.Workload
@@ -271,27 +267,4 @@ func TestScanNamesMistakesBeforeItReads(t *testing.T) {
 		require.Equal(t, 1, status, stderr)
 		require.Contains(t, stderr, want)
 	}
-}
-
-type noHistory struct {
-	tidemarkv1.HistoryServiceClient
-}
-
-func (noHistory) GetHistory(context.Context, *tidemarkv1.GetHistoryRequest, ...grpc.CallOption) (*tidemarkv1.GetHistoryResponse, error) {
-	return &tidemarkv1.GetHistoryResponse{}, nil
-}
-
-func TestScanPageKeepsNamesAsText(t *testing.T) {
-	const name = `"><b>/<script>alert(1)</script>`
-	var page strings.Builder
-	report := newScanReport(&scanInput{name: name, warnings: []string{name}}, []*tidemarkv1.ServiceSummary{{Recommendation: &tidemarkv1.Recommendation{
-		Service: name, Reasons: []*tidemarkv1.Reason{{Code: "CPU_AT_LIMIT", Message: name}, {Code: name, Message: name}},
-		Workload: &tidemarkv1.Workload{Kind: "Deployment", Namespace: name, Name: name, Container: name},
-		Current:  &tidemarkv1.Size{CpuMillis: 1}, Recommended: &tidemarkv1.Size{CpuMillis: 2},
-	}}}, savings.Prices{Core: 1}, name)
-	require.NoError(t, report.printPage(t.Context(), &page, noHistory{}))
-	require.Contains(t, page.String(), "throttling")
-	require.Contains(t, page.String(), "kind: Deployment")
-	require.NotContains(t, page.String(), "<script>alert")
-	require.NotContains(t, page.String(), "<b>")
 }

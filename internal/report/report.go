@@ -3,10 +3,17 @@
 package report
 
 import (
+	"cmp"
+	"fmt"
 	"math"
+	"slices"
 	"strconv"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -35,4 +42,46 @@ func FormatLimit(resource size.Resource, limits *tidemarkv1.Limits) string {
 		return "none"
 	}
 	return FormatAmount(resource, amount)
+}
+
+// FormatTotal prints cores or GiB, with decimals where they matter.
+func FormatTotal(amount float64) string {
+	if amount < 100 {
+		return fmt.Sprintf("%.2f", amount)
+	}
+	return phrase.Number(int64(amount + 0.5))
+}
+
+// DescribeReserved says which part of a change pods keep reserved.
+func DescribeReserved(reserved *tidemarkv1.Resources) string {
+	return fmt.Sprintf("Of that change, %s cores and %s GiB do not count as freed, since init containers may reserve them until their pods are replaced.",
+		FormatTotal(reserved.GetCpuCores()), FormatTotal(reserved.GetMemoryGib()))
+}
+
+// DescribeUnknownSettings says how much memory unknown settings keep, and what would free it. It returns "" if they keep none.
+func DescribeUnknownSettings(all []*tidemarkv1.Recommendation) string {
+	var (
+		services []string
+		kept     savings.Amount
+	)
+	for _, r := range all {
+		if model.HasReason(r, reason.SettingUnknown) && r.GetProvisional() != nil {
+			services, kept = append(services, r.GetService()), kept.Plus(savings.EstimatedTotals(r).Saved())
+		}
+	}
+	if len(services) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("The memory setting of %s is unknown, which keeps up to %s GiB. State it with the annotation %s, or with "+
+		"memory_setting in a policy: none, an amount such as 2Gi, or a share such as 50%%.", phrase.List(services, 3), FormatTotal(kept.GiB()), labelname.MemorySetting)
+}
+
+// Namespace returns the namespace of a service's workload, or else its tenant.
+func Namespace(r *tidemarkv1.Recommendation) string {
+	return cmp.Or(r.GetWorkload().GetNamespace(), model.Tenant(r.GetService()))
+}
+
+// IsInNamespaces reports whether a service is in one of the namespaces. Without any, every service is.
+func IsInNamespaces(r *tidemarkv1.Recommendation, namespaces []string) bool {
+	return len(namespaces) == 0 || slices.Contains(namespaces, Namespace(r))
 }

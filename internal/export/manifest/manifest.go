@@ -1,7 +1,9 @@
 package manifest
 
 import (
+	"encoding/json"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -21,6 +24,33 @@ import (
 type Document struct {
 	Comments []string
 	Object   map[string]any
+}
+
+// Print prints documents as one YAML file.
+func Print(out io.Writer, documents []Document) error {
+	for i, document := range documents {
+		if i > 0 && documents[i-1].Object != nil {
+			fmt.Fprintln(out, "---")
+		}
+		for _, comment := range document.Comments {
+			printable.Line(out, "# %s", comment)
+		}
+		if document.Object == nil {
+			fmt.Fprintln(out)
+			continue
+		}
+		encoded, err := json.Marshal(document.Object)
+		if err == nil {
+			encoded, err = printable.YAML(encoded)
+		}
+		if err == nil {
+			_, err = out.Write(encoded)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Entry is the size that a service should have in its manifest.

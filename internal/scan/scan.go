@@ -1,8 +1,9 @@
-package main
+package scan
 
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"os"
 	"os/signal"
@@ -10,18 +11,21 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/engine"
+	"github.com/tidemark-project/tidemark/internal/printable"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
 )
 
-// scanInput is the history that a scan sizes from.
-type scanInput struct {
+// Input is the history that a scan sizes from.
+type Input struct {
 	name     string
 	fill     func(context.Context, *clickhouse.DB) error
 	warnings []string // which fill may add to
@@ -33,9 +37,9 @@ type scanInput struct {
 // inMemoryBuffer is the size of the buffers that take the place of sockets.
 const inMemoryBuffer = 1 << 20
 
-// scan does what up does, until every service has been evaluated once, and then calls use with a client. The parts talk in
-// memory, and the tables are in a temporary directory. The config gives the policy and prices.
-func (in *scanInput) scan(ctx context.Context, config server.Config, notes notes, use func(*tidemark.Client) error) error {
+// Run does what `tidemark up` does, until every service has been evaluated once, and then calls use with a client. The parts talk
+// in memory, and the tables are in a temporary directory. The config gives the policy and prices.
+func (in *Input) Run(ctx context.Context, config server.Config, stderr io.Writer, use func(*tidemark.Client) error) error {
 	if !signal.Ignored(syscall.SIGHUP) { // A terminal that closes would leave the tables behind. Under nohup the scan goes on.
 		var stop context.CancelFunc
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
@@ -44,7 +48,7 @@ func (in *scanInput) scan(ctx context.Context, config server.Config, notes notes
 	config.Listen, config.Listener, config.Insecure = "localhost:0", bufconn.Listen(inMemoryBuffer), true
 	config.WithoutAgents, config.Brake = true, server.BrakeOff
 	var tables struct{ *clickhouse.DB } // opened after all settings have been checked
-	s, err := server.New(config, &tables, scanLogger(notes))
+	s, err := server.New(config, &tables, NewLogger(stderr))
 	if err != nil {
 		return err
 	}
@@ -53,11 +57,16 @@ func (in *scanInput) scan(ctx context.Context, config server.Config, notes notes
 		if err := in.fill(ctx, db); err != nil {
 			return err
 		}
+		if config.Policy == "" {
+			if err := in.warnOfIgnoredSettings(ctx, db); err != nil {
+				return err
+			}
+		}
 		if err := db.RefreshUsage(ctx); err != nil {
 			return err
 		}
 		for _, warning := range in.warnings {
-			notes.printf("warning: %s", warning)
+			printable.Line(stderr, "warning: %s", warning)
 		}
 		return whenEvaluated(ctx, s, use)
 	})
@@ -99,27 +108,34 @@ func whenEvaluated(ctx context.Context, s *server.Server, use func(*tidemark.Cli
 	parts.Go(func() error { return s.Run(ctx) })
 	parts.Go(func() error {
 		defer stop()
-		local := clientFlags{Server: "the scan", dial: s.DialLocal}
-		if err := waitForServer(ctx, local); err != nil {
+		conn, err := s.DialLocal()
+		if err != nil {
 			return err
 		}
-		return local.withClient(ctx, func(client *tidemark.Client) error {
-			if err := waitForSweep(ctx, client); err != nil {
-				return err
-			}
-			return use(client)
-		})
+		client := tidemark.FromConn(conn)
+		defer client.Close()
+		if err := waitForSweep(ctx, client); err != nil {
+			return err
+		}
+		return use(client)
 	})
 	return parts.Wait()
 }
 
+// waitForSweep waits until the server has loaded its state, and no service is pending.
 func waitForSweep(ctx context.Context, client *tidemark.Client) error {
 	pending := &tidemarkv1.Filter{States: []tidemarkv1.RecommendationState{tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING}}
 	for {
 		page, err := client.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{Filter: pending, PageSize: 1})
-		if err != nil || len(page.GetRecommendations()) == 0 {
+		isLoading := status.Code(err) == codes.Unavailable
+		if !isLoading && len(page.GetRecommendations()) == 0 {
 			return err
 		}
-		ctxtime.Sleep(ctx, 100*time.Millisecond)
+		ctxtime.Sleep(ctx, 50*time.Millisecond)
 	}
+}
+
+// NewLogger returns the logger for the parts of a scan, which prints only errors.
+func NewLogger(stderr io.Writer) *slog.Logger {
+	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 }

@@ -1,4 +1,4 @@
-package main
+package scan
 
 import (
 	"context"
@@ -22,24 +22,24 @@ import (
 
 // `make console` builds the style and the script from console/src/report.
 var (
-	//go:embed scanpage/page.html
+	//go:embed page/page.html
 	pageTemplate string
-	//go:embed scanpage/report.css
+	//go:embed page/report.css
 	pageStyle string
-	//go:embed scanpage/report.js
+	//go:embed page/report.js
 	pageScript string
 )
 
 // pageRow is a service with what the page shows when it is opened.
 type pageRow struct {
-	*scanRow
+	*serviceRow
 	Charts           []chart.Chart
 	Reasons, Caution []string
 	Snippet          string
 }
 
-// printPage prints one HTML file that needs no other.
-func (r *scanReport) printPage(ctx context.Context, out io.Writer, client tidemarkv1.HistoryServiceClient) error {
+// PrintPage prints one HTML file that needs no other.
+func (r *Report) PrintPage(ctx context.Context, out io.Writer, client tidemarkv1.HistoryServiceClient) error {
 	var recommendations []*tidemarkv1.Recommendation
 	for _, row := range r.Rows {
 		recommendations = append(recommendations, row.GetRecommendation())
@@ -57,15 +57,16 @@ func (r *scanReport) printPage(ctx context.Context, out io.Writer, client tidema
 		return err
 	}
 	hash := sha256.Sum256([]byte(pageScript))
-	functions := template.FuncMap{"printable": printable.Text, "spaced": strings.NewReplacer("→", " →\u00a0").Replace}
+	spaced := func(change any) string { return strings.ReplaceAll(fmt.Sprint(change), "→", " →\u00a0") }
+	functions := template.FuncMap{"printable": printable.Text, "spaced": spaced}
 	return template.Must(template.New("").Funcs(functions).Parse(pageTemplate)).Execute(out, map[string]any{
 		"Report": r, "Rows": rows, "Style": template.CSS(pageStyle), "Script": template.JS(pageScript),
 		"ScriptHash": base64.StdEncoding.EncodeToString(hash[:]),
 	})
 }
 
-func newPageRow(ctx context.Context, client tidemarkv1.HistoryServiceClient, service *scanRow, entry manifest.Entry) (pageRow, error) {
-	row := pageRow{scanRow: service, Caution: entry.DeepCuts()}
+func newPageRow(ctx context.Context, client tidemarkv1.HistoryServiceClient, service *serviceRow, entry manifest.Entry) (pageRow, error) {
+	row := pageRow{serviceRow: service, Caution: entry.DeepCuts()}
 	history, err := client.GetHistory(ctx, &tidemarkv1.GetHistoryRequest{Service: entry.GetService(), MaxPoints: chart.Points})
 	if err != nil {
 		return row, fmt.Errorf("read the usage of %s: %w", service.Name, err)
@@ -84,7 +85,7 @@ func newPageRow(ctx context.Context, client tidemarkv1.HistoryServiceClient, ser
 		documents = manifest.Values([]manifest.Entry{entry})
 	}
 	var snippet strings.Builder
-	err = printDocuments(&snippet, []manifest.Document{{Object: documents[0].Object}})
+	err = manifest.Print(&snippet, []manifest.Document{{Object: documents[0].Object}})
 	row.Snippet = snippet.String()
 	return row, err
 }

@@ -1,4 +1,4 @@
-package main
+package scan
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/recording"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -26,30 +27,25 @@ type recordedFleet struct {
 	invalid []string  // names that no service can have
 }
 
-// fileInput returns the input for a scan of the files that backtest reads.
-func (c *scanCmd) fileInput(ctx context.Context) (*scanInput, error) {
-	policies, err := policy.Load(c.Policy, "")
+// FromFiles returns the input for CSV files with usage and with the requests of the services, as a backtest reads them.
+func FromFiles(ctx context.Context, usageFiles, serviceFiles []string, policies *policy.Set) (*Input, error) {
+	checks := recording.NewChecks(policies)
+	checks.IsScan = true
+	services, err := checks.ReadServices(serviceFiles)
 	if err != nil {
 		return nil, err
 	}
-	services, err := backtest.Services(c.Sizes...)
-	if err != nil {
-		return nil, err
-	}
-	checks := newInputChecks(policies)
-	checks.isScan, checks.services = true, services
-	matchLabelNames(services, policies.LabelNames())
-	fleet, err := readRecordedFleet(checks.inspect(backtest.Files{Usage: c.Usage}.Recording(ctx, services)))
+	fleet, err := readRecordedFleet(checks.Inspect(backtest.Files{Usage: usageFiles}.Recording(ctx, services)))
 	if err != nil {
 		return nil, err
 	}
 	for _, name := range fleet.invalid {
-		checks.warn(name, fmt.Sprintf("left out, as a name has at most %d characters, and no control characters", model.MaxNameLength))
+		checks.Warn(name, fmt.Sprintf("left out, as a name has at most %d characters, and no control characters", model.MaxNameLength))
 	}
 	if len(fleet.sizes) == 0 {
-		return nil, fmt.Errorf("%s has no usage of a service with a valid name", strings.Join(c.Usage, ", "))
+		return nil, fmt.Errorf("%s has no usage of a service with a valid name", strings.Join(usageFiles, ", "))
 	}
-	input := &scanInput{name: filepath.Base(c.Usage[0]), warnings: checks.allWarnings(), fill: fleet.save}
+	input := &Input{name: filepath.Base(usageFiles[0]), warnings: checks.Warnings(), fill: fleet.save}
 	if time.Since(fleet.end).Abs() > time.Hour {
 		input.warnings = append(input.warnings, "the recording ends on "+fleet.end.UTC().Format("Jan 2, 2006")+", which the scan takes for today")
 	}

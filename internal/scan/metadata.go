@@ -1,8 +1,9 @@
-package main
+package scan
 
 import (
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -19,12 +20,13 @@ import (
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 )
 
 // listMetadata returns the labels and annotations that policies and pools depend on, as kube-state-metrics does not export them by default.
 // It leaves out what the user may not read, which the source then reports as missing.
-func listMetadata(ctx context.Context, config *rest.Config, namespaces []string, policies *policy.Set, notes notes) []prometheus.Metadata {
+func listMetadata(ctx context.Context, config *rest.Config, namespaces []string, policies *policy.Set, stderr io.Writer) []prometheus.Metadata {
 	client, err := metadata.NewForConfig(config)
 	if err != nil {
 		return nil
@@ -45,7 +47,7 @@ func listMetadata(ctx context.Context, config *rest.Config, namespaces []string,
 	}
 	if policies.HasTeams() && len(l.unread) > 0 {
 		unread := strings.Join(slices.Sorted(maps.Values(l.unread)), ", ")
-		notes.printf("warning: settings of teams may be missing, because these could not be read with your kubeconfig: %s", unread)
+		printable.Line(stderr, "warning: settings of teams may be missing, because these could not be read with your kubeconfig: %s", unread)
 	}
 	l.list(ctx, metav1.NamespaceAll, "Node", schema.GroupVersionResource{Version: "v1", Resource: "nodes"})
 	return l.found
@@ -109,7 +111,7 @@ func (l *metadataLister) noteFailure(resource schema.GroupVersionResource, err e
 
 // warnOfIgnoredSettings is for a scan under the built-in policy, which lets teams set nothing. Without the warning, an export could go
 // below a minimum that the server heeds, and nobody would know why.
-func (in *scanInput) warnOfIgnoredSettings(ctx context.Context, db *clickhouse.DB) error {
+func (in *Input) warnOfIgnoredSettings(ctx context.Context, db *clickhouse.DB) error {
 	services, err := db.Services(ctx, time.Time{})
 	if err != nil {
 		return err

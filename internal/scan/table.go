@@ -1,4 +1,4 @@
-package main
+package scan
 
 import (
 	"fmt"
@@ -8,23 +8,26 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// layout says how a report is printed in a terminal.
-type layout struct {
+// Layout says how a report is printed in a terminal.
+type Layout struct {
 	columns  int
 	hasPeaks bool
 }
 
+// The narrow layout fits into a terminal. The wide one has the peaks too, and wraps no line.
 var (
-	narrowLayout = layout{columns: 120}
-	wideLayout   = layout{columns: math.MaxInt32, hasPeaks: true}
+	Narrow = Layout{columns: report.Columns}
+	Wide   = Layout{columns: math.MaxInt32, hasPeaks: true}
 )
 
-func (r *scanReport) print(out io.Writer, l layout) error {
+// PrintTable prints the report for a terminal.
+func (r *Report) PrintTable(out io.Writer, l Layout) error {
 	var text strings.Builder
 	if len(r.Rows) > 0 {
 		r.printServices(&text, l)
@@ -34,13 +37,13 @@ func (r *scanReport) print(out io.Writer, l layout) error {
 	}
 	for _, note := range r.Notes {
 		words := strings.Fields(fmt.Sprintf("%s (%s), such as %s", note.Name, phrase.Number(note.Services), note.Example))
-		text.WriteString(strings.Join(wrap(words, " ", l.columns-2), "\n  ") + "\n")
+		text.WriteString(strings.Join(report.Wrap(words, " ", l.columns-2), "\n  ") + "\n")
 	}
 	if len(r.Notes) > 0 {
 		text.WriteString("\n")
 	}
 	for _, paragraph := range r.Summary {
-		text.WriteString(strings.Join(wrap(strings.Fields(paragraph), " ", l.columns), "\n") + "\n")
+		text.WriteString(strings.Join(report.Wrap(strings.Fields(paragraph), " ", l.columns), "\n") + "\n")
 	}
 	if len(r.Bill.Pools) > 0 {
 		text.WriteString("\n")
@@ -48,11 +51,11 @@ func (r *scanReport) print(out io.Writer, l layout) error {
 	if _, err := io.WriteString(out, text.String()); err != nil {
 		return err
 	}
-	return r.Bill.print(out, l)
+	return r.Bill.Print(out, l)
 }
 
 // printServices prints a row for each service. A name that does not fit gets a line of its own, and notes go on in the next line.
-func (r *scanReport) printServices(out io.Writer, l layout) {
+func (r *Report) printServices(out io.Writer, l Layout) {
 	type line struct {
 		name         string
 		cells, notes []string
@@ -67,10 +70,10 @@ func (r *scanReport) printServices(out io.Writer, l layout) {
 	}
 	lines := []line{{"SERVICE", choose("CPU", "LIMIT", "PEAK", "MEMORY", "LIMIT", "PEAK", "PODS", "WORTH"), []string{"NOTES"}}}
 	for _, row := range r.Rows {
-		peak := sizeOf(row.GetPeak())
+		peak := model.SizeFromAPI(row.GetPeak())
 		lines = append(lines, line{row.Name, choose(
-			row.CPU, unlessSame(row.CPULimit, row.CPU), report.FormatAmount(size.CPU, peak.CPUMillis),
-			row.Memory, unlessSame(row.MemoryLimit, row.Memory), report.FormatAmount(size.Memory, peak.MemoryBytes), row.Replicas, row.Money(),
+			row.CPU.String(), unlessSame(row.CPULimit, row.CPU), report.FormatAmount(size.CPU, peak.CPUMillis),
+			row.Memory.String(), unlessSame(row.MemoryLimit, row.Memory), report.FormatAmount(size.Memory, peak.MemoryBytes), row.Replicas.String(), row.Money(),
 		), slices.Concat(row.Risks, row.ObjectionNames())})
 	}
 	widths, nameWidth, noteWidth := make([]int, len(lines[0].cells)), 0, 0
@@ -97,52 +100,34 @@ func (r *scanReport) printServices(out io.Writer, l layout) {
 		for i, cell := range line.cells {
 			text += fmt.Sprintf("%-*s  ", widths[i], cell)
 		}
-		text += strings.Join(wrap(line.notes, ", ", rest-nameWidth), "\n"+strings.Repeat(" ", utf8.RuneCountInString(text)))
+		text += strings.Join(report.Wrap(line.notes, ", ", rest-nameWidth), "\n"+strings.Repeat(" ", utf8.RuneCountInString(text)))
 		fmt.Fprintln(out, strings.TrimRight(text, " "))
 	}
 	fmt.Fprintln(out)
 }
 
 // unlessSame shortens the cell of a limit that is the request, and changes with it.
-func unlessSame(limit, request string) string {
-	if limit == request && strings.Contains(limit, "→") {
+func unlessSame(limit, request cell) string {
+	if limit == request && limit.changes() {
 		return "=request"
 	}
-	return limit
+	return limit.String()
 }
 
-func (r *scanReport) printNamespaces(out io.Writer) error {
+func (r *Report) printNamespaces(out io.Writer) error {
 	if len(r.Namespaces) < 2 {
 		return nil
 	}
-	var rows table
+	var rows [][]string
 	add := func(money string, cells ...string) {
 		if r.Currency != "" {
 			cells = append(cells, money)
 		}
-		rows.add(cells...)
+		rows = append(rows, cells)
 	}
 	add("WORTH", "NAMESPACE", "SERVICES", "AT RISK", "CORES", "GIB")
 	for _, sum := range r.Namespaces {
 		add(sum.Money(), sum.Name, phrase.Number(sum.Services), phrase.Number(sum.AtRisk), sum.Cores(), sum.GiB())
 	}
-	rows.add()
-	return rows.flush(out)
-}
-
-// wrap joins words into lines of at most the given width, unless one word is longer.
-func wrap(words []string, separator string, width int) (lines []string) {
-	end := strings.TrimRight(separator, " ")
-	for _, word := range words {
-		last := len(lines) - 1
-		if last >= 0 && utf8.RuneCountInString(lines[last]+separator+word+end) <= width {
-			lines[last] += separator + word
-			continue
-		}
-		if last >= 0 {
-			lines[last] += end
-		}
-		lines = append(lines, word)
-	}
-	return lines
+	return report.PrintTable(out, rows)
 }

@@ -1,0 +1,77 @@
+package scan
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"k8s.io/client-go/rest"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube/promservice"
+	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/printable"
+	"github.com/tidemark-project/tidemark/internal/source/prometheus"
+)
+
+// FromPrometheus returns the input that a source reads through its API. The name says in the report which Prometheus that is.
+func FromPrometheus(name string, source *prometheus.Prometheus) *Input {
+	source.Monitor = monitor.New("source prometheus")
+	input := &Input{name: name, readNodes: source.ReadNodes}
+	input.fill = func(ctx context.Context, db *clickhouse.DB) error {
+		source.Tables = db
+		err := source.ReadOnce(ctx)
+		state := source.Monitor.State()
+		input.warnings = slices.Concat(shortHistory(source), state.GetProblems(), state.GetWarnings())
+		return err
+	}
+	return input
+}
+
+// Cluster is a Kubernetes cluster whose Prometheus is read through the API server.
+type Cluster struct {
+	Config   *rest.Config
+	Service  string      // NAMESPACE/NAME, which a port and a path may follow; empty to look for it
+	Policies *policy.Set // say whether the settings of teams have to be read
+}
+
+// FromCluster is like FromPrometheus for a source without an API, which it connects to the Prometheus of a cluster.
+func FromCluster(ctx context.Context, cluster Cluster, source *prometheus.Prometheus, stderr io.Writer) (*Input, error) {
+	config := rest.CopyConfig(cluster.Config)
+	config.WarningHandler = rest.NoWarnings{}
+	service, err := promservice.Find(ctx, config, cluster.Service)
+	if err != nil {
+		return nil, fmt.Errorf("%w\nChoose a Service with --prometheus-service NAMESPACE/NAME, or give an address with --prometheus-url", err)
+	}
+	printable.Line(stderr, "Reading the Service %s through the API server.", service)
+	address, transport, err := service.Connect(config)
+	if err != nil {
+		return nil, err
+	}
+	source.Metadata = listMetadata(ctx, config, source.Namespaces, cluster.Policies, stderr)
+	source.API, err = prometheus.NewAPIWithTransport(address, transport)
+	if err != nil {
+		return nil, err
+	}
+	return FromPrometheus(service.String(), source), nil
+}
+
+// shortHistory returns a warning if Prometheus has less history than the source has asked for.
+func shortHistory(source *prometheus.Prometheus) []string {
+	const day = 24 * time.Hour
+	length, wanted := time.Since(source.HistoryStart()), max(source.Recall-day, source.Backfill)
+	if source.HistoryStart().IsZero() || length > wanted-day {
+		return nil
+	}
+	has, cost := fmt.Sprintf("%.0f days", length.Hours()/24), "an OOM kill before that is unknown, and the memory that it has led to may be taken back"
+	if length < 36*time.Hour {
+		has = fmt.Sprintf("%.0f h", length.Hours())
+	}
+	if length < 3*day {
+		cost = "that is too little to scale memory down, so every service counts as new"
+	}
+	return []string{fmt.Sprintf("Prometheus has %s of history: %s. Keep 90 days in Prometheus, or run a server, which remembers as long", has, cost)}
+}

@@ -1,0 +1,76 @@
+package scan
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/report"
+	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
+	"github.com/tidemark-project/tidemark/internal/report/savings"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// Query selects services, each with its sidecars, and says what their requests are worth. The zero value selects all.
+type Query struct {
+	Services         []string // names or patterns
+	Selector         string   // of labels
+	Namespaces       []string
+	MinChangePercent float64
+
+	Prices   savings.Prices
+	Currency string // of those prices, or else of OpenCost's
+}
+
+func (q *Query) selectsAll() bool {
+	return len(q.Services) == 0 && len(q.Namespaces) == 0 && q.Selector == "" && q.MinChangePercent == 0
+}
+
+// NamespacesOf returns the namespaces that hold all services of the patterns, or nil if that may be any. Reading only those is cheaper.
+func NamespacesOf(patterns []string) (namespaces []string) {
+	for _, pattern := range patterns {
+		namespace, _, ok := strings.Cut(pattern, "/")
+		if !ok || len(validation.IsDNS1123Label(namespace)) > 0 {
+			return nil
+		}
+		namespaces = append(namespaces, namespace)
+	}
+	return namespaces
+}
+
+// Result is the services that a query has selected.
+type Result struct {
+	Services []*tidemarkv1.ServiceSummary // in the order of their priority, and without their temporary CPU
+	Currency string                       // empty without prices
+
+	input *Input
+	query Query
+}
+
+// Search returns the result of a query. The client is the one that Run has passed.
+func (in *Input) Search(ctx context.Context, client tidemarkv1.FleetServiceClient, query Query) (*Result, error) {
+	result := &Result{input: in, query: query}
+	request := &tidemarkv1.SearchServicesRequest{Order: tidemarkv1.ServiceOrder_SERVICE_ORDER_PRIORITY, Filter: &tidemarkv1.Filter{
+		Services: query.Services, LabelSelector: query.Selector, AllContainers: true, MinRecommendedChangePercent: query.MinChangePercent,
+	}}
+	for page, err := range fleetcsv.Pages(ctx, client, request) {
+		if err != nil {
+			return nil, err
+		}
+		for _, service := range page.GetServices() {
+			service.Recommendation = model.ForSavings(service.GetRecommendation())
+			if report.IsInNamespaces(service.GetRecommendation(), query.Namespaces) {
+				result.Services = append(result.Services, service)
+			}
+		}
+		result.Currency = page.GetCurrency()
+	}
+	namesServices := len(query.Services) > 0 || query.Selector != ""
+	if len(result.Services) == 0 && namesServices && query.MinChangePercent == 0 {
+		return nil, errors.New("no services match: their names are NAMESPACE/WORKLOAD by default, and a scan without arguments lists them")
+	}
+	return result, nil
+}

@@ -1,25 +1,18 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 
 	"github.com/alecthomas/kong"
-	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/export/manifest"
+	"github.com/tidemark-project/tidemark/internal/export"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
-	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/phrase"
-	"github.com/tidemark-project/tidemark/internal/printable"
-	"github.com/tidemark-project/tidemark/internal/reason"
-	"github.com/tidemark-project/tidemark/internal/report"
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
 )
 
@@ -57,85 +50,51 @@ func (c *exportCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 	if err := c.chooseSource(command); err != nil {
 		return err
 	}
-	kustomize := manifest.Kustomize{OmitNamespace: c.NoNamespace, AllReplicas: c.All}
+	sizes := export.Export{
+		Services: c.Services, Selector: c.Selector, Namespaces: c.Namespace, Cluster: c.Cluster,
+		MinChangePercent: float64(c.MinChange), All: c.All, Check: c.Check, OmitNamespace: c.NoNamespace,
+		Stdout: stdout, Stderr: notes.stderr,
+	}
 	for _, name := range c.Operator {
 		kind, err := operator.Load(name)
 		if err != nil {
 			return fmt.Errorf("--operator: %w", err)
 		}
-		kustomize.Operators = append(kustomize.Operators, kind)
+		sizes.Operators = append(sizes.Operators, kind)
 	}
 	if err := c.checkWriteFlags(command); err != nil {
 		return err
 	}
-	return c.withSource(ctx, notes, func(client *tidemark.Client) error { return c.export(ctx, client, kustomize, stdout, notes) })
+	return c.withSource(ctx, notes, func(client *tidemark.Client) error {
+		switch {
+		case c.Write != "":
+			return sizes.Write(ctx, client, export.Target{Path: c.Write, Environment: c.Environment, Engines: c.Engine, DryRun: c.DryRun})
+		case c.Format == "values":
+			return sizes.PrintValues(ctx, client)
+		default:
+			return sizes.PrintPatches(ctx, client)
+		}
+	})
 }
 
-func (c *exportCmd) export(ctx context.Context, client *tidemark.Client, kustomize manifest.Kustomize, stdout io.Writer, notes notes) error {
-	recommendations, err := c.read(ctx, client)
-	if err != nil {
-		return err
-	}
-	recommendations, err = c.usable(recommendations, notes)
-	if err != nil {
-		return err
-	}
-	if note := report.DescribeUnknownSettings(recommendations); note != "" {
-		notes.printf("%s", note)
-	}
-	selected := manifest.NewEntries(recommendations)
-	entries, due := c.choose(selected)
-	noteOutOfScope(entries, notes)
-	withoutRequests := noteWithheld(recommendations, notes)
-	if c.Write != "" {
-		services := manifest.Services{Selected: selected, Chosen: entries}
-		return cmp.Or(c.write(ctx, client, services, kustomize.Operators, stdout, notes), c.checkRequests(withoutRequests))
-	}
-	noteDeepCuts(entries, notes)
-	documents := manifest.Values(entries)
-	if c.Format == "kustomize" {
-		if err := c.checkOnePlace(entries); err != nil {
-			return err
+// checkWriteFlags finds mistakes before a scan, which may take minutes.
+func (c *exportCmd) checkWriteFlags(command *kong.Context) error {
+	if !isTyped(command, "write") {
+		if c.Environment != "" {
+			return errors.New("--environment says which files --write may change: add --write DIR")
 		}
-		var leftOut []string
-		documents, leftOut = kustomize.Patches(entries)
-		for _, sentence := range leftOut {
-			notes.printf("%s", sentence)
+		if c.DryRun {
+			return errors.New("--dry-run shows what --write would change: add --write DIR")
+		}
+		return nil
+	}
+	for _, flag := range []string{"format", "no-namespace"} {
+		if isTyped(command, flag) {
+			return fmt.Errorf("--%s cannot be combined with --write, which prints no patches", flag)
 		}
 	}
-	if err := manifest.Print(stdout, documents); err != nil {
-		return err
-	}
-	if due == 0 && len(withoutRequests) == 0 {
-		notes.printf("No change is due.")
-	} else if due > 0 && c.Check {
-		return fmt.Errorf("a change is due for %s of the services", phrase.Number(due))
-	}
-	return c.checkRequests(withoutRequests)
-}
-
-// noteWithheld names the services of which a recommended change is left out, and returns those that lack a request.
-func noteWithheld(all []*tidemarkv1.Recommendation, notes notes) (withoutRequests []string) {
-	var others []string
-	for _, r := range all {
-		if model.HasReason(r, reason.NoRequest) && !model.HasReason(r, reason.Off) {
-			withoutRequests = append(withoutRequests, r.GetService())
-		} else if len(r.GetWithheld()) > 0 {
-			others = append(others, r.GetService())
-		}
-	}
-	if len(withoutRequests) > 0 {
-		notes.printf("The missing requests of %s are left out. To export them, write set_missing_requests: true in the policy.", phrase.List(withoutRequests, 3))
-	}
-	if len(others) > 0 {
-		notes.printf("A change of %s is left out, as the policy or doubtful data forbid it. tidemark explain or scan --explain says why.", phrase.List(others, 3))
-	}
-	return withoutRequests
-}
-
-func (c *exportCmd) checkRequests(withoutRequests []string) error {
-	if c.Check && len(withoutRequests) > 0 {
-		return fmt.Errorf("a request is missing for %s of the services", phrase.Number(len(withoutRequests)))
+	if _, err := os.Stat(c.Write); err != nil {
+		return fmt.Errorf("--write: %w", err)
 	}
 	return nil
 }
@@ -172,107 +131,4 @@ func (c *exportCmd) withSource(ctx context.Context, notes notes, use func(*tidem
 		return err
 	}
 	return runScan(ctx, input, server.Config{Policy: c.Policy}, notes, use)
-}
-
-// read returns the selected services. That there is none is an error, or a misspelled name would pass every check.
-func (c *exportCmd) read(ctx context.Context, client *tidemark.Client) (selected []*tidemarkv1.Recommendation, err error) {
-	for r, err := range client.Recommendations(ctx, &tidemarkv1.Filter{Services: c.Services, LabelSelector: c.Selector, AllContainers: true}) {
-		if err != nil {
-			return nil, err
-		}
-		if report.IsInNamespaces(r, c.Namespace) && (c.Cluster == "" || c.Cluster == r.GetWorkload().GetCluster()) {
-			selected = append(selected, r)
-		}
-	}
-	if len(selected) == 0 {
-		return nil, errors.New("no services match: tidemark list or tidemark scan shows which there are")
-	}
-	return selected, nil
-}
-
-// usable returns the services whose size can be exported, and names the others. A service without an evaluation is an error under
-// --check, which would pass for it, and under --all, which would drop its last export.
-func (c *exportCmd) usable(all []*tidemarkv1.Recommendation, notes notes) (usable []*tidemarkv1.Recommendation, err error) {
-	var colliding, unevaluated []string
-	for _, r := range all {
-		switch {
-		case model.HasReason(r, reason.NameCollision):
-			colliding = append(colliding, r.GetService())
-		case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING,
-			r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
-			unevaluated = append(unevaluated, r.GetService())
-		case r.SizesReplicas == nil: // A server that has just been upgraded still has such recommendations too.
-			return nil, fmt.Errorf("%s was evaluated by an older release, which does not say what the policy forbids: "+
-				"upgrade the server, and wait until it has evaluated all services", printable.Text(r.GetService()))
-		default:
-			usable = append(usable, r)
-		}
-	}
-	if len(colliding) > 0 {
-		notes.printf("Left out for a name collision, which tidemark explain describes: %s.", phrase.List(colliding, 3))
-	}
-	if len(unevaluated) > 0 && (c.Check || c.All) {
-		return nil, fmt.Errorf("the evaluation of %s is pending or has failed: see tidemark list --state PENDING,FAILED", phrase.List(unevaluated, 3))
-	}
-	if len(unevaluated) > 0 {
-		notes.printf("Left out, as the evaluation is pending or has failed: %s.", phrase.List(unevaluated, 3))
-	}
-	return usable, nil
-}
-
-func noteDeepCuts(entries []manifest.Entry, notes notes) {
-	var services []string
-	for _, entry := range entries {
-		if len(entry.DeepCuts()) > 0 {
-			services = append(services, entry.GetService())
-		}
-	}
-	if len(services) > 0 {
-		notes.printf("A limit of %s falls by more than half. Check that it is enough for a start, or take smaller steps with max_change.", phrase.List(services, 3))
-	}
-}
-
-// noteOutOfScope names the services that agents skip, because their source may have pointed at the workload of another tenant.
-func noteOutOfScope(entries []manifest.Entry, notes notes) {
-	var services []string
-	for _, entry := range entries {
-		if entry.GetLabels()[model.LabelOutOfScope] != "" {
-			services = append(services, entry.GetService())
-		}
-	}
-	if len(services) > 0 {
-		notes.printf("The token that reports %s does not cover its namespace or cluster. Check that the workload belongs to that tenant.", phrase.List(services, 3))
-	}
-}
-
-// choose returns the entries to print, and how many of them change. Under --all, a change below --min-change is not made.
-func (c *exportCmd) choose(entries []manifest.Entry) (chosen []manifest.Entry, due int) {
-	for _, entry := range entries {
-		switch change := entry.Change(); {
-		case change > 0 && 100*change >= float64(c.MinChange):
-			chosen, due = append(chosen, entry), due+1
-		case c.All:
-			chosen = append(chosen, entry.Unchanged())
-		}
-	}
-	return chosen, due
-}
-
-// checkOnePlace refuses workloads of several clusters, as a patch does not say which it is for. Under --no-namespace, the same goes
-// for namespaces.
-func (c *exportCmd) checkOnePlace(entries []manifest.Entry) error {
-	clusters, namespaces := sets.New[string](), sets.New[string]()
-	for _, entry := range entries {
-		if w := entry.GetWorkload(); w != nil {
-			clusters.Insert(w.GetCluster())
-			namespaces.Insert(w.GetNamespace())
-		}
-	}
-	if len(clusters) > 1 {
-		return fmt.Errorf("the services are in the clusters %q: choose one with --cluster or by a pattern", sets.List(clusters))
-	}
-	if c.NoNamespace && len(namespaces) > 1 {
-		return fmt.Errorf("--no-namespace needs services of one namespace, but they are in %q: choose one with --namespace", sets.List(namespaces))
-	}
-	return nil
 }

@@ -2,10 +2,11 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -15,8 +16,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/prototext"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
-	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -161,34 +160,33 @@ func serveFixed(t *testing.T, recommendations ...string) string {
 	return " --server " + listener.Addr().String()
 }
 
-func TestExportLeavesOutWhatCouldHarm(t *testing.T) {
+func TestDryRunPrintsADiffThatGitApplies(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	container := func(service, name string, cpu int, more string) string {
-		return fmt.Sprintf(`service: %q workload {namespace: "a" kind: "Deployment" name: "web" container: %q}
-			current {cpu_millis: 500} recommended {cpu_millis: %d} sizes_replicas: false %s`, service, name, cpu, more)
+	t.Chdir(t.TempDir())
+	manifest := func(cpu string) string {
+		return "kind: Deployment\r\nmetadata: {name: web}\r\nspec:\r\n  template:\r\n    spec:\r\n" +
+			"      containers: [{name: main, resources: {requests: {cpu: " + cpu + "}}}]\r\n"
 	}
-	main, pending := container("a/web", "main", 500, ""), `service: "a/new" state: RECOMMENDATION_STATE_PENDING`
-	sidecar := serveFixed(t, main, container("a/web:logs", "logs", 100, ""))
-	native := serveFixed(t, main, container("a/web:proxy", "proxy", 100, fmt.Sprintf(`labels {key: %q value: "true"}`, labelname.InitContainer)))
-	colliding := serveFixed(t, main, container("b/web", "twice", 500, `reasons {code: "NAME_COLLISION"}`))
-	unevaluated := serveFixed(t, main, container("a/bad", "stale", 100, "state: RECOMMENDATION_STATE_FAILED"), pending, pending, pending)
-	released := serveFixed(t, `service: "a/web" current {cpu_millis: 500} recommended {cpu_millis: 100}`)
-	unknown := serveFixed(t, `service: "a/db" sizes_replicas: false reasons {code: "SETTING_UNKNOWN"}
-		current {memory_bytes: 8589934592 replicas: 2} recommended {memory_bytes: 8589934592 replicas: 2} provisional {memory_bytes: 2147483648 replicas: 2}`)
-	foreign := serveFixed(t, container("b/web", "main", 100, fmt.Sprintf(`labels {key: %q value: "cluster"}`, model.LabelOutOfScope)))
+	require.NoError(t, os.WriteFile("web.yaml", []byte(manifest("2")), 0o600))
+	server := serveFixed(t, `service: "shop/web" workload {namespace: "shop" kind: "Deployment" name: "web" container: "main"}
+		current {cpu_millis: 2000 replicas: 1} recommended {cpu_millis: 500 replicas: 1}`)
 	checkOutputs(t, []outputTest{
-		{command: "export" + foreign, prints: []string{"The token that reports b/web does not cover", "cpu: 100m"}},
-		{command: "export" + unknown, prints: []string{"of a/db is unknown, which keeps up to 12", "tidemark.dev/memory-setting"}, not: []string{"kind:"}},
-		{command: "export" + sidecar, prints: []string{"containers:\n      - name: main\n      - name: logs\n"}},
-		{command: "export --all" + native, prints: []string{"a native sidecar", `resources: {"requests":{"cpu":"100m"}}`}, not: []string{"name: proxy"}},
-		{command: "export --all" + colliding, prints: []string{"name: main", "name collision", "b/web"}, not: []string{"twice"}},
-		{command: "export" + unevaluated, prints: []string{"a/bad, a/new, a/new and 1 more"}, not: []string{"stale"}},
-		{command: "export --check" + unevaluated, status: 1, prints: []string{"a/bad"}},
-		{command: "export --all" + unevaluated, status: 1, prints: []string{"a/bad"}, not: []string{"kind:"}},
-		{command: "export --format values" + released, status: 1, prints: []string{"upgrade the server"}, not: []string{"100m"}},
-		{command: "list --min-change 20" + released, prints: []string{"--min-change leaves out changes that are held back"}},
-		{command: "savings --min-change 20 -o json" + released, prints: []string{`"services":20`, "upgrade it"}},
+		{command: "export --write . --check" + server, status: 1, prints: []string{"the files of 1 of the services would change"}},
+		{command: "export --write . --format values", status: 1, prints: []string{"--format cannot be combined"}},
+		{command: "export --dry-run", status: 1, prints: []string{"add --write DIR"}},
+		{command: "export --write missing", status: 1, prints: []string{"--write: stat missing"}},
 	})
+	status, stdout, stderr := command(t, strings.Fields("export --write . --dry-run"+server)...)
+	require.Zero(t, status, stderr)
+	require.Contains(t, stdout, "\n\nThe export would change 1 service in 1 file, and left out 0.\n")
+
+	apply := exec.CommandContext(t.Context(), "git", "apply") // It would refuse if the export had changed the file.
+	apply.Stdin = strings.NewReader(stdout)
+	output, err := apply.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	got, err := os.ReadFile("web.yaml")
+	require.NoError(t, err)
+	require.Equal(t, manifest("500m"), string(got))
 }
 
 type outputTest struct {

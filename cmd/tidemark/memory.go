@@ -22,11 +22,3 @@ func limitHeap(share float64) {
 	}
 }
 
-// lowerHeapLimit sets Go's soft memory limit, unless a lower one is in force or GOMEMLIMIT sets one. It returns what restores the limit.
-func lowerHeapLimit(bytes int64) (restore func()) {
-	before := debug.SetMemoryLimit(-1)
-	if bytes < before && os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(bytes)
-	}
-	return func() { debug.SetMemoryLimit(before) }
-}

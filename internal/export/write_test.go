@@ -1,22 +1,22 @@
-package main
+package export_test
 
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/export"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 // resized is a container that should go from 2 cores and 4Gi, which is also its limit, to 500m and 1Gi.
 func resized(service, kind, container, more string) string {
 	namespace, name, _ := strings.Cut(strings.Split(service, ":")[0], "/")
-	return fmt.Sprintf(`service: %q workload {namespace: %q kind: %q name: %q container: %q} sizes_replicas: false
+	return fmt.Sprintf(`service: %q workload {namespace: %q kind: %q name: %q container: %q}
 		current {cpu_millis: 2000 memory_bytes: 4294967296 replicas: 2} recommended {cpu_millis: 500 memory_bytes: 1073741824 replicas: 2}
 		current_limits {memory_bytes: 4294967296} recommended_limits {memory_bytes: 1073741824} %s`, service, namespace, kind, name, container, more)
 }
@@ -30,6 +30,15 @@ func deployment(metadata, podSpec string) string {
 	return "kind: Deployment\nmetadata: {" + metadata + "}\nspec:\n  replicas: 2\n  template:\n    spec:\n      " + strings.ReplaceAll(podSpec, "\n", "\n      ") + "\n"
 }
 
+// write exports recommendations in the text format to a path, and returns all that it prints.
+func write(t *testing.T, e export.Export, path string, recommendations ...string) (string, error) {
+	t.Helper()
+	var output strings.Builder
+	e.Stdout, e.Stderr = &output, &output
+	err := e.Write(t.Context(), serve(t, recommendations...), export.Target{Path: path})
+	return output.String(), err
+}
+
 // In the files of these tests, RESIZED stands for amounts that have to change, and KEPT for amounts that must stay.
 func TestExportEditsARepository(t *testing.T) {
 	testenv.Slow(t)
@@ -38,8 +47,8 @@ func TestExportEditsARepository(t *testing.T) {
 	for name, test := range map[string]struct {
 		services []string
 		files    map[string]string
-		flags    string
-		status   int
+		export   export.Export
+		fails    string
 		prints   []string
 	}{
 		"a manifest is found by kind, name and namespace": {
@@ -114,38 +123,40 @@ func TestExportEditsARepository(t *testing.T) {
 		"a manifest of two namespaces stays, also if only one is selected": {
 			services: []string{web, strings.ReplaceAll(resized("lab/web", "Deployment", "main", ""), "500 ", "2000 ") + ` withheld: "memory"`},
 			files:    map[string]string{"base.yaml": deployment("name: web", main+"KEPT")},
-			flags:    " --namespace shop", prints: []string{"may also be that of lab/web"},
+			export:   export.Export{Namespaces: []string{"shop"}}, prints: []string{"may also be that of lab/web"},
 		},
 		"a check changes nothing": {
-			services: []string{web}, files: map[string]string{"web.yaml": deployment("name: web", main+"KEPT")}, flags: " --check",
-			status: 1, prints: []string{"the files of 1 of the services would change"},
+			services: []string{web}, files: map[string]string{"web.yaml": deployment("name: web", main+"KEPT")}, export: export.Export{Check: true},
+			fails: "the files of 1 of the services would change",
 		},
 		"a check fails for a service that is left out": {
-			services: []string{web}, files: map[string]string{"web.yaml": "# Do not edit.\n" + deployment("name: web", main+"KEPT")}, flags: " --check",
-			status: 1, prints: []string{"1 of the services, which were left out"},
+			services: []string{web}, files: map[string]string{"web.yaml": "# Do not edit.\n" + deployment("name: web", main+"KEPT")}, export: export.Export{Check: true},
+			fails: "1 of the services, which were left out",
 		},
 		"it is no error if only a service from elsewhere is due": {
 			services: []string{web, resized("shop/cart", "Deployment", "main", `withheld: ["cpu", "memory"]`)},
 			files:    map[string]string{"cart.yaml": deployment("name: cart", main+"KEPT")}, prints: []string{"left out 1"},
 		},
 		"a directory without the services is an error": {
-			services: []string{web}, files: map[string]string{"a.yaml": "a: b"}, status: 1, prints: []string{"has any of the services"},
+			services: []string{web}, files: map[string]string{"a.yaml": "a: b"}, fails: "has any of the services",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 			t.Chdir(t.TempDir())
 			for path, content := range test.files {
 				require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 				require.NoError(t, os.WriteFile(path, []byte(strings.NewReplacer("RESIZED", oldAmounts, "KEPT", oldAmounts).Replace(content)), 0o640))
 			}
-			command := "export --write ." + test.flags + serveFixed(t, test.services...)
-			again := outputTest{command: command, status: test.status}
-			if test.status == 0 {
-				again.prints = []string{"No file has been changed"}
+			var printsAgain []string
+			if test.fails == "" {
+				printsAgain = []string{"No file has been changed"}
 			}
-			for _, run := range []outputTest{{command: command, status: test.status, prints: test.prints}, again} {
-				checkOutputs(t, []outputTest{run})
+			for _, prints := range [][]string{test.prints, printsAgain} {
+				output, err := write(t, test.export, ".", test.services...)
+				requireOutcome(t, test.fails, err)
+				for _, text := range prints {
+					require.Contains(t, output, text)
+				}
 				for path, content := range test.files {
 					got, err := os.ReadFile(path)
 					require.NoError(t, err)
@@ -159,31 +170,10 @@ func TestExportEditsARepository(t *testing.T) {
 	}
 }
 
-func TestDryRunPrintsADiffThatGitApplies(t *testing.T) {
-	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	t.Chdir(t.TempDir())
-	manifest := func(amounts string) string {
-		return strings.ReplaceAll(deployment("name: web", "containers: [{name: main, resources: "+amounts+"}]"), "\n", "\r\n")
-	}
-	require.NoError(t, os.WriteFile("web.yaml", []byte(manifest(oldAmounts)), 0o600))
-	status, stdout, stderr := command(t, strings.Fields("export --write . --dry-run"+serveFixed(t, resized("shop/web", "Deployment", "main", "")))...)
-	require.Zero(t, status, stderr)
-	require.Contains(t, stdout, "\n\nThe export would change 1 service in 1 file, and left out 0.\n")
-
-	apply := exec.CommandContext(t.Context(), "git", "apply") // It would refuse if the export had changed the file.
-	apply.Stdin = strings.NewReader(stdout)
-	output, err := apply.CombinedOutput()
-	require.NoError(t, err, "%s", output)
-	got, err := os.ReadFile("web.yaml")
-	require.NoError(t, err)
-	require.Equal(t, manifest(newAmounts), string(got))
-}
-
 func TestExportWritesOnlyWhatIsDue(t *testing.T) {
-	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	web, held := resized("shop/web", "Deployment", "main", ""), resized("shop/web", "Deployment", "main", `withheld: "memory"`)
-	sizesReplicas := strings.NewReplacer("sizes_replicas: false", "sizes_replicas: true")
-	scaled := strings.Replace(sizesReplicas.Replace(web), "1073741824 replicas: 2", "1073741824 replicas: 3", 1)
+	due, all := export.Export{}, export.Export{All: true}
+	scaled := strings.Replace(web+" sizes_replicas: true", "1073741824 replicas: 2", "1073741824 replicas: 3", 1)
 	applied := strings.NewReplacer("2000 ", "500 ", "4294967296", "1073741824").Replace(web)
 	marked := func(resources string) string { return "# tidemark: shop/web\nresources:" + resources + "\n" }
 	pod := func(resources, more string) string {
@@ -192,41 +182,42 @@ func TestExportWritesOnlyWhatIsDue(t *testing.T) {
 	withReplicas := func(replicas, manifest string) string {
 		return strings.Replace(manifest, "replicas: 2", "replicas: "+replicas, 1)
 	}
-	for name, test := range map[string]struct{ service, flags, before, after, prints string }{
+	for name, test := range map[string]struct {
+		service               string
+		export                export.Export
+		before, after, prints string
+	}{
 		"an empty block gets all amounts, as it may switch a chart's preset off": {
-			held, "", marked(" {}"), marked("\n  requests:\n    cpu: 500m\n    memory: 4Gi\n  limits:\n    memory: 4Gi"), "CPU: request set to 500m",
+			held, due, marked(" {}"), marked("\n  requests:\n    cpu: 500m\n    memory: 4Gi\n  limits:\n    memory: 4Gi"), "CPU: request set to 500m",
 		},
-		"a patch gets only those that change": {held, "", marked(" {requests: {cpu: 2}}"), marked(" {requests: {cpu: 500m}}"), "from 2 to 500m"},
+		"a patch gets only those that change": {held, due, marked(" {requests: {cpu: 2}}"), marked(" {requests: {cpu: 500m}}"), "from 2 to 500m"},
 		"a request that followed its limit is written out": {
-			web, "", marked(" {limits: {memory: 4Gi}}"), marked(" {requests: {cpu: 500m, memory: 1Gi}, limits: {memory: 1Gi}}"), "set to 1Gi",
+			web, due, marked(" {limits: {memory: 4Gi}}"), marked(" {requests: {cpu: 500m, memory: 1Gi}, limits: {memory: 1Gi}}"), "set to 1Gi",
 		},
 		"memory that a person has raised in Git stays": {
-			held, " --all", marked(" {requests: {cpu: 2, memory: 8Gi}}"), marked(" {requests: {cpu: 500m, memory: 8Gi}}"), "has other amounts of memory",
+			held, all, marked(" {requests: {cpu: 2, memory: 8Gi}}"), marked(" {requests: {cpu: 500m, memory: 8Gi}}"), "has other amounts of memory",
 		},
 		"memory that an agent has raised is written, also while a scale-down is withheld": {
-			held, " --all", marked(" {requests: {cpu: 2, memory: 2Gi}}"), marked(" {requests: {cpu: 500m, memory: 4Gi}}"), "from 2Gi to 4Gi",
+			held, all, marked(" {requests: {cpu: 2, memory: 2Gi}}"), marked(" {requests: {cpu: 500m, memory: 4Gi}}"), "from 2Gi to 4Gi",
 		},
-		"what an agent has applied is left out": {applied, "", marked(" " + oldAmounts), marked(" " + oldAmounts), "No file has been changed"},
-		"unless all is asked for":               {applied, " --all", marked(" " + oldAmounts), marked(" " + newAmounts), "falls by more than half, from 4Gi"},
-		"replicas are written":                  {scaled, "", pod(oldAmounts, ""), withReplicas("3", pod(newAmounts, "")), "Replicas: from 2 to 3"},
+		"what an agent has applied is left out": {applied, due, marked(" " + oldAmounts), marked(" " + oldAmounts), "No file has been changed"},
+		"unless all is asked for":               {applied, all, marked(" " + oldAmounts), marked(" " + newAmounts), "falls by more than half, from 4Gi"},
+		"replicas are written":                  {scaled, due, pod(oldAmounts, ""), withReplicas("3", pod(newAmounts, "")), "Replicas: from 2 to 3"},
 		"but not over a variable": {
-			scaled, "", withReplicas("${N}", pod(oldAmounts, "")), withReplicas("${N}", pod(newAmounts, "")), "should have 3 replicas",
+			scaled, due, withReplicas("${N}", pod(oldAmounts, "")), withReplicas("${N}", pod(newAmounts, "")), "should have 3 replicas",
 		},
 		"an init container follows in the resource that it shares": {
-			web, "", pod(oldAmounts, "\ninitContainers: [{name: a, resources: {requests: {cpu: 2, memory: 64Mi}}}, {name: b}]"),
+			web, due, pod(oldAmounts, "\ninitContainers: [{name: a, resources: {requests: {cpu: 2, memory: 64Mi}}}, {name: b}]"),
 			pod(newAmounts, "\ninitContainers: [{name: a, resources: {requests: {cpu: 500m, memory: 64Mi}}}, {name: b}]"), "the init container a follows",
 		},
 	} {
 		path := filepath.Join(t.TempDir(), "a.yaml")
 		require.NoError(t, os.WriteFile(path, []byte(test.before), 0o600))
-		checkOutputs(t, []outputTest{{command: "export --write " + path + test.flags + serveFixed(t, test.service), prints: []string{test.prints}}})
+		output, err := write(t, test.export, path, test.service)
+		require.NoError(t, err, name)
+		require.Contains(t, output, test.prints, name)
 		got, err := os.ReadFile(path)
 		require.NoError(t, err)
 		require.Equal(t, test.after, string(got), name)
 	}
-	checkOutputs(t, []outputTest{
-		{command: "export --write . --format values", status: 1, prints: []string{"--format cannot be combined"}},
-		{command: "export --dry-run", status: 1, prints: []string{"add --write DIR"}},
-		{command: "export --write missing", status: 1, prints: []string{"--write: stat missing"}},
-	})
 }

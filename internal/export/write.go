@@ -1,116 +1,105 @@
-package main
+package export
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
+	"runtime/debug"
 	"time"
 
-	"github.com/alecthomas/kong"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/export/gitops"
 	"github.com/tidemark-project/tidemark/internal/export/manifest"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
-	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/phrase"
+	"github.com/tidemark-project/tidemark/internal/printable"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// exportHeap is the soft limit of the heap while a repository is rendered, which makes much garbage.
-const exportHeap = 700 << 20
+// renderingHeap is the soft limit of the heap while a repository is rendered, which makes much garbage.
+const renderingHeap = 700 << 20
 
-// checkWriteFlags finds mistakes before a scan, which may take minutes.
-func (c *exportCmd) checkWriteFlags(command *kong.Context) error {
-	if !isTyped(command, "write") {
-		if c.Environment != "" {
-			return errors.New("--environment says which files --write may change: add --write DIR")
-		}
-		if c.DryRun {
-			return errors.New("--dry-run shows what --write would change: add --write DIR")
-		}
-		return nil
-	}
-	for _, flag := range []string{"format", "no-namespace"} {
-		if isTyped(command, flag) {
-			return fmt.Errorf("--%s cannot be combined with --write, which prints no patches", flag)
-		}
-	}
-	if _, err := os.Stat(c.Write); err != nil {
-		return fmt.Errorf("--write: %w", err)
-	}
-	return nil
+// Target is the files that an export writes into.
+type Target struct {
+	Path        string   // a directory or a file in a repository
+	Environment string   // what the repository calls the cluster, if it deploys to several
+	Engines     []string // files that describe further engines, whose memory settings are kept
+	DryRun      bool     // print the diff, and change no file
 }
 
-// write changes the files of the chosen services, and prints the text for a pull request.
-func (c *exportCmd) write(ctx context.Context, client *tidemark.Client, services manifest.Services, operators []*operator.Kind, stdout io.Writer, notes notes) error {
-	described, err := engines.Load(c.Engine)
+// Write changes the files of the services for which a change is due, and prints the text for a pull request.
+func (e *Export) Write(ctx context.Context, server Server, target Target) error {
+	p, err := e.plan(ctx, server)
+	if err != nil {
+		return err
+	}
+	described, err := engines.Load(target.Engines)
 	if err != nil {
 		return fmt.Errorf("--engine: %w", err)
 	}
-	if services.Fleet, err = readFleet(ctx, client); err != nil {
+	if p.Fleet, err = readFleet(ctx, server); err != nil {
 		return err
 	}
-	repository, err := gitops.Open(c.Write)
+	repository, err := gitops.Open(target.Path)
 	if err != nil {
 		return fmt.Errorf("--write: %w", err)
 	}
 	defer repository.Close()
-	restoreLimit := lowerHeapLimit(exportHeap)
+	restoreLimit := lowerHeapLimit(renderingHeap)
 	defer restoreLimit()
 	placer := manifest.Placer{
-		Operators: operators, Engines: described, AllAmounts: c.All, Environment: c.Environment,
-		PastSizes: func(ctx context.Context, service string) []kube.Resources { return pastSizes(ctx, client, service) },
+		Operators: e.Operators, Engines: described, AllAmounts: e.All, Environment: target.Environment,
+		PastSizes: func(ctx context.Context, service string) []kube.Resources { return pastSizes(ctx, server, service) },
 	}
-	placement, err := placer.Place(ctx, repository, services)
+	placement, err := placer.Place(ctx, repository, p.Services)
 	if err != nil {
 		return fmt.Errorf("%w; no file has been changed", err)
 	}
 	for _, note := range placement.Notes {
-		notes.printf("%s", note)
+		e.note("%s", note)
 	}
 	verb := "would change"
-	if !c.Check && !c.DryRun {
+	if !e.Check && !target.DryRun {
 		if err := repository.Save(placement.Files); err != nil {
 			return err
 		}
 		verb = "changed"
 	}
-	if c.DryRun {
-		if err := printDiffs(stdout, placement.Files); err != nil {
+	if target.DryRun {
+		if err := printDiffs(e.Stdout, placement.Files); err != nil {
 			return err
 		}
 	}
 	for _, line := range placement.Text(verb) {
-		printLine(stdout, "%s", line)
+		printable.Line(e.Stdout, "%s", line)
 	}
-	return c.checkPlacement(placement, notes)
+	return cmp.Or(e.checkPlacement(placement, target), e.checkRequests(p.withoutRequests))
 }
 
 // checkPlacement returns the error with which the export ends, or nil.
-func (c *exportCmd) checkPlacement(placement *manifest.Placement, notes notes) error {
+func (e *Export) checkPlacement(placement *manifest.Placement, target Target) error {
 	switch {
 	case placement.IsForeign:
-		return fmt.Errorf("no file in the repository of %s has any of the services: choose another directory, or mark their resources", c.Write)
-	case c.Check && len(placement.Changed) > 0:
+		return fmt.Errorf("no file in the repository of %s has any of the services: choose another directory, or mark their resources", target.Path)
+	case e.Check && len(placement.Changed) > 0:
 		return fmt.Errorf("the files of %s of the services would change", phrase.Number(len(placement.Changed)))
-	case c.Check && len(placement.LeftOut) > 0:
+	case e.Check && len(placement.LeftOut) > 0:
 		return fmt.Errorf("a change is due for %s of the services, which were left out", phrase.Number(len(placement.LeftOut)))
 	case len(placement.Files) == 0:
-		notes.printf("No file has been changed.")
+		e.note("No file has been changed.")
 	}
 	return nil
 }
 
 // readFleet returns all services that the caller may see. One that is not selected may be deployed from the same block as one that is.
-func readFleet(ctx context.Context, client *tidemark.Client) ([]manifest.Entry, error) {
+func readFleet(ctx context.Context, server Server) ([]manifest.Entry, error) {
 	var all []*tidemarkv1.Recommendation
-	for r, err := range client.Recommendations(ctx, &tidemarkv1.Filter{}) {
+	for r, err := range server.Recommendations(ctx, &tidemarkv1.Filter{}) {
 		if err != nil {
 			return nil, err
 		}
@@ -121,8 +110,8 @@ func readFleet(ctx context.Context, client *tidemark.Client) ([]manifest.Entry, 
 }
 
 // pastSizes returns the sizes of a service in the last 90 days. Without them a block stays in doubt, so an error only leaves it out.
-func pastSizes(ctx context.Context, client *tidemark.Client, service string) (sizes []kube.Resources) {
-	history, _ := client.GetHistory(ctx, &tidemarkv1.GetHistoryRequest{Service: service, Period: durationpb.New(90 * 24 * time.Hour)})
+func pastSizes(ctx context.Context, server Server, service string) (sizes []kube.Resources) {
+	history, _ := server.GetHistory(ctx, &tidemarkv1.GetHistoryRequest{Service: service, Period: durationpb.New(90 * 24 * time.Hour)})
 	for _, point := range history.GetSizes() {
 		requests, limits := model.SizeFromAPI(point.GetSize()), model.LimitsFromAPI(point.GetLimits())
 		if requests.Replicas > 0 {
@@ -141,12 +130,21 @@ func printDiffs(out io.Writer, changes []gitops.Change) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", change.Path, err)
 		}
-		printLine(out, "--- a/%s", change.Path)
-		printLine(out, "+++ b/%s", change.Path)
+		printable.Line(out, "--- a/%s", change.Path)
+		printable.Line(out, "+++ b/%s", change.Path)
 		fmt.Fprint(out, diff)
 	}
 	if len(changes) > 0 {
 		fmt.Fprintln(out)
 	}
 	return nil
+}
+
+// lowerHeapLimit sets Go's soft memory limit, unless a lower one is in force or GOMEMLIMIT sets one. It returns what restores the limit.
+func lowerHeapLimit(bytes int64) (restore func()) {
+	before := debug.SetMemoryLimit(-1)
+	if bytes < before && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(bytes)
+	}
+	return func() { debug.SetMemoryLimit(before) }
 }

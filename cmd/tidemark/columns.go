@@ -13,14 +13,13 @@ import (
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
+	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // This file formats recommendations for tables.
-
-const statePrefix = "RECOMMENDATION_STATE_"
 
 var recommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"SERVICE", (*tidemarkv1.Recommendation).GetService},
@@ -59,19 +58,12 @@ var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"AGENT-SAYS", agentsObjection},
 }
 
-// formatState returns the state of a recommendation. In the API, OK only says that the target is right, but people read it as "all is well".
-// HELD is also a cool-down or a mode there, but people read it as a hold.
+// formatState returns the state of a recommendation, or GONE for a service that has left a watch.
 func formatState(r *tidemarkv1.Recommendation) string {
-	switch state := r.GetState(); {
-	case state == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_UNSPECIFIED:
+	if r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_UNSPECIFIED {
 		return "GONE"
-	case state == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_OK && model.IsDegraded(r):
-		return "DEGRADED"
-	case state == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD && r.GetSummary() != nil:
-		return strings.ToUpper(r.GetSummary().GetState())
-	default:
-		return enumName(state, statePrefix)
 	}
+	return sentence.ShownState(r)
 }
 
 // agentsObjection returns the message with which an agent has turned down or deferred the present target, or a part of it.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/signal"
 	"reflect"
+	"strings"
 	"syscall"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/internal/printable"
+	"github.com/tidemark-project/tidemark/internal/sentence"
 )
 
 // version is set by the build.
@@ -152,6 +154,7 @@ func newParser(flags *cli, options ...kong.Option) (*kong.Kong, error) {
 		kong.Description(fmt.Sprintf(description, defaultConfigFile())),
 		kong.DefaultEnvars("TIDEMARK"),
 		kong.Vars{"version": "tidemark " + version, "kubeconfig_help": kubeconfigHelp, "engine_help": engineHelp},
+		kong.Vars{"states": strings.Join(sentence.ShownStates, ",")},
 		kong.TypeMapper(reflect.TypeFor[time.Duration](), durationMapper(yamlfile.ParsePositiveDuration)), // intervals and timeouts
 		kong.TypeMapper(reflect.TypeFor[model.Duration](), durationMapper(yamlfile.ParseDuration)),
 		kong.TypeMapper(reflect.TypeFor[*url.URL](), kong.MapperFunc(readURL)),

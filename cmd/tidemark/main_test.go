@@ -74,7 +74,8 @@ func TestCommands(t *testing.T) {
 		{command: "savings -n 5 -o csv", status: 1, prints: []string{"write --limit 5"}},
 		{command: "runs -n 5", status: 1, prints: []string{"unknown flag -n"}},
 		{command: "list --state failed", prints: []string{"SERVICE"}, not: []string{"prod"}},
-		{command: "list --state lost", status: 1, prints: []string{"tidemark: --state must be one of"}},
+		{command: "list --state lost", status: 1, prints: []string{"tidemark: --state must be one of", `"OBSERVING"`}},
+		{command: "__complete -- watch --state OB", prints: []string{"OBSERVING\n"}},
 		{command: "list -l tier==", prints: []string{"SERVICE"}, not: []string{"prod"}},
 		{command: "list -l (", status: 1, prints: []string{"label_selector"}},
 		{

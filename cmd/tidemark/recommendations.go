@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -47,10 +48,10 @@ func (c *getCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger,
 
 // filterFlags select services.
 type filterFlags struct {
-	Services  []string   `arg:"" optional:"" name:"service" help:"Services or patterns such as 'prod/*'. By default all services."`
-	Selector  string     `short:"l" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
-	State     []enumWord `enum:"PENDING,OK,HELD,NO_DATA,LIMITED,FAILED" placeholder:"STATE" help:"Only services in these states: ${enum}. HELD covers all that holds a change back, such as OBSERVING and WAITING."`
-	MinChange percent    `placeholder:"PERCENT" help:"Only services whose CPU, memory or replicas should change by at least this much, such as 20%. For a watch, the change must not be held back."`
+	Services  []string    `arg:"" optional:"" name:"service" help:"Services or patterns such as 'prod/*'. By default all services."`
+	Selector  string      `short:"l" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
+	State     []stateWord `enum:"${states}" placeholder:"STATE" help:"Only services in these states: ${enum}. HELD covers all that holds a change back, such as OBSERVING and WAITING. OK also covers DEGRADED if nothing is held back."`
+	MinChange percent     `placeholder:"PERCENT" help:"Only services whose CPU, memory or replicas should change by at least this much, such as 20%. For a watch, the change must not be held back."`
 
 	AllContainers bool `help:"Also the sidecars (SERVICE:CONTAINER) of these services. A watch leaves them out otherwise."`
 	namespaceFlag
@@ -58,9 +59,11 @@ type filterFlags struct {
 
 func (f *filterFlags) filter() *tidemarkv1.Filter {
 	filter := &tidemarkv1.Filter{Services: f.Services, LabelSelector: f.Selector, MinChangePercent: float64(f.MinChange), AllContainers: f.AllContainers}
-	for _, state := range f.State {
-		value := tidemarkv1.RecommendationState_value[statePrefix+string(state)]
-		filter.States = append(filter.States, tidemarkv1.RecommendationState(value))
+	for _, word := range f.State {
+		filter.ShownStates = append(filter.ShownStates, string(word))
+		if state, ok := word.inAPI(); ok {
+			filter.States = append(filter.States, state)
+		}
 	}
 	return filter
 }
@@ -99,6 +102,27 @@ func (f *filterFlags) noMatch() string {
 	return "There are no services yet. They appear when a source has reported them."
 }
 
+// stateWord is a state as tables print it.
+type stateWord string
+
+// UnmarshalText makes "UPONLY", "UpOnly" and "up-only" the same. It leaves an unknown word to kong, whose error lists the states.
+func (w *stateWord) UnmarshalText(typed []byte) error {
+	letters := strings.NewReplacer("-", "", "_", "").Replace
+	*w = stateWord(typed)
+	for _, word := range sentence.ShownStates {
+		if strings.EqualFold(letters(word), letters(string(typed))) {
+			*w = stateWord(word)
+		}
+	}
+	return nil
+}
+
+// inAPI returns the RecommendationState of the same name, if there is one.
+func (w stateWord) inAPI() (tidemarkv1.RecommendationState, bool) {
+	value, ok := tidemarkv1.RecommendationState_value["RECOMMENDATION_STATE_"+string(w)]
+	return tidemarkv1.RecommendationState(value), ok
+}
+
 // percent is a flag such as 20 or 20%.
 type percent float64
 
@@ -124,14 +148,17 @@ func (c *watchCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logge
 	return follow(ctx, c.clientFlags, c.outputFlags, c.filterFlags, stdout, logger, notes)
 }
 
-// follow prints recommendations until the context ends. For a deleted service it prints only the name.
+// follow prints recommendations until the context ends. For a service that is deleted or leaves the filter, it prints only the name.
 func follow(
 	ctx context.Context, server clientFlags, output outputFlags, filter filterFlags, stdout io.Writer, logger *slog.Logger, notes notes,
 ) error {
 	return server.withClient(ctx, func(client *tidemark.Client) error {
 		rows := newPrinter(stdout, output, recommendationColumns, wideRecommendationColumns)
+		request := &tidemarkv1.WatchRecommendationsRequest{Filter: filter.filter(), HeedsNeedsRestart: true}
+		// A state that only tables have, such as DEGRADED, also changes with an agent's report. Only observers are sent those.
+		request.OnlyObserves = len(request.GetFilter().GetShownStates()) > len(request.GetFilter().GetStates())
 		synced := false
-		for event, err := range client.WatchWithRestarts(ctx, filter.filter()) {
+		for event, err := range client.WatchWith(ctx, request) {
 			switch {
 			case err != nil:
 			case event.Interrupted != nil:

@@ -199,7 +199,7 @@ var wideSavingsColumns = []column[*tidemarkv1.ServiceSavings]{
 	{"LIMITS", func(s *tidemarkv1.ServiceSavings) string {
 		return formatLimitChanges(s.GetCurrentLimits(), s.GetRecommendedLimits())
 	}},
-	{"STATE", func(s *tidemarkv1.ServiceSavings) string { return enumName(s.GetState(), statePrefix) }},
+	{"STATE", func(s *tidemarkv1.ServiceSavings) string { return orDash(s.GetShownState()) }},
 	{"POLICY", func(s *tidemarkv1.ServiceSavings) string { return orDash(s.GetPolicy()) }},
 }
 

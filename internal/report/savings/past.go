@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -67,6 +68,7 @@ func Read(
 			Past: compare(earlier, begin, now), Provisional: recommendation.GetProvisional(),
 			CurrentLimits: recommendation.GetCurrentLimits(), RecommendedLimits: recommendation.GetRecommendedLimits(),
 			State: recommendation.GetState(), Policy: recommendation.GetPolicy(), MeanReplicas: recommendation.GetMeanReplicas(),
+			ShownState: sentence.ShownState(recommendation),
 		})
 	}
 	return services, now.Sub(begin), nil

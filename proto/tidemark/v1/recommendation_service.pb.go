@@ -621,8 +621,11 @@ type Filter struct {
 	AllContainers bool `protobuf:"varint,5,opt,name=all_containers,json=allContainers,proto3" json:"all_containers,omitempty"`
 	// Like `min_change_percent`, but it also selects changes that are held back: it looks at `recommended` and `provisional` too.
 	MinRecommendedChangePercent float64 `protobuf:"fixed64,6,opt,name=min_recommended_change_percent,json=minRecommendedChangePercent,proto3" json:"min_recommended_change_percent,omitempty"`
-	unknownFields               protoimpl.UnknownFields
-	sizeCache                   protoimpl.SizeCache
+	// States as `tidemark list` prints them, such as "OBSERVING" or "DEGRADED". A service must have one of these, or one of `states`.
+	// An agent's report can change such a state, which only a watch with `only_observes` is told at once.
+	ShownStates   []string `protobuf:"bytes,7,rep,name=shown_states,json=shownStates,proto3" json:"shown_states,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Filter) Reset() {
@@ -695,6 +698,13 @@ func (x *Filter) GetMinRecommendedChangePercent() float64 {
 		return x.MinRecommendedChangePercent
 	}
 	return 0
+}
+
+func (x *Filter) GetShownStates() []string {
+	if x != nil {
+		return x.ShownStates
+	}
+	return nil
 }
 
 // ListRecommendationsRequest asks for a page of services.
@@ -1343,8 +1353,10 @@ type ServiceSavings struct {
 	State             RecommendationState `protobuf:"varint,9,opt,name=state,proto3,enum=tidemark.v1.RecommendationState" json:"state,omitempty"`
 	Policy            string              `protobuf:"bytes,10,opt,name=policy,proto3" json:"policy,omitempty"`
 	MeanReplicas      float64             `protobuf:"fixed64,11,opt,name=mean_replicas,json=meanReplicas,proto3" json:"mean_replicas,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The state as `tidemark list` prints it, such as "OBSERVING".
+	ShownState    string `protobuf:"bytes,12,opt,name=shown_state,json=shownState,proto3" json:"shown_state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServiceSavings) Reset() {
@@ -1452,6 +1464,13 @@ func (x *ServiceSavings) GetMeanReplicas() float64 {
 		return x.MeanReplicas
 	}
 	return 0
+}
+
+func (x *ServiceSavings) GetShownState() string {
+	if x != nil {
+		return x.ShownState
+	}
+	return ""
 }
 
 // TotalSavings compares what services have with what they use and should have, with all their replicas.
@@ -1970,14 +1989,15 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\"`\n" +
 	"\x19GetRecommendationResponse\x12C\n" +
-	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\"\xf4\x02\n" +
+	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\"\xa7\x03\n" +
 	"\x06Filter\x12.\n" +
 	"\bservices\x18\x01 \x03(\tB\x12\xbaH\x0f\x92\x01\f\x10\x90N\"\ar\x05\x10\x01\x18\xfd\x01R\bservices\x12/\n" +
 	"\x0elabel_selector\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\rlabelSelector\x12K\n" +
 	"\x06states\x18\x03 \x03(\x0e2 .tidemark.v1.RecommendationStateB\x11\xbaH\x0e\x92\x01\v\x10\x10\"\a\x82\x01\x04\x10\x01 \x00R\x06states\x12>\n" +
 	"\x12min_change_percent\x18\x04 \x01(\x01B\x10\xbaH\r\x12\v@\x01)\x00\x00\x00\x00\x00\x00\x00\x00R\x10minChangePercent\x12%\n" +
 	"\x0eall_containers\x18\x05 \x01(\bR\rallContainers\x12U\n" +
-	"\x1emin_recommended_change_percent\x18\x06 \x01(\x01B\x10\xbaH\r\x12\v@\x01)\x00\x00\x00\x00\x00\x00\x00\x00R\x1bminRecommendedChangePercent\"\x98\x01\n" +
+	"\x1emin_recommended_change_percent\x18\x06 \x01(\x01B\x10\xbaH\r\x12\v@\x01)\x00\x00\x00\x00\x00\x00\x00\x00R\x1bminRecommendedChangePercent\x121\n" +
+	"\fshown_states\x18\a \x03(\tB\x0e\xbaH\v\x92\x01\b\x10 \"\x04r\x02\x18 R\vshownStates\"\x98\x01\n" +
 	"\x1aListRecommendationsRequest\x12+\n" +
 	"\x06filter\x18\x01 \x01(\v2\x13.tidemark.v1.FilterR\x06filter\x12$\n" +
 	"\tpage_size\x18\x02 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\x12'\n" +
@@ -2021,7 +2041,7 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\x05total\x18\x02 \x01(\v2\x19.tidemark.v1.TotalSavingsR\x05total\x12:\n" +
 	"\vpast_period\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"pastPeriod\x124\n" +
-	"\x05pools\x18\x04 \x01(\v2\x1e.tidemark.v1.ListPoolsResponseR\x05pools\"\x8b\x04\n" +
+	"\x05pools\x18\x04 \x01(\v2\x1e.tidemark.v1.ListPoolsResponseR\x05pools\"\xac\x04\n" +
 	"\x0eServiceSavings\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12+\n" +
 	"\acurrent\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\acurrent\x12%\n" +
@@ -2034,7 +2054,9 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\x05state\x18\t \x01(\x0e2 .tidemark.v1.RecommendationStateR\x05state\x12\x16\n" +
 	"\x06policy\x18\n" +
 	" \x01(\tR\x06policy\x12#\n" +
-	"\rmean_replicas\x18\v \x01(\x01R\fmeanReplicas\"\xde\x02\n" +
+	"\rmean_replicas\x18\v \x01(\x01R\fmeanReplicas\x12\x1f\n" +
+	"\vshown_state\x18\f \x01(\tR\n" +
+	"shownState\"\xde\x02\n" +
 	"\fTotalSavings\x12\x1a\n" +
 	"\bservices\x18\x01 \x01(\x05R\bservices\x120\n" +
 	"\acurrent\x18\x02 \x01(\v2\x16.tidemark.v1.ResourcesR\acurrent\x12*\n" +

@@ -10,6 +10,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
+	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
@@ -24,12 +25,13 @@ func (e *FilterError) Error() string { return e.Field + ": " + e.Description }
 
 // Filter selects services. The zero value selects all.
 type Filter struct {
-	allowed   func(service string) bool // nil allows all
-	names     map[string]bool           // those without a slash apply to every tenant
-	globs     []string
-	selector  []requirement
-	states    []tidemarkv1.RecommendationState
-	minChange changeShares
+	allowed     func(service string) bool // nil allows all
+	names       map[string]bool           // those without a slash apply to every tenant
+	globs       []string
+	selector    []requirement
+	states      []tidemarkv1.RecommendationState
+	shownStates []string // a service needs one of these or one of states
+	minChange   changeShares
 
 	allContainers bool // the name of a service also selects its sidecars
 	onlyObserves  bool
@@ -46,7 +48,7 @@ type requirement struct {
 
 // NewFilter reads a filter of the API.
 func NewFilter(f *tidemarkv1.Filter) (*Filter, error) {
-	filter := &Filter{states: f.GetStates(), allContainers: f.GetAllContainers()}
+	filter := &Filter{states: f.GetStates(), shownStates: f.GetShownStates(), allContainers: f.GetAllContainers()}
 	filter.minChange = changeShares{f.GetMinChangePercent() / 100, f.GetMinRecommendedChangePercent() / 100}
 	if len(f.GetServices()) > 0 {
 		filter.names = map[string]bool{}
@@ -62,6 +64,13 @@ func NewFilter(f *tidemarkv1.Filter) (*Filter, error) {
 			filter.globs = append(filter.globs, service)
 		} else {
 			filter.names[service] = true
+		}
+	}
+	for i, word := range f.GetShownStates() {
+		if !slices.Contains(sentence.ShownStates, word) {
+			return nil, &FilterError{
+				fmt.Sprintf("filter.shown_states[%d]", i), fmt.Sprintf("%q is not a state: write one of %s", word, strings.Join(sentence.ShownStates, ", ")),
+			}
 		}
 	}
 	if f.GetLabelSelector() != "" {
@@ -106,7 +115,8 @@ func (f *Filter) hasName(service string) bool {
 func (f *Filter) Matches(s *Summary) bool {
 	main, _ := s.Main()
 	change := changeShares{s.Change, s.RecommendedChange}
-	return (f.allowed == nil || f.allowed(s.Service)) && f.matchesValues(s.Service, main, s.State, change) && f.matchesLabels(s.Label)
+	return (f.allowed == nil || f.allowed(s.Service)) && f.matchesValues(s.Service, main, change) &&
+		f.matchesState(s.State, s.ShownState()) && f.matchesLabels(s.Label)
 }
 
 // Watches reports whether a watch with the filter is sent a recommendation.
@@ -117,13 +127,20 @@ func (f *Filter) Watches(r *tidemarkv1.Recommendation) bool {
 func (f *Filter) matches(r *tidemarkv1.Recommendation) bool {
 	main, _ := model.MainService(r.GetService(), r.GetWorkload())
 	change := changeShares{summary.LargestChange(r), summary.LargestRecommendedChange(r)}
-	return f.matchesValues(r.GetService(), main, r.GetState(), change) && f.matchesLabels(labels.Set(r.GetLabels()).Lookup)
+	return f.matchesValues(r.GetService(), main, change) && f.matchesState(r.GetState(), sentence.ShownState(r)) &&
+		f.matchesLabels(labels.Set(r.GetLabels()).Lookup)
 }
 
-func (f *Filter) matchesValues(service, main string, state tidemarkv1.RecommendationState, change changeShares) bool {
+func (f *Filter) matchesValues(service, main string, change changeShares) bool {
 	return (f.selects(service) || f.allContainers && f.selects(main)) &&
-		(len(f.states) == 0 || slices.Contains(f.states, state)) && change.target >= f.minChange.target && change.recommended >= f.minChange.recommended
+		change.target >= f.minChange.target && change.recommended >= f.minChange.recommended
 }
+
+func (f *Filter) matchesState(state tidemarkv1.RecommendationState, shown string) bool {
+	return !f.byState() || slices.Contains(f.states, state) || slices.Contains(f.shownStates, shown)
+}
+
+func (f *Filter) byState() bool { return len(f.states) > 0 || len(f.shownStates) > 0 }
 
 func (f *Filter) matchesLabels(lookup func(name string) (string, bool)) bool {
 	for _, r := range f.selector {
@@ -158,4 +175,4 @@ func (f *Filter) hidesFromWatch(r *tidemarkv1.Recommendation) bool {
 }
 
 // byValue reports whether the filter looks at recommendations, and not only at names and labels.
-func (f *Filter) byValue() bool { return len(f.states) > 0 || f.minChange != changeShares{} }
+func (f *Filter) byValue() bool { return f.byState() || f.minChange != changeShares{} }

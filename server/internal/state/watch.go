@@ -147,7 +147,7 @@ func (s *State) takeReported(o *observer, cursor int64) (records []namedRecord) 
 			continue // The watcher may be about to send a copy of this revision from before the report.
 		}
 		if r.exists() {
-			records = append(records, namedRecord{*r, service})
+			records = append(records, namedRecord{record: *r, service: service, isReport: true})
 		}
 		delete(o.reported, service)
 	}
@@ -157,7 +157,8 @@ func (s *State) takeReported(o *observer, cursor int64) (records []namedRecord) 
 // namedRecord is a record and its service.
 type namedRecord struct {
 	record
-	service string
+	service  string
+	isReport bool // only its report is new
 }
 
 // event returns what to tell a reader about a record: nothing if the service does not match and the reader cannot know it.
@@ -179,7 +180,9 @@ func (r *namedRecord) event(filter *Filter, known int64) (*tidemarkv1.WatchRecom
 		}, nil
 	}
 	mayHaveMatched := gone || filter.byValue() || r.relabelled > known
-	if r.revision <= known || !mayHaveMatched {
+	mayHaveLeftState := r.isReport && len(filter.shownStates) > 0 // A report can change the shown state, and keeps the revision.
+	isNew := r.revision > known || mayHaveLeftState
+	if !isNew || !mayHaveMatched {
 		return nil, nil
 	}
 	return &tidemarkv1.WatchRecommendationsResponse{
@@ -200,7 +203,7 @@ func (s *State) after(cursor int64) (records []namedRecord, head int64, changed 
 			break
 		}
 		if r := s.records[c.service]; r != nil && r.revision == c.revision {
-			records = append(records, namedRecord{*r, c.service})
+			records = append(records, namedRecord{record: *r, service: c.service})
 		}
 	}
 	return records, s.revision, s.changed

@@ -16,6 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
+	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -39,6 +40,7 @@ type Summary struct {
 	Current, Recommended size.Size // as from savings.Sizes
 	Change               float64   // see LargestChange
 	RecommendedChange    float64   // see LargestRecommendedChange
+	shownState           unique.Handle[string]
 	policy               unique.Handle[string]
 	isAtRisk             bool // see model.Risks
 	initFollows          bool // see savings.InitFollows
@@ -60,6 +62,7 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 	}
 	s.Current, s.Recommended = savings.Sizes(r)
 	s.RecommendedChange, s.policy, s.isAtRisk = LargestRecommendedChange(r), unique.Make(r.GetPolicy()), len(model.Risks(r)) > 0
+	s.shownState = unique.Make(sentence.ShownState(r))
 	s.HasGroups, s.meanReplicas, s.initFollows = len(r.GetGroups()) > 0, r.GetMeanReplicas(), savings.InitFollows(r)
 	for _, code := range reason.Alerts {
 		if i := slices.Index(codes, code); i >= 0 {
@@ -184,6 +187,9 @@ func (s *Summary) Totals() savings.Totals {
 
 // Policy returns the name of the service's policy.
 func (s *Summary) Policy() string { return s.policy.Value() }
+
+// ShownState returns the state as tables print it.
+func (s *Summary) ShownState() string { return s.shownState.Value() }
 
 // Attention returns why somebody should look at the service. Once it has the memory that it lacked, any other trouble comes first.
 func (s *Summary) Attention(now time.Time) tidemarkv1.Attention {

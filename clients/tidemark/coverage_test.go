@@ -82,7 +82,7 @@ func TestChangeThatNoWatchCoversSaysSoAndKeepsItsTarget(t *testing.T) {
 		request *request
 		why     string
 	}{
-		"a released agent":  {&request{}, ""},
+		"no coverage":       {&request{}, ""},
 		"large changes":     {&request{Filter: &tidemarkv1.Filter{MinChangePercent: 10}}, ""},
 		"its namespace":     {&request{Coverage: &coverage{Cluster: "eu", Namespaces: []string{"shop", "lab"}}}, ""},
 		"another namespace": {&request{Coverage: &coverage{Namespaces: []string{"lab"}}}, none},

@@ -58,8 +58,6 @@ func (c *discardCmd) Run(ctx context.Context, stdout io.Writer) error {
 			printLine(stdout, "Warning: %s", response.GetWarning())
 		case !c.Usage:
 			printLine(stdout, "CPU and memory usage still counts. If that was wrong too, add --usage.")
-		case response.GetUsageSlots() == 0:
-			printLine(stdout, "No usage was found. A server of release 0.3.0 ignores --usage.")
 		}
 		return nil
 	})

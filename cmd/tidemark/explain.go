@@ -36,7 +36,7 @@ func (c *explainCmd) Run(ctx context.Context, stdout io.Writer, notes notes) err
 		if c.Output != "text" {
 			return printEncoded(stdout, c.Output, response)
 		}
-		if c.Verbose || response.GetRecommendation().GetSummary() == nil { // Servers up to 0.5.0 have only the arithmetic.
+		if c.Verbose {
 			return printExplanation(stdout, response)
 		}
 		return printSummary(stdout, response)
@@ -46,10 +46,6 @@ func (c *explainCmd) Run(ctx context.Context, stdout io.Writer, notes notes) err
 // printSentences begins an explanation with the state, and with the cause for each resource.
 func printSentences(out io.Writer, r *tidemarkv1.Recommendation) {
 	summary := r.GetSummary()
-	if summary == nil {
-		printLine(out, "%s  %s", r.GetService(), formatState(r))
-		return
-	}
 	printLine(out, "%s (%s): %s", r.GetService(), summary.GetState(), summary.GetSentence())
 	for _, remark := range sentence.Remarks(r) {
 		printLine(out, "  %s", remark)

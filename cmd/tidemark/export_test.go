@@ -127,7 +127,7 @@ func TestObservingTeamGetsItsSizes(t *testing.T) {
 	})
 }
 
-// fixedServer lists the same recommendations whatever the filter, as a server does with fields that it does not know.
+// fixedServer lists the same recommendations whatever the filter.
 type fixedServer struct {
 	tidemarkv1.UnimplementedRecommendationServiceServer
 	recommendations []*tidemarkv1.Recommendation
@@ -135,11 +135,6 @@ type fixedServer struct {
 
 func (s *fixedServer) ListRecommendations(context.Context, *tidemarkv1.ListRecommendationsRequest) (*tidemarkv1.ListRecommendationsResponse, error) {
 	return &tidemarkv1.ListRecommendationsResponse{Recommendations: s.recommendations}, nil
-}
-
-// GetSavings returns the filter's min_change_percent as the number of services, so that the output shows it.
-func (*fixedServer) GetSavings(_ context.Context, request *tidemarkv1.GetSavingsRequest) (*tidemarkv1.GetSavingsResponse, error) {
-	return &tidemarkv1.GetSavingsResponse{Total: &tidemarkv1.TotalSavings{Services: int32(request.GetFilter().GetMinChangePercent())}}, nil
 }
 
 // serveFixed runs a fixedServer with recommendations in the text format, and returns the flag for it.

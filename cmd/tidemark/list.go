@@ -8,9 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
@@ -44,11 +41,7 @@ func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger
 		}}))
 	var legend legend
 	err := c.withClient(ctx, func(client *tidemark.Client) error {
-		filter, err := c.reportFilter(ctx, client, notes)
-		if err != nil {
-			return err
-		}
-		return c.search(ctx, client, filter, func(service *tidemarkv1.ServiceSummary) error {
+		return c.search(ctx, client, func(service *tidemarkv1.ServiceSummary) error {
 			r := service.GetRecommendation()
 			peaks[r] = service.GetPeak()
 			defer delete(peaks, r)
@@ -78,9 +71,9 @@ func (c *listCmd) isSearch() bool {
 }
 
 // search calls visit with each service that matches.
-func (c *listCmd) search(ctx context.Context, client *tidemark.Client, filter *tidemarkv1.Filter, visit func(*tidemarkv1.ServiceSummary) error) error {
+func (c *listCmd) search(ctx context.Context, client *tidemark.Client, visit func(*tidemarkv1.ServiceSummary) error) error {
 	request := &tidemarkv1.SearchServicesRequest{
-		Filter: filter, Reason: strings.ToUpper(c.Reason), DiscountRescued: true,
+		Filter: c.reportFilter(), Reason: strings.ToUpper(c.Reason), DiscountRescued: true,
 		Order: tidemarkv1.ServiceOrder(tidemarkv1.ServiceOrder_value["SERVICE_ORDER_"+string(c.Sort)]),
 	}
 	for value := range tidemarkv1.Attention_name {
@@ -89,9 +82,6 @@ func (c *listCmd) search(ctx context.Context, client *tidemark.Client, filter *t
 		}
 	}
 	for page, err := range fleetcsv.Pages(ctx, client, request) {
-		if status.Code(err) == codes.Unimplemented && !c.isSearch() { // Release 0.1.0 has no search.
-			return c.list(ctx, client, visit)
-		}
 		if err != nil {
 			return err
 		}
@@ -99,18 +89,6 @@ func (c *listCmd) search(ctx context.Context, client *tidemark.Client, filter *t
 			if err := visit(service); err != nil {
 				return err
 			}
-		}
-	}
-	return nil
-}
-
-func (c *listCmd) list(ctx context.Context, client *tidemark.Client, visit func(*tidemarkv1.ServiceSummary) error) error {
-	for r, err := range client.Recommendations(ctx, c.filter()) {
-		if err == nil {
-			err = visit(&tidemarkv1.ServiceSummary{Recommendation: r})
-		}
-		if err != nil {
-			return err
 		}
 	}
 	return nil

@@ -168,9 +168,7 @@ func printCounts(out io.Writer, result *tidemarkv1.OverrideResult) {
 
 // printEffects prints what happens to each service. Of many, it names only those that change or that something stands against.
 func printEffects(out io.Writer, result *tidemarkv1.OverrideResult) {
-	// Releases up to 0.4.0 do not say which services change.
-	isCounted := result.GetChangedServices()+result.GetUnchangedServices() > 0
-	isBrief := isCounted && result.GetTotalServices() > maxDescribed
+	isBrief := result.GetTotalServices() > maxDescribed
 	// What stands against a pin matters to whoever makes it. After a release, something holds nearly every service.
 	isRelease := slices.ContainsFunc(result.GetOverrides(), func(o *tidemarkv1.Override) bool { return o.GetReleased() != nil })
 	printed := 0

@@ -69,24 +69,10 @@ func (f *filterFlags) filter() *tidemarkv1.Filter {
 }
 
 // reportFilter is like filter, but it also selects changes that are held back. A watch may feed a scaler, and a report does not.
-func (f *filterFlags) reportFilter(ctx context.Context, client *tidemark.Client, notes notes) (*tidemarkv1.Filter, error) {
+func (f *filterFlags) reportFilter() *tidemarkv1.Filter {
 	filter := f.filter()
-	if f.MinChange == 0 {
-		return filter, nil
-	}
-	// An older server ignores the field, and would select everything. Only such a server finds a change that no service can have.
-	page, err := client.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{
-		Filter: &tidemarkv1.Filter{MinRecommendedChangePercent: math.MaxFloat64}, PageSize: 1,
-	})
-	if err != nil {
-		return nil, err
-	}
-	if len(page.GetRecommendations()) > 0 {
-		notes.printf("With this server, --min-change leaves out changes that are held back: upgrade it to see them.")
-		return filter, nil
-	}
 	filter.MinChangePercent, filter.MinRecommendedChangePercent = 0, float64(f.MinChange)
-	return filter, nil
+	return filter
 }
 
 // noMatch says that the filter selects nothing, with a hint if a name looks like a tenant.

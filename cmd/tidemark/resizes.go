@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
-	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -55,7 +54,7 @@ func whoNeededCPU(p *tidemarkv1.SizePoint, reports []*tidemarkv1.ScalingReport) 
 // describeResize returns the event of a resize. It has no text if nothing has changed.
 func describeResize(resize *tidemarkv1.Resize) event {
 	after := resize.GetAfter()
-	what := cmp.Or(after.GetSentence(), sentence.OfResize(resize.GetBefore(), after, nil)) // Servers up to 0.5.0 send none.
+	what := after.GetSentence()
 	changesCPU := slices.ContainsFunc(after.GetChanges(), func(c *tidemarkv1.ResourceChange) bool { return c.GetResource() == "cpu" })
 	if changesCPU && after.GetLastingCpu() != nil {
 		what += " A part of the CPU is temporary."
@@ -79,14 +78,5 @@ func describeAuthors(p *tidemarkv1.SizePoint) string {
 			names = append(names, name)
 		}
 	}
-	switch {
-	case len(names) > 0:
-		return strings.Join(names, " and ")
-	case isOwners: // A server of release 0.4.0 or earlier knows only the origin.
-		return "its owner"
-	case p.GetOrigin() == tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE:
-		return "its template"
-	default:
-		return "-"
-	}
+	return orDash(strings.Join(names, " and "))
 }

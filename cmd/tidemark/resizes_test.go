@@ -17,7 +17,7 @@ func TestHistorySaysWhoNeededTheCPUOrWhereToFindThat(t *testing.T) {
 	for delay, want := range map[time.Duration]string{time.Second: needs, time.Hour: "Event GaveWay", -time.Minute: "Event GaveWay"} {
 		events := resizeEvents(&tidemarkv1.GetHistoryResponse{
 			Sizes: []*tidemarkv1.SizePoint{{Size: &tidemarkv1.Size{CpuMillis: 2000, Replicas: 1}}, {
-				Size: &tidemarkv1.Size{CpuMillis: 1000, Replicas: 1}, ChangeTime: timestamppb.New(now),
+				Size: &tidemarkv1.Size{CpuMillis: 1000, Replicas: 1}, ChangeTime: timestamppb.New(now), Sentence: "Lowered CPU.",
 				Changes: []*tidemarkv1.ResourceChange{{Resource: "cpu", Cause: reason.CPUGivenBack}},
 			}},
 			Reports: []*tidemarkv1.ScalingReport{{Constraint: "node a", Message: needs, ReportTime: timestamppb.New(now.Add(delay))}},

@@ -54,10 +54,7 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 		if err := c.checkNumericNamespace(ctx, client); err != nil {
 			return err
 		}
-		filter, err := c.reportFilter(ctx, client, notes)
-		if err != nil {
-			return err
-		}
+		filter := c.reportFilter()
 		if c.Output == "csv" {
 			return c.printCSV(ctx, client, filter, c.csvLimit(command), stdout, notes)
 		}

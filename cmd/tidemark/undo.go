@@ -41,13 +41,8 @@ func (c *undoCmd) Run(ctx context.Context, stdout io.Writer) error {
 		}
 		request.Terms.DryRun = true
 		preview, err := client.Undo(ctx, request)
-		switch {
-		case err != nil:
-			return nil, err
-		case preview.GetSinceTime() == nil: // It would take back the last change of each service, however old that is.
-			return nil, errors.New("the server is too old for --since: upgrade it, or undo the services one by one")
-		case c.DryRun:
-			return preview, nil
+		if err != nil || c.DryRun {
+			return preview, err
 		}
 		if err := c.confirm(ctx, stdout, preview.GetResult()); err != nil {
 			return nil, err

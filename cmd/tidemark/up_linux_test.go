@@ -62,7 +62,7 @@ func TestFullDiskLeavesNoEmptyFiles(t *testing.T) {
 	free()
 	awaitStdout(t, "prod/db", "sql", "SELECT service FROM service_allocations")
 	stdoutOf(t, "backup", backup)
-	// Earlier releases left the counter like this.
+	// A data directory may have the counter like this.
 	require.NoError(t, os.Truncate(filepath.Join(data, "clickhouse/shadow/increment.txt"), 0))
 	stdoutOf(t, "backup", backup)
 }

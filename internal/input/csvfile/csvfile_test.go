@@ -61,7 +61,7 @@ func variants() []string {
 		plain, gzipped(plain), "\uFEFF" + replace("name", `"name"`), "\xff\xfe" + utf16(replace(",", "\t")),
 		replace("\n", "\r\n"), replace("\n", "\r"), replace("\n", ",\n"), replace("\n", "\n,,,\n  \n"),
 		replace(",", " , "), replace(",", ";"), "sep=|\n" + replace(",", "|"), replace("1.125", ` "1.125"`),
-		"Usage of \"prod\"\nExported,today\n\n" + plain, replace("name", "NAME", "cpu_cores", "CPU (cores)"),
+		"Usage of \"München\"\nExported,today\n\n" + plain, replace("name", "NAME", "cpu_cores", "CPU (cores)"),
 		replace(",", ";", ".", ","), replace("1.125", "1125m"), replace("1234.5", "1.2345E+03"), replace("1234.5", `"1,234.5"`),
 		replace(",", ";", "1234.5", "1.234,5", ".", ","), replace(",", ";", "1234.5", "1\u00a0234,5", ".", ","),
 	}
@@ -85,7 +85,15 @@ func TestVariantsGiveThePlainResult(t *testing.T) {
 func TestErrorsNameTheCause(t *testing.T) {
 	for _, test := range []struct{ content, want string }{
 		{"", "the file is empty"},
-		{"PK\x03\x04", "spreadsheet"},
+		{"PK\x03\x04\xff", "spreadsheet"},
+		{replace("b,", "M\xfcnchen,"), "file.csv:3: the line is not UTF-8: save it as UTF-8"},
+		{gzipped(replace("b,", "M\xfcnchen,")), "file.csv:3: the line is not UTF-8"},
+		{"\uFEFF" + replace("b,", "\"b\nM\xfcnchen\","), "file.csv:4: the line is not UTF-8"},
+		{replace("b,", "M\xfcnchen,", "\n", "\r"), "file.csv:3: the line is not UTF-8"},
+		{replace("name", "name\xa0"), "file.csv:1: the line is not UTF-8"},
+		{"Usage\nin M\xfcnchen\n" + plain, "file.csv:2: the line is not UTF-8"},
+		{plain + "M\xc3", "file.csv:4: the line is not UTF-8"},
+		{strings.Repeat(plain, 100_000) + "M\xfcnchen,1767225600,1\n", "file.csv:300001: the line is not UTF-8"},
 		{utf16(plain), "UTF-16"},
 		{replace(",", " "), `not with "name time cpu_cores"`},
 		{replace("time", "time,Time"), "two columns are named time"},

@@ -11,6 +11,9 @@ import (
 	"io"
 	"os"
 
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/transform"
+
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
 )
 
@@ -25,7 +28,10 @@ const (
 // ErrLongRecord says that too much was read since [File.BeginRecord].
 var ErrLongRecord = fmt.Errorf("longer than the limit of %d MiB", maxRecordBytes>>20)
 
-// File is a text file or pipe, decompressed and converted to UTF-8.
+var errNotUTF8 = errors.New(`the line is not UTF-8: save it as UTF-8, which Excel calls "CSV UTF-8"`)
+
+// File is a text file or pipe, decompressed and converted to UTF-8. Text in any other encoding than that and UTF-16 with a
+// byte-order mark is refused, because its names and labels would silently match nothing.
 type File struct {
 	Path string
 	Head []byte // the start of the text
@@ -34,6 +40,7 @@ type File struct {
 	text        io.Reader
 	crOnly      bool // lines end with CR
 	recordBytes int
+	linesRead   int
 }
 
 // Open opens a file that is plain or gzipped.
@@ -45,6 +52,9 @@ func Open(path string) (*File, error) {
 	f := &File{Path: path, file: file}
 	if err := f.readHead(); err != nil {
 		file.Close()
+		if errors.Is(err, errNotUTF8) {
+			return nil, fmt.Errorf("%s:%d: %w", path, 1+bytes.Count(f.Head, []byte("\n")), err)
+		}
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return f, nil
@@ -55,15 +65,23 @@ func (f *File) readHead() error {
 	if err != nil {
 		return err
 	}
-	content = textfile.Decode(content)
-	if f.Head, err = io.ReadAll(io.LimitReader(content, maxRecordBytes)); err != nil {
-		return err
+	content = transform.NewReader(textfile.Decode(content), encoding.UTF8Validator)
+	f.Head, err = io.ReadAll(io.LimitReader(content, maxRecordBytes))
+	if bytes.HasPrefix(f.Head, []byte("PK\x03\x04")) {
+		return errors.New("this is a spreadsheet or a ZIP archive: save the table as CSV")
 	}
 	firstLine, _, _ := bytes.Cut(f.Head, []byte("\n"))
 	f.crOnly = bytes.ContainsRune(bytes.TrimSpace(firstLine), '\r')
 	f.fixLineEnds(f.Head)
 	f.text = io.MultiReader(bytes.NewReader(f.Head), content)
-	return nil
+	return explainEncoding(err)
+}
+
+func explainEncoding(err error) error {
+	if errors.Is(err, encoding.ErrInvalidUTF8) {
+		return errNotUTF8
+	}
+	return err
 }
 
 func (f *File) fixLineEnds(text []byte) {
@@ -83,7 +101,8 @@ func (f *File) Read(p []byte) (int, error) {
 	n, err := f.text.Read(p)
 	f.recordBytes += n
 	f.fixLineEnds(p[:n])
-	return n, err
+	f.linesRead += bytes.Count(p[:n], []byte("\n"))
+	return n, explainEncoding(err)
 }
 
 // Close closes the file.

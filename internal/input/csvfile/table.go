@@ -74,8 +74,6 @@ func (f *File) explainNoHeader(column string) string {
 		return "the first row is " + ErrLongRecord.Error()
 	case len(first) == 0:
 		return "the file is empty"
-	case bytes.HasPrefix(first, []byte("PK\x03\x04")):
-		return "this is a spreadsheet or a ZIP archive: save the table as CSV"
 	case bytes.Contains(f.Head, []byte{0}):
 		return "this is binary data, or UTF-16 without a byte-order mark: save it as CSV in UTF-8"
 	default:
@@ -159,6 +157,8 @@ func (t *Table) read() bool {
 		t.failf(":%d: %w: close each quote, and double those inside a quoted value", parseErr.StartLine, parseErr.Err)
 	} else if errors.Is(err, ErrLongRecord) {
 		t.failf(":%d: the row is %w: look for an open quote or missing line ends", previous+1, err)
+	} else if errors.Is(err, errNotUTF8) {
+		t.failf(":%d: %w", t.file.linesRead+1, err)
 	} else if !errors.Is(err, io.EOF) {
 		t.failf(": %w", err)
 	}

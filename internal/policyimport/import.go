@@ -17,7 +17,6 @@ import (
 	strictjson "sigs.k8s.io/json"
 	"sigs.k8s.io/yaml"
 
-	"github.com/tidemark-project/tidemark/internal/input/textfile"
 	"github.com/tidemark-project/tidemark/internal/policy"
 )
 
@@ -88,7 +87,7 @@ func policyName(words ...string) string {
 
 // Add imports the autoscalers among the documents of a file. It skips other kinds.
 func (i *Importer) Add(data []byte) error {
-	documents := kubeyaml.NewYAMLReader(bufio.NewReader(textfile.Decode(bytes.NewReader(data))))
+	documents := kubeyaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(data)))
 	for number := 1; ; number++ {
 		document, err := documents.Read()
 		if errors.Is(err, io.EOF) {

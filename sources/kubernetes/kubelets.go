@@ -1,16 +1,13 @@
 package kubernetes
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
 	"math"
 	"net/http"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -21,7 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/internal/httpguard"
-	"github.com/tidemark-project/tidemark/internal/input/textfile"
+	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 )
 
 const (
@@ -88,25 +85,18 @@ func (c *Config) newKubeletClient() (*http.Client, error) {
 		config.Insecure, config.CAFile, config.CAData = true, "", nil
 	}
 	if c.KubeletCAFile != "" {
-		authorities, err := textfile.Read(c.KubeletCAFile)
-		if err != nil {
+		if _, err := secretfile.CertPool(c.KubeletCAFile); err != nil { // For an empty file, client-go would trust the system's CAs.
 			return nil, fmt.Errorf("--kubelet-ca: %w", err)
-		}
-		if !x509.NewCertPool().AppendCertsFromPEM(authorities) { // for an empty file, client-go would trust the system's CAs
-			return nil, fmt.Errorf("--kubelet-ca: %s contains no certificate in PEM format", c.KubeletCAFile)
 		}
 		// Given the file's name, client-go reads it again every five minutes. OpenShift renews this CA every month.
 		config.Insecure, config.CAFile, config.CAData = c.KubeletInsecureTLS, c.KubeletCAFile, nil
-		if raw, _ := os.ReadFile(c.KubeletCAFile); !bytes.Equal(raw, authorities) { // client-go cannot decode it
-			config.CAFile, config.CAData = "", authorities
-		}
 	}
 	config.Wrap(func(base http.RoundTripper) http.RoundTripper {
 		return httpguard.New(newGzipTransport(base), httpguard.Limits{Bytes: maxScrapeBytes, Time: scrapeTimeout, Redirects: httpguard.None})
 	})
 	transport, err := rest.TransportFor(config)
 	if err != nil {
-		return nil, fmt.Errorf("set up TLS for the kubelets: %w", err)
+		return nil, fmt.Errorf("set up TLS for the kubelets, whose CA must be PEM without a byte-order mark: %w", err)
 	}
 	return &http.Client{Transport: transport}, nil
 }

@@ -30,13 +30,8 @@ func ReadFile(path string) ([]byte, error) {
 // left out, so that they can hold anchors. An empty file gives a null node. If ok is false, the problem has been recorded.
 func (r *Reader) Document(data []byte) (top Node, ok bool) {
 	empty := Node{Node: &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Line: 1, Column: 1}}
-	data, err := io.ReadAll(io.LimitReader(textfile.Decode(bytes.NewReader(data)), maxBytes+1))
-	switch {
-	case len(data) > maxBytes:
+	if len(data) > maxBytes {
 		r.Failf(empty, "the file is larger than the limit of %d MiB", maxBytes>>20)
-		return empty, false
-	case err != nil || bytes.IndexByte(data, 0) >= 0:
-		r.Failf(empty, "the file is binary, UTF-32, or UTF-16 without a byte-order mark: save it as UTF-8")
 		return empty, false
 	}
 	top = empty
@@ -176,56 +171,17 @@ func (r *Reader) failSyntax(data []byte, err error) {
 	if !ok {
 		loadErr = &yaml.LoadError{Message: err.Error()}
 	}
-	remedy := "correct the line"
-	for _, known := range remedies {
-		if strings.Contains(loadErr.Message, known.message) {
-			remedy = known.remedy
-			break
-		}
-	}
 	where := Place{Line: loadErr.Mark.Line, Column: loadErr.Mark.Column}
-	if where.Line == 0 { // not every error knows its line
+	if where.Line == 0 { // An error of the encoding knows only its offset.
 		before := data[:min(loadErr.Mark.Index, len(data))]
 		where.Line = 1 + bytes.Count(before, []byte("\n"))
 		where.Column = len(before) - bytes.LastIndexByte(before, '\n')
 	}
-	// A wrong character is the likelier cause, and the parser may notice it only in the next line.
-	lines := strings.Split(string(data), "\n")
-	for number := max(where.Line-1, 1); number <= min(where.Line, len(lines)); number++ {
-		code, _, _ := strings.Cut(lines[number-1], "#")
-		text := strings.TrimLeft(code, " ")
-		problem := findLookalike(text)
-		if number == where.Line && strings.HasPrefix(strings.TrimPrefix(text, "-"), "\t") && loadErr.Stage == yaml.ScannerStage {
-			problem = "found a tab: indent with spaces"
-		} else if strings.HasPrefix(text, "```") {
-			problem = "found a Markdown code fence: remove the line"
-		}
-		if problem != "" {
-			r.FailAt(Place{Line: number, Column: 1 + len(code) - len(text)}, "", "not YAML: "+problem)
-			return
-		}
+	message := fmt.Sprintf("not YAML: %.200s", loadErr.Message)
+	if loadErr.Stage == yaml.ReaderStage {
+		message += ": save the file as UTF-8 text"
+	} else if begin := loadErr.ContextMark.Line; begin > 0 && begin != where.Line {
+		message += fmt.Sprintf(" %s that begins in line %d", loadErr.ContextMsg, begin)
 	}
-	if opened := loadErr.ContextMark; strings.HasPrefix(remedy, "close") && opened.Line > 0 {
-		where = Place{Line: opened.Line, Column: opened.Column}
-	}
-	r.FailAt(where, "", fmt.Sprintf("not YAML: %.200s: %s", loadErr.Message, remedy))
-}
-
-// remedies say what to do about a message of the YAML parser.
-var remedies = []struct{ message, remedy string }{
-	{"mapping values are not allowed", "put the text into quotes if it has a colon, or begin a new line"},
-	{"did not find expected key", "indent it like the fields beside it, and close the quotes and brackets above"},
-	{"did not find expected '-' indicator", "indent it like the items beside it"},
-	{"did not find expected ',' or ']'", "close the list with ]"},
-	{"did not find expected ',' or '}'", "close the map with }"},
-	{"found unexpected end of stream", "close the quotes"},
-	{"could not find expected ':'", `write a field as "name: value"`},
-	{"unknown anchor", `put text that begins with * into quotes, such as "*/orders", or define the anchor above`},
-	{"alphabetic or numeric character", `put text that begins with * into quotes, such as "* * * * *"`},
-	{"found character that cannot start any token", "put the text into quotes"},
-	{"escape", `put text with a backslash into single quotes`},
-	{"incompatible YAML document", "remove the %YAML line"},
-	{"max depth", "nest fewer lists and maps"},
-	{"UTF-8", "save the file as UTF-8"},
-	{"control characters", "remove the character"},
+	r.FailAt(where, "", message)
 }

@@ -3,4 +3,4 @@ policies:
     services: prod/*
     rule: usage: {cpu_headroom: 20%}
 # Problems:
-# 4:16: not YAML: mapping values are not allowed in this context: put the text into quotes if it has a colon, or begin a new line
+# 4:16: not YAML: mapping values are not allowed in this context

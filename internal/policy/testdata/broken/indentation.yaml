@@ -2,4 +2,4 @@ defaults:
     mode: enforce
   cool_down: 1h
 # Problems:
-# 3:3: not YAML: did not find expected key: indent it like the fields beside it, and close the quotes and brackets above
+# 3:3: not YAML: did not find expected key while parsing a block mapping that begins in line 1

@@ -1,4 +1,4 @@
 defaults:
 	mode: enforce
 # Problems:
-# 2:1: not YAML: found a tab: indent with spaces
+# 2:1: not YAML: found character that cannot start any token

@@ -2,4 +2,4 @@ policies:
   - name: gold
     services: ["prod/*"
 # Problems:
-# 3:15: not YAML: did not find expected ',' or ']': close the list with ]
+# 4:1: not YAML: did not find expected ',' or ']' while parsing a flow sequence that begins in line 3

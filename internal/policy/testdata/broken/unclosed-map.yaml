@@ -3,4 +3,4 @@ policies:
     services: ["prod/*"]
     min: {cpu: 1
 # Problems:
-# 4:10: not YAML: did not find expected ',' or '}': close the map with }
+# 5:1: not YAML: did not find expected ',' or '}' while parsing a flow mapping that begins in line 4

@@ -16,9 +16,9 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/teamview"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // agentKubernetesCmd resizes workloads.
@@ -66,10 +66,10 @@ type nodeSize struct{ size *tidemarkv1.Size }
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (n *nodeSize) UnmarshalText(text []byte) error {
 	cpu, memory, _ := strings.Cut(string(text), ",")
-	millis, cpuErr := size.ParseCPU(strings.TrimSpace(cpu))
-	bytes, memoryErr := size.ParseMemory(strings.TrimSpace(memory))
+	millis, cpuErr := policy.ParseCPU(strings.TrimSpace(cpu))
+	bytes, memoryErr := policy.ParseMemory(strings.TrimSpace(memory))
 	if cpuErr != nil || memoryErr != nil || millis == 0 || bytes == 0 {
-		return fmt.Errorf("%.40q is not the size of a node: write its CPU and its memory, such as 16,60Gi", text)
+		return errors.Join(fmt.Errorf("%.40q is not the size of a node: write its CPU and its memory, such as 16,60Gi", text), cpuErr, memoryErr)
 	}
 	n.size = &tidemarkv1.Size{CpuMillis: int32(millis), MemoryBytes: bytes}
 	return nil

@@ -82,6 +82,8 @@ func TestAgentsThatCannotWork(t *testing.T) {
 		{[]string{"agent", "kubernetes", "--agent-lease=a/b", "--agent-address=:8443"}, "the pod's own IP address"},
 		{[]string{"agent", "kubernetes", "--agent-lease=a/b", "--agent-address=[::1]:8443", "--wait-for-pods=("}, "is not a label selector"},
 		{[]string{"agent", "kubernetes", "--agent-lease=a/b", "--agent-address=[127.0.0.1]:8443"}, "that all replicas share"},
+		{[]string{"agent", "kubernetes", "--largest-node=7910,30Gi"}, "did you mean 7910m?"},
+		{[]string{"agent", "kubernetes", "--largest-node=192000m,512"}, "did you mean 512Mi or 512Gi?"},
 		{[]string{"agent", "kubernetes", "--largest-node=64Gi"}, "write its CPU and its memory"},
 		{[]string{"agent", "kubernetes", "--largest-node=16, 60Gi", "--kubeconfig=/no/such/file"}, "find the Kubernetes API server"},
 	} {

@@ -16,6 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/policy"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -163,9 +164,9 @@ func (c *pinCmd) Run(ctx context.Context, stdout io.Writer) error {
 func parsePinned(r size.Resource, text string) (amount int64, err error) {
 	switch r {
 	case size.CPU:
-		amount, err = size.ParseCPU(text)
+		amount, err = policy.ParseCPU(text)
 	case size.Memory:
-		amount, err = size.ParseMemory(text)
+		amount, err = policy.ParseMemory(text)
 	default:
 		if amount, err = strconv.ParseInt(text, 10, 64); err != nil || amount > size.MaxReplicas {
 			return 0, fmt.Errorf("%.40q is not a number of replicas: write one from 1 to %d, or present", text, size.MaxReplicas)

@@ -20,8 +20,9 @@ policies:
 	t.Setenv("TIDEMARK_FORCE", "true") // for some other command
 	later := time.Now().Add(48 * time.Hour).Format(time.RFC3339)
 	checkOutputs(t, []outputTest{
-		{command: "pin prod/web --memory 16", status: 1, prints: []string{"--memory", `"2Gi"`}},
-		{command: "pin prod/web --cpu 500", status: 1, prints: []string{"500m", "--force"}},
+		{command: "pin prod/web --memory 16", status: 1, prints: []string{"--memory", "did you mean 16Mi or 16Gi?"}},
+		{command: "pin prod/web --cpu 500 --force", status: 1, prints: []string{"did you mean 500m?", "write 500000m"}},
+		{command: "pin prod/web --cpu 90", status: 1, prints: []string{"500m", "--force"}},
 		{command: "pin prod/web --replicas 0", status: 1, prints: []string{"must be above 0"}},
 		{command: "pin prod/web --memory 1Gi", status: 1, prints: []string{"prod/web is not pinned to 1 GiB: it used 2 GiB", "--force"}},
 		{command: "pin prod/* --memory 1Gi", status: 1, prints: []string{"The same goes for 3 more, and nothing has changed"}},

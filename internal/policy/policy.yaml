@@ -27,6 +27,7 @@ defaults:
 
   # The largest size, with the same fields; 0 is no maximum. A service above a maximum that you set is scaled down to it. Without
   # cpu and memory here, scale-ups stop at 64 cores and 256Gi, and services that are already larger are not cut.
+  # In any field, 100 cores or more are written as millicores, such as 128000m. A bare 500 is refused, as it most often means 500m.
   #max: {replicas: 0}
 
   # Sizes are multiples of this. Unless you set it, requests that follow the load (live, burstable) move in steps of 5m and 16Mi, and so

@@ -40,7 +40,7 @@ func TestRangeOfMemoryPerCoreRaisesWhatIsTooSmall(t *testing.T) {
 		require.Equal(t, d.Target, recommender.Decide(policies.For("shop/cart", nil), h).Recommended, "it stays")
 	}
 	for text, want := range map[string]string{
-		"6Gi-1Gi": "is no range", "1Gi-1.5Gi": "is no range", "1-6.5Gi": "less than 1Mi", "1Gi-6.5Gi, rule: live": "moves CPU alone",
+		"6Gi-1Gi": "is no range", "1Gi-1.5Gi": "is no range", "1-6.5Gi": "did you mean 1Mi or 1Gi?", "1Gi-6.5Gi, rule: live": "moves CPU alone",
 	} {
 		_, err := policy.Parse("policy.yaml", []byte("defaults: {memory_per_core: "+text+"}"), "")
 		require.ErrorContains(t, err, want)

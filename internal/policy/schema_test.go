@@ -23,8 +23,9 @@ type schema struct {
 	Type                 []string          `json:"type,omitempty"`
 	Pattern              string            `json:"pattern,omitempty"`
 	Minimum              *int              `json:"minimum,omitempty"`
-	Maximum              *int              `json:"maximum,omitempty"`
+	Maximum              *float64          `json:"maximum,omitempty"`
 	MultipleOf           int               `json:"multipleOf,omitempty"` // only 1
+	AnyOf                []schema          `json:"anyOf,omitempty"`      // only ranges of numbers
 	Required             []string          `json:"required,omitempty"`
 	Not                  map[string]bool   `json:"not,omitempty"`
 	Items                *schema           `json:"items,omitempty"`
@@ -53,6 +54,7 @@ func (d definitions) resolve(s schema) schema {
 
 // describe returns the schema of what yamlfile.Reader reads into a value.
 func (d definitions) describe(path string, to any) schema {
+	const largeUnit = `[kMGTPE]|[KMGTPE]i|[eE][-+]?[0-9]+`
 	amount := func(description, pattern string) schema {
 		return schema{Description: description, Type: []string{"string", "number"}, Pattern: pattern, Minimum: new(0)}
 	}
@@ -86,16 +88,23 @@ func (d definitions) describe(path string, to any) schema {
 		return d.describe("policy-days", list[string]{value: func(day *string) any { return day }})
 	case *labelGlobs:
 		return schema{Type: []string{"object"}}
-	case *cpu, *memory:
-		const number, unit = `(\+?[0-9.]+|-[0.]+)`, `([numkMGTPE]|[KMGTPE]i|[eE][-+]?[0-9]+)?`
-		return d.define("policy-quantity", amount("a quantity such as 500m or 2Gi", "^"+number+unit+"$"))
+	case *cpu:
+		const fewCores = `\+?0*([0-9]{1,2}|[0-9]{0,2}\.[0-9]*)`
+		s := amount("millicores such as 500m or 128000m, or fewer than 100 cores", "^("+fewCores+`|(\+?[0-9.]+|-[0.]+)([num]|`+largeUnit+`)|-[0.]+)$`)
+		s.Maximum = new(float64(unlikelyCPUMillis-1) / 1000)
+		return d.define("policy-cpu", s)
+	case *memory:
+		const mebibyteOrMore = `\+?[0-9.]{7,}[num]?`
+		s := amount("an amount with a unit such as 512Mi or 2Gi", "^("+mebibyteOrMore+`|(\+?[0-9.]+|-[0.]+)(`+largeUnit+`)|[-+]?[0.]+[num]?)$`)
+		s.AnyOf = []schema{{Maximum: new(0.0)}, {Minimum: new(1 << 20)}}
+		return d.define("policy-memory", s)
 	case *count:
 		s := amount("a whole number such as 3", `^(\+?[0-9]+|-0+)$`)
 		s.MultipleOf = 1
 		return d.define("policy-count", s)
 	case *duration, *memoryWindow:
 		s := amount("a duration such as 90s, 1h30m or 7d", `^([-+]?([0-9.]+([nuµμm]?s|[mhdwy])|0))+$`)
-		s.Maximum = new(0) // Only 0 needs no unit.
+		s.Maximum = new(0.0) // Only 0 needs no unit.
 		return d.define("policy-duration", s)
 	case *share:
 		return d.define("policy-share", schema{Description: "a percentage such as 80%", Type: []string{"string"}, Pattern: "^[^A-Za-z,]+%$"})

@@ -44,7 +44,7 @@ policies:
   - {name: logs, containers: log, mode: enforce, disruption: restart}
   - {name: proxies, containers: proxy}
   - {name: backups, containers: backup, mode: off}
-  - {name: huge, services: huge/*, max: {cpu: 192}}
+  - {name: huge, services: huge/*, max: {cpu: 192000m}}
 `
 
 func parseTeams(t require.TestingT) *policy.Set {
@@ -128,7 +128,7 @@ func TestTeamAdaptsItsPolicyWithinTheCentralBounds(t *testing.T) {
 		"CPU without its m":            {"shop", "min-cpu=500", "min.cpu=100m", "invalid", `"500" means 500 cores: did you mean 500m?`},
 		"a maximum without its m":      {"shop", "max-cpu=1500", "max.cpu=16", "invalid", "did you mean 1500m?"},
 		"CPU in mebibytes":             {"shop", "min-cpu=500Mi", "min.cpu=100m", "invalid", "millicores such as 500m"},
-		"hundreds that are allowed":    {"huge", "max-cpu=128", "max.cpu=128", "applied", ""},
+		"hundreds that are allowed":    {"huge", "max-cpu=128", "max.cpu=128000m", "applied", ""},
 		"memory in thousandths":        {"shop", "min-memory=512m", "min.memory=128Mi", "invalid", "did you mean 512Mi?"},
 		"memory without a unit":        {"shop", "max-memory=512", "max.memory=64Gi", "invalid", "did you mean 512Mi or 512Gi?"},
 		"memory as Java writes it":     {"shop", "min-memory=8g", "min.memory=128Mi", "invalid", "did you mean 8Gi?"},

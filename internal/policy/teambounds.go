@@ -2,7 +2,6 @@ package policy
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -121,7 +120,7 @@ func (a *adaptation) parseBound(s *setting) (r size.Resource, amount int64, err 
 		amount, err = a.parseCPU(s.text())
 		return size.CPU, amount, err
 	case "memory":
-		amount, err = parseMemory(s.text())
+		amount, err = ParseMemory(s.text())
 		return size.Memory, amount, err
 	default:
 		amount, err = parseCount(s.text())
@@ -129,44 +128,11 @@ func (a *adaptation) parseBound(s *setting) (r size.Resource, amount int64, err 
 	}
 }
 
-// unlikelyCPUMillis is the amount from which a number of cores is taken for millicores without their m.
-const unlikelyCPUMillis = 100_000
-
 // parseCPU reads a team's amount of CPU. Hundreds of cores are a mistake, unless the platform has written a maximum that allows them.
 // Cutting them to the bound would give the service the most that it can get.
 func (a *adaptation) parseCPU(text string) (int64, error) {
-	amount, err := size.ParseCPU(text)
-	isAllowed := !a.unbounded.SoftMax[size.CPU] && amount <= a.unbounded.Max.CPUMillis
-	switch _, unit := cutUnit(text); {
-	case err != nil:
-		return 0, fmt.Errorf(`%.40q is no amount of CPU: write millicores such as 500m, or cores such as "2"`, text)
-	case amount < unlikelyCPUMillis, isAllowed, unit == "m":
-		return amount, nil
-	default:
-		return 0, fmt.Errorf("%q means %d cores: did you mean %[2]dm?", text, amount/1000)
+	if a.unbounded.SoftMax[size.CPU] {
+		return ParseCPU(text)
 	}
-}
-
-// parseMemory reads a team's amount of memory, and suggests the unit that is missing or misspelled.
-func parseMemory(text string) (int64, error) {
-	amount, err := size.ParseMemory(text)
-	if err == nil {
-		return amount, nil
-	}
-	remedy := "write one such as 512Mi or 2Gi"
-	switch number, unit := cutUnit(text); {
-	case number == "", errors.Is(err, size.ErrTooLarge):
-	case errors.Is(err, size.ErrTooFine) && strings.HasSuffix(unit, "i"): // such as 1.1Gi
-		return 0, fmt.Errorf("%q is no whole number of bytes: write it without a fraction, such as 1200Mi", text)
-	case unit == "":
-		remedy = fmt.Sprintf("did you mean %sMi or %[1]sGi?", number)
-	case strings.ContainsAny(unit[:1], "mMgG"):
-		remedy = fmt.Sprintf("did you mean %s%si?", number, strings.ToUpper(unit[:1]))
-	}
-	return 0, fmt.Errorf("%.40q is no amount of memory: %s", text, remedy)
-}
-
-func cutUnit(text string) (number, unit string) {
-	unit = strings.TrimLeft(text, "0123456789.")
-	return strings.TrimSuffix(text, unit), strings.TrimSpace(unit)
+	return parseCPU(text, a.unbounded.Max.CPUMillis)
 }

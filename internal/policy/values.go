@@ -19,12 +19,12 @@ import (
 
 type cpu int64
 
-func (c *cpu) Set(text string) error { return assign(c, text, size.ParseCPU) }
-func (c *cpu) String() string        { return size.FormatCPU(int64(*c)) }
+func (c *cpu) Set(text string) error { return assign(c, text, ParseCPU) }
+func (c *cpu) String() string        { return FormatCPU(int64(*c)) }
 
 type memory int64
 
-func (m *memory) Set(text string) error { return assign(m, text, size.ParseMemory) }
+func (m *memory) Set(text string) error { return assign(m, text, ParseMemory) }
 func (m *memory) String() string        { return size.FormatMemory(int64(*m)) }
 
 // memoryPerCore is an amount, or a range such as 1Gi-6.5Gi.
@@ -38,11 +38,11 @@ func (m memoryPerCore) Set(text string) error {
 		m.MemoryPerCoreRange = [2]int64{}
 		return (*memory)(&m.MemoryPerCore).Set(text)
 	}
-	low, err := size.ParseMemory(ends[1])
+	low, err := ParseMemory(ends[1])
 	if err != nil {
 		return err
 	}
-	high, err := size.ParseMemory(ends[2])
+	high, err := ParseMemory(ends[2])
 	if err != nil {
 		return err
 	}

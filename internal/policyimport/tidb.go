@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	strictjson "sigs.k8s.io/json"
 
+	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -185,7 +186,7 @@ func (t template) fields() (text string, err error) {
 		parse  func(string) (int64, error)
 		format func(int64) string
 	}{
-		{"cpu", t.CPU, size.ParseCPU, size.FormatCPU},
+		{"cpu", t.CPU, size.ParseCPU, policy.FormatCPU},
 		{"memory", t.Memory, size.ParseMemory, size.FormatMemory},
 		{"storage", t.Storage, size.ParseMemory, size.FormatMemory},
 	} {

@@ -253,7 +253,7 @@ func (v *vpaImport) boostLine(boost startupBoost) (string, error) {
 		if err != nil || millis == 0 {
 			return "", fmt.Errorf("startupBoost.cpu.quantity is %.40q: write the CPU to add, such as 500m", cpu.Quantity.String())
 		}
-		amount = "cpu: " + size.FormatCPU(millis)
+		amount = "cpu: " + policy.FormatCPU(millis)
 	default:
 		return "", fmt.Errorf("startupBoost.cpu.type is %.40q: write Factor or Quantity", cpu.Type)
 	}
@@ -314,10 +314,11 @@ func (v *vpaImport) readAmounts(field string, quantities map[string]resource.Qua
 
 func sizeLine(field string, s size.Size) string {
 	var parts []string
-	for _, name := range slices.Sorted(maps.Keys(vpaResources)) {
-		if r := vpaResources[name]; s.Get(r) > 0 {
-			parts = append(parts, name+": "+r.Format(s.Get(r)))
-		}
+	if s.CPUMillis > 0 {
+		parts = append(parts, "cpu: "+policy.FormatCPU(s.CPUMillis))
+	}
+	if s.MemoryBytes > 0 {
+		parts = append(parts, "memory: "+size.FormatMemory(s.MemoryBytes))
 	}
 	if len(parts) == 0 {
 		return ""

@@ -110,7 +110,7 @@ func formatChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
 // formatChangeOrHeld is like formatChange. Without a target, it shows in parentheses what is held back, "4→(2)", or provisional, "4→(~2)".
 func formatChangeOrHeld(r *tidemarkv1.Recommendation, resource size.Resource) string {
 	text := formatChange(r, resource)
-	if held := heldAmount(r, resource); held != "" {
+	if held, _ := heldAmount(r, resource); held != "" {
 		text += "→(" + held + ")"
 	}
 	return text
@@ -125,8 +125,7 @@ func formatCPU(r *tidemarkv1.Recommendation) string {
 	movesOnlyLimit := model.CPULimitChange(r) != 0 && request == r.GetCurrent().GetCpuMillis()
 	lendsOnlyLimit := extraLimit && !extraRequest
 	if movesOnlyLimit || lendsOnlyLimit {
-		change, _, _ := strings.Cut(formatLimitChanges(r.GetCurrentLimits(), r.GetTargetLimits()), "/")
-		text += ",limit:" + change
+		text += ",limit:" + formatLimitChange(size.CPU, r.GetCurrentLimits(), r.GetTargetLimits())
 	}
 	if extraRequest || extraLimit {
 		text += ",temporary"
@@ -134,18 +133,19 @@ func formatCPU(r *tidemarkv1.Recommendation) string {
 	return text
 }
 
-func heldAmount(r *tidemarkv1.Recommendation, resource size.Resource) string {
+// heldAmount formats the amount that is recommended but no target, or returns "" if there is none.
+func heldAmount(r *tidemarkv1.Recommendation, resource size.Resource) (text string, isProvisional bool) {
 	current := sizeOf(r.GetCurrent()).Get(resource)
 	differs := func(s *tidemarkv1.Size) bool { return cmp.Or(sizeOf(s).Get(resource), current) != current }
 	switch {
 	case differs(r.GetTarget()):
-		return ""
+		return "", false
 	case differs(r.GetRecommended()):
-		return report.FormatAmount(resource, sizeOf(r.GetRecommended()).Get(resource))
+		return report.FormatAmount(resource, sizeOf(r.GetRecommended()).Get(resource)), false
 	case differs(r.GetProvisional()):
-		return "~" + report.FormatAmount(resource, sizeOf(r.GetProvisional()).Get(resource))
+		return "~" + report.FormatAmount(resource, sizeOf(r.GetProvisional()).Get(resource)), true
 	default:
-		return ""
+		return "", false
 	}
 }
 
@@ -154,8 +154,8 @@ type legend struct{ held, provisional bool }
 
 func (l *legend) add(r *tidemarkv1.Recommendation) {
 	for _, resource := range size.Resources {
-		amount := heldAmount(r, resource)
-		l.held, l.provisional = l.held || amount != "", l.provisional || strings.HasPrefix(amount, "~")
+		amount, isProvisional := heldAmount(r, resource)
+		l.held, l.provisional = l.held || amount != "", l.provisional || isProvisional
 	}
 }
 
@@ -171,7 +171,7 @@ func (l *legend) print(notes notes) {
 // formatEstimate formats the current amount of a resource, and the recommended or provisional one if that differs: "4→2", "4→~2".
 func formatEstimate(s savings.Sized, resource size.Resource) string {
 	r := &tidemarkv1.Recommendation{Current: s.GetCurrent(), Recommended: s.GetRecommended(), Provisional: s.GetProvisional()}
-	if amount := heldAmount(r, resource); amount != "" {
+	if amount, _ := heldAmount(r, resource); amount != "" {
 		return formatChange(r, resource) + "→" + amount
 	}
 	return formatChange(r, resource)
@@ -211,15 +211,15 @@ func formatGroups(r *tidemarkv1.Recommendation) (text string) {
 
 // formatLimitChanges is like formatChange, for the limits of CPU and memory: "2/4Gi→5Gi".
 func formatLimitChanges(from, to *tidemarkv1.Limits) string {
-	var texts []string
-	for _, resource := range []size.Resource{size.CPU, size.Memory} {
-		text := report.FormatLimit(resource, from)
-		if after := report.FormatLimit(resource, to); after != text && to != nil {
-			text += "→" + after
-		}
-		texts = append(texts, text)
+	return formatLimitChange(size.CPU, from, to) + "/" + formatLimitChange(size.Memory, from, to)
+}
+
+func formatLimitChange(resource size.Resource, from, to *tidemarkv1.Limits) string {
+	text := report.FormatLimit(resource, from)
+	if after := report.FormatLimit(resource, to); after != text && to != nil {
+		text += "→" + after
 	}
-	return strings.Join(texts, "/")
+	return text
 }
 
 // formatSize prints a size in one word: "1500m/6Gi/3".

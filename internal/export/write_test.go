@@ -125,6 +125,14 @@ func TestExportEditsARepository(t *testing.T) {
 			files:    map[string]string{"base.yaml": deployment("name: web", main+"KEPT")},
 			export:   export.Export{Namespaces: []string{"shop"}}, prints: []string{"may also be that of lab/web"},
 		},
+		"a cause for which files cannot be rendered is named once": {
+			services: []string{web, resized("shop/lost", "Deployment", "main", "")},
+			files: map[string]string{
+				"web.yaml":             deployment("name: web", main+"RESIZED"),
+				"a/kustomization.yaml": "resources: [https://example.com/a.yaml]", "b/kustomization.yaml": "resources: [https://example.com/b.yaml]",
+			},
+			prints: []string{"a/kustomization.yaml is rendered without what is not in the repository: https://example.com/a.yaml. The same holds for b/kustomization.yaml"},
+		},
 		"a check changes nothing": {
 			services: []string{web}, files: map[string]string{"web.yaml": deployment("name: web", main+"KEPT")}, export: export.Export{Check: true},
 			fails: "the files of 1 of the services would change",

@@ -52,7 +52,7 @@ func (r *Rendering) applicationSetRequests(set *Object) (requests []request, pro
 	for _, template := range slices.Compact(slices.Sorted(slices.Values(paths))) {
 		included = append(included, r.repository.matchesOf(template)...)
 	}
-	problem := r.newProblem(fmt.Sprintf("the %s cannot be rendered: %s", set, x.unknown), included...)
+	problem := r.withPaths(cannotRender("the "+set.String(), x.unknown), included...)
 	for _, name := range set.Files() { // Its inline values and patches are for all of its Applications.
 		if content, _ := r.Read(name); strings.Contains(string(content), "ApplicationSet") {
 			problem.mayInclude[name] = true

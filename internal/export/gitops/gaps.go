@@ -64,9 +64,9 @@ func (s *scope) rename(prefix, suffix string) {
 }
 
 // addGap notes that something is missing from the kustomization, and which paths of the repository that may include.
-func (l *level) addGap(what string, paths ...string) {
+func (l *level) addGap(gap, details string, paths ...string) {
 	l.scope.hasGaps = true
-	l.problems = append(l.problems, l.newProblem(fmt.Sprintf("%s is rendered without %s", l.file, what), paths...))
+	l.problems = append(l.problems, l.withPaths(renderedWithout(l.file, gap, details), paths...))
 }
 
 // keepOnStage returns the documents of a patch that Kustomize is to apply, and keeps those for the stand-in that may be for a gap.

@@ -236,9 +236,9 @@ func (r *reading) install(ctx context.Context, q *chartRequest) (*installation, 
 		cause = cmp.Or(cause, err.Error())
 	}
 	if cause != "" {
-		release.Failure = fmt.Sprintf("the chart %s cannot be rendered: %s", cmp.Or(q.Directory, q.Chart, "of "+q.Name), cause)
-		in.problems = []Problem{r.newProblem(release.Failure, r.deployedByTemplates(q.Directory)...)}
-		in.problems[0].MayDeployAnything = true
+		problem := cannotRender("the chart "+cmp.Or(q.Directory, q.Chart, "of "+q.Name), cause)
+		problem.MayDeployAnything = true
+		release.Failure, in.problems = problem.Message, []Problem{r.withPaths(problem, r.deployedByTemplates(q.Directory)...)}
 	}
 	return in, nil
 }

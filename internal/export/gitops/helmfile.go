@@ -41,7 +41,7 @@ func (r *reading) readHelmfile(name string, content []byte) ([]Object, []Problem
 		if !templateLine.Match(content) {
 			cause = err.Error()
 		}
-		problem := r.newProblem(name+" cannot be rendered: "+cause, r.pathsInHelmfile(name, string(content))...)
+		problem := r.withPaths(cannotRender(name, cause), r.pathsInHelmfile(name, string(content))...)
 		problem.MayDeployAnything = true
 		return nil, []Problem{problem}
 	}
@@ -95,7 +95,7 @@ func (r *Rendering) inheritanceProblems(name string, tree map[string]any) []Prob
 		return nil
 	}
 	paths := append(r.pathsInHelmfile(name, string(asJSON(sources))), name)
-	return []Problem{r.newProblem(name+" is rendered without what its releases get from inherit or valuesTemplate", paths...)}
+	return []Problem{r.withPaths(renderedWithout(name, "what its releases get from inherit or valuesTemplate", ""), paths...)}
 }
 
 // helmfileRequests returns the releases of a plain file of Helmfile.

@@ -85,7 +85,7 @@ func (r *Rendering) generatorProblem(o *Object) Problem {
 		}
 		return text
 	})
-	return r.newProblem(fmt.Sprintf("the %s cannot be rendered: Flux makes other objects from it", o), paths...)
+	return r.withPaths(cannotRender("the "+o.String(), "Flux makes other objects from it"), paths...)
 }
 
 // pathsNamedIn returns the fields named path in a text that is a template, or else the text itself if that looks like a path.

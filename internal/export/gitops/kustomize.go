@@ -84,7 +84,7 @@ func (s *stage) kustomize(directory string, added settings) (*output, error) {
 			paths = append(paths, directory+"/"+component)
 		}
 		out.isFailed = true
-		out.problems = append(out.problems, s.newProblem(fmt.Sprintf("%s cannot be rendered: %s", name, s.describe(err)), paths...))
+		out.problems = append(out.problems, s.withPaths(cannotRender(name, s.describe(err)), paths...))
 	}
 	return out, nil
 }

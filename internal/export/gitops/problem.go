@@ -2,7 +2,6 @@ package gitops
 
 import (
 	"bytes"
-	"fmt"
 	"io/fs"
 	"path"
 	"regexp"
@@ -14,6 +13,8 @@ import (
 type Problem struct {
 	// Message is a sentence that names it.
 	Message string
+	// Subject is what the sentence is about. Cause says why, in words that other problems may share.
+	Subject, Cause string
 	// MayDeployAnything says that it is a program, such as a template, of which no object is known.
 	MayDeployAnything bool
 
@@ -23,9 +24,22 @@ type Problem struct {
 // MayInclude reports whether what cannot be rendered may use a file. Nobody can tell what an edit of that file would change.
 func (p *Problem) MayInclude(file string) bool { return p.mayInclude[file] }
 
-// newProblem returns a problem that may include some files and directories, with all that their kustomizations name.
-func (r *Rendering) newProblem(message string, paths ...string) Problem {
-	p := Problem{Message: message, mayInclude: map[string]bool{}}
+func cannotRender(subject, cause string) Problem {
+	return Problem{Message: subject + " cannot be rendered: " + cause, Subject: subject, Cause: cause}
+}
+
+// renderedWithout returns the problem of something of which only a part is missing. The details may be empty.
+func renderedWithout(subject, gap, details string) Problem {
+	p := Problem{Message: subject + " is rendered without " + gap, Subject: subject, Cause: gap}
+	if details != "" {
+		p.Message += ": " + details
+	}
+	return p
+}
+
+// withPaths returns a problem that may include some files and directories, with all that their kustomizations name.
+func (r *Rendering) withPaths(p Problem, paths ...string) Problem {
+	p.mayInclude = map[string]bool{}
 	for _, name := range paths {
 		resolved, isDirectory, err := r.repository.resolve(name)
 		switch {
@@ -142,8 +156,7 @@ func hasEmptyKey(tree any) bool {
 
 // templateProblem returns the problem of such a template, which may deploy the paths that it names any number of times.
 func (r *Rendering) templateProblem(name string, content []byte) Problem {
-	message := fmt.Sprintf("%s cannot be rendered: it is a template of objects of Flux or Argo CD", name)
-	return r.newProblem(message, r.pathsInTemplate(content)...)
+	return r.withPaths(cannotRender(name, "it is a template of objects of Flux or Argo CD"), r.pathsInTemplate(content)...)
 }
 
 func (r *Rendering) pathsInTemplate(content []byte) (paths []string) {
@@ -165,8 +178,9 @@ func (r *Repository) languageProblems() (problems []Problem) {
 			continue
 		}
 		named[language] = true
-		message := fmt.Sprintf("%s and the like cannot be rendered: the export does not interpret %s", name, language)
-		problems = append(problems, Problem{Message: message, MayDeployAnything: true})
+		problem := cannotRender(name+" and the like", "the export does not interpret "+language)
+		problem.MayDeployAnything = true
+		problems = append(problems, problem)
 	}
 	return problems
 }

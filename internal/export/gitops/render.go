@@ -186,7 +186,7 @@ func (r *Rendering) addRoot(ctx context.Context, c *closure, q request, deployer
 		return nil, nil // The first chart has to be told an environment, so nobody installs it like this.
 	}
 	if isRecursive(q, deployer) {
-		c.problems = append(c.problems, r.newProblem("the chart "+q.source+" cannot be rendered: it installs itself again and again", q.source))
+		c.problems = append(c.problems, r.withPaths(cannotRender("the chart "+q.source, "it installs itself again and again"), q.source))
 		return nil, nil
 	}
 	out, err := r.render(ctx, q)
@@ -365,7 +365,7 @@ func (r *Rendering) renderFiles(names []string) *output {
 			objects, err = reading.objects(name)
 		}
 		if IsTooLarge(err) {
-			out.problems = append(out.problems, Problem{Message: err.Error() + ", so it is skipped"})
+			out.problems = append(out.problems, Problem{Message: err.Error() + ", so it is skipped", Cause: err.Error()})
 		}
 		if !isTemplateOfDeployer(content, objects) {
 			out.objects = append(out.objects, objects...)
@@ -389,7 +389,7 @@ func (r *Rendering) collect(closures []*closure) {
 		for _, problem := range c.problems {
 			if _, ok := named[problem.Message]; !ok {
 				named[problem.Message] = len(r.Problems)
-				r.Problems = append(r.Problems, Problem{Message: problem.Message, MayDeployAnything: problem.MayDeployAnything, mayInclude: map[string]bool{}})
+				r.Problems = append(r.Problems, r.withPaths(problem))
 			}
 			maps.Copy(r.Problems[named[problem.Message]].mayInclude, problem.mayInclude)
 		}

@@ -279,7 +279,7 @@ func (l *level) addResources(from, to *types.Kustomization) error {
 		missing = append(missing[:mostNamed-1], fmt.Sprintf("and %d more", len(missing)-mostNamed+1))
 	}
 	if len(missing) > 0 {
-		l.addGap("what is not in the repository: "+strings.Join(missing, ", "), mayInclude...)
+		l.addGap("what is not in the repository", strings.Join(missing, ", "), mayInclude...)
 	}
 	return nil
 }
@@ -295,7 +295,7 @@ func (l *level) addDirectory(directory string, inScope *scope) (string, error) {
 func (l *level) addManifest(entry string) (string, error) {
 	file, err := l.parse(l.path(entry))
 	if err != nil {
-		l.addGap(err.Error())
+		l.addGap(err.Error(), "")
 		return "", nil
 	}
 	for _, o := range objectsOf(file) {
@@ -349,7 +349,7 @@ func (l *level) addGenerators(from, to *types.Kustomization) error {
 		paths = append(paths, l.path(entry))
 	}
 	if len(paths) > 0 {
-		l.addGap("its generators: they are plugins", paths...)
+		l.addGap("its generators", "they are plugins", paths...)
 	}
 	return nil
 }

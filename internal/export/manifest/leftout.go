@@ -92,20 +92,11 @@ func describeRemedy(services []LeftOut) []string {
 // describeProblems names each cause for which something cannot be rendered once, and counts what else has it.
 func describeProblems(problems []gitops.Problem) (notes []string) {
 	const mostCauses = 30
-	causes := groupBy(problems, func(p gitops.Problem) string {
-		if _, gap, ok := strings.Cut(p.Message, " is rendered without "); ok {
-			gap, _, _ = strings.Cut(gap, ":")
-			return gap
-		}
-		_, cause, _ := strings.Cut(p.Message, " cannot be rendered: ")
-		return cmp.Or(cause, p.Message)
-	})
+	causes := groupBy(problems, func(p gitops.Problem) string { return p.Cause })
 	for _, same := range causes[:min(len(causes), mostCauses)] {
 		var others []string
 		for _, p := range same[1:] {
-			name, _, _ := strings.Cut(p.Message, " is rendered without ")
-			name, _, _ = strings.Cut(name, " cannot be rendered: ")
-			others = append(others, name)
+			others = append(others, p.Subject)
 		}
 		note := same[0].Message
 		if len(others) > 0 {

@@ -94,9 +94,11 @@ const summaryTones: Record<string, Tone> = {
   Failed: "bad",
 };
 
-/** Returns the state that a Sizing has too. A recommendation from before an upgrade has no summary until it is evaluated. */
-export const stateLabel = ({ summary, state }: Recommendation): Label =>
-  summary ? { text: summary.state, tone: summaryTones[summary.state] ?? "plain" } : byValue(states, state);
+/** Returns the state that a Sizing has too. */
+export function stateLabel({ summary }: Recommendation): Label {
+  const text = summary?.state ?? "";
+  return { text, tone: summaryTones[text] ?? "plain" };
+}
 
 /** Says why a service needs attention. The API counts a shortage of CPU as limited. */
 export const attentionLabel = (attention: Attention, r: Recommendation | undefined): Label =>

@@ -2,7 +2,7 @@ import type { GetHistoryResponse, Signal, SizePoint } from "../../gen/tidemark/v
 import type { Override, Signature } from "../../gen/tidemark/v1/override_service_pb";
 import { ScalingOutcome } from "../../gen/tidemark/v1/recommendation_pb";
 import { seconds, sentence } from "../../lib/format";
-import { byValue, choice, reasonText, type Tone } from "../../lib/labels";
+import { byValue, choice, type Tone } from "../../lib/labels";
 import { describeKind, describePeriod, isHold, signer, subjectOf } from "../../lib/overrides";
 import { authorsOf, changesOf } from "../../lib/resizes";
 import { cpu, describeChange, describeReturn, memory, replicas, show, type Resource } from "../../lib/resources";
@@ -123,7 +123,7 @@ const moved = { text: "Moved to another node", tone: "warn" } as const;
 export function eventsOf(history: GetHistoryResponse): Event[] {
   const { startTime, endTime, signals, sizes, recommendations, reports, overrides } = history;
   const events = [...signals.map(ofSignal), ...overrides.flatMap((override) => ofOverride(override, seconds(endTime)))];
-  for (const { changeTime, current, recommended, reasons, summary } of recommendations) {
+  for (const { changeTime, current, recommended, summary } of recommendations) {
     const text = describeChange(current, recommended);
     if (text)
       events.push({
@@ -131,7 +131,7 @@ export function eventsOf(history: GetHistoryResponse): Event[] {
         title: "Recommended",
         tone: "plain",
         text,
-        reasons: summary ? [summary.sentence] : reasons.map(reasonText),
+        reasons: summary ? [summary.sentence] : [],
         marks: [],
       });
   }

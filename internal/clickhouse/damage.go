@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // Damage describes a table with parts that ClickHouse could not read, and has detached.
@@ -28,14 +29,11 @@ func (d Damage) String() string {
 		d.Table, parts, quoteName(d.Database), quoteName(d.Table), d.renamed)
 }
 
-// Damage lists the tables that have broken parts on the connected server. It returns none to a user who may not read
-// system.detached_parts, which the grants of earlier releases lack.
+// Damage lists the tables that have broken parts on the connected server.
 func (db *DB) Damage(ctx context.Context) ([]Damage, error) {
 	databases := []string{db.config.Database, Schema{Database: db.config.Database, Sharded: true}.localDatabase()}
 	found, err := db.brokenParts(ctx, databases, "false")
-	if errors.Is(err, errForbidden) {
-		return nil, nil
-	} else if err != nil || len(found) == 0 {
+	if err != nil || len(found) == 0 {
 		return found, err
 	}
 	// A replica fetches a broken part again. Any other table may have a part that covers its numbers, but lacks its rows. So has a
@@ -49,7 +47,7 @@ func (db *DB) Damage(ctx context.Context) ([]Damage, error) {
 	if lost, err := db.brokenParts(ctx, databases, isFetched); !errors.Is(err, errForbidden) {
 		return lost, err
 	}
-	return found, nil
+	return found, nil // Only the roles for a cluster may read system.parts and system.replicas.
 }
 
 // brokenParts lists the broken parts by table, apart from those that meet a condition.
@@ -66,6 +64,10 @@ func (db *DB) brokenParts(ctx context.Context, databases []string, isHarmless st
 
 func (db *DB) checkParts(ctx context.Context, note func(string, ...any)) error {
 	found, err := db.Damage(ctx)
+	if errors.Is(err, errForbidden) {
+		note("broken parts cannot be listed: %s", strings.TrimPrefix(err.Error(), ErrSetup.Error()+": "))
+		return nil
+	}
 	for _, damage := range found {
 		note("%s", damage)
 	}

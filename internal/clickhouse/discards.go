@@ -133,9 +133,6 @@ func (db *DB) readDiscards(ctx context.Context, h *histories, services []string)
 		}
 		h.discards[service] = append(h.discards[service], d)
 	}, &service, &d.Start, &d.End, &withUsage, &d.made)
-	if errors.Is(err, errForbidden) { // Under the grants of release 0.3.0, no discard has details.
-		return nil
-	}
 	return db.tolerateRead(h, "signal_discard_details", err)
 }
 

@@ -167,7 +167,7 @@ func TestServiceAfterADiscardEqualsATwinThatNeverHadTheRows(t *testing.T) {
 	}
 }
 
-func TestEarlierGrantsDiscardSignalsAndHoldNothing(t *testing.T) {
+func TestForbiddenDetailsLetSignalsBeDiscardedAndHoldScaleDowns(t *testing.T) {
 	e, ctx, now, names := clickhousetest.NewEngine(t), t.Context(), time.Now(), []string{"a/b"}
 	schema := clickhouse.Schema{Database: "tidemark"}
 	e.Grants = append(clickhouse.Roles[0].Privileges(schema), "SHOW DATABASES ON *.*", "SET DEFINER ON *")
@@ -199,7 +199,7 @@ func TestEarlierGrantsDiscardSignalsAndHoldNothing(t *testing.T) {
 	model.AddFacts(h)
 	require.Empty(t, h.Signals)
 	require.Len(t, h.Settings, 1)
-	require.Zero(t, h.MissingTables)
+	require.Equal(t, "signal_discard_details", h.MissingTables[size.CPU])
 	require.NoError(t, second(db.MemoryPeaks(ctx, names, now, now)))
 	missing, forbidden, err := db.CheckOptional(ctx)
 	require.NoError(t, err)

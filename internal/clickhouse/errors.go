@@ -80,6 +80,9 @@ func IsOutage(err error) bool {
 	return errors.Is(err, ErrAway) || errors.Is(err, ErrSetup)
 }
 
+// IsForbidden reports whether an error says that the user lacks a right.
+func IsForbidden(err error) bool { return errors.Is(err, errForbidden) }
+
 // memoryError says that the server as a whole lacks the memory for a query.
 type memoryError string
 

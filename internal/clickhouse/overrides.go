@@ -2,7 +2,6 @@ package clickhouse
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -18,9 +17,6 @@ const (
 	overrideColumns = "id, kind, service, pattern, tenants, cpu_millis, memory_bytes, replicas, cpu_limit_millis, memory_limit_bytes, at_least, forced, " +
 		"start_time, end_time, created_at, author, token, reason, released_at, release_author, release_token, release_reason"
 )
-
-// IsForbidden reports whether an error says that the user lacks a right.
-func IsForbidden(err error) bool { return errors.Is(err, errForbidden) }
 
 // SaveOverrides stores overrides with one insert. One that has been released replaces the row with the same ID.
 func (db *DB) SaveOverrides(ctx context.Context, overrides []*model.Override) error {

@@ -72,7 +72,7 @@ func (s *Set) Hold(service, main string, now time.Time) (why recommender.Reason,
 	if longest == nil {
 		return why, end
 	}
-	// Agents of every release know this code, and then leave earlier resizes unrepaired too.
+	// For this code, agents leave earlier resizes unrepaired too.
 	return recommender.Reason{Code: reason.Hold, Message: "all changes are put on hold" + longest.Describe()}, longest.End
 }
 

@@ -1,7 +1,6 @@
 package override
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,34 +92,21 @@ func (s *Store) wereStored(ctx context.Context, overrides []*model.Override) boo
 
 // Refresh reads the table if it has changed, as after a restore or a write of another server. If the table cannot be read although
 // ClickHouse answers, the set keeps its overrides and is marked as unreadable.
-//
-// The grants of release 0.3.0 have no right to the table, and then nobody can have written to it. So a table that has always been
-// forbidden counts as empty, unless wasUsed says that earlier answers have shown an override.
-func (s *Store) Refresh(ctx context.Context, wasUsed func() bool) error {
+func (s *Store) Refresh(ctx context.Context) error {
 	if err := s.lock.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer s.lock.Release(1)
 	err := s.read(ctx)
-	known := s.Set()
-	switch {
-	case err == nil, errors.Is(err, clickhouse.ErrAway), ctx.Err() != nil, known.IsIncomplete():
-	case clickhouse.IsForbidden(err) && s.hasNeverHadRows(wasUsed):
-		s.set.Store(cmp.Or(known, NewSet(nil)))
-		return nil
-	default:
+	if err == nil || errors.Is(err, clickhouse.ErrAway) || ctx.Err() != nil {
+		return err
+	}
+	if known := s.Set(); !known.IsIncomplete() {
 		marked := known.With(nil)
 		marked.unreadable = true
 		s.set.Store(marked)
 	}
 	return err
-}
-
-func (s *Store) hasNeverHadRows(wasUsed func() bool) bool {
-	if s.version != "" {
-		return false
-	}
-	return s.Set() != nil || !wasUsed()
 }
 
 func (s *Store) read(ctx context.Context) error {

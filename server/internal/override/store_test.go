@@ -69,7 +69,7 @@ func TestOnlyWhatCanStillDecideIsKeptInMemory(t *testing.T) {
 	require.NoError(t, db.SaveOverrides(t.Context(), []*model.Override{released}))
 
 	store := override.NewStore(db)
-	require.NoError(t, store.Refresh(t.Context(), func() bool { return true }))
+	require.NoError(t, store.Refresh(t.Context()))
 	var kept []string
 	for _, o := range store.Set().All() {
 		kept = append(kept, o.ID)

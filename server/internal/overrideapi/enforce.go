@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/evaluation"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/override"
@@ -19,13 +18,7 @@ import (
 const evaluationTimeout = 3 * time.Second
 
 // Refresh reads the table if it has changed. Call Enforce afterwards.
-func (s *Service) Refresh(ctx context.Context) error {
-	return s.store.Refresh(ctx, func() bool {
-		return slices.ContainsFunc(s.worker.State.Summaries(), func(one *state.Summary) bool {
-			return one.HasReason(reason.Pinned) || one.HasReason(reason.OverridesUnknown) || one.HasReason(reason.Hold) && !s.worker.Policies().Hold
-		})
-	})
-}
+func (s *Service) Refresh(ctx context.Context) error { return s.store.Refresh(ctx) }
 
 // Enforce withdraws what the overrides forbid that have begun since its last call, and has the services of those and of the ones that
 // have ended evaluated. It needs no ClickHouse. Call it every second.

@@ -72,17 +72,14 @@ func (s *Service) listFromTable(ctx context.Context, listed *listing, selected *
 			filter.Services = append(filter.Services, name[:i])
 		}
 	}
-	if err == nil {
-		err = s.tables.Overrides(ctx, filter, func(o *model.Override) {
-			if selected.includes(o) {
-				listed.add(o)
-			}
-		})
+	if err != nil {
+		return err
 	}
-	if clickhouse.IsForbidden(err) && !s.store.Set().IsIncomplete() {
-		return nil // These are the grants of release 0.3.0, with which nobody can have made an override.
-	}
-	return err
+	return s.tables.Overrides(ctx, filter, func(o *model.Override) {
+		if selected.includes(o) {
+			listed.add(o)
+		}
+	})
 }
 
 // listing collects one page from overrides that come in any order.

@@ -259,22 +259,17 @@ func TestWithoutTheirTableDecisionsFailAndNothingIsScaledDown(t *testing.T) {
 		e.Start(t)
 		s.Restart(t)
 	}
-	earlier := slices.DeleteFunc(append(clickhouse.Roles[1].Privileges(schema), "SHOW DATABASES ON *.*"), func(grant string) bool {
+	withoutOverrides := slices.DeleteFunc(append(clickhouse.Roles[1].Privileges(schema), "SHOW DATABASES ON *.*"), func(grant string) bool {
 		return strings.HasSuffix(grant, ".service_overrides")
 	})
-
-	restartWith(earlier) // of release 0.3.0
-	require.ErrorContains(t, hold(), "GRANT")
-	require.True(t, model.ScalesDown(s.get("shop/web")))
 
 	e.Stop()
 	require.Equal(t, codes.Unavailable, status.Code(hold()))
 	require.ErrorContains(t, hold(), "`hold: true` in the policy file")
 	require.True(t, model.ScalesDown(s.get("shop/db")))
 
-	restartWith(nil)
-	require.NoError(t, hold())
-	restartWith(earlier) // Now a hold is known to exist.
+	restartWith(withoutOverrides)
+	require.ErrorContains(t, hold(), "GRANT")
 	require.True(t, model.HasReason(s.get("shop/web"), reason.OverridesUnknown))
 	require.False(t, model.ScalesDown(s.get("shop/web")) || model.ScalesDown(s.get("shop/db")))
 	response, err := s.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})

@@ -100,8 +100,9 @@ func (db *DB) readTargets(ctx context.Context, h *histories, lists []*changeList
 // targetsMigration is the version from which on the targets of all resources are stored.
 const targetsMigration = 17
 
-// targetsCompleteAfter returns the time after which each target is in the table: the upgrade from a release up to 0.3.0, or else the
-// beginning of time. It returns zero if that is unknown for now. Causes are then guessed, so that no rescue depends on these queries.
+// targetsCompleteAfter returns the time after which each target is in the table: that of targetsMigration if the history is older,
+// or else the beginning of time. It returns zero if that is unknown for now. Causes are then guessed, so that no rescue depends on these
+// queries.
 func (db *DB) targetsCompleteAfter(ctx context.Context) time.Time {
 	if known := db.targetsComplete.Load(); known != nil {
 		return *known

@@ -26,7 +26,8 @@ var (
 	SubjectSizes      = Subject{[]string{"service_allocations"}, 5 * time.Minute}
 	SubjectRevisions  = Subject{[]string{"service_recommendation_history"}, 5 * time.Minute}
 	SubjectOverrides  = Subject{[]string{overridesTable}, 5 * time.Minute}
-	SubjectComponents = Subject{[]string{"component_reports", "component_identities"}, time.Minute}
+	SubjectComponents = Subject{[]string{"component_reports"}, time.Minute}
+	SubjectServers    = Subject{[]string{serversTable}, 5 * time.Minute}
 	SubjectUsage      = Subject{[]string{"service_usage"}, time.Minute} // A view that fails changes no table.
 	SubjectDamage     = Subject{nil, time.Minute}                       // ClickHouse finds most broken parts when it starts.
 

@@ -17,8 +17,14 @@ import (
 // StaleAfter is how old the newest usage may be: a slot of ten minutes, and some time for samples to arrive.
 const StaleAfter = 25 * time.Minute
 
-// column finds a column in the text of a migration: its name and its type.
-var column = regexp.MustCompile(`(?m)^    ([a-z_]+) +(\w+(?:\((?:[^()]|\(.*?\))*\))?)`)
+// nameAndType matches the definition of a column in a migration.
+const nameAndType = `([a-z_]+) +(\w+(?:\((?:[^()]|\(.*?\))*\))?)`
+
+var (
+	createdColumn = regexp.MustCompile(`(?m)^    ` + nameAndType)
+	addedColumn   = regexp.MustCompile(`ADD COLUMN IF NOT EXISTS\s+` + nameAndType)
+	alteredTable  = regexp.MustCompile(`(?m)^ALTER TABLE (?:\w+|\x60.+?\x60)\.(\w+)`)
+)
 
 // Check returns everything that is wrong with the tables, each problem in a sentence with its remedy. It fails if ClickHouse
 // does not answer.
@@ -154,7 +160,10 @@ func (db *DB) checkColumns(ctx context.Context, schema Schema) (problems []strin
 		return nil, err
 	}
 	for _, statement := range schema.Statements() {
-		table := createdTable(statement)
+		table, column := createdTable(statement), createdColumn
+		if match := alteredTable.FindStringSubmatch(statement); match != nil {
+			table, column = match[1], addedColumn
+		}
 		if tables[table] == nil || strings.Contains(statement, "MATERIALIZED VIEW") {
 			continue
 		}

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -21,6 +20,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tidemark-project/tidemark/internal/gather"
+	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
 	"github.com/tidemark-project/tidemark/internal/model"
 )
@@ -43,6 +43,8 @@ type Config struct {
 	CA           string   `name:"clickhouse-ca" type:"path" placeholder:"FILE" help:"Use TLS, with the CA certificates in this file instead of the system's."`
 
 	Dial func(context.Context) (net.Conn, error) `kong:"-"` // in place of the network; optional
+	// FindPassword returns the password for the other end of a new connection, if none is given. It is optional.
+	FindPassword func(peer net.Addr) string `kong:"-"`
 }
 
 // DB is a set of connections to ClickHouse. It may be used by several goroutines.
@@ -57,7 +59,6 @@ type DB struct {
 	pool       driver.Conn
 	idle       chan connection     // for bulk queries: always maxConnections, less those in use; some are not open
 	killLock   *semaphore.Weighted // held from looking up an OOM kill until it is stored
-	identities savedIdentities
 	reports    *semaphore.Weighted // see maxReports
 	usage      *gather.Writer[[]model.Sample]
 	components *gather.Writer[[]any]
@@ -107,9 +108,9 @@ func Open(config Config) (*DB, error) {
 		db.tls = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
 	if config.CA != "" {
-		roots, err := readCA(config.CA)
+		roots, err := secretfile.CertPool(config.CA)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("--clickhouse-ca: %w", err)
 		}
 		db.tls.RootCAs = roots
 	}
@@ -207,23 +208,10 @@ func (db *DB) tlsConfig() *tls.Config {
 	if info, err := os.Stat(db.config.CA); err != nil || !info.Mode().IsRegular() {
 		return config
 	}
-	if roots, err := readCA(db.config.CA); err == nil {
+	if roots, err := secretfile.CertPool(db.config.CA); err == nil {
 		config.RootCAs = roots
 	}
 	return config
-}
-
-// readCA returns the certificates in a file, without the system's.
-func readCA(path string) (*x509.CertPool, error) {
-	certificates, err := textfile.Read(path)
-	if err != nil {
-		return nil, fmt.Errorf("--clickhouse-ca: %w", err)
-	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(certificates) {
-		return nil, fmt.Errorf("--clickhouse-ca: %s holds no certificate in PEM format", path)
-	}
-	return roots, nil
 }
 
 func (db *DB) password() (string, error) {

@@ -220,10 +220,10 @@ func TestConfigIsChecked(t *testing.T) {
 		"--clickhouse-ca: " + huge + " is larger":            {Addr: []string{"localhost:1"}, CA: huge},
 		"--clickhouse-password-file: " + huge + " is larger": {Addr: []string{"localhost:1"}, PasswordFile: huge},
 		"--clickhouse-addr: name at least one server":        {},
-		"write HOST:PORT":                                      {Addr: []string{"localhost"}},
-		"--clickhouse-password-file: open missing":             {Addr: []string{"localhost:1"}, PasswordFile: "missing"},
-		"--clickhouse-ca: open missing":                        {Addr: []string{"localhost:1"}, CA: "missing"},
-		"--clickhouse-ca: " + notPEM + " holds no certificate": {Addr: []string{"localhost:1"}, CA: notPEM},
+		"write HOST:PORT":                                         {Addr: []string{"localhost"}},
+		"--clickhouse-password-file: open missing":                {Addr: []string{"localhost:1"}, PasswordFile: "missing"},
+		"--clickhouse-ca: open missing":                           {Addr: []string{"localhost:1"}, CA: "missing"},
+		"--clickhouse-ca: " + notPEM + " contains no certificate": {Addr: []string{"localhost:1"}, CA: notPEM},
 	} {
 		_, err := clickhouse.Open(config)
 		require.ErrorContains(t, err, want)

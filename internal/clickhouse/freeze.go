@@ -7,6 +7,9 @@ import (
 	"strings"
 )
 
+// embeddedName is what the embedded engine calls itself in the handshake.
+const embeddedName = "chDB"
+
 // ErrNotEmbedded says that the server is a ClickHouse of its own.
 var ErrNotEmbedded = errors.New("this is not the embedded ClickHouse")
 
@@ -30,7 +33,7 @@ func (db *DB) Embedded(ctx context.Context) (Embedded, error) {
 	if err != nil {
 		return Embedded{}, db.explain(err)
 	}
-	if server.DisplayName != "chDB" {
+	if server.DisplayName != embeddedName {
 		return Embedded{}, ErrNotEmbedded
 	}
 	e := Embedded{SchemaVersion: found.version}

@@ -11,7 +11,7 @@ import (
 
 // The row with the latest time is the size of a service. If ClickHouse's clock was ahead for a while, the rows of that time would
 // hide all that are written until their time has come. So a size that is written after them gets a copy that is dated just behind
-// them. All readers, earlier releases too, then find that copy, and no row is changed.
+// them. All readers then find that copy, and no row is changed.
 
 // materializedKey marks a statement that writes MATERIALIZED columns.
 type materializedKey struct{}

@@ -57,7 +57,7 @@ func TestEachRoleHasTheRightsItNeeds(t *testing.T) {
 				db.SaveRecommendations(ctx, []model.Change{{Recommendation: r}}), db.Recommendations(ctx, func(model.Record) {}),
 				db.SaveRuns(ctx, []*tidemarkv1.Run{{Schedule: "a"}}), second(db.LatestRuns(ctx, nil, 1)), second(db.LoweredSince(ctx, now)),
 				second(db.Signals(ctx, time.Hour)), second(db.Health(ctx)), second(db.Skipped(ctx)), second(db.Peaks(ctx, names, now)),
-				second(db.NodeReports(ctx)), second(db.PoolHours(ctx, "", "a", now)),
+				db.SaveServers(ctx, []clickhouse.Server{{ID: "a"}}), second(db.Servers(ctx)), second(db.NodeReports(ctx)), second(db.PoolHours(ctx, "", "a", now)),
 				second(db.PastRecommendations(ctx, names, now)), second(db.Series(ctx, "a/b", now, now, 60)))
 		},
 		"source-prometheus": ingest,
@@ -88,7 +88,7 @@ func TestEachRoleHasTheRightsItNeeds(t *testing.T) {
 	}
 }
 
-func TestServerWorksWithoutTheRightToSeeBrokenParts(t *testing.T) {
+func TestMissingRightToSeeBrokenPartsIsNamed(t *testing.T) {
 	e, ctx := clickhousetest.NewEngine(t), t.Context()
 	e.Grants = []string{"CREATE, ALTER, SELECT, INSERT ON tidemark.*", "SELECT ON system.view_refreshes", "SHOW DATABASES ON *.*", "CREATE ON other.*"}
 	e.Start(t)
@@ -101,10 +101,8 @@ func TestServerWorksWithoutTheRightToSeeBrokenParts(t *testing.T) {
 	require.NoError(t, db.Exec(ctx, "CREATE TABLE other.detached_parts (database String, table String, name String) ORDER BY name"))
 	require.ErrorContains(t, db.Exec(ctx, "SELECT count() FROM system.detached_parts"), "GRANT")
 
-	damage, err := db.Damage(ctx)
-	require.NoError(t, err)
-	require.Empty(t, damage)
+	require.True(t, clickhouse.IsForbidden(second(db.Damage(ctx))))
 	problems, err := db.Check(ctx, clickhouse.Schema{Database: "tidemark"})
 	require.NoError(t, err)
-	require.NotContains(t, fmt.Sprint(problems), "detached_parts")
+	require.Regexp(t, "broken parts cannot be listed.*GRANT", fmt.Sprint(problems))
 }

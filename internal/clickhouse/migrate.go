@@ -77,8 +77,8 @@ func (db *DB) migrate(ctx context.Context, schema Schema, found storedSchema, fi
 }
 
 // wideMerges are the settings of busy tables. By default, ClickHouse writes a part of under a megabyte again for every few rows that
-// are added. Older servers may lack the first two, so some migrations limit the size of merges instead. The third puts that limit
-// back to ClickHouse's default of 150 GiB.
+// are added. ClickHouse before 25.3 may lack the first two, so some migrations limit the size of merges instead. The third puts that
+// limit back to ClickHouse's default of 150 GiB.
 const wideMerges = "min_parts_to_merge_at_once = 10, merge_selector_base = 10, max_bytes_to_merge_at_max_space_in_pool = 161061273600"
 
 func (db *DB) widenMerges(ctx context.Context, schema Schema) error {

@@ -10,6 +10,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
@@ -84,12 +85,35 @@ func TestMigrationFindsZeroThrottlingInEarlierSamples(t *testing.T) {
 	require.False(t, usage[1].ThrottlingKnown)
 }
 
+func TestMigrationKeepsTheKindsAndPublicNamesOfComponents(t *testing.T) {
+	testenv.Slow(t)
+	address := clickhousetest.Start(t)
+	db := &tables{DB: address.Connect(t), sql: address.Open(t)}
+	schema := clickhouse.Schema{Database: address.Database}
+	for version := 1; version <= 21; version++ {
+		require.NoError(t, db.ChangeSchema(t.Context(), schema.Migration(version)...))
+	}
+	require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO component_reports VALUES ('eu/secret', ['slow'], [], false, now()), ('plain', [], [], true, now())"))
+	require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO component_identities VALUES ('eu/secret', 'COMPONENT_KIND_SOURCE', 'eu', now() - 600)"))
+	require.NoError(t, db.Apply(t.Context(), schema))
+
+	components, err := db.Components(t.Context())
+	require.NoError(t, err)
+	for _, c := range components {
+		c.ReportTime = nil
+	}
+	require.Equal(t, []*tidemarkv1.Component{
+		{Name: "eu/secret", Problems: []string{"slow"}, Kind: tidemarkv1.ComponentKind_COMPONENT_KIND_SOURCE, PublicName: "eu"},
+		{Name: "plain", Stopped: true},
+	}, components)
+}
+
 func TestMergesAreWidenedAfterAnUpgradeOfClickHouse(t *testing.T) {
 	testenv.Slow(t)
 	address := clickhousetest.Start(t)
 	db := &tables{DB: address.Connect(t), sql: address.Open(t)}
 	schema := clickhouse.Schema{Database: address.Database}
-	for _, statement := range schema.Statements() { // which is all that an older server gets
+	for _, statement := range schema.Statements() { // which is all that an older ClickHouse gets
 		require.NoError(t, db.Exec(t.Context(), statement))
 	}
 	widened := func() (names []string) {

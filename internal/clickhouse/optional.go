@@ -10,8 +10,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file lets rescues continue while an optional table is missing or forbidden, as after an upgrade whose grants have not been
-// applied yet.
+// This file lets rescues continue while an optional table is missing or forbidden.
 
 // tolerate notes the result of a query on an optional table, and drops an ErrSetup. The table then holds its scale-downs in all
 // histories, until such a query succeeds or CheckOptional finds the table in order.

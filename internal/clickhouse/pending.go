@@ -91,7 +91,7 @@ func (s storedSchema) firstPending(schema Schema) int {
 	return first
 }
 
-// hasRevertedSignals reports whether `schema apply` of the first release has put its own view back.
+// hasRevertedSignals reports whether the view of signals has the definition of migration 1, although later ones have run.
 func (s storedSchema) hasRevertedSignals() bool {
 	return s.version >= 2 && !strings.Contains(s.definitions["recommendation_signals_view"], model.MetricMemoryNearLimit)
 }
@@ -115,7 +115,8 @@ func (s storedSchema) interruptedFrom() (version int, ok bool) {
 		version, _ = strconv.Atoi(match[1]) // Only digits match.
 		return version, true
 	}
-	// Release 0.4.0 and the output of `schema print` leave no comment. But migrations 8 and 14 write views that 20 replaces.
+	// Tables may have been left unfinished without the comment, as by the output of `schema print`. Their views show it, because
+	// migrations 8 and 14 write views that 20 replaces.
 	if s.version < 20 || s.version > len(migrations) {
 		return 0, false
 	}

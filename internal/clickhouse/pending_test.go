@@ -82,7 +82,7 @@ func TestInterruptedRepairIsFinished(t *testing.T) {
 	require.ErrorContains(t, db.Apply(t.Context(), schema), "migration 17")
 	requireFinished()
 
-	for _, version := range []int{8, 14} { // Release 0.4.0 has repeated them, and was interrupted.
+	for _, version := range []int{8, 14} { // A run that leaves no comment has repeated them, and was interrupted.
 		require.NoError(t, db.ChangeSchema(t.Context(), schema.Migration(version)...))
 		requireFinished()
 	}

@@ -184,7 +184,7 @@ func TestAFinishedDayBecomesOnePart(t *testing.T) {
 	db := newTables(t)
 	const table = "service_recommendation_history"
 	require.NoError(t, db.sql.Exec(t.Context(), "ALTER TABLE "+table+" MODIFY SETTING min_age_to_force_merge_seconds = 1"))
-	for range 4 { // too few for an ordinary merge, and each above the size limit of the first release
+	for range 4 { // too few for an ordinary merge, and each above the size limit of migration 1
 		require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO "+table+" (service, written_at) SELECT randomString(100), today() FROM numbers(4000)"))
 	}
 	require.EventuallyWithT(t, func(c *assert.CollectT) {

@@ -20,7 +20,9 @@ CREATE TABLE tidemark.component_reports
     `problems` Array(String),
     `warnings` Array(String),
     `stopped` Bool,
-    `reported_at` DateTime64(6, 'UTC')
+    `reported_at` DateTime64(6, 'UTC'),
+    `component_kind` String,
+    `component_public_name` String
 )
 ENGINE = ReplacingMergeTree(reported_at)
 ORDER BY name
@@ -105,6 +107,21 @@ ENGINE = ReplacingMergeTree
 ORDER BY version
 SETTINGS index_granularity = 8192, fsync_after_insert = 1, fsync_part_directory = 1, min_rows_to_fsync_after_merge = 1
 COMMENT 'The migrations that have completed. Without a row, the tables have version 1.';
+
+CREATE TABLE tidemark.servers
+(
+    `id` String COMMENT 'Random, and new at each start.',
+    `name` String COMMENT 'The host and the address.',
+    `lease` String COMMENT 'Empty without --leader-elect.',
+    `active` Bool COMMENT 'The server claims to be the one that scales down.',
+    `revision` UInt64 COMMENT 'One more than the highest that the writer has seen.',
+    `written_at` DateTime64(3, 'UTC') DEFAULT now64(3)
+)
+ENGINE = MergeTree
+ORDER BY (id, revision)
+TTL toDateTime(written_at) + toIntervalDay(1)
+SETTINGS index_granularity = 8192
+COMMENT 'What the servers on these tables tell each other. The row with the highest revision of an id counts.';
 
 CREATE TABLE tidemark.service_advice
 (
@@ -1006,4 +1023,4 @@ AS SELECT
 FROM tidemark.service_trouble
 WHERE (metric_name IN ('direct_reads_percent', 'memory_eviction', 'memory_pressure_bytes', 'replica_crash', 'cpu_near_limit_cores', 'cpu_throttled_cores', 'cpu_saturated_cores', 'cpu_starved_cores')) AND (metric_name != 'memory_eviction');
 
-INSERT INTO tidemark.schema_migrations (version) SELECT arrayJoin([2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21]);
+INSERT INTO tidemark.schema_migrations (version) SELECT arrayJoin([2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22]);

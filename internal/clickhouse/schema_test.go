@@ -72,6 +72,7 @@ func TestCheckNamesWhatIsWrong(t *testing.T) {
 		"DROP TABLE service_advice": "run `tidemark schema apply`",
 		"ALTER TABLE service_usage DROP COLUMN bad_samples": "service_usage.bad_samples is missing and has to be UInt16: " +
 			"rename the table, run `tidemark schema apply`, and copy its rows",
+		"ALTER TABLE component_reports DROP COLUMN component_kind":                                                                                          "component_reports.component_kind is missing and has to be String",
 		"ALTER TABLE service_advice MODIFY COLUMN replicas String":                                                                                          "service_advice.replicas is String and has to be UInt32: ",
 		"INSERT INTO service_usage (service, slot, samples, bad_samples) VALUES ('a/b', now(), 9, 5)":                                                       "most samples of some services are out of range, such as those of a/b",
 		"INSERT INTO service_allocations (service) SELECT 'a/b' FROM numbers(10001)":                                                                        "more than 10000 rows of a/b",

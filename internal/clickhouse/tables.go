@@ -77,7 +77,8 @@ var Tables = []Table{
 	{Name: "node_reports", readers: roleServer, writers: ingesters, traits: firstShard, key: "source"},
 	{Name: "node_pools", readers: roleServer, writers: ingesters, traits: firstShard, expiresBy: "hour", key: "source"},
 	{Name: "component_reports", readers: ingesters, writers: ingesters, traits: busy | firstShard, key: "name"},
-	{Name: "component_identities", readers: ingesters, writers: ingesters, traits: firstShard, key: "name"},
+	{Name: "component_identities", traits: firstShard}, // Migration 22 has moved its rows into component_reports.
+	{Name: serversTable, readers: roleServer, writers: roleServer, traits: firstShard, key: "id"},
 	{Name: "schema_migrations", readers: ingesters, traits: required | firstShard},
 }
 

@@ -330,7 +330,7 @@ func TestKindsPublicNamesAndReportersSurviveARestart(t *testing.T) {
 	s := start(t)
 	const kind = tidemarkv1.ComponentKind_COMPONENT_KIND_SOURCE
 	eu, us := database("eu", 128, 128), database("us", 128, 128)
-	eu.Source, us.Source = "made in eu/secret", "source us in secret" // the second is a source of release 0.2.0
+	eu.Source, us.Source = "made in eu/secret", "source us in secret" // the second reports no kind and no public name
 	s.report(&tidemarkv1.Component{Name: eu.GetSource(), Kind: kind, PublicName: "made in eu"})
 	s.report(&tidemarkv1.Component{Name: us.GetSource()})
 	own := database("eu", 128, 128)

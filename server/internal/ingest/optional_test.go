@@ -42,7 +42,7 @@ func (s stack) awaitRescue(service string) {
 
 func optionalTables() (names []string) {
 	for _, table := range clickhouse.Tables {
-		if table.IsOptional() {
+		if table.IsOptional() && table.Name != "component_identities" { // which nothing reads
 			names = append(names, table.Name)
 		}
 	}
@@ -102,7 +102,7 @@ func TestEachOptionalTableHoldsOnlyItsScaleDownsAndNoRescue(t *testing.T) {
 		"service_throttling_known": {cpu: true}, "service_cpu_peaks": {cpu: true},
 		"service_page_cache": {memory: true}, "service_trouble": {true, true}, "service_settings": {memory: true},
 		"service_recommendation_limits": {memory: true}, "service_recommendation_history": {true, true}, "signal_discards": {true, true},
-		"service_overrides": {true, true},
+		"service_overrides": {true, true}, "servers": {true, true},
 	}
 	s := start(t)
 	s.addIdle("prod/idle")

@@ -11,7 +11,7 @@ import (
 )
 
 // This file keeps a source from pointing agents at the workloads of other tenants. A workload that its token rules out is refused.
-// One that the token only fails to allow gets model.LabelOutOfScope, as the tokens of release 0.2.0 could report those.
+// One that the token only fails to allow gets model.LabelOutOfScope, so its service is evaluated, but no agent changes it.
 
 // checkWorkload returns an error if a token rules a workload out.
 func checkWorkload(tenants *scope.Scope, w *tidemarkv1.Workload) error {

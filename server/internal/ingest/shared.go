@@ -15,8 +15,8 @@ import (
 // share their inserts. All other sizes are stored at once, and so are those of a request that says it is urgent.
 
 const (
-	// sizesInterval leaves time for the insert within the ten seconds after which released agents give up. It must not get shorter:
-	// the Kubernetes source of 0.5.0 marks urgent sizes only by a deadline of eight seconds, which has to be too near for a wait.
+	// sizesInterval leaves time for the insert within the ten seconds after which agents give up. It must not get shorter: the API
+	// promises that a call with a deadline of eight seconds does not wait.
 	sizesInterval = 6 * time.Second
 	promptSizes   = 5
 	// callsPerInsert is the number of changes that an agent can have under way, each of which may wait for its own call.

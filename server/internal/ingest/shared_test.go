@@ -80,10 +80,10 @@ func TestBusyServerLetsOnlyRoutineSizesWait(t *testing.T) {
 		timeout  time.Duration
 		wantWait time.Duration
 	}{
-		"routine":                      {timeout: 30 * time.Second, wantWait: 6 * time.Second},
-		"urgent":                       {urgent: true, timeout: 30 * time.Second},
-		"urgent, with a far deadline":  {urgent: true, timeout: time.Hour},
-		"the deadline of source 0.5.0": {timeout: 8 * time.Second},
+		"routine":                     {timeout: 30 * time.Second, wantWait: 6 * time.Second},
+		"urgent":                      {urgent: true, timeout: 30 * time.Second},
+		"urgent, with a far deadline": {urgent: true, timeout: time.Hour},
+		"a deadline of eight seconds": {timeout: 8 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,10 +42,16 @@ func (s *Server) checkDamage(ctx context.Context) error {
 	found, err := tables.Damage(ctx)
 	if errors.Is(err, clickhouse.ErrAway) || ctx.Err() != nil {
 		return err
-	} else if err != nil {
-		s.SetProblem("broken parts", fmt.Errorf("it is unknown whether tables have broken parts: %w", err))
+	}
+	if err != nil {
+		show := s.SetProblem
+		if clickhouse.IsForbidden(err) { // as for the optional tables
+			show = s.SetWarning
+		}
+		show("broken parts", fmt.Errorf("it is unknown whether tables have broken parts: %w", err))
 		return nil
 	}
+	s.SetWarning("broken parts", nil)
 	s.damage.mu.Lock()
 	defer s.damage.mu.Unlock()
 	var problems []error
@@ -69,18 +76,18 @@ func (s *Server) recheckDamage(ctx context.Context) bool {
 	return s.checkDamage(ctx) == nil && !s.hasProblem("broken parts") // checkHealth reports outages
 }
 
-// blockScaleDowns is the worker's BlockScaleDowns, except that an empty reason does not end the wait after a loss of data.
+// blockScaleDowns is the worker's BlockScaleDowns, except that an empty reason ends neither the wait after a loss of data, nor that for
+// another server.
 func (s *Server) blockScaleDowns(why recommender.Reason) (changed bool) {
 	s.damage.mu.Lock()
 	defer s.damage.mu.Unlock()
 	if why.Code == "" && time.Now().Before(s.damage.holdUntil) {
 		why = dataLost
 	}
-	return s.worker.BlockScaleDowns(why)
+	return s.worker.BlockScaleDowns(cmp.Or(why, s.rivals.reason()))
 }
 
-// checkOptionalTables shows missing tables as a problem. It returns missing rights as warnings, since the grants of an earlier
-// release stay valid.
+// checkOptionalTables shows missing tables as a problem, and returns missing rights as warnings.
 func (s *Server) checkOptionalTables(ctx context.Context) (warnings []string) {
 	tables, ok := s.tables.(interface {
 		CheckOptional(context.Context) (missing, forbidden []string, err error)

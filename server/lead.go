@@ -41,6 +41,7 @@ const (
 
 // lead loads the state, evaluates every service once, and then those that the queue gives out, until the context ends.
 func (s *Server) lead(ctx context.Context) error {
+	defer s.releaseTurn(ctx)
 	newest, err := s.load(ctx)
 	if ctx.Err() != nil {
 		return nil
@@ -71,6 +72,9 @@ func (s *Server) lead(ctx context.Context) error {
 	group.Go(func() error { every(ctx, time.Second, s.burst.freeIfOver); return nil })
 	group.Go(func() error { s.followInput(ctx); return nil })
 	group.Go(func() error { wait.Until(s.worker.ReviewBrake, brakeInterval, ctx.Done()); return nil })
+	if s.rivals.turn != nil {
+		group.Go(func() error { s.followTurn(ctx); return nil })
+	}
 	if s.agents != nil {
 		group.Go(func() error { every(ctx, agentsInterval, s.reviewAgents); return nil })
 	}
@@ -113,6 +117,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	var signals []model.Arrival
 	var lowered map[string]time.Time
 	read := func() error {
+		s.rivals.counted = time.Now()
 		if s.ingest != nil {
 			if err := s.ingest.Load(ctx); err != nil {
 				return err
@@ -160,6 +165,9 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	newest = s.noteServices(ctx, s.state.Epoch(), services)
 	s.worker.EnforceHolds()
 	if err := s.loadOverrides(ctx); err != nil {
+		return newest, err
+	}
+	if err := s.worker.RetryOutages(ctx, func() error { return s.takeTurn(ctx) }); err != nil {
 		return newest, err
 	}
 	s.worker.RestoreBrake()

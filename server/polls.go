@@ -5,19 +5,24 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/server/internal/turn"
 )
 
 // dueInterval is how often a poll asks whether it is due. The polls share the statement behind the answer.
 const dueInterval = time.Second
 
+// sharedTables are tables in ClickHouse, to which other processes may write.
+type sharedTables interface {
+	turn.Table
+	NewPoll(clickhouse.Subject) *clickhouse.Poll
+}
+
 // newPoll returns nil for tables that cannot tell what has changed. Such a poll is always due.
 func (s *Server) newPoll(subject clickhouse.Subject) *clickhouse.Poll {
-	if tables, ok := s.tables.(interface {
-		NewPoll(clickhouse.Subject) *clickhouse.Poll
-	}); ok {
-		return tables.NewPoll(subject)
+	if s.shared == nil {
+		return nil
 	}
-	return nil
+	return s.shared.NewPoll(subject)
 }
 
 // poll calls read when its subject has changed, at most once in an interval, until the context ends. If read returns false, it is

@@ -75,6 +75,7 @@ func (s *Server) Run(ctx context.Context) error {
 			stopStreams()
 		}()
 		s.log.Info("listening", "address", listener.Addr().String())
+		s.prepareTurn(listener.Addr())
 		if s.elector == nil {
 			return s.lead(ctx)
 		}

@@ -37,6 +37,7 @@ const stopGrace = 10 * time.Second
 type Server struct {
 	config   Config
 	tables   Tables
+	shared   sharedTables // nil for tables of another kind
 	log      *slog.Logger
 	registry *prometheus.Registry
 
@@ -64,6 +65,7 @@ type Server struct {
 	damage        damage
 	replica       replicaHold
 	burst         burst
+	rivals        rivals
 
 	externalURL *url.URL     // nil without --external-url
 	consoleURL  atomic.Value // string
@@ -112,8 +114,9 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	s.queue = queue.NewWithRetries(config.retries()) // after all checks, as it starts a goroutine
 	s.worker = &worker.Worker{
 		Queue: s.queue, State: s.state, Read: tables.Histories, Policies: s.policies.Load, Metrics: worker.NewMetrics(s.registry), Log: log,
-		BatchSize: int(config.BatchSize), IsSoleLeader: s.leaseHeld,
+		BatchSize: int(config.BatchSize), IsSoleLeader: s.isSoleLeader,
 	}
+	s.shared, _ = tables.(sharedTables)
 	s.worker.MemoryPeaks, _ = tables.(evaluation.MemoryPeaks)
 	if tables, ok := tables.(recycler); ok {
 		s.worker.Recycle = func(histories map[string]*storage.History) {

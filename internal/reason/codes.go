@@ -200,6 +200,7 @@ var Groups = []Group{
 		},
 		{Name: OverridesUnknown, traits: objects, Meaning: "The table of holds and pins cannot be read."},
 		{Name: LeaseLost, traits: onlyDelays, Meaning: "The server cannot renew its Lease, so there may be a second leader."},
+		{Name: SecondServer, traits: onlyDelays, Meaning: "Another server uses the same tables, or may do so, and only one may scale down."},
 		{Name: EvaluationFailed, Meaning: "Evaluations of the service keep failing."},
 	}},
 }

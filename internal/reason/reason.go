@@ -120,5 +120,6 @@ const (
 	SizeRefused        = "SIZE_REFUSED"
 	OverridesUnknown   = "OVERRIDES_UNKNOWN"
 	LeaseLost          = "LEASE_LOST"
+	SecondServer       = "SECOND_SERVER"
 	EvaluationFailed   = "EVALUATION_FAILED"
 )

@@ -65,6 +65,17 @@ func NewBrake(share float64, lowered map[string]time.Time) *Brake {
 	return b
 }
 
+// CountOthers gives places to the scale-downs that another server has offered, given when it first did. Agents may have applied them
+// later than that, so each counts as if it had waited for an hour, or until now.
+func (b *Brake) CountOthers(lowered map[string]time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for service, at := range lowered {
+		applied := at.Add(min(time.Since(at), time.Hour))
+		b.keep(service, applied.Add(time.Hour))
+	}
+}
+
 // RestoreBrake fills the brake from the loaded state. It withdraws the scale-downs that do not fit, such as after a restart with
 // a lower --brake.
 func (w *Worker) RestoreBrake() {

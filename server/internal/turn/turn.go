@@ -1,0 +1,185 @@
+// Package turn lets only one of the servers on the same tables scale down. Each has a brake of its own, so together they would allow
+// several times its number.
+//
+// The servers agree through the table servers, without comparing clocks:
+//
+//   - A server that finds no active row of another writes its own as active, and reads the table again. If there is still no other, it
+//     has the turn. Of two that do this at the same moment, at least one sees the other.
+//   - A server that finds another active row writes its own as inactive, again and again. That asks the other whether it still runs.
+//   - The server that has the turn answers each new row by repeating its own. So a server that is alone writes nothing after its start.
+//   - A server that stops writes its row as inactive. For one that has crashed, the next server does that when it gets no answer.
+package turn
+
+import (
+	"context"
+	"crypto/rand"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+)
+
+const (
+	// Interval is the least pause between two calls of Take. Vary it, or two servers that have given way to each other may do so again.
+	Interval = 2 * time.Second
+	// maxQuestions is how often a server is asked in vain before it counts as gone.
+	maxQuestions = 10
+	// Validity is how long after the start of a call of Take no other server can take the turn. It is less than maxQuestions take,
+	// because a poll may be a few seconds behind the table.
+	Validity = 15 * time.Second
+)
+
+// Table stores the rows. *clickhouse.DB implements it.
+type Table interface {
+	// Servers returns the newest row of each server, those with the highest revision first.
+	Servers(ctx context.Context) ([]clickhouse.Server, error)
+	SaveServers(ctx context.Context, servers []clickhouse.Server) error
+}
+
+// Turn is one server's part in the agreement. It is not safe for concurrent use.
+type Turn struct {
+	table Table
+	poll  *clickhouse.Poll
+	self  clickhouse.Server
+
+	revision   uint64 // the highest that has been read or written
+	hasWritten bool
+	isHeld     bool
+	claims     int
+
+	rival       clickhouse.Server // the newest active row of another server, while this one waits
+	questions   int               // that have been written since that row
+	hasAnswered bool
+}
+
+// New returns the turn of a server that has just started. The name says where it listens, and the Lease is empty without an election.
+// The poll tells when the table has changed.
+func New(table Table, poll *clickhouse.Poll, name, lease string) *Turn {
+	return &Turn{table: table, poll: poll, self: clickhouse.Server{ID: rand.Text(), Name: name, Lease: lease}}
+}
+
+// IsHeld reports whether the server had the turn when it last read the table.
+func (t *Turn) IsHeld() bool { return t.isHeld }
+
+// Claims returns how often the server has claimed the turn. Before each claim, another may have had it.
+func (t *Turn) Claims() int { return t.claims }
+
+// Rival returns the name of the server that has the turn instead, once that has shown that it still runs.
+func (t *Turn) Rival() (name string, ok bool) { return t.rival.Name, t.hasAnswered }
+
+// Take takes or keeps the turn, or else asks the server that has it whether it still runs.
+func (t *Turn) Take(ctx context.Context) error {
+	if t.isHeld && !t.poll.IsDue(ctx) {
+		return nil
+	}
+	err := t.negotiate(ctx)
+	if err != nil {
+		t.poll.Retry()
+		t.questions = 0 // The other server may be unable to answer.
+	}
+	return err
+}
+
+func (t *Turn) negotiate(ctx context.Context) error {
+	own, rivals, err := t.read(ctx)
+	if err != nil {
+		return err
+	}
+	if own.Active && len(rivals) == 0 {
+		t.isHeld = true
+		if own.Revision == t.revision {
+			return nil // Nobody has asked.
+		}
+		return t.write(ctx, t.activeRow())
+	}
+	t.isHeld = false
+	if slices.ContainsFunc(rivals, t.mayBeRunning) {
+		return t.ask(ctx, rivals[0])
+	}
+	return t.claim(ctx, rivals)
+}
+
+// mayBeRunning reports whether the server of an active row has to be waited for.
+//
+// A server that starts at the address of another, or has won its Lease, has replaced it. Host names and Leases may repeat in other
+// networks, though. The other server then finds its row inactive within seconds, and waits in its turn.
+func (t *Turn) mayBeRunning(other clickhouse.Server) bool {
+	isPredecessor := other.Name == t.self.Name || (other.Lease != "" && other.Lease == t.self.Lease)
+	if isPredecessor && !t.hasWritten {
+		return false
+	}
+	return other.Revision > t.rival.Revision || t.questions < maxQuestions
+}
+
+// claim ends the claims of servers that are gone, and makes this server's.
+func (t *Turn) claim(ctx context.Context, gone []clickhouse.Server) error {
+	t.rival, t.questions, t.hasAnswered = clickhouse.Server{}, 0, false
+	t.claims++
+	for i := range gone {
+		gone[i].Active = false
+	}
+	if err := t.write(ctx, append(gone, t.activeRow())...); err != nil {
+		return err
+	}
+	_, rivals, err := t.read(ctx)
+	if err != nil {
+		return err
+	}
+	if len(rivals) > 0 {
+		return t.ask(ctx, rivals[0])
+	}
+	t.isHeld = true
+	return nil
+}
+
+// ask writes the server's row as inactive, which the rival has to answer.
+func (t *Turn) ask(ctx context.Context, rival clickhouse.Server) error {
+	if rival != t.rival {
+		t.hasAnswered = t.rival.ID != ""
+		t.rival, t.questions = rival, 0
+	}
+	t.questions++
+	return t.write(ctx, t.self)
+}
+
+// Release lets the next server take the turn without a wait.
+func (t *Turn) Release(ctx context.Context) error {
+	if t.claims == 0 {
+		return nil
+	}
+	t.isHeld = false
+	return t.write(ctx, t.self)
+}
+
+func (t *Turn) activeRow() clickhouse.Server {
+	row := t.self
+	row.Active = true
+	return row
+}
+
+// read returns the server's own row, if it has one, and the active rows of the others, newest first.
+func (t *Turn) read(ctx context.Context) (own clickhouse.Server, rivals []clickhouse.Server, err error) {
+	servers, err := t.table.Servers(ctx)
+	for _, server := range servers {
+		t.revision = max(t.revision, server.Revision)
+		if server.ID == t.self.ID {
+			own = server
+		} else if server.Active {
+			rivals = append(rivals, server)
+		}
+	}
+	return own, rivals, err
+}
+
+// write stores rows with the next revision.
+func (t *Turn) write(ctx context.Context, rows ...clickhouse.Server) error {
+	t.revision++ // also if the insert fails, as it may have been stored
+	for i := range rows {
+		rows[i].Revision = t.revision
+	}
+	if err := t.table.SaveServers(ctx, rows); err != nil {
+		return err
+	}
+	t.hasWritten = true
+	return nil
+}

@@ -1,0 +1,167 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/internal/turn"
+)
+
+const (
+	// releaseTimeout is how long a server that stops tries to say so. If it fails, the next one waits as after a crash.
+	releaseTimeout = 2 * time.Second
+	// maxClockSkew is how far the clock of another server may be behind, which dates its scale-downs.
+	maxClockSkew = time.Minute
+	// othersLookback is how long a scale-down of another server can count against the brake: an hour until it is applied, and one after.
+	othersLookback = 2 * time.Hour
+)
+
+var (
+	rivalRuns = recommender.Reason{
+		Code: reason.SecondServer, Message: "scale-down blocked: another server uses the same tables, and only that one scales down; see tidemark status",
+	}
+	rivalMayRun = recommender.Reason{
+		Code: reason.SecondServer, Message: "scale-down deferred for up to half a minute, until it is certain that no other server uses the same tables",
+	}
+	rivalsUnknown = recommender.Reason{
+		Code: reason.SecondServer, Message: "scale-down blocked: it is unknown whether another server uses the same tables; see tidemark status",
+	}
+)
+
+// rivals is what the server knows about other servers on its tables. Only takeTurn changes it once the state is loaded.
+type rivals struct {
+	turn    *turn.Turn // nil if the tables cannot tell
+	claims  int        // of the turn, when the scale-downs of others were last counted
+	counted time.Time  // the brake has all scale-downs that others have offered before this time
+
+	aloneUntil atomic.Pointer[time.Time]          // no other server scales down before this time
+	block      atomic.Pointer[recommender.Reason] // nil while this server has the turn
+}
+
+// reason returns why scale-downs are blocked, or the zero Reason.
+func (r *rivals) reason() recommender.Reason {
+	if why := r.block.Load(); why != nil {
+		return *why
+	}
+	return recommender.Reason{}
+}
+
+// isSoleLeader reports whether the server is sure that no other gives out places in the brake. It is not after it has been frozen or cut
+// off from ClickHouse, until it has read the table again.
+func (s *Server) isSoleLeader() bool {
+	if s.shared == nil {
+		return s.leaseHeld()
+	}
+	until := s.rivals.aloneUntil.Load()
+	return s.leaseHeld() && until != nil && time.Now().Before(*until)
+}
+
+// prepareTurn gives the server the name by which others know it.
+func (s *Server) prepareTurn(address net.Addr) {
+	if s.shared == nil {
+		return
+	}
+	host, _ := os.Hostname() // The address alone will do.
+	lease := ""
+	if s.elector != nil {
+		lease = s.config.Lease
+	}
+	s.rivals.turn = turn.New(s.shared, s.newPoll(clickhouse.SubjectServers), fmt.Sprintf("%s on the host %q", address, host), lease)
+}
+
+// followTurn keeps the turn, or waits for it, until the context ends.
+func (s *Server) followTurn(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait.Jitter(turn.Interval, 0.5)):
+		}
+		if s.leaseHeld() { // A leader without its Lease must not take the turn from its successor.
+			_ = s.takeTurn(ctx) // checkHealth reports outages
+		}
+	}
+}
+
+// takeTurn finds out whether this server is the one that scales down, and blocks scale-downs if not. It fails only if ClickHouse is away.
+func (s *Server) takeTurn(ctx context.Context) error {
+	r, began := &s.rivals, time.Now()
+	if r.turn == nil {
+		return nil
+	}
+	err := r.turn.Take(ctx)
+	if err == nil && r.turn.IsHeld() {
+		err = s.countOthers(ctx)
+	}
+	if errors.Is(err, clickhouse.ErrAway) || ctx.Err() != nil {
+		return err
+	}
+	rival, hasRival := r.turn.Rival()
+	switch {
+	case err != nil:
+		s.holdForRival(rivalsUnknown, fmt.Errorf("nothing is scaled down, as it is unknown whether another server uses the same tables: %w", err))
+	case r.turn.IsHeld():
+		r.counted = began
+		r.aloneUntil.Store(new(began.Add(turn.Validity)))
+		s.SetProblem("second server", nil)
+		if r.block.Swap(nil) != nil { // followFiles then lifts the block, and has every service evaluated.
+			s.log.Info("no other server uses the tables, so this one scales down")
+		}
+	case hasRival:
+		r.counted = time.Time{}
+		s.holdForRival(rivalRuns, fmt.Errorf("this server scales nothing down, because the server at %s uses the same tables, and both would allow "+
+			"the full number of --brake: stop one of them, or run both with --leader-elect and the same Lease", rival))
+	default: // The last server has probably crashed, which is no problem of this one.
+		s.holdForRival(rivalMayRun, nil)
+	}
+	return nil
+}
+
+// countOthers gives the brake the scale-downs that other servers have offered before this one got the turn.
+func (s *Server) countOthers(ctx context.Context) error {
+	r := &s.rivals
+	if r.claims == r.turn.Claims() {
+		return nil
+	}
+	lookback := min(time.Since(r.counted), othersLookback) + maxClockSkew
+	lowered, err := s.tables.LoweredSince(ctx, time.Now().Add(-lookback))
+	if err != nil {
+		return err
+	}
+	s.worker.Brake.CountOthers(lowered)
+	r.claims = r.turn.Claims()
+	return nil
+}
+
+// holdForRival blocks scale-downs, withdraws those that are on offer, and shows the problem if there is one.
+func (s *Server) holdForRival(why recommender.Reason, problem error) {
+	s.rivals.aloneUntil.Store(nil)
+	s.SetProblem("second server", problem)
+	if s.rivals.block.Swap(&why) == nil { // followFiles notices a later change of the reason.
+		s.log.Info("scale-downs wait until no other server uses the tables")
+		s.updateBlock(why)
+		s.worker.EnforceHolds()
+	}
+}
+
+// releaseTurn hands the turn over. No evaluation may be under way.
+func (s *Server) releaseTurn(ctx context.Context) {
+	if s.rivals.turn == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+	if err := s.rivals.turn.Release(ctx); err != nil {
+		s.log.Warn("the stop could not be recorded, so the next server may defer its scale-downs for half a minute", "error", err)
+	}
+}

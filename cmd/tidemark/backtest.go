@@ -15,7 +15,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/backtest"
 	"github.com/tidemark-project/tidemark/internal/backtest/html"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/printable"
@@ -32,9 +31,9 @@ type backtestCmd struct {
 	CPUUsage    []string `name:"cpu-usage" type:"existingfile" placeholder:"FILE" help:"CPU usage in cores: a CSV export of Grafana, or the JSON of a Prometheus range query."`
 	MemoryUsage []string `type:"existingfile" placeholder:"FILE" help:"Memory usage in bytes, in the same formats. It is replayed together with --cpu-usage."`
 
-	FromClickHouse bool              `name:"from-clickhouse" help:"Replay the usage in ClickHouse instead."`
-	Days           int               `default:"30" placeholder:"DAYS" help:"Days of usage to read from ClickHouse."`
-	ClickHouse     clickhouse.Config `embed:"" group:"ClickHouse"`
+	FromClickHouse bool            `name:"from-clickhouse" help:"Replay the usage in ClickHouse instead."`
+	Days           int             `default:"30" placeholder:"DAYS" help:"Days of usage to read from ClickHouse."`
+	ClickHouse     clickhouseFlags `embed:"" group:"ClickHouse"`
 
 	Policy string   `type:"existingfile" placeholder:"FILE" help:"Policy file. By default the built-in policy."`
 	Rule   []string `default:"policy" placeholder:"NAME" help:"Rules to compare: policy (from the policy file), balanced, lean, live, burstable, stable, or the baselines window-3h, window-30h (highest usage plus 15 %) and static-2x (twice the mean usage)."`
@@ -146,7 +145,7 @@ func (c *backtestCmd) contenders(policies *policy.Set) ([]backtest.Contender, er
 // recordings returns the recordings to replay.
 func (c *backtestCmd) recordings(ctx context.Context, checks *recording.Checks) ([]namedRecording, error) {
 	if c.FromClickHouse {
-		return []namedRecording{{"ClickHouse", whatif.Recording(ctx, c.ClickHouse, time.Now().AddDate(0, 0, -c.Days))}}, nil
+		return []namedRecording{{"ClickHouse", whatif.Recording(ctx, c.ClickHouse.Config, time.Now().AddDate(0, 0, -c.Days))}}, nil
 	}
 	exports := slices.Concat(c.CPUUsage, c.MemoryUsage)
 	if len(c.Usage) == 0 && len(exports) == 0 {

@@ -24,11 +24,11 @@ import (
 
 // policyDiffCmd compares what services get under two policy files.
 type policyDiffCmd struct {
-	File        string            `arg:"" help:"New policy file, or - for standard input."`
-	Policy      string            `placeholder:"FILE" help:"Policy file to compare with. By default the server's policy, or the built-in one if no server provides it."`
-	DefaultMode recommender.Mode  `default:"" enum:",enforce,up-only,observe-only,off" placeholder:"MODE" help:"Mode of the services for which a file gives none. By default the server's, or enforce if no server is asked."`
-	Output      string            `short:"o" default:"table" enum:"table,json" help:"Output format: table, or json with every service that changes."`
-	ClickHouse  clickhouse.Config `embed:"" group:"ClickHouse"`
+	File        string           `arg:"" help:"New policy file, or - for standard input."`
+	Policy      string           `placeholder:"FILE" help:"Policy file to compare with. By default the server's policy, or the built-in one if no server provides it."`
+	DefaultMode recommender.Mode `default:"" enum:",enforce,up-only,observe-only,off" placeholder:"MODE" help:"Mode of the services for which a file gives none. By default the server's, or enforce if no server is asked."`
+	Output      string           `short:"o" default:"table" enum:"table,json" help:"Output format: table, or json with every service that changes."`
+	ClickHouse  clickhouseFlags  `embed:"" group:"ClickHouse"`
 	clientFlags
 }
 
@@ -99,7 +99,7 @@ func (c *policyDiffCmd) compare(ctx context.Context, before, after policyFile, p
 			return diff, fromServer
 		}
 	}
-	db, err := clickhouse.Open(c.ClickHouse)
+	db, err := clickhouse.Open(c.ClickHouse.Config)
 	if err == nil {
 		defer db.Close()
 		diff, err = whatif.Compare(ctx, db, before.Set, after.Set, progress)

@@ -58,7 +58,7 @@ func (c *schemaGrantsCmd) Run(stdout io.Writer) error {
 // schemaFlags say which tables are meant, and where.
 type schemaFlags struct {
 	clickhouse.Schema
-	clickhouse.Config
+	clickhouseFlags
 }
 
 func (f *schemaFlags) open() (*clickhouse.DB, clickhouse.Schema, error) {

@@ -83,7 +83,7 @@ type sourceClickhouseCmd struct {
 	ObserveOnly  bool          `help:"Log what each signal changes instead of requesting an evaluation. The next sweep still acts on it, unless the policy has signals: observe-only."`
 	clientFlags
 	monitorFlags
-	clickhouse.Config
+	clickhouseFlags
 }
 
 // Run works until it is stopped.

@@ -23,7 +23,7 @@ type sourceExternalCmd struct {
 	Interval   time.Duration `default:"1m" help:"How often to ask about each service."`
 	clientFlags
 	monitorFlags
-	clickhouse.Config
+	clickhouseFlags
 }
 
 // Run works until it is stopped.

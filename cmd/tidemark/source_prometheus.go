@@ -65,7 +65,7 @@ type sourcePrometheusCmd struct {
 	sizingsFlags
 	clientFlags
 	monitorFlags
-	clickhouse.Config
+	clickhouseFlags
 
 	cluster    *rest.Config // set by load, if Sizings are written
 	namespaces []string     // of the Sizings; set by up

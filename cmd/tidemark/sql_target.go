@@ -17,6 +17,30 @@ import (
 	"github.com/tidemark-project/tidemark/internal/engine/datadir"
 )
 
+// defaultData is the default of --data in up.
+const defaultData = "tidemark-data"
+
+// clickhouseFlags are those of a command that connects to a running ClickHouse, which may be that of up.
+type clickhouseFlags struct {
+	Data string `type:"path" placeholder:"DIR" help:"Data directory of a running tidemark up, to find the address and the password of its ClickHouse."`
+	clickhouse.Config
+}
+
+// AfterApply has connections find the password of up. As in targetFlags, a --data on the command line also decides the address.
+func (f *clickhouseFlags) AfterApply(command *kong.Context) error {
+	dir := datadir.Dir(cmp.Or(f.Data, defaultData))
+	f.FindPassword = dir.PasswordFor
+	if !isTyped(command, "data") || isTyped(command, "clickhouse-addr") {
+		return nil
+	}
+	address := dir.Address()
+	if address == "" {
+		return fmt.Errorf("--data: no `tidemark up` is running on %s, or it belongs to another user: start it, or give --clickhouse-addr", dir)
+	}
+	f.Addr, f.TLS, f.CA = []string{address}, false, ""
+	return nil
+}
+
 // targetFlags say where the tables are. They mean what they mean for up, so that one config file or environment serves both.
 type targetFlags struct {
 	Data             string `type:"path" placeholder:"DIR" help:"Data directory of tidemark up, running or stopped."`
@@ -34,6 +58,7 @@ func isTyped(command *kong.Context, name string) bool {
 
 // withTables connects to the tables. For a data directory that is not in use, it runs the engine until use returns.
 func (f *targetFlags) withTables(ctx context.Context, command *kong.Context, logger *slog.Logger, use func(*clickhouse.DB) error) error {
+	f.FindPassword = datadir.Dir(cmp.Or(f.Data, defaultData)).PasswordFor
 	hasAddress := len(f.Addr) > 0 || isTyped(command, "clickhouse-listen")
 	if len(f.Addr) == 0 {
 		f.Addr = []string{f.ClickHouseListen}

@@ -119,10 +119,6 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		return run(ctx)
 	}
 
-	if (c.Server.Tokens != "" || c.Server.TLSClientCA != "") && c.Password == "" && c.PasswordFile == "" {
-		logger.WarnContext(ctx, "the embedded ClickHouse has no password, so anyone who can reach it can read and change all data: "+
-			"set --clickhouse-password-file", "address", c.ClickHouseListen)
-	}
 	if err := engine.Install(ctx, logger); err != nil {
 		return err
 	}
@@ -131,7 +127,14 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		return err
 	}
 	defer claim.Release()
+	if c.generatesPassword() {
+		if c.Password, err = claim.Password(); err != nil {
+			return fmt.Errorf("the password of the embedded ClickHouse: %w", err)
+		}
+		logger.InfoContext(ctx, "the embedded ClickHouse needs a password", "file", datadir.Dir(c.Data).PasswordFile())
+	}
 	return c.engine().serve(ctx, "--clickhouse-listen", logger, func(ctx context.Context, address string) error {
+		defer claim.WithdrawPassword()
 		c.Addr = []string{address}
 		claim.Announce(address)
 		go func() {
@@ -146,6 +149,13 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		}()
 		return run(ctx)
 	})
+}
+
+// generatesPassword reports whether the embedded ClickHouse gets the password of the data directory. Without one, every user of the
+// machine could do in the tables what the server allows only some callers.
+func (c *upCmd) generatesPassword() bool {
+	checksCallers := c.Server.Tokens != "" || c.Server.TLSClientCA != ""
+	return checksCallers && c.Password == "" && c.PasswordFile == ""
 }
 
 func (c *upCmd) engine() *clickhouseCmd {
@@ -184,7 +194,11 @@ func (c *upCmd) check() error {
 	if c.TLS || c.CA != "" {
 		return errors.New("--clickhouse-tls and --clickhouse-ca need --clickhouse-addr: the embedded ClickHouse has no TLS")
 	}
-	return c.engine().check("--clickhouse-listen")
+	embedded := c.engine()
+	if c.generatesPassword() {
+		embedded.Insecure = true // It gets its password when the data directory is open.
+	}
+	return embedded.check("--clickhouse-listen")
 }
 
 // checkTLS reads the files that the server reads only when it runs.

@@ -1,13 +1,16 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
+	"compress/gzip"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -147,12 +150,52 @@ func TestUpWithTokensTLSAndPassword(t *testing.T) {
 	info, err := os.Stat(filepath.Join(data, "clickhouse"))
 	require.NoError(t, err)
 	require.EqualValues(t, 0o700, info.Mode().Perm())
-	require.NotContains(t, up.log.String(), "has no password")
+	require.NoFileExists(t, filepath.Join(data, "clickhouse-password"))
 	up.stop(t)
 
-	up = startUp(t, data, "--config", "config.yaml")
-	up.greeting(t)
-	require.Contains(t, up.log.String(), "has no password")
+	write("config.yaml", "tls-cert: CLIENT_CERT\ntls-key: CLIENT_KEY\n")
+	address, _ = startUp(t, data, "--config", "config.yaml").greeting(t)
+	require.ErrorContains(t, login("default", ""), "Authentication failed", "client certificates lock ClickHouse too")
+}
+
+func TestUpWithTokensGivesClickHouseAPasswordThatItsOwnerFinds(t *testing.T) {
+	testenv.Slow(t)
+	clickhousetest.Require(t)
+	t.Chdir(t.TempDir())
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	require.NoError(t, os.WriteFile("tokens", fmt.Appendf(nil, "ann operator %x\n", sha256.Sum256([]byte("secret"))), 0o600))
+	data, err := filepath.Abs(defaultData)
+	require.NoError(t, err)
+	up := startUp(t, data, "--tokens", "tokens")
+	address, _ := up.greeting(t)
+	password, err := os.ReadFile(filepath.Join(data, "clickhouse-password"))
+	require.NoError(t, err)
+	login := func(password string) error {
+		return clickhousetest.Address{Addr: address, Username: "default", Password: password}.Open(t).Ping(t.Context())
+	}
+	require.ErrorContains(t, login(""), "in the file clickhouse-password")
+
+	stdoutOf(t, "sql", "--clickhouse-listen", address, "INSERT INTO service_usage (service, slot, samples) VALUES ('a/b', now(), 1)")
+	stdoutOf(t, "schema", "apply", "--clickhouse-addr", address)
+	t.Chdir(t.TempDir())
+	_, _, stderr := command(t, "schema", "apply", "--clickhouse-addr", address)
+	require.Contains(t, stderr, "--data DIR")
+	stdoutOf(t, "schema", "apply", "--data", data)
+	stdoutOf(t, "backup", "--data", data, "backup.tar.gz")
+	file, err := os.Open("backup.tar.gz")
+	require.NoError(t, err)
+	defer file.Close()
+	archive, err := gzip.NewReader(file)
+	require.NoError(t, err)
+	backup, err := io.ReadAll(archive)
+	require.NoError(t, err)
+	require.False(t, bytes.Contains(backup, password))
+	stdoutOf(t, "restore", "--data", data, "--replace", "backup.tar.gz")
+	up.stop(t)
+	require.NotContains(t, up.log.String(), string(password))
+
+	address, _ = startUp(t, data, "--tokens", filepath.Join(data, "..", "tokens")).greeting(t)
+	require.NoError(t, login(string(password)), "after a restart and a restore")
 }
 
 // selfSignedPair returns a certificate for localhost, as a server and as a client, and its key.

@@ -140,6 +140,9 @@ func (db *DB) connectTo(ctx context.Context, address string, login loginFunc) (*
 	if err != nil {
 		return nil, err
 	}
+	if password == "" && db.config.FindPassword != nil {
+		password = db.config.FindPassword(conn.RemoteAddr())
+	}
 	if err := login(ctx, conn, password); err != nil {
 		_ = conn.Close()
 		return nil, fmt.Errorf("%s: %w", address, loginError{err})

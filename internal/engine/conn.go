@@ -95,7 +95,9 @@ func (c *conn) greet(in *packetReader) error {
 	}
 	password, err := c.server.config.Password()
 	if err != nil || hello.User != c.server.config.User || subtle.ConstantTimeCompare([]byte(hello.Password), []byte(password)) == 0 {
-		return newException(proto.ErrAuthenticationFailed, hello.User+": Authentication failed: password is incorrect, or there is no user with such name.")
+		return newException(proto.ErrAuthenticationFailed, hello.User+": Authentication failed: password is incorrect, or there is no user with such name. "+
+			"With tokens, `tidemark up` generates a password unless it is given one. It is in the file clickhouse-password of its data directory, "+
+			"where the commands of the same user find it with --data DIR.")
 	}
 	c.database = cmp.Or(hello.Database, "default")
 	c.server.hello.EncodeAware(&c.out, revision)

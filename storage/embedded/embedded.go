@@ -6,7 +6,6 @@ package embedded
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"log/slog"
 	"net"
@@ -17,7 +16,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// Engine is a running ClickHouse. It listens on a free loopback port, with a random password.
+// Engine is a running ClickHouse. It listens on a free loopback port, with a password that only the owner of the data
+// directory can read. That user can run "tidemark sql" and "tidemark backup" with --data meanwhile.
 type Engine struct {
 	address, password string
 	stop              func() error
@@ -49,11 +49,14 @@ func Start(ctx context.Context, directory string, logger *slog.Logger) (_ *Engin
 		logger.InfoContext(ctx, "restored a backup", "replaced_data", replaced)
 	}
 
+	password, err := claim.Password()
+	if err != nil {
+		return nil, err
+	}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
-	password := rand.Text()
 	server, err := engine.Open(engine.Config{
 		Directory: datadir.Dir(directory).Engine(),
 		Password:  func() (string, error) { return password, nil },
@@ -63,8 +66,10 @@ func Start(ctx context.Context, directory string, logger *slog.Logger) (_ *Engin
 	}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
+	claim.Announce(listener.Addr().String())
 	stop := sync.OnceValue(func() error {
 		defer claim.Release()
+		claim.WithdrawPassword()
 		return errors.Join(server.Close(), <-served)
 	})
 	return &Engine{address: listener.Addr().String(), password: password, stop: stop}, nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/engine/datadir"
 	"github.com/tidemark-project/tidemark/storage"
 	"github.com/tidemark-project/tidemark/storage/embedded"
 )
@@ -32,6 +33,8 @@ func TestEngineKeepsOthersOut(t *testing.T) {
 
 	require.NoError(t, migrate(engine.Config()))
 	require.ErrorContains(t, migrate(storage.Config{Addr: engine.Config().Addr}), "password")
+	dir := datadir.Dir(directory)
+	require.NoError(t, migrate(storage.Config{Addr: []string{dir.Address()}, PasswordFile: dir.PasswordFile()}))
 	_, err = embedded.Start(t.Context(), directory, slog.Default())
 	require.ErrorContains(t, err, "in use")
 	require.NoError(t, engine.Close())

@@ -2,6 +2,7 @@
 //
 //	clickhouse/               the engine's directory, which is all that SQL can reach
 //	clickhouse-address        where the running engine listens
+//	clickhouse-password       the engine's password, if none was given; locked while the engine takes it
 //	restore/partial/          a backup that is being unpacked
 //	restore/staged/           a verified backup, which replaces clickhouse/ once that is not in use
 //	replaced-TIME/clickhouse/ what a restore has replaced
@@ -51,8 +52,9 @@ func (d Dir) Address() string {
 
 // Claim is the exclusive use of a data directory. It ends with the process at the latest.
 type Claim struct {
-	dir  Dir
-	lock *os.File
+	dir      Dir
+	lock     *os.File
+	password *os.File // locked; nil unless Password has been called
 }
 
 // Claim creates the directory if necessary and locks it, or returns ErrInUse. It completes a restore that was killed after it had moved
@@ -67,7 +69,7 @@ func (d Dir) Claim() (*Claim, error) {
 	}
 	c := &Claim{dir: d, lock: held}
 	_ = os.Remove(d.addressFile())
-	// `tidemark clickhouse` and release 0.1 hold only the engine's own lock.
+	// `tidemark clickhouse` holds only the engine's own lock.
 	status, err := lock(filepath.Join(d.Engine(), "status"))
 	if errors.Is(err, ErrInUse) {
 		c.Release()
@@ -95,6 +97,7 @@ func (c *Claim) Announce(address string) {
 
 // Release ends the claim.
 func (c *Claim) Release() {
+	c.WithdrawPassword()
 	_ = os.Remove(c.dir.addressFile())
 	c.lock.Close()
 }

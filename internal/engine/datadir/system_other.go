@@ -14,4 +14,6 @@ func (Dir) CheckOwner() error { return errPlatform }
 
 func (Dir) checkMovable() error      { return errPlatform }
 func lock(string) (*os.File, error)  { return nil, errPlatform }
+func awaitLock(*os.File)             {}
+func isLocked(*os.File) bool         { return false }
 func checkSpace(string, int64) error { return errPlatform }

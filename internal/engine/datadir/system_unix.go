@@ -22,6 +22,18 @@ func lock(path string) (*os.File, error) {
 	return file, nil
 }
 
+// awaitLock locks a file until it is closed. It waits for calls of isLocked that are under way.
+func awaitLock(file *os.File) {
+	for errors.Is(syscall.Flock(int(file.Fd()), syscall.LOCK_EX), syscall.EINTR) {
+		continue
+	}
+}
+
+// isLocked reports whether somebody holds the lock of awaitLock. The caller closes the file at once.
+func isLocked(file *os.File) bool {
+	return errors.Is(syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK)
+}
+
 // CheckOwner keeps root from creating files that the owner of the data could not open.
 func (d Dir) CheckOwner() error {
 	for _, path := range []string{d.Engine(), string(d)} {

@@ -21,4 +21,3 @@ func limitHeap(share float64) {
 		debug.SetMemoryLimit(int64(share * float64(limit)))
 	}
 }
-

@@ -40,7 +40,6 @@ type agentKubernetesCmd struct {
 	AdmissionKey      string            `type:"path" and:"admission-tls" placeholder:"FILE" help:"Private key of that certificate."`
 	AgentLease        string            `placeholder:"NAMESPACE/NAME" help:"Lease by which several replicas elect the one that acts. All serve the webhook, with the same --admission-cert. Off by default."`
 	AgentAddress      string            `placeholder:"IP:PORT" help:"With --agent-lease, the address at which the other replicas reach this one's webhook."`
-	WaitForPods       string            `placeholder:"LABELS" help:"With --agent-lease, do not act until the pods with these labels in its namespace are gone. It is for an upgrade from an agent without a Lease."`
 	agentFlags
 }
 
@@ -100,8 +99,8 @@ func (c *agentKubernetesCmd) Validate() error {
 // set in a config file or an environment that the two share.
 func (c *agentKubernetesCmd) parseLease() (*kubernetes.Lease, error) {
 	if c.AgentLease == "" {
-		if c.AgentAddress != "" || c.WaitForPods != "" {
-			return nil, errors.New("--agent-address and --wait-for-pods need --agent-lease")
+		if c.AgentAddress != "" {
+			return nil, errors.New("--agent-address needs --agent-lease")
 		}
 		return nil, nil
 	}
@@ -114,13 +113,10 @@ func (c *agentKubernetesCmd) parseLease() (*kubernetes.Lease, error) {
 	if err != nil || address.Addr().IsUnspecified() {
 		return nil, fmt.Errorf("--agent-address: write the pod's own IP address and the webhook's port, such as 10.0.0.7:8443, not %.80q", c.AgentAddress)
 	}
-	if _, err := labels.Parse(c.WaitForPods); err != nil {
-		return nil, fmt.Errorf("--wait-for-pods: %.80q is not a label selector: %w", c.WaitForPods, err)
-	}
 	if c.AdmissionListen == "" || c.AdmissionCert == "" {
 		return nil, errors.New("--agent-lease needs --admission-listen, and an --admission-cert that all replicas share")
 	}
-	return &kubernetes.Lease{Namespace: namespace, Name: name, Address: address.String(), WaitFor: c.WaitForPods}, nil
+	return &kubernetes.Lease{Namespace: namespace, Name: name, Address: address.String()}, nil
 }
 
 // Run resizes until it is stopped.

@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"sync"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/leaderelection"
@@ -20,7 +18,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
-	"github.com/tidemark-project/tidemark/internal/ctxtime"
 )
 
 // A standby takes over about two seconds after a planned stop, and within 20 seconds of a crash.
@@ -39,9 +36,6 @@ type Lease struct {
 	// Address is the host and port at which the other replicas reach this one's webhook. It is also its name in the Lease, so a replica
 	// that crashes and restarts in its pod acts again at once.
 	Address string
-	// WaitFor is a label selector for the pods in Namespace that act without the Lease, as those of 0.5.0 do during an upgrade. The replica
-	// joins the election when they are gone. If it is empty, it joins at once.
-	WaitFor string
 	// Dial connects to the Address of another replica. By default it uses TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
@@ -127,45 +121,10 @@ func (e *election) run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("elect the replica that acts: %w", err)
 	}
-	e.awaitPredecessors(ctx)
 	for ctx.Err() == nil {
 		elector.Run(klog.NewContext(ctx, klog.Logger{})) // It would log each failed attempt.
 	}
 	return ctx.Err()
-}
-
-// awaitPredecessors returns when no pod is left that acts without the Lease, or when ctx ends.
-func (e *election) awaitPredecessors(ctx context.Context) {
-	actuator := e.controller.actuator
-	logWait := sync.OnceFunc(func() {
-		actuator.Logger.InfoContext(ctx, "standing by until the pods of an earlier agent are gone", "selector", e.lease.WaitFor)
-	})
-	for e.lease.WaitFor != "" && ctx.Err() == nil {
-		listing, cancel := context.WithTimeout(ctx, leaseCallTimeout)
-		list, err := actuator.Client.CoreV1().Pods(e.lease.Namespace).List(listing, metav1.ListOptions{LabelSelector: e.lease.WaitFor})
-		cancel()
-		switch {
-		case err != nil:
-			e.recordFailure(err)
-		case !slices.ContainsFunc(list.Items, mayStillRun):
-			return
-		default:
-			logWait()
-			// The rollout removes those pods only when this one is ready, and for that it has to have read the Lease.
-			if _, _, err := e.Get(ctx); apierrors.IsNotFound(err) {
-				e.recordHolder("", time.Time{})
-			}
-		}
-		ctxtime.Sleep(ctx, leaseRetryPeriod)
-	}
-}
-
-// mayStillRun reports whether a pod may have a process, now or later. On a lost node, a deleted pod stays long after its grace period.
-func mayStillRun(pod corev1.Pod) bool {
-	if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
-		return false
-	}
-	return pod.DeletionTimestamp == nil || time.Since(pod.DeletionTimestamp.Time) < leaseDuration
 }
 
 // Get implements resourcelock.Interface.
@@ -236,7 +195,7 @@ func (e *election) recordFailure(err error) {
 	case errors.Is(err, context.Canceled): // The agent stops.
 		return
 	case apierrors.IsForbidden(err):
-		err = fmt.Errorf("%w: in that namespace, grant it get, create and update on leases and list on pods, as the chart does", err)
+		err = fmt.Errorf("%w: in that namespace, grant it get, create and update on leases, as the chart does", err)
 	}
 	err = fmt.Errorf("the agent changes nothing without the Lease %s: %w", e.Describe(), err)
 	e.mu.Lock()

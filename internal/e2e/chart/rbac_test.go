@@ -48,7 +48,7 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 		{"tidemark-source-kubernetes", prod, slices.Concat(source, onlyProd)},
 		{"tidemark-source-kubernetes", other, slices.Concat(kubelets, onlyProd)},
 		{"tidemark-agent", other, nodes},
-		{"tidemark-agent", r.namespace, slices.Concat(nodes, []string{"leases: create", "leases/tidemark-agent.election: get update", "pods: list"})},
+		{"tidemark-agent", r.namespace, slices.Concat(nodes, []string{"leases: create", "leases/tidemark-agent.election: get update"})},
 		{"tidemark-agent", prod, []string{
 			"cronjobs: get list watch patch", "jobs: get", "namespaces: get", "events: create list", "persistentvolumeclaims: get", "persistentvolumes: get",
 			"statefulsets deployments daemonsets: get list watch patch", "pods: list watch", "pods: patch", "pods: create",

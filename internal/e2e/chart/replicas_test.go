@@ -1,15 +1,10 @@
 package chart
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
@@ -32,7 +27,7 @@ func TestAgentRunsTwiceWhereThatWorks(t *testing.T) {
 			assert.Equal(t, runsTwice, strings.Contains(rendered, part), "%s with %s", part, values)
 		}
 		if values == "rbac.create=false" {
-			assert.NotContains(t, rendered, "--agent-lease", "the roles of earlier releases lack it")
+			assert.NotContains(t, rendered, "--agent-lease", "roles that are not the chart's may lack it")
 		}
 	}
 }
@@ -43,36 +38,6 @@ func TestNoBudgetBlocksTheDrainOfTheOnlyNode(t *testing.T) {
 	assert.EqualValues(t, 1, *r.deployments()["tidemark-agent"].Spec.Replicas)
 	assert.Empty(t, r.kubectl("get", "poddisruptionbudgets", "-o=name"))
 	assert.Contains(t, r.run("helm", "get", "notes", r.name), "agent.replicas=2")
-}
-
-// Kubernetes scales the old ReplicaSet to the new number of replicas before it begins a rollout.
-func TestUpgradeKeepsNoSecondAgentWithoutALease(t *testing.T) {
-	r := newRelease(t)
-	released := filepath.SplitList(os.Getenv("TIDEMARK_RELEASES"))[4] // 0.5.0
-	r.run("helm", "install", r.name, filepath.Join(released, "deploy/helm/tidemark"), "--no-hooks",
-		"--set=image.repository=tidemark,agent.namespaces={"+r.Namespace(t)+"}")
-	kubelet := r.RunPods(t, r.namespace)
-	r.kubectl("rollout", "status", "deployment/tidemark-agent", "--timeout=3m")
-	kubelet.SetRoom(1) // No further pod starts, so the rollout stays at its first step.
-	r.install("--no-hooks", "--reuse-values", "agent.replicas=2")
-
-	var awaited labels.Selector
-	for _, arg := range r.deployments()["tidemark-agent"].Spec.Template.Spec.Containers[0].Args {
-		if text, ok := strings.CutPrefix(arg, "--wait-for-pods="); ok {
-			var err error
-			awaited, err = labels.Parse(text)
-			require.NoError(t, err)
-		}
-	}
-	r.eventually(func(c *assert.CollectT) {
-		sets, err := r.Client.AppsV1().ReplicaSets(r.namespace).List(t.Context(), metav1.ListOptions{LabelSelector: "app.kubernetes.io/component=agent"})
-		require.NoError(c, err)
-		replicas := map[bool]int32{}
-		for _, set := range sets.Items {
-			replicas[awaited.Matches(labels.Set(set.Spec.Template.Labels))] += *set.Spec.Replicas
-		}
-		assert.Equal(c, map[bool]int32{true: 1, false: 1}, replicas, "one new pod waits for one old pod")
-	})
 }
 
 // testTwoAgents has the API server call only the standby.

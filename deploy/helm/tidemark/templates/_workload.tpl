@@ -11,7 +11,7 @@ A pod template. Takes a dict:
 {{- define "tidemark.pod" -}}
 {{- $ := .root }}
 {{- $id := list $ .component }}
-{{- $process := dict "labels" dict "flags" dict "ports" dict "env" (dict "TIDEMARK_LOG_LEVEL" $.Values.log.level "TIDEMARK_LOG_FORMAT" $.Values.log.format) }}
+{{- $process := dict "flags" dict "ports" dict "env" (dict "TIDEMARK_LOG_LEVEL" $.Values.log.level "TIDEMARK_LOG_FORMAT" $.Values.log.format) }}
 {{- range .process }}
   {{- $process = mergeOverwrite $process (fromYaml .) }}
 {{- end }}
@@ -28,7 +28,7 @@ A pod template. Takes a dict:
   {{- $_ := unset $process.env .name }}{{/* server-side apply refuses duplicates */}}
 {{- end -}}
 metadata:
-  labels: {{- include "tidemark.labels" (list $ (merge dict $process.labels ($values.podLabels | default dict)) .component) | nindent 4 }}
+  labels: {{- include "tidemark.labels" (list $ $values.podLabels .component) | nindent 4 }}
   {{- with $values.podAnnotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -158,10 +158,7 @@ spec:
     {{- end }}
 {{- end }}
 
-{{/*
-A Deployment and its ServiceAccount. Takes the dict of tidemark.pod, `rolling` if an old and a new pod may run at once, and `noSurge` if
-a rollout removes a pod before it adds one.
-*/}}
+{{/* A Deployment and its ServiceAccount. Takes the dict of tidemark.pod, and `rolling` if an old and a new pod may run at once. */}}
 {{- define "tidemark.deployment" -}}
 {{- $ := .root }}
 {{- $id := list $ .component }}
@@ -187,7 +184,7 @@ spec:
   strategy:
     {{- if not .rolling }}
     type: Recreate
-    {{- else if or $hostNetwork .noSurge }}
+    {{- else if $hostNetwork }}
     type: RollingUpdate
     rollingUpdate: {maxSurge: 0, maxUnavailable: 1} # with hostNetwork, the old pod holds the node's ports
     {{- else }}

@@ -57,14 +57,11 @@ secrets:
 {{- end }}
 {{- end }}
 
-{{/* The pods of 0.5.0 and earlier act without the Lease. They lack the label, so their successors can wait for them. */}}
 {{- define "tidemark.process.agentElection" -}}
 podIP: true
-labels: {agent.tidemark.dev/election: lease}
 flags:
   agent-lease: {{ .Release.Namespace }}/{{ include "tidemark.name" (list . "agent") }}.election
   agent-address: "[$(POD_IP)]:{{ .Values.agent.webhook.port }}" # the brackets are for IPv6
-  wait-for-pods: "{{ range $key, $value := include "tidemark.selector" (list . "agent") | fromYaml }}{{ $key }}={{ $value }},{{ end }}!agent.tidemark.dev/election"
 {{- end }}
 
 {{/*
@@ -113,12 +110,8 @@ preferredDuringSchedulingIgnoredDuringExecution:
 {{- if and (gt $replicas 1) (not $affinity.podAntiAffinity) }}
   {{- $_ := set $values "affinity" (set $affinity "podAntiAffinity" (include "tidemark.agentAntiAffinity" . | fromYaml)) }}
 {{- end }}
-{{- /*
-When an upgrade adds a replica, Kubernetes first scales up the old ReplicaSet, whose pods may act without the Lease. With noSurge, it
-deletes that extra pod again at once. Otherwise the pod would run until a new one is ready.
-*/}}
 {{- include "tidemark.client" (dict "root" . "component" "agent" "values" $values "role" "agent"
-  "process" $process "extraArgs" $agent.extraArgs "metricsPort" $agent.metricsPort "rolling" true "noSurge" (gt $replicas 1)) }}
+  "process" $process "extraArgs" $agent.extraArgs "metricsPort" $agent.metricsPort "rolling" true) }}
 
 {{- if gt $replicas 1 }}
 ---

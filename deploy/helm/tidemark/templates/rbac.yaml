@@ -94,8 +94,6 @@
 # Elects the replica of the agent that acts.
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, update], resourceNames: [{{ include "tidemark.name" (list . "agent") }}.election]}
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
-# Waits for the pods of an earlier release, which act without the Lease.
-- {apiGroups: [""], resources: [pods], verbs: [list]}
 {{- end }}
 
 {{- if .Values.sources.kubernetes.enabled }}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	appsv1 "k8s.io/api/apps/v1"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -59,7 +58,7 @@ func (r *agentReplicas) supervise(w *world) {
 	})
 	for _, address := range addresses {
 		if !slices.ContainsFunc(r.runs, func(run *agentRun) bool { return run.address == address }) {
-			run := w.agent.start(w, &kubernetes.Lease{Namespace: "tidemark", Name: "agent", Address: address, WaitFor: "release=earlier", Dial: r.dial})
+			run := w.agent.start(w, &kubernetes.Lease{Namespace: "tidemark", Name: "agent", Address: address, Dial: r.dial})
 			run.address, r.runs = address, append(r.runs, run)
 			r.listening.Store(address, run)
 		}
@@ -178,25 +177,6 @@ func TestReplicaThatCannotRenewTheLeaseStopsBeforeTheOtherBegins(t *testing.T) {
 		first.lacksLease.Store(false)
 		second.stop()
 		require.True(w.t, w.runUntil(3*time.Second, first.controller.IsActing), "it has become a standby")
-	})
-}
-
-func TestNoReplicaActsBesideAnAgentWithoutALease(t *testing.T) {
-	simulate(t, defaultPolicy, func(w *world) {
-		earlier := &corev1.Pod{Spec: sim.NewPodSpec("agent", sim.Guaranteed(100, 256*mi))}
-		earlier.Namespace, earlier.Name, earlier.Labels = "tidemark", "earlier", map[string]string{"release": "earlier"}
-		w.create(earlier)
-		replicas := w.runReplicasApart()
-		web := w.installWeb()
-		w.starve(web, hungry)
-		w.run(time.Minute)
-		require.Zero(w.t, w.agent.writes.Load())
-		require.Nil(w.t, w.agentInStatus())
-		require.Nil(w.t, w.recommendation(web).GetScalingReport())
-		require.True(w.t, replicas.runs[0].isReady(), "or the rollout would keep the earlier pod")
-
-		w.Delete(kubectl.Manager, earlier)
-		require.True(w.t, w.runUntil(2*time.Minute, func() bool { return w.isWell(web) && !w.lacksMemory(w.pods(web)[0]) }))
 	})
 }
 

@@ -42,7 +42,7 @@ type server struct {
 	tidemarkv1.UnimplementedRecommendationServiceServer
 	events chan *tidemarkv1.WatchRecommendationsResponse
 	away   atomic.Bool
-	latest sync.Map // of recommendations, by service
+	latest sync.Map // of recommendations, or of the errors of GetRecommendation, by service
 
 	mu      sync.Mutex
 	reports []*tidemarkv1.ReportScalingRequest
@@ -81,6 +81,9 @@ func (s *server) ReportScaling(_ context.Context, r *tidemarkv1.ReportScalingReq
 
 func (s *server) GetRecommendation(_ context.Context, r *tidemarkv1.GetRecommendationRequest) (*tidemarkv1.GetRecommendationResponse, error) {
 	latest, _ := s.latest.Load(r.GetService())
+	if err, ok := latest.(error); ok {
+		return nil, err
+	}
 	return &tidemarkv1.GetRecommendationResponse{Recommendation: latest.(*tidemarkv1.Recommendation)}, nil
 }
 

@@ -70,7 +70,7 @@ func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bo
 	defer cancel()
 	response, err := a.Client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: r.GetService()})
 	switch status.Code(err) {
-	case codes.OK, codes.NotFound, codes.Unimplemented:
+	case codes.OK, codes.NotFound:
 		a.Monitor.SetWarning("scale-downs", nil)
 	default:
 		a.Monitor.SetWarning("scale-downs", fmt.Errorf("scale-downs wait until the server confirms them: %w", err))
@@ -79,9 +79,7 @@ func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bo
 	if lowersLimit && latest.GetTargetLimits().GetCpuMillis() > r.GetTargetLimits().GetCpuMillis() {
 		return false
 	}
-	// A proxy may route only the calls that earlier agents made.
-	return status.Code(err) == codes.Unimplemented ||
-		!model.Differs(latest.GetTarget(), r.GetTarget()) && model.SameGroupTargets(latest, r)
+	return err == nil && !model.Differs(latest.GetTarget(), r.GetTarget()) && model.SameGroupTargets(latest, r)
 }
 
 // isPaused reports whether nothing may be changed, and logs when that changes.

@@ -2,6 +2,7 @@ package agent_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,8 +10,11 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/monitor"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -75,6 +79,30 @@ func TestWithdrawnScaleDownStopsAlthoughTheWatchLags(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		require.Equal(t, []string{"prod/other"}, actuator.services())
 	})
+}
+
+func TestScaleDownWaitsUntilTheServerItselfConfirmsIt(t *testing.T) {
+	onlyLimit := advice("prod/a", 1, 1000, 1000)
+	onlyLimit.CurrentLimits, onlyLimit.TargetLimits = &tidemarkv1.Limits{CpuMillis: 4000}, &tidemarkv1.Limits{CpuMillis: 2000}
+	onlyLimit.Adjustments = []*tidemarkv1.Adjustment{{Resource: "cpu", Temporary: true}}
+	for _, r := range []*tidemarkv1.Recommendation{advice("prod/a", 1, 2000, 1000), onlyLimit} {
+		for _, code := range []codes.Code{codes.Unimplemented, codes.Unavailable} { // A proxy's 404 is the first.
+			actuator := &inPlaceRecorder{hasOptedIn: true}
+			run(t, actuator, func(c *agent.Config) { c.Monitor = monitor.New("agent") }, func(t *testing.T, s *server, a *agent.Agent) {
+				a.TogglePause()
+				s.recommend(r)
+				s.latest.Store("prod/a", status.Error(code, "no route"))
+				a.TogglePause()
+				time.Sleep(time.Minute)
+				require.Empty(t, actuator.services(), code)
+				require.Contains(t, fmt.Sprint(a.Monitor.State().GetWarnings()), "scale-downs wait", code)
+
+				s.latest.Store("prod/a", r)
+				time.Sleep(time.Minute)
+				require.Equal(t, []string{"prod/a"}, actuator.services(), code)
+			})
+		}
+	}
 }
 
 func TestAdjustmentsAndNotReasonsSayWhatIsUrgent(t *testing.T) {

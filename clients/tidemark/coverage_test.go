@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
@@ -44,7 +43,7 @@ func startCovered(t *testing.T, tables *servertest.Tables) coveredSite {
 func (s coveredSite) add(namespace, name string) {
 	service := namespace + "/" + name
 	require.NoError(s.t, s.SaveSizes(s.t.Context(), []model.Service{{
-		Name: service, Size: size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 1}, Labels: map[string]string{labelname.HasTeamSettings: "true"},
+		Name: service, Size: size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 1},
 		Limits: size.Limits{Known: true}, Workload: &tidemarkv1.Workload{Cluster: "eu", Namespace: namespace, Kind: "Deployment", Name: name},
 	}}))
 	s.SetUsage(service, 500, 7<<30)
@@ -89,7 +88,6 @@ func TestChangeThatNoWatchCoversSaysSoAndKeepsItsTarget(t *testing.T) {
 		"another cluster":   {&request{Coverage: &coverage{Cluster: "us", AllNamespaces: true}}, none},
 		"a dry run":         {&request{Coverage: &coverage{}}, none},
 		"an observer":       {&request{OnlyObserves: true}, none},
-		"a released source": {&request{Filter: &tidemarkv1.Filter{LabelSelector: labelname.HasTeamSettings}}, none},
 		"other labels":      {&request{Filter: &tidemarkv1.Filter{LabelSelector: "tier=gold"}}, "no agent serves it"},
 	} {
 		t.Run(name, func(t *testing.T) {

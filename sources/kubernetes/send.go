@@ -33,8 +33,6 @@ const (
 	cgroupTimeout = 20 * time.Second
 	// ownerTimeout is how long a signal waits for its pod's owners to appear in their informers.
 	ownerTimeout = time.Minute
-	// oldServerTimeout is a deadline that is too near for a server of 0.5.0 to let sizes wait. Later servers need none.
-	oldServerTimeout = 8 * time.Second
 )
 
 // sample is usage or a signal of CPU that waits to be sent.
@@ -125,16 +123,8 @@ func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation)
 }
 
 // writeUrgentSizes is writeSizes for sizes that a signal waits for.
-//
-// A server of 0.5.0 ignores that they are urgent, and lets them wait for seconds unless the deadline of their call is near. So the first
-// attempt has such a deadline. A server that is too slow for it gets the usual one.
 func (s *source) writeUrgentSizes(ctx context.Context, batch []*tidemarkv1.Allocation) error {
-	firstAttempt, cancel := context.WithTimeout(ctx, oldServerTimeout)
-	defer cancel()
-	rejected, err := s.client.WriteUrgentSizes(firstAttempt, batch)
-	if err != nil {
-		rejected, err = s.client.WriteUrgentSizes(ctx, batch)
-	}
+	rejected, err := s.client.WriteUrgentSizes(ctx, batch)
 	if err != nil {
 		return err
 	}

@@ -54,14 +54,11 @@ func TestKilledSidecarGetsMoreAfterAnOutageOfTheServer(t *testing.T) {
 }
 
 // busyServer never stores a raised size that it takes for routine. A real one would let it wait for some seconds.
-type busyServer struct {
-	*lab
-	isUrgent func(context.Context, *tidemarkv1.WriteSizesRequest) bool
-}
+type busyServer struct{ *lab }
 
 func (s busyServer) WriteSizes(ctx context.Context, r *tidemarkv1.WriteSizesRequest, _ ...grpc.CallOption) (*tidemarkv1.WriteSizesResponse, error) {
 	for _, a := range r.GetAllocations() {
-		if a.GetSize().GetMemoryBytes() > 128*mib && !s.isUrgent(ctx, r) {
+		if a.GetSize().GetMemoryBytes() > 128*mib && !r.GetUrgent() {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
@@ -71,32 +68,22 @@ func (s busyServer) WriteSizes(ctx context.Context, r *tidemarkv1.WriteSizesRequ
 
 func TestKillAfterAResizeDoesNotWaitOnABusyServer(t *testing.T) {
 	t.Parallel()
-	for name, isUrgent := range map[string]func(context.Context, *tidemarkv1.WriteSizesRequest) bool{
-		"that ignores deadlines": func(_ context.Context, r *tidemarkv1.WriteSizesRequest) bool { return r.GetUrgent() },
-		"of release 0.5.0": func(ctx context.Context, _ *tidemarkv1.WriteSizesRequest) bool {
-			deadline, ok := ctx.Deadline()
-			return ok && time.Until(deadline) < 9*time.Second
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			l := newLab(t)
-			l.config.Server = busyServer{l, isUrgent}
-			l.addStatefulSet("db")
-			l.setStates(running("a", hourAgo))
-			l.start()
-			l.wantMemory("prod/db", 128*mib)
+	l := newLab(t)
+	l.config.Server = busyServer{l}
+	l.addStatefulSet("db")
+	l.setStates(running("a", hourAgo))
+	l.start()
+	l.wantMemory("prod/db", 128*mib)
 
-			l.resize("tidemark-agent", 192*mib)
-			l.setPodCgroup(192 * mib)
-			l.setStates(running("a", hourAgo))
-			l.awaitScrapes()
-			require.EqualValues(t, 128*mib, l.lastSize("prod/db").GetSize().GetMemoryBytes(), "a size without a signal is routine")
+	l.resize("tidemark-agent", 192*mib)
+	l.setPodCgroup(192 * mib)
+	l.setStates(running("a", hourAgo))
+	l.awaitScrapes()
+	require.EqualValues(t, 128*mib, l.lastSize("prod/db").GetSize().GetMemoryBytes(), "a size without a signal is routine")
 
-			l.setStates(killed("a", hourAgo, in(5)))
-			l.wantSamples("prod/db", kills, 192*mib)
-			l.wantMemory("prod/db", 192*mib)
-		})
-	}
+	l.setStates(killed("a", hourAgo, in(5)))
+	l.wantSamples("prod/db", kills, 192*mib)
+	l.wantMemory("prod/db", 192*mib)
 }
 
 func TestResizeWhileDownCountsOnlyIfThePodsCgroupHasIt(t *testing.T) {

@@ -53,7 +53,6 @@ func TestCloudNativePG(t *testing.T) {
 		"a rescue deletes no pod":           rescueDeletesNoInstance,
 		"a move costs no healthy instance":  moveCostsNoHealthyInstance,
 		"a surge deletes no pod":            surgeDeletesNoInstance,
-		"nor under the agent of 0.3.0":      releasedAgentRestartsNothingForASurge,
 		"a boost deletes no pod":            boostDeletesNoInstance,
 		"a rescued size survives a revert":  rescuedSizeSurvivesARevert,
 		"a quota that fits one raise":       quotaCostsNoInstance,
@@ -188,13 +187,6 @@ func (d *database) requireSurgeInPlace(s *site) {
 
 func surgeDeletesNoInstance(t *testing.T) {
 	d, s := newClusterAndSite(t, switchover)
-	d.requireSurgeInPlace(s)
-}
-
-func releasedAgentRestartsNothingForASurge(t *testing.T) {
-	d, s := newClusterAndSite(t, switchover)
-	s.stop()
-	d.runOperator(nil, nil, os.Getenv("TIDEMARK_RELEASED_AGENT"), "agent", "kubernetes", "--server", s.address, "--namespace", d.namespace, "--operator", d.kind)
 	d.requireSurgeInPlace(s)
 }
 

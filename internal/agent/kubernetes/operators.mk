@@ -29,12 +29,9 @@ $(CNPG_MANAGER):
 # The operators listen on all addresses, so the tests get a network of their own, with nothing but loopback.
 OWN_NETWORK := -exec 'unshare --map-root-user --net sh -c "ip link set lo up && exec $$0 $$@"'
 
-# The last agent that knows nothing of temporary CPU.
-RELEASED_AGENT := $(TOOLS)/releases/0.3.0/tidemark
-
 .PHONY: test-cnpg
-test-cnpg: $(KUBEDEV) $(CNPG_MANAGER) $(RELEASED_AGENT) ## Test the agent with the real CloudNativePG operator.
-	@TIDEMARK_OPERATOR_CRDS="$(call module_dir,$(CLOUDNATIVE_PG))/config/crd/bases" TIDEMARK_CNPG=$(CNPG_MANAGER) TIDEMARK_RELEASED_AGENT=$(RELEASED_AGENT) \
+test-cnpg: $(KUBEDEV) $(CNPG_MANAGER) ## Test the agent with the real CloudNativePG operator.
+	@TIDEMARK_OPERATOR_CRDS="$(call module_dir,$(CLOUDNATIVE_PG))/config/crd/bases" TIDEMARK_CNPG=$(CNPG_MANAGER) \
 	  $(call go_test,cnpg) -count=1 -timeout 20m -parallel=8 ./internal/agent/kubernetes -run CloudNativePG $(ARGS) $(OWN_NETWORK)
 
 .PHONY: test-operators

@@ -53,10 +53,10 @@ func (r *NodeReporter) Run(ctx context.Context) {
 			pause = time.Second
 			continue
 		}
-		if code := status.Code(err); code == codes.Unimplemented || code == codes.PermissionDenied {
-			// The server is older, or the token is for some tenants. Both are sound setups, and either may change.
+		if status.Code(err) == codes.PermissionDenied {
+			// The token is for some tenants. That is a sound setup, and it may change.
 			if !wasRefused {
-				r.Logger.InfoContext(ctx, "node pools are not recorded: that needs a server after 0.5.0, and a token for all namespaces", "answer", err)
+				r.Logger.InfoContext(ctx, "node pools are not recorded: that needs a token for all namespaces", "answer", err)
 			}
 			wasRefused, backoff, err = true, nodesInterval, nil
 		}

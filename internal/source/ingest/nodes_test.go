@@ -19,7 +19,7 @@ import (
 
 func TestNodesAreReportedSeldomAndARefusalDoesNoHarm(t *testing.T) {
 	for answer, want := range map[codes.Code]struct{ calls, warnings int }{
-		codes.OK: {16, 0}, codes.Unimplemented: {12, 0}, codes.PermissionDenied: {12, 0}, codes.Unavailable: {16, 1},
+		codes.OK: {16, 0}, codes.Unimplemented: {16, 1}, codes.PermissionDenied: {12, 0}, codes.Unavailable: {16, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			calls := map[string]int{}

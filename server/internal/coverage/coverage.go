@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/scope"
@@ -55,8 +54,7 @@ func New(s *state.State) *Agents { return &Agents{state: s, watches: map[[sha256
 // Add counts a watch until end is called. The tenants are those of its caller.
 func (a *Agents) Add(ctx context.Context, request *tidemarkv1.WatchRecommendationsRequest) (end func(), err error) {
 	asked, tenants := request.GetFilter(), scope.FromContext(ctx)
-	writesEvents := asked.GetLabelSelector() == labelname.HasTeamSettings // The source of release 0.5.0 watches like this.
-	if request.GetOnlyObserves() || writesEvents {
+	if request.GetOnlyObserves() {
 		return func() {}, nil
 	}
 	// A client that leaves out some states or small changes is still the agent of those services.

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -242,9 +241,6 @@ func (s *State) isAhead(token string) bool {
 func (s *State) countWatcher(filter *Filter, change int) {
 	if filter.onlyObserves {
 		return
-	}
-	if len(filter.selector) == 1 && filter.selector[0].Key() == labelname.HasTeamSettings {
-		return // This is how release 0.5.0 watches to write the Events of teams.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
@@ -238,21 +237,6 @@ func TestDeletionsAreForgottenWhereServicesOnlyComeAndGo(t *testing.T) {
 		}
 		require.NotNil(t, first(token).GetSnapshotBegin())
 	})
-}
-
-func TestWatchForTheEventsOfTeamsDoesNotPassForAnAgent(t *testing.T) {
-	s := state.New(nil)
-	errDone := errors.New("done")
-	for selector, want := range map[string]int{"": 1, "tier=gold": 1, labelname.HasTeamSettings: 0} {
-		filter, err := state.NewFilter(&tidemarkv1.Filter{LabelSelector: selector})
-		require.NoError(t, err)
-		err = s.Watch(t.Context(), filter, "", func(*tidemarkv1.WatchRecommendationsResponse) error {
-			require.Equal(t, want, s.Watchers(), selector)
-			return errDone
-		})
-		require.ErrorIs(t, err, errDone)
-		require.Zero(t, s.Watchers())
-	}
 }
 
 func TestObserverThatResumesGetsTheReportsThatItHasMissed(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -93,8 +92,6 @@ func explain(err error) (report *tidemarkv1.ReportScalingRequest, retryAfter tim
 	}
 	report.Outcome = cmp.Or(details.Outcome, report.GetOutcome())
 	report.Constraint = phrase.Shorten(details.Constraint, maxConstraint)
-	if details.NotStarted {
-		report.NotStarted, report.Message = true, model.NotStartedMessage(message)
-	}
+	report.NotStarted = details.NotStarted
 	return report, details.RetryAfter
 }

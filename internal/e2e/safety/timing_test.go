@@ -69,7 +69,6 @@ func TestPlaceInTheBrakePassesOn(t *testing.T) {
 		"no agent":    {absent: true, kept: 58 * time.Minute, given: time.Hour},
 		"refused":     {outcome: errRefused, given: 30 * time.Second},
 		"not started": {outcome: errNotStarted, kept: 58 * time.Minute, given: time.Hour},
-		"not started, in the words of release 0.2.0": {outcome: deferred("not started: a pod is not ready"), kept: 58 * time.Minute, given: time.Hour},
 		"failing":     {outcome: errors.New("timeout"), kept: 59 * time.Minute, given: 61 * time.Minute},
 		"rolling out": {outcome: deferred("1 of 3 pods"), kept: 6 * time.Hour, given: 7*time.Hour + time.Minute},
 	} {

@@ -105,7 +105,9 @@ func TestReplicasReachTheAutoscalerAndAreReported(t *testing.T) {
 
 	l.Advise(relaytest.Service, size.Size{Replicas: 3})
 	l.await(3)
-	l.AwaitReport("DEFERRED", "not started: ")
+	l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {
+		assert.True(t, r.GetScalingReport().GetNotStarted())
+	})
 	l.Scale("Deployment", 3)
 	l.AwaitReport("APPLIED", "")
 	l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {

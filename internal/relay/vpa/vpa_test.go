@@ -154,7 +154,9 @@ func TestAdoptionCarriesAPendingChangeToItsEnd(t *testing.T) {
 
 	l.Advise(relaytest.Service, size.Size{MemoryBytes: gib / 2})
 	l.await("db: cpu=1 memory=512Mi<=512Mi", sidecar)
-	l.AwaitReport("DEFERRED", "not started: ")
+	l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {
+		assert.True(t, r.GetScalingReport().GetNotStarted())
+	})
 	l.resize(0, "512Mi")
 	l.AwaitReport("DEFERRED", "1 of 2 pods")
 

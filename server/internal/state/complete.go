@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -30,6 +31,9 @@ func Complete(r *tidemarkv1.Recommendation) bool {
 			r.Adjustments = adjustmentsByReasons(r)
 		}
 		r.Causes = causesByReasons(r)
+		if report := r.GetScalingReport(); strings.HasPrefix(report.GetMessage(), model.NotStartedPrefix) {
+			report.NotStarted = true
+		}
 	}
 	if !lacksFields && r.GetSummary() != nil {
 		return false

@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/prototext"
@@ -89,6 +90,14 @@ func TestStoredAnswersAreServedComplete(t *testing.T) {
 			require.Equal(t, prototext.Format(parse(t, c.stored+" "+c.added)), prototext.Format(served))
 			require.False(t, state.Complete(served), "nothing is left to complete")
 		})
+	}
+}
+
+func TestStoredReportSaysInWordsThatAScaleDownHasNotStarted(t *testing.T) {
+	for message, isBegun := range map[string]bool{"not started: a pod is not ready": false, "1 of 2 pods": true} {
+		s, _ := load(t, parse(t, `recommended { cpu_millis: 500 } target { cpu_millis: 500 memory_bytes: 1073741824 replicas: 2 }
+			scaling_report { revision: 7 outcome: SCALING_OUTCOME_DEFERRED message: "`+message+`" }`))
+		require.Equal(t, isBegun, s.ScaleDowns(time.Now())["a/b"].Begun, message)
 	}
 }
 

@@ -123,7 +123,7 @@ func mayHaveChanged(report *tidemarkv1.ScalingReport) bool {
 	if report.GetFollowUp() {
 		return false
 	}
-	return report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && !model.IsNotStarted(report)
+	return report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && !report.GetNotStarted()
 }
 
 func isScaleDown(r *tidemarkv1.Recommendation) bool {

@@ -9,8 +9,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// The texts are those that release 0.2.0 writes and reads, so they must not change.
-func TestTextOfRelease020IsUnderstoodAndStillWritten(t *testing.T) {
+// The tables have these texts without the fields beside them, so they must not change.
+func TestStoredTextsNameTheirReporter(t *testing.T) {
 	eu, us := &tidemarkv1.Workload{Kind: "Deployment", Namespace: "a", Name: "b"}, &tidemarkv1.Workload{Kind: "Job", Namespace: "a", Name: "b"}
 	for reporter, text := range map[string]string{
 		"server":        "two sources report it: Deployment a/b (source eu) and Job a/b (source us (2))",
@@ -20,15 +20,11 @@ func TestTextOfRelease020IsUnderstoodAndStillWritten(t *testing.T) {
 		assert.Equal(t, reporter, (&model.Service{Conflict: text}).Reporter())
 	}
 	assert.Empty(t, (&model.Service{Conflict: "Deployment a/b and Job a/b"}).Reporter())
-	assert.Equal(t, "not started: busy", model.NotStartedMessage("busy"))
-	assert.True(t, model.IsNotStarted(&tidemarkv1.ScalingReport{Message: "not started: busy"}))
 	assert.True(t, model.IsSource(&tidemarkv1.Component{Name: "source cron"}))
 	assert.Equal(t, "source kubernetes 1a2b", model.PublicName("source kubernetes 1a2b in shop,bank", nil))
 }
 
 func TestFieldsNeedNoParticularWords(t *testing.T) {
-	assert.True(t, model.IsNotStarted(&tidemarkv1.ScalingReport{NotStarted: true, Message: "noch nicht begonnen"}))
-	assert.False(t, model.IsNotStarted(&tidemarkv1.ScalingReport{Message: "the pod has not started: it waits"}))
 	assert.Equal(t, "scanner", (&model.Service{Conflict: "a clash", ConflictReporter: "scanner"}).Reporter())
 }
 

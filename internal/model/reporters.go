@@ -8,12 +8,10 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Release 0.2.0 had no fields for the facts in this file, and wrote them into messages and names. Its clients and stored rows still
-// have only that text, so each function reads the field first and the text second. Its servers and sources still read only the
-// text, so this build keeps writing it. No other file may decide by these words.
+// This file says who has reported a size or a conflict. Some stored conflicts have their reporter only in their text, and a component
+// need not state its kind. So each function reads the field first and the text second. No other file may decide by these words.
 
 const (
-	notStartedPrefix     = "not started: "
 	serverConflictPrefix = "two sources report it: "
 	reporterPrefix       = " (reported by "
 	namespacesSeparator  = " in "
@@ -21,14 +19,6 @@ const (
 
 // ServerReporter is the ConflictReporter of the conflicts that the server finds.
 const ServerReporter = "server"
-
-// IsNotStarted reports whether the agent knows that a deferred scale-down has taken nothing away yet.
-func IsNotStarted(report *tidemarkv1.ScalingReport) bool {
-	return report.GetNotStarted() || strings.HasPrefix(report.GetMessage(), notStartedPrefix)
-}
-
-// NotStartedMessage returns the message for a report with not_started.
-func NotStartedMessage(message string) string { return notStartedPrefix + message }
 
 // IsSource reports whether a component is a source rather than an agent.
 func IsSource(c *tidemarkv1.Component) bool {

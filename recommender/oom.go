@@ -10,13 +10,6 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The codes of reasons that need a person. The status of a server names the services that have one.
-const (
-	ReasonCrashLoop        = reason.CrashLoop        // OOM kills go on, and no raise has followed the latest one
-	ReasonOOMCap           = reason.OOMCap           // raises for OOM kills have reached eight times the size before the first
-	ReasonChangeNotApplied = reason.ChangeNotApplied // a replica was killed with less memory than the service should have by now
-)
-
 const (
 	// SignalLifetime is how long kills, refusals, thrashing and failed scale-downs count. A History should reach back that far.
 	SignalLifetime = 90 * day
@@ -161,7 +154,7 @@ func oomCap(d *draft) {
 	}
 	budget, capacity := d.budget(), h.capacity(size.Memory)
 	if capacity >= d.reachable(budget.seriesCap()) && times(clearance, budget.killedAt) > capacity {
-		d.limited = slices.Insert(d.limited, 0, Reason{ReasonOOMCap, fmt.Sprintf(
+		d.limited = slices.Insert(d.limited, 0, Reason{reason.OOMCap, fmt.Sprintf(
 			"it ran out of memory at %s after raises from %s, and gets no more: look for a leak, or set a larger size yourself",
 			Amount(size.Memory, budget.killedAt), Amount(size.Memory, budget.base))})
 		d.limitedBy[size.Memory] = Finding{Reason: d.limited[0]}
@@ -180,7 +173,7 @@ func changeNotApplied(d *draft) {
 	if h.Pods.Undersized != "" {
 		replica = fmt.Sprintf("the pod %.253s", h.Pods.Undersized)
 	}
-	d.held = slices.Insert(d.held, 0, Reason{ReasonChangeNotApplied, fmt.Sprintf(
+	d.held = slices.Insert(d.held, 0, Reason{reason.ChangeNotApplied, fmt.Sprintf(
 		"%s ran out of memory with %s on %s, although the service should have %s",
 		replica, Amount(size.Memory, h.MemoryAt(signal)), Date(signal.Time), Amount(size.Memory, h.capacity(size.Memory)))})
 }
@@ -225,7 +218,7 @@ func crashLoop(d *draft) {
 		if h.Pods.PodLevelResources {
 			message += "; " + podLevelResources
 		}
-		d.Reasons = append(d.Reasons, Reason{ReasonCrashLoop, message})
+		d.Reasons = append(d.Reasons, Reason{reason.CrashLoop, message})
 	}
 }
 

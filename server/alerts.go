@@ -10,6 +10,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 // This file turns the alerts of services into lines of the status.
@@ -75,7 +76,7 @@ var evictors = []struct{ label, name, protection string }{
 }
 
 // describeEvictable returns one line for each node autoscaler that may evict services whose policy allows no disruption.
-func describeEvictable(services []*state.Summary) (lines []string) {
+func describeEvictable(services []*summary.Summary) (lines []string) {
 	for _, evictor := range evictors {
 		var names []string
 		for _, s := range services {

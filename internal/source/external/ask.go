@@ -33,16 +33,6 @@ type Endpoint struct {
 	Client *http.Client
 }
 
-// AskJSON returns Endpoint.AskJSON with the default client.
-func AskJSON(address *url.URL) func(context.Context, string) (recommender.Advice, error) {
-	return Endpoint{URL: address}.AskJSON
-}
-
-// AskTiDB returns Endpoint.AskTiDB with the default client.
-func AskTiDB(address *url.URL) func(context.Context, string) (recommender.Advice, error) {
-	return Endpoint{URL: address}.AskTiDB
-}
-
 // AskJSON asks with GET URL?service=prod/orders. The answer is an object such as
 // {"cpu": "1500m", "memory": "4Gi", "replicas": 3, "message": "Black Friday"}; what it leaves out stays as it is. Amounts may
 // also be numbers of cores and bytes. For a service with groups, the answer is such as {"extra_replicas": 2}.

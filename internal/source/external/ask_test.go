@@ -1,7 +1,6 @@
 package external_test
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -12,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/source/external"
-	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -69,10 +67,12 @@ func TestAnswersOfOutsideRecommenders(t *testing.T) {
 		{name: "TiDB about another", question: tidb, answer: `{"name": "users", "namespace": "prod", "type": "tikv", "recommendedReplicas": 5}`, wrong: "users"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			ask := map[string]func(*url.URL) func(context.Context, string) (recommender.Advice, error){
-				plain: external.AskJSON, tidb: external.AskTiDB,
-			}[test.question]
-			advice, err := ask(answering(t, test.question, test.answer))(t.Context(), "prod/orders-tikv")
+			endpoint := external.Endpoint{URL: answering(t, test.question, test.answer)}
+			ask := endpoint.AskJSON
+			if test.question == tidb {
+				ask = endpoint.AskTiDB
+			}
+			advice, err := ask(t.Context(), "prod/orders-tikv")
 			if test.wrong != "" {
 				require.ErrorContains(t, err, test.wrong)
 				return
@@ -86,6 +86,6 @@ func TestAnswersOfOutsideRecommenders(t *testing.T) {
 }
 
 func TestTiDBNeedsAComponent(t *testing.T) {
-	_, err := external.AskTiDB(&url.URL{})(t.Context(), "prod/orders")
+	_, err := external.Endpoint{URL: &url.URL{}}.AskTiDB(t.Context(), "prod/orders")
 	require.ErrorContains(t, err, "component")
 }

@@ -32,7 +32,7 @@ type External struct {
 	Tables interface {
 		SaveAdvice(ctx context.Context, advice []model.Advice) error
 	}
-	// Ask asks about one service; AskJSON and AskTiDB make such functions.
+	// Ask asks about one service; the methods of an Endpoint are such functions.
 	Ask      func(ctx context.Context, service string) (recommender.Advice, error)
 	Services *tidemarkv1.Filter // whom to ask about; a sidecar must be named with its colon, or by AllContainers
 	Interval time.Duration

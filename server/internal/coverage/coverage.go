@@ -16,6 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 const (
@@ -169,7 +170,7 @@ func (a *Agents) beginReview(newest int64) (reviewed int64) {
 }
 
 // lacksAgent reports whether a service has a change, also one that waits for the brake, and nobody to apply it.
-func (a *Agents) lacksAgent(one *state.Summary) bool {
+func (a *Agents) lacksAgent(one *summary.Summary) bool {
 	if one.Change == 0 && !one.HasReason(reason.Brake) {
 		return false
 	}

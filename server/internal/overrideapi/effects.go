@@ -15,7 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/override"
-	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 // This file says in words what a call does, and what stands against it.
@@ -34,9 +34,9 @@ func addEffect(result *tidemarkv1.OverrideResult, effect *tidemarkv1.OverrideEff
 }
 
 // addHoldEffects names the changes that a hold withdraws, the largest first.
-func addHoldEffects(result *tidemarkv1.OverrideResult, services []*state.Summary) {
+func addHoldEffects(result *tidemarkv1.OverrideResult, services []*summary.Summary) {
 	services = slices.Clone(services)
-	slices.SortStableFunc(services, func(a, b *state.Summary) int { return cmp.Compare(b.Change, a.Change) })
+	slices.SortStableFunc(services, func(a, b *summary.Summary) int { return cmp.Compare(b.Change, a.Change) })
 	for _, one := range services {
 		r, err := one.Recommendation()
 		if err != nil {

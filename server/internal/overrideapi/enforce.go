@@ -11,7 +11,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/override"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
-	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 // evaluationTimeout is how long a call waits for the new recommendations. Its overrides are in force either way.
@@ -26,7 +26,7 @@ func (s *Service) Enforce() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	set, now := s.store.Set(), time.Now()
-	var services []*state.Summary
+	var services []*summary.Summary
 	if set.IsIncomplete() != s.enforced.IsIncomplete() {
 		services = s.worker.State.Summaries()
 	} else if changed := override.Changes(s.enforced, s.enforcedAt, set, now); len(changed) > 0 {
@@ -44,12 +44,12 @@ func (s *Service) Enforce() {
 }
 
 // covered returns the services of some tenants to which one of the overrides applies, by name.
-func (s *Service) covered(set *override.Set, tenants *scope.Scope) []*state.Summary {
-	services := slices.DeleteFunc(s.worker.State.Summaries(), func(one *state.Summary) bool {
+func (s *Service) covered(set *override.Set, tenants *scope.Scope) []*summary.Summary {
+	services := slices.DeleteFunc(s.worker.State.Summaries(), func(one *summary.Summary) bool {
 		main, _ := one.Main()
 		return !tenants.Contains(one.Service) || len(set.Of(one.Service, main)) == 0
 	})
-	slices.SortFunc(services, func(a, b *state.Summary) int { return cmp.Compare(a.Service, b.Service) })
+	slices.SortFunc(services, func(a, b *summary.Summary) int { return cmp.Compare(a.Service, b.Service) })
 	return services
 }
 

@@ -15,7 +15,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/page"
-	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 const maxPageSize = 1000
@@ -119,13 +119,13 @@ type selection struct {
 	tenants   *scope.Scope
 	pattern   string
 	isGlob    bool
-	summaries func() []*state.Summary // Most calls do not need them.
+	summaries func() []*summary.Summary // Most calls do not need them.
 }
 
 func (s *Service) newSelection(tenants *scope.Scope, pattern string) *selection {
 	selected := &selection{tenants: tenants, pattern: pattern, isGlob: strings.ContainsAny(pattern, nameglob.Wildcards)}
-	selected.summaries = sync.OnceValue(func() []*state.Summary {
-		return slices.DeleteFunc(s.worker.State.Summaries(), func(one *state.Summary) bool { return !selected.has(one.Service) })
+	selected.summaries = sync.OnceValue(func() []*summary.Summary {
+		return slices.DeleteFunc(s.worker.State.Summaries(), func(one *summary.Summary) bool { return !selected.has(one.Service) })
 	})
 	return selected
 }
@@ -158,7 +158,7 @@ func (s *selection) includes(o *model.Override) bool {
 }
 
 func (s *selection) isCoveredBy(o *model.Override) bool {
-	return slices.ContainsFunc(s.summaries(), func(one *state.Summary) bool {
+	return slices.ContainsFunc(s.summaries(), func(one *summary.Summary) bool {
 		main, _ := one.Main()
 		return o.Covers(one.Service, main)
 	})

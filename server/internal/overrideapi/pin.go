@@ -16,7 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/override"
-	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 // maxPinned is how many services one call may pin. Each is read, and gets a row.
@@ -102,7 +102,7 @@ func presentAmount(h *recommender.History, r size.Resource) int64 {
 	return amount
 }
 
-func names(services []*state.Summary) []string {
+func names(services []*summary.Summary) []string {
 	all := make([]string, len(services))
 	for i, one := range services {
 		all[i] = one.Service
@@ -118,7 +118,7 @@ type pinOptions struct {
 // pinEach makes a pin like base for each service to which choose gives a size.
 // Base.Forced says whether a pin may be below what its service is known to need.
 func (s *Service) pinEach(
-	ctx context.Context, base model.Override, services []*state.Summary, options pinOptions, choose chooseFunc,
+	ctx context.Context, base model.Override, services []*summary.Summary, options pinOptions, choose chooseFunc,
 ) (*tidemarkv1.OverrideResult, error) {
 	if len(services) > maxPinned {
 		return nil, api.FieldError("services", fmt.Sprintf("%q matches %d services: pin at most %d at once, or use a hold", base.Pattern, len(services), maxPinned))

@@ -17,7 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/override"
-	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 const (
@@ -43,7 +43,7 @@ func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseReques
 	if staying > 0 {
 		result.Warnings = []string{"Only the hold ends. To end the pins as well, release with --all or --id."}
 	}
-	slices.SortStableFunc(services, func(a, b *state.Summary) int { return cmp.Compare(b.RecommendedChange, a.RecommendedChange) })
+	slices.SortStableFunc(services, func(a, b *summary.Summary) int { return cmp.Compare(b.RecommendedChange, a.RecommendedChange) })
 	// A service whose rows cannot be read must not keep a hold from ending.
 	_ = s.withClickHouse(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, saveTimeout)

@@ -25,6 +25,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
 	"github.com/tidemark-project/tidemark/server/internal/override"
 	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/server/internal/worker"
 )
 
@@ -97,7 +98,7 @@ func sign(ctx context.Context, author, reason string) model.Signature {
 }
 
 // readTerms returns an override without an ID, and the services that it is for, by name.
-func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms, kind string) (model.Override, []*state.Summary, error) {
+func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms, kind string) (model.Override, []*summary.Summary, error) {
 	o := model.Override{Kind: kind, Pattern: terms.GetServices(), Created: sign(ctx, terms.GetAuthor(), terms.GetReason())}
 	var err error
 	if o.Start, o.End, err = readPeriod(terms, o.Created.Time); err != nil {
@@ -111,7 +112,7 @@ func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms
 	if isName {
 		o.Service = o.Pattern
 	}
-	services := slices.DeleteFunc(s.worker.State.Summaries(), func(one *state.Summary) bool {
+	services := slices.DeleteFunc(s.worker.State.Summaries(), func(one *summary.Summary) bool {
 		main, isSidecar := one.Main()
 		if kind != model.KindHold {
 			main = one.Service
@@ -121,7 +122,7 @@ func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms
 		}
 		return !tenants.Contains(one.Service) || !o.Covers(one.Service, main)
 	})
-	slices.SortFunc(services, func(a, b *state.Summary) int { return cmp.Compare(a.Service, b.Service) })
+	slices.SortFunc(services, func(a, b *summary.Summary) int { return cmp.Compare(a.Service, b.Service) })
 	switch {
 	case len(services) > 0:
 		return o, services, nil
@@ -152,7 +153,7 @@ func (s *Service) isOnlyName(tenants *scope.Scope, text string) bool {
 	if !tenants.Contains(text) || !s.worker.State.Has(text) {
 		return false
 	}
-	return !slices.ContainsFunc(s.worker.State.Summaries(), func(one *state.Summary) bool {
+	return !slices.ContainsFunc(s.worker.State.Summaries(), func(one *summary.Summary) bool {
 		return tenants.Contains(one.Service) && nameglob.Match(text, one.Service)
 	})
 }

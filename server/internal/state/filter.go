@@ -112,7 +112,7 @@ func (f *Filter) hasName(service string) bool {
 }
 
 // Matches reports whether the filter selects a service.
-func (f *Filter) Matches(s *Summary) bool {
+func (f *Filter) Matches(s *summary.Summary) bool {
 	main, _ := s.Main()
 	change := changeShares{s.Change, s.RecommendedChange}
 	return (f.allowed == nil || f.allowed(s.Service)) && f.matchesValues(s.Service, main, change) &&

@@ -87,8 +87,8 @@ type change struct {
 type Answer struct {
 	*tidemarkv1.Recommendation
 	Signal time.Time
-	Epoch  int64  // from State.Epoch
-	Usage  *Usage // nil keeps that of the evaluation before
+	Epoch  int64          // from State.Epoch
+	Usage  *summary.Usage // nil keeps that of the evaluation before
 }
 
 // New returns an empty state that saves changes with save.

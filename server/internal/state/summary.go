@@ -4,30 +4,12 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/tidemark-project/tidemark/internal/reason"
-	"github.com/tidemark-project/tidemark/internal/report/savings"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
-)
-
-// ReasonNameCollision is the code of the reason that holds a service to which several workloads map.
-const ReasonNameCollision = reason.NameCollision
-
-type (
-	// Summary is what searches and sums need to know of a service. It is shared, and must not be changed.
-	Summary = summary.Summary
-	// Evaluation is the part of a Summary that comes from the latest evaluation.
-	Evaluation = summary.Evaluation
-	// Usage is the peak and mean usage that an evaluation saw.
-	Usage = summary.Usage
-	// Amount is the CPU and memory of all replicas together.
-	Amount = savings.Amount
-	// Totals is what the replicas of a service reserve on average, at the current and at the recommended size.
-	Totals = savings.Totals
 )
 
 // Summaries returns a snapshot of all known services, in no order. It holds the lock only to copy a pointer for each, so
 // whatever looks at the whole fleet begins here and delays no evaluation.
-func (s *State) Summaries() []*Summary {
+func (s *State) Summaries() []*summary.Summary {
 	snapshot := make([]*summary.Summary, 0, s.Len()) // outside the lock, as it may have to help the garbage collector
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/storage"
 )
 
@@ -60,11 +60,11 @@ func isRoutine(p *recommender.Policy, d *recommender.Decision, r size.Resource) 
 // DescribeMassRescues returns a sentence if more than the brake's share of the fleet was offered a raise within the last hour, or else one
 // for each tenant where that is so. A faulty source is then more likely than so many services that need more at once. A share of 0
 // turns the check off.
-func DescribeMassRescues(share float64, all []*state.Summary) (sentences []string) {
+func DescribeMassRescues(share float64, all []*summary.Summary) (sentences []string) {
 	if share == 0 {
 		return nil
 	}
-	b, rescued := newBudgets(share, all, func(*state.Summary) bool { return true }), map[string]int{}
+	b, rescued := newBudgets(share, all, func(*summary.Summary) bool { return true }), map[string]int{}
 	hourAgo := time.Now().Add(-time.Hour).UnixMilli()
 	for _, service := range all {
 		if service.Rescued > hourAgo {

@@ -12,6 +12,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 const (
@@ -80,7 +81,7 @@ func (b *Brake) CountOthers(lowered map[string]time.Time) {
 // a lower --brake.
 func (w *Worker) RestoreBrake() {
 	// It is not stored how much usage a service has, so here any counts. New places wait for the evaluations.
-	budgets := newBudgets(w.Brake.share, w.State.Summaries(), func(s *state.Summary) bool { return s.Revision > 0 })
+	budgets := newBudgets(w.Brake.share, w.State.Summaries(), func(s *summary.Summary) bool { return s.Revision > 0 })
 	excess := w.Brake.restore(w.State.ScaleDowns(time.Now().Add(-time.Hour)), w.State.HeldBy(reason.Brake), budgets)
 	w.amend(excess, func(s subject, d *recommender.Decision) { d.Brake(s.policy(w.Policies()), braked) })
 	w.ReviewBrake()
@@ -96,7 +97,7 @@ func (w *Worker) ReviewBrake() {
 		return
 	}
 	all := w.State.Summaries()
-	budgets := newBudgets(w.Brake.share, all, func(s *state.Summary) bool { return s.IsSizable })
+	budgets := newBudgets(w.Brake.share, all, func(s *summary.Summary) bool { return s.IsSizable })
 	scaleDowns, unserved := w.State.ScaleDowns(time.Now()), map[string]bool{}
 	for _, one := range all {
 		if one.HasReason(reason.NoAgent) {

@@ -4,7 +4,7 @@ import (
 	"maps"
 
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 // minPlaces is how many services a budget allows within an hour, however few it covers.
@@ -25,7 +25,7 @@ type budgets struct {
 }
 
 // newBudgets returns the budgets for those of the services that count.
-func newBudgets(share float64, all []*state.Summary, counts func(*state.Summary) bool) budgets {
+func newBudgets(share float64, all []*summary.Summary, counts func(*summary.Summary) bool) budgets {
 	tenants := map[string]int{}
 	for _, service := range all {
 		if counts(service) {

@@ -14,6 +14,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 const fleet = 100_000
@@ -53,7 +54,7 @@ func BenchmarkHold(b *testing.B) {
 // BenchmarkBrake measures what the brake adds to a sweep in which 95,000 of 100,000 services wait.
 func BenchmarkBrake(b *testing.B) {
 	services, brake := shrinkingFleet(b).State.Summaries(), NewBrake(0.05, nil)
-	brake.count(nil, newBudgets(0.05, services, func(*state.Summary) bool { return true }))
+	brake.count(nil, newBudgets(0.05, services, func(*summary.Summary) bool { return true }))
 	for b.Loop() {
 		for _, service := range services {
 			brake.admit(service.Service)

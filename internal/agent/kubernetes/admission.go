@@ -206,7 +206,7 @@ func (a *admission) boost(ctx context.Context, w *pods.Workload, pod *corev1.Pod
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		isMoving := note.Read(w, container.Name, time.Now()).IsMovingForCPU()
 		isWanted := recommendations[container.Name].GetStartupBoost() != nil || isMoving
-		if !isWanted || !a.cachesOf(w.Namespace).watches(w.Kind) {
+		if !isWanted || a.cachesOf(w.Namespace) == nil {
 			continue
 		}
 		snapshot, err := a.readForNewPod(ctx, w, pod, container.Name, (*step).readCluster)

@@ -44,12 +44,10 @@ type caches struct {
 
 // startCaches runs informers until ctx ends. It returns nil if the agent lacks rights that it needs for them.
 func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) *caches {
-	isForbidden := func(kind builtInKind) bool { return kind.isForbidden(missing) }
-	if slices.ContainsFunc([]builtInKind{podKind, builtInKinds[pods.StatefulSet], builtInKinds[pods.Deployment]}, isForbidden) {
+	kinds := slices.AppendSeq([]builtInKind{podKind}, maps.Values(builtInKinds))
+	if slices.ContainsFunc(kinds, func(kind builtInKind) bool { return kind.isForbidden(missing) }) {
 		return nil
 	}
-	// The permissions of earlier releases lack the other kinds.
-	kinds := slices.DeleteFunc(slices.AppendSeq([]builtInKind{podKind}, maps.Values(builtInKinds)), isForbidden)
 	c := &caches{controller: k, informers: map[builtInKind]*watch.Informer{}}
 	for _, kind := range kinds {
 		subject := watch.Subject(kind.resource, namespace)
@@ -82,15 +80,6 @@ func boostedNamespace(object any) ([]string, error) {
 		return []string{pod.Namespace}, nil
 	}
 	return nil, nil
-}
-
-// watches reports whether the workloads of a kind are reconciled. The caches may be nil.
-func (c *caches) watches(kind string) bool {
-	builtIn, ok := builtInKinds[kind]
-	if c == nil {
-		return false
-	}
-	return !ok || c.informers[builtIn] != nil
 }
 
 // serve gives the caches to a namespace once they are synced. Its workloads are reconciled then, and once more when ctx ends, which

@@ -490,7 +490,7 @@ func (s *step) join(others error, text string) error {
 // findServices returns the containers of a workload that have a recommendation, a note or a boost, from the caches.
 func (k *Controller) findServices(ctx context.Context, key workloadKey) (services []plan.Service, err error) {
 	from := k.cachesOf(key.namespace)
-	if !from.watches(key.kind) || !k.Covers(key.namespace) {
+	if from == nil || !k.Covers(key.namespace) {
 		return nil, nil
 	}
 	w, err := from.getWorkload(ctx, key)

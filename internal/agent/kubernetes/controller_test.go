@@ -3,6 +3,9 @@ package kubernetes_test
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -251,21 +254,28 @@ func TestIdleAgentOnlyWatches(t *testing.T) {
 	require.Empty(t, s.options.Monitor.State().GetWarnings())
 }
 
-func TestReleasedRBACIsEnoughToResize(t *testing.T) {
-	t.Parallel()
-	s := newLabWith(t, "testdata/released-rbac.yaml").newSite().start()
-	s.addStatefulSet(2, nil)
-	s.grow()
-	s.requireSize(2, resources("1", "3Gi", "2", "3Gi"))
+func TestMissingRightIsNamedAndStopsAllButARescue(t *testing.T) {
+	for _, resource := range []string{"nodes", "resourcequotas", "limitranges"} {
+		t.Run(resource, func(t *testing.T) {
+			t.Parallel()
+			manifest, err := os.ReadFile(examples + "rbac.yaml")
+			require.NoError(t, err)
+			rights := filepath.Join(t.TempDir(), "rbac.yaml")
+			require.NoError(t, os.WriteFile(rights, regexp.MustCompile(resource+`([],])`).ReplaceAll(manifest, []byte("endpoints$1")), 0o600))
+			s := newLabWith(t, rights).newSite()
+			s.addStatefulSet(1, nil)
 
-	s.deletePod()
-	s.events <- s.memoryAdvice("db", 3072, 3072)
-	require.Eventually(t, func() bool {
-		reports := s.reported()
-		return len(reports) > 0 && reports[len(reports)-1].GetSize().GetMemoryBytes() == 2<<30
-	}, patience, 50*time.Millisecond, "the server hears of the new pod")
-	require.Empty(t, s.options.Monitor.State().GetProblems())
-	require.Contains(t, fmt.Sprint(s.options.Monitor.State().GetWarnings()), "may not watch pods, list statefulsets")
+			r := s.memoryAdvice("db", 2048, 3072)
+			require.ErrorContains(t, s.step(r, nil), resource+" is forbidden")
+			require.Equal(t, []int64{2048}, s.memory("db"))
+
+			afterKill(r)
+			s.start().resize(r)
+			require.Eventually(t, func() bool {
+				return strings.Contains(fmt.Sprint(s.options.Monitor.State().GetWarnings()), "may not list "+resource)
+			}, patience, 50*time.Millisecond)
+		})
+	}
 }
 
 func TestWithdrawnScaleDownStaysHalfDone(t *testing.T) {

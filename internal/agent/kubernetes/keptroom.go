@@ -23,7 +23,7 @@ func (s *step) shareStake(action *plan.Action) bool {
 	if s.controller == nil || s.actuator.DryRun {
 		return true
 	}
-	isWatched := s.controller.cachesOf(s.Workload.Namespace).watches(s.Workload.Kind)
+	isWatched := s.controller.cachesOf(s.Workload.Namespace) != nil
 	shared := s.controller.sharer
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
@@ -70,7 +70,7 @@ func (s *step) readIncompleteWorkloads(ctx context.Context) {
 	}
 	k := s.controller
 	for key, from := range k.findIncompleteWorkloads() {
-		if !k.Covers(key.namespace) || !k.actuator.supports(key.kind) || !from.watches(key.kind) {
+		if !k.Covers(key.namespace) || !k.actuator.supports(key.kind) || from == nil {
 			continue
 		}
 		if w, err := from.getWorkload(ctx, key); err == nil && !w.OptedOut() { // Its own step reports an error.

@@ -55,6 +55,7 @@ func (k *Controller) rights() []right {
 		createPods,
 		{"patch", "", "pods/resize"},
 		{"create", "", "pods/eviction"},
+		{"list", "", "nodes"},
 		{"list", "", "limitranges"},
 		{"list", "", "resourcequotas"},
 		{"create", "", "events"},
@@ -218,7 +219,7 @@ func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, 
 		}
 		var warning error
 		if len(missing) > 0 && ctx.Err() == nil {
-			warning = fmt.Errorf("in the namespace %s the agent may not %s, so it does less than it could: "+
+			warning = fmt.Errorf("in the namespace %s the agent may not %s, so changes may fail: "+
 				"grant that, as examples/kubernetes/base/rbac.yaml and the chart do", n.name, strings.Join(names, ", "))
 			k.actuator.Logger.WarnContext(ctx, "permissions are missing", "error", warning)
 		}

@@ -34,7 +34,7 @@ type nodeCache struct{ last atomic.Pointer[nodeList] }
 
 // nodeList is the nodes at a time, with only what the planner reads.
 type nodeList struct {
-	items []corev1.Node // nil if the agent may not list them
+	items []corev1.Node // nil until a list has succeeded
 	names map[string]bool
 	// fixed has those whose kubelet also updates the cgroup of a pod that is down.
 	fixed map[string]bool
@@ -49,17 +49,13 @@ func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifeti
 		last = &nodeList{}
 	}
 	isUnknown := func(name string) bool { return name != "" && !last.names[name] }
-	if last.items != nil && slices.ContainsFunc(names, isUnknown) {
+	if slices.ContainsFunc(names, isUnknown) {
 		lifetime = plan.PollInterval
 	}
 	if time.Since(last.time) < lifetime {
 		return last.items, nil
 	}
 	list, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
-	if apierrors.IsForbidden(err) {
-		c.last.Store(&nodeList{time: time.Now()})
-		return nil, nil
-	}
 	if err != nil {
 		return last.items, err
 	}

@@ -161,7 +161,7 @@ func (s *step) readConstraints(ctx context.Context, reads ...func(context.Contex
 func (s *step) readQuotas(ctx context.Context) error {
 	list, err := s.actuator.Client.CoreV1().ResourceQuotas(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return unlessForbidden(err)
+		return err
 	}
 	s.Constraints.Quotas = append(s.Constraints.Quotas, list.Items...)
 	return nil
@@ -178,7 +178,7 @@ func (s *step) readQuotasAgain(ctx context.Context) error {
 func (s *step) readLimitRanges(ctx context.Context) error {
 	list, err := s.actuator.Client.CoreV1().LimitRanges(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return unlessForbidden(err)
+		return err
 	}
 	s.Constraints.LimitRanges = list.Items
 	return nil
@@ -189,14 +189,6 @@ func (s *step) readBudgets(ctx context.Context) error {
 	list, err := s.actuator.Client.PolicyV1().PodDisruptionBudgets(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
 	s.Constraints.DisruptionBudgets, s.Constraints.DisruptionBudgetsErr = list.Items, err
 	return nil
-}
-
-// unlessForbidden drops the error of a check that the agent has no permission for. The namespace warns of that.
-func unlessForbidden(err error) error {
-	if apierrors.IsForbidden(err) {
-		return nil
-	}
-	return err
 }
 
 func (s *step) readHorizontalAutoscalers(ctx context.Context) error {
@@ -253,7 +245,7 @@ func (s *step) readScaleUps(ctx context.Context) error {
 	for _, reason := range []string{"TriggeredScaleUp", "Nominated"} {
 		list, err := s.actuator.Client.CoreV1().Events(s.Workload.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=" + reason})
 		if err != nil {
-			return unlessForbidden(err)
+			return err
 		}
 		for _, event := range list.Items {
 			if first, ok := scaleUps[event.InvolvedObject.UID]; !ok || event.CreationTimestamp.Time.Before(first) {
@@ -272,7 +264,7 @@ func (s *step) readFailedCreates(ctx context.Context) error {
 	}
 	list, err := s.actuator.Client.CoreV1().Events(s.Workload.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=FailedCreate"})
 	if err != nil {
-		return unlessForbidden(err)
+		return err
 	}
 	s.Constraints.FailedCreates = list.Items
 	return nil

@@ -1,6 +1,8 @@
 package kubernetes_test
 
 import (
+	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -91,19 +93,23 @@ func TestTemplateGetsOnlyWhatItsPodsWouldBeAdmittedWith(t *testing.T) {
 }
 
 func TestTemplateIsRestored(t *testing.T) {
-	for refusal, test := range map[string]struct {
-		rights  string
-		prevent func(*lab)
-	}{
-		"new pods were refused": {"testdata/released-rbac.yaml", func(l *lab) { l.limitMemory("2Gi") }},
-		"no node had room":      {examples + "rbac.yaml", func(l *lab) { l.kubelet.SetRoom(2 << 30) }},
+	for refusal, prevent := range map[string]func(*lab){
+		"new pods were refused": func(l *lab) {
+			l.limitMemory("2Gi")
+			l.agent = l.hookedAgent(func(r *http.Request) { // The agent cannot foresee this refusal, as it cannot that of a webhook.
+				if strings.HasSuffix(r.URL.Path, "/limitranges") {
+					r.URL.RawQuery = "labelSelector=unseen"
+				}
+			})
+		},
+		"no node had room": func(l *lab) { l.kubelet.SetRoom(2 << 30) },
 	} {
 		t.Run(refusal, func(t *testing.T) {
 			t.Parallel()
-			l := newLabWith(t, test.rights)
+			l := newLab(t)
 			l.addStatefulSet(3, withoutRequests)
 			before := l.pods()[0].UID
-			test.prevent(l)
+			prevent(l)
 			l.awaitError(l.advice(rolling, 1000, 4, 3, 3), refusal)
 			l.awaitPods(3)
 			require.Equal(t, before, l.pods()[0].UID)

@@ -195,7 +195,7 @@ func (s *sharer) readQuotas(ctx context.Context, namespace string, n *contestedN
 		return
 	}
 	list, err := s.controller.actuator.Client.CoreV1().ResourceQuotas(namespace).List(ctx, metav1.ListOptions{})
-	if unlessForbidden(err) != nil {
+	if err != nil {
 		s.logFailure(ctx, "quotas", err)
 		return
 	}
@@ -207,7 +207,7 @@ func (s *sharer) readFailedCreates(ctx context.Context, namespace string, n *con
 		return
 	}
 	list, err := s.controller.actuator.Client.CoreV1().Events(namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=FailedCreate"})
-	if unlessForbidden(err) != nil {
+	if err != nil {
 		s.logFailure(ctx, "Events", err)
 		return
 	}

@@ -97,8 +97,6 @@ func (p *planner) checkRoomForBoost(pod *replica, count int64, boosted pods.Size
 		return noRoom
 	case p.booster.isMovingForCPU(): // The gate has decided that this pod may wait for a node.
 		return nil
-	case known.Nodes == nil: // The permissions of early releases do not include nodes.
-		return nil
 	case !known.SeesAllPods && p.placement.canAddNode(pod, boosted):
 		return noRoom
 	case !p.placement.requirePlacer(pod).HasRoomForMore(count, pod.TotalSize(pod.Size), pod.TotalSize(boosted)):

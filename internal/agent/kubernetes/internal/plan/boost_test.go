@@ -203,20 +203,19 @@ func TestPodGetsNoBoostThatCouldKeepItFromStartingOrStayForGood(t *testing.T) {
 		changes []func(*service)
 		request int64
 	}{
-		"Linux":                          {onSystem(corev1.Linux), nil, 1500},
-		"Windows":                        {onSystem(corev1.Windows), nil, 500},
-		"a pod that names its node":      {withPod(func(pod *corev1.Pod) { pod.Spec.NodeName = "node-0" }), nil, 500},
-		"a workload that opts out":       {nil, steps(func(db *service) { db.annotate(kube.OptOutAnnotation, "true") }), 500},
-		"a VPA":                          {nil, steps(reading(func(known *plan.Constraints) { known.Vertical = &kube.Autoscaler{} })), 500},
-		"a LimitRange":                   {nil, steps(limitingCPU(corev1.LimitRangeItem{Max: resources(800, 0, 0, 0).Requests})), 800},
-		"small nodes":                    {nil, steps(reading(func(known *plan.Constraints) { known.Nodes = []corev1.Node{smallNode()} })), 900},
-		"a kubelet has just refused":     {nil, steps(refusedRecently), 500},
-		"a node has kept one":            {nil, steps(keptOn("node-1")), 500},
-		"that of another service":        {nil, steps(keptForAnother), 500},
-		"and the nodes are unknown":      {nil, steps(keptOn("node-1"), unknownNodes), 500},
-		"none has, and they are unknown": {nil, steps(unknownNodes), 1500},
-		"a node that it cannot get":      {selecting(corev1.LabelHostname, "node-0"), steps(keptOn("node-1")), 1500},
-		"a pod that gets no own cores":   {burstable, steps(keptOn("node-1")), 1500},
+		"Linux":                        {onSystem(corev1.Linux), nil, 1500},
+		"Windows":                      {onSystem(corev1.Windows), nil, 500},
+		"a pod that names its node":    {withPod(func(pod *corev1.Pod) { pod.Spec.NodeName = "node-0" }), nil, 500},
+		"a workload that opts out":     {nil, steps(func(db *service) { db.annotate(kube.OptOutAnnotation, "true") }), 500},
+		"a VPA":                        {nil, steps(reading(func(known *plan.Constraints) { known.Vertical = &kube.Autoscaler{} })), 500},
+		"a LimitRange":                 {nil, steps(limitingCPU(corev1.LimitRangeItem{Max: resources(800, 0, 0, 0).Requests})), 800},
+		"small nodes":                  {nil, steps(reading(func(known *plan.Constraints) { known.Nodes = []corev1.Node{smallNode()} })), 900},
+		"a kubelet has just refused":   {nil, steps(refusedRecently), 500},
+		"a node has kept one":          {nil, steps(keptOn("node-1")), 500},
+		"that of another service":      {nil, steps(keptForAnother), 500},
+		"the nodes are unknown":        {nil, steps(unknownNodes), 500},
+		"a node that it cannot get":    {selecting(corev1.LabelHostname, "node-0"), steps(keptOn("node-1")), 1500},
+		"a pod that gets no own cores": {burstable, steps(keptOn("node-1")), 1500},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := serviceWith(t, half, withReplicas(1), test.setup)

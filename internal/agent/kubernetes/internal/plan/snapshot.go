@@ -139,7 +139,7 @@ type Constraints struct {
 
 	LimitRanges []corev1.LimitRange
 	Quotas      []corev1.ResourceQuota
-	Nodes       []corev1.Node // nil if they are unknown
+	Nodes       []corev1.Node // nil if a rescue goes on although they could not be read
 	// Neighbours are the pods that the agent knows of on the nodes of the workload's pods or, with HasAllNodes, on all nodes. It knows
 	// of those in other namespaces than its own only with SeesAllPods.
 	Neighbours               []*room.Neighbour

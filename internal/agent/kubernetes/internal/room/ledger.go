@@ -257,7 +257,7 @@ func allocatable(node *corev1.Node) pods.Size {
 	return pods.SizeOf(corev1.ResourceRequirements{Requests: node.Status.Allocatable})
 }
 
-// NodeOf returns the node of a pod. It has only a name if the agent may not list nodes.
+// NodeOf returns the node of a pod. It has only a name if the agent has not been able to read it.
 func (l *Ledger) NodeOf(pod *pods.Replica) *corev1.Node { return l.nodeNamed(pod.Spec.NodeName) }
 
 func (l *Ledger) nodeNamed(name string) *corev1.Node {

@@ -11,20 +11,18 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
-	"k8s.io/client-go/util/retry"
 	"k8s.io/klog/v2"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/lease"
 )
 
 // A standby takes over about two seconds after a planned stop, and within 20 seconds of a crash.
 const (
-	leaseDuration = 15 * time.Second
-	// renewDeadline is how long a replica acts after its last renewal. The rest of leaseDuration is for writes that are under way.
-	renewDeadline    = 10 * time.Second
+	leaseDuration    = 15 * time.Second
+	renewDeadline    = 10 * time.Second // how long a replica acts after its last renewal
 	leaseRetryPeriod = time.Second
 	leaseCallTimeout = 5 * time.Second
 )
@@ -33,35 +31,38 @@ const (
 // cluster and the recommendations and serve the webhook, but change nothing and report nothing.
 type Lease struct {
 	Namespace, Name string
-	// Address is the host and port at which the other replicas reach this one's webhook. It is also its name in the Lease, so a replica
-	// that crashes and restarts in its pod acts again at once.
+	// Address is the host and port at which the other replicas reach this one's webhook. It is also its name in the Lease.
 	Address string
 	// Dial connects to the Address of another replica. By default it uses TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// election takes part in the election for a Controller. It is the lock of client-go's elector, and so sees each renewal. Unlike the
-// elector's callbacks, the time of the last one also gives the right answer after the process was frozen.
-type election struct {
-	resourcelock.Interface
+func (l *Lease) path() string { return l.Namespace + "/" + l.Name }
 
+// election takes part in the election for a Controller, and shows in its monitor how that goes.
+type election struct {
 	controller *Controller
 	lease      Lease
+	elector    *lease.Elector
 
 	mu        sync.Mutex
-	hasRead   bool      // the API server has said who holds the Lease
-	holder    string    // empty if nobody does
-	actsUntil time.Time // zero while another replica holds it
-	tookOver  time.Time // when this replica last began to act
+	hasRead   bool   // the API server has said who holds the Lease
+	holder    string // empty if nobody does
 	isFailing bool
 }
 
-func newElection(k *Controller, lease Lease) *election {
+func newElection(k *Controller, l Lease) *election {
 	k.options.Monitor.SetStandby(true)
-	return &election{controller: k, lease: lease, Interface: &resourcelock.LeaseLock{
-		LeaseMeta: metav1.ObjectMeta{Namespace: lease.Namespace, Name: lease.Name}, Client: k.actuator.Client.CoordinationV1(),
-		LockConfig: resourcelock.ResourceLockConfig{Identity: lease.Address},
-	}}
+	e := &election{controller: k, lease: l}
+	lock := &resourcelock.LeaseLock{
+		LeaseMeta: metav1.ObjectMeta{Namespace: l.Namespace, Name: l.Name}, Client: k.actuator.Client.CoordinationV1(),
+		LockConfig: resourcelock.ResourceLockConfig{Identity: l.Address},
+	}
+	e.elector = lease.NewElector(lease.Config{
+		Lock: lock, Duration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: leaseRetryPeriod, CallTimeout: leaseCallTimeout,
+		Observe: e.observe,
+	})
+	return e
 }
 
 // isActing reports whether this replica may change anything. Without an election, it always may.
@@ -69,9 +70,8 @@ func (e *election) isActing() bool {
 	if e == nil {
 		return true
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return time.Now().Before(e.actsUntil)
+	_, until := e.elector.Term()
+	return time.Now().Before(until)
 }
 
 // actsSince returns when this replica has last begun to act, or else when it has started. The election may be nil.
@@ -79,9 +79,8 @@ func (e *election) actsSince(started time.Time) time.Time {
 	if e == nil {
 		return started
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return cmp.Or(e.tookOver, started)
+	since, _ := e.elector.Term()
+	return cmp.Or(since, started)
 }
 
 // check returns an error for a step of a replica that no longer acts. The server is not told, as another replica has the service now.
@@ -114,77 +113,32 @@ func (e *election) isInformed() bool {
 
 // run competes for the Lease until ctx ends. A replica that loses it becomes a standby, so that its webhook goes on.
 func (e *election) run(ctx context.Context) error {
-	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
-		Lock: e, LeaseDuration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: leaseRetryPeriod,
-		Callbacks: leaderelection.LeaderCallbacks{OnStartedLeading: func(context.Context) {}, OnStoppedLeading: func() {}},
-	})
-	if err != nil {
-		return fmt.Errorf("elect the replica that acts: %w", err)
-	}
-	for ctx.Err() == nil {
-		elector.Run(klog.NewContext(ctx, klog.Logger{})) // It would log each failed attempt.
-	}
+	e.elector.Run(klog.NewContext(ctx, klog.Logger{})) // It would log each failed attempt.
 	return ctx.Err()
 }
 
-// Get implements resourcelock.Interface.
-func (e *election) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, leaseCallTimeout)
-	defer cancel()
-	record, raw, err := e.Interface.Get(ctx)
-	switch {
-	case apierrors.IsNotFound(err): // The elector creates it.
-	case err != nil:
-		e.recordFailure(err)
-	case record.HolderIdentity != e.lease.Address:
-		e.recordHolder(record.HolderIdentity, time.Time{})
+func (e *election) observe(outcome lease.Outcome) {
+	if outcome.Err != nil {
+		e.recordFailure(outcome.Err)
+		return
 	}
-	return record, raw, err
-}
-
-// Create implements resourcelock.Interface.
-func (e *election) Create(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
-	return e.renew(ctx, record, e.Interface.Create)
-}
-
-// Update implements resourcelock.Interface.
-func (e *election) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
-	return e.renew(ctx, record, e.Interface.Update)
-}
-
-func (e *election) renew(
-	ctx context.Context, record resourcelock.LeaderElectionRecord, write func(context.Context, resourcelock.LeaderElectionRecord) error,
-) error {
-	ctx, cancel := context.WithTimeout(ctx, leaseCallTimeout)
-	defer cancel()
-	began := time.Now()
-	if err := write(ctx, record); err != nil {
-		e.recordFailure(err)
-		return err
-	}
-	if wasActing := e.recordHolder(e.lease.Address, began.Add(renewDeadline)); !wasActing {
-		e.controller.actuator.Logger.InfoContext(ctx, "this replica acts", "lease", e.Describe())
+	e.recordHolder(outcome.Holder)
+	if outcome.TookOver {
+		e.controller.actuator.Logger.Info("this replica acts", "lease", e.lease.path())
 		e.controller.enqueueAll()
 	}
-	return nil
 }
 
-// recordHolder takes an answer of the API server, and reports whether this replica was acting until then.
-func (e *election) recordHolder(holder string, actsUntil time.Time) (wasActing bool) {
+func (e *election) recordHolder(holder string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	isOther := holder != "" && holder != e.lease.Address
 	if isOther && holder != e.holder {
 		e.controller.actuator.Logger.Info("standing by, as another replica acts", "replica", holder)
 	}
-	wasActing = time.Now().Before(e.actsUntil)
-	if !wasActing && holder == e.lease.Address {
-		e.tookOver = time.Now()
-	}
-	e.hasRead, e.isFailing, e.holder, e.actsUntil = true, false, holder, actsUntil
+	e.hasRead, e.isFailing, e.holder = true, false, holder
 	e.controller.options.Monitor.SetStandby(holder != e.lease.Address)
 	e.controller.options.Monitor.SetProblem("election", nil)
-	return wasActing
 }
 
 // recordFailure names what keeps the replica out of the election.
@@ -197,7 +151,7 @@ func (e *election) recordFailure(err error) {
 	case apierrors.IsForbidden(err):
 		err = fmt.Errorf("%w: in that namespace, grant it get, create and update on leases, as the chart does", err)
 	}
-	err = fmt.Errorf("the agent changes nothing without the Lease %s: %w", e.Describe(), err)
+	err = fmt.Errorf("the agent changes nothing without the Lease %s: %w", e.lease.path(), err)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.isFailing {
@@ -212,17 +166,7 @@ func (e *election) recordFailure(err error) {
 
 // release lets a standby take over at once. It must be called after the last step. If it fails, the Lease expires.
 func (e *election) release(ctx context.Context) {
-	if !e.isActing() {
-		return
+	if e.isActing() {
+		e.elector.Release(ctx, leaseCallTimeout)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseCallTimeout)
-	defer cancel()
-	_ = retry.RetryOnConflict(retry.DefaultRetry, func() error {
-		record, _, err := e.Interface.Get(ctx)
-		if err != nil || record.HolderIdentity != e.lease.Address {
-			return err
-		}
-		record.HolderIdentity = ""
-		return e.Interface.Update(ctx, *record)
-	})
 }

@@ -14,11 +14,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
-	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
-	"k8s.io/client-go/util/retry"
 
 	"github.com/tidemark-project/tidemark/internal/httpguard"
+	"github.com/tidemark-project/tidemark/internal/lease"
 )
 
 // A crash of the leader costs at most 6.2 s, a planned stop 1.1 s.
@@ -35,8 +34,8 @@ var ErrDeposed = errors.New("another server leads now")
 // Elector takes part in the election of a leader.
 type Elector struct {
 	self    string
-	elector *leaderelection.LeaderElector
-	lock    *timedLock
+	elector *lease.Elector
+	lock    *singleTermLock
 
 	mu   sync.Mutex
 	last string // the leader last seen
@@ -44,10 +43,13 @@ type Elector struct {
 
 // NewElector returns an elector on a Lease of Kubernetes, "namespace/name". Self is the address at which other servers reach
 // this one. Without a kubeconfig it uses the pod's service account.
-func NewElector(kubeconfig, lease, self string) (*Elector, error) {
-	namespace, name, ok := strings.Cut(lease, "/")
+func NewElector(kubeconfig, path, self string) (*Elector, error) {
+	namespace, name, ok := strings.Cut(path, "/")
 	if !ok {
-		return nil, fmt.Errorf("--lease %q: write namespace/name", lease)
+		return nil, fmt.Errorf("--lease %q: write namespace/name", path)
+	}
+	if self == "" {
+		return nil, errors.New("leader election needs the address at which other servers reach this one")
 	}
 	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 	if err != nil {
@@ -59,18 +61,13 @@ func NewElector(kubeconfig, lease, self string) (*Elector, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--kubeconfig: %w", err)
 	}
-	lock := &timedLock{Interface: &resourcelock.LeaseLock{
+	lock := &singleTermLock{Interface: &resourcelock.LeaseLock{
 		LeaseMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Client: client.CoordinationV1(),
-		// The address as identity: a server that crashes and is started again in its pod leads on at once.
 		LockConfig: resourcelock.ResourceLockConfig{Identity: self},
 	}}
-	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
-		Lock: lock, LeaseDuration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod,
-		Callbacks: leaderelection.LeaderCallbacks{OnStartedLeading: func(context.Context) {}, OnStoppedLeading: func() {}},
+	elector := lease.NewElector(lease.Config{
+		Lock: lock, Duration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod, CallTimeout: callTimeout,
 	})
-	if err != nil {
-		return nil, fmt.Errorf("leader election: %w", err)
-	}
 	return &Elector{self: self, elector: elector, lock: lock}, nil
 }
 
@@ -78,7 +75,7 @@ func NewElector(kubeconfig, lease, self string) (*Elector, error) {
 func (e *Elector) Leader() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if leader := e.elector.GetLeader(); leader != "" {
+	if leader := e.elector.Holder(); leader != "" {
 		e.last = leader
 	}
 	return e.last
@@ -88,14 +85,10 @@ func (e *Elector) Leader() string {
 // renew its lease goes on until then: without any leader, no service would be rescued. Meanwhile it must not do what only one
 // server may do; see HeldUntil. The lease is given back after lead has returned.
 func (e *Elector) Run(ctx context.Context, lead func(context.Context) error) error {
-	defer e.lock.release(context.WithoutCancel(ctx))
+	defer e.elector.Release(ctx, renewDeadline)
 	electing, stopElecting := context.WithCancel(context.WithoutCancel(ctx))
 	var elections sync.WaitGroup
-	elections.Go(func() {
-		for electing.Err() == nil {
-			e.elector.Run(electing) // returns when the lease is lost
-		}
-	})
+	elections.Go(func() { e.elector.Run(electing) })
 	defer elections.Wait()
 	defer stopElecting()
 	await(ctx, func() bool { return e.leads() || e.lock.deposed.Load() })
@@ -124,28 +117,25 @@ func await(ctx context.Context, condition func() bool) {
 
 // HeldUntil returns the time until which no other server can lead. It is zero until a write of the lease has been acknowledged.
 func (e *Elector) HeldUntil() time.Time {
-	if renewed := e.lock.renewed.Load(); renewed != nil {
-		return renewed.RenewTime.Add(renewDeadline)
-	}
-	return time.Time{}
+	_, until := e.elector.Term()
+	return until
 }
 
-// timedLock remembers the last renewal. Unlike the elector's callbacks, that is also right after the process was frozen.
+// singleTermLock keeps a server from leading again after another one has led.
 //
 // A server that has led and left in the meantime shows only in the lease's count of transitions. A slow API may store a write
 // without acknowledging it, so a leader that raised the count could not tell its own transitions from those of others.
 // It therefore always writes the count with which it began to lead.
-type timedLock struct {
+type singleTermLock struct {
 	resourcelock.Interface
 	transitions *int // nil until this server has held the lease
 	mustRead    bool // the last write has failed, but may have been stored
 
-	renewed atomic.Pointer[resourcelock.LeaderElectionRecord]
 	deposed atomic.Bool // another server has led since; this one's state is stale, so it must never lead again
 }
 
 // Get implements resourcelock.Interface.
-func (l *timedLock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
+func (l *singleTermLock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
 	l.mustRead = false // also if there is no lease, so that it can be created
 	record, raw, err := l.Interface.Get(ctx)
 	if err != nil {
@@ -162,16 +152,16 @@ func (l *timedLock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord
 }
 
 // Create implements resourcelock.Interface.
-func (l *timedLock) Create(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+func (l *singleTermLock) Create(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
 	return l.renew(ctx, record, l.Interface.Create)
 }
 
 // Update implements resourcelock.Interface.
-func (l *timedLock) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+func (l *singleTermLock) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
 	return l.renew(ctx, record, l.Interface.Update)
 }
 
-func (l *timedLock) renew(
+func (l *singleTermLock) renew(
 	ctx context.Context, record resourcelock.LeaderElectionRecord, write func(context.Context, resourcelock.LeaderElectionRecord) error,
 ) error {
 	if l.deposed.Load() {
@@ -189,21 +179,5 @@ func (l *timedLock) renew(
 		return err
 	}
 	l.transitions = new(record.LeaderTransitions)
-	l.renewed.Store(&record)
 	return nil
-}
-
-// release gives the lease back if this server holds it. If that fails, the lease expires. The elector's own ReleaseOnCancel
-// also releases after each failed renewal, so with a slow API the servers would depose each other in turn.
-func (l *timedLock) release(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, renewDeadline)
-	defer cancel()
-	_ = retry.RetryOnConflict(retry.DefaultRetry, func() error {
-		record, _, err := l.Get(ctx)
-		if err != nil || record.HolderIdentity != l.Identity() || l.deposed.Load() {
-			return err
-		}
-		record.HolderIdentity, record.LeaseDurationSeconds = "", 1
-		return l.Interface.Update(ctx, *record)
-	})
 }

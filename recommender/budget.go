@@ -171,7 +171,7 @@ func (b *budget) addChange(change Change) {
 		b.owners, b.anchor, b.series = to, to, series{}
 	case byUncapped:
 		b.anchor, b.series = to, series{}
-		// Without a record of its targets, as from releases up to 0.3.0, a raise may have been a person's. One that is known to be ours
+		// Without a record of its targets, as in the oldest stored history, a raise may have been a person's. One that is known to be ours
 		// must not become the owner's size, or the caps would still count from it when it has long been taken back.
 		if change.authors[size.Memory] != AuthorTidemark {
 			b.owners = max(b.owners, to)

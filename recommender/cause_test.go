@@ -26,7 +26,7 @@ func (s story) tell(c *container) *container {
 
 // What is stored with a change, besides its size.
 var (
-	unrecorded  = recommender.Change{} // as by releases up to 0.3.0
+	unrecorded  = recommender.Change{} // as in the oldest stored history
 	unexplained = recommender.Change{TargetsKnown: true}
 	edited      = recommender.Change{Origin: recommender.OriginOwner}
 	fallenBack  = recommender.Change{Origin: recommender.OriginTemplate}

@@ -10,7 +10,7 @@ import (
 )
 
 // guesser finds the authors of the steps that have neither a cause nor an origin. Those are the changes of sources that cannot tell,
-// of releases up to 0.3.0, and of programs that call Decide with sizes alone.
+// sizes from before the tables had targets, and the changes of programs that call Decide with sizes alone.
 type guesser struct {
 	policy  *Policy
 	history *History

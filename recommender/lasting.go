@@ -277,7 +277,7 @@ func (d *draft) noteLasting(without *Decision) {
 	d.keepInPlace()
 }
 
-// keepInPlace forbids restarts if the target changes nothing but temporary CPU. Agents up to 0.3.0 know no other way to be told.
+// keepInPlace forbids restarts if the target changes nothing but temporary CPU. That also stops agents that read no adjustments.
 func (d *Decision) keepInPlace() {
 	changesNothingLasting := d.Lasting.Target == d.Lasting.Current && d.Target.MemoryBytes == d.Current.MemoryBytes
 	if d.Adjustment(size.CPU).Temporary && changesNothingLasting {

@@ -144,7 +144,7 @@ func matchPast(steps []step, past []PastTarget) []follow.Match {
 	return matches
 }
 
-// withPastTargets returns the changes with a cause for each step that only the past targets explain, as of a release up to 0.3.0.
+// withPastTargets returns the changes with a cause for each step that only the past targets explain, as it was stored without one.
 func withPastTargets(p *Policy, h *History, targets []PastTarget) []Change {
 	changes := withAuthors(p, h)
 	for _, r := range size.Resources {

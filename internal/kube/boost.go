@@ -68,7 +68,7 @@ func ActiveBoost(pod *corev1.Pod, container *corev1.Container) *Boost {
 	if _, isKept := BoostKeptUntil(pod.Annotations); isKept {
 		return boost
 	}
-	// An agent of 0.5.0, or one that may not patch pods, records neither the end of a boost nor a refusal. A surge may have brought
+	// Some pods record neither the end of their boost nor a refusal, as when the agent may not patch them. A surge may have brought
 	// the same amounts again, so such a boost counts as over once anybody has resized the container's CPU.
 	for _, entry := range pod.ManagedFields {
 		if entry.Subresource != "resize" || entry.FieldsV1 == nil {

@@ -8,7 +8,7 @@ const (
 )
 
 // WithoutNudges returns a memory request or limit as it was before the agent nudged it. It recognizes nudges of whole mebibytes
-// and megabytes. Releases up to 0.5.0 also took a page away.
+// and megabytes. Some running pods and stored sizes have a nudge that took a page away.
 func WithoutNudges(bytes int64) int64 {
 	for extra := int64(-NudgeBytes); extra <= MaxNudges*NudgeBytes && extra < bytes; extra += NudgeBytes {
 		if base := bytes - extra; (base%(1<<20) == 0 || base%1e6 == 0) && (extra == 0 || bytes%1e6 != 0) {

@@ -115,7 +115,7 @@ func (w *Workload) teamLabels(previous *tidemarkv1.Allocation) map[string]string
 	add(labelname.OnWorkload, w.withoutCopiedLabels(w.Team))
 	add(labelname.OnPods, w.PodsTeam())
 	add(labelname.OnNamespace, w.NamespaceTeam)
-	// These two travel as labelname.MemorySetting, which servers up to 0.5.0 know too.
+	// These two travel as labelname.MemorySetting.
 	delete(labels, string(labelname.OnWorkload)+memorySetting)
 	delete(labels, string(labelname.OnPods)+memorySetting)
 	if hasTeamLabel(labels) || hasTeamLabel(w.Labels) {

@@ -23,8 +23,8 @@ const (
 	hiddenKind = "OutOfScope/"
 )
 
-// HideWorkload returns a recommendation whose workload no Kubernetes agent finds. Agents of earlier releases know no other way to be
-// told: without a workload, they would derive one from the service's name.
+// HideWorkload returns a recommendation whose workload no Kubernetes agent finds. To leave the workload out would not do, as
+// agents would then derive one from the service's name.
 func HideWorkload(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	r = proto.CloneOf(r)
 	r.Workload = cmp.Or(r.GetWorkload(), &tidemarkv1.Workload{})

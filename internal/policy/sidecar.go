@@ -42,7 +42,7 @@ func (s *Set) forSidecar(adapted *adaptation, service, container string, labels 
 	if main.Traits().FollowsLoad { // a restart for the sidecar would restart the main container too
 		p.Disruption = recommender.DisruptionNone
 	}
-	if mainContainerIn(labels) == "" { // Sources up to 0.5.0 do not name it, so any of these policies may be the workload's.
+	if mainContainerIn(labels) == "" { // Not every stored size names it, so any of these policies may be the workload's.
 		for _, name := range s.MainContainers(service, labels) {
 			switch possible := s.ForMain(service, name, labels); {
 			case name == container: // This one is the sidecar.

@@ -46,7 +46,7 @@ var byName = func() map[string]*Code {
 	return codes
 }()
 
-// unknown stands for a code of a later release.
+// unknown stands for a code that this build does not know.
 var unknown Code
 
 func find(code string) *Code {

@@ -50,7 +50,7 @@ func New(tenants, namespaces []string, clusters ...string) (*Scope, error) {
 		namespaces = tenants
 	}
 	tenants, namespaces, clusters = sortedSet(tenants), sortedSet(namespaces), sortedSet(clusters)
-	id := fmt.Sprint(tenants, namespaces) // as in earlier releases, which may forward calls
+	id := fmt.Sprint(tenants, namespaces) // Resume tokens and forwarded calls carry it from one server to another.
 	if len(clusters) > 0 {
 		id += fmt.Sprint(clusters)
 	}

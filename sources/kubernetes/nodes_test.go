@@ -109,7 +109,7 @@ func TestNodesAreReportedWithAllPodsAndWhatPinsThem(t *testing.T) {
 		l.AwaitRole(t, l.namespace, l.namespace, role, true)
 	}
 
-	// With the rights of 0.5.0, the nodes are reported all the same.
+	// Without the rights to budgets and volumes, the nodes are reported all the same.
 	rules := []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"nodes", "namespaces"}, Verbs: []string{"list", "watch"}}}
 	_, err := l.Client.RbacV1().ClusterRoles().Create(ctx, &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: l.namespace}, Rules: rules}, metav1.CreateOptions{})
 	require.NoError(t, err)

@@ -22,7 +22,7 @@ import (
 
 const (
 	fieldManager = kube.AgentFieldManager
-	// noteManager writes notes. It differs from fieldManager, whose times say when an agent up to 0.5.0 changed templates and replicas.
+	// noteManager writes notes. It differs from fieldManager, whose times date the changes of templates and replicas that were stored without one.
 	noteManager = "tidemark-agent-notes"
 	// eventTimeout is short, as the next step for the workload waits meanwhile, and that may be a rescue.
 	eventTimeout = 2 * time.Second

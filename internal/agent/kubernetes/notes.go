@@ -107,7 +107,7 @@ func (s *step) setNote(ctx context.Context, note *kube.Note) error {
 	return nil
 }
 
-// setNoteElsewhere also removes a note that an earlier release has put on the StatefulSet.
+// setNoteElsewhere also removes a note that is stored on the StatefulSet itself.
 func (s *step) setNoteElsewhere(ctx context.Context, annotation string, value *string) error {
 	if resource := s.Workload.Resource(); resource != nil && resource.Kind.Annotate {
 		if err := s.annotateResource(ctx, resource, scopeOf(s.Workload)+annotation, value); err != nil {

@@ -150,7 +150,7 @@ func TestRepairSurvivesARestartAndEvictsNothingUnderAHold(t *testing.T) {
 	l := newLab(t)
 	l.crash(1, nil)
 	l.awaitError(l.memoryAdvice("db", 2048, 3072), "resized the pod")
-	l.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": null}}}`) // as the released agent leaves it
+	l.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": null}}}`) // The pods have a size that was never noted.
 
 	dry := l.newSite()
 	dry.actuator.DryRun = true

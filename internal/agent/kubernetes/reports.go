@@ -29,7 +29,7 @@ func (k *Controller) reportOutage(s *step, why string) {
 		host.ReportState(r, &agent.Error{Err: fmt.Errorf("%s: %s", s.Workload, why), Outcome: refused})
 	case why != "", reported == over:
 	case pods.NewSet(s.Workload, s.Container, s.Pods).LacksPod(), s.HasKilledPod() && len(s.Cgroups) > 0: // An agent that has just started cannot tell yet for how long.
-	case isKnown, model.LacksReplicas(r): // The second is from an earlier agent.
+	case isKnown, model.LacksReplicas(r): // The second was reported before this agent started.
 		k.outages.Store(r.GetService(), over)
 		host.ReportState(r, nil)
 	}

@@ -216,9 +216,7 @@ func (s *sharer) readFailedCreates(ctx context.Context, namespace string, n *con
 
 // logFailure is quiet, as the steps of the services report an API server that is away.
 func (s *sharer) logFailure(ctx context.Context, what string, err error) {
-	if err != nil {
-		s.controller.actuator.Logger.DebugContext(ctx, "room is shared without a fresh list", "of", what, "error", err)
-	}
+	s.controller.actuator.Logger.DebugContext(ctx, "room is shared without a fresh list", "of", what, "error", err)
 }
 
 // findScaleDowns returns the services whose target would free a resource in one of some places, each once for a recommendation.

@@ -167,7 +167,7 @@ func (r *run) evaluateAll(ctx context.Context) {
 	for isRunning(r.report) {
 		if ctx.Err() != nil {
 			r.stopped = true
-			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the source was stopped") // for servers that know no handover
+			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the source was stopped") // only here: the server keeps it for a successor
 			break
 		}
 		nextDue := r.startDue(evaluating)

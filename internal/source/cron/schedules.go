@@ -184,8 +184,7 @@ func (s *Schedules) sync(ctx context.Context, schedule *scheduled) error {
 }
 
 // takeOverLost resumes the runs whose source is gone. It asks the server only while another process has a run under way.
-// A schedule that has been suspended since still finishes its run. Sources and servers of release 0.1.0 resume no run, and the next
-// run of such a source ends a lost one for good.
+// A schedule that has been suspended since still finishes its run.
 func (s *Schedules) takeOverLost(ctx context.Context, schedule *scheduled) error {
 	if time.Since(schedule.watched) < reportInterval || !schedule.watching.Swap(false) {
 		return nil

@@ -281,8 +281,8 @@ func (p *Prometheus) warnOfCollisions(ctx context.Context, f *fleet) {
 		"services", len(skipped), "first", first, "workloads", f.services[first].Conflict)
 }
 
-// storedSlots returns the starts of the slots whose usage is stored. Each group of services must have some: earlier releases
-// stored none for sidecars, and a workload that was renamed has none under its new name.
+// storedSlots returns the starts of the slots whose usage is stored. Each group of services must have some: the tables may
+// have none yet for sidecars, and a workload that was renamed has none under its new name.
 func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time) (map[int64]bool, error) {
 	type group struct{ isSidecar, isUnknown bool }
 	groups := map[group][]string{}

@@ -16,7 +16,7 @@ import (
 // store is where the source writes: ClickHouse or a server.
 type store interface {
 	rows
-	// check returns an error if the store is too old for this source.
+	// check returns an error if the store cannot take the writes of this source.
 	check(ctx context.Context) error
 	components(ctx context.Context) ([]*tidemarkv1.Component, error)
 	saveSettings(ctx context.Context, settings []model.Setting) error

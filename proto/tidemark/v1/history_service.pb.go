@@ -444,11 +444,11 @@ type SizePoint struct {
 	LastingCpu *Cpu `protobuf:"bytes,4,opt,name=lasting_cpu,json=lastingCpu,proto3" json:"lasting_cpu,omitempty"`
 	// Where the size came from, if its source could tell.
 	Origin SizeOrigin `protobuf:"varint,5,opt,name=origin,proto3,enum=tidemark.v1.SizeOrigin" json:"origin,omitempty"`
-	// One entry for each resource that has changed with this size. Releases up to 0.4.0 leave it empty.
+	// One entry for each resource that has changed with this size.
 	Changes []*ResourceChange `protobuf:"bytes,6,rep,name=changes,proto3" json:"changes,omitempty"`
 	// The revision of the recommendation that the change has followed, or 0.
 	Revision int64 `protobuf:"varint,7,opt,name=revision,proto3" json:"revision,omitempty"`
-	// What has changed and why, for people. Empty if nothing has, and from releases up to 0.5.0.
+	// What has changed and why, for people. Empty if nothing has.
 	Sentence      string `protobuf:"bytes,8,opt,name=sentence,proto3" json:"sentence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -500,7 +500,7 @@ type WriteSamplesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Each is checked on its own, so that a bad one does not fail the request.
 	Samples []*Sample `protobuf:"bytes,1,rep,name=samples,proto3" json:"samples,omitempty"`
-	// They are stored before the samples. Servers up to 0.2.0 ignore them.
+	// They are stored before the samples.
 	Settings      []*MemorySetting `protobuf:"bytes,2,rep,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -985,7 +985,7 @@ type WriteSizesRequest struct {
 	Allocations []*Allocation          `protobuf:"bytes,1,rep,name=allocations,proto3" json:"allocations,omitempty"`
 	// A signal, such as an OOM kill, waits for these sizes, so they are stored at once. Otherwise a busy server lets a size that only
 	// confirms a routine target wait up to six seconds to share an insert. Nor does a call wait whose deadline is at most eight
-	// seconds away. Servers up to 0.5.0 know only that rule: they ignore this field over gRPC, and refuse it over HTTP.
+	// seconds away.
 	Urgent        bool `protobuf:"varint,2,opt,name=urgent,proto3" json:"urgent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -495,7 +495,7 @@ func (x *UndoRequest) GetSinceTime() *timestamppb.Timestamp {
 type UndoResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Result *OverrideResult        `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
-	// As in the request. Releases up to 0.4.0 ignore that field, so check this one in a dry run first.
+	// As in the request.
 	SinceTime     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since_time,json=sinceTime,proto3" json:"since_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

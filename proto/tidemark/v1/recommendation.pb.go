@@ -588,9 +588,9 @@ type Recommendation struct {
 	// The limits that go with `partial`.
 	PartialLimits *Limits `protobuf:"bytes,26,opt,name=partial_limits,json=partialLimits,proto3" json:"partial_limits,omitempty"`
 	// Whether the policy sizes the replicas, and no autoscaler sets them. It is false while the service is asleep. Absent if the
-	// service has not been evaluated, or by a release that does not know `withheld` either.
+	// service has not been evaluated.
 	SizesReplicas *bool `protobuf:"varint,27,opt,name=sizes_replicas,json=sizesReplicas,proto3,oneof" json:"sizes_replicas,omitempty"`
-	// One entry for each resource that `target` or `target_limits` changes. Releases up to 0.3.0 leave it empty.
+	// One entry for each resource that `target` or `target_limits` changes.
 	Adjustments []*Adjustment `protobuf:"bytes,28,rep,name=adjustments,proto3" json:"adjustments,omitempty"`
 	// Present while a part of the CPU in `current`, `recommended` or `target` is temporary. Put these amounts into templates,
 	// manifests and reports, and also apply them if you cannot change CPU in place.
@@ -605,21 +605,20 @@ type Recommendation struct {
 	// Present if the policy has minimums for certain hours, or a pin with an end is in force.
 	Planned *PlannedSizes `protobuf:"bytes,33,opt,name=planned,proto3" json:"planned,omitempty"`
 	// The modes in force, with the settings of the service's team. They do not depend on a hold, or on whether anything would change.
-	// Absent only if the service has not been evaluated, and from releases up to 0.5.0.
+	// Absent only if the service has not been evaluated.
 	Modes *Modes `protobuf:"bytes,34,opt,name=modes,proto3" json:"modes,omitempty"`
 	// The highest memory limit at which a replica was OOM-killed, or its request if it had no known limit. It is set in every mode, and
 	// is 0 if no kill counts. A kill counts for 90 days, unless the policy's `signals` only observe it or a forced pin overrules it.
 	KilledMemoryBytes int64 `protobuf:"varint,35,opt,name=killed_memory_bytes,json=killedMemoryBytes,proto3" json:"killed_memory_bytes,omitempty"`
 	// What the policy allows, with its rule and the settings of the service's team, whether or not anything changes. While those settings
 	// have a mistake, it is DISRUPTION_NONE during any change but a rescue. It does not depend on `modes` or on a hold.
-	// Unspecified only if the service has not been evaluated, and from releases up to 0.5.0.
+	// Unspecified only if the service has not been evaluated.
 	PolicyDisruption Disruption `protobuf:"varint,36,opt,name=policy_disruption,json=policyDisruption,proto3,enum=tidemark.v1.Disruption" json:"policy_disruption,omitempty"`
 	// The highest memory limit at which a pod that still exists was last OOM-killed, if the source has read that limit from the pod's
 	// cgroup. A resize to that limit has therefore taken effect, and was too small. It is 0 without such a kill, while another pod is
 	// known to be killed below the limit in its spec, and with sources that do not read cgroups. It may follow the kill by a scrape.
 	ConfirmedKillMemoryBytes int64 `protobuf:"varint,37,opt,name=confirmed_kill_memory_bytes,json=confirmedKillMemoryBytes,proto3" json:"confirmed_kill_memory_bytes,omitempty"`
-	// What a person should read first. It also follows `scaling_report`, so it can change without a new revision. Absent from releases
-	// up to 0.5.0.
+	// What a person should read first. It also follows `scaling_report`, so it can change without a new revision.
 	Summary *Summary `protobuf:"bytes,38,opt,name=summary,proto3" json:"summary,omitempty"`
 	// One entry for each resource, unless that stays as it is because it fits the usage.
 	Causes []*Cause `protobuf:"bytes,39,rep,name=causes,proto3" json:"causes,omitempty"`

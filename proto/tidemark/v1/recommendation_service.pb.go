@@ -1273,7 +1273,7 @@ type GetSavingsResponse struct {
 	Total *TotalSavings `protobuf:"bytes,2,opt,name=total,proto3" json:"total,omitempty"`
 	// What `past` covers: the requested period, or the time since the first recommendation if that is shorter.
 	PastPeriod *durationpb.Duration `protobuf:"bytes,3,opt,name=past_period,json=pastPeriod,proto3" json:"past_period,omitempty"`
-	// Absent unless the request asks for it with a token for all tenants, and from servers up to 0.5.0.
+	// Absent unless the request asks for it with a token for all tenants.
 	Pools         *ListPoolsResponse `protobuf:"bytes,4,opt,name=pools,proto3" json:"pools,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1713,7 +1713,7 @@ type ReportScalingRequest struct {
 	// default: a group that is left out stays as it is recorded.
 	Groups map[string]*Size `protobuf:"bytes,8,rep,name=groups,proto3" json:"groups,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// A deferred scale-down has taken nothing away yet, so the server may give its share of the brake's budget to another service.
-	// Any other deferred scale-down may be under way. A message that begins with "not started: " has the same effect.
+	// Any other deferred scale-down may be under way.
 	NotStarted bool `protobuf:"varint,9,opt,name=not_started,json=notStarted,proto3" json:"not_started,omitempty"`
 	// What has kept a refused change from all or part of its target, such as "ResourceQuota team". The service has got as much as
 	// that allows, and the message says how much.

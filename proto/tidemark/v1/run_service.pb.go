@@ -346,8 +346,7 @@ type ReportRunRequest struct {
 	// Makes the source the owner of the resumable run of this slot, which keeps its times and counts. If it is not resumable, or the
 	// server has been available too briefly to have heard from its owner, nothing changes and the response has no run.
 	TakeOver bool `protobuf:"varint,4,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
-	// The source stops before the run is over. The run gets the reported counts, and becomes resumable at once. Servers that do not
-	// know this field record the reported state.
+	// The source stops before the run is over. The run gets the reported counts, and becomes resumable at once.
 	HandOver      bool `protobuf:"varint,5,opt,name=hand_over,json=handOver,proto3" json:"hand_over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -22,7 +22,7 @@ const (
 	forwardedBy = "tidemark-forwarded-by"
 	// ownMethods is how the methods begin that only the leader answers. Health and reflection are answered by every server.
 	ownMethods = "/tidemark."
-	// getCaller needs no leader. The HTTP API calls it before each write, also while an older version leads.
+	// getCaller needs no leader. The HTTP API calls it before each write.
 	getCaller = tidemarkv1.CallerService_GetCaller_FullMethodName
 )
 

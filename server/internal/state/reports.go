@@ -52,7 +52,7 @@ func (s *State) Report(ctx context.Context, service string, report *tidemarkv1.S
 
 func (s *State) newReportWriter() *gather.Writer[*pendingReport] {
 	const (
-		interval      = 6 * time.Second // Released agents give up after ten.
+		interval      = 6 * time.Second // Agents give up after ten.
 		promptReports = 20
 		fullReports   = 8 // Agents send twice as many at once.
 	)

@@ -175,7 +175,7 @@ func (n Note) HasGiven(r pods.Resource, amount pods.Amount) bool {
 		return false
 	}
 	given := append([]corev1.ResourceRequirements{n.data.Size}, n.data.Earlier...)
-	if n.data.Failure != nil { // Releases up to 0.5.0 kept no earlier sizes.
+	if n.data.Failure != nil { // Some stored notes have a failure, but no earlier sizes.
 		given = append(given, n.data.Failure.Size)
 	}
 	return slices.ContainsFunc(given, func(size corev1.ResourceRequirements) bool {

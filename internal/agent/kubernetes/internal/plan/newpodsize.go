@@ -226,7 +226,7 @@ func (s *newPodSizer) wasNoteLostInARestart(pod *replica) bool {
 	if s.Workload.StrictOperator != "" && s.Workload.Resource() == nil {
 		return true // The note was only in memory.
 	}
-	// Releases up to 0.5.0 wrote nothing until the last pod had its size.
+	// A cluster may have the pods of a half-done scale-down whose note was to be written only after the last pod.
 	return s.isStarting() && pod.OwnResize.Before(s.Agent.Started) && s.since(pod.OwnResize) < time.Minute
 }
 

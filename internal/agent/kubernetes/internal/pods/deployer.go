@@ -197,7 +197,7 @@ func (w *Workload) changeTime(annotation string) time.Time {
 	if stored, err := time.Parse(time.RFC3339, w.Annotations[timePrefix+annotation]); err == nil {
 		return stored
 	}
-	// The change is from release 0.5.0 or earlier, which left its time only in the managed fields.
+	// A change that was stored without that annotation has its time only in the managed fields.
 	for _, entry := range w.ManagedFields {
 		if entry.Manager == kube.AgentFieldManager && entry.Time != nil && Manages(entry, annotation) {
 			return entry.Time.Time

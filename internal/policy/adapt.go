@@ -57,11 +57,10 @@ func (a *adaptation) withoutSettings() *adaptation {
 	return plain
 }
 
-// findOptOut returns the opt-out that keeps a service from getting targets, or nil. An annotation of the workload itself does not:
-// the agents for Kubernetes heed that themselves, and releases have promised that a user's own agent still gets the targets.
+// findOptOut returns the opt-out that keeps a service from getting targets, or nil.
 func findOptOut(labels map[string]string) *setting {
 	origin, ok := labelname.FindOptOut(labels)
-	if !ok || origin == labelname.OnWorkload {
+	if !ok {
 		return nil
 	}
 	return &setting{TeamSetting{Name: labelname.OwnPrefix + labelname.OptOut, Origin: origin.String()}, origin, labelname.OptOut}

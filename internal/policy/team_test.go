@@ -316,7 +316,8 @@ func TestOptOutCountsWhereverASettingDoesAndNeedsNoRight(t *testing.T) {
 		"namespace.opt-out=true":                        recommender.ModeObserveOnly,
 		"pod.opt-out=true workload.opt-out=false":       recommender.ModeObserveOnly,
 		"namespace.opt-out=true workload.opt-out=false": recommender.ModeEnforce,
-		"workload.opt-out=true":                         recommender.ModeEnforce, // A user's own agent still gets targets.
+		"workload.opt-out=true":                         recommender.ModeObserveOnly,
+		"workload.opt-out=true namespace.opt-out=false": recommender.ModeObserveOnly,
 	} {
 		labels := teamLabels(settings)
 		require.Equal(t, want, set.ForMain("shop/db", "db", labels).Modes.Memory, settings)

@@ -134,7 +134,8 @@ func (s *Services) all(w Workload) []*tidemarkv1.Recommendation {
 	return found
 }
 
-// CheckOptOut returns an error if the workload of a recommendation has opted out.
+// CheckOptOut returns an error if the workload of a recommendation has opted out. A new answer then has no target, but a stored
+// one may until the service is evaluated again.
 func CheckOptOut(r *tidemarkv1.Recommendation) error {
 	if _, ok := labelname.FindOptOut(r.GetLabels()); ok {
 		return fmt.Errorf("the workload's %s forbids changes", labelname.OwnPrefix+labelname.OptOut)

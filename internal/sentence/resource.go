@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -122,9 +121,6 @@ func describeAmount(r size.Resource, amount int64) string {
 
 // whyNotApplied returns what keeps agents from applying the part of a target that goes in one direction, or nil.
 func whyNotApplied(r *tidemarkv1.Recommendation, direction int) *tidemarkv1.Reason {
-	if _, hasOptedOut := labelname.FindOptOut(r.GetLabels()); hasOptedOut {
-		return &tidemarkv1.Reason{Code: reason.Off, Message: "it has opted out with " + labelname.OwnPrefix + labelname.OptOut}
-	}
 	report := r.GetScalingReport()
 	switch {
 	case report.GetRevision() != r.GetRevision(), report.GetFollowUp():

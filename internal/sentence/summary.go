@@ -56,7 +56,11 @@ func Summarize(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	}
 	all := standings(r)
 	if len(all) > 0 && all[0].isUrgent { // A rescue, or its obstacle, also explains why replicas are down.
-		return ofStandings(r, all)
+		summary := ofStandings(r, all)
+		if summary.GetState() == Observing && stateOfModes(r.GetModes()) == Off { // It has opted out, and is observed only for exports.
+			summary.State = Off
+		}
+		return summary
 	}
 	if summary := ofOutage(r); summary != nil {
 		return summary

@@ -41,6 +41,20 @@ func TestAnnotationsOfATeamComeAndGoAsLabels(t *testing.T) {
 	}
 }
 
+func TestOptOutOfAWorkloadReachesTheServer(t *testing.T) {
+	for place, label := range map[string]string{"annotations": "tidemark.dev/workload.opt-out", "labels": "tidemark.dev/opt-out"} {
+		t.Run(place, func(t *testing.T) {
+			t.Parallel()
+			l := newLab(t)
+			l.addStatefulSet("db", container("log", 16*mib))
+			l.start()
+			l.patchStatefulSet("db", `{"metadata": {"`+place+`": {"tidemark.dev/opt-out": "true"}}}`)
+			l.wantLabel("prod/db", label, "true")
+			l.wantLabel("prod/db:log", label, "true")
+		})
+	}
+}
+
 func TestSettingsOfANamespaceThatCannotBeReadStay(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

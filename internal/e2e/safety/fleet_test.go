@@ -7,11 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/servertest"
 )
 
 func TestServicesThatAreLongGoneDoNotWidenTheBrake(t *testing.T) {
@@ -160,5 +163,28 @@ func TestWaitingServicesTakeNoTargetFromAnotherTenant(t *testing.T) {
 			time.Sleep(10 * time.Minute)
 			require.Contains(t, s.scalingDown(), "bank/db")
 		}
+	})
+}
+
+// The agent here knows nothing of Kubernetes, like those that run a program or call a webhook.
+func TestNoAgentChangesAServiceThatHasOptedOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tables := servertest.NewTables()
+		for _, origin := range labelname.Origins {
+			tables.SetSize("prod/"+origin.String(), large, map[string]string{string(origin) + labelname.OptOut: "true"})
+			tables.SetUsage("prod/"+origin.String(), 8500, gib)
+		}
+		tables.SetSize("prod/other", large, nil)
+		tables.SetUsage("prod/other", 8500, gib)
+		s := newSite(t, tables)
+		s.startServer()
+		var changed atomic.Bool
+		s.startAgent(0, func(r *tidemarkv1.Recommendation) error {
+			assert.Equal(t, "prod/other", r.GetService())
+			changed.Store(true)
+			return nil
+		})
+		time.Sleep(10 * time.Minute)
+		require.True(t, changed.Load())
 	})
 }

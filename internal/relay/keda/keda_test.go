@@ -278,6 +278,8 @@ func TestOptOutWithdrawsAChange(t *testing.T) {
 	l.AddScaledObjectAutoscaler("orders", "Deployment", metric, 5)
 	l.await(4)
 	l.Patch("/apis/apps/v1/namespaces/"+l.Namespace+"/deployments/db", `{"metadata": {"annotations": {"tidemark.dev/opt-out": "true"}}}`)
-	l.AwaitReport("REFUSED", "opt-out forbids changes")
+	l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {
+		assert.Equal(t, "Off", r.GetSummary().GetState())
+	})
 	l.await(2)
 }

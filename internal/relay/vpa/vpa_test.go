@@ -323,7 +323,9 @@ func TestOptOutWithdrawsAChange(t *testing.T) {
 	l.Advise(relaytest.Service, size.Size{MemoryBytes: 2 * gib})
 	l.await("db: cpu=1 memory=2Gi>=2Gi", sidecar)
 	l.Patch("/apis/apps/v1/namespaces/"+l.Namespace+"/deployments/db", `{"metadata": {"annotations": {"tidemark.dev/opt-out": "true"}}}`)
-	l.AwaitReport("REFUSED", "opt-out forbids changes")
+	l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {
+		assert.Equal(t, "Off", r.GetSummary().GetState())
+	})
 	l.await("db: cpu=1 memory=1Gi", sidecar)
 
 	l.Patch("/apis/apps/v1/namespaces/"+l.Namespace+"/deployments/db", `{"metadata": {"annotations": {"tidemark.dev/opt-out": null}}}`)

@@ -37,6 +37,8 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 			`kube_pod_annotations{annotation_tidemark_dev_profile="lean",annotation_tidemark_dev_opt_out="yes"}`: 1,
 			`kube_namespace_annotations{annotation_tidemark_dev_mode="up-only"}`:                                 1,
 		})),
+		database("annotated", withSeries(map[string]float64{`kube_statefulset_annotations{statefulset="annotated",annotation_tidemark_dev_opt_out="yes"}`: 1})),
+		database("labeled", withSeries(map[string]float64{`kube_statefulset_labels{statefulset="labeled",label_tidemark_dev_opt_out="true"}`: 1})),
 		database("held", withSeries(map[string]float64{
 			`kube_statefulset_annotations{statefulset="held",annotation_tidemark_dev_hold_until="2030-01-01",annotation_tidemark_io_min_cpu="2"}`: 1,
 		})),
@@ -81,6 +83,8 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 		{"team", "tidemark.dev/pod.profile", "lean"},
 		{"team", "tidemark.dev/pod.opt-out", "true"},
 		{"team", labelname.AnnotationsMissing, ""},
+		{"annotated", "tidemark.dev/workload.opt-out", "true"},
+		{"labeled", "tidemark.dev/opt-out", "true"},
 		{"web", "tidemark.dev/namespace.mode", "up-only"},
 		{"web", "tidemark.dev/workload.min-memory", ""},
 		{"web", labelname.AnnotationsMissing, "kube_deployment_annotations"},

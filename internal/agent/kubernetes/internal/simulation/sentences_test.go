@@ -70,7 +70,8 @@ var sentenceScenarios = map[string]scenario{
 		return w.expectBlockedRescue(modeAnnotation, "off", "Off: "+wouldRescue+"its team has set the mode to off.")
 	}},
 	"sentence-after-an-opt-out": {boundsPolicy, func(w *world) error {
-		return w.expectBlockedRescue(kube.OptOutAnnotation, "true", "Off: "+wouldRescue+"it has opted out with tidemark.dev/opt-out.")
+		return w.expectBlockedRescue(kube.OptOutAnnotation, "true",
+			"Off: "+wouldRescue+"its team has opted out with the workload's annotation tidemark.dev/opt-out.")
 	}},
 	"sentence-at-the-maximum": {boundsPolicy, func(w *world) error {
 		return w.expectBlockedRescue("tidemark.dev/max-memory", "1Gi", "Limited: Needs more memory because it was OOM-killed at 1Gi, but its team allows at most 1Gi.")

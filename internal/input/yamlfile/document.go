@@ -165,6 +165,9 @@ func findLookalike(text string) string {
 	return ""
 }
 
+// unquotedStar matches a value that begins with a star, as patterns and cron expressions do. YAML takes it for an alias.
+var unquotedStar = regexp.MustCompile(`([:-] |[,\[]) *\*`)
+
 // failSyntax records an error of the YAML parser.
 func (r *Reader) failSyntax(data []byte, err error) {
 	loadErr, ok := errors.AsType[*yaml.LoadError](err)
@@ -178,9 +181,13 @@ func (r *Reader) failSyntax(data []byte, err error) {
 		where.Column = len(before) - bytes.LastIndexByte(before, '\n')
 	}
 	message := fmt.Sprintf("not YAML: %.200s", loadErr.Message)
-	if loadErr.Stage == yaml.ReaderStage {
+	lines := strings.Split(string(data), "\n")
+	switch begin := loadErr.ContextMark.Line; {
+	case loadErr.Stage == yaml.ReaderStage:
 		message += ": save the file as UTF-8 text"
-	} else if begin := loadErr.ContextMark.Line; begin > 0 && begin != where.Line {
+	case where.Line <= len(lines) && unquotedStar.MatchString(lines[where.Line-1]):
+		message += `: put text that begins with * into quotes, such as "*/orders"`
+	case begin > 0 && begin != where.Line:
 		message += fmt.Sprintf(" %s that begins in line %d", loadErr.ContextMsg, begin)
 	}
 	r.FailAt(where, "", message)

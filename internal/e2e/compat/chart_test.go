@@ -43,19 +43,33 @@ func walk(path string, value any, visit func(path string, leaf any)) {
 	visit(path, value)
 }
 
-// schemaFacts returns what a JSON schema says about a value and all below it.
-func schemaFacts(name string, schema map[string]any) (facts []string) {
-	for keyword, content := range schema {
-		if keyword != "properties" && keyword != "definitions" {
-			walk(keyword, content, func(path string, leaf any) {
-				facts = append(facts, fmt.Sprintf("`%s` has the %s %v", name, path, leaf))
-			})
-			continue
+// schemaFacts returns what a JSON schema says about a value and all below it. The names of its definitions may change. Those of a policy
+// are left out, because they are generated from what `policy check` accepts.
+func schemaFacts(name, path string, schema any, definitions map[string]any) (facts []string) {
+	if list, ok := schema.([]any); ok {
+		for _, item := range list {
+			facts = append(facts, schemaFacts(name, path, item, definitions)...)
 		}
-		children, _ := content.(map[string]any)
-		for key, child := range children {
-			childSchema, _ := child.(map[string]any)
-			facts = append(facts, schemaFacts(strings.TrimPrefix(name+"."+key, "."), childSchema)...)
+		return facts
+	}
+	keywords, ok := schema.(map[string]any)
+	if !ok {
+		return []string{fmt.Sprintf("`%s` has the%s %v", name, path, schema)}
+	}
+	for keyword, content := range keywords {
+		switch keyword {
+		case "$comment", "description", "definitions":
+		case "$ref":
+			if definition := filepath.Base(fmt.Sprint(content)); !strings.HasPrefix(definition, "policy") {
+				facts = append(facts, schemaFacts(name, path, definitions[definition], definitions)...)
+			}
+		case "properties":
+			children, _ := content.(map[string]any)
+			for key, child := range children {
+				facts = append(facts, schemaFacts(strings.TrimPrefix(name+"."+key, "."), path, child, definitions)...)
+			}
+		default:
+			facts = append(facts, schemaFacts(name, path+" "+keyword, content, definitions)...)
 		}
 	}
 	return facts
@@ -64,7 +78,9 @@ func schemaFacts(name string, schema map[string]any) (facts []string) {
 func TestChartValuesKeepTheirTypesAndDefaults(t *testing.T) {
 	released, current := builds(t)
 	describe := func(b build) []string {
-		facts := schemaFacts("", readYAML(t, b.sources, chart, "values.schema.json"))
+		schema := readYAML(t, b.sources, chart, "values.schema.json")
+		definitions, _ := schema["definitions"].(map[string]any)
+		facts := schemaFacts("", "", schema, definitions)
 		walk("", readYAML(t, b.sources, chart, "values.yaml"), func(path string, leaf any) {
 			facts = append(facts, fmt.Sprintf("`%s` defaults to %#v", path, leaf))
 		})

@@ -2,6 +2,7 @@ package compat
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -60,8 +61,11 @@ func schemaFacts(name, path string, schema any, definitions map[string]any) (fac
 		switch keyword {
 		case "$comment", "description", "definitions":
 		case "$ref":
-			if definition := filepath.Base(fmt.Sprint(content)); !strings.HasPrefix(definition, "policy") {
-				facts = append(facts, schemaFacts(name, path, definitions[definition], definitions)...)
+			key := filepath.Base(fmt.Sprint(content))
+			if definition, ok := definitions[key]; ok && !strings.HasPrefix(key, "policy") {
+				others := maps.Clone(definitions)
+				delete(others, key) // It may refer to itself.
+				facts = append(facts, schemaFacts(name, path, definition, others)...)
 			}
 		case "properties":
 			children, _ := content.(map[string]any)
@@ -93,7 +97,7 @@ func TestChartValuesKeepTheirTypesAndDefaults(t *testing.T) {
 
 // unpromised matches what may differ between two renderings or two versions of the chart: secrets, their checksums, the version, the
 // bundled dashboard and alerts, and the permissions, of which the suite chart shows that they are enough.
-var unpromised = regexp.MustCompile(`^Secret \S+ (data|stringData)\.|\.caBundle$|checksum|helm\.sh/chart$|kubernetes\.io/version$|\.json$|` +
+var unpromised = regexp.MustCompile(`^Secret \S+ (data|stringData|metadata\.annotations)\.|\.caBundle$|checksum|helm\.sh/chart$|kubernetes\.io/version$|\.json$|` +
 	`^PrometheusRule \S+ spec\.|^(Cluster)?Role(Binding)? `)
 
 // render returns a fact for each field that the chart of a build makes. It is named by its key, unless it is a flag or a variable.

@@ -3,6 +3,7 @@ package compat
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"testing"
 	"time"
 
@@ -78,8 +79,11 @@ template: {metadata: {labels: {app: db}}, spec: {containers: [{name: main, image
 	time.Sleep(2 * time.Second)
 	requireSize(t, "4 4Gi 4Gi")
 
-	s.run(current, "pin", service, "--cpu", "6", "--at-least", "--for", "20s")
+	pinned := s.run(current, "pin", service, "--cpu", "6", "--at-least", "--for", "1h", "-o", "json")
+	id := regexp.MustCompile(`"id": ?"([^"]+)"`).FindStringSubmatch(pinned)
+	require.NotNil(t, id, pinned)
 	awaitSize("6 4Gi 4Gi", "6 +4Gi")
+	s.run(current, "release", service, "--id", id[1])
 	awaitSize("4 4Gi 4Gi", "4 +4Gi")
 
 	kubelet.Need("main", 4500<<20, time.Second)

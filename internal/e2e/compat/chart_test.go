@@ -95,10 +95,10 @@ func TestChartValuesKeepTheirTypesAndDefaults(t *testing.T) {
 	assertKept(t, before, describe(current))
 }
 
-// unpromised matches what may differ between two renderings or two versions of the chart: secrets, their checksums, the version, the
-// bundled dashboard and alerts, and the permissions, of which the suite chart shows that they are enough.
+// unpromised matches what may differ between two renderings or two versions of the chart: secrets, their checksums, the version, its
+// own labels, the bundled dashboard and alerts, and the permissions, of which the suite chart shows that they are enough.
 var unpromised = regexp.MustCompile(`^Secret \S+ (data|stringData|metadata\.annotations)\.|\.caBundle$|checksum|helm\.sh/chart$|kubernetes\.io/version$|\.json$|` +
-	`^PrometheusRule \S+ spec\.|^(Cluster)?Role(Binding)? `)
+	`\.labels\.[\w.]*tidemark\.dev/|^PrometheusRule \S+ spec\.|^(Cluster)?Role(Binding)? `)
 
 // render returns a fact for each field that the chart of a build makes. It is named by its key, unless it is a flag or a variable.
 func (b build) render(t *testing.T, flags ...string) (facts []string) {

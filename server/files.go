@@ -52,12 +52,9 @@ func (s *Server) reloadSecurity() bool {
 		tokensErr = s.callers.Reload()
 	}
 	s.SetProblem("tokens", tokensErr)
-	certificateErr := s.config.checkCertificate()
+	areValid, certificateErr := s.tls.check()
 	s.SetProblem("certificate", certificateErr)
-	if certificateErr != nil { // perhaps it only expires soon
-		_, _, certificateErr = s.config.transportCredentials()
-	}
-	return tokensErr == nil && certificateErr == nil
+	return tokensErr == nil && areValid
 }
 
 // checkLease returns a reason to block scale-downs if there may have been a second leader for some time.

@@ -39,10 +39,7 @@ func (s *Server) Run(ctx context.Context) error {
 	defer s.queue.ShutDown()
 	stopping, stopStreams := context.WithCancel(context.Background())
 	defer stopStreams()
-	serving, forwarding, err := s.config.transportCredentials()
-	if err != nil {
-		return err
-	}
+	serving, forwarding := s.tls.transportCredentials()
 	forwarder := &leader.Forwarder{Self: s.config.Advertise, Leader: s.leader, Dial: []grpc.DialOption{grpc.WithTransportCredentials(forwarding)}}
 	defer forwarder.Close()
 	public, web, local, err := s.grpcServers(stopping, serving, forwarder)
@@ -144,7 +141,7 @@ func (s *Server) grpcServers(
 	}
 	transport := insecure.NewCredentials()
 	if serving != nil {
-		transport = credentials.NewTLS(serving)
+		transport = servingCredentials{credentials.NewTLS(serving), serving}
 	}
 	public, web = newServer(transport, authorize), newServer(insecure.NewCredentials(), authorize)
 	local = newServer(insecure.NewCredentials(), serverauth.As("local", tokens.Source))

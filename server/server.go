@@ -49,6 +49,7 @@ type Server struct {
 	policyFile    atomic.Pointer[[]byte] // their source; nil without --policy
 	written, held *policy.Set            // the file's policies without and with the hold of --hold-file; only followFiles changes them
 	callers       *tokens.Callers        // nil if everybody may call
+	tls           *tlsFiles              // nil without TLS
 	elector       *leader.Elector        // nil if there is one server only
 	local         *bufconn.Listener      // for DialLocal
 	health        *health.Server
@@ -104,6 +105,11 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		}
 		s.callers = callers
 	}
+	files, err := loadTLSFiles(&s.config)
+	if err != nil {
+		return nil, err
+	}
+	s.tls = files
 	if config.LeaderElect {
 		elector, err := leader.NewElector(config.Kubeconfig, config.Lease, config.Advertise)
 		if err != nil {

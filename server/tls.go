@@ -15,62 +15,82 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
+	"github.com/tidemark-project/tidemark/server/internal/sniff"
 )
 
-// transportCredentials returns how clients connect to this server, and how this server connects to the leader.
-// Without TLS, serving is nil.
-func (c *Config) transportCredentials() (serving *tls.Config, forwarding credentials.TransportCredentials, err error) {
-	if c.TLSCert == "" {
-		return nil, insecure.NewCredentials(), nil
-	}
-	files := &tlsFiles{config: c}
-	if files.current, err = c.readCertificate(); err != nil {
-		return nil, nil, err
-	}
-	files.previous = files.current
-	config := &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-		current, _ := files.certificates()
-		return current, nil
-	}}
-	if c.TLSClientCA != "" {
-		if files.clientCAs, err = c.readClientCAs(); err != nil {
-			return nil, nil, err
-		}
-		config.ClientAuth, config.VerifyConnection = tls.RequireAnyClientCert, files.verifyClient
-	}
-	return config, peerCredentials{credentials.NewTLS(nil), files}, nil
-}
-
-// tlsFiles reads the files for each connection, so that they can be renewed. While one is invalid, its last valid content stays
-// in force and checkCertificate reports it.
+// tlsFiles are the server's certificate and the CAs of its clients. They are read for each connection, so that they can be renewed.
 type tlsFiles struct {
-	config *Config
+	config      *Config
+	certificate *secretfile.Renewable[*tls.Certificate]
+	clientCAs   *secretfile.Renewable[*x509.CertPool] // nil without --tls-client-ca
 
 	mu                sync.Mutex
 	current, previous *tls.Certificate
-	clientCAs         *x509.CertPool
+}
+
+// loadTLSFiles returns nil if the server has no certificate.
+func loadTLSFiles(c *Config) (f *tlsFiles, err error) {
+	if c.TLSCert == "" {
+		return nil, nil
+	}
+	f = &tlsFiles{config: c}
+	if f.certificate, err = secretfile.NewRenewable(c.readCertificate); err != nil {
+		return nil, err
+	}
+	f.current, _ = f.certificate.Get()
+	f.previous = f.current
+	if c.TLSClientCA != "" {
+		f.clientCAs, err = secretfile.NewRenewable(c.readClientCAs)
+	}
+	return f, err
+}
+
+// transportCredentials returns how clients connect to this server, and how this server connects to the leader.
+// Without TLS, serving is nil.
+func (f *tlsFiles) transportCredentials() (serving *tls.Config, forwarding credentials.TransportCredentials) {
+	if f == nil {
+		return nil, insecure.NewCredentials()
+	}
+	serving = &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+		current, _ := f.certificates()
+		return current, nil
+	}}
+	if f.clientCAs != nil {
+		serving.ClientAuth, serving.VerifyConnection = tls.RequireAnyClientCert, f.verifyClient
+	}
+	return serving, peerCredentials{credentials.NewTLS(nil), f}
 }
 
 // certificates returns the server's certificate and the one that it replaced, which other servers may still have.
 func (f *tlsFiles) certificates() (current, previous *tls.Certificate) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if read, err := f.config.readCertificate(); err == nil {
-		if !read.Leaf.Equal(f.current.Leaf) {
-			f.previous = f.current
-		}
-		f.current = read
+	read, _ := f.certificate.Get() // check reports a problem.
+	if !read.Leaf.Equal(f.current.Leaf) {
+		f.previous = f.current
 	}
+	f.current = read
 	return f.current, f.previous
 }
 
-func (f *tlsFiles) clientRoots() *x509.CertPool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if read, err := f.config.readClientCAs(); err == nil {
-		f.clientCAs = read
+// check returns an error if one of the files is invalid, or if the certificate expires soon.
+func (f *tlsFiles) check() (areValid bool, problem error) {
+	if f == nil {
+		return true, nil
 	}
-	return f.clientCAs
+	certificate, err := f.certificate.Get()
+	if err == nil && f.clientCAs != nil {
+		_, err = f.clientCAs.Get()
+	}
+	if err != nil {
+		return false, fmt.Errorf("%w; the last valid version stays in force", err)
+	}
+	leaf := certificate.Leaf
+	soon := min(leaf.NotAfter.Sub(leaf.NotBefore)/10, 14*24*time.Hour) // some live for a day only
+	if time.Until(leaf.NotAfter) < soon {
+		return true, fmt.Errorf("renew the certificate %s: clients refuse it after %s", f.config.TLSCert, leaf.NotAfter.UTC().Format("2 Jan 15:04 UTC"))
+	}
+	return true, nil
 }
 
 // verifyClient accepts certificates from --tls-client-ca, and the server's own, with which other servers forward calls.
@@ -84,13 +104,35 @@ func (f *tlsFiles) verifyClient(state tls.ConnectionState) error {
 			return nil
 		}
 	}
-	options := x509.VerifyOptions{Roots: f.clientRoots(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	roots, _ := f.clientCAs.Get() // check reports a problem.
+	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	for _, intermediate := range state.PeerCertificates[1:] {
 		options.Intermediates.AddCert(intermediate)
 	}
 	_, err := leaf.Verify(options)
 	return err
 }
+
+// servingCredentials accept TLS, and plain text where [sniff.AllowsPlainText] does.
+type servingCredentials struct {
+	credentials.TransportCredentials
+	config *tls.Config
+}
+
+// ServerHandshake implements credentials.TransportCredentials.
+func (s servingCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, isTLS, err := sniff.TLS(raw)
+	if err != nil {
+		return nil, nil, err
+	}
+	if !isTLS && sniff.AllowsPlainText(s.config, raw.LocalAddr(), raw.RemoteAddr()) {
+		return insecure.NewCredentials().ServerHandshake(conn)
+	}
+	return s.TransportCredentials.ServerHandshake(conn)
+}
+
+// Clone implements credentials.TransportCredentials.
+func (s servingCredentials) Clone() credentials.TransportCredentials { return s }
 
 // peerCredentials connect to the leader. All servers share one certificate, so the leader's must have the same name, and be
 // known to the system or to the certificate's own file.
@@ -138,24 +180,4 @@ func (c *Config) readClientCAs() (*x509.CertPool, error) {
 		return nil, fmt.Errorf("--tls-client-ca: %w", err)
 	}
 	return pool, nil
-}
-
-// checkCertificate returns an error if one of the TLS files is invalid, or the certificate expires soon.
-func (c *Config) checkCertificate() error {
-	if c.TLSCert == "" {
-		return nil
-	}
-	certificate, err := c.readCertificate()
-	if err == nil && c.TLSClientCA != "" {
-		_, err = c.readClientCAs()
-	}
-	if err != nil {
-		return fmt.Errorf("%w; the last valid version stays in force", err)
-	}
-	leaf := certificate.Leaf
-	soon := min(leaf.NotAfter.Sub(leaf.NotBefore)/10, 14*24*time.Hour) // some live for a day only
-	if time.Until(leaf.NotAfter) < soon {
-		return fmt.Errorf("renew the certificate %s: clients refuse it after %s", c.TLSCert, leaf.NotAfter.UTC().Format("2 Jan 15:04 UTC"))
-	}
-	return nil
 }

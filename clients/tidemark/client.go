@@ -6,7 +6,6 @@ package tidemark
 
 import (
 	"context"
-	"crypto/tls"
 	"iter"
 	"time"
 
@@ -59,8 +58,12 @@ type Client struct {
 // NewClient returns a client for the server at a gRPC target, such as "tidemark.example.net:8433". It connects at the first
 // call. By default the connection uses TLS with the certificate authorities of the system.
 func NewClient(target string, opts ...grpc.DialOption) (*Client, error) {
+	withSystemCAs, err := WithTLSFiles("", "", "")
+	if err != nil {
+		return nil, err
+	}
 	defaults := []grpc.DialOption{
-		grpc.WithTransportCredentials(newTLSCredentials(&tls.Config{MinVersion: tls.VersionTLS12})),
+		withSystemCAs,
 		grpc.WithDefaultServiceConfig(retries),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 3 * time.Second},

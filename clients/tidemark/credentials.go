@@ -53,8 +53,17 @@ func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]strin
 func (bearer) RequireTransportSecurity() bool { return false }
 
 // WithTLSFiles uses TLS with files in PEM format. The server's certificate is verified with the authorities in caFile, or with
-// those of the system if it is empty. The client certificate in certFile and its key are optional, and read for each connection.
+// those of the system if it is empty. The client certificate in certFile and its key are optional. All files are read for each
+// connection, so they may be renewed.
 func WithTLSFiles(caFile, certFile, keyFile string) (grpc.DialOption, error) {
+	files, err := secretfile.NewRenewable(func() (*tls.Config, error) { return readTLSFiles(caFile, certFile, keyFile) })
+	if err != nil {
+		return nil, err
+	}
+	return grpc.WithTransportCredentials(tlsCredentials{credentials.NewTLS(nil), files}), nil
+}
+
+func readTLSFiles(caFile, certFile, keyFile string) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if caFile != "" {
 		authorities, err := secretfile.CertPool(caFile)
@@ -64,25 +73,20 @@ func WithTLSFiles(caFile, certFile, keyFile string) (grpc.DialOption, error) {
 		config.RootCAs = authorities
 	}
 	if certFile != "" || keyFile != "" {
-		if _, err := secretfile.KeyPair(certFile, keyFile); err != nil {
+		certificate, err := secretfile.KeyPair(certFile, keyFile)
+		if err != nil {
 			return nil, fmt.Errorf("read the client's certificate: %w", err)
 		}
-		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			return secretfile.KeyPair(certFile, keyFile)
-		}
+		config.Certificates = []tls.Certificate{*certificate}
 	}
-	return grpc.WithTransportCredentials(newTLSCredentials(config)), nil
+	return config, nil
 }
 
 // tlsCredentials explain a refused client certificate. In TLS 1.3 the client finishes its handshake before the server checks the
 // certificate, so the first write often fails with "broken pipe" before the server's alert is read.
 type tlsCredentials struct {
 	credentials.TransportCredentials
-	config *tls.Config
-}
-
-func newTLSCredentials(config *tls.Config) tlsCredentials {
-	return tlsCredentials{credentials.NewTLS(config), config}
+	files *secretfile.Renewable[*tls.Config]
 }
 
 // Clone implements credentials.TransportCredentials.
@@ -90,14 +94,14 @@ func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
 
 // ClientHandshake implements credentials.TransportCredentials.
 func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, config := new(tlsConn), c.config.Clone()
-	config.GetClientCertificate = func(request *tls.CertificateRequestInfo) (certificate *tls.Certificate, err error) {
-		certificate = new(tls.Certificate) // sends none
-		if c.config.GetClientCertificate != nil {
-			certificate, err = c.config.GetClientCertificate(request)
+	valid, _ := c.files.Get() // If the last valid files are out of date, the handshake says so.
+	conn, config := new(tlsConn), valid.Clone()
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		conn.mayBeRefused.Store(true)
+		if len(config.Certificates) == 0 {
+			return new(tls.Certificate), nil // sends none
 		}
-		conn.mayBeRefused.Store(err == nil)
-		return certificate, err
+		return &config.Certificates[0], nil
 	}
 	secured, info, err := credentials.NewTLS(config).ClientHandshake(ctx, authority, raw)
 	if err != nil {

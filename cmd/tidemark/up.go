@@ -96,9 +96,6 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 	if err != nil {
 		return err
 	}
-	if err := c.checkTLS(); err != nil {
-		return err
-	}
 	client := clientFlags{Server: c.Server.Listen, dial: s.DialLocal}
 	sources, err := c.loadSources(client, monitorFlags{shared: metrics}, stdout, logger)
 	if err != nil {
@@ -199,21 +196,6 @@ func (c *upCmd) check() error {
 		embedded.Insecure = true // It gets its password when the data directory is open.
 	}
 	return embedded.check("--clickhouse-listen")
-}
-
-// checkTLS reads the files that the server reads only when it runs.
-func (c *upCmd) checkTLS() error {
-	if c.Server.TLSCert != "" {
-		if _, err := secretfile.KeyPair(c.Server.TLSCert, c.Server.TLSKey); err != nil {
-			return fmt.Errorf("--tls-cert and --tls-key: %w", err)
-		}
-	}
-	if c.Server.TLSClientCA != "" {
-		if _, err := secretfile.CertPool(c.Server.TLSClientCA); err != nil {
-			return fmt.Errorf("--tls-client-ca: %w", err)
-		}
-	}
-	return nil
 }
 
 // sourceFunc runs a source of up until the context ends.

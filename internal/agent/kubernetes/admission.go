@@ -23,6 +23,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -43,9 +44,10 @@ const (
 type admission struct {
 	*Controller
 
-	certificate atomic.Pointer[certificate]
-	registered  atomic.Bool     // the API server trusts the certificate
-	replicas    *http.Transport // to the webhooks of the other replicas
+	files       atomic.Pointer[secretfile.Renewable[*tls.Certificate]] // with --admission-cert
+	certificate atomic.Pointer[certificate]                            // without it
+	registered  atomic.Bool                                            // the API server trusts the certificate
+	replicas    *http.Transport                                        // to the webhooks of the other replicas
 }
 
 func newAdmission(k *Controller) *admission {

@@ -31,7 +31,7 @@ const (
 	otherAuthorities = 4
 )
 
-// certificate is what the webhook identifies itself with.
+// certificate is one that the webhook has generated for itself.
 type certificate struct {
 	host      string
 	keyPair   tls.Certificate
@@ -51,19 +51,19 @@ func newCertificate(host string) (*certificate, error) {
 	return &certificate{host: host, keyPair: keyPair, authority: authority}, err
 }
 
-// readCertificate loads the certificate's files. If they are invalid, the previous certificate stays in use.
-func (a *admission) readCertificate() error {
+func (a *admission) readCertificate() (*tls.Certificate, error) {
 	keyPair, err := secretfile.KeyPair(a.options.AdmissionCert, a.options.AdmissionKey)
 	if err != nil {
-		return fmt.Errorf("the admission webhook's certificate: %w", err)
+		return nil, fmt.Errorf("the admission webhook's certificate: %w", err)
 	}
-	a.certificate.Store(&certificate{keyPair: *keyPair})
-	return nil
+	return keyPair, nil
 }
 
 func (a *admission) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	if a.options.AdmissionCert != "" {
-		a.options.Monitor.SetProblem("admission", a.readCertificate())
+	if files := a.files.Load(); files != nil {
+		keyPair, problem := files.Get()
+		a.options.Monitor.SetProblem("admission", problem)
+		return keyPair, nil
 	}
 	if certificate := a.certificate.Load(); certificate != nil {
 		return &certificate.keyPair, nil
@@ -76,9 +76,11 @@ func (a *admission) register(ctx context.Context) error {
 	if a.options.AdmissionCert == "" {
 		return a.maintainBundle(ctx)
 	}
-	if err := a.readCertificate(); err != nil {
+	files, err := secretfile.NewRenewable(a.readCertificate)
+	if err != nil {
 		return err
 	}
+	a.files.Store(files)
 	a.registered.Store(true)
 	if a.election == nil { // One of several replicas waits for more: see becomeReady.
 		a.options.Monitor.SetReady()

@@ -22,7 +22,7 @@ func newHTTPS(t *testing.T, address, token string, ca, client *tls.Certificate) 
 	return w
 }
 
-func TestWithTLSOnlyProbesAnswerInPlainText(t *testing.T) {
+func TestWithClientCertificatesOnlyProbesAnswerInPlainText(t *testing.T) {
 	ca, nextCA := issue(nil), issue(nil)
 	file, certificate := writePEM(t, "", issue(ca, x509.ExtKeyUsageServerAuth)), issue(ca, x509.ExtKeyUsageClientAuth)
 	s := stacktest.Start(t, server.Config{TLSCert: file, TLSKey: file, TLSClientCA: writePEM(t, "", ca)})

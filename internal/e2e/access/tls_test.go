@@ -8,7 +8,10 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"log/slog"
+	"net"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -17,14 +20,18 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
+	tokenfile "github.com/tidemark-project/tidemark/internal/tokens"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
+	"github.com/tidemark-project/tidemark/server/servertest"
 )
 
 func must[T any](value T, err error) T {
@@ -151,4 +158,90 @@ func TestForwardingKeepsTenantsAndSurvivesARenewal(t *testing.T) {
 	ann.expect(200, "GET /v1/history/shop/db", "")
 	ann.expect(200, "POST /v1/evaluations", `{"service": "shop/db"}`)
 	ann.expect(403, "GET /v1/policies/bank/db", "")
+}
+
+// relabelled listens on loopback, but gives its connections other addresses.
+type relabelled struct {
+	net.Listener
+	local, remote net.IP
+}
+
+func (l relabelled) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	return relabelledConn{conn, l}, err
+}
+
+type relabelledConn struct {
+	net.Conn
+	listener relabelled
+}
+
+func (c relabelledConn) LocalAddr() net.Addr  { return &net.TCPAddr{IP: c.listener.local, Port: 1} }
+func (c relabelledConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: c.listener.remote, Port: 2} }
+
+func TestOnlyLoopbackNeedsNoTLS(t *testing.T) {
+	ca := issue(nil)
+	file, tokens := writePEM(t, "", issue(ca, x509.ExtKeyUsageServerAuth)), filepath.Join(t.TempDir(), "tokens")
+	replaceFile(t, tokens, []byte(must(tokenfile.Grant{Name: "ann", Role: tokenfile.Viewer}.Line("secret"))))
+	for name, test := range map[string]struct {
+		local, remote, clientCA string
+		isServed                bool
+	}{
+		"port-forward":           {"127.0.0.1", "127.0.0.1", "", true},
+		"port-forward over IPv6": {"::1", "::1", "", true},
+		"another pod":            {"192.0.2.1", "192.0.2.2", "", false},
+		"proxy of a mesh":        {"192.0.2.1", "127.0.0.6", "", false},
+		"routed to loopback":     {"127.0.0.1", "192.0.2.2", "", false},
+		"client certificates":    {"127.0.0.1", "127.0.0.1", writePEM(t, "", ca), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			listen := func() net.Listener {
+				return relabelled{must(net.Listen("tcp", "127.0.0.1:0")), net.ParseIP(test.local), net.ParseIP(test.remote)}
+			}
+			config := server.Config{
+				Listen: "127.0.0.1:0", Listener: listen(), HTTPListener: listen(), Tokens: tokens, TLSCert: file, TLSKey: file, TLSClientCA: test.clientCA,
+			}
+			s := must(server.New(config, servertest.NewTables(), slog.New(slog.DiscardHandler)))
+			var running sync.WaitGroup
+			t.Cleanup(running.Wait)
+			running.Go(func() { assert.NoError(t, s.Run(t.Context())) })
+			call := func(options ...grpc.DialOption) error {
+				conn := must(grpc.NewClient(config.Listener.Addr().String(), options...))
+				defer conn.Close()
+				_, err := tidemarkv1.NewCallerServiceClient(conn).GetCaller(t.Context(), &tidemarkv1.GetCallerRequest{})
+				return err
+			}
+			plain, web := grpc.WithTransportCredentials(insecure.NewCredentials()), "http://"+config.HTTPListener.Addr().String()
+			require.EventuallyWithT(t, func(t *assert.CollectT) {
+				assert.NoError(t, call(withTLS(ca, issue(ca, x509.ExtKeyUsageClientAuth)), tidemark.WithToken("secret")))
+			}, time.Minute, 10*time.Millisecond)
+			if !test.isServed {
+				require.Equal(t, codes.Unavailable, status.Code(call(plain, tidemark.WithToken("secret"))))
+				newWeb(t, web, "secret").expect(403, "GET /", "")
+				return
+			}
+			require.NoError(t, call(plain, tidemark.WithToken("secret")))
+			require.Equal(t, codes.Unauthenticated, status.Code(call(plain)))
+			newWeb(t, web, "").expect(200, "GET /", "")
+			newWeb(t, web, "").expect(401, "GET /v1/recommendations", "")
+			newWeb(t, web, "secret").expect(200, "GET /v1/recommendations", "")
+		})
+	}
+}
+
+func TestClientTrustsARenewedCAWithoutARestart(t *testing.T) {
+	ca, nextCA := issue(nil), issue(nil)
+	file, caFile := writePEM(t, "", issue(ca, x509.ExtKeyUsageServerAuth)), writePEM(t, "", ca)
+	s := stacktest.Start(t, server.Config{TLSCert: file, TLSKey: file})
+	option := must(tidemark.WithTLSFiles(caFile, "", ""))
+	connect := func() error {
+		_, err := tidemarkv1.NewQueueServiceClient(s.Dial(t, option, grpc.WithAuthority("localhost"))).GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
+		return err
+	}
+	replaceFile(t, caFile, nil)
+	require.NoError(t, connect(), "the last valid CA stays in force")
+	writePEM(t, file, issue(nextCA, x509.ExtKeyUsageServerAuth))
+	require.ErrorContains(t, connect(), "unknown authority")
+	writePEM(t, caFile, nextCA)
+	require.NoError(t, connect())
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -125,19 +124,14 @@ type TLSFiles struct {
 // Credentials returns credentials that read the files for each connection, so that they can be renewed. While one is invalid, the
 // last valid ones stay in force and the monitor has a problem.
 func (f TLSFiles) Credentials(m *monitor.Monitor) (credentials.TransportCredentials, error) {
-	var valid atomic.Pointer[tls.Config]
-	first, err := f.read()
+	files, err := secretfile.NewRenewable(f.read)
 	if err != nil {
 		return nil, err
 	}
-	valid.Store(first)
 	return credentials.NewTLS(&tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		config, err := f.read()
-		if err == nil {
-			valid.Store(config)
-		}
-		m.SetProblem("TLS", err)
-		return valid.Load(), nil
+		config, problem := files.Get()
+		m.SetProblem("TLS", problem)
+		return config, nil
 	}}), nil
 }
 

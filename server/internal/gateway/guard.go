@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strings"
+
+	"github.com/tidemark-project/tidemark/server/internal/sniff"
 )
 
 // checkAccess returns an error if a request may see nothing but the probes.
@@ -15,7 +18,7 @@ func (s *site) checkAccess(r *http.Request) error {
 	switch {
 	case s.Disabled != nil:
 		return s.Disabled
-	case s.TLS != nil && r.TLS == nil:
+	case r.TLS == nil && s.needsTLS(r):
 		return errors.New("this server has TLS: use https:// on the same port; only /metrics, /healthz and /readyz answer plain HTTP")
 	case s.HasTokens: // neither a foreign page nor a proxy has one
 		return nil
@@ -27,6 +30,16 @@ func (s *site) checkAccess(r *http.Request) error {
 			"start it with --tokens, or with --external-url if the proxy authenticates its users")
 	}
 	return nil
+}
+
+// needsTLS reports whether a request has to be encrypted.
+func (s *site) needsTLS(r *http.Request) bool {
+	if s.TLS == nil {
+		return false
+	}
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	remote, _ := netip.ParseAddrPort(r.RemoteAddr) // An invalid address is no loopback.
+	return !sniff.AllowsPlainText(s.TLS, local, net.TCPAddrFromAddrPort(remote))
 }
 
 // isOwnHost prevents DNS rebinding, in which a foreign page points its own name at this server. It ignores the port, which

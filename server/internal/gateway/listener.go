@@ -1,16 +1,13 @@
 package gateway
 
 import (
-	"bufio"
 	"context"
 	"crypto/tls"
-	"errors"
 	"net"
 	"time"
-)
 
-// tlsHandshake is the first byte of every TLS connection, and of no HTTP request.
-const tlsHandshake = 0x16
+	"github.com/tidemark-project/tidemark/server/internal/sniff"
+)
 
 // dualListener accepts TLS and plain connections on one port. It returns a connection only after its first byte, so the unused
 // connections that browsers open in advance do not delay a shutdown.
@@ -50,16 +47,14 @@ func (l *dualListener) acceptAll() {
 
 func (l *dualListener) detectTLS(raw net.Conn) {
 	stop := context.AfterFunc(l.ctx, func() { _ = raw.Close() })
-	reader := bufio.NewReaderSize(raw, 16)
 	_ = raw.SetReadDeadline(time.Now().Add(headerTimeout))
-	first, err := reader.Peek(1)
+	conn, isTLS, err := sniff.TLS(raw)
 	stop()
 	if err != nil {
 		_ = raw.Close()
 		return
 	}
-	var conn net.Conn = &peekedConn{raw, reader}
-	if l.config != nil && first[0] == tlsHandshake {
+	if l.config != nil && isTLS {
 		conn = tls.Server(conn, l.config)
 	}
 	select {
@@ -85,19 +80,4 @@ func (l *dualListener) Accept() (net.Conn, error) {
 func (l *dualListener) Close() error {
 	l.cancel()
 	return l.Listener.Close()
-}
-
-type peekedConn struct {
-	net.Conn
-	reader *bufio.Reader
-}
-
-func (c *peekedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
-
-// CloseWrite lets http.Server deliver an error to a client that is still sending.
-func (c *peekedConn) CloseWrite() error {
-	if tcp, ok := c.Conn.(*net.TCPConn); ok {
-		return tcp.CloseWrite()
-	}
-	return errors.ErrUnsupported
 }

@@ -55,6 +55,8 @@ type cli struct {
 	Source sourceCmd `cmd:"" group:"run" help:"Run a source, which requests evaluations or collects data."`
 	Agent  agentCmd  `cmd:"" group:"run" help:"Run an agent, which applies recommendations."`
 
+	Certificate certificateCmd `cmd:"" group:"run" help:"Keep a certificate for the server in a Kubernetes Secret, as the chart does under Argo CD."`
+
 	Backup     backupCmd     `cmd:"" group:"data" help:"Write the data of the embedded ClickHouse to a file."`
 	Restore    restoreCmd    `cmd:"" group:"data" help:"Restore the data of the embedded ClickHouse from a backup."`
 	Delete     deleteCmd     `cmd:"" group:"data" help:"Delete services that no longer exist."`

@@ -19,13 +19,14 @@ commonLabels: {}
 clusterName: ""
 
 # The policy file (docs/guides/policies.md), as YAML or as text: --set-file policy=policy.yaml. Reloaded without a restart.
-# Without one, a release that `helm install` has created without an agent only observes. With an agent from the start, or under Argo CD,
-# the built-in policy applies, which allows scale-downs and restarts. The same goes for vpa, keda or your own tokens from the
-# start. With agent.clusterWide, it observes. To depend on none of this, always write defaults.mode.
+# A service is only observed until the policy gives it another mode.
 policy: {}
 #  defaults: {mode: up-only}
 #  policies:
 #    - {name: staging, services: "staging/*", mode: enforce}
+
+# Stop all changes, even after an OOM kill. Unlike `tidemark hold`, this needs no ClickHouse. It takes effect without a restart.
+hold: false
 
 # Before an upgrade changes the policy, a hook Job runs `tidemark policy check` on the server's nodes. If that fails, nothing changes.
 policyCheck:
@@ -62,8 +63,8 @@ server:
   # Of the container and the Service. http serves the console, the HTTP API, metrics and probes.
   ports: {grpc: 8433, http: 8434}
   extraArgs: []
-  # Includes the embedded ClickHouse, which sizes itself by the memory limit. These values are for about 4,000 pods. For more,
-  # see Capacity in docs/operate/production.md.
+  # Includes the embedded ClickHouse, which sizes itself by the memory limit. Capacity in docs/operate/production.md says
+  # how many services these values serve.
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 2Gi}
@@ -72,7 +73,7 @@ server:
 persistence:
   enabled: true # with false, the data is lost with the pod
   existingClaim: ""
-  size: 10Gi # for up to 10,000 services
+  size: 10Gi
   # A volume that ignores fsGroup, such as a hostPath, must be writable by the user 65532.
   # These three cannot change once the claim exists. To move the data, take a backup, name a new existingClaim, and restore the backup.
   # To return to the old claim, upgrade with the earlier values instead of using `helm rollback`.
@@ -225,9 +226,9 @@ auth:
   # Further lines for the generated file, as `tidemark token` prints them. They hold no secrets. Reloaded without a restart.
   extraTokens: []
 
-# TLS for gRPC, the console and the HTTP API.
+# TLS for gRPC, the console and the HTTP API. A call through `kubectl port-forward` needs none.
 tls:
-  enabled: false
+  enabled: true
   # Secret with tls.crt and tls.key for FULLNAME.NAMESPACE.svc, or for the host of server.address. By default it is generated.
   # Without a server it needs only the CA, and the default is the system's CAs.
   existingSecret: ""

@@ -7,23 +7,17 @@ No command changes a policy that is text, which --set would replace, or one with
 {{- define "tidemark.nextStep" -}}
 {{- $upgrade := printf "helm upgrade %s deploy/helm/tidemark -n %s --reuse-values" .Release.Name .Release.Namespace }}
 {{- $policy := .Values.policy | default dict }}
-{{- $defaults := include "tidemark.policyDefaults" . | fromYaml }}
+{{- $defaults := (include "tidemark.policy" . | fromYaml).defaults | default dict }}
 {{- $mode := "" }}
 {{- if and .Values.server.enabled (kindIs "map" $policy) }}
-  {{- if not (or $policy.policies $defaults.teams) }}{{ $mode = dig "mode" "unset" $defaults | toString }}{{ end }}
+  {{- if not (or $policy.policies $defaults.teams) }}{{ $mode = dig "mode" "observe-only" $defaults | toString }}{{ end }}
 {{- end }}
 {{- $hasAgent := include "tidemark.hasAgent" . }}
 {{- $isDryRun := and $hasAgent .Values.agent.dryRun }}
 {{- $isLive := or (and $hasAgent (not $isDryRun)) .Values.vpa.enabled .Values.keda.enabled }}
 {{- $upOnly := "--set policy.defaults.mode=up-only --set policy.defaults.disruption=none" }}
 
-{{- if and (eq $mode "unset") (not $isLive) }}
-Before you let an agent resize anything, make the policy observe. Skip this if an agent outside this release is at work already.
-
-  {{ $upgrade }} --set policy.defaults.mode=observe-only
-  kubectl -n {{ .Release.Namespace }} rollout restart deployment/{{ include "tidemark.fullname" . }}
-  kubectl -n {{ .Release.Namespace }} rollout status deployment/{{ include "tidemark.fullname" . }}
-{{- else if not (or $hasAgent $isLive) }}
+{{- if not (or $hasAgent $isLive) }}
 {{- $namespace := .Values.sources.kubernetes.namespaces | default (list "default") | first }}
 Next, start an agent that only logs what it would change. This is for the namespace {{ $namespace }}, and you can name others:
 

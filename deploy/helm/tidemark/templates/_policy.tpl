@@ -1,46 +1,20 @@
 {{/* The text of the policy file. */}}
 {{- define "tidemark.policy" -}}
-{{- if not .Values.policy }}
-  {{- include "tidemark.observesByDefault" . | empty | ternary "defaults: {}" "defaults: {mode: observe-only}" }}
+{{- if not .Values.policy -}}
+defaults: {mode: observe-only}
 {{- else if kindIs "string" .Values.policy }}
   {{- .Values.policy }}
-{{- else if and (not (omit .Values.policy "hold")) (include "tidemark.observesByDefault" .) }}
-  {{- /* An emergency stop is no policy. Otherwise its end would allow every change. */}}
-  {{- dict "hold" .Values.policy.hold "defaults" (dict "mode" "observe-only") | toYaml }}
 {{- else }}
+  {{- $policy := deepCopy .Values.policy }}
+  {{- if not $policy.defaults }}{{ $_ := set $policy "defaults" (dict "mode" "observe-only") }}{{ end }}
   {{- /* Helm reads the mode `off` as false. */}}
-  {{- regexReplaceAll "(?m)^([ -]*(mode|cpu|memory|replicas)): false$" (toYaml .Values.policy) "${1}: off" }}
+  {{- regexReplaceAll "(?m)^([ -]*(mode|cpu|memory|replicas)): false$" (toYaml $policy) "${1}: off" }}
 {{- end }}
-{{- end }}
-
-{{/* The policy's `defaults` as YAML. */}}
-{{- define "tidemark.policyDefaults" -}}
-{{ (include "tidemark.policy" . | fromYaml).defaults | default dict | toYaml }}
 {{- end }}
 
 {{/* The text of the policy file that is in the cluster. It is empty under `helm template`. */}}
 {{- define "tidemark.livePolicy" -}}
 {{ lookup "v1" "ConfigMap" .Release.Namespace (include "tidemark.fullname" .) | dig "data" "policy.yaml" "" }}
-{{- end }}
-
-{{/*
-Not empty if the release only observes while it has no policy.
-
-Up to 0.4.0, no policy meant the built-in one, which enforces. An agent outside the chart may rely on that, and the values need not show
-it. So a release observes only if it is certainly new, and its ConfigMap remembers that for the upgrades. `helm template` calls
-everything an install, but there a lookup returns nothing, where a cluster returns at least an empty list.
-
-Values that bring an agent, or tokens that one may hold already, keep their meaning when they are installed again, as in a rebuilt cluster.
-*/}}
-{{- define "tidemark.observesByDefault" -}}
-{{- $live := lookup "v1" "ConfigMap" .Release.Namespace (include "tidemark.fullname" .) }}
-{{- $hasAgent := or .Values.agent.namespaces .Values.vpa.enabled .Values.keda.enabled }}
-{{- $hasTokens := or .Values.auth.existingSecret .Values.auth.extraTokens }}
-{{- if or .Values.agent.clusterWide (dig "metadata" "annotations" "tidemark.dev/default-mode" "" $live) -}}
-true
-{{- else if and .Release.IsInstall (not (or $hasAgent $hasTokens)) }}
-  {{- if lookup "v1" "ConfigMap" .Release.Namespace "" }}true{{ end }}
-{{- end }}
 {{- end }}
 
 {{/*

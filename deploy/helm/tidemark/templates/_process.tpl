@@ -74,7 +74,7 @@ flags:
 {{- define "tidemark.process.kubernetes" -}}
 {{- with .Values.sources.kubernetes }}
 api: true
-env: # not a flag, which the older image of --reuse-values would refuse
+env:
   TIDEMARK_SIZINGS_WRITER: {{ include "tidemark.sizingsWriter" $ | quote }}
 flags:
   {{- include "tidemark.namingFlags" $ | nindent 2 }}

@@ -35,7 +35,8 @@ metadata:
 spec:
   {{- if .job }}
   restartPolicy: Never
-  {{- else }}
+  {{- end }}
+  {{- if or $process.api (not .job) }}
   serviceAccountName: {{ include "tidemark.name" $id }}
   {{- end }}
   automountServiceAccountToken: {{ $process.api | default false }}
@@ -156,6 +157,21 @@ spec:
     {{- with $values.extraVolumes }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+{{- end }}
+
+{{/*
+The pod template of a small hook Job. Takes (list $ COMPONENT PROCESS). The pod may run where the server does. It gets no extra volumes or
+variables, which may name objects that this upgrade creates.
+*/}}
+{{- define "tidemark.hookPod" -}}
+{{- $ := first . }}
+{{- $values := pick $.Values.server "nodeSelector" "tolerations" "priorityClassName" "hostNetwork" "podSecurityContext" "securityContext" }}
+{{- range list "extraEnv" "extraVolumes" "extraVolumeMounts" }}{{ $_ := set $values . list }}{{ end }}
+{{- $_ := set $values "resources" (fromYaml "{requests: {cpu: 100m, memory: 64Mi}, limits: {cpu: 500m, memory: 256Mi}}") }}
+{{- /* The sidecar of a service mesh would keep the Job from ending. */}}
+{{- $_ = set $values "podLabels" (merge (dict "sidecar.istio.io/inject" "false") ($.Values.server.podLabels | default $.Values.podLabels | default dict)) }}
+{{- $_ = set $values "podAnnotations" (merge (dict "linkerd.io/inject" "disabled") ($.Values.podAnnotations | default dict)) }}
+{{- include "tidemark.pod" (dict "root" $ "component" (index . 1) "values" $values "job" true "process" (list (last .))) }}
 {{- end }}
 
 {{/* A Deployment and its ServiceAccount. Takes the dict of tidemark.pod, and `rolling` if an old and a new pod may run at once. */}}

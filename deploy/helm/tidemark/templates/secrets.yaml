@@ -25,9 +25,3 @@ metadata: {{- include "tidemark.metadata" (list . "clickhouse") | nindent 2 }}
 data:
   {{ quote $key }}: {{ dig "data" $key "" $live | default (randAlphaNum 32 | b64enc) }}
 {{- end }}
-
-{{- if and .Values.server.enabled .Values.tls.enabled (not .Values.tls.existingSecret) }}
-{{- $hosts := list (include "tidemark.serviceHost" .) (include "tidemark.serverHost" .) "localhost" "127.0.0.1" }}
----
-{{ include "tidemark.certificate" (list . "tls" (concat $hosts .Values.tls.extraHosts)) }}
-{{- end }}

@@ -16,6 +16,8 @@ flags:
   http-listen: ":{{ $server.ports.http }}"
   external-url: {{ include "tidemark.externalURL" . | quote }}
   tokens: /etc/tidemark/tokens/tokens
+  default-mode: observe-only
+  hold-file: /etc/tidemark/config/hold
   brake: {{ $server.brake | default "off" | quote }}
   workers: {{ quote $server.workers }}
   batch-size: {{ quote $server.batchSize }}
@@ -35,6 +37,7 @@ flags:
   {{- end }}
 env:
   TIDEMARK_POLICY: /etc/tidemark/config/policy.yaml
+  TIDEMARK_DEFAULT_MODE: observe-only # for the commands of policy
   TIDEMARK_CPU_PRICE: {{ $server.prices.cpu }}
   TIDEMARK_MEMORY_PRICE: {{ $server.prices.memory }}
   TIDEMARK_CURRENCY: {{ quote $server.prices.currency }}

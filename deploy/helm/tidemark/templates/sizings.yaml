@@ -1,13 +1,7 @@
-{{/*
-The name under which this release writes Sizings, or nothing if it writes none.
-
-After --reuse-values from 0.5.0 or earlier there is no `sizings`. A release without the Kubernetes source then stays as it is, since it
-has had no access to the cluster.
-*/}}
+{{/* The name under which this release writes Sizings, or nothing if it writes none. */}}
 {{- define "tidemark.sizingsWriter" -}}
 {{- $sources := .Values.sources }}
-{{- $isEnabled := .Values.sizings | default dict | dig "enabled" $sources.kubernetes.enabled }}
-{{- if and $isEnabled (or $sources.kubernetes.enabled $sources.prometheus.url) }}
+{{- if and .Values.sizings.enabled (or $sources.kubernetes.enabled $sources.prometheus.url) }}
   {{- $name := printf "%s.%s" (include "tidemark.fullname" .) .Release.Namespace }}
   {{- gt (len $name) 63 | ternary (printf "%s-%s" (trunc 54 $name) (sha256sum $name | trunc 8)) $name }}
 {{- end }}
@@ -44,7 +38,7 @@ rules:
   - {apiGroups: [tidemark.dev], resources: [sizings], verbs: [get, list, watch]}
 
 {{- /* Helm never upgrades what is in crds/. It also refuses an object of another release, so the CRD stays with the first one. */}}
-{{- if .Values.sizings | default dict | dig "installCRD" true }}
+{{- if .Values.sizings.installCRD }}
 {{- $live := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "sizings.tidemark.dev" }}
 {{- $of := dig "metadata" "annotations" dict $live }}
 {{- $isOwn := and (eq (get $of "meta.helm.sh/release-name") .Release.Name) (eq (get $of "meta.helm.sh/release-namespace") .Release.Namespace) }}

@@ -10,7 +10,7 @@
       {{- fail (printf "with server.enabled=false this cluster reports to a central server: set %s" $name) }}
     {{- end }}
   {{- end }}
-  {{- range $name, $value := dict "policy" .policy "schedules" .schedules "clickhouse.addresses" .clickhouse.addresses
+  {{- range $name, $value := dict "policy" .policy "hold" .hold "schedules" .schedules "clickhouse.addresses" .clickhouse.addresses
     "ingress" .ingress.enabled "grpcIngress" .grpcIngress.enabled "networkPolicy" .networkPolicy.enabled }}
     {{- if $value }}
       {{- fail (printf "%s has no effect with server.enabled=false: set it in the central server's release" $name) }}

@@ -36,7 +36,7 @@ var (
 const (
 	mostError = 0.10
 	// policy is the default one, except that the databases have no setting that would keep their memory.
-	policy = "defaults: {memory_setting: none}"
+	policy = "defaults: {mode: enforce, memory_setting: none}"
 	// patience is for each step, also on a busy machine.
 	patience = 90 * time.Minute
 	// quiet is how long no node may come or go before Karpenter counts as finished. It takes a step in about half a minute.

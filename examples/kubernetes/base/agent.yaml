@@ -32,6 +32,7 @@ spec:
             - kubernetes
             - --name=kubernetes
             - --server=tidemark:8433
+            - --tls-ca=/etc/tidemark/tls.crt
             - --token-file=/etc/tidemark/agent-token
             - --namespace=prod # the namespaces in rbac.yaml
             - --admission-listen=:8443
@@ -73,5 +74,7 @@ spec:
           secret:
             secretName: tidemark
             items:
+              - key: tls.crt
+                path: tls.crt
               - key: agent-token
                 path: agent-token

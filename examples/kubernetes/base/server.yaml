@@ -31,6 +31,8 @@ spec:
             - --listen=:8433
             - --http-listen=:8434
             - --tokens=/etc/tidemark/callers
+            - --tls-cert=/etc/tidemark/tls.crt
+            - --tls-key=/etc/tidemark/tls.key
             - --clickhouse-addr=clickhouse.clickhouse.svc:9000
           env: &clickhouse
             - name: TIDEMARK_CLICKHOUSE_PASSWORD

@@ -31,6 +31,7 @@ spec:
             - source
             - kubernetes
             - --server=tidemark:8433
+            - --tls-ca=/etc/tidemark/tls.crt
             - --token-file=/etc/tidemark/source-token
             - --metrics-listen=:8435
             - --sizings-writer=tidemark
@@ -65,5 +66,7 @@ spec:
           secret:
             secretName: tidemark
             items:
+              - key: tls.crt
+                path: tls.crt
               - key: source-token
                 path: source-token

@@ -1,4 +1,4 @@
-# kubectl apply -k standalone installs the base with an embedded ClickHouse, a policy and TLS.
+# kubectl apply -k standalone installs the base with an embedded ClickHouse and a policy.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -15,17 +15,6 @@ configMapGenerator:
       disableNameSuffixHash: true # the server reloads the file, and needs no restart
 patches:
   - path: server.yaml
-  # The source and the agent trust the server's certificate.
-  - target:
-      kind: Deployment
-      name: tidemark-(source|agent)
-    patch: |
-      - op: add
-        path: /spec/template/spec/containers/0/args/-
-        value: --tls-ca=/etc/tidemark/tls.crt
-      - op: add
-        path: /spec/template/spec/volumes/0/secret/items/-
-        value: {key: tls.crt, path: tls.crt}
   # For an image that was loaded onto the nodes.
   - target:
       kind: Deployment

@@ -23,9 +23,7 @@ spec:
             - --policy=/etc/policy/policy.yaml
           env: # also for the commands that kubectl exec runs
             - {name: TIDEMARK_DATA, value: /var/lib/tidemark}
-            - {name: TIDEMARK_SERVER, value: "localhost:8433"}
             - {name: TIDEMARK_TOKEN_FILE, value: /etc/tidemark/operator-token}
-            - {name: TIDEMARK_TLS_CA, value: /etc/tidemark/tls.crt}
           startupProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 2

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// testExamples upgrades the manifests of each release, and then runs each directory of examples/kubernetes.
+// testExamples upgrades the manifests of the last release, and then runs each directory of examples/kubernetes.
 func testExamples(t *testing.T, r *release, db *workload) {
 	const examples = "../../../examples/kubernetes/"
 	readme, err := os.ReadFile(examples + "README.md")
@@ -30,9 +30,7 @@ func testExamples(t *testing.T, r *release, db *workload) {
 		require.NotContains(t, manifest, "kube-system")
 		r.run("kubectl", "apply", "-f", r.file(manifest))
 	}
-	for _, release := range filepath.SplitList(os.Getenv("TIDEMARK_RELEASES")) {
-		apply(filepath.Join(release, "examples/kubernetes/base"))
-	}
+	apply(filepath.Join(lastRelease(), "examples/kubernetes/base"))
 	job, err := os.ReadFile(examples + "schema.yaml")
 	require.NoError(t, err)
 	r.runJob(r.kubectl("create", "-f", r.file(edits.Replace(string(job))), "-o=jsonpath={.metadata.name}"))

@@ -13,19 +13,22 @@ import (
 // Nobody runs the Job of the migrations here, so it does not complete, as when ClickHouse is down.
 func TestHoldInTheManualNeedsNoClickHouse(t *testing.T) {
 	r := newRelease(t)
-	r.install("--no-hooks", "clickhouse.addresses={"+loopback(freePort())+"},server.replicas=2,agent.namespaces={"+r.Namespace(t)+"}")
-	before, hold := r.deployments(), r.file("hold: true\n")
+	const policy = "hold: false\ndefaults: {mode: enforce}"
+	r.install("--no-hooks", "--set-file=policy="+r.file(policy), "clickhouse.addresses={"+loopback(freePort())+"},server.replicas=2,agent.namespaces={"+r.Namespace(t)+"}")
+	before := r.deployments()
+	isHeld := func() bool { return r.kubectl("get", "configmap", "tidemark", "-o=jsonpath={.data.hold}") != "" }
 
-	require.ErrorContains(t, r.tryInstall("--reuse-values", "--set-file=policy="+hold, "policyCheck.enabled=false", "--timeout=2s"), "pre-upgrade")
-	require.NotContains(t, r.policy(), "hold: true")
+	require.ErrorContains(t, r.tryInstall("--reuse-values", "hold=true", "--timeout=2s"), "pre-upgrade")
+	require.False(t, isHeld())
 
 	page, err := os.ReadFile("../../../docs/start/kubernetes.md")
 	require.NoError(t, err)
 	command := regexp.MustCompile(`(?m)^ +helm (upgrade .*--no-hooks.*)$`).FindStringSubmatch(string(page))
 	require.NotNil(t, command)
-	local := strings.NewReplacer("deploy/helm/tidemark", chart, "-n tidemark", "", "policy.yaml", hold)
+	local := strings.NewReplacer("deploy/helm/tidemark", chart, "-n tidemark", "")
 	r.run("helm", strings.Fields(local.Replace(command[1]))...)
-	assert.Contains(t, r.policy(), "hold: true")
+	assert.True(t, isHeld())
+	assert.Equal(t, policy, r.policy())
 	for name, deployment := range r.deployments() {
 		assert.Equal(t, before[name].Spec.Template, deployment.Spec.Template, "%s is restarted, and may not start without ClickHouse", name)
 	}

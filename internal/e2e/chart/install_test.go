@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"maps"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,7 +19,7 @@ import (
 const (
 	everything = "--values=testdata/everything.yaml"
 	reportOnly = "server.enabled=false,server.address=central.example:443,clusterName=eu,auth.existingSecret=central"
-	ownSecrets = "auth.existingSecret=a,clickhouse.existingSecret=b,tls.enabled=true,tls.existingSecret=c," +
+	ownSecrets = "auth.existingSecret=a,clickhouse.existingSecret=b,tls.existingSecret=c," +
 		"agent.webhook.existingSecret=d,agent.webhook.annotations.inject=d"
 )
 
@@ -54,21 +53,6 @@ func TestValuesInstallAndUpgrade(t *testing.T) {
 	}
 }
 
-func TestReleasedChartsUpgradeWithTheirValuesAndSecrets(t *testing.T) {
-	startCluster(t)
-	for _, release := range filepath.SplitList(os.Getenv("TIDEMARK_RELEASES"))[1:] { // the first had no chart
-		t.Run(filepath.Base(release), func(t *testing.T) {
-			r := newRelease(t)
-			r.run("helm", "install", r.name, filepath.Join(release, "deploy/helm/tidemark"), everything,
-				"--set=image.repository=tidemark,agent.namespaces={"+r.Namespace(t)+"}")
-			secret, deployments := r.secret("tidemark-tokens"), slices.Collect(maps.Keys(r.deployments()))
-			r.install("--reuse-values")
-			assert.Subset(t, r.secret("tidemark-tokens"), secret)
-			assert.Subset(t, slices.Collect(maps.Keys(r.deployments())), deployments)
-		})
-	}
-}
-
 func TestNodeWithoutPodNetworkOrProvisioner(t *testing.T) {
 	r := newRelease(t).inNewNamespace("privileged")
 	values := "hostNetwork=true,apiServer.host=127.0.0.1,apiServer.port=6443,persistence.storageClass=-,persistence.volumeName=disk," +
@@ -92,7 +76,7 @@ func TestNodeWithoutPodNetworkOrProvisioner(t *testing.T) {
 
 func TestUpgradesKeepSecrets(t *testing.T) {
 	r := newRelease(t)
-	values := "tls.enabled=true,agent.namespaces={" + r.Namespace(t) + "}"
+	values := "agent.namespaces={" + r.Namespace(t) + "}"
 	r.install(values)
 	manifest, tokens, ca := r.run("helm", "get", "manifest", r.name), r.secret("tidemark-tokens"), r.secret("tidemark-tls")["ca.crt"]
 	r.install(values)
@@ -195,7 +179,9 @@ func TestMistakesAreRefused(t *testing.T) {
 		{"clickhouse.tls.enabled=true", "set clickhouse.addresses"},
 		{reportOnly + ",clusterName=", "set clusterName"},
 		{reportOnly + ",policy.hold=true", "central server's release"},
-		{"tls.existingSecret=a", "tls.enabled=true"},
+		{reportOnly + ",hold=true", "central server's release"},
+		{"tls.enabled=false,tls.existingSecret=a", "tls.enabled=true"},
+		{"auth.existingSecret=a,rbac.create=false", "set tls.existingSecret"},
 		{"ingress.enabled=true", "ingress.host"},
 		{"persistence.enabled=false,persistence.existingClaim=a", "persistence.enabled=true"},
 		{"sources.prometheus.url=http://ann:secret@prometheus", "sources.prometheus.existingSecret"},
@@ -212,4 +198,19 @@ func TestMistakesAreRefused(t *testing.T) {
 		_, stderr, _ := strings.Cut(err.Error(), "\n")
 		assert.Contains(t, stderr, test.want)
 	}
+}
+
+func TestEveryCallerOfTheServerUsesTLSByDefault(t *testing.T) {
+	r := newRelease(t)
+	r.install("--no-hooks", "auth.existingSecret=tokens,clickhouse.addresses={db:9000},sources.prometheus.url=http://prometheus:9090",
+		"vpa.enabled=true,keda.enabled=true,keda.insecure=true,agent.namespaces={"+r.Namespace(t)+"}")
+	require.Len(t, r.deployments(), 8)
+	for name, deployment := range r.deployments() {
+		assert.Contains(t, deployment.Spec.Template.Spec.Containers[0].Env, corev1.EnvVar{Name: "TIDEMARK_TLS_CA", Value: "/etc/tidemark/ca/ca.crt"}, name)
+	}
+	for _, host := range []string{"tidemark", "tidemark." + r.namespace, "tidemark." + r.namespace + ".svc.cluster.local"} {
+		r.verifyCertificate("tidemark-tls", r.secret("tidemark-tls")["ca.crt"], host)
+	}
+	assert.Contains(t, r.run("helm", "template", chart, "--set=image.repository=tidemark"), "--tls-cert=")
+	assert.Contains(t, r.run("helm", "template", chart, "--set=image.repository=tidemark,"+reportOnly), `{name: TIDEMARK_TLS, value: "true"}`)
 }

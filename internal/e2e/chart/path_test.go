@@ -18,6 +18,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
+	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // needsKubelet matches the commands that only the suite on a real node can run.
@@ -41,7 +42,9 @@ func (r *release) powers(service string) string {
 			state = "dry"
 		}
 	}
-	policies, err := policy.Parse("policy.yaml", []byte(r.policy()), "")
+	flag := regexp.MustCompile(`--default-mode=(\S+)`).FindStringSubmatch(strings.Join(r.deployments()["tidemark"].Spec.Template.Spec.Containers[0].Args, " "))
+	require.NotNil(r.t, flag)
+	policies, err := policy.Parse("policy.yaml", []byte(r.policy()), recommender.Mode(flag[1]))
 	require.NoError(r.t, err)
 	p := policies.For(service, nil)
 	return fmt.Sprintf("%s %s %s", state, p.Modes.Memory, p.Disruption)
@@ -65,12 +68,6 @@ func TestNotesLeadToEnforcingOneDecisionAtATime(t *testing.T) {
 
 	r.install("--reuse-values", "--set-file=policy="+r.file("defaults: {mode: up-only}"))
 	assert.NotContains(t, r.run("helm", "get", "notes", r.name), "--set policy", "that would replace the file")
-
-	r = r.inNewNamespace("restricted")
-	r.installEnforcingRelease()
-	r.install("--reuse-values")
-	follow("absent enforce rolling", safePath[0])
-	assert.Equal(t, safePath[1], r.powers("default/db"))
 }
 
 // The agent of this test serves all namespaces, so it runs before the parallel tests.

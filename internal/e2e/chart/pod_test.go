@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -134,6 +135,9 @@ func (p *pod) await(text string, args ...string) {
 func (p *pod) command(container corev1.Container, args ...string) *exec.Cmd {
 	command, err := p.local.Command(p.t.Context(), container, args...)
 	require.NoError(p.t, err)
+	if strings.Contains(container.Image, "released:") {
+		command.Path = filepath.Join(lastRelease(), "tidemark")
+	}
 	return command
 }
 

@@ -1,10 +1,8 @@
 package chart
 
 import (
-	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -15,10 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
-const (
-	observing = "defaults: {mode: observe-only}"
-	builtIn   = "defaults: {}"
-)
+const observing = "defaults: {mode: observe-only}"
 
 // policy returns the policy file that a new server pod would get.
 func (r *release) policy() string {
@@ -30,60 +25,46 @@ func (r *release) policyFlags(text string) []string {
 	return []string{"--set-file=policy=" + r.file(text), "--values=" + r.file(strings.ReplaceAll("policy:\n"+text, "\n", "\n  "))}
 }
 
-// installEnforcingRelease installs the chart of 0.4.0, the last one that enforces when it is given no policy.
-func (r *release) installEnforcingRelease() {
-	releases := filepath.SplitList(os.Getenv("TIDEMARK_RELEASES"))
-	i := slices.IndexFunc(releases, func(directory string) bool { return filepath.Base(directory) == "0.4.0" })
-	require.GreaterOrEqual(r.t, i, 0, "TIDEMARK_RELEASES lacks 0.4.0")
-	r.run("helm", "install", r.name, filepath.Join(releases[i], "deploy/helm/tidemark"), "--set=image.repository=tidemark")
+func TestOnlyAWrittenModeTurnsAServiceOn(t *testing.T) {
+	r := newRelease(t)
+	base := "policyCheck.enabled=false,agent.namespaces={" + r.Namespace(t) + "}"
+	for _, values := range []string{
+		"log.level=info", "vpa.enabled=true", "keda.enabled=true,keda.insecure=true", "auth.existingSecret=a", "policy.hold=false",
+		"policy.defaults.max.cpu=8", "clickhouse.addresses={db:9000}",
+	} {
+		r.install("--no-hooks", base, values)
+		assert.Equal(t, "live observe-only rolling", r.powers("prod/db"), values)
+		assert.Contains(t, r.run("helm", "template", chart, "--set=image.repository=tidemark,"+base, "--set="+values), "--default-mode=observe-only")
+	}
+	for _, flag := range r.policyFlags("policies: [{name: db, services: prod/db, mode: enforce}]") {
+		r.install(base, flag)
+		assert.Equal(t, "live enforce rolling", r.powers("prod/db"), flag)
+		assert.Equal(t, "live observe-only rolling", r.powers("prod/web"), flag)
+	}
 }
 
-func TestOnlyNewReleasesObserveWithoutAPolicy(t *testing.T) {
+func TestNoSingleValueReplacesAPolicyFile(t *testing.T) {
+	const file = "defaults: {mode: up-only}"
 	r := newRelease(t)
-	agent := "agent.namespaces={" + r.Namespace(t) + "}"
-	r.namespace += "-new"
-	for _, flags := range [][]string{{"--create-namespace"}, {"--reuse-values", agent}, {agent}} {
-		r.install(flags...)
-		assert.Equal(t, observing, r.policy(), flags)
-	}
-
-	r = r.inNewNamespace("restricted")
-	r.installEnforcingRelease() // An agent outside the chart may rely on it.
-	for _, flags := range [][]string{{"--reuse-values"}, {"--reset-then-reuse-values"}, {agent}} {
-		r.install(flags...)
-		assert.Equal(t, builtIn, r.policy(), flags)
-	}
-	require.ErrorContains(t, r.tryInstall("agent.clusterWide=true,policy.defaults.mode=observe-only"), "first upgrade only the policy")
-
-	for _, values := range []string{agent, "vpa.enabled=true", "keda.enabled=true,keda.insecure=true", "auth.existingSecret=a"} {
-		rendered := r.run("helm", "install", "again", chart, "--dry-run=server", "--set=image.repository=tidemark,"+values)
-		assert.Contains(t, rendered, builtIn, values)
-		assert.Contains(t, rendered, "WARNING: the policy has no defaults.mode", values)
-	}
-	assert.Contains(t, r.run("helm", "template", chart, "--set=image.repository=tidemark"), builtIn)
-	assert.Contains(t, r.run("helm", "template", chart, "--set=image.repository=tidemark,agent.clusterWide=true"), observing)
-}
-
-func TestNoUpgradeBeginsToEnforceByAccident(t *testing.T) {
-	r := newRelease(t)
-	r.install("policyCheck.enabled=false")
-	r.install("--reuse-values", "agent.namespaces={"+r.Namespace(t)+"}")
-	for _, hold := range []string{"true", "false"} {
-		r.install("--reuse-values", "policy.hold="+hold)
-		assert.Contains(t, r.policy(), "hold: "+hold)
-		assert.Equal(t, "live observe-only rolling", r.powers("prod/db"))
-	}
-	require.ErrorContains(t, r.tryInstall("--reuse-values", "policy.defaults.max.cpu=8"), "no defaults.mode")
-
-	r.install("--reuse-values", "--set-file=policy="+r.file("defaults: {mode: up-only}"))
+	r.install("policyCheck.enabled=false", "--set-file=policy="+r.file(file))
 	for flag, want := range map[string]string{
+		"policy.hold=true":                "--set hold=true",
+		"policy.defaults.mode=enforce":    "replaces all of it",
 		"policy.defaults.disruption=none": "replaces all of it",
 		"policy=policy.yaml":              "use --set-file",
 		"--set-file=policy=" + r.file(""): "is empty",
 	} {
 		require.ErrorContains(t, r.tryInstall("--reuse-values", flag), want)
 	}
-	assert.Equal(t, "live up-only rolling", r.powers("prod/db"))
+	for _, hold := range []string{"hold=true", "hold=false"} {
+		r.install("--reuse-values", hold)
+		assert.Equal(t, file, r.policy())
+	}
+
+	r.install("--reuse-values", "--values="+r.file("policy: {defaults: {mode: enforce}, policies: []}"))
+	r.install("--reuse-values", "policy.hold=true")
+	assert.Equal(t, "absent enforce rolling", r.powers("prod/db"), "among the values, a policy keeps its other fields")
+	assert.Contains(t, r.policy(), "hold: true")
 }
 
 func TestAgentDoesNotReachFurtherWhileAStricterPolicyIsOnItsWay(t *testing.T) {

@@ -20,7 +20,7 @@ func testVPAAndKEDA(t *testing.T, r *release, db *workload) {
 	db.kubectl("apply", "-f", "testdata/autoscalers.yaml")
 	operator := r.inNewNamespace("restricted")
 	values := strings.ReplaceAll("vpa.enabled=true,vpa.namespaces={NS},keda.enabled=true,keda.namespaces={NS}", "NS", db.namespace)
-	r.install(values, db.sourceValues, "keda.operatorNamespace="+operator.namespace)
+	r.install(values, db.sourceValues, "policy.defaults.mode=enforce,keda.operatorNamespace="+operator.namespace)
 	given := operator.secret("tidemark-keda." + r.namespace)
 	r.install("--reuse-values")
 	require.Equal(t, given, operator.secret("tidemark-keda."+r.namespace), "an upgrade keeps the certificates")

@@ -11,7 +11,6 @@ import (
 func TestAgentRunsTwiceWhereThatWorks(t *testing.T) {
 	r := newRelease(t)
 	for values, runsTwice := range map[string]bool{
-		"agent.replicas=null":                false,
 		"agent.dryRun=false":                 true,
 		"affinity.nodeAffinity.any=rule":     true,
 		"agent.replicas=1":                   false,
@@ -42,7 +41,7 @@ func TestNoBudgetBlocksTheDrainOfTheOnlyNode(t *testing.T) {
 
 // testTwoAgents has the API server call only the standby.
 func testTwoAgents(t *testing.T, r *release, db *workload) {
-	r.install(db.sourceValues, "agent.replicas=2,agent.namespaces={"+db.namespace+"}", webhookValues())
+	r.install(db.sourceValues, db.agentValues, "agent.replicas=2")
 	server, first := r.start("tidemark"), r.start("tidemark-agent")
 	r.install("--no-hooks", "--reuse-values", webhookValues())
 	second := r.start("tidemark-agent")

@@ -67,7 +67,7 @@ func (p *pod) writeUsage(service string) {
 // testDeveloper follows the page for developers. Each user has the role of its name in one namespace, and nothing else.
 func testDeveloper(t *testing.T, r *release, db *workload) {
 	policy := "defaults: {mode: observe-only, memory_setting: none, teams: {may_set: [mode, min, max]}}"
-	r.install(db.sourceValues, db.agentValues, "--set-file=policy="+r.file(policy))
+	r.install(db.sourceValues, "agent.namespaces={"+db.namespace+"}", webhookValues(), "--set-file=policy="+r.file(policy))
 	for _, role := range []string{"view", "edit", "admin"} {
 		db.kubectl("create", "rolebinding", role, "--clusterrole", role, "--user", role)
 		db.awaitKubectl("yes", "auth", "can-i", "watch", "sizings", "--as", role)

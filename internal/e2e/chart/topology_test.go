@@ -44,7 +44,8 @@ func TestDataFlows(t *testing.T) {
 		"one pod": testOnePod, "several servers": testSeveralServers, "report only": testReportOnly,
 		"prometheus": testPrometheus, "examples": testExamples, "own secrets": testOwnSecrets,
 		"vpa and keda": testVPAAndKEDA, "selector": testSelector, "two agents": testTwoAgents,
-		"developer": testDeveloper, "sizings from prometheus": testSizingsFromPrometheus,
+		"developer": testDeveloper, "sizings from prometheus": testSizingsFromPrometheus, "argo cd": testArgoCD,
+		"upgrade with a policy": upgradeDuringRescue("defaults: {mode: enforce}"), "upgrade without a policy": upgradeDuringRescue(""),
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRelease(t)
@@ -59,15 +60,28 @@ func testOnePod(t *testing.T, r *release, db *workload) {
 	server := r.start("tidemark")
 	server.await(db.service, "list")
 	assert.Contains(t, get(t, nil, "http://"+server.address(intstr.FromString("http"))), "<title>Tidemark")
+	forwarded := r.run("tidemark", "list", "--server", server.address(intstr.FromString("grpc")), "--token", string(r.secret("tidemark-tokens")["viewer"]))
+	assert.Contains(t, forwarded, db.service, "a port-forward needs no TLS")
 
 	// The agent, a policy and a token need no restart.
 	line, err := tokenfile.Grant{Name: "ann", Role: "viewer"}.Line("secret")
 	require.NoError(t, err)
-	r.install(db.agentValues, "policy.policies[0].name=reloaded,policy.policies[0].services=*/*", "auth.extraTokens={"+line+"}")
+	r.install("agent.namespaces={"+db.namespace+"}", webhookValues(), "policy.policies[0].name=reloaded,policy.policies[0].services=*/*",
+		"auth.extraTokens={"+line+"}")
 	assert.Equal(t, server.PodTemplateSpec, r.deployments()["tidemark"].Spec.Template)
 	server.syncVolumes()
 	server.await("reloaded", "explain", db.service, "--token-file", r.file("secret"))
 	agent := r.start("tidemark-agent")
+
+	// That policy has no mode, and a hold overrules one.
+	db.kubelet.Need("db", neededMemory, 0)
+	server.await("OBSERVING", "get", db.service)
+	r.install("--reuse-values", "hold=true", "policy.defaults.mode=up-only")
+	server.syncVolumes()
+	server.await("hold file", "get", db.service, "-o=json")
+	assert.Less(t, memoryLimit(db.pod(t)), neededMemory)
+	r.install("--reuse-values", "hold=false")
+	server.syncVolumes()
 	db.awaitRescue()
 
 	// The webhook takes a renewed certificate, and needs no server.
@@ -102,19 +116,15 @@ func testOnePod(t *testing.T, r *release, db *workload) {
 	assert.Contains(t, r.start("moved").exec(t, "sql", query), db.service)
 }
 
-// testOwnSecrets follows the manual's advice for Argo CD, with one certificate for the server and the webhook.
+// testOwnSecrets has one certificate for the server and the webhook.
 func testOwnSecrets(t *testing.T, r *release, db *workload) {
-	dir := t.TempDir()
-	for _, role := range []string{"operator", "source", "agent"} {
-		r.run("tidemark", "token", role, role, "--write-secret", dir+"/"+role, "--append-line", dir+"/tokens")
-	}
-	r.kubectl("create", "secret", "generic", "tokens", "--from-file", dir)
+	r.createTokens()
 	r.createSecret("clickhouse", map[string]string{"login": "secret\n"})
 	chain, key, err := cert.GenerateSelfSignedCertKey("tidemark."+r.namespace+".svc", []net.IP{{127, 0, 0, 1}}, nil)
 	require.NoError(t, err)
 	r.createSecret("tls", map[string]string{"tls.crt": string(chain), "tls.key": string(key)})
 	r.install("auth.existingSecret=tokens,clickhouse.existingSecret=clickhouse,clickhouse.passwordKey=login",
-		"tls.enabled=true,tls.existingSecret=tls,tls.caKey=tls.crt,ingress.enabled=true,ingress.host=ops.example,ingress.path=/sizes",
+		"tls.existingSecret=tls,tls.caKey=tls.crt,ingress.enabled=true,ingress.host=ops.example,ingress.path=/sizes",
 		"agent.webhook.existingSecret=tls", "--set-file=agent.webhook.caBundle="+r.file(string(chain)), db.sourceValues, db.agentValues)
 
 	server := r.start("tidemark")
@@ -130,7 +140,7 @@ func testSeveralServers(t *testing.T, r *release, db *workload) {
 	r.defineMonitoringKinds()
 	values := []string{
 		"clickhouse.addresses={" + r.startClickHouse("secret") + "},clickhouse.existingSecret=clickhouse,clickhouse.database=sizes",
-		"server.replicas=2,tls.enabled=true,serviceMonitor.enabled=true,prometheusRule.enabled=true",
+		"server.replicas=2,serviceMonitor.enabled=true,prometheusRule.enabled=true",
 		"schedules[0].name=first,schedules[0].every=10s", db.sourceValues, db.agentValues,
 	}
 	installed := make(chan error, 1)
@@ -166,13 +176,13 @@ func testReportOnly(t *testing.T, r *release, db *workload) {
 	agent, err := tokenfile.Grant{Name: "eu-agent", Role: "agent", Tenants: []string{"eu"}}.Line(tokens["agent"])
 	require.NoError(t, err)
 	central := r.inNewNamespace("restricted")
-	central.install("tls.enabled=true,sources.kubernetes.enabled=false", "auth.extraTokens={"+source+","+agent+"}")
+	central.install("policy.defaults.mode=enforce,sources.kubernetes.enabled=false", "auth.extraTokens={"+source+","+agent+"}")
 	server := central.start("tidemark")
 
 	r.createSecret("central", tokens)
 	r.createSecret("central-ca", map[string]string{"ca.crt": string(central.secret("tidemark-tls")["ca.crt"])})
-	r.install(reportOnly, "server.address=tidemark."+central.namespace+".svc:8433,tls.enabled=true,tls.existingSecret=central-ca",
-		db.sourceValues, db.agentValues)
+	r.install(reportOnly, "server.address=tidemark."+central.namespace+".svc:8433,tls.existingSecret=central-ca",
+		db.sourceValues, "agent.namespaces={"+db.namespace+"}", webhookValues())
 	r.start("tidemark-source-kubernetes")
 	r.start("tidemark-agent")
 	server.await("eu/"+db.service, "list")
@@ -187,14 +197,14 @@ type workload struct {
 
 	kubelet                   *kubetest.Kubelet
 	service                   string
-	sourceValues, agentValues string // for that namespace
+	sourceValues, agentValues string // for that namespace; the agent enforces
 }
 
 func (r *release) newWorkload() *workload {
 	w := &workload{release: r.inNewNamespace("baseline")}
 	w.kubelet, w.service = r.RunPods(r.t, w.namespace), w.namespace+"/db"
 	w.sourceValues = "sources.kubernetes.kubeletCASecret=kubelet,sources.kubernetes.namespaces={" + w.namespace + "}"
-	w.agentValues = "agent.namespaces={" + w.namespace + "}," + webhookValues()
+	w.agentValues = "policy.defaults.mode=enforce,agent.namespaces={" + w.namespace + "}," + webhookValues()
 	w.kubectl("apply", "-f", "testdata/workload.yaml")
 	return w
 }

@@ -24,6 +24,7 @@ var logs = flag.String("logs", "", "the directory for the output of the programs
 // policies leaves a service the default policy, unless its name asks for another.
 const policies = `
 defaults:
+  mode: enforce
   teams: {may_set: [mode]}
 policies:
   - {name: in-place, services: "*/fixed-*", disruption: none}
@@ -155,7 +156,7 @@ func replicaWithoutDisruptionStays(s *site) {
 func webhookOutlivesADrain(t *testing.T, cluster *karpentertest.Cluster) {
 	pool := cluster.NewPool(t, "drain")
 	pool.Open(t, 0)
-	values := karpentertest.Values{Policy: "defaults: {}", Namespaces: []string{pool.Name}, AgentPool: pool, AgentStart: 25 * time.Second}
+	values := karpentertest.Values{Policy: "defaults: {mode: enforce}", Namespaces: []string{pool.Name}, AgentPool: pool, AgentStart: 25 * time.Second}
 	s := newSite(t, pool, cluster.Install(t, "tidemark-drained", values))
 	db := s.addDatabase("db", 3, sim.Guaranteed(250, 512*mi))
 	s.start()

@@ -134,6 +134,7 @@ func (p *LocalPod) SyncVolumes(ctx context.Context) error {
 			err = p.linkClaim(ctx, volume.PersistentVolumeClaim.ClaimName, dir)
 		case volume.ConfigMap != nil:
 			files, err = p.readConfigMap(ctx, volume.ConfigMap.Name)
+			err = cmp.Or(err, removeOthers(dir, files))
 		case volume.Secret != nil:
 			files, err = p.readSecret(ctx, volume.Secret.SecretName, volume.Secret.Items)
 		}
@@ -195,6 +196,20 @@ func (p *LocalPod) readSecret(ctx context.Context, name string, items []corev1.K
 		files[item.Path] = content
 	}
 	return files, nil
+}
+
+// removeOthers deletes the files of keys that a ConfigMap no longer has.
+func removeOthers(dir string, files map[string][]byte) error {
+	entries, _ := os.ReadDir(dir) // It does not exist at first.
+	for _, entry := range entries {
+		if _, ok := files[entry.Name()]; ok {
+			continue
+		}
+		if err := os.Remove(filepath.Join(dir, entry.Name())); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func replaceFiles(dir string, files map[string][]byte) error {

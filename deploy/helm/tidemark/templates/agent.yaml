@@ -86,7 +86,7 @@ preferredDuringSchedulingIgnoredDuringExecution:
 
 {{- define "tidemark.agentReplicas" -}}
 {{- if not (include "tidemark.agentElects" .) }}1
-{{- else if ne (toString .Values.agent.replicas) "auto" }}{{ .Values.agent.replicas | default 1 }}{{/* The reused values of 0.5.0 have none. */}}
+{{- else if ne (toString .Values.agent.replicas) "auto" }}{{ .Values.agent.replicas }}
 {{- else if dig "hostNetwork" .Values.hostNetwork .Values.agent }}1{{/* A second pod needs the same ports on another node. */}}
 {{- else if eq (lookup "v1" "Node" "" "" | dig "items" list | default list | len) 1 }}1{{/* A budget would block the drain of the only node. */}}
 {{- else }}2

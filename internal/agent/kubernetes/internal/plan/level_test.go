@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
@@ -204,6 +205,22 @@ func TestScaleDownEndsTheSameAfterARestartOfTheAgent(t *testing.T) {
 			require.Equal(t, memory, db.nextMemory())
 		})
 	}
+}
+
+// The stored objects are those of 0.5.0 at the end of a scale-down: all pods are lowered, and there is no note.
+func TestUnnotedScaleDownIsNotedAlthoughARepairComesFirst(t *testing.T) {
+	db := newService(t, withReplicas(1))
+	lower(db)
+	db.within(time.Minute, func() bool { return db.nextMemory() == 512 })
+	removeNote(db)
+	db.Step(db.Now().Add(time.Second))
+	db.restart()
+	nudged := db.pod(0).Spec.Containers[0].Resources.DeepCopy()
+	nudged.Limits[corev1.ResourceMemory] = *resource.NewQuantity(kube.Nudge(512*mi), resource.BinarySI)
+	require.NoError(t, db.Resize(byAgent, db.pod(0), container, *nudged))
+	db.confirm()
+	db.run(30 * time.Second)
+	require.EqualValues(t, 512, db.nextMemory())
 }
 
 func TestMovesStayCountedAfterARestartOfTheAgent(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // newPodSizer says what a new pod should get.
@@ -227,7 +228,12 @@ func (s *newPodSizer) wasNoteLostInARestart(pod *replica) bool {
 		return true // The note was only in memory.
 	}
 	// A cluster may have the pods of a half-done scale-down whose note was to be written only after the last pod.
-	return s.isStarting() && pod.OwnResize.Before(s.Agent.Started) && s.since(pod.OwnResize) < time.Minute
+	if !s.isStarting() || s.since(pod.OwnResize) >= time.Minute {
+		return false
+	}
+	// This agent may have nudged the pod before the server knew of the lower size. That overwrites the time of the scale-down.
+	limit := pods.Memory.In(pod.Container.Resources.Limits)
+	return pod.OwnResize.Before(s.Agent.Started) || limit != kube.WithoutNudges(limit)
 }
 
 // hasBecomeLasting reports whether the lasting CPU of all pods has changed under a surge, which takes no resize.

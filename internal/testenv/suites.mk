@@ -120,7 +120,7 @@ test-clickhouse: ## Run the storage contract on your ClickHouse: ADDR=HOST:PORT 
 # Each folder of internal/e2e is a suite. NEEDS_ has its tools, ENV_ its variables, FLAGS_ its flags, and BEFORE_ a check to run first.
 NEEDS_access     = controlplane
 ENV_access       = $(ON_RELEASED_KUBERNETES)
-NEEDS_chart      = build released $(HELM) controlplane
+NEEDS_chart      = build last-release $(HELM) controlplane
 ENV_chart        = $(ON_RELEASED_KUBERNETES)
 BEFORE_chart     = $(HELM) lint --quiet --strict deploy/helm/tidemark --set image.repository=tidemark
 FLAGS_chart      = -parallel=3 -cloudnative-pg "$(call module_dir,$(CLOUDNATIVE_PG))"

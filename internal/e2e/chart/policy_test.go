@@ -81,6 +81,7 @@ func TestAgentDoesNotReachFurtherWhileAStricterPolicyIsOnItsWay(t *testing.T) {
 func TestSchemaRefusesWrongPolicies(t *testing.T) {
 	r := newRelease(t)
 	for text, want := range map[string]string{
+		"defaults: {max: {memory: 512}}":                        "memory",
 		"hodl: true":                                            "hodl",
 		"hold: ture":                                            "hold",
 		"defaults: {mode: observe}":                             "observe-only",

@@ -9,14 +9,10 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	corev1 "k8s.io/api/core/v1"
 )
 
 // lastRelease returns the folder with the sources and the program of the last release.
-func lastRelease() string {
-	releases := filepath.SplitList(os.Getenv("TIDEMARK_RELEASES"))
-	return releases[len(releases)-1]
-}
+func lastRelease() string { return os.Getenv("TIDEMARK_LAST_RELEASE") }
 
 // installLastRelease installs that release's chart. Its pods run its program.
 func (r *release) installLastRelease(flags ...string) {
@@ -40,20 +36,16 @@ func TestLastReleaseUpgradesWithItsValuesAndSecrets(t *testing.T) {
 	}
 }
 
-// upgradeDuringRescue returns a test that upgrades while the kubelet has yet to apply a raise. The upgrade also turns TLS on, and
-// without a policy it ends enforcing.
+// upgradeDuringRescue returns a test that upgrades between two kills of one pod. The upgrade also turns TLS on. Without a policy it ends
+// enforcing, so the first raise has to stay, and no second one follows.
 func upgradeDuringRescue(policy string) func(*testing.T, *release, *workload) {
 	return func(t *testing.T, r *release, db *workload) {
 		r.installLastRelease("--set="+db.sourceValues, "--set=agent.namespaces={"+db.namespace+"},"+webhookValues(), "--set-literal=policy="+policy)
 		oldServer, oldAgent := r.start("tidemark"), r.start("tidemark-agent")
 		oldServer.await(db.service, "list")
 		before := db.pod(t)
-		db.kubelet.RefuseResizes(corev1.PodReasonDeferred)
-		db.kubelet.Need("db", neededMemory, 0)
-		r.eventually(func(t *assert.CollectT) {
-			assert.Greater(t, memoryLimit(db.pod(t)), neededMemory)
-			assert.Contains(t, db.kubectl("get", "statefulset", "db", "-o=yaml"), "size.tidemark.dev/db")
-		})
+		db.awaitRescue()
+		db.awaitWebhook()
 
 		flags := []string{"--reset-then-reuse-values", webhookValues()}
 		if policy == "" {
@@ -61,22 +53,23 @@ func upgradeDuringRescue(policy string) func(*testing.T, *release, *workload) {
 		}
 		r.install(flags...)
 		oldServer.stop()
+		need := neededMemory
+		if policy != "" {
+			need = memoryLimit(db.pod(t)) + 1<<20
+		}
+		db.kubelet.Need("db", need, 0)
 		server := r.start("tidemark")
 		r.start("tidemark-agent")
 		oldAgent.stop()
-		server.eventually(func(t *assert.CollectT) {
-			// It exits with 1 while the pod is down.
-			status, _ := output(server.command(server.Spec.Containers[0], "status"))
-			assert.Contains(t, status, "agent kubernetes")
-		})
-		db.awaitWebhook()
-
-		db.kubelet.RefuseResizes("")
 		r.eventually(func(t *assert.CollectT) {
-			status := db.pod(t).Status.ContainerStatuses[0]
+			pod := db.pod(t)
+			require.Len(t, pod.Status.ContainerStatuses, 1)
+			status := pod.Status.ContainerStatuses[0]
 			require.NotNil(t, status.State.Running)
-			assert.Greater(t, status.Resources.Limits.Memory().Value(), neededMemory)
+			assert.Greater(t, status.Resources.Limits.Memory().Value(), need)
 		})
+		server.await("agent kubernetes", "status")
+		db.awaitWebhook()
 		assert.Equal(t, before.UID, db.pod(t).UID)
 		assert.Equal(t, "1", db.kubectl("get", "statefulset", "db", "-o=jsonpath={.metadata.generation}"), "the template is unchanged")
 	}

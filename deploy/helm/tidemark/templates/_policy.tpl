@@ -39,6 +39,9 @@ Helm checks a policy that is given as YAML against the same definitions, but to 
   {{- $isTooLarge := gt $value (dig "maximum" $value $schema) }}
   {{- $isFraction := and $schema.multipleOf (ne $value (floor $value)) }}
   {{- $fits = and $fits (not (or $isTooSmall $isTooLarge $isFraction)) }}
+  {{- with $schema.anyOf }}{{/* a range that is left out, as a few bytes of memory are */}}
+    {{- $fits = and $fits (or (le $value (first .).maximum) (ge $value (last .).minimum)) }}
+  {{- end }}
 {{- end }}
 {{- if not $fits }}
   {{- fail (printf "%s cannot be %s: write %s" $path (toJson $value) ($schema.description | default "a map of fields")) }}

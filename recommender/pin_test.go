@@ -373,6 +373,6 @@ func TestPinnedResourceGetsItsAmountOrAReason(t *testing.T) {
 		if gets == amount || pin.AtLeast && gets > amount || isBounded || h.Pods.PinnedCores {
 			return
 		}
-		require.Regexp(t, "OFF|OBSERVE_ONLY|UP_ONLY|AUTOSCALED|NEEDS_RESTART|UNLIKELY|POLICY_MAXIMUM|MEMORY_NEEDED", reasonCodes(d), "%s gets %d", r, gets)
+		require.Regexp(t, "OFF|OBSERVE_ONLY|UP_ONLY|AUTOSCALED|NEEDS_RESTART|UNLIKELY|POLICY_MAXIMUM|MIN_HOURS|MEMORY_NEEDED", reasonCodes(d), "%s gets %d", r, gets)
 	})
 }

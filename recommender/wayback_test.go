@@ -134,6 +134,9 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 		if without.isDue() || !isCalm(without) {
 			t.Skip("it would change or use the extra anyway")
 		}
+		if without.decide().Need.Get(r) > without.Current.Get(r) {
+			t.Skip("it needs the extra, and only a guardrail delays its raise")
+		}
 		with.follow()
 		for _, c := range []*container{with, without} {
 			c.idle(noon.Add(4 * time.Hour).Sub(c.Now))

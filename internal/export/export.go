@@ -102,15 +102,11 @@ func (e *Export) usable(all []*tidemarkv1.Recommendation) (usable []*tidemarkv1.
 			usable = append(usable, r)
 		}
 	}
-	if len(colliding) > 0 {
-		e.note("Left out for a name collision, which tidemark explain describes: %s.", phrase.List(colliding, 3))
-	}
+	e.noteServices("Left out for a name collision, which tidemark explain describes: %s.", colliding)
 	if len(unevaluated) > 0 && (e.Check || e.All) {
 		return nil, fmt.Errorf("the evaluation of %s is pending or has failed: see tidemark list --state PENDING,FAILED", phrase.List(unevaluated, 3))
 	}
-	if len(unevaluated) > 0 {
-		e.note("Left out, as the evaluation is pending or has failed: %s.", phrase.List(unevaluated, 3))
-	}
+	e.noteServices("Left out, as the evaluation is pending or has failed: %s.", unevaluated)
 	return usable, nil
 }
 
@@ -135,9 +131,7 @@ func (e *Export) noteOutOfScope(entries []manifest.Entry) {
 			services = append(services, entry.GetService())
 		}
 	}
-	if len(services) > 0 {
-		e.note("The token that reports %s does not cover its namespace or cluster. Check that the workload belongs to that tenant.", phrase.List(services, 3))
-	}
+	e.noteServices("The token that reports %s does not cover its namespace or cluster. Check that the workload belongs to that tenant.", services)
 }
 
 // noteWithheld names the services of which a recommended change is left out, and returns those that lack a request.
@@ -150,12 +144,8 @@ func (e *Export) noteWithheld(all []*tidemarkv1.Recommendation) (withoutRequests
 			others = append(others, r.GetService())
 		}
 	}
-	if len(withoutRequests) > 0 {
-		e.note("The missing requests of %s are left out. To export them, write set_missing_requests: true in the policy.", phrase.List(withoutRequests, 3))
-	}
-	if len(others) > 0 {
-		e.note("A change of %s is left out, as the policy or doubtful data forbid it. tidemark explain or scan --explain says why.", phrase.List(others, 3))
-	}
+	e.noteServices("The missing requests of %s are left out. To export them, write set_missing_requests: true in the policy.", withoutRequests)
+	e.noteServices("A change of %s is left out, as the policy or doubtful data forbid it. tidemark explain or scan --explain says why.", others)
 	return withoutRequests
 }
 
@@ -168,3 +158,10 @@ func (e *Export) checkRequests(withoutRequests []string) error {
 }
 
 func (e *Export) note(format string, args ...any) { printable.Line(e.Stderr, format, args...) }
+
+// noteServices prints a note that names a few of some services, unless there is none.
+func (e *Export) noteServices(format string, services []string) {
+	if len(services) > 0 {
+		e.note(format, phrase.List(services, 3))
+	}
+}

@@ -59,9 +59,7 @@ func (e *Export) noteDeepCuts(entries []manifest.Entry) {
 			services = append(services, entry.GetService())
 		}
 	}
-	if len(services) > 0 {
-		e.note("A limit of %s falls by more than half. Check that it is enough for a start, or take smaller steps with max_change.", phrase.List(services, 3))
-	}
+	e.noteServices("A limit of %s falls by more than half. Check that it is enough for a start, or take smaller steps with max_change.", services)
 }
 
 // checkOnePlace refuses workloads of several clusters, as a patch does not say which it is for. Under --no-namespace, the same goes

@@ -35,6 +35,7 @@ var (
 	scaleDownDisabled = newKey("cluster-autoscaler.kubernetes.io/scale-down-disabled")
 )
 
+// pinWordings continue a sentence about the pod or the node, and say the one thing to do.
 var pinWordings = map[Pin]struct{ cause, advice string }{
 	DoNotDisrupt:      {"has the annotation " + doNotDisrupt.name, "Remove it, and limit evictions with a PodDisruptionBudget."},
 	NotSafeToEvict:    {"has the annotation " + safeToEvict.name + "=false", "Remove it, and limit evictions with a PodDisruptionBudget."},
@@ -70,12 +71,6 @@ func PodPin(annotations map[string]string) Pin {
 	}
 }
 
-// Cause continues a sentence about the pod or the node: "has a local volume".
-func (p Pin) Cause() string { return cmp.Or(pinWordings[p].cause, "cannot be moved") }
-
-// Advice returns the one thing to do, as a sentence.
-func (p Pin) Advice() string { return pinWordings[p].advice }
-
 // pinsNode reports whether the pod keeps its node from being removed.
 func (p *Pod) pinsNode() bool {
 	if p.IsDaemon {
@@ -105,13 +100,15 @@ func (p PinnedNode) Sentence(currency string) string {
 	if currency != "" && p.Cost > 0 {
 		node += fmt.Sprintf(" (%s %s a month)", FormatCost(p.Cost), currency)
 	}
+	cause, advice := pinWordings[p.Pin].cause, pinWordings[p.Pin].advice
+	cause = cmp.Or(cause, "cannot be moved")
 	switch {
 	case p.Pod == "":
-		return fmt.Sprintf("The node %s %s. %s", node, p.Pin.Cause(), p.Pin.Advice())
+		return fmt.Sprintf("The node %s %s. %s", node, cause, advice)
 	case p.Pin == InitContainer:
-		return fmt.Sprintf("%s %s on the node %s. %s", p.Pod, p.Pin.Cause(), node, p.Pin.Advice())
+		return fmt.Sprintf("%s %s on the node %s. %s", p.Pod, cause, node, advice)
 	default:
-		return fmt.Sprintf("%s pins the node %s: it %s. %s", p.Pod, node, p.Pin.Cause(), p.Pin.Advice())
+		return fmt.Sprintf("%s pins the node %s: it %s. %s", p.Pod, node, cause, advice)
 	}
 }
 

@@ -2,6 +2,7 @@
 package phrase
 
 import (
+	"fmt"
 	"strings"
 
 	"golang.org/x/text/language"
@@ -28,6 +29,14 @@ func List(items []string, most int) string {
 }
 
 // Number prints a number as people read it: 1,204.
-func Number[N int | int64](n N) string {
+func Number[N int | int32 | int64](n N) string {
 	return message.NewPrinter(language.English).Sprint(n)
+}
+
+// Count returns a number with its noun: "1 service", "2 services".
+func Count[N int | int32](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }

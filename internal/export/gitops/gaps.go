@@ -75,7 +75,7 @@ func (l *level) keepOnStage(documents []*yaml.Node, target *types.Selector) (kep
 		o := patchObject(TreeOf(document), target)
 		isOnStage := IsCRD(document) || !l.scope.mayLack(o.Kind, o.Name)
 		if l.scope.hasGaps && !isOnStage {
-			l.standIn.objects = append(l.standIn.objects, o)
+			l.offStage = append(l.offStage, o)
 		}
 		if target != nil || !l.scope.hasGaps || isOnStage { // A target need not match anything.
 			kept = append(kept, document)
@@ -99,23 +99,19 @@ func patchObject(patch any, target *types.Selector) Object {
 	return o
 }
 
-// standIn has the objects of a kustomization that are not on the stage: its releases, and its patches for gaps. One object goes through
-// Kustomize in their place, and comes out with the namespace, the prefix and the suffix that they would get.
-type standIn struct {
-	objects []Object
-}
-
 const (
 	standInGroup = "stand-in.tidemark.dev"
 	standInName  = "tidemark-stand-in"
 )
 
+// addStandIn adds one object that goes through Kustomize in place of those of a kustomization that are not on the stage. It comes out
+// with the namespace, the prefix and the suffix that they would get.
 func (l *level) addStandIn(_, to *types.Kustomization) error {
-	if len(l.standIn.objects) == 0 {
+	if len(l.offStage) == 0 {
 		return nil
 	}
 	kind := fmt.Sprint("StandIn", len(l.standIns))
-	l.standIns[kind] = &l.standIn
+	l.standIns[kind] = l.offStage
 	name, err := l.write(l.file, fmt.Appendf(nil, "apiVersion: %s/v1\nkind: %s\nmetadata:\n  name: %s\n", standInGroup, kind, standInName))
 	to.Resources = append(to.Resources, name)
 	return err
@@ -123,12 +119,12 @@ func (l *level) addStandIn(_, to *types.Kustomization) error {
 
 // resolveStandIn returns the objects that one from Kustomize stands for, which is mostly itself.
 func (s *stage) resolveStandIn(built Object) []Object {
-	in := s.standIns[built.Kind]
-	if in == nil || !built.Is(standInGroup, built.Kind) {
+	offStage := s.standIns[built.Kind]
+	if offStage == nil || !built.Is(standInGroup, built.Kind) {
 		return []Object{built}
 	}
 	prefix, suffix, _ := strings.Cut(built.Name, standInName)
-	objects := slices.Clone(in.objects)
+	objects := slices.Clone(offStage)
 	for i := range objects {
 		o := &objects[i]
 		switch {

@@ -97,13 +97,10 @@ func (r *Rendering) With(ctx context.Context, changed map[string][]byte) (*Rende
 	if len(changed) == 0 {
 		return r, nil
 	}
-	next := &Rendering{repository: r.repository, starts: r.starts, replaced: maps.Clone(changed), outputs: maps.Clone(r.outputs)}
+	next := &Rendering{repository: r.repository, starts: r.starts, replaced: map[string][]byte{}, outputs: maps.Clone(r.outputs)}
 	next.pastLimit = maps.Clone(r.pastLimit)
-	for name, content := range r.replaced {
-		if _, ok := changed[name]; !ok {
-			next.replaced[name] = content
-		}
-	}
+	maps.Copy(next.replaced, r.replaced)
+	maps.Copy(next.replaced, changed)
 	maps.DeleteFunc(next.outputs, func(_ string, o *output) bool {
 		for name := range changed {
 			if _, ok := o.files[name]; ok || o.visible[name] {

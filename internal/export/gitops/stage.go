@@ -40,8 +40,8 @@ type stage struct {
 	*reading
 	ctx       context.Context
 	fs        filesys.FileSystem
-	originals map[string]string // the path of each staged name in the repository
-	standIns  map[string]*standIn
+	originals map[string]string   // the path of each staged name in the repository
+	standIns  map[string][]Object // by the kind of the object that stands in for them
 	problems  []Problem
 
 	installed     *installation // the release whose output is to be patched, or nil
@@ -54,7 +54,7 @@ type stage struct {
 }
 
 func newStage(ctx context.Context, r *reading) *stage {
-	return &stage{reading: r, ctx: ctx, fs: filesys.MakeFsInMemory(), originals: map[string]string{}, standIns: map[string]*standIn{}}
+	return &stage{reading: r, ctx: ctx, fs: filesys.MakeFsInMemory(), originals: map[string]string{}, standIns: map[string][]Object{}}
 }
 
 // level is a kustomization that is being added to the stage.
@@ -63,7 +63,7 @@ type level struct {
 	directory, staged string
 	file              string // for messages
 	scope             *scope
-	standIn           standIn
+	offStage          []Object // its releases, and its patches for gaps
 }
 
 // addRoot adds the directory that is to be built, and returns its kustomization.
@@ -216,14 +216,6 @@ func (l *level) write(original string, content []byte) (string, error) {
 	return name, l.fs.WriteFile(l.staged+"/"+name, content)
 }
 
-// writeYAML is like write for a file that Kustomize will parse.
-func (l *level) writeYAML(original string, file *yamledit.File) (string, error) {
-	if err := l.count(file); err != nil {
-		return "", err
-	}
-	return l.write(original, []byte(file.Text()))
-}
-
 // parseEntry reads the file that an entry of the kustomization names.
 func (l *level) parseEntry(entry string) (*yamledit.File, error) {
 	if isURL(entry) {
@@ -237,7 +229,10 @@ func (l *level) copyYAML(entry string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return l.writeYAML(l.path(entry), file)
+	if err := l.count(file); err != nil {
+		return "", err
+	}
+	return l.write(l.path(entry), []byte(file.Text()))
 }
 
 func isURL(text string) bool {
@@ -301,10 +296,10 @@ func (l *level) addManifest(entry string) (string, error) {
 	for _, o := range objectsOf(file) {
 		l.scope.declared[kindAndName{o.Kind, o.Name}] = true
 	}
-	if !shrinkCRDs(file.Documents) {
-		return l.writeYAML(l.path(entry), file)
+	text := file.Text()
+	if shrinkCRDs(file.Documents) {
+		text, err = Encode(file.Documents)
 	}
-	text, err := Encode(file.Documents)
 	if err == nil {
 		err = l.count(file)
 	}

@@ -85,7 +85,7 @@ func (l *level) addInstallation(in *installation, to *types.Kustomization) error
 	l.problems = append(l.problems, in.problems...)
 	for _, release := range in.releases {
 		release.installation = id
-		l.standIn.objects = append(l.standIn.objects, release)
+		l.offStage = append(l.offStage, release)
 	}
 	var trees []any
 	for _, o := range in.objects {

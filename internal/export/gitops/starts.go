@@ -114,10 +114,7 @@ func (r *Rendering) sortKustomizations() (outer, inner []string, overlays map[st
 		if !IsKustomization(name) {
 			continue
 		}
-		var tree map[string]any
-		if file, err := r.newReading().parse(name); err == nil { // Building it will report the error.
-			tree = firstMap(file)
-		}
+		tree, _ := r.newReading().values(name) // Building it will report the error.
 		if Text(tree, "kind") != "Component" {
 			all = append(all, name)
 		}

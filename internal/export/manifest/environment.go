@@ -113,12 +113,8 @@ func (m *matcher) isCopy(e Entry, o *gitops.Object) bool {
 }
 
 // mentionsHelm reports whether a manifest has Helm's labels itself, as one does that began as the output of a chart.
-func mentionsHelm(o *gitops.Object) (found bool) {
-	walk(o.Tree, nil, func(_ path, value any) bool {
-		found = found || gitops.Text(value) == "Helm"
-		return !found
-	})
-	return found
+func mentionsHelm(o *gitops.Object) bool {
+	return containsValue(o.Tree, func(value any) bool { return gitops.Text(value) == "Helm" })
 }
 
 // checkRoot returns why no size can be written for an object, whatever its files are, or nil.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/export/gitops"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 )
 
 // groupBy returns the items that have the same key, in the order of their first ones.
@@ -105,7 +106,7 @@ func describeProblems(problems []gitops.Problem) (notes []string) {
 		notes = append(notes, note)
 	}
 	if len(causes) > mostCauses {
-		notes = append(notes, fmt.Sprintf("Other parts cannot be rendered for %s.", plural(len(causes)-mostCauses, "more cause")))
+		notes = append(notes, fmt.Sprintf("Other parts cannot be rendered for %s.", phrase.Count(len(causes)-mostCauses, "more cause")))
 	}
 	return notes
 }

@@ -331,16 +331,11 @@ func (m *matcher) checkPatches(e Entry, c match) *obstacle {
 	if c.object.Release == nil && c.object.Patch == nil {
 		return nil
 	}
+	setsAmounts := func(value any) bool {
+		return hasAmounts(value) || strings.Contains(gitops.Text(value, "path"), "/resources")
+	}
 	for _, patch := range m.patches[c.object.Root] {
-		if !patch.MayChange(e.GetWorkload().GetKind(), e.GetWorkload().GetName()) {
-			continue
-		}
-		setsAmounts := false
-		walk(patch.Tree, nil, func(_ path, value any) bool {
-			setsAmounts = setsAmounts || hasAmounts(value) || strings.Contains(gitops.Text(value, "path"), "/resources")
-			return !setsAmounts
-		})
-		if setsAmounts {
+		if patch.MayChange(e.GetWorkload().GetKind(), e.GetWorkload().GetName()) && containsValue(patch.Tree, setsAmounts) {
 			return &obstacle{
 				why:    fmt.Sprintf("a patch of %s may change its resources, and the workload cannot be rendered to see what that does", c.object.Root),
 				remedy: markIt,

@@ -123,3 +123,12 @@ func walk(tree any, at path, visit func(at path, value any) bool) {
 		walk(item, append(at, strconv.Itoa(i)), visit)
 	}
 }
+
+// containsValue reports whether a tree, or any value in it, meets a condition.
+func containsValue(tree any, meets func(value any) bool) (found bool) {
+	walk(tree, nil, func(_ path, value any) bool {
+		found = found || meets(value)
+		return !found
+	})
+	return found
+}

@@ -279,7 +279,7 @@ func variablesAround(set engines.Set, in evidence, e Entry) (variables []corev1.
 		}
 		for _, key := range slices.Sorted(maps.Keys(level)) {
 			isOnPath := depth < len(in.block) && key == in.block[depth]
-			if !isOnPath && !slices.Contains([]string{"requests", "limits", "metadata"}, key) && !hasBlock(level[key]) {
+			if !isOnPath && !slices.Contains([]string{"requests", "limits", "metadata"}, key) && !containsValue(level[key], hasAmounts) {
 				eachValue(key, level[key], addWithConfigMap)
 			}
 		}
@@ -288,14 +288,6 @@ func variablesAround(set engines.Set, in evidence, e Entry) (variables []corev1.
 		eachValue("related", tree, add)
 	}
 	return variables
-}
-
-func hasBlock(tree any) (found bool) {
-	walk(tree, nil, func(_ path, value any) bool {
-		found = found || hasAmounts(value)
-		return !found
-	})
-	return found
 }
 
 // eachValue calls add for each scalar in the value of a key. A list of words is one value, as an option and its amount may be two items.

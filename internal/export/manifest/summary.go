@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -14,9 +15,9 @@ import (
 
 // count returns the first sentence of the text.
 func (p *Placement) count(verb string) string {
-	text := fmt.Sprintf("%s %s in %s, and left out %d", verb, plural(len(p.Changed), "service"), plural(len(p.Files), "file"), len(p.LeftOut)+len(p.Kept))
+	text := fmt.Sprintf("%s %s in %s, and left out %d", verb, phrase.Count(len(p.Changed), "service"), phrase.Count(len(p.Files), "file"), len(p.LeftOut)+len(p.Kept))
 	if p.Unchanged > 0 {
-		text += fmt.Sprintf(". The files already have the size of %s", plural(p.Unchanged, "more service"))
+		text += fmt.Sprintf(". The files already have the size of %s", phrase.Count(p.Unchanged, "more service"))
 	}
 	return asSentence("the export " + text)
 }
@@ -85,7 +86,7 @@ func (p *Placement) describeRestarts() string {
 	if len(workloads) == 0 {
 		return "Merging restarts no pods."
 	}
-	text := fmt.Sprintf("**Merging restarts the pods of %s.**", plural(len(workloads), "workload"))
+	text := fmt.Sprintf("**Merging restarts the pods of %s.**", phrase.Count(len(workloads), "workload"))
 	if len(single) == 0 {
 		return text
 	}
@@ -100,7 +101,7 @@ func (p *Placement) table() []string {
 		if c.restarts() && c.hasOneReplica() {
 			restarts = "its only pod"
 		} else if c.restarts() {
-			restarts = plural(int(c.GetCurrent().GetReplicas()), "pod")
+			restarts = phrase.Count(c.GetCurrent().GetReplicas(), "pod")
 		}
 		service := strings.ReplaceAll(asText(c.GetService()), "|", `\|`)
 		lines = append(lines, fmt.Sprintf("| %s | %s | %s | %s | %s |", service, c.cell(size.CPU), c.cell(size.Memory), restarts, c.checks()))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/export/gitops"
 	"github.com/tidemark-project/tidemark/internal/export/yamledit"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -65,7 +66,7 @@ func (p *Placement) describeChanged(room int) []string {
 		section := c.section()
 		room -= lengthOf(section)
 		if room < 0 {
-			rest := plural(len(p.Changed)-i, "more change")
+			rest := phrase.Count(len(p.Changed)-i, "more change")
 			return append(lines, "There is no room for the reasons of "+rest+". `tidemark explain SERVICE` has them.", "")
 		}
 		lines = append(lines, section...)
@@ -134,13 +135,6 @@ func (c Change) reasonsForEdit(r size.Resource) []string {
 		}
 	}
 	return reasons
-}
-
-func plural(count int, noun string) string {
-	if count == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", count, noun)
 }
 
 // asSentence begins a text with a capital letter, and ends it with a full stop.

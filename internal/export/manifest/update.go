@@ -153,25 +153,20 @@ func (u *update) checkPodLevel(written kube.Resources, changes [2]sizing.Amount)
 
 // addWrites adds the changes of a block. The init container is "" for the service's own block.
 func (u *update) addWrites(block path, changes [2]sizing.Amount, initContainer string) {
-	for _, list := range []struct {
-		key, name string
-		amounts   [2]int64
-	}{
-		{"requests", "request", [2]int64{changes[size.CPU].Request, changes[size.Memory].Request}},
-		{"limits", "limit", [2]int64{changes[size.CPU].Limit, changes[size.Memory].Limit}},
-	} {
-		for i, amount := range list.amounts {
-			r := size.Resource(i)
-			if amount == 0 {
-				continue
-			}
-			w := write{path: block.with(list.key, model.ResourceKey(r)), value: r.Format(amount)}
-			u.writes = append(u.writes, w)
-			if initContainer == "" {
-				u.amounts[r] = append(u.amounts[r], list.name+" "+describeWrite(w, u.tree))
-			}
+	add := func(name string, r size.Resource, amount int64) {
+		if amount == 0 {
+			return
+		}
+		w := write{path: block.with(name+"s", model.ResourceKey(r)), value: r.Format(amount)}
+		u.writes = append(u.writes, w)
+		if initContainer == "" {
+			u.amounts[r] = append(u.amounts[r], name+" "+describeWrite(w, u.tree))
 		}
 	}
+	add("request", size.CPU, changes[size.CPU].Request)
+	add("request", size.Memory, changes[size.Memory].Request)
+	add("limit", size.CPU, changes[size.CPU].Limit)
+	add("limit", size.Memory, changes[size.Memory].Limit)
 }
 
 func describeWrite(w write, tree any) string {
@@ -273,10 +268,5 @@ func resourcesAt(tree any, block path) (r kube.Resources, err error) {
 
 // hasAmounts reports whether a value is a block with a request or a limit of CPU or memory.
 func hasAmounts(value any) bool {
-	for _, list := range []string{"requests", "limits"} {
-		if gitops.Text(value, list, "cpu") != "" || gitops.Text(value, list, "memory") != "" {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(amountPaths, func(amount path) bool { return gitops.Text(value, amount...) != "" })
 }

@@ -21,16 +21,15 @@ type Field struct {
 
 // Edit sets some fields of one map.
 type Edit struct {
-	Changes []Change
-
+	changes []change
 	mapping *yaml.Node
 	splices []splice
 }
 
-// Change is a value that an edit replaces or adds.
-type Change struct {
-	Keys     []string
-	From, To string // From is empty if the value is added
+// change is a value that an edit replaces or adds.
+type change struct {
+	keys []string
+	to   string
 }
 
 // splice replaces a stretch of the text.
@@ -134,7 +133,7 @@ func (p *planner) setField(mapping *yaml.Node, index int, keys []string, field F
 		} else if value.ShortTag() != "!!str" && isNumber(field.Value) {
 			text = field.Value
 		}
-		p.edit.Changes = append(p.edit.Changes, Change{append(slices.Clip(keys), field.Key), value.Value, field.Value})
+		p.edit.changes = append(p.edit.changes, change{append(slices.Clip(keys), field.Key), field.Value})
 		p.replace(begin, end, text)
 		return nil
 	}
@@ -234,7 +233,7 @@ func (p *planner) noteAdded(keys []string, fields []Field) {
 	for _, field := range fields {
 		path := append(slices.Clip(keys), field.Key)
 		if field.Fields == nil {
-			p.edit.Changes = append(p.edit.Changes, Change{Keys: path, To: field.Value})
+			p.edit.changes = append(p.edit.changes, change{path, field.Value})
 		}
 		p.noteAdded(path, field.Fields)
 	}

@@ -213,13 +213,13 @@ func (f *File) hasOnly(edits []Edit, text string) bool {
 		return f.inner[n]
 	})
 	for _, edit := range edits {
-		for _, change := range edit.Changes {
+		for _, change := range edit.changes {
 			at := places[edit.mapping]
-			for _, key := range change.Keys {
+			for _, key := range change.keys {
 				delete(want, at) // It may have been null or empty.
 				at = at.child("." + key)
 			}
-			want[at] = change.To
+			want[at] = change.to
 		}
 	}
 	documents, err := parseDocuments(text)

@@ -107,7 +107,7 @@ func compare(past []model.Past, since, now time.Time) *tidemarkv1.PastSavings {
 			continue
 		}
 		share := float64(end.Sub(begin)) / float64(now.Sub(since))
-		difference := Saved(recommendation.Current, fill(recommendation.Recommended, recommendation.Current))
+		difference := NewTotals(recommendation.Current, fill(recommendation.Recommended, recommendation.Current), 0).Saved()
 		cpu, memory := share*difference.CPUMillis, share*difference.MemoryBytes
 		saved = saved.Plus(Amount{max(0, cpu), max(0, memory)})
 		added = added.Plus(Amount{max(0, -cpu), max(0, -memory)})

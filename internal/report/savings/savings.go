@@ -107,9 +107,6 @@ func fill(recommended, current size.Size) size.Size {
 	return recommended
 }
 
-// Saved returns how much less all replicas would have with the recommended size while they run. More is negative.
-func Saved(current, recommended size.Size) Amount { return NewTotals(current, recommended, 0).Saved() }
-
 // Largest returns the services with the largest differences: first those that should have more of something, then the others.
 // Neither kind takes more than half of the places if the other needs them, too.
 func Largest[S Sized](services []S, places int) []S {

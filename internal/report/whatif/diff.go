@@ -184,8 +184,7 @@ func (d *Diff) add(changes []*tidemarkv1.PolicyChange) {
 		if change.Before == change.After {
 			continue
 		}
-		if change.After.CPUMillis > change.Before.CPUMillis || change.After.MemoryBytes > change.Before.MemoryBytes ||
-			change.After.Replicas > change.Before.Replicas {
+		if size.Size(change.After).Exceeds(size.Size(change.Before)) {
 			d.Larger++
 		} else {
 			d.Smaller++

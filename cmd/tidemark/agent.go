@@ -40,15 +40,7 @@ type agentFlags struct {
 }
 
 // run applies recommendations until ctx ends. The function completes the configuration for one kind of agent.
-func (f *agentFlags) run(ctx context.Context, kind string, logger *slog.Logger, configure func(*agent.Config)) error {
-	return f.tryRun(ctx, kind, logger, func(config *agent.Config) error {
-		configure(config)
-		return nil
-	})
-}
-
-// tryRun is like run, for a configuration that can fail.
-func (f *agentFlags) tryRun(ctx context.Context, kind string, logger *slog.Logger, configure func(*agent.Config) error) error {
+func (f *agentFlags) run(ctx context.Context, kind string, logger *slog.Logger, configure func(*agent.Config) error) error {
 	if f.Name == "" {
 		f.Name, _ = os.Hostname()
 	}
@@ -131,8 +123,9 @@ func (c *agentWebhookCmd) Run(ctx context.Context, logger *slog.Logger) error {
 	if err := webhook.Check(); err != nil {
 		return err
 	}
-	return c.run(ctx, "webhook", logger, func(config *agent.Config) {
+	return c.run(ctx, "webhook", logger, func(config *agent.Config) error {
 		config.Actuator, config.Filter.AllContainers, config.Groups = webhook, c.AllContainers, true
+		return nil
 	})
 }
 
@@ -166,7 +159,8 @@ func (c *agentExecCmd) Run(ctx context.Context, logger *slog.Logger) error {
 	if err := program.Check(); err != nil {
 		return err
 	}
-	return c.run(ctx, "exec", logger, func(config *agent.Config) {
+	return c.run(ctx, "exec", logger, func(config *agent.Config) error {
 		config.Actuator, config.Filter.AllContainers, config.Groups = program, c.AllContainers, true
+		return nil
 	})
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,13 +87,8 @@ func (c *agentKubernetesCmd) Validate() error {
 	if strings.Count(c.Workload, "/") != 1 {
 		return fmt.Errorf("--workload: write a namespace and a name, such as {tenant}/{name}-db, not %q", c.Workload)
 	}
-	for _, namespace := range c.Namespace {
-		if problems := validation.IsDNS1123Label(namespace); len(problems) > 0 {
-			return fmt.Errorf("--namespace: %q is not the name of a namespace: %s", namespace, strings.Join(problems, "; "))
-		}
-	}
 	_, err := c.parseLease()
-	return err
+	return cmp.Or(checkNamespaces(c.Namespace), err)
 }
 
 // parseLease returns nil for an agent that runs once. The flags are not named like the server's --lease and --advertise, which may be
@@ -160,12 +156,12 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 	kind := strings.TrimSpace("kubernetes " + c.ClusterName)
 	stopReporter := func() {}
 	defer func() { stopReporter() }()
-	return c.run(ctx, kind, logger, func(config *agent.Config) {
+	return c.run(ctx, kind, logger, func(config *agent.Config) error {
 		options.Monitor, config.Groups = config.Monitor, true
 		controller := kubernetes.NewController(actuator, options)
 		config.Actuator, config.DryRun, config.Filter.AllContainers = controller, c.DryRun, true
 		if c.DryRun {
-			return
+			return nil
 		}
 		reporter := &teamview.Reporter{
 			Server: config.Client, Cluster: cluster, ClusterName: c.ClusterName, Namespaces: c.Namespace,
@@ -173,5 +169,6 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 			Monitor: config.Monitor, Logger: logger,
 		}
 		stopReporter = reporter.Start(ctx)
+		return nil
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"google.golang.org/grpc/credentials/insecure"
-	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/internal/relay"
@@ -28,10 +27,8 @@ type relayFlags struct {
 
 // runRelay runs an agent with the relay that a function builds, until ctx ends.
 func (f *relayFlags) runRelay(ctx context.Context, kind string, logger *slog.Logger, build func(relay.Config, *agent.Config) error) error {
-	for _, namespace := range f.Namespace {
-		if problems := validation.IsDNS1123Label(namespace); len(problems) > 0 {
-			return fmt.Errorf("--namespace: %q is not the name of a namespace: %s", namespace, strings.Join(problems, "; "))
-		}
+	if err := checkNamespaces(f.Namespace); err != nil {
+		return err
 	}
 	cluster, err := loadKubeconfig(f.Kubeconfig, f.Context)
 	if err != nil {
@@ -39,7 +36,7 @@ func (f *relayFlags) runRelay(ctx context.Context, kind string, logger *slog.Log
 	}
 	cluster.QPS = -1 // the API server guards itself
 	cluster.UserAgent = "tidemark-" + kind + "/" + version
-	return f.tryRun(ctx, strings.TrimSpace(kind+" "+f.ClusterName), logger, func(config *agent.Config) error {
+	return f.run(ctx, strings.TrimSpace(kind+" "+f.ClusterName), logger, func(config *agent.Config) error {
 		return build(relay.Config{
 			Cluster: cluster, ClusterName: f.ClusterName, Namespaces: f.Namespace, Monitor: config.Monitor, Logger: logger,
 		}, config)

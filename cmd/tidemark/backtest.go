@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,6 +20,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/recording"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -74,7 +76,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 	var all []backtest.Result
 	for _, r := range recordings {
 		progress := newProgressBar(-1)
-		results, err := backtest.Run(ctx, r.name, checks.Inspect(r.source), contenders, func(int) { _ = progress.Add(1) })
+		results, err := backtest.Run(ctx, r.name, checks.Inspect(r.source), contenders, func() { _ = progress.Add(1) })
 		progress.Close()
 		if err != nil {
 			return err
@@ -105,16 +107,15 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 		encoder.SetIndent("", "  ")
 		return encoder.Encode(all)
 	}
+	out := bufio.NewWriter(stdout)
 	for _, r := range played {
-		if err := c.print(stdout, r); err != nil {
-			return err
-		}
+		c.print(out, r)
 	}
 	if c.Policy != "" && !checks.HasMatched() {
-		fmt.Fprintln(stdout)
-		printLine(stdout, "%s has no policy for these services, by their names and labels, so its defaults were replayed.", c.Policy)
+		fmt.Fprintln(out)
+		printLine(out, "%s has no policy for these services, by their names and labels, so its defaults were replayed.", c.Policy)
 	}
-	return nil
+	return out.Flush()
 }
 
 // contenders returns the rules to compare.
@@ -170,35 +171,33 @@ func (c *backtestCmd) recordings(ctx context.Context, checks *recording.Checks) 
 	return recordings, nil
 }
 
-func (c *backtestCmd) print(stdout io.Writer, r html.Recording) error {
+func (c *backtestCmd) print(stdout io.Writer, r html.Recording) {
 	first := r.Results[0]
 	printLine(stdout, "%s: %d services, %.0f service-days; they used %.0f core-hours and %.0f GiB-hours",
 		r.Name, first.Services, first.ServiceDays, first.UsedCoreHours, first.UsedGibibyteHours)
-	var rules table
-	rules.add("", "IDLE", "", "TOO LITTLE, MIN/DAY", "", "KILLS PER", "RESIZES", "GIVEN", "")
-	rules.add("RULE", "CPU", "MEMORY", "CPU", "MEMORY", "1000 DAYS", "PER DAY", "CORE-H", "GIB-H")
+	var rules report.Table
+	rules.Add("", "IDLE", "", "TOO LITTLE, MIN/DAY", "", "KILLS PER", "RESIZES", "GIVEN", "")
+	rules.Add("RULE", "CPU", "MEMORY", "CPU", "MEMORY", "1000 DAYS", "PER DAY", "CORE-H", "GIB-H")
 	for _, result := range r.Results {
-		rules.add(result.Recommender, share(result.CPUSlack), share(result.MemorySlack), decimal(result.CPUShortMinutes),
+		rules.Add(result.Recommender, share(result.CPUSlack), share(result.MemorySlack), decimal(result.CPUShortMinutes),
 			decimal(result.MemoryShortMinutes), decimal(result.Kills), decimal(&result.Resizes),
 			fmt.Sprintf("%.0f", result.CoreHours), fmt.Sprintf("%.0f", result.GibibyteHours))
 	}
-	if err := rules.flush(stdout); err != nil || c.Output != "wide" {
-		return err
+	fmt.Fprint(stdout, &rules)
+	if c.Output != "wide" {
+		return
 	}
 	for _, result := range r.Results {
 		fmt.Fprintln(stdout)
 		printLine(stdout, "Sized worst by %s:", result.Recommender)
-		var worst table
-		worst.add("SERVICE", "IDLE CPU", "IDLE MEMORY", "TOO LITTLE, MIN/DAY", "KILLS", "RESIZES PER DAY")
+		var worst report.Table
+		worst.Add("SERVICE", "IDLE CPU", "IDLE MEMORY", "TOO LITTLE, MIN/DAY", "KILLS", "RESIZES PER DAY")
 		for _, service := range result.Worst {
-			worst.add(service.Service, share(service.CPUSlack), share(service.MemorySlack), decimal(&service.ShortMinutes),
+			worst.Add(service.Service, share(service.CPUSlack), share(service.MemorySlack), decimal(&service.ShortMinutes),
 				fmt.Sprint(service.Kills), decimal(&service.Resizes))
 		}
-		if err := worst.flush(stdout); err != nil {
-			return err
-		}
+		fmt.Fprint(stdout, &worst)
 	}
-	return nil
 }
 
 // share prints a part of a whole, or a dash if it is not known.

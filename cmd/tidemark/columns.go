@@ -96,7 +96,7 @@ func reasonCodes(r *tidemarkv1.Recommendation) string {
 
 // formatChange formats the current amount of a resource, and the target if that differs: "2→4".
 func formatChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
-	current, target := sizeOf(r.GetCurrent()).Get(resource), sizeOf(r.GetTarget()).Get(resource)
+	current, target := model.SizeFromAPI(r.GetCurrent()).Get(resource), model.SizeFromAPI(r.GetTarget()).Get(resource)
 	isAsleep := r.GetCurrent() != nil && r.GetCurrent().GetReplicas() == 0
 	if resource == size.Replicas && isAsleep {
 		return "0"
@@ -135,15 +135,15 @@ func formatCPU(r *tidemarkv1.Recommendation) string {
 
 // heldAmount formats the amount that is recommended but no target, or returns "" if there is none.
 func heldAmount(r *tidemarkv1.Recommendation, resource size.Resource) (text string, isProvisional bool) {
-	current := sizeOf(r.GetCurrent()).Get(resource)
-	differs := func(s *tidemarkv1.Size) bool { return cmp.Or(sizeOf(s).Get(resource), current) != current }
+	current := model.SizeFromAPI(r.GetCurrent()).Get(resource)
+	differs := func(s *tidemarkv1.Size) bool { return cmp.Or(model.SizeFromAPI(s).Get(resource), current) != current }
 	switch {
 	case differs(r.GetTarget()):
 		return "", false
 	case differs(r.GetRecommended()):
-		return report.FormatAmount(resource, sizeOf(r.GetRecommended()).Get(resource)), false
+		return report.FormatAmount(resource, model.SizeFromAPI(r.GetRecommended()).Get(resource)), false
 	case differs(r.GetProvisional()):
-		return "~" + report.FormatAmount(resource, sizeOf(r.GetProvisional()).Get(resource)), true
+		return "~" + report.FormatAmount(resource, model.SizeFromAPI(r.GetProvisional()).Get(resource)), true
 	default:
 		return "", false
 	}
@@ -223,21 +223,13 @@ func formatLimitChange(resource size.Resource, from, to *tidemarkv1.Limits) stri
 }
 
 // formatSize prints a size in one word: "1500m/6Gi/3".
-func formatSize(s *tidemarkv1.Size) string {
-	amounts := make([]string, len(size.Resources))
-	for i, resource := range size.Resources {
-		amounts[i] = report.FormatAmount(resource, sizeOf(s).Get(resource))
+func formatSize(s *tidemarkv1.Size) string { return strings.Join(formatAmounts(s), "/") }
+
+func formatAmounts(s *tidemarkv1.Size) (amounts []string) {
+	for _, resource := range size.Resources {
+		amounts = append(amounts, report.FormatAmount(resource, model.SizeFromAPI(s).Get(resource)))
 	}
-	return strings.Join(amounts, "/")
+	return amounts
 }
 
-func sizeOf(s *tidemarkv1.Size) size.Size {
-	return size.Size{CPUMillis: int64(s.GetCpuMillis()), MemoryBytes: s.GetMemoryBytes(), Replicas: int64(s.GetReplicas())}
-}
-
-func orDash(text string) string {
-	if text == "" {
-		return "-"
-	}
-	return text
-}
+func orDash(text string) string { return cmp.Or(text, "-") }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"fmt"
@@ -53,15 +54,12 @@ func printSentences(out io.Writer, r *tidemarkv1.Recommendation) {
 }
 
 // printSummary prints the sentences, the sizes that differ, and what people and agents have said.
-func printSummary(out io.Writer, response *tidemarkv1.EvaluateResponse) error {
+func printSummary(stdout io.Writer, response *tidemarkv1.EvaluateResponse) error {
+	out := bufio.NewWriter(stdout)
 	r := response.GetRecommendation()
 	printSentences(out, r)
-	if err := printDifferences(out, r); err != nil {
-		return err
-	}
-	if err := printGroups(out, r.GetGroups()); err != nil {
-		return err
-	}
+	printDifferences(out, r)
+	printGroups(out, r.GetGroups())
 	if last := r.GetLastChange(); last != nil && last.GetSentence() != r.GetSummary().GetSentence() {
 		printLine(out, "  Last change, on %s: %s", recommender.Date(last.GetChangeTime().AsTime()), last.GetSentence())
 	}
@@ -71,30 +69,26 @@ func printSummary(out io.Writer, response *tidemarkv1.EvaluateResponse) error {
 		}
 	}
 	printOverrides(out, response.GetOverrides(), 0)
-	if err := printTeamSettings(out, teamSettingsOf(response)); err != nil {
-		return err
-	}
+	printTeamSettings(out, teamSettingsOf(response))
 	printLine(out, "  Its policy is %s. --verbose shows the arithmetic and the floors.", r.GetPolicy())
-	return nil
+	return out.Flush()
 }
 
 // printDifferences prints a row for each request or limit that should change.
-func printDifferences(out io.Writer, r *tidemarkv1.Recommendation) error {
-	var rows table
-	isEmpty := true
+func printDifferences(out io.Writer, r *tidemarkv1.Recommendation) {
+	var rows report.Table
 	add := func(name, current, recommended, target string) {
 		if recommended == current && target == current {
 			return
 		}
-		if isEmpty {
-			rows.add("", "CURRENT", "RECOMMENDED", "TO APPLY NOW")
+		if rows.Len() == 0 {
+			rows.Add("", "CURRENT", "RECOMMENDED", "TO APPLY NOW")
 		}
-		isEmpty = false
-		rows.add("  "+name, current, recommended, target)
+		rows.Add("  "+name, current, recommended, target)
 	}
 	for _, resource := range size.Resources {
 		request := func(s *tidemarkv1.Size) string {
-			return sentence.FormatAmount(resource, cmp.Or(sizeOf(s).Get(resource), sizeOf(r.GetCurrent()).Get(resource)))
+			return sentence.FormatAmount(resource, cmp.Or(model.SizeFromAPI(s).Get(resource), model.SizeFromAPI(r.GetCurrent()).Get(resource)))
 		}
 		limit := func(l *tidemarkv1.Limits) string {
 			return sentence.FormatAmount(resource, model.LimitsFromAPI(l).Get(resource))
@@ -110,7 +104,7 @@ func printDifferences(out io.Writer, r *tidemarkv1.Recommendation) error {
 		add(resource.String()+" request", current, recommended, request(r.GetTarget()))
 		add(resource.String()+" limit", limit(r.GetCurrentLimits()), limit(r.GetRecommendedLimits()), limit(r.GetTargetLimits()))
 	}
-	return rows.flush(out)
+	fmt.Fprint(out, &rows)
 }
 
 func teamSettingsOf(response *tidemarkv1.EvaluateResponse) (settings []policy.TeamSetting) {
@@ -122,27 +116,27 @@ func teamSettingsOf(response *tidemarkv1.EvaluateResponse) (settings []policy.Te
 }
 
 // printTeamSettings lists what a team has set, and why any of it does not apply as it was written.
-func printTeamSettings(out io.Writer, settings []policy.TeamSetting) error {
+func printTeamSettings(out io.Writer, settings []policy.TeamSetting) {
 	if len(settings) == 0 {
-		return nil
+		return
 	}
-	var rows table
-	rows.add("  SET BY ITS TEAM", "ON", "VALUE", "OUTCOME")
+	var rows report.Table
+	rows.Add("  SET BY ITS TEAM", "ON", "VALUE", "OUTCOME")
 	for _, s := range settings {
 		outcome := string(s.Outcome)
 		if s.Message != "" {
 			outcome += ": " + s.Message
 		}
-		rows.add("  "+s.Name, s.Origin, fmt.Sprintf("%.40s", s.Value), outcome)
+		rows.Add("  "+s.Name, s.Origin, fmt.Sprintf("%.40s", s.Value), outcome)
 	}
-	return rows.flush(out)
+	fmt.Fprint(out, &rows)
 }
 
-func printGroups(out io.Writer, groups []*tidemarkv1.Group) error {
-	rows := table{}
+func printGroups(out io.Writer, groups []*tidemarkv1.Group) {
+	var rows report.Table
 	for i, g := range groups {
 		if i == 0 {
-			rows.add("  GROUP", "CURRENT", "RECOMMENDED", "TARGET", "STORAGE", "CHANGED")
+			rows.Add("  GROUP", "CURRENT", "RECOMMENDED", "TARGET", "STORAGE", "CHANGED")
 		}
 		cells := []string{"  " + g.GetName()}
 		for _, s := range []*tidemarkv1.Size{g.GetCurrent(), g.GetRecommended(), g.GetTarget()} {
@@ -152,7 +146,7 @@ func printGroups(out io.Writer, groups []*tidemarkv1.Group) error {
 				cells = append(cells, formatSize(s))
 			}
 		}
-		rows.add(append(cells, report.FormatAmount(size.Memory, g.GetStorageBytes()), age(g.GetChangeTime()))...)
+		rows.Add(append(cells, report.FormatAmount(size.Memory, g.GetStorageBytes()), age(g.GetChangeTime()))...)
 	}
-	return rows.flush(out)
+	fmt.Fprint(out, &rows)
 }

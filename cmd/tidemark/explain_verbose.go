@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"fmt"
 	"io"
 	"slices"
@@ -14,33 +15,25 @@ import (
 )
 
 // printExplanation prints the sentences, all sizes, the arithmetic and the floors.
-func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) error {
+func printExplanation(stdout io.Writer, response *tidemarkv1.EvaluateResponse) error {
+	out := bufio.NewWriter(stdout)
 	r := response.GetRecommendation()
-	sizes := table{}
-	sizes.add("", "CPU", "MEMORY", "REPLICAS")
-	for _, row := range []struct {
-		name string
-		size *tidemarkv1.Size
-	}{
-		{"current", r.GetCurrent()},
-		{"needed", r.GetNeed()},
-		{"recommended", r.GetRecommended()},
-		{"provisional (not to apply yet)", r.GetProvisional()},
-		{"target (to apply now)", r.GetTarget()},
-	} {
-		if row.size == nil {
-			continue
+	var sizes report.Table
+	sizes.Add("", "CPU", "MEMORY", "REPLICAS")
+	add := func(name string, s *tidemarkv1.Size) {
+		if s != nil {
+			sizes.Add(append([]string{"  " + name}, formatAmounts(s)...)...)
 		}
-		cells := []string{"  " + row.name}
-		for _, resource := range size.Resources {
-			cells = append(cells, report.FormatAmount(resource, sizeOf(row.size).Get(resource)))
-		}
-		sizes.add(cells...)
 	}
+	add("current", r.GetCurrent())
+	add("needed", r.GetNeed())
+	add("recommended", r.GetRecommended())
+	add("provisional (not to apply yet)", r.GetProvisional())
+	add("target (to apply now)", r.GetTarget())
 	if r.GetCurrentLimits() != nil {
-		sizes.add("  current limits", report.FormatLimit(size.CPU, r.GetCurrentLimits()), report.FormatLimit(size.Memory, r.GetCurrentLimits()))
-		sizes.add("  recommended limits", report.FormatLimit(size.CPU, r.GetRecommendedLimits()), report.FormatLimit(size.Memory, r.GetRecommendedLimits()))
-		sizes.add("  target limits", report.FormatLimit(size.CPU, r.GetTargetLimits()), report.FormatLimit(size.Memory, r.GetTargetLimits()))
+		sizes.Add("  current limits", report.FormatLimit(size.CPU, r.GetCurrentLimits()), report.FormatLimit(size.Memory, r.GetCurrentLimits()))
+		sizes.Add("  recommended limits", report.FormatLimit(size.CPU, r.GetRecommendedLimits()), report.FormatLimit(size.Memory, r.GetRecommendedLimits()))
+		sizes.Add("  target limits", report.FormatLimit(size.CPU, r.GetTargetLimits()), report.FormatLimit(size.Memory, r.GetTargetLimits()))
 	}
 
 	printSentences(out, r)
@@ -49,17 +42,11 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 		printLine(out, "  container %s of %s", w.GetContainer(), model.DescribeWorkload(w))
 	}
 	printOverrides(out, response.GetOverrides(), 0)
-	if err := sizes.flush(out); err != nil {
-		return err
-	}
+	fmt.Fprint(out, &sizes)
 	printTemporaryCPU(out, r)
-	if err := printGroups(out, r.GetGroups()); err != nil {
-		return err
-	}
-	if err := printTeamSettings(out, teamSettingsOf(response)); err != nil {
-		return err
-	}
-	var steps table
+	printGroups(out, r.GetGroups())
+	printTeamSettings(out, teamSettingsOf(response))
+	var steps report.Table
 	var others []*tidemarkv1.Step
 	for _, step := range response.GetSteps() {
 		i := slices.IndexFunc(size.Resources[:], func(r size.Resource) bool { return r.String() == step.GetName() })
@@ -69,9 +56,7 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 			addLines(&steps, size.Resources[i], step.GetLines())
 		}
 	}
-	if err := steps.flush(out); err != nil {
-		return err
-	}
+	fmt.Fprint(out, &steps)
 	for _, step := range others {
 		printLine(out, "  %s: %s", step.GetName(), step.GetText())
 	}
@@ -80,7 +65,8 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 			printLine(out, "  %s: %s", reason.GetCode(), reason.GetMessage())
 		}
 	}
-	return printFloors(out, response.GetFloors())
+	printFloors(out, response.GetFloors())
+	return out.Flush()
 }
 
 // printTemporaryCPU says what a service has without a surge, and what it gets for a start.
@@ -103,12 +89,12 @@ func printTemporaryCPU(out io.Writer, r *tidemarkv1.Recommendation) {
 }
 
 // printFloors lists the floors in force, and marks the one that decides each resource.
-func printFloors(out io.Writer, floors []*tidemarkv1.Floor) error {
+func printFloors(out io.Writer, floors []*tidemarkv1.Floor) {
 	if len(floors) == 0 {
-		return nil
+		return
 	}
-	var rows table
-	rows.add("    FLOOR", "AT LEAST", "UNTIL", "CAUSE")
+	var rows report.Table
+	rows.Add("    FLOOR", "AT LEAST", "UNTIL", "CAUSE")
 	for _, resource := range size.Resources {
 		for _, floor := range floors {
 			if floor.GetResource() != model.ResourceKey(resource) {
@@ -127,15 +113,15 @@ func printFloors(out io.Writer, floors []*tidemarkv1.Floor) error {
 			if floor.GetEndTime() != nil {
 				until = recommender.Date(floor.GetEndTime().AsTime())
 			}
-			rows.add("  "+mark+" "+name, recommender.Amount(resource, floor.GetAmount()), until, floor.GetCause().GetCode()+": "+floor.GetCause().GetMessage())
+			rows.Add("  "+mark+" "+name, recommender.Amount(resource, floor.GetAmount()), until, floor.GetCause().GetCode()+": "+floor.GetCause().GetMessage())
 		}
 	}
 	printLine(out, "  A floor with * decides. Where none has it, the rule asks for more than all of them.")
-	return rows.flush(out)
+	fmt.Fprint(out, &rows)
 }
 
 // addLines adds a row for each line of a step, with the amounts before and after it.
-func addLines(rows *table, resource size.Resource, lines []*tidemarkv1.StepLine) {
+func addLines(rows *report.Table, resource size.Resource, lines []*tidemarkv1.StepLine) {
 	before := ""
 	for _, line := range lines {
 		after := "-"
@@ -146,7 +132,7 @@ func addLines(rows *table, resource size.Resource, lines []*tidemarkv1.StepLine)
 		if before != "" && before != after {
 			amounts = before + " → " + after
 		}
-		rows.add("  "+resource.String()+":", amounts, line.GetText())
+		rows.Add("  "+resource.String()+":", amounts, line.GetText())
 		before = after
 	}
 }

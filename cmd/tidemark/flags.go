@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding"
 	"fmt"
 	"net/url"
 	"os"
@@ -10,12 +9,11 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
+	"k8s.io/apimachinery/pkg/util/validation"
 )
 
 // enumWord is an enum's value as people type it, in any case. The flag's tag lists the values.
 type enumWord string
-
-var _ encoding.TextUnmarshaler = (*enumWord)(nil)
 
 // UnmarshalText makes "no-data" and "NO_DATA" the same.
 func (w *enumWord) UnmarshalText(typed []byte) error {
@@ -54,4 +52,14 @@ func readURL(flag *kong.DecodeContext, target reflect.Value) error {
 func isPipe(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode()&os.ModeNamedPipe != 0
+}
+
+// checkNamespaces validates the values of --namespace.
+func checkNamespaces(namespaces []string) error {
+	for _, namespace := range namespaces {
+		if problems := validation.IsDNS1123Label(namespace); len(problems) > 0 {
+			return fmt.Errorf("--namespace: %q is not the name of a namespace: %s", namespace, strings.Join(problems, "; "))
+		}
+	}
+	return nil
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
+	"github.com/tidemark-project/tidemark/internal/phrase"
+	"github.com/tidemark-project/tidemark/internal/report"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -109,12 +111,12 @@ func (c *historyCmd) printEvents(ctx context.Context, client *tidemark.Client, p
 	if history.GetThinned() {
 		notes.printf("Some events are left out. A later --since shows more of them.")
 	}
-	var rows table
-	rows.add("TIME (UTC)", "EVENT", "WHO", "WHAT")
+	var rows report.Table
+	rows.Add("TIME (UTC)", "EVENT", "WHO", "WHAT")
 	for _, e := range events {
-		rows.add(e.time.UTC().Format(time.DateTime), e.kind, orDash(e.who), e.what)
+		rows.Add(e.time.UTC().Format(time.DateTime), e.kind, orDash(e.who), e.what)
 	}
-	return rows.flush(stdout)
+	return rows.Flush(stdout)
 }
 
 // printResizes prints the changes of all services of the pattern, newest first.
@@ -134,16 +136,16 @@ func (c *historyCmd) printResizes(ctx context.Context, client *tidemark.Client, 
 		notes.printf("No service of %s has changed since %s.", c.Service, since)
 		return nil
 	}
-	var rows table
-	rows.add("TIME (UTC)", "SERVICE", "WHO", "WHAT")
+	var rows report.Table
+	rows.Add("TIME (UTC)", "SERVICE", "WHO", "WHAT")
 	for _, resize := range listed.GetResizes() {
 		e := describeResize(resize)
-		rows.add(e.time.UTC().Format(time.DateTime), resize.GetService(), e.who, e.what)
+		rows.Add(e.time.UTC().Format(time.DateTime), resize.GetService(), e.who, e.what)
 	}
-	if err := rows.flush(stdout); err != nil {
+	if err := rows.Flush(stdout); err != nil {
 		return err
 	}
-	notes.printf("%s of %s since %s.", countOf(listed.GetTotalResizes(), "change"), countOf(listed.GetTotalServices(), "service"), since)
+	notes.printf("%s of %s since %s.", phrase.Count(listed.GetTotalResizes(), "change"), phrase.Count(listed.GetTotalServices(), "service"), since)
 	if int(listed.GetTotalResizes()) > len(listed.GetResizes()) {
 		notes.printf("Only the newest %d are listed. A narrower pattern shows the others.", len(listed.GetResizes()))
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -37,17 +38,25 @@ func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger
 	peaks := map[*tidemarkv1.Recommendation]*tidemarkv1.Size{}
 	rows := newPrinter(stdout, c.outputFlags, recommendationColumns, append(slices.Clone(wideRecommendationColumns),
 		column[*tidemarkv1.Recommendation]{"PEAK", func(r *tidemarkv1.Recommendation) string {
-			return report.FormatAmount(size.CPU, sizeOf(peaks[r]).CPUMillis) + "/" + report.FormatAmount(size.Memory, sizeOf(peaks[r]).MemoryBytes)
+			return report.FormatAmount(size.CPU, model.SizeFromAPI(peaks[r]).CPUMillis) + "/" + report.FormatAmount(size.Memory, model.SizeFromAPI(peaks[r]).MemoryBytes)
 		}}))
 	var legend legend
 	err := c.withClient(ctx, func(client *tidemark.Client) error {
-		return c.search(ctx, client, func(service *tidemarkv1.ServiceSummary) error {
-			r := service.GetRecommendation()
-			peaks[r] = service.GetPeak()
-			defer delete(peaks, r)
-			legend.add(r)
-			return rows.print(r)
-		})
+		for page, err := range fleetcsv.Pages(ctx, client, c.request()) {
+			if err != nil {
+				return err
+			}
+			clear(peaks)
+			for _, service := range page.GetServices() {
+				r := service.GetRecommendation()
+				peaks[r] = service.GetPeak()
+				legend.add(r)
+				if err := rows.print(r); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
 	})
 	if err != nil {
 		return errors.Join(rows.flush(), err)
@@ -70,8 +79,7 @@ func (c *listCmd) isSearch() bool {
 	return c.Reason != "" || c.Attention || c.Sort != "NAME"
 }
 
-// search calls visit with each service that matches.
-func (c *listCmd) search(ctx context.Context, client *tidemark.Client, visit func(*tidemarkv1.ServiceSummary) error) error {
+func (c *listCmd) request() *tidemarkv1.SearchServicesRequest {
 	request := &tidemarkv1.SearchServicesRequest{
 		Filter: c.reportFilter(), Reason: strings.ToUpper(c.Reason), DiscountRescued: true,
 		Order: tidemarkv1.ServiceOrder(tidemarkv1.ServiceOrder_value["SERVICE_ORDER_"+string(c.Sort)]),
@@ -81,15 +89,5 @@ func (c *listCmd) search(ctx context.Context, client *tidemark.Client, visit fun
 			request.Attention = append(request.Attention, tidemarkv1.Attention(value))
 		}
 	}
-	for page, err := range fleetcsv.Pages(ctx, client, request) {
-		if err != nil {
-			return err
-		}
-		for _, service := range page.GetServices() {
-			if err := visit(service); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	return request
 }

@@ -145,11 +145,6 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	return 0
 }
 
-func fail(stderr io.Writer, err error) int {
-	printError(stderr, err)
-	return 1
-}
-
 func newParser(flags *cli, options ...kong.Option) (*kong.Kong, error) {
 	return kong.New(flags, append(options,
 		kong.Name("tidemark"),

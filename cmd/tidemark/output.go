@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/alecthomas/kong"
 	"github.com/schollz/progressbar/v3"
@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/tidemark-project/tidemark/internal/printable"
+	"github.com/tidemark-project/tidemark/internal/report"
 )
 
 // outputFlags choose how results are printed.
@@ -38,13 +39,13 @@ type printer[M proto.Message] struct {
 	format  string
 	columns []column[M]
 	titled  bool
-	table   table
+	table   report.Table
 }
 
 // newPrinter returns a printer of tables with the given columns; the second ones only show in wide tables.
 func newPrinter[M proto.Message](out io.Writer, flags outputFlags, columns, wide []column[M]) *printer[M] {
 	if flags.Output == "wide" {
-		columns = append(columns[:len(columns):len(columns)], wide...)
+		columns = slices.Concat(columns, wide)
 	}
 	return &printer[M]{out: out, format: flags.Output, columns: columns}
 }
@@ -59,7 +60,7 @@ func (p *printer[M]) addTitles() {
 	for i, column := range p.columns {
 		titles[i] = column.title
 	}
-	p.table.add(titles...)
+	p.table.Add(titles...)
 }
 
 func (p *printer[M]) isEncoded() bool { return p.format == "json" || p.format == "yaml" }
@@ -76,50 +77,26 @@ func (p *printer[M]) print(message M) error {
 	for i, column := range p.columns {
 		cells[i] = column.cell(message)
 	}
-	p.table.add(cells...)
-	if len(p.table.rows) < 1000 {
+	p.table.Add(cells...)
+	if p.table.Len() < 1000 {
 		return nil
 	}
 	return p.flush()
 }
 
+// printAll prints a whole table, which has its titles also without a row.
+func (p *printer[M]) printAll(messages []M) error {
+	p.addTitles()
+	for _, message := range messages {
+		if err := p.print(message); err != nil {
+			return err
+		}
+	}
+	return p.flush()
+}
+
 // flush prints the rest of the table.
-func (p *printer[M]) flush() error { return p.table.flush(p.out) }
-
-// table prints rows in aligned columns. Unlike text/tabwriter it also aligns rows that are added after a flush.
-type table struct {
-	widths []int
-	rows   [][]string
-}
-
-// add appends a row, and escapes its cells.
-func (t *table) add(cells ...string) {
-	row := make([]string, len(cells))
-	for i, cell := range cells {
-		row[i] = printable.Text(cell)
-	}
-	t.rows = append(t.rows, row)
-}
-
-func (t *table) flush(out io.Writer) error {
-	for _, row := range t.rows {
-		t.widths = append(t.widths, make([]int, max(0, len(row)-len(t.widths)))...)
-		for i, cell := range row {
-			t.widths[i] = max(t.widths[i], utf8.RuneCountInString(cell))
-		}
-	}
-	var text strings.Builder
-	for _, row := range t.rows {
-		line := ""
-		for i, cell := range row {
-			line += fmt.Sprintf("%-*s  ", t.widths[i], cell)
-		}
-		text.WriteString(strings.TrimRight(line, " ") + "\n")
-	}
-	t.rows = t.rows[:0]
-	_, err := io.WriteString(out, text.String())
-	return err
-}
+func (p *printer[M]) flush() error { return p.table.Flush(p.out) }
 
 // printEncoded prints a message as a line of JSON or as a YAML document.
 func printEncoded(out io.Writer, format string, message proto.Message) error {
@@ -144,16 +121,18 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 }
 
 // printLine prints one line, escaped. Names, labels and messages come from outside, so all text for people goes through
-// printLine, printError or a table. JSON goes through a printable.JSONWriter.
+// printLine, fail or a table. JSON goes through a printable.JSONWriter.
 func printLine(out io.Writer, format string, args ...any) { printable.Line(out, format, args...) }
 
-// printError prints the error of a command, escaped. Further lines are indented, so that none passes for another message.
-func printError(out io.Writer, err error) {
+// fail prints the error of a command, escaped, and returns the exit status. Further lines are indented, so that none passes
+// for another message.
+func fail(out io.Writer, err error) int {
 	prefix := "tidemark: "
 	for line := range strings.SplitSeq(err.Error(), "\n") {
 		printLine(out, "%s%s", prefix, line)
 		prefix = "  "
 	}
+	return 1
 }
 
 // enumName returns an enum's value without the prefix that all its values have: "HELD". One that is not set is a dash.

@@ -201,11 +201,3 @@ func printEffects(out io.Writer, result *tidemarkv1.OverrideResult) {
 	}
 	printLine(out, "%s", counts)
 }
-
-// countOf returns a number with its noun: "1 service", "2 services".
-func countOf(count int32, noun string) string {
-	if count == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", count, noun)
-}

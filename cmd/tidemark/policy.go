@@ -11,6 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/policyimport"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -121,16 +122,14 @@ func (c *policyExplainCmd) Run(stdout io.Writer) error {
 	if err != nil {
 		printLine(stdout, "It is not scaled down: %v.", err)
 	}
-	if err := printTeamSettings(stdout, settings); err != nil {
-		return err
-	}
+	printTeamSettings(stdout, settings)
 	fmt.Fprintln(stdout)
-	var rows table
-	rows.add("FIELD", "FROM", "VALUE")
+	var rows report.Table
+	rows.Add("FIELD", "FROM", "VALUE")
 	for _, value := range values {
-		rows.add(value.Field, value.Source, value.Value)
+		rows.Add(value.Field, value.Source, value.Value)
 	}
-	return rows.flush(stdout)
+	return rows.Flush(stdout)
 }
 
 // policyInitCmd prints a file to begin with.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -65,7 +66,9 @@ func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer, notes notes) 
 		heading = notes.stderr // scripts that name both files rely on the output
 	}
 	printLine(heading, "Comparing %s with %s.", c.File, before.name)
-	return printDiff(stdout, diff)
+	out := bufio.NewWriter(stdout)
+	printDiff(out, diff)
+	return out.Flush()
 }
 
 // policyFile is a valid policy file. The built-in policy has no content.
@@ -144,37 +147,31 @@ func (c *policyDiffCmd) serverPolicy(ctx context.Context) (response *tidemarkv1.
 	return response, err
 }
 
-func printDiff(stdout io.Writer, d *whatif.Diff) error {
+func printDiff(stdout io.Writer, d *whatif.Diff) {
 	fmt.Fprintf(stdout, "The policy of %s of %s services differs: %s would get smaller, %s would get larger, and %s would keep the same size.\n",
 		phrase.Number(d.Affected), phrase.Number(d.Services), phrase.Number(d.Smaller), phrase.Number(d.Larger), phrase.Number(d.Affected-d.Smaller-d.Larger))
 	if d.Short > 0 {
 		fmt.Fprintf(stdout, "%s of them would get less than they need.\n", phrase.Number(d.Short))
 	}
 	if len(d.Changes) == 0 {
-		return nil
+		return
 	}
 	fmt.Fprintln(stdout)
-	var totals table
-	totals.add("TOTAL", "CURRENT POLICY", "NEW POLICY", "CHANGE")
-	for _, row := range []struct {
-		name                string
-		before, after, unit int64
-	}{
-		{"CPU (cores)", d.Before.CPUMillis, d.After.CPUMillis, 1000},
-		{"memory (GiB)", d.Before.MemoryBytes, d.After.MemoryBytes, 1 << 30},
-		{"replicas", d.Before.Replicas, d.After.Replicas, 1},
-	} {
-		change := fmt.Sprintf("%+.1f %%", 100*float64(row.after-row.before)/float64(max(row.before, 1)))
-		totals.add(row.name, inUnit(row.before, row.unit), inUnit(row.after, row.unit), change)
+	var totals report.Table
+	totals.Add("TOTAL", "CURRENT POLICY", "NEW POLICY", "CHANGE")
+	add := func(name string, before, after, unit int64) {
+		change := fmt.Sprintf("%+.1f %%", 100*float64(after-before)/float64(max(before, 1)))
+		totals.Add(name, inUnit(before, unit), inUnit(after, unit), change)
 	}
-	if err := totals.flush(stdout); err != nil {
-		return err
-	}
+	add("CPU (cores)", d.Before.CPUMillis, d.After.CPUMillis, 1000)
+	add("memory (GiB)", d.Before.MemoryBytes, d.After.MemoryBytes, 1<<30)
+	add("replicas", d.Before.Replicas, d.After.Replicas, 1)
+	fmt.Fprint(stdout, &totals)
 
 	const most = 20
 	fmt.Fprintln(stdout)
-	var rows table
-	rows.add("SERVICE", "NEW POLICY", "CPU", "MEMORY", "REPLICAS")
+	var rows report.Table
+	rows.Add("SERVICE", "NEW POLICY", "CPU", "MEMORY", "REPLICAS")
 	for _, change := range d.Changes[:min(len(d.Changes), most)] {
 		row := []string{change.Service, change.Policy}
 		for _, r := range size.Resources {
@@ -185,15 +182,12 @@ func printDiff(stdout io.Writer, d *whatif.Diff) error {
 			}
 			row = append(row, text)
 		}
-		rows.add(row...)
+		rows.Add(row...)
 	}
-	if err := rows.flush(stdout); err != nil {
-		return err
-	}
+	fmt.Fprint(stdout, &rows)
 	if more := len(d.Changes) - most; more > 0 {
 		fmt.Fprintf(stdout, "and %s more (-o json lists all)\n", phrase.Number(more))
 	}
-	return nil
 }
 
 // inUnit prints an amount in a larger unit, with decimals while they matter.

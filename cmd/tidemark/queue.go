@@ -33,14 +33,7 @@ func (c *queueCmd) Run(ctx context.Context, stdout io.Writer) error {
 		if err != nil {
 			return err
 		}
-		rows := newPrinter(stdout, c.outputFlags, itemColumns, nil)
-		for _, item := range response.GetItems() {
-			if err := rows.print(item); err != nil {
-				return err
-			}
-		}
-		rows.addTitles()
-		if err := rows.flush(); err != nil {
+		if err := newPrinter(stdout, c.outputFlags, itemColumns, nil).printAll(response.GetItems()); err != nil {
 			return err
 		}
 		if more := int(response.GetTotal()) - len(response.GetItems()); more > 0 && c.Output == "table" {

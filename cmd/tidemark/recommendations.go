@@ -61,8 +61,8 @@ func (f *filterFlags) filter() *tidemarkv1.Filter {
 	filter := &tidemarkv1.Filter{Services: f.Services, LabelSelector: f.Selector, MinChangePercent: float64(f.MinChange), AllContainers: f.AllContainers}
 	for _, word := range f.State {
 		filter.ShownStates = append(filter.ShownStates, string(word))
-		if state, ok := word.inAPI(); ok {
-			filter.States = append(filter.States, state)
+		if state, ok := tidemarkv1.RecommendationState_value["RECOMMENDATION_STATE_"+string(word)]; ok {
+			filter.States = append(filter.States, tidemarkv1.RecommendationState(state))
 		}
 	}
 	return filter
@@ -101,12 +101,6 @@ func (w *stateWord) UnmarshalText(typed []byte) error {
 		}
 	}
 	return nil
-}
-
-// inAPI returns the RecommendationState of the same name, if there is one.
-func (w stateWord) inAPI() (tidemarkv1.RecommendationState, bool) {
-	value, ok := tidemarkv1.RecommendationState_value["RECOMMENDATION_STATE_"+string(w)]
-	return tidemarkv1.RecommendationState(value), ok
 }
 
 // percent is a flag such as 20 or 20%.

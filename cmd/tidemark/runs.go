@@ -27,6 +27,9 @@ func (c *runsCmd) Run(ctx context.Context, stdout io.Writer) error {
 			return err
 		}
 		rows := newPrinter(stdout, c.outputFlags, runColumns, wideRunColumns)
+		if err := rows.printAll(response.GetRuns()); err != nil || rows.isEncoded() {
+			return err
+		}
 		started, skipped, missed := int32(0), int32(0), int32(0)
 		for _, run := range response.GetRuns() {
 			switch run.GetState() {
@@ -37,13 +40,6 @@ func (c *runsCmd) Run(ctx context.Context, stdout io.Writer) error {
 			default:
 				started += run.GetSlots()
 			}
-			if err := rows.print(run); err != nil {
-				return err
-			}
-		}
-		rows.addTitles()
-		if err := rows.flush(); err != nil || rows.isEncoded() {
-			return err
 		}
 		older := ""
 		if len(response.GetRuns()) == int(c.Limit) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"fmt"
@@ -12,12 +13,12 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
-	"github.com/prometheus/common/model"
+	prommodel "github.com/prometheus/common/model"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/nodepool/poolapi"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
@@ -30,9 +31,9 @@ import (
 // savingsCmd compares what services have with what they use and should have.
 type savingsCmd struct {
 	filterFlags
-	For    model.Duration `placeholder:"DURATION" help:"Look back this far, from 1d to 90d, and show which requests would have been freed or added by applying every recommendation at once."`
-	Limit  int32          `default:"20" help:"Maximum number of services to show. CSV has all of them unless this is given."`
-	Output string         `short:"o" default:"table" enum:"table,wide,json,yaml,csv" help:"Output format: table, wide, json, yaml or csv."`
+	For    prommodel.Duration `placeholder:"DURATION" help:"Look back this far, from 1d to 90d, and show which requests would have been freed or added by applying every recommendation at once."`
+	Limit  int32              `default:"20" help:"Maximum number of services to show. CSV has all of them unless this is given."`
+	Output string             `short:"o" default:"table" enum:"table,wide,json,yaml,csv" help:"Output format: table, wide, json, yaml or csv."`
 	clientFlags
 }
 
@@ -73,25 +74,21 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 			printLine(stdout, "%s", c.noMatch())
 			return nil
 		}
-		rows.addTitles()
-		for _, service := range response.GetServices() {
-			if err := rows.print(service); err != nil {
-				return err
-			}
-		}
-		if err := rows.flush(); err != nil {
+		if err := rows.printAll(response.GetServices()); err != nil {
 			return err
 		}
+		out := bufio.NewWriter(stdout)
 		if more := int(response.GetTotal().GetServices()) - len(response.GetServices()); more > 0 {
-			fmt.Fprintf(stdout, "and %s more\n", phrase.Number(more))
+			fmt.Fprintf(out, "and %s more\n", phrase.Number(more))
 		}
-		fmt.Fprintln(stdout)
+		fmt.Fprintln(out)
 		if c.For > 0 {
-			printPast(stdout, response)
-		} else if err := printTotal(stdout, response.GetTotal()); err != nil {
-			return err
+			printPast(out, response)
+		} else {
+			printTotal(out, response.GetTotal())
 		}
-		return printBill(stdout, response.GetPools())
+		printBill(out, response.GetPools())
+		return out.Flush()
 	})
 }
 
@@ -111,22 +108,16 @@ func (c *savingsCmd) checkNumericNamespace(ctx context.Context, client *tidemark
 }
 
 // printBill prints the estimate for each node pool, and what has really happened to the nodes. The pools may be nil.
-func printBill(stdout io.Writer, pools *tidemarkv1.ListPoolsResponse) error {
-	if len(pools.GetPools())+len(pools.GetLeftOut()) > 0 {
-		fmt.Fprintln(stdout)
-		if err := report.PrintPools(stdout, poolapi.DecodeReport(pools), pools.GetCurrency(), report.Columns); err != nil {
-			return err
+func printBill(stdout io.Writer, pools *tidemarkv1.ListPoolsResponse) {
+	for _, part := range []string{
+		report.FormatPools(pools, report.Columns),
+		report.FormatParagraphs(pools.GetTrends(), report.Columns),
+		report.FormatParagraphs(pools.GetNotes(), report.Columns),
+	} {
+		if part != "" {
+			fmt.Fprint(stdout, "\n", part)
 		}
 	}
-	for _, sentences := range [][]string{pools.GetTrends(), pools.GetNotes()} {
-		if len(sentences) > 0 {
-			fmt.Fprintln(stdout)
-		}
-		if err := report.PrintParagraphs(stdout, sentences, report.Columns); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // csvLimit returns --limit, but not its default.
@@ -202,12 +193,8 @@ var wideSavingsColumns = []column[*tidemarkv1.ServiceSavings]{
 
 var pastColumns = []column[*tidemarkv1.ServiceSavings]{
 	{"SERVICE", (*tidemarkv1.ServiceSavings).GetService},
-	{"FREED", func(s *tidemarkv1.ServiceSavings) string {
-		return formatResources("%.1f cores, %.1f GiB", s.GetPast().GetSaved())
-	}},
-	{"ADDED", func(s *tidemarkv1.ServiceSavings) string {
-		return formatResources("%.1f cores, %.1f GiB", s.GetPast().GetAdded())
-	}},
+	{"FREED", func(s *tidemarkv1.ServiceSavings) string { return formatResources(s.GetPast().GetSaved()) }},
+	{"ADDED", func(s *tidemarkv1.ServiceSavings) string { return formatResources(s.GetPast().GetAdded()) }},
 	{"SOONER", func(s *tidemarkv1.ServiceSavings) string { return sooner(s.GetPast()) }},
 }
 
@@ -218,15 +205,15 @@ func savingsChange(resource size.Resource) func(*tidemarkv1.ServiceSavings) stri
 
 func savingsPeak(resource size.Resource) func(*tidemarkv1.ServiceSavings) string {
 	return func(s *tidemarkv1.ServiceSavings) string {
-		return report.FormatAmount(resource, sizeOf(s.GetPeak()).Get(resource))
+		return report.FormatAmount(resource, model.SizeFromAPI(s.GetPeak()).Get(resource))
 	}
 }
 
-func formatResources(format string, r *tidemarkv1.Resources) string {
+func formatResources(r *tidemarkv1.Resources) string {
 	if r.GetCpuCores() == 0 && r.GetMemoryGib() == 0 {
 		return "-"
 	}
-	return fmt.Sprintf(format, r.GetCpuCores(), r.GetMemoryGib())
+	return fmt.Sprintf("%.1f cores, %.1f GiB", r.GetCpuCores(), r.GetMemoryGib())
 }
 
 // sooner says how long before it was made a change had been recommended, on average.
@@ -235,41 +222,35 @@ func sooner(past *tidemarkv1.PastSavings) string {
 		return "-"
 	}
 	average := time.Duration(past.GetDelay().GetSeconds()/int64(past.GetChanges())) * time.Second // the sum may not fit in a Duration
-	return model.Duration(average.Round(time.Minute)).String()
+	return prommodel.Duration(average.Round(time.Minute)).String()
 }
 
-func printTotal(stdout io.Writer, total *tidemarkv1.TotalSavings) error {
-	var rows table
-	rows.add(fmt.Sprintf("ALL %s SERVICES", phrase.Number(int(total.GetServices()))), "CURRENT", "PEAK USAGE", "RECOMMENDED", "CHANGE")
-	for _, row := range []struct {
-		name                       string
-		current, peak, recommended float64
-	}{
-		{"CPU (cores)", total.GetCurrent().GetCpuCores(), total.GetPeak().GetCpuCores(), total.GetRecommended().GetCpuCores()},
-		{"memory (GiB)", total.GetCurrent().GetMemoryGib(), total.GetPeak().GetMemoryGib(), total.GetRecommended().GetMemoryGib()},
-	} {
+func printTotal(stdout io.Writer, total *tidemarkv1.TotalSavings) {
+	var rows report.Table
+	rows.Add(fmt.Sprintf("ALL %s SERVICES", phrase.Number(int(total.GetServices()))), "CURRENT", "PEAK USAGE", "RECOMMENDED", "CHANGE")
+	add := func(name string, amount func(*tidemarkv1.Resources) float64) {
+		current, peak, recommended := amount(total.GetCurrent()), amount(total.GetPeak()), amount(total.GetRecommended())
 		change := "-"
-		if row.current > 0 {
-			change = fmt.Sprintf("%+.1f %%", 100*(row.recommended-row.current)/row.current)
+		if current > 0 {
+			change = fmt.Sprintf("%+.1f %%", 100*(recommended-current)/current)
 		}
-		rows.add(row.name, report.FormatTotal(row.current), report.FormatTotal(row.peak), report.FormatTotal(row.recommended), change)
+		rows.Add(name, report.FormatTotal(current), report.FormatTotal(peak), report.FormatTotal(recommended), change)
 	}
-	if err := rows.flush(stdout); err != nil {
-		return err
-	}
+	add("CPU (cores)", (*tidemarkv1.Resources).GetCpuCores)
+	add("memory (GiB)", (*tidemarkv1.Resources).GetMemoryGib)
+	fmt.Fprint(stdout, &rows)
 	if reserved := total.GetReserved(); reserved != nil {
 		printLine(stdout, "%s", report.DescribeReserved(reserved))
 	}
 	if provisional := total.GetProvisional(); provisional != nil {
 		printLine(stdout, "%s With them, the total would be %s cores and %s GiB.", report.ProvisionalNote, report.FormatTotal(provisional.GetCpuCores()), report.FormatTotal(provisional.GetMemoryGib()))
 	}
-	return nil
 }
 
 func printPast(stdout io.Writer, response *tidemarkv1.GetSavingsResponse) {
 	period := "In less than a minute of history"
 	if length := response.GetPastPeriod().AsDuration(); length >= time.Minute {
-		period = "Over the last " + model.Duration(length.Round(time.Minute)).String()
+		period = "Over the last " + prommodel.Duration(length.Round(time.Minute)).String()
 	}
 	past := response.GetTotal().GetPast()
 	fmt.Fprintf(stdout, "%s, services had on average %.1f cores and %.1f GiB more than recommended, and lacked %.1f cores and %.1f GiB.\n",

@@ -86,7 +86,7 @@ func (c *scanCmd) print(ctx context.Context, client *tidemark.Client, result *sc
 			return err
 		}
 		if c.Output == "json" {
-			return printEncoded(stdout, c.Output, pools.ToAPI())
+			return printEncoded(stdout, c.Output, pools.ListPoolsResponse)
 		}
 		return pools.Print(stdout, c.layout())
 	case c.Output == "json":
@@ -223,5 +223,5 @@ func (f *scanFlags) prometheusInput(ctx context.Context, needsLabels bool, notes
 	if err != nil {
 		return nil, err
 	}
-	return scan.FromCluster(ctx, scan.Cluster{Config: config, Service: f.Service, Policies: policies}, source, notes.stderr)
+	return scan.FromCluster(ctx, config, f.Service, policies, source, notes.stderr)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/report"
 	"github.com/tidemark-project/tidemark/internal/source/cron"
 )
 
@@ -24,16 +25,16 @@ func (c *schedulesCheckCmd) Run(stdout io.Writer) error {
 		if err != nil {
 			return err
 		}
-		var rows table
-		rows.add("SCHEDULE", "TIMING", "NEXT RUN")
+		var rows report.Table
+		rows.Add("SCHEDULE", "TIMING", "NEXT RUN")
 		for _, schedule := range schedules {
 			next := schedule.Timing.Next(time.Now()).In(schedule.TimeZone.Location).Format(time.RFC3339)
 			if schedule.Suspend {
 				next = "suspended"
 			}
-			rows.add(schedule.Name, schedule.Timing.String(), next)
+			rows.Add(schedule.Name, schedule.Timing.String(), next)
 		}
-		return rows.flush(stdout)
+		return rows.Flush(stdout)
 	})
 }
 

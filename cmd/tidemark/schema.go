@@ -61,49 +61,37 @@ type schemaFlags struct {
 	clickhouseFlags
 }
 
-func (f *schemaFlags) open() (*clickhouse.DB, clickhouse.Schema, error) {
-	db, err := clickhouse.Open(f.Config)
-	if err == nil {
-		f.Schema.Database = db.Database()
-	}
-	return db, f.Schema, err
-}
-
 type schemaApplyCmd struct{ schemaFlags }
 
 // Run makes the tables.
 func (c *schemaApplyCmd) Run(ctx context.Context, stdout io.Writer) error {
-	db, schema, err := c.open()
-	if err != nil {
+	return withDB(c.Config, func(db *clickhouse.DB) error {
+		c.Schema.Database = db.Database()
+		if err := db.Apply(ctx, c.Schema); err != nil {
+			return err
+		}
+		_, err := fmt.Fprintf(stdout, "the tables in the database %s are up to date\n", db.Database())
 		return err
-	}
-	defer db.Close()
-	if err := db.Apply(ctx, schema); err != nil {
-		return err
-	}
-	_, err = fmt.Fprintf(stdout, "the tables in the database %s are up to date\n", schema.Database)
-	return err
+	})
 }
 
 type schemaCheckCmd struct{ schemaFlags }
 
 // Run prints every problem with its remedy.
 func (c *schemaCheckCmd) Run(ctx context.Context, stdout io.Writer) error {
-	db, schema, err := c.open()
-	if err != nil {
+	return withDB(c.Config, func(db *clickhouse.DB) error {
+		c.Schema.Database = db.Database()
+		problems, err := db.Check(ctx, c.Schema)
+		for _, problem := range problems {
+			printLine(stdout, "%s", problem)
+		}
+		if err != nil {
+			return err
+		}
+		if len(problems) > 0 {
+			return errors.New("the tables have problems")
+		}
+		_, err = fmt.Fprintln(stdout, "no problems found")
 		return err
-	}
-	defer db.Close()
-	problems, err := db.Check(ctx, schema)
-	for _, problem := range problems {
-		printLine(stdout, "%s", problem)
-	}
-	if err != nil {
-		return err
-	}
-	if len(problems) > 0 {
-		return errors.New("the tables have problems")
-	}
-	_, err = fmt.Fprintln(stdout, "no problems found")
-	return err
+	})
 }

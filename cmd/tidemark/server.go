@@ -16,15 +16,12 @@ type serverCmd struct {
 
 // Run serves until the context ends.
 func (c *serverCmd) Run(ctx context.Context, log *slog.Logger) error {
-	db, err := clickhouse.Open(c.ClickHouse)
-	if err != nil {
-		return err
-	}
-	defer db.Close()
 	c.Version = version
-	s, err := server.New(c.Config, db, log)
-	if err != nil {
-		return err
-	}
-	return s.Run(ctx)
+	return withDB(c.ClickHouse, func(db *clickhouse.DB) error {
+		s, err := server.New(c.Config, db, log)
+		if err != nil {
+			return err
+		}
+		return s.Run(ctx)
+	})
 }

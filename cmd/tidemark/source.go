@@ -88,12 +88,7 @@ type sourceClickhouseCmd struct {
 
 // Run works until it is stopped.
 func (c *sourceClickhouseCmd) Run(ctx context.Context, logger *slog.Logger) error {
-	tables, err := clickhouse.Open(c.Config)
-	if err != nil {
-		return err
-	}
-	defer tables.Close()
-	return c.run(ctx, tables, logger)
+	return withDB(c.Config, func(tables *clickhouse.DB) error { return c.run(ctx, tables, logger) })
 }
 
 func (c *sourceClickhouseCmd) run(ctx context.Context, tables *clickhouse.DB, logger *slog.Logger) error {

@@ -1,10 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -88,15 +88,7 @@ func (c *sourceKubernetesCmd) load(logger *slog.Logger) (*kubernetes.Config, err
 	if c.ScrapeInterval < time.Second || c.ScrapeInterval > 2*time.Minute {
 		return nil, fmt.Errorf("--scrape-interval: %s is not between 1s and 2m", c.ScrapeInterval)
 	}
-	for _, namespace := range c.Namespace {
-		if problems := validation.IsDNS1123Label(namespace); len(problems) > 0 {
-			return nil, fmt.Errorf("--namespace: %q is not the name of a namespace: %s", namespace, strings.Join(problems, "; "))
-		}
-	}
-	if err := c.checkSizingsWriter(); err != nil {
-		return nil, err
-	}
-	if err := c.checkPoolLabel(); err != nil {
+	if err := cmp.Or(checkNamespaces(c.Namespace), c.checkSizingsWriter(), c.checkPoolLabel()); err != nil {
 		return nil, err
 	}
 	cluster, err := loadKubeconfig(c.Kubeconfig, c.Context)

@@ -152,16 +152,13 @@ func (c *sourcePrometheusCmd) run(ctx context.Context, source *prometheus.Promet
 			return run(m)
 		})
 	}
-	tables, err := clickhouse.Open(c.Config)
-	if err != nil {
-		return err
-	}
-	defer tables.Close()
-	source.Tables = tables
-	source.SaveNodes = func(ctx context.Context, nodes *tidemarkv1.WriteNodesRequest) error {
-		return tables.SaveNodes(ctx, nodes, time.Now())
-	}
-	return c.withMonitor(ctx, sourceNamed(c.name()), tables.SaveComponent, logger, run)
+	return withDB(c.Config, func(tables *clickhouse.DB) error {
+		source.Tables = tables
+		source.SaveNodes = func(ctx context.Context, nodes *tidemarkv1.WriteNodesRequest) error {
+			return tables.SaveNodes(ctx, nodes, time.Now())
+		}
+		return c.withMonitor(ctx, sourceNamed(c.name()), tables.SaveComponent, logger, run)
+	})
 }
 
 // name returns the source's name in the status. Prometheus often has the same URL in every cluster, so the name also has

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/printable"
+	"github.com/tidemark-project/tidemark/internal/report"
 )
 
 const maxScriptBytes = 32 << 20
@@ -117,7 +118,7 @@ func valueOr(value *string, null string) string {
 
 type tableResult struct {
 	out   io.Writer
-	table table
+	table report.Table
 	cells []string
 	isDDL bool // the result of SHOW CREATE, which keeps its lines
 }
@@ -127,7 +128,7 @@ func (r *tableResult) Begin(columns []clickhouse.Column) error {
 		r.cells = append(r.cells, column.Name)
 	}
 	r.isDDL = len(columns) == 1 && columns[0].Name == "statement"
-	r.table.add(r.cells...)
+	r.table.Add(r.cells...)
 	return nil
 }
 
@@ -137,18 +138,18 @@ func (r *tableResult) Row(values []*string) error {
 	}
 	if r.isDDL {
 		for line := range strings.SplitSeq(r.cells[0], "\n") {
-			r.table.add(line)
+			r.table.Add(line)
 		}
 	} else {
-		r.table.add(r.cells...)
+		r.table.Add(r.cells...)
 	}
-	if len(r.table.rows) < 1000 {
+	if r.table.Len() < 1000 {
 		return nil
 	}
 	return r.flush()
 }
 
-func (r *tableResult) flush() error { return r.table.flush(r.out) }
+func (r *tableResult) flush() error { return r.table.Flush(r.out) }
 
 var numberType = regexp.MustCompile(`^(?:Nullable\(|LowCardinality\(|SimpleAggregateFunction\(\w+, )*(?:U?Int|B?Float|Decimal)`)
 

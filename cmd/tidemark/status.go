@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/report"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -47,40 +49,39 @@ func (c *statusCmd) Run(ctx context.Context, stdout io.Writer) error {
 	})
 }
 
-func printStatus(out io.Writer, s *tidemarkv1.GetStatusResponse) error {
-	lines := table{}
-	lines.add("version", orDash(s.GetVersion()))
+func printStatus(stdout io.Writer, s *tidemarkv1.GetStatusResponse) error {
+	out := bufio.NewWriter(stdout)
+	var lines report.Table
+	lines.Add("version", orDash(s.GetVersion()))
 	if s.GetLeader() != "" {
-		lines.add("leader", s.GetLeader())
+		lines.Add("leader", s.GetLeader())
 	}
-	lines.add("running since", ago(s.GetStartTime()))
-	lines.add("newest usage", ago(s.GetUsageTime()))
-	lines.add("services", strconv.Itoa(int(s.GetServices())))
+	lines.Add("running since", ago(s.GetStartTime()))
+	lines.Add("newest usage", ago(s.GetUsageTime()))
+	lines.Add("services", strconv.Itoa(int(s.GetServices())))
 	for _, reason := range slices.Sorted(maps.Keys(s.GetHeld())) {
-		lines.add("  held by "+reason, strconv.Itoa(int(s.GetHeld()[reason])))
+		lines.Add("  held by "+reason, strconv.Itoa(int(s.GetHeld()[reason])))
 	}
-	lines.add("watchers", strconv.Itoa(int(s.GetWatchers())))
-	lines.add("evaluations", fmt.Sprintf("%.1f per second", s.GetEvaluationsPerSecond()))
-	lines.add("  urgent", waiting(s.GetUrgent()))
-	lines.add("  routine", waiting(s.GetRoutine()))
-	lines.add("  running", strconv.Itoa(int(s.GetRunning())))
-	lines.add("  retrying", strconv.Itoa(int(s.GetBackingOff())))
-	lines.add("  failed", strconv.Itoa(int(s.GetFailed())))
-	if err := lines.flush(out); err != nil {
-		return err
-	}
-	components := table{}
+	lines.Add("watchers", strconv.Itoa(int(s.GetWatchers())))
+	lines.Add("evaluations", fmt.Sprintf("%.1f per second", s.GetEvaluationsPerSecond()))
+	lines.Add("  urgent", waiting(s.GetUrgent()))
+	lines.Add("  routine", waiting(s.GetRoutine()))
+	lines.Add("  running", strconv.Itoa(int(s.GetRunning())))
+	lines.Add("  retrying", strconv.Itoa(int(s.GetBackingOff())))
+	lines.Add("  failed", strconv.Itoa(int(s.GetFailed())))
+	fmt.Fprint(out, &lines)
+	var components report.Table
 	for _, component := range s.GetComponents() {
 		event := "reported "
 		if component.GetStopped() {
 			event = "stopped "
 		}
-		components.add("  "+component.GetName(), event+ago(component.GetReportTime()))
+		components.Add("  "+component.GetName(), event+ago(component.GetReportTime()))
 	}
-	if len(components.rows) > 0 {
+	if components.Len() > 0 {
 		fmt.Fprintln(out, "sources and agents")
 	}
-	err := components.flush(out)
+	fmt.Fprint(out, &components)
 	if len(s.GetOverrides()) > 0 {
 		fmt.Fprintln(out, "holds and pins")
 		printOverrides(out, s.GetOverrides(), int(s.GetTotalOverrides()))
@@ -91,7 +92,7 @@ func printStatus(out io.Writer, s *tidemarkv1.GetStatusResponse) error {
 	for _, warning := range s.GetWarnings() {
 		printLine(out, "  %s", warning)
 	}
-	return err
+	return out.Flush()
 }
 
 func waiting(lane *tidemarkv1.QueueLane) string {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -61,7 +62,7 @@ func (c *undoCmd) confirm(ctx context.Context, stdout io.Writer, preview *tidema
 	if c.Output != "text" {
 		return nil
 	}
-	printLine(stdout, "This will pin %s back:", countOf(preview.GetTotalServices(), "service"))
+	printLine(stdout, "This will pin %s back:", phrase.Count(preview.GetTotalServices(), "service"))
 	printEffects(stdout, preview)
 	for _, warning := range preview.GetWarnings() {
 		printLine(stdout, "%s", warning)

@@ -15,8 +15,8 @@ import (
 const worstServices = 10
 
 // Run replays every service of a recording with every contender. It returns a result for each of these, in their order. Its
-// error says which recording it is about. Progress, if not nil, is told how many services are done.
-func Run(ctx context.Context, name string, source Source, contenders []Contender, progress func(services int)) ([]Result, error) {
+// error says which recording it is about. Progress, if not nil, is called for each service that is done, from several goroutines.
+func Run(ctx context.Context, name string, source Source, contenders []Contender, progress func()) ([]Result, error) {
 	tallies := make([]tally, len(contenders))
 	for i := range tallies {
 		tallies[i] = tally{scores: map[int]*score{}, fleet: map[int64]Hour{}}
@@ -24,8 +24,7 @@ func Run(ctx context.Context, name string, source Source, contenders []Contender
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(runtime.GOMAXPROCS(0))
 	var readErr error
-	var mu sync.Mutex // guards done, and calls of progress
-	read, done := 0, 0
+	read := 0
 	for service, err := range source {
 		if err != nil || groupCtx.Err() != nil {
 			readErr = err
@@ -40,11 +39,8 @@ func Run(ctx context.Context, name string, source Source, contenders []Contender
 				}
 				tallies[i].add(place, contender.Play(service))
 			}
-			mu.Lock()
-			defer mu.Unlock()
-			done++
 			if progress != nil {
-				progress(done)
+				progress()
 			}
 			return nil
 		})

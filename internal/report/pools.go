@@ -2,11 +2,11 @@ package report
 
 import (
 	"cmp"
-	"io"
 	"slices"
 
 	"github.com/tidemark-project/tidemark/internal/nodepool"
 	"github.com/tidemark-project/tidemark/internal/phrase"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // PoolRow has the cells of a pool.
@@ -17,53 +17,52 @@ type PoolRow struct {
 }
 
 // PoolRows returns the cells of the pools, and marks each estimate with a tilde. A pool has the name of its cluster if there are several.
-func PoolRows(pools []nodepool.Pool) (rows []PoolRow) {
-	hasClusters := slices.ContainsFunc(pools, func(pool nodepool.Pool) bool { return pool.Cluster != pools[0].Cluster })
+func PoolRows(pools []*tidemarkv1.Pool) (rows []PoolRow) {
+	hasClusters := slices.ContainsFunc(pools, func(pool *tidemarkv1.Pool) bool { return pool.GetCluster() != pools[0].GetCluster() })
 	for _, pool := range pools {
-		cost := func(mark string, amount float64) string {
-			if pool.Cost == 0 {
-				return "-"
-			}
-			return mark + nodepool.FormatCost(amount)
-		}
 		row := PoolRow{
-			Name: pool.Name, Nodes: phrase.Number(pool.Nodes) + "→~" + phrase.Number(pool.SameTypes.Nodes), Binds: string(pool.Binds), Pinned: phrase.Number(pool.Pinned),
-			Cost: cost("", pool.Cost), Packed: cost("~", pool.Packed.Cost), SameTypes: cost("~", pool.SameTypes.Cost), AnyType: cost("~", pool.AnyType.Cost),
+			Name: pool.GetName(), Binds: pool.GetBinds(), Pinned: phrase.Number(pool.GetPinnedNodes()),
+			Nodes: phrase.Number(pool.GetNodes()) + "→~" + phrase.Number(pool.GetSameTypes().GetNodes()),
+			Cost:  "-", Packed: "-", SameTypes: "-", AnyType: "-",
 		}
-		if hasClusters && pool.Cluster != "" {
-			row.Name = pool.Cluster + "/" + pool.Name
+		if pool.GetMonthlyCost() != 0 {
+			estimate := func(e *tidemarkv1.PoolEstimate) string { return "~" + nodepool.FormatCost(e.GetMonthlyCost()) }
+			row.Cost = nodepool.FormatCost(pool.GetMonthlyCost())
+			row.Packed, row.SameTypes, row.AnyType = estimate(pool.GetPacked()), estimate(pool.GetSameTypes()), estimate(pool.GetAnyType())
+		}
+		if hasClusters && pool.GetCluster() != "" {
+			row.Name = pool.GetCluster() + "/" + pool.GetName()
 		}
 		rows = append(rows, row)
 	}
 	return rows
 }
 
-// PrintPools prints the table of pools, its summary and the pins. The currency is empty without prices.
-func PrintPools(out io.Writer, report nodepool.Report, currency string, columns int) error {
-	if len(report.Pools) > 0 {
-		heading := PoolRow{
-			Name: "POOL", Nodes: "NODES", Cost: "COST", Packed: "PACKED", SameTypes: "SAME-TYPES", AnyType: "ANY-TYPE", Binds: "BINDS", Pinned: "PINNED",
-		}
-		var rows [][]string
-		for _, row := range slices.Insert(PoolRows(report.Pools), 0, heading) {
-			if currency == "" {
-				rows = append(rows, []string{row.Name, row.Nodes, cmp.Or(row.Binds, "-"), row.Pinned})
-			} else {
-				rows = append(rows, []string{row.Name, row.Nodes, row.Cost, row.Packed, row.SameTypes, row.AnyType, cmp.Or(row.Binds, "-"), row.Pinned})
-			}
-		}
-		if err := PrintTable(out, rows); err != nil {
-			return err
+// FormatPools returns the table of pools, its summary and the pins.
+func FormatPools(pools *tidemarkv1.ListPoolsResponse, columns int) string {
+	paragraphs := FormatParagraphs(DescribePools(pools), columns)
+	if len(pools.GetPools()) == 0 {
+		return paragraphs
+	}
+	heading := PoolRow{
+		Name: "POOL", Nodes: "NODES", Cost: "COST", Packed: "PACKED", SameTypes: "SAME-TYPES", AnyType: "ANY-TYPE", Binds: "BINDS", Pinned: "PINNED",
+	}
+	var table Table
+	for _, row := range slices.Insert(PoolRows(pools.GetPools()), 0, heading) {
+		if pools.GetCurrency() == "" {
+			table.Add(row.Name, row.Nodes, cmp.Or(row.Binds, "-"), row.Pinned)
+		} else {
+			table.Add(row.Name, row.Nodes, row.Cost, row.Packed, row.SameTypes, row.AnyType, cmp.Or(row.Binds, "-"), row.Pinned)
 		}
 	}
-	return PrintParagraphs(out, DescribePools(report, currency), columns)
+	return table.String() + "\n" + paragraphs
 }
 
 // DescribePools returns the summary, and then a paragraph for each pin.
-func DescribePools(report nodepool.Report, currency string) []string {
-	paragraphs := report.Summary(currency)
-	for _, pin := range report.Pins {
-		paragraphs = append(paragraphs, pin.Sentence(currency))
+func DescribePools(pools *tidemarkv1.ListPoolsResponse) []string {
+	paragraphs := slices.Clone(pools.GetSummary())
+	for _, pin := range pools.GetPins() {
+		paragraphs = append(paragraphs, pin.GetMessage())
 	}
 	return paragraphs
 }

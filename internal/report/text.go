@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"unicode/utf8"
 
 	"github.com/tidemark-project/tidemark/internal/printable"
@@ -13,29 +12,52 @@ import (
 // Columns is the width of the terminal that a report fits into.
 const Columns = 120
 
-// PrintTable escapes and aligns the cells of the rows, and prints an empty line after them.
-func PrintTable(out io.Writer, rows [][]string) error {
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	for _, row := range rows {
-		cells := make([]string, len(row))
-		for i, cell := range row {
-			cells[i] = printable.Text(cell)
-		}
-		fmt.Fprintln(table, strings.Join(cells, "\t"))
-	}
-	fmt.Fprintln(table)
-	return table.Flush()
+// Table has rows to print in aligned columns. Unlike text/tabwriter it also aligns rows that are added after a flush.
+type Table struct {
+	widths []int
+	rows   [][]string
 }
 
-// PrintParagraphs escapes and wraps each paragraph, and indents its further lines.
-func PrintParagraphs(out io.Writer, paragraphs []string, columns int) error {
-	for _, paragraph := range paragraphs {
-		lines := Wrap(strings.Fields(printable.Text(paragraph)), " ", columns-2)
-		if _, err := fmt.Fprintln(out, strings.Join(lines, "\n  ")); err != nil {
-			return err
-		}
+// Add appends a row, and escapes its cells.
+func (t *Table) Add(cells ...string) {
+	t.widths = append(t.widths, make([]int, max(0, len(cells)-len(t.widths)))...)
+	row := make([]string, len(cells))
+	for i, cell := range cells {
+		row[i] = printable.Text(cell)
+		t.widths[i] = max(t.widths[i], utf8.RuneCountInString(row[i]))
 	}
-	return nil
+	t.rows = append(t.rows, row)
+}
+
+// Len returns the number of rows since the last flush.
+func (t *Table) Len() int { return len(t.rows) }
+
+// String returns a line for each row.
+func (t *Table) String() string {
+	var text strings.Builder
+	for _, row := range t.rows {
+		line := ""
+		for i, cell := range row {
+			line += fmt.Sprintf("%-*s  ", t.widths[i], cell)
+		}
+		text.WriteString(strings.TrimRight(line, " ") + "\n")
+	}
+	return text.String()
+}
+
+// Flush prints the rows, and removes them.
+func (t *Table) Flush(out io.Writer) error {
+	_, err := io.WriteString(out, t.String())
+	t.rows = t.rows[:0]
+	return err
+}
+
+// FormatParagraphs escapes and wraps each paragraph, and indents its further lines.
+func FormatParagraphs(paragraphs []string, columns int) (text string) {
+	for _, paragraph := range paragraphs {
+		text += strings.Join(Wrap(strings.Fields(printable.Text(paragraph)), " ", columns-2), "\n  ") + "\n"
+	}
+	return text
 }
 
 // Wrap joins words into lines of at most the given width, unless one word is longer.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/tidemark-project/tidemark/internal/nodepool"
 	"github.com/tidemark-project/tidemark/internal/nodepool/poolapi"
@@ -13,17 +12,14 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Pools is what the sizes of a scan would do to the bill.
-type Pools struct {
-	nodepool.Report
-	Currency string   // empty if neither the flags nor OpenCost give prices
-	Notes    []string // what the estimate lacks, or why there is none
-}
+// Pools is what the sizes of a scan would do to the bill, as a server would answer. Its currency is empty if neither the flags nor
+// OpenCost give prices, and its notes say what the estimate lacks, or why there is none.
+type Pools struct{ *tidemarkv1.ListPoolsResponse }
 
 // Pools estimates the bill. It gives the selected services their sizes, and leaves all other pods as they are.
 func (r *Result) Pools(ctx context.Context) (Pools, error) {
 	if r.input.readNodes == nil {
-		return Pools{}, nil
+		return Pools{&tidemarkv1.ListPoolsResponse{}}, nil
 	}
 	clusters, notes, err := r.input.readNodes(ctx)
 	if err != nil {
@@ -40,10 +36,12 @@ func (r *Result) Pools(ctx context.Context) (Pools, error) {
 		hasProvisional = hasProvisional || savings.EstimatedTotals(sized) != savings.TotalsOf(sized)
 	}
 	estimate := nodepool.Estimate(nodes, sizes, nodepool.Prices(r.query.Prices))
-	pools := Pools{Report: estimate, Notes: slices.Concat(estimate.Caveats, notes)}
-	if pools.Total().Cost > 0 {
-		pools.Currency = r.query.Currency
+	currency := ""
+	if estimate.Total().Cost > 0 {
+		currency = r.query.Currency
 	}
+	pools := Pools{poolapi.EncodeReport(estimate, currency)}
+	pools.Notes = append(pools.Notes, notes...)
 	if len(pools.Pools) == 0 {
 		return pools, nil
 	}
@@ -57,32 +55,27 @@ func (r *Result) Pools(ctx context.Context) (Pools, error) {
 	return pools, nil
 }
 
-// ToAPI returns the estimate as a server would.
-func (p Pools) ToAPI() *tidemarkv1.ListPoolsResponse {
-	response := poolapi.EncodeReport(p.Report, p.Currency)
-	response.Notes = p.Notes
-	return response
-}
-
 // Print prints the table of the pools, its summary and the notes.
 func (p Pools) Print(out io.Writer, l Layout) error {
-	if err := report.PrintPools(out, p.Report, p.Currency, l.columns); err != nil {
-		return err
-	}
+	text := report.FormatPools(p.ListPoolsResponse, l.columns)
 	if len(p.Pools) > 0 {
-		fmt.Fprintln(out)
+		text += "\n"
 	}
-	return report.PrintParagraphs(out, p.Notes, l.columns)
+	_, err := io.WriteString(out, text+report.FormatParagraphs(p.Notes, l.columns))
+	return err
 }
 
 // Rows returns the cells of the table.
 func (p Pools) Rows() []report.PoolRow { return report.PoolRows(p.Pools) }
 
 // Paragraphs returns the summary and the pins.
-func (p Pools) Paragraphs() []string { return report.DescribePools(p.Report, p.Currency) }
+func (p Pools) Paragraphs() []string { return report.DescribePools(p.ListPoolsResponse) }
 
 // Saving returns what the sizes would save in a month on the same types of node, without what is idle already.
 func (p Pools) Saving() string {
-	total := p.Total()
-	return nodepool.FormatCost(total.Packed.Cost - total.SameTypes.Cost)
+	var saved float64
+	for _, pool := range p.Pools {
+		saved += pool.GetPacked().GetMonthlyCost() - pool.GetSameTypes().GetMonthlyCost()
+	}
+	return nodepool.FormatCost(saved)
 }

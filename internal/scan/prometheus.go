@@ -31,18 +31,13 @@ func FromPrometheus(name string, source *prometheus.Prometheus) *Input {
 	return input
 }
 
-// Cluster is a Kubernetes cluster whose Prometheus is read through the API server.
-type Cluster struct {
-	Config   *rest.Config
-	Service  string      // NAMESPACE/NAME, which a port and a path may follow; empty to look for it
-	Policies *policy.Set // say whether the settings of teams have to be read
-}
-
-// FromCluster is like FromPrometheus for a source without an API, which it connects to the Prometheus of a cluster.
-func FromCluster(ctx context.Context, cluster Cluster, source *prometheus.Prometheus, stderr io.Writer) (*Input, error) {
-	config := rest.CopyConfig(cluster.Config)
+// FromCluster is like FromPrometheus for a source without an API, which it connects to the Prometheus of a cluster. The name of
+// its Service is NAMESPACE/NAME, which a port and a path may follow, or empty to look for it. The policies say whether the settings of
+// teams have to be read.
+func FromCluster(ctx context.Context, cluster *rest.Config, name string, policies *policy.Set, source *prometheus.Prometheus, stderr io.Writer) (*Input, error) {
+	config := rest.CopyConfig(cluster)
 	config.WarningHandler = rest.NoWarnings{}
-	service, err := promservice.Find(ctx, config, cluster.Service)
+	service, err := promservice.Find(ctx, config, name)
 	if err != nil {
 		return nil, fmt.Errorf("%w\nChoose a Service with --prometheus-service NAMESPACE/NAME, or give an address with --prometheus-url", err)
 	}
@@ -51,7 +46,7 @@ func FromCluster(ctx context.Context, cluster Cluster, source *prometheus.Promet
 	if err != nil {
 		return nil, err
 	}
-	source.Metadata = listMetadata(ctx, config, source.Namespaces, cluster.Policies, stderr)
+	source.Metadata = listMetadata(ctx, config, source.Namespaces, policies, stderr)
 	source.API, err = prometheus.NewAPIWithTransport(address, transport)
 	if err != nil {
 		return nil, err

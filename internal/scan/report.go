@@ -65,7 +65,7 @@ type objectionNote struct {
 func (r *Result) Report(ctx context.Context) *Report {
 	bill, err := r.Pools(ctx)
 	if err != nil { // The sizes may have taken minutes, and are of use without the nodes.
-		bill.Notes = []string{fmt.Sprintf("There is no estimate of the bill: %s.", err)}
+		bill = Pools{&tidemarkv1.ListPoolsResponse{Notes: []string{fmt.Sprintf("There is no estimate of the bill: %s.", err)}}}
 	}
 	return newReport(r, bill)
 }

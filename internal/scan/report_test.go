@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/nodepool"
+	"github.com/tidemark-project/tidemark/internal/nodepool/poolapi"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -65,10 +66,11 @@ func TestSummaryCountsEveryServiceThatExportWithholds(t *testing.T) {
 func TestNamesOfPoolsStayText(t *testing.T) {
 	const name = "<img>\x1b[2J"
 	report := resultOf().Report(t.Context())
-	report.Bill = Pools{Currency: name, Notes: []string{name}, Report: nodepool.Report{
-		Pools: []nodepool.Pool{{Usage: nodepool.Usage{Cluster: "east", Name: name, Cost: 1}}, {Usage: nodepool.Usage{Cluster: name}}},
-		Pins:  []nodepool.PinnedNode{{Node: name, Pod: name}},
-	}}
+	report.Bill = Pools{poolapi.EncodeReport(nodepool.Report{
+		Caveats: []string{name},
+		Pools:   []nodepool.Pool{{Usage: nodepool.Usage{Cluster: "east", Name: name, Cost: 1}}, {Usage: nodepool.Usage{Cluster: name}}},
+		Pins:    []nodepool.PinnedNode{{Node: name, Pod: name}},
+	}, name)}
 	var text, page strings.Builder
 	require.NoError(t, report.PrintTable(&text, Narrow))
 	require.NoError(t, report.PrintPage(t.Context(), &page, nil))

@@ -31,9 +31,7 @@ func (r *Report) PrintTable(out io.Writer, l Layout) error {
 	var text strings.Builder
 	if len(r.Rows) > 0 {
 		r.printServices(&text, l)
-		if err := r.printNamespaces(&text); err != nil {
-			return err
-		}
+		r.printNamespaces(&text)
 	}
 	for _, note := range r.Notes {
 		words := strings.Fields(fmt.Sprintf("%s (%s), such as %s", note.Name, phrase.Number(note.Services), note.Example))
@@ -114,20 +112,20 @@ func unlessSame(limit, request cell) string {
 	return limit.String()
 }
 
-func (r *Report) printNamespaces(out io.Writer) error {
+func (r *Report) printNamespaces(out io.Writer) {
 	if len(r.Namespaces) < 2 {
-		return nil
+		return
 	}
-	var rows [][]string
+	var rows report.Table
 	add := func(money string, cells ...string) {
 		if r.Currency != "" {
 			cells = append(cells, money)
 		}
-		rows = append(rows, cells)
+		rows.Add(cells...)
 	}
 	add("WORTH", "NAMESPACE", "SERVICES", "AT RISK", "CORES", "GIB")
 	for _, sum := range r.Namespaces {
 		add(sum.Money(), sum.Name, phrase.Number(sum.Services), phrase.Number(sum.AtRisk), sum.Cores(), sum.GiB())
 	}
-	return report.PrintTable(out, rows)
+	fmt.Fprintln(out, &rows)
 }

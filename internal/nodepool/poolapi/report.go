@@ -31,30 +31,3 @@ func EncodeReport(report nodepool.Report, currency string) *tidemarkv1.ListPools
 	}
 	return response
 }
-
-// DecodeReport undoes EncodeReport, but leaves the caveats among the notes of the response.
-func DecodeReport(response *tidemarkv1.ListPoolsResponse) nodepool.Report {
-	outcome := func(e *tidemarkv1.PoolEstimate) nodepool.Outcome {
-		return nodepool.Outcome{Nodes: int(e.GetNodes()), Cost: e.GetMonthlyCost()}
-	}
-	report := nodepool.Report{Reserved: decodeResources(response.GetReserved())}
-	for _, p := range response.GetPools() {
-		report.Pools = append(report.Pools, nodepool.Pool{
-			Usage: nodepool.Usage{
-				Cluster: p.GetCluster(), Name: p.GetName(), Nodes: int(p.GetNodes()), Pods: int(p.GetPods()), Cost: p.GetMonthlyCost(),
-				Capacity: decodeResources(p.GetCapacity()), Allocatable: decodeResources(p.GetAllocatable()), Requests: decodeResources(p.GetRequests()),
-			},
-			Packed: outcome(p.GetPacked()), PackedAnyType: outcome(p.GetPackedAnyType()),
-			SameTypes: outcome(p.GetSameTypes()), AnyType: outcome(p.GetAnyType()), Binds: nodepool.Bound(p.GetBinds()), Pinned: int(p.GetPinnedNodes()),
-		})
-	}
-	for _, p := range response.GetPins() {
-		report.Pins = append(report.Pins, nodepool.PinnedNode{
-			Cluster: p.GetCluster(), Pool: p.GetPool(), Node: p.GetNode(), Pod: p.GetPod(), Pin: nodepool.Pin(p.GetPin()), Cost: p.GetMonthlyCost(),
-		})
-	}
-	for _, l := range response.GetLeftOut() {
-		report.LeftOut = append(report.LeftOut, nodepool.LeftOut{Why: nodepool.Exclusion(l.GetReason()), Nodes: int(l.GetNodes())})
-	}
-	return report
-}

@@ -3,6 +3,7 @@ package kubernetes_test
 import (
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,7 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	agent "github.com/tidemark-project/tidemark/internal/agent/kubernetes"
+	"github.com/tidemark-project/tidemark/clients/agent"
+	kubeagent "github.com/tidemark-project/tidemark/internal/agent/kubernetes"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -42,7 +44,11 @@ func TestAgentResizesTheSourcesContainerAndKeepsItsLimit(t *testing.T) {
 	require.NoError(t, l.stack.DB.SaveAdvice(t.Context(), []model.Advice{{Service: "prod/db", Advice: advice}}))
 	response, err := l.stack.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: "prod/db"})
 	require.NoError(t, err)
-	_, err = (&agent.Actuator{Client: l.Client, Logger: l.config.Logger}).Apply(t.Context(), response.GetRecommendation())
+	controller := kubeagent.NewController(&kubeagent.Actuator{Client: l.Client, Logger: l.config.Logger}, kubeagent.Options{})
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() { _ = controller.Run(t.Context(), func() agent.Pause { return agent.NotPaused }) })
+	_, err = controller.Apply(t.Context(), response.GetRecommendation())
 	require.ErrorContains(t, err, "resized the pod")
 
 	containers := l.pod("db-0").Spec.Containers

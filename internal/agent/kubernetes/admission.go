@@ -262,11 +262,7 @@ func (k *Controller) mayHaveNotes(key workloadKey) bool {
 	if _, isBuiltIn := builtInKinds[kind]; c == nil || !isBuiltIn {
 		return true
 	}
-	informer := c.informers[builtInKinds[kind]]
-	if informer == nil { // The agent has no permissions for the kind.
-		return false
-	}
-	objects, _ := informer.ByIndex(index, value) // It fails only for an unknown index.
+	objects, _ := c.informers[builtInKinds[kind]].ByIndex(index, value) // It fails only for an unknown index.
 	return slices.ContainsFunc(objects, func(object any) bool {
 		enabled := k.actuator.Operators.enabled()
 		w := pods.NewWorkload(object.(runtime.Object), enabled...)

@@ -49,7 +49,7 @@ func (l *lab) runAgent(s *servertest.Server, config *rest.Config) (stop func()) 
 	log := slog.New(slog.NewTextHandler(l.t.Output(), nil))
 	running := agent.New(agent.Config{
 		MaxChangesPerMinute: agent.NoLimit,
-		Client:              tidemark.FromConn(s.Conn), Actuator: &kubernetes.Actuator{Client: client, Logger: log}, Name: "test", Logger: log,
+		Client:              tidemark.FromConn(s.Conn), Actuator: kubernetes.Stepper{Actuator: &kubernetes.Actuator{Client: client, Logger: log}}, Name: "test", Logger: log,
 	})
 	ctx, cancel := context.WithCancel(l.t.Context())
 	done := make(chan error)

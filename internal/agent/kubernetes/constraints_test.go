@@ -269,7 +269,8 @@ func TestOnlyARescueGoesOnWithoutConstraints(t *testing.T) {
 	r := l.advice(none, 500, 3, 1, 2)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	_, err := (&kubernetes.Actuator{Client: kubernetesclient.NewForConfigOrDie(l.agent), Logger: slog.New(slog.DiscardHandler)}).Apply(ctx, r)
+	actuator := &kubernetes.Actuator{Client: kubernetesclient.NewForConfigOrDie(l.agent), Logger: slog.New(slog.DiscardHandler)}
+	_, err := kubernetes.Stepper{Actuator: actuator}.Apply(ctx, r)
 	require.Error(t, err)
 	require.Equal(t, []int64{2048}, l.memory("db"))
 

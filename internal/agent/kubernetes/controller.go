@@ -56,8 +56,8 @@ type Options struct {
 	// AdmissionCert and AdmissionKey are PEM files, which are read for each connection. With them the agent needs no access to
 	// AdmissionConfig. Without them it generates a certificate and adds it to the caBundle.
 	AdmissionCert, AdmissionKey string
-	// Lease lets several replicas serve the webhook while one of them acts. They need the same AdmissionCert. It is nil for an agent
-	// that runs once, and is ignored in a dry run.
+	// Lease lets several replicas serve the webhook while one of them acts. They need Admission and the same AdmissionCert. It is
+	// nil for an agent that runs once, and is ignored in a dry run.
 	Lease *Lease
 	// Monitor gets problems and metrics. It may be nil.
 	Monitor *monitor.Monitor
@@ -154,10 +154,6 @@ func NewController(actuator *Actuator, options Options) *Controller {
 
 // Run watches the cluster and serves the webhook until ctx ends. It must be called once.
 func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
-	hasSharedCertificate := k.admission != nil && k.options.AdmissionCert != ""
-	if k.election != nil && !hasSharedCertificate {
-		return errors.New("the option Lease needs Admission, and an AdmissionCert that all replicas share")
-	}
 	k.mu.Lock()
 	k.started, k.paused = time.Now(), paused
 	k.mu.Unlock()
@@ -342,7 +338,7 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 	return found
 }
 
-// describe adds what only a Controller knows to a snapshot.
+// describe adds what the Controller remembers to a snapshot.
 func (k *Controller) describe(s *plan.Snapshot) {
 	s.Cgroups, s.Shares = k.staleCgroups(s.Pods), k.sharer.shares.Load()
 	started, pause := k.status()
@@ -381,7 +377,7 @@ func (k *Controller) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*
 	return size, err
 }
 
-// ApplyWithLimits takes the next step towards the target of a recommendation, like Actuator.Apply.
+// ApplyWithLimits takes the next step towards the target of a recommendation. It succeeds when nothing is left to do.
 func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendation) (size *tidemarkv1.Size, limits *tidemarkv1.Limits, err error) {
 	if err := k.checkCluster(r); err != nil {
 		return nil, nil, err
@@ -403,9 +399,9 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 		if latest := k.latest(r.GetService()); plan.IsHeld(latest) || !model.SameGroupTargets(latest, r) {
 			return nil, nil, wait(plan.BlockedInterval, "a newer recommendation holds its groups, or has other targets for them")
 		}
-		return nil, nil, k.actuator.applyGroups(ctx, k, r)
+		return nil, nil, k.applyGroups(ctx, r)
 	}
-	s, err := k.actuator.newStep(ctx, k, r)
+	s, err := k.newStep(ctx, r)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -450,7 +446,7 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 	again := plan.Never
 	var failures, problems, warnings error
 	for _, service := range services {
-		id, s := serviceID{key.kind, service.Container}, k.actuator.stepFor(k, service)
+		id, s := serviceID{key.kind, service.Container}, k.stepFor(service)
 		pending := state.services[id].pending
 		if pending != nil && !model.Differs(pending, service.Recommendation.GetTarget()) {
 			s.Mode = plan.Pending
@@ -518,7 +514,7 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 }
 
 // Size returns what a service has, or nil if a source reports that. New pods that are about to get the noted size do not count.
-// Where the agent may not watch pods, it is like Actuator.Size.
+// Where the agent may not watch pods, it asks the API server.
 func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()

@@ -137,9 +137,7 @@ func (s *step) chooseEvictionAgain(ctx context.Context) (*corev1.Pod, error) {
 	}
 	snapshot := s.Snapshot
 	snapshot.Pods = latest
-	if s.controller != nil {
-		snapshot.Cgroups = s.controller.staleCgroups(latest)
-	}
+	snapshot.Cgroups = s.controller.staleCgroups(latest)
 	action := plan.Next(&snapshot, time.Now())
 	if action.NeedsAllPods || len(action.NeedsVolumes) > 0 {
 		return nil, nil // The decision now depends on something that the step has not read.
@@ -149,9 +147,6 @@ func (s *step) chooseEvictionAgain(ctx context.Context) (*corev1.Pod, error) {
 
 // hasNewInstructions reports whether the agent has been paused since the step began, or a service in the pods has a new recommendation.
 func (s *step) hasNewInstructions() bool {
-	if s.controller == nil {
-		return false
-	}
 	_, pause := s.controller.status()
 	hasSameRevision := func(a, b *tidemarkv1.Recommendation) bool { return a.GetRevision() == b.GetRevision() }
 	return pause != s.Agent.Pause || !maps.EqualFunc(s.PodRecommendations, s.controller.recommendationsOf(s.Workload), hasSameRevision)

@@ -62,7 +62,7 @@ func (s *step) execute(ctx context.Context, action plan.Action) (int, error) {
 
 // count tells the metrics of an action that has been made, and the server if it has moved a pod.
 func (s *step) count(action *plan.Action) {
-	if s.controller == nil || s.actuator.DryRun {
+	if s.actuator.DryRun {
 		return
 	}
 	if label := countedActions[action.Event]; label != "" {

@@ -1,11 +1,16 @@
 package kubernetes
 
 import (
+	"context"
 	"slices"
 	"sync"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/workqueue"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // Probe lets tests wait until a Controller has seen the cluster and has decided. Without that, a test that nothing happens would
@@ -74,4 +79,19 @@ func (p *Probe) Versions(namespace string) (versions []string) {
 	}
 	slices.Sort(versions)
 	return versions
+}
+
+// Stepper takes each step with a new Controller that does not run. So it has no caches, and remembers nothing.
+type Stepper struct{ *Actuator }
+
+func (s Stepper) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error) {
+	k := NewController(s.Actuator, Options{})
+	defer k.queue.ShutDown()
+	defer k.groups.ShutDown()
+	k.started = time.Time{} // An agent that has just started waits with some steps.
+	return k.Apply(ctx, r)
+}
+
+func (s Stepper) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
+	return s.smallestSize(ctx, s.Actuator, &tidemarkv1.Recommendation{Service: service}, plan.Agent{})
 }

@@ -58,9 +58,9 @@ type groupChange struct {
 	objects dynamic.ResourceInterface
 }
 
-// applyGroups takes the next step for each group that has to change. It succeeds when all have their target. The Controller may be nil.
-func (a *Actuator) applyGroups(ctx context.Context, k *Controller, r *tidemarkv1.Recommendation) error {
-	c, err := a.inspectGroups(ctx, k, r)
+// applyGroups takes the next step for each group that has to change. It succeeds when all have their target.
+func (k *Controller) applyGroups(ctx context.Context, r *tidemarkv1.Recommendation) error {
+	c, err := k.inspectGroups(ctx, r)
 	if err != nil {
 		return err
 	}
@@ -73,15 +73,12 @@ func (a *Actuator) applyGroups(ctx context.Context, k *Controller, r *tidemarkv1
 	return first
 }
 
-func (a *Actuator) inspectGroups(ctx context.Context, k *Controller, r *tidemarkv1.Recommendation) (*groupChange, error) {
-	if a.Dynamic == nil {
-		return nil, refuse("its policy has groups, and the actuator has no dynamic client")
-	}
-	service, err := a.findService(ctx, a, r)
+func (k *Controller) inspectGroups(ctx context.Context, r *tidemarkv1.Recommendation) (*groupChange, error) {
+	service, err := k.actuator.findService(ctx, k.actuator, r)
 	if err != nil {
 		return nil, err
 	}
-	c, w := &groupChange{Actuator: a, service: service}, service.Workload
+	c, w := &groupChange{Actuator: k.actuator, service: service}, service.Workload
 	owner := metav1.GetControllerOfNoCopy(w)
 	switch {
 	case owner != nil && owner.APIVersion == tidbClusters.GroupVersion().String() && owner.Kind == "TidbCluster":
@@ -312,7 +309,7 @@ func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommend
 	if err := k.checkCluster(r); err != nil || plan.IsHeld(r) || plan.HasReason(r, reason.Off, reason.ObserveOnly) || k.actuator.DryRun {
 		return err
 	}
-	c, err := k.actuator.inspectGroups(ctx, k, r)
+	c, err := k.inspectGroups(ctx, r)
 	if err != nil {
 		return err
 	}

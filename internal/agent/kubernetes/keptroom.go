@@ -20,7 +20,7 @@ func (s *step) readKeptRoom() {
 // shareStake enters the service into the contests for room, before the writes of its action are made. It returns false if the step has
 // to decide again, because another has begun an eviction since it read the kept room. The two might count on the same room otherwise.
 func (s *step) shareStake(action *plan.Action) bool {
-	if s.controller == nil || s.actuator.DryRun {
+	if s.actuator.DryRun {
 		return true
 	}
 	isWatched := s.controller.cachesOf(s.Workload.Namespace) != nil
@@ -70,7 +70,7 @@ func (s *step) readIncompleteWorkloads(ctx context.Context) {
 	}
 	k := s.controller
 	for key, from := range k.findIncompleteWorkloads() {
-		if !k.Covers(key.namespace) || !k.actuator.supports(key.kind) || from == nil {
+		if !k.Covers(key.namespace) || !k.actuator.supports(key.kind) {
 			continue
 		}
 		if w, err := from.getWorkload(ctx, key); err == nil && !w.OptedOut() { // Its own step reports an error.
@@ -82,11 +82,9 @@ func (s *step) readIncompleteWorkloads(ctx context.Context) {
 // findIncompleteWorkloads returns the owners of the pods in the index inTransit, each with its caches.
 func (k *Controller) findIncompleteWorkloads() map[workloadKey]*caches {
 	all := map[*caches]bool{}
-	k.mu.Lock()
-	for _, n := range k.namespaces {
+	for _, n := range k.followedNamespaces() {
 		all[n.caches.Load()] = true
 	}
-	k.mu.Unlock()
 	delete(all, nil)
 	found := map[workloadKey]*caches{}
 	for c := range all {

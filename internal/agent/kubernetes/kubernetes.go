@@ -9,8 +9,7 @@
 // All that matters is kept in the cluster, so after a restart the agent continues where it left off. Package plan decides each step.
 //
 // After pods were resized in place, the template keeps its old size, as changing it would restart them. The size is noted on
-// the workload instead. A Controller gives it to new pods, and repairs resizes that were not applied. With an Actuator alone, a new
-// pod has the size of the template until the agent notices it and tells the server (Size).
+// the workload instead. The Controller gives it to new pods, and repairs resizes that were not applied.
 package kubernetes
 
 import (
@@ -19,7 +18,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync/atomic"
 	"time"
 
 	"k8s.io/client-go/dynamic"
@@ -34,10 +32,10 @@ import (
 // stepTimeout bounds one step, which is a few requests.
 const stepTimeout = 30 * time.Second
 
-// Actuator resizes workloads. It implements agent.Actuator.
+// Actuator finds, reads and changes workloads for a Controller.
 type Actuator struct {
 	Client kubernetes.Interface
-	// Dynamic keeps the groups of a recommendation. Without it, they are refused.
+	// Dynamic keeps the groups of a recommendation.
 	Dynamic dynamic.Interface
 	// Workload is the namespace and name of a service's workload, with {tenant} and {name} for the parts of the service's
 	// key. By default it is the recommendation's workload, or "{tenant}/{name}" if that is absent.
@@ -57,40 +55,10 @@ type Actuator struct {
 	LargestNode *tidemarkv1.Size
 	Logger      *slog.Logger
 
-	notes atomic.Pointer[memory] // see rememberedNotes
+	notes memory // of the StatefulSets whose operator would remove them
 }
 
-// HeedsNeedsRestart implements agent.Restarter.
-func (*Actuator) HeedsNeedsRestart() {}
-
-// AppliesTemporaryCPU implements agent.InPlaceResizer.
-func (*Actuator) AppliesTemporaryCPU() bool { return true }
-
-// Apply takes the next step towards the target of a recommendation. It succeeds when nothing is left to do.
-func (a *Actuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error) {
-	if err := a.checkCluster(r); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	if len(r.GetGroups()) > 0 {
-		return nil, a.applyGroups(ctx, nil, r)
-	}
-	s, err := a.newStep(ctx, nil, r)
-	if err != nil {
-		return nil, err
-	}
-	size, _, err := s.apply(ctx)
-	return size, err
-}
-
-// Size returns the size of a service, or nil if it has no pods. If its pods differ, the smallest one counts.
-func (a *Actuator) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	return a.smallestSize(ctx, a, &tidemarkv1.Recommendation{Service: service}, plan.Agent{})
-}
-
+// smallestSize returns the size of a service, or nil if it has no pods. If its pods differ, the smallest one counts.
 func (a *Actuator) smallestSize(ctx context.Context, from reader, r *tidemarkv1.Recommendation, self plan.Agent) (*tidemarkv1.Size, error) {
 	service, err := a.findService(ctx, from, r)
 	if err != nil {
@@ -107,19 +75,19 @@ type step struct {
 	plan.Snapshot
 
 	actuator    *Actuator
-	controller  *Controller      // nil if the Actuator is used alone
+	controller  *Controller
 	isAdmitting bool             // it is for a pod that the webhook has been asked about
 	incomplete  []*pods.Workload // see readIncompleteWorkloads
 	evictions   int              // how many had begun when it read the kept room
 }
 
 // newStep reads what it takes to apply a recommendation.
-func (a *Actuator) newStep(ctx context.Context, k *Controller, r *tidemarkv1.Recommendation) (*step, error) {
-	service, err := a.findService(ctx, a, r)
+func (k *Controller) newStep(ctx context.Context, r *tidemarkv1.Recommendation) (*step, error) {
+	service, err := k.actuator.findService(ctx, k.actuator, r)
 	if err != nil {
 		return nil, err
 	}
-	s := a.stepFor(k, service)
+	s := k.stepFor(service)
 	s.Mode = plan.Applying
 	if err := s.readCluster(ctx); err != nil {
 		return nil, fmt.Errorf("%s: %w", s.Workload, err)
@@ -130,14 +98,13 @@ func (a *Actuator) newStep(ctx context.Context, k *Controller, r *tidemarkv1.Rec
 	return s, nil
 }
 
-func (a *Actuator) stepFor(k *Controller, service plan.Service) *step {
+func (k *Controller) stepFor(service plan.Service) *step {
+	a := k.actuator
 	s := &step{actuator: a, controller: k, Snapshot: plan.Snapshot{
 		Service: service, IsReported: a.reportedWorkload(service.Recommendation) != nil, Rejections: map[string]error{},
 		Agent: plan.Agent{ForceConflicts: a.ForceConflicts, DryRun: a.DryRun, LargestNode: pods.SizeFromAPI(a.LargestNode, nil)},
 	}}
-	if k != nil {
-		k.describe(&s.Snapshot)
-	}
+	k.describe(&s.Snapshot)
 	return s
 }
 
@@ -179,9 +146,6 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 
 // checkMayWrite fails if the agent has lost its lease or the namespace. It follows the reads, which may have taken a while.
 func (s *step) checkMayWrite() error {
-	if s.controller == nil {
-		return nil
-	}
 	return cmp.Or(s.controller.election.check(), s.controller.selection.check(s.Workload.Namespace))
 }
 

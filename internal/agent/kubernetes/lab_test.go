@@ -266,7 +266,7 @@ func (l *lab) step(r *tidemarkv1.Recommendation, change func(*kubernetes.Actuato
 	if change != nil {
 		change(actuator)
 	}
-	_, err = actuator.Apply(l.t.Context(), r)
+	_, err = kubernetes.Stepper{Actuator: actuator}.Apply(l.t.Context(), r)
 	return err
 }
 

@@ -3,7 +3,6 @@ package kubernetes
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -149,9 +148,7 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	missing := k.findMissing(ctx, metav1.NamespaceAll, k.rights(), func() {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		for n := range maps.Values(k.namespaces) {
+		for _, n := range k.followedNamespaces() {
 			n.setStarted()
 		}
 	})

@@ -18,7 +18,7 @@ import (
 // readForNewPod returns a snapshot with all that decides which nodes take a new pod. It begins with readPodsAndNodes or readCluster.
 // After an error, the snapshot has what the caches know.
 func (a *admission) readForNewPod(ctx context.Context, w *pods.Workload, pod *corev1.Pod, container string, read func(*step, context.Context) error) (*plan.Snapshot, error) {
-	s := a.actuator.stepFor(a.Controller, plan.Service{Workload: w, Container: container, Recommendation: a.recommendationsOf(w)[container]})
+	s := a.stepFor(plan.Service{Workload: w, Container: container, Recommendation: a.recommendationsOf(w)[container]})
 	s.isAdmitting = true
 	err := read(s, ctx)
 	if cached := a.cachesOf(w.Namespace); err != nil && cached != nil {

@@ -44,10 +44,7 @@ type nodeList struct {
 // get returns the nodes from a list that is no older than a lifetime, or than a few seconds if it lacks one of some names. After an
 // error they are those of the last list.
 func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifetime time.Duration, names []string) ([]corev1.Node, error) {
-	last := c.last.Load()
-	if last == nil {
-		last = &nodeList{}
-	}
+	last := cmp.Or(c.last.Load(), &nodeList{})
 	isUnknown := func(name string) bool { return name != "" && !last.names[name] }
 	if slices.ContainsFunc(names, isUnknown) {
 		lifetime = plan.PollInterval
@@ -93,18 +90,12 @@ func (k *Controller) staleCgroups(all []corev1.Pod) map[types.UID]pods.Cgroup {
 
 // readNodes reads the nodes, and the pods beside the workload's that the agent can see.
 func (s *step) readNodes(ctx context.Context) (err error) {
-	k, nodes := s.controller, &nodeCache{}
-	if k != nil {
-		nodes = &k.nodes
-	}
+	k := s.controller
 	var own []string
 	for i := range s.Pods {
 		own = append(own, s.Pods[i].Spec.NodeName)
 	}
-	s.Constraints.Nodes, err = nodes.get(ctx, s.actuator.Client, s.nodeLifetime(), own)
-	if k == nil {
-		return err
-	}
+	s.Constraints.Nodes, err = k.nodes.get(ctx, s.actuator.Client, s.nodeLifetime(), own)
 	s.Constraints.SeesAllPods = k.sharer.neighbours.seesAll()
 	s.readIncompleteWorkloads(ctx)
 	s.Constraints.Departed = k.sharer.neighbours.departedFrom(s.Workload.Namespace)
@@ -137,10 +128,8 @@ func (s *step) nodeLifetime() time.Duration {
 // readAllPods replaces the neighbours with the pods on all nodes.
 func (s *step) readAllPods() {
 	s.Constraints.HasAllNodes = true
-	if s.controller != nil {
-		s.Constraints.Neighbours = s.controller.sharer.neighbours.all()
-		s.readKeptRoom()
-	}
+	s.Constraints.Neighbours = s.controller.sharer.neighbours.all()
+	s.readKeptRoom()
 }
 
 // readVolumes adds the volumes of some claims to the constraints. One that cannot be read has an error.

@@ -56,11 +56,6 @@ func (m *memory) get(key string) map[string]string {
 	return m.memos[key].annotations
 }
 
-func (a *Actuator) rememberedNotes() *memory {
-	a.notes.CompareAndSwap(nil, &memory{})
-	return a.notes.Load()
-}
-
 // scopeOf returns what precedes the annotation of a note on a custom resource, which may have several StatefulSets.
 func scopeOf(w *pods.Workload) string { return w.Name + "." }
 
@@ -77,7 +72,7 @@ func (a *Actuator) addNotes(w *pods.Workload) {
 			}
 		}
 	}
-	w.Annotations = merged(w.Annotations, onResource, a.rememberedNotes().get(keyOf(w).path()))
+	w.Annotations = merged(w.Annotations, onResource, a.notes.get(keyOf(w).path()))
 }
 
 func (s *step) setNote(ctx context.Context, note *kube.Note) error {
@@ -116,7 +111,7 @@ func (s *step) setNoteElsewhere(ctx context.Context, annotation string, value *s
 		value = nil // Memory may have an earlier one, from when the resource could not be read.
 	}
 	if !s.actuator.DryRun {
-		s.actuator.rememberedNotes().set(keyOf(s.Workload).path(), annotation, value, noteLifetime)
+		s.actuator.notes.set(keyOf(s.Workload).path(), annotation, value, noteLifetime)
 	}
 	return s.annotateWorkload(ctx, annotation, nil)
 }

@@ -19,11 +19,8 @@ import (
 
 var errPaused = errors.New("the agent is paused")
 
-// checkNotPaused fails while a person has paused the agent. The Controller may be nil.
+// checkNotPaused fails while a person has paused the agent.
 func (k *Controller) checkNotPaused() error {
-	if k == nil {
-		return nil
-	}
 	if _, pause := k.status(); plan.IsStopped(pause) {
 		return wait(plan.PollInterval, "%w", errPaused)
 	}
@@ -52,7 +49,7 @@ func changesCluster(write plan.Write) bool {
 type pausableGroups struct {
 	dynamic.ResourceInterface
 
-	controller *Controller // nil if the Actuator is used alone
+	controller *Controller
 }
 
 func (p pausableGroups) Create(

@@ -117,9 +117,7 @@ func (s *step) readCluster(ctx context.Context) error {
 		return err
 	}
 	afterPods := s.readConstraints(ctx, s.readQuotasAgain, s.readNodes, s.readScaleUps, s.readFailedCreates)
-	if s.controller != nil {
-		s.Cgroups = s.controller.staleCgroups(s.Pods)
-	}
+	s.Cgroups = s.controller.staleCgroups(s.Pods)
 	if err := errors.Join(beforePods, afterPods); err != nil {
 		if !model.IsRescue(s.Recommendation) {
 			return err
@@ -276,8 +274,8 @@ func (s *step) readMembers(ctx context.Context) error {
 		return err
 	}
 	var from reader = s.actuator
-	if s.controller != nil && s.controller.cachesOf(s.Workload.Namespace) != nil {
-		from = s.controller.cachesOf(s.Workload.Namespace)
+	if cached := s.controller.cachesOf(s.Workload.Namespace); cached != nil {
+		from = cached
 	}
 	for _, w := range append([]*pods.Workload{s.Workload}, s.Constraints.Siblings...) {
 		for _, container := range s.SharedContainers(w) {
@@ -286,8 +284,8 @@ func (s *step) readMembers(ctx context.Context) error {
 				return err
 			}
 			member := plan.Service{Workload: w, Container: container, Pods: found}
-			if s.controller != nil && s.controller.recommendationsOf(w)[container].GetTarget() != nil {
-				member.Recommendation = s.controller.recommendationsOf(w)[container]
+			if r := s.controller.recommendationsOf(w)[container]; r.GetTarget() != nil {
+				member.Recommendation = r
 			}
 			s.Constraints.Members = append(s.Constraints.Members, member)
 		}

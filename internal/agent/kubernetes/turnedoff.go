@@ -91,7 +91,7 @@ func lastWriteOfMode(entries []metav1.ManagedFieldsEntry) (last time.Time) {
 
 // readTurnedOff keeps the planner from giving the noted size to the pods that the webhook has left alone.
 func (s *step) readTurnedOff(ctx context.Context) error {
-	if s.controller == nil || s.isAdmitting || len(note.Containers(s.Workload)) == 0 {
+	if s.isAdmitting || len(note.Containers(s.Workload)) == 0 {
 		return nil
 	}
 	rest := s.controller.readOffWait(ctx, s.Workload)

@@ -246,7 +246,7 @@ func TestKubernetesAgentLeavesTheReplicasAndIsSilent(t *testing.T) {
 	l.stop()
 	l.AddScaledObjectAutoscaler("orders", "Deployment", metric, 100)
 	l.Advise(relaytest.Service, size.Size{Replicas: 1})
-	l.RunUntilDelegated(&kubernetes.Actuator{Client: l.Client, Logger: l.RelayConfig().Logger})
+	l.RunUntilDelegated(kubernetes.NewController(&kubernetes.Actuator{Client: l.Client, Logger: l.RelayConfig().Logger}, kubernetes.Options{}))
 	l.AwaitPods("1 1Gi", "1 1Gi")
 }
 

@@ -313,7 +313,7 @@ func TestKubernetesAgentKeepsItsHandsOffAndIsSilent(t *testing.T) {
 	l.stop()
 	l.setSpec(adopt)
 	l.Advise(relaytest.Service, size.Size{MemoryBytes: gib / 2})
-	l.RunUntilDelegated(&kubernetes.Actuator{Client: l.Client, Logger: l.RelayConfig().Logger})
+	l.RunUntilDelegated(kubernetes.NewController(&kubernetes.Actuator{Client: l.Client, Logger: l.RelayConfig().Logger}, kubernetes.Options{}))
 	l.AwaitPods("1 1Gi", "1 1Gi")
 }
 

@@ -142,10 +142,10 @@ func (l *Lab) RunAgent(name string, actuator agent.Actuator) (stop func()) {
 	}).Run)
 }
 
-// RunUntilDelegated runs an agent until its actuator leaves a change to another agent, and checks that the server got no report.
-func (l *Lab) RunUntilDelegated(actuator agent.Actuator) {
+// RunUntilDelegated runs an agent until its controller leaves a change to another agent, and checks that the server got no report.
+func (l *Lab) RunUntilDelegated(controller agent.Controller) {
 	l.T.Helper()
-	watched := &watchedActuator{Actuator: actuator}
+	watched := &watchedController{Controller: controller}
 	stop := l.RunAgent("kubernetes", watched)
 	l.Eventually(func(t *assert.CollectT) { assert.True(t, watched.hasDelegated.Load()) })
 	stop() // it sends its last reports
@@ -154,17 +154,17 @@ func (l *Lab) RunUntilDelegated(actuator agent.Actuator) {
 	require.Nil(l.T, response.GetRecommendation().GetScalingReport())
 }
 
-type watchedActuator struct {
-	agent.Actuator
+type watchedController struct {
+	agent.Controller
 	hasDelegated atomic.Bool
 }
 
-func (a *watchedActuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error) {
-	size, err := a.Actuator.Apply(ctx, r)
+func (c *watchedController) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+	size, limits, err := c.Controller.ApplyWithLimits(ctx, r)
 	if e, ok := errors.AsType[*agent.Error](err); ok && e.Delegated {
-		a.hasDelegated.Store(true)
+		c.hasDelegated.Store(true)
 	}
-	return size, err
+	return size, limits, err
 }
 
 // SetPolicy writes the policy file, with further lines at the top and further fields of the defaults.

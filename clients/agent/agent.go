@@ -1,5 +1,5 @@
 // Package agent applies recommendations. An Agent watches them and passes each one that changes a size to an Actuator: a
-// webhook, a program, or Kubernetes (package kubernetes).
+// webhook, a program, or Kubernetes.
 //
 // It applies only the target of a recommendation. If a policy only observes, the target is the current size, so the agent does
 // nothing.

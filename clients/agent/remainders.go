@@ -2,7 +2,6 @@ package agent
 
 import (
 	"errors"
-	"slices"
 	"sync"
 
 	"google.golang.org/protobuf/proto"
@@ -38,7 +37,7 @@ func (all *remainders) observe(service string, r *tidemarkv1.Recommendation) {
 	}
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	isCoolingDown := slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == reason.CoolDown })
+	isCoolingDown := model.HasReason(r, reason.CoolDown)
 	if !isCoolingDown && !model.HasChange(r) {
 		delete(all.services, service)
 		return

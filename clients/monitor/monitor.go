@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -206,10 +207,7 @@ func (m *Monitor) Run(ctx context.Context, report Reporter, logger *slog.Logger)
 
 // wait returns after the pause, or earlier if the state changes.
 func (m *Monitor) wait(ctx context.Context, pause time.Duration) {
-	select {
-	case <-time.After(minPause):
-	case <-ctx.Done():
-	}
+	ctxtime.Sleep(ctx, minPause)
 	select {
 	case <-m.changed:
 	case <-time.After(pause - minPause):

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -97,10 +98,7 @@ func (c *Client) WatchCovering(
 				return
 			}
 			w.interrupted = true
-			select {
-			case <-time.After(w.delays.NextBackOff()):
-			case <-ctx.Done():
-			}
+			ctxtime.Sleep(ctx, w.delays.NextBackOff())
 		}
 	}
 }

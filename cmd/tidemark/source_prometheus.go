@@ -16,6 +16,8 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 	"github.com/tidemark-project/tidemark/internal/teamview"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -105,7 +107,7 @@ func (c *sourcePrometheusCmd) load(stdout io.Writer, logger *slog.Logger) (*prom
 
 // newSource returns a source without its API.
 func (c *prometheusFlags) newSource(clusterName string, stdout io.Writer, logger *slog.Logger) (*prometheus.Prometheus, error) {
-	serviceName, err := prometheus.ParseServiceName(c.ServiceName)
+	serviceName, err := kube.ParseServiceName(c.ServiceName)
 	if err != nil {
 		return nil, err
 	}
@@ -115,13 +117,13 @@ func (c *prometheusFlags) newSource(clusterName string, stdout io.Writer, logger
 	if err := c.checkPoolLabel(); err != nil {
 		return nil, err
 	}
-	engines, err := prometheus.LoadEngines(c.Engine...)
+	described, err := engines.Load(c.Engine)
 	if err != nil {
 		return nil, err
 	}
 	return &prometheus.Prometheus{
 		ServiceName: serviceName, ClusterName: clusterName, Interval: 30 * time.Second, Backfill: time.Duration(c.Backfill),
-		ClusterLabel: c.ClusterLabel, Engines: engines, Progress: showProgress(stdout), Logger: logger, Recall: time.Duration(c.Recall),
+		ClusterLabel: c.ClusterLabel, Engines: described, Progress: showProgress(stdout), Logger: logger, Recall: time.Duration(c.Recall),
 		PoolLabel: c.PoolLabel,
 	}, nil
 }

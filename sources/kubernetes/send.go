@@ -89,8 +89,13 @@ func (s *source) sendSizes(ctx context.Context) error {
 			services = append(services, a.GetService())
 		}
 		s.trySettings(ctx, services)
-		if err := s.writeSizes(ctx, batch); err != nil || len(batch) < sizesPerCall {
+		rejected, err := s.client.WriteSizes(ctx, batch)
+		if err != nil {
 			return err
+		}
+		s.acknowledge(batch, rejected)
+		if len(batch) < sizesPerCall {
+			return nil
 		}
 	}
 }
@@ -111,25 +116,6 @@ func (s *source) nextSizes() []*tidemarkv1.Allocation {
 		}
 	}
 	return batch
-}
-
-func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation) error {
-	rejected, err := s.client.WriteSizes(ctx, batch)
-	if err != nil {
-		return err
-	}
-	s.acknowledge(batch, rejected)
-	return nil
-}
-
-// writeUrgentSizes is writeSizes for sizes that a signal waits for.
-func (s *source) writeUrgentSizes(ctx context.Context, batch []*tidemarkv1.Allocation) error {
-	rejected, err := s.client.WriteUrgentSizes(ctx, batch)
-	if err != nil {
-		return err
-	}
-	s.acknowledge(batch, rejected)
-	return nil
 }
 
 // acknowledge takes the sizes that the server has answered off the queue, and reports those that it has rejected.
@@ -207,9 +193,11 @@ func (s *source) sendSignals(ctx context.Context) error {
 		services = append(services, sample.Service)
 	}
 	s.trySettings(ctx, services)
-	if err := s.writeUrgentSizes(ctx, slices.Collect(maps.Values(sizes))); err != nil {
+	rejected, err := s.client.WriteUrgentSizes(ctx, sizes)
+	if err != nil {
 		return err
 	}
+	s.acknowledge(sizes, rejected)
 	var batch []model.Sample
 	for signal, sample := range samples {
 		batch = append(batch, sample)
@@ -235,7 +223,7 @@ func (s *source) sendSignals(ctx context.Context) error {
 }
 
 // nextSignals returns the newest signals that are ready, and the unsent sizes of their services.
-func (s *source) nextSignals() (map[*signal]model.Sample, map[string]*tidemarkv1.Allocation) {
+func (s *source) nextSignals() (map[*signal]model.Sample, []*tidemarkv1.Allocation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.signals) == 0 {
@@ -266,7 +254,7 @@ func (s *source) nextSignals() (map[*signal]model.Sample, map[string]*tidemarkv1
 			break
 		}
 	}
-	return samples, sizes
+	return samples, slices.Collect(maps.Values(sizes))
 }
 
 // isUselessLocked reports whether a signal has no service, or is an OOM kill or an exit for lack of memory from before the first size that anybody knows. The

@@ -52,12 +52,6 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Name returns the name under which the source reports.
-func (c *Config) Name() (string, error) {
-	identity, err := c.Identity()
-	return identity.GetName(), err
-}
-
 // Identity returns the source's names and kind, for monitor.For. The names have a fingerprint of the cluster's CA, because the
 // address of the API server is the same inside most clusters.
 func (c *Config) Identity() (*tidemarkv1.Component, error) {

@@ -11,8 +11,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v4"
-
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
@@ -24,20 +22,20 @@ type Schedule struct {
 	Name     string
 	Every    duration // or Cron
 	Cron     string
-	TimeZone zone `yaml:"time_zone"`
+	TimeZone zone
 
-	Services patterns
-	Labels   map[string]string // globs of values
+	Services serviceGlobs
+	Labels   labelGlobs // globs of values
 
 	Suspend          bool
-	StartingDeadline duration    `yaml:"starting_deadline"` // how late a run may start; until the next slot if not set
-	Concurrency      concurrency `yaml:"concurrency_policy"`
-	ActiveDeadline   duration    `yaml:"active_deadline"` // how long a run may take
-	Parallelism      count       // how many services are evaluated at once; 0 means 100
-	Completions      count       // how many have to succeed; all if not set
-	BackoffLimit     *count      `yaml:"backoff_limit"` // how many failures, timeouts and outages are retried; see examples/schedules/schedules.yaml
+	StartingDeadline duration // how late a run may start; until the next slot if not set
+	Concurrency      concurrency
+	ActiveDeadline   duration // how long a run may take
+	Parallelism      count    // how many services are evaluated at once; 0 means 100
+	Completions      count    // how many have to succeed; all if not set
+	BackoffLimit     *count   // how many failures, timeouts and outages are retried; see examples/schedules/schedules.yaml
 
-	Timing Timing `yaml:"-"` // from Every or Cron
+	Timing Timing // from Every or Cron
 }
 
 const (
@@ -79,8 +77,8 @@ func readSchedule(r *yamlfile.Reader, n yamlfile.Node, earlier []*Schedule) *Sch
 		{Name: "every", To: &s.Every},
 		{Name: "cron", To: &s.Cron},
 		{Name: "time_zone", To: &s.TimeZone},
-		{Name: "services", To: (*serviceGlobs)(&s.Services)},
-		{Name: "labels", To: (*labelGlobs)(&s.Labels)},
+		{Name: "services", To: &s.Services},
+		{Name: "labels", To: &s.Labels},
 		{Name: "parallelism", To: &s.Parallelism},
 		{Name: "completions", To: &s.Completions},
 		{Name: "backoff_limit", To: &backoffLimit},
@@ -119,9 +117,7 @@ func (s *Schedule) check(earlier []*Schedule) (field string, err error) {
 		return "time_zone", errors.New("has no effect on every: remove it, or write cron")
 	}
 	s.Parallelism = cmp.Or(s.Parallelism, defaultParallelism)
-	if s.TimeZone.Location == nil {
-		s.TimeZone.Location = time.UTC
-	}
+	s.TimeZone.Location = cmp.Or(s.TimeZone.Location, time.UTC)
 	if s.Every != 0 {
 		s.Timing = every(s.Every)
 		return "", nil
@@ -182,24 +178,7 @@ func (c *concurrency) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// patterns are globs of services. A single one needs no list.
-type patterns []string
-
-// UnmarshalYAML implements yaml.Unmarshaler, for programs that have a Schedule in a file of their own.
-func (p *patterns) UnmarshalYAML(n *yaml.Node) error {
-	if n.Kind == yaml.ScalarNode {
-		*p = patterns{n.Value}
-	} else if err := n.Load((*[]string)(p)); err != nil {
-		return err
-	}
-	for _, pattern := range *p {
-		if err := nameglob.CheckService(pattern); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
+// serviceGlobs are globs of services. A single one needs no list.
 type serviceGlobs []string
 
 func (g *serviceGlobs) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {

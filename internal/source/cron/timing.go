@@ -96,9 +96,8 @@ func (c *calendar) wall(t time.Time) time.Time {
 
 // changesNear reports whether clocks change within a day of the time.
 func (c *calendar) changesNear(t time.Time) bool {
-	_, before := t.Add(-24 * time.Hour).In(c.zone).Zone()
-	_, after := t.Add(24 * time.Hour).In(c.zone).Zone()
-	return before != after
+	early, late := c.offsets(t)
+	return early != late
 }
 
 // slots returns when clocks show the time. In the hours around a change that is so by the offset before it or by that after it.

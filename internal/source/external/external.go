@@ -28,7 +28,6 @@ import (
 // Services whose advice has changed are evaluated at once.
 type External struct {
 	Server tidemarkv1.RecommendationServiceClient
-	// Tables is usually a storage.DB. Package storage also names the types in these methods.
 	Tables interface {
 		SaveAdvice(ctx context.Context, advice []model.Advice) error
 	}
@@ -101,7 +100,7 @@ func (e *External) askAll(ctx context.Context) error {
 
 // wants leaves out groups, and sidecars that were not asked for: an outside recommender might answer with the main container's size.
 func (e *External) wants(r *tidemarkv1.Recommendation) bool {
-	if slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == reason.IsGroup }) {
+	if model.HasReason(r, reason.IsGroup) {
 		return false
 	}
 	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())

@@ -11,6 +11,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/grpc/codes"
 
+	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -45,12 +46,8 @@ func Repeat(ctx context.Context, interval time.Duration, logger *slog.Logger, wo
 			pauses.Reset()
 			failure = ""
 		}
+		ctxtime.Sleep(ctx, pause)
 		if ctx.Err() != nil {
-			return
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
 			return
 		}
 	}

@@ -276,6 +276,11 @@ func withInit(query string) string {
 	return "(" + query + " or " + strings.ReplaceAll(query, "kube_pod_container_", "kube_pod_init_container_") + ")"
 }
 
+// lastInWindow returns a query for the last value that each container or init container has had within the window.
+func lastInWindow(selector string) string {
+	return "max by ($container) (" + withInit("last_over_time("+selector+"[$window])") + ")"
+}
+
 // restartsWithin returns a query that is above 0 for the containers that have restarted within a window. The function changes would not
 // do, as VictoriaMetrics also counts the first sample of a series, so that every new pod would seem to have restarted.
 func restartsWithin(window string) string {

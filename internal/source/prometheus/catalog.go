@@ -62,7 +62,7 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 	if err != nil {
 		return err
 	}
-	components, err := from.components(ctx)
+	components, err := from.Components(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range sizes {

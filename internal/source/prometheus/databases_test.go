@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/source/prometheus"
@@ -132,7 +133,7 @@ func TestClustersAreToldApartByAnyLabel(t *testing.T) {
 	s = newSite(t)
 	s.start(prom.URL, func(p *prometheus.Prometheus) {
 		p.Backfill, p.ClusterLabel = 10*time.Minute, "k8s_cluster"
-		p.ServiceName, _ = prometheus.ParseServiceName("{{.Cluster}}/{{.Name}}")
+		p.ServiceName, _ = kube.ParseServiceName("{{.Cluster}}/{{.Name}}")
 	})
 	s.awaitServices("dev/api", "prod/api")
 	s.awaitRounds("prod/api")

@@ -19,27 +19,10 @@ import (
 // refusalBackfill is how far back refusals are read at the start, or after an outage.
 const refusalBackfill = time.Hour
 
-// Engines are descriptions of databases and runtimes; see docs/reference/formats.md.
-type Engines struct{ set engines.Set }
-
-// LoadEngines returns the descriptions in some files together with the built-in ones.
-func LoadEngines(files ...string) (Engines, error) {
-	set, err := engines.Load(files)
-	return Engines{set}, err
-}
-
-func (e Engines) orBuiltIn() engines.Set {
-	if e.set == nil {
-		return engines.BuiltIn()
-	}
-	return e.set
-}
-
 // engineReader reads what engines and their exporters say: how much memory they are configured to use, and that they refuse
 // requests. It reads that also for the services of another source, which cannot know it.
 type engineReader struct {
 	*Prometheus
-	set      engines.Set
 	read     map[*engines.Engine]time.Time // up to when
 	settings map[string]*runningEngine     // by service
 	limits   map[containerID]sighted
@@ -59,7 +42,7 @@ type sighted struct {
 }
 
 func (p *Prometheus) newEngineReader() *engineReader {
-	return &engineReader{Prometheus: p, set: p.Engines.orBuiltIn(), read: map[*engines.Engine]time.Time{}, settings: map[string]*runningEngine{}}
+	return &engineReader{Prometheus: p, read: map[*engines.Engine]time.Time{}, settings: map[string]*runningEngine{}}
 }
 
 // poll reads each engine once an interval. The query of a user's description may be wrong, so a failure stops nothing else.
@@ -76,7 +59,7 @@ func (r *engineReader) poll(ctx context.Context) {
 	}
 	r.limits, r.saveErr = limits, nil
 	maps.DeleteFunc(r.settings, func(service string, _ *runningEngine) bool { return f.services[service] == nil })
-	for _, engine := range r.set {
+	for _, engine := range r.Engines {
 		if !now.After(r.read[engine]) {
 			continue
 		}
@@ -153,7 +136,7 @@ func (r *engineReader) saveSettings(ctx context.Context, f *fleet, engine *engin
 		return nil
 	}
 	if r.saveErr == nil {
-		r.saveErr = r.store.saveSettings(ctx, due)
+		r.saveErr = r.store.SaveSettings(ctx, due)
 	}
 	for _, setting := range due {
 		if r.saveErr != nil {

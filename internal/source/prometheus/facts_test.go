@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/source/prometheus"
@@ -171,7 +172,7 @@ func TestHistoryBelongsToTheNameAcrossWorkloads(t *testing.T) {
 	s := newSite(t)
 	s.start(prom.URL, func(p *prometheus.Prometheus) {
 		p.Backfill = 6 * time.Hour
-		p.ServiceName, _ = prometheus.ParseServiceName("shop/{{.Labels.tier}}")
+		p.ServiceName, _ = kube.ParseServiceName("shop/{{.Labels.tier}}")
 	})
 	s.awaitServices("shop/gold")
 	require.InDelta(t, 36, len(s.history("shop/gold").Usage), 2)

@@ -273,7 +273,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	}
 	f.autoscalersErr = err
 	f.addAutoscalers(scalers)
-	f.addContainers(answers, p.Engines.orBuiltIn())
+	f.addContainers(answers, p.Engines)
 	f.findCopies(answers[deploymentOwners])
 
 	// Sizes and kills must not depend on cAdvisor. The usage reader reports its failures.

@@ -3,7 +3,6 @@ package prometheus
 import (
 	"maps"
 	"slices"
-	"strings"
 
 	prommodel "github.com/prometheus/common/model"
 
@@ -47,12 +46,10 @@ func (f *fleet) addLabels(matrix prommodel.Matrix, known []Metadata) {
 			continue
 		}
 		w.labeled = true
-		for name, value := range series.Metric {
-			if name, ok := strings.CutPrefix(string(name), "label_"); ok {
-				name = labelname.Restore(name)
-				w.Labels[name] = string(value)
-				f.exported[exportedLabel{w.Cluster, w.Kind, name}], f.hasLabels[w.Cluster] = true, true
-			}
+		for name, value := range labelsWithPrefix(series.Metric, "label_") {
+			name = labelname.Restore(name)
+			w.Labels[name] = value
+			f.exported[exportedLabel{w.Cluster, w.Kind, name}], f.hasLabels[w.Cluster] = true, true
 		}
 	}
 	for _, w := range f.workloads {

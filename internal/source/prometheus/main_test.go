@@ -22,6 +22,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 	"github.com/tidemark-project/tidemark/internal/testenv"
@@ -87,10 +89,10 @@ func newSource(t *testing.T, address *url.URL, log io.Writer) *prometheus.Promet
 	t.Helper()
 	api, err := prometheus.NewAPI(address, "")
 	require.NoError(t, err)
-	name, err := prometheus.ParseServiceName(`{{.Namespace}}/{{.Name}}{{if eq .Name "unnamed"}}{{.Labels.nickname}}{{end}}`)
+	name, err := kube.ParseServiceName(`{{.Namespace}}/{{.Name}}{{if eq .Name "unnamed"}}{{.Labels.nickname}}{{end}}`)
 	require.NoError(t, err)
 	return &prometheus.Prometheus{
-		API: api, ServiceName: name, Interval: 2 * time.Second, Backfill: 13 * time.Hour,
+		API: api, ServiceName: name, Engines: engines.BuiltIn(), Interval: 2 * time.Second, Backfill: 13 * time.Hour,
 		Logger: slog.New(slog.NewTextHandler(log, nil)), Monitor: monitor.New("source prometheus " + address.Host),
 	}
 }

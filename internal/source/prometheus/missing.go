@@ -132,22 +132,19 @@ type seriesCheck struct {
 }
 
 func seriesChecks(state scrapeInterval) []seriesCheck {
-	seen := func(selector string) string {
-		return "max by ($container) (" + withInit("last_over_time("+selector+"[$window])") + ")"
-	}
-	measured := func(name string) string { return seen(name + "{$real}") }
+	measured := func(name string) string { return lastInWindow(name + "{$real}") }
 	pressure := func(of string) string {
 		return "last_over_time(container_pressure_" + of + "_waiting_seconds_total{$real}[$window])"
 	}
 	var (
 		cpu, memory = measured("container_cpu_usage_seconds_total"), measured("container_memory_working_set_bytes")
 		periods     = measured("container_cpu_cfs_periods_total")
-		cpuLimit    = seen(`kube_pod_container_resource_limits{resource="cpu"}`)
-		memoryLimit = seen(`kube_pod_container_resource_limits{resource="memory"}`)
-		restarts    = seen("kube_pod_container_status_restarts_total")
-		reason      = seen("kube_pod_container_status_last_terminated_reason")
-		timestamp   = seen("kube_pod_container_status_last_terminated_timestamp")
-		finalReason = seen("kube_pod_container_status_terminated_reason")
+		cpuLimit    = lastInWindow(`kube_pod_container_resource_limits{resource="cpu"}`)
+		memoryLimit = lastInWindow(`kube_pod_container_resource_limits{resource="memory"}`)
+		restarts    = lastInWindow("kube_pod_container_status_restarts_total")
+		reason      = lastInWindow("kube_pod_container_status_last_terminated_reason")
+		timestamp   = lastInWindow("kube_pod_container_status_last_terminated_timestamp")
+		finalReason = lastInWindow("kube_pod_container_status_terminated_reason")
 		described   = " and on ($pod) last_over_time(kube_pod_owner[$window])"
 		old         = " and on ($pod) (time() - last_over_time(kube_pod_created[$window]) > $age)"
 		// cAdvisor gives a container a new id when it restarts.
@@ -156,7 +153,7 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 		restarted = fmt.Sprintf("((%s > 0) unless on (cluster) %s) or (max by ($container) (%s) > 0) or %s or ((%s)%s unless %s)",
 			restarts, reason, restartsWithin("$window"), timestamp, newID, old, restarts)
 		running = fmt.Sprintf("max by ($pod) (%s == 1%s unless on ($pod) %s == 0)",
-			state.current(`kube_pod_status_phase{phase="Running"}`), old, seen("kube_pod_container_status_running"))
+			state.current(`kube_pod_status_phase{phase="Running"}`), old, lastInWindow("kube_pod_container_status_running"))
 		guaranteed = `max by ($pod) (last_over_time(kube_pod_status_qos_class{qos_class="Guaranteed"}[$window]) == 1)`
 	)
 	return []seriesCheck{

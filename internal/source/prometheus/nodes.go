@@ -3,7 +3,6 @@ package prometheus
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -64,9 +63,6 @@ type nodeSet struct {
 
 // ReadNodes returns the nodes of each cluster as they were at the end of ReadOnce, and sentences about what Prometheus does not show.
 func (p *Prometheus) ReadNodes(ctx context.Context) (clusters []*tidemarkv1.WriteNodesRequest, notes []string, err error) {
-	if p.catalog == nil {
-		return nil, nil, errors.New("the services of the pods are unknown: call ReadOnce first")
-	}
 	nodes, byCluster, err := p.readNodes(ctx, p.catalog.getPresent())
 	return poolapi.EncodeClusters(nodes), byCluster.Sentences(), err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/nodepool"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 )
@@ -98,7 +99,7 @@ func TestNodesHaveThePodsOfAllNamespacesOnce(t *testing.T) {
 
 	api, err := NewAPI(server.URL, "")
 	require.NoError(t, err)
-	name, err := ParseServiceName("{{.Namespace}}/{{.Name}}")
+	name, err := kube.ParseServiceName("{{.Namespace}}/{{.Name}}")
 	require.NoError(t, err)
 	p := &Prometheus{API: api, ServiceName: name, ClusterLabel: "site", Namespaces: []string{"shop"}, Interval: time.Second, Logger: slog.Default(), Monitor: monitor.New("test")}
 	p.PoolLabel = "eks.amazonaws.com/nodegroup"

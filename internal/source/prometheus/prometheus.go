@@ -23,6 +23,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nodepool"
 	"github.com/tidemark-project/tidemark/internal/source/ingest"
@@ -52,23 +53,16 @@ const (
 //
 // It reads forward in time from where the stored data end, so an outage of anything leaves no gap.
 type Prometheus struct {
-	API promapi.API // see NewAPI
-	// Tables is usually a storage.DB. Package storage also names the types in these methods.
-	Tables interface {
-		Histories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error)
-		Services(ctx context.Context, since time.Time) ([]model.Service, error)
-		SaveSamples(ctx context.Context, samples []model.Sample) error
-		SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
-		SaveSizes(ctx context.Context, services []model.Service) error
-	}
+	API          promapi.API // see NewAPI
+	Tables       Tables
 	Server       Server             // if set, it is used instead of Tables
-	ServiceName  *template.Template // makes the name of a service from a Workload
+	ServiceName  *template.Template // see kube.ParseServiceName
 	ClusterName  string             // for series without the label cluster
 	ClusterLabel string             // the label that tells clusters apart, if it is not cluster
 	Namespaces   []string           // default: all
-	Engines      Engines            // default: the built-in ones
-	Interval     time.Duration      // how often to read usage and sizes
-	Backfill     time.Duration      // how far back missing history is read
+	Engines      engines.Set
+	Interval     time.Duration // how often to read usage and sizes
+	Backfill     time.Duration // how far back missing history is read
 	Progress     func(read, all time.Duration)
 	Logger       *slog.Logger
 	Monitor      *monitor.Monitor // optional; its name tells this source's services from those of others
@@ -91,21 +85,6 @@ type Prometheus struct {
 	written *metrics.CounterVec
 
 	cadvisor, kubeState *intervalMeter
-}
-
-// Workload is what the name of a service is made of.
-type Workload struct {
-	Cluster   string // the label cluster, if there is one
-	Namespace string
-	Kind      string // such as statefulset
-	Name      string
-	Labels    map[string]string // those that kube-state-metrics is told to export
-}
-
-// ParseServiceName returns the template of services' names, such as {{.Namespace}}/{{.Name}}. It fails for a workload without a
-// label that it uses.
-func ParseServiceName(text string) (*template.Template, error) {
-	return kube.ParseServiceName(text)
 }
 
 // Run works until the context ends.

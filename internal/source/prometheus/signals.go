@@ -34,9 +34,6 @@ const (
 // They run every few seconds, and those for rare signals would read eleven series of each pod. So the usual queries include one for the
 // suspects, and the rare ones need to be asked only about those.
 func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
-	inWindow := func(selector string) string {
-		return "max by ($container) (" + withInit("last_over_time("+selector+"[$window])") + ")"
-	}
 	before := func(selector string) string {
 		return withInit("last_over_time(" + selector + "[" + promDuration(scrape.lookback()) + "] offset $window)")
 	}
@@ -47,19 +44,19 @@ func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
 		failed    = `kube_pod_status_phase{phase="Failed"}`
 		evicted   = `kube_pod_status_reason{reason="Evicted"}`
 	)
-	terminated := inWindow("kube_pod_container_status_last_terminated_timestamp")
+	terminated := lastInWindow("kube_pod_container_status_last_terminated_timestamp")
 	// The series of a replaced pod has another uid, so they are compared before they are aggregated.
 	restarted := fmt.Sprintf("max by ($container) (%[1]s > 0 unless %[1]s == %[2]s) or max by ($container) (%[3]s > 0)",
 		withInit("last_over_time("+restarts+"[$window])"), before(restarts), restartsWithin("$window"))
-	killedAgain := fmt.Sprintf("%s == 1 and (%s) unless %s", inWindow(lastKill), restarted, terminated)
+	killedAgain := fmt.Sprintf("%s == 1 and (%s) unless %s", lastInWindow(lastKill), restarted, terminated)
 	killedFirst := fmt.Sprintf("%s == 1 unless on ($container) %s unless %s unless %s",
-		inWindow(lastKill), before(lastKill), inWindow(restarts), terminated)
+		lastInWindow(lastKill), before(lastKill), lastInWindow(restarts), terminated)
 	killedForGood := fmt.Sprintf("%s == 1 and on ($pod) (last_over_time(%s[$window]) == 1 unless %s == 1)",
-		inWindow(finalKill), failed, before(failed))
+		lastInWindow(finalKill), failed, before(failed))
 	usual = map[string]string{
-		datedKills: terminated + " and " + inWindow(lastKill) + " == 1",
+		datedKills: terminated + " and " + lastInWindow(lastKill) + " == 1",
 		suspects: fmt.Sprintf("count by ($pod) ((%s == 1 unless %s) or %s == 1 or max by ($pod) (%s == 1))",
-			inWindow(lastKill), terminated, inWindow(finalKill), evicted),
+			lastInWindow(lastKill), terminated, lastInWindow(finalKill), evicted),
 	}
 	return usual, map[string]string{
 		undatedKills: fmt.Sprintf("time() * ((%s) or (%s) or (%s))", killedAgain, killedFirst, killedForGood),

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/source/prometheus"
@@ -150,7 +151,7 @@ func TestWorkloadsWithOneNameAreHeldUntilTheyAreRenamed(t *testing.T) {
 		stop()
 		require.Equal(t, 1, strings.Count(s.log.String(), "no history is imported"))
 		s.start(prom.URL, func(p *prometheus.Prometheus) {
-			p.ServiceName = template.Must(prometheus.ParseServiceName(`{{.Cluster}}{{.Namespace}}/{{.Name}}{{if eq .Name "search"}}-{{.Kind}}{{end}}`))
+			p.ServiceName = template.Must(kube.ParseServiceName(`{{.Cluster}}{{.Namespace}}/{{.Name}}{{if eq .Name "search"}}-{{.Kind}}{{end}}`))
 			p.Monitor = monitor.New("source prometheus renamed")
 		})
 		s.awaitServices("shop/search-deployment", "shop/search-statefulset", "devshop/api", "prodshop/api", "shop/moved")

@@ -18,57 +18,33 @@ type store interface {
 	rows
 	// check returns an error if the store cannot take the writes of this source.
 	check(ctx context.Context) error
-	components(ctx context.Context) ([]*tidemarkv1.Component, error)
-	saveSettings(ctx context.Context, settings []model.Setting) error
 	// saveUrgentSizes is SaveSizes for sizes that a signal waits for.
 	saveUrgentSizes(ctx context.Context, services []model.Service) error
 	// usageSlots returns the starts of the slots in which any of the services has usage, at least from the given time on.
 	usageSlots(ctx context.Context, services []string, since time.Time) (map[int64]bool, error)
 }
 
+// rows is what a store does just as ClickHouse does it.
 type rows interface {
 	Services(ctx context.Context, since time.Time) ([]model.Service, error)
+	Components(ctx context.Context) ([]*tidemarkv1.Component, error)
 	SaveSamples(ctx context.Context, samples []model.Sample) error
 	SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
 	SaveSizes(ctx context.Context, services []model.Service) error
+	SaveSettings(ctx context.Context, settings []model.Setting) error
 }
 
-type tables interface {
+// Tables is a *clickhouse.DB. This package names only its methods, so that it links no driver.
+type Tables interface {
 	rows
+	CheckVersion(ctx context.Context) error
 	Histories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error)
 }
 
-// database has the optional methods of tables.
-type database interface {
-	CheckVersion(ctx context.Context) error
-	Components(ctx context.Context) ([]*tidemarkv1.Component, error)
-}
-
 // directStore writes to ClickHouse.
-type directStore struct{ tables }
+type directStore struct{ Tables }
 
-func (s directStore) check(ctx context.Context) error {
-	if db, ok := s.tables.(database); ok {
-		return db.CheckVersion(ctx)
-	}
-	return nil
-}
-
-func (s directStore) components(ctx context.Context) ([]*tidemarkv1.Component, error) {
-	if db, ok := s.tables.(database); ok {
-		return db.Components(ctx)
-	}
-	return nil, nil
-}
-
-func (s directStore) saveSettings(ctx context.Context, settings []model.Setting) error {
-	if db, ok := s.tables.(interface {
-		SaveSettings(ctx context.Context, settings []model.Setting) error
-	}); ok && len(settings) > 0 {
-		return db.SaveSettings(ctx, settings)
-	}
-	return nil
-}
+func (s directStore) check(ctx context.Context) error { return s.CheckVersion(ctx) }
 
 func (s directStore) saveUrgentSizes(ctx context.Context, services []model.Service) error {
 	return s.SaveSizes(ctx, services)
@@ -101,7 +77,7 @@ type ingestStore struct {
 
 func (s *ingestStore) check(ctx context.Context) error { return s.client.Check(ctx) }
 
-func (s *ingestStore) components(ctx context.Context) ([]*tidemarkv1.Component, error) {
+func (s *ingestStore) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
 	status, err := s.server.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("list sources: %w", err)
@@ -164,7 +140,7 @@ func (s *ingestStore) SaveUsage(ctx context.Context, usage map[string][]recommen
 	return s.finishWrite("samples", len(usage), rejections, err)
 }
 
-func (s *ingestStore) saveSettings(ctx context.Context, settings []model.Setting) error {
+func (s *ingestStore) SaveSettings(ctx context.Context, settings []model.Setting) error {
 	rejections, err := s.client.WriteSettings(ctx, settings)
 	return s.finishWrite("settings", len(settings), rejections, err)
 }

@@ -33,7 +33,7 @@ func (r *usageReader) nearLimitSignals(
 		if !trend.Started.Equal(pod.created) { // The successor of a StatefulSet's pod has the same name.
 			trend = kube.MemoryTrend{Started: pod.created}
 		}
-		limit, isNear := kube.WithoutNudges(pod.containers[id.name].MemoryLimit), false
+		limit, isNear := f.memoryLimit(id), false
 		for _, point := range unreclaimable[id] {
 			at, used := point.Timestamp.Time(), int64(point.Value)
 			// Usage above the limit means that kube-state-metrics has not shown a resize yet.

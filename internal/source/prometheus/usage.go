@@ -277,15 +277,11 @@ func (f *fleet) samples(use map[string]prommodel.Matrix, before []containerSampl
 
 // slots returns what the services used in each ten minutes. A value is that of the ten minutes before it.
 func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.Slot {
-	type replicaSlot struct {
-		container containerID
-		end       prommodel.Time
-	}
-	values := map[replicaSlot]map[string]float64{} // by metric
+	values := map[moment]map[string]float64{} // by metric
 	for metric, matrix := range use {
 		for _, series := range matrix {
 			for _, point := range series.Values {
-				key := replicaSlot{containerOf(series.Metric), point.Timestamp}
+				key := moment{containerOf(series.Metric), point.Timestamp}
 				if values[key] == nil {
 					values[key] = map[string]float64{}
 				}
@@ -299,7 +295,7 @@ func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.
 		if service == nil || !completeCPU(used, service.workload) {
 			continue
 		}
-		start := key.end.Time().Add(-recommender.SlotLength).Unix()
+		start := key.time.Time().Add(-recommender.SlotLength).Unix()
 		if slots[service.Name] == nil {
 			slots[service.Name] = map[int64]*recommender.Slot{}
 		}

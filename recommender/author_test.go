@@ -212,13 +212,13 @@ func TestUndoTakesBackOnlyOurOwnChanges(t *testing.T) {
 		if test.all {
 			since = noon
 		}
-		pin, _ := recommender.UndoSince(&c.policy, &c.History, nil, since)
+		pin, _, _ := recommender.Undo(&c.policy, &c.History, nil, since)
 		assert.Equal(t, test.want, pin.Size.MemoryBytes, name)
 	}
 
 	for rule, want := range map[string]int64{"balanced": 1000, "live": 0} {
 		c := story{getsCPU(2000, cpuFor(reason.NeedsMoreCPU))}.tell(&newLoadedPod(t, rule, 1000, 1000).container)
-		pin, _ := recommender.Undo(&c.policy, &c.History, nil)
+		pin, _, _ := recommender.Undo(&c.policy, &c.History, nil, time.Time{})
 		assert.Equal(t, want, pin.Size.CPUMillis, "CPU under the rule %s", rule)
 	}
 }
@@ -235,7 +235,7 @@ func TestPastTargetsExplainOnlyChangesWithoutARecord(t *testing.T) {
 		c := newDatabase(4096, 512, 0)
 		past := []recommender.PastTarget{{Time: c.Now, Current: c.Current, Target: has(0.1, 2, 3)}}
 		getsMemory(2, test.stored)(c)
-		pin, _ := recommender.Undo(&c.policy, &c.History, past)
+		pin, _, _ := recommender.Undo(&c.policy, &c.History, past, time.Time{})
 		assert.Equal(t, test.want, pin.Size.MemoryBytes, name)
 	}
 }
@@ -281,11 +281,11 @@ func TestUndoLeavesWhatAPersonHasChangedSince(t *testing.T) {
 	} {
 		c := newDatabase(8192, 2048, 0)
 		c.follow()
-		pin, _ := recommender.Undo(&c.policy, &c.History, nil)
+		pin, _, _ := recommender.Undo(&c.policy, &c.History, nil, time.Time{})
 		require.Equal(t, 8*gib, pin.Size.MemoryBytes, name)
 		c.idle(time.Hour)
 		happens(c)
-		pin, _ = recommender.Undo(&c.policy, &c.History, nil)
+		pin, _, _ = recommender.Undo(&c.policy, &c.History, nil, time.Time{})
 		require.Zero(t, pin.Size, name)
 	}
 }
@@ -296,7 +296,7 @@ func TestUndoSinceTakesBackAllChangesOfThatTime(t *testing.T) {
 	c.idle(10 * day)
 	since := c.Now
 	undo := func() int64 {
-		pin, _ := recommender.UndoSince(&c.policy, &c.History, nil, since)
+		pin, _, _ := recommender.Undo(&c.policy, &c.History, nil, since)
 		return pin.Size.MemoryBytes
 	}
 	require.Zero(t, undo())
@@ -311,12 +311,12 @@ func TestUndoSinceTakesBackAllChangesOfThatTime(t *testing.T) {
 func TestWhatAnUndoHasRestoredOutlastsItsRelease(t *testing.T) {
 	c := newDatabase(8192, 2048, 0)
 	c.follow()
-	pin, _ := recommender.Undo(&c.policy, &c.History, nil)
+	pin, _, _ := recommender.Undo(&c.policy, &c.History, nil, time.Time{})
 	pin.Restores = true
 	c.pin(pin, 0)
 	c.follow()
 	require.Equal(t, recommender.AuthorPerson, c.lastAuthor(size.Memory))
-	again, _ := recommender.Undo(&c.policy, &c.History, nil)
+	again, _, _ := recommender.Undo(&c.policy, &c.History, nil, time.Time{})
 	require.Equal(t, pin.Size, again.Size, "a second undo")
 
 	c.Pins[0].End = c.Now
@@ -328,7 +328,7 @@ func TestDecisionAndUndoGoByTheSameAuthors(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
 		authors := recommender.Authors(p, h)
-		pin, _ := recommender.Undo(p, h, nil)
+		pin, _, _ := recommender.Undo(p, h, nil, time.Time{})
 		floors := recommender.FloorsByFunction(p, h)["raisedByOwner"]
 		for _, r := range size.Resources {
 			last, hasPerson := recommender.AuthorNone, false

@@ -207,7 +207,7 @@ func TestUndoTakesBackOneWholeChangeOfOurs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := newDatabase(8192, 2048, 0)
 			targets := test.happens(c)
-			pin, _ := recommender.Undo(&c.policy, &c.History, targets)
+			pin, _, _ := recommender.Undo(&c.policy, &c.History, targets, time.Time{})
 			require.Equal(t, test.want, pin.Size)
 		})
 	}
@@ -286,7 +286,7 @@ func TestUndoFindsTheLastLastingChangeOfOurs(t *testing.T) {
 		c.apply()
 	}
 	undo := func() recommender.Pin {
-		pin, _ := recommender.Undo(&c.policy, &c.History, targets)
+		pin, _, _ := recommender.Undo(&c.policy, &c.History, targets, time.Time{})
 		return pin
 	}
 	require.Zero(t, undo())

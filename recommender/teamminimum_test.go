@@ -133,7 +133,7 @@ func TestUndoTakesARaiseForAMinimumBackWhileItLasts(t *testing.T) {
 	c := newRedis()
 	c.raiseForTeam(t, size.Memory, 32*gib)
 	for range 2 {
-		pin, _ := recommender.Undo(&c.policy, &c.History, nil)
+		pin, _, _ := recommender.Undo(&c.policy, &c.History, nil, time.Time{})
 		require.Equal(t, 4*gib, pin.Size.MemoryBytes)
 		c.pin(pin, time.Hour)
 		require.Equal(t, 4*gib, c.follow().Target.MemoryBytes)

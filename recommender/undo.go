@@ -21,18 +21,10 @@ type PastTarget struct {
 // The pin has no size if nothing is left.
 //
 // The targets are oldest first. They say which steps belong to one change, and they explain changes that have no stored cause.
-func Undo(p *Policy, h *History, targets []PastTarget) (pin Pin, changed time.Time) {
-	return UndoSince(p, h, targets, time.Time{})
-}
-
-// UndoSince is like Undo, but goes back before all of Tidemark's changes since a time. With the zero time, it is Undo.
-func UndoSince(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin, changed time.Time) {
-	pin, changed, _ = ExplainUndo(p, h, targets, since)
-	return pin, changed
-}
-
-// ExplainUndo is like UndoSince. It also says, by resource, why the pin leaves a change of Tidemark's in place.
-func ExplainUndo(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin, changed time.Time, whyLeft [3]string) {
+//
+// With a time other than zero, it goes back before all of Tidemark's changes since then. The last result says, by resource, why the pin
+// leaves a change of Tidemark's in place.
+func Undo(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin, changed time.Time, whyLeft [3]string) {
 	explained := *h
 	explained.Changes = withPastTargets(p, h, targets)
 	f := newFacts(p, explained)

@@ -54,7 +54,7 @@ func (s *Service) Undo(ctx context.Context, request *tidemarkv1.UndoRequest) (*t
 			if err := readTargets(service); err != nil {
 				return choice{}, err
 			}
-			pin, changed, whyLeft := recommender.ExplainUndo(p, h, targets[service], since)
+			pin, changed, whyLeft := recommender.Undo(p, h, targets[service], since)
 			pin.Restores = true
 			chosen := choice{pin: pin, remark: remark + recommender.Date(changed)}
 			for _, r := range size.Resources {

@@ -16,7 +16,7 @@ import (
 func shipped(t require.TestingT, rule string) *recommender.Policy {
 	set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: "+rule+"}"), "")
 	require.NoError(t, err)
-	return set.For("", nil)
+	return set.ForMain("", "", nil)
 }
 
 // throttle makes throttling known, and sets it in the last slots.

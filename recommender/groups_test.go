@@ -26,7 +26,7 @@ func groupPolicy(t require.TestingT, fields ...string) *recommender.Policy {
 	}
 	set, err := policy.Parse("policy", []byte("defaults: {"+text+"}"), "")
 	require.NoError(t, err)
-	return set.For("prod/db", nil)
+	return set.ForMain("prod/db", "", nil)
 }
 
 // fleet returns a base of two replicas with 2 cores each, which uses so many cores in all, and its idle groups.
@@ -152,7 +152,7 @@ func TestGroupIsNeverSized(t *testing.T) {
 	h := steady(has(1, 4, 1), 1000, 4*gib)
 	h.Group = "small"
 	kills(h, 4*gib, 1)
-	for _, p := range []*recommender.Policy{groupPolicy(t), policy.Default().For("prod/db.small", nil)} {
+	for _, p := range []*recommender.Policy{groupPolicy(t), policy.Default().ForMain("prod/db.small", "", nil)} {
 		d := recommender.Decide(p, h)
 		require.Equal(t, h.Current, d.Target)
 		require.Empty(t, d.Groups)

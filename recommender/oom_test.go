@@ -23,7 +23,7 @@ type container struct {
 }
 
 func newContainer(requestMiB, limitMiB int64) *container {
-	c := &container{policy: *policy.Default().For("", nil)}
+	c := &container{policy: *policy.Default().ForMain("", "", nil)}
 	c.Now = noon
 	c.set(requestMiB, limitMiB, "")
 	return c

@@ -65,7 +65,7 @@ func TestNewServiceHasAProvisionalSizeButNoTarget(t *testing.T) {
 		h.Usage = append(h.Usage, recommender.Slot{Start: at.Unix(), CPUMillis: 500, CPUTotalMillis: 500, CPUReplicas: 1, MemoryBytes: 2 << 30, MemoryReplicas: 1})
 	}
 
-	d := recommender.Decide(policy.Default().For("a/b", nil), h)
+	d := recommender.Decide(policy.Default().ForMain("a/b", "", nil), h)
 
 	require.Equal(t, reason.NewService, d.Reasons[0].Code)
 	require.Equal(t, []size.Size{current, current}, []size.Size{d.Recommended, d.Target})

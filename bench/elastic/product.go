@@ -38,7 +38,7 @@ type product struct {
 // byProfile sizes pods by the default policy with the rule of a profile.
 func byProfile(name string) func(*pod) sizer {
 	return func(p *pod) sizer {
-		rules := *policy.Default().For("bench/elastic", nil)
+		rules := *policy.Default().ForMain("bench/elastic", "", nil)
 		rules.Rule = policy.Profile(name)
 		t := &product{pod: p, policy: &rules}
 		t.history.Pods.Known = true

@@ -175,7 +175,7 @@ func contenders() []contender {
 
 // shipped returns the policy that applies without a file: its bounds, steps, smallest change and cool-down.
 func shipped(service *backtest.Service) *recommender.Policy {
-	return policy.Default().For(service.Name, nil)
+	return policy.Default().ForMain(service.Name, "", nil)
 }
 
 func vpaMinimum(*backtest.Service) *recommender.Policy {

@@ -137,7 +137,7 @@ func (c *backtestCmd) contenders(policies *policy.Set) ([]backtest.Contender, er
 			if err != nil {
 				return nil, fmt.Errorf("--rule: unknown rule %q: use policy, balanced, lean, live, burstable, stable, window-3h, window-30h or static-2x", name)
 			}
-			contenders = append(contenders, backtest.ByRule(name, nil, named.For("", nil).Rule, policyOf))
+			contenders = append(contenders, backtest.ByRule(name, nil, named.ForMain("", "", nil).Rule, policyOf))
 		}
 	}
 	return contenders, nil

@@ -51,7 +51,7 @@ func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
 				h.Usage = append(h.Usage, recommender.Slot{Start: start, CPUMillis: 100, CPUReplicas: 2, MemoryBytes: gib, MemoryReplicas: 2})
 			}
 			test.happens(h)
-			p := *policy.Default().For("", nil)
+			p := *policy.Default().ForMain("", "", nil)
 			p.Min.MemoryBytes = test.minimum
 			fork := backtest.Fork{Past: h, At: at}
 
@@ -93,7 +93,7 @@ func TestForkAnswersTheSurgesThatWouldHaveHappened(t *testing.T) {
 				})
 			}
 			test.happens(h)
-			p := *policy.Default().For("", nil)
+			p := *policy.Default().ForMain("", "", nil)
 			p.Min = test.minimum
 			result, err := backtest.Fork{Past: h, At: at}.Play(t.Context(), &p)
 			require.NoError(t, err)

@@ -32,7 +32,7 @@ func TestKillsHappenAtTheLimitThatThePolicyDecides(t *testing.T) {
 				return 500, 0.7 * gib
 			})
 			service.Limits = test.limits
-			contender := backtest.ByPolicy("default", nil, func(*backtest.Service) *recommender.Policy { return policy.Default().For("", nil) })
+			contender := backtest.ByPolicy("default", nil, func(*backtest.Service) *recommender.Policy { return policy.Default().ForMain("", "", nil) })
 			source := func(yield func(*backtest.Service, error) bool) { yield(service, nil) }
 			results, err := backtest.Run(t.Context(), "test", source, []backtest.Contender{contender}, nil)
 			require.NoError(t, err)
@@ -88,7 +88,7 @@ func TestSurgeGetsCPUAndGivesItBack(t *testing.T) {
 		"the limit alone":  {2500, 1250, 30},
 	} {
 		t.Run(name, func(t *testing.T) {
-			contender := backtest.ByPolicy("default", nil, func(*backtest.Service) *recommender.Policy { return policy.Default().For("", nil) })
+			contender := backtest.ByPolicy("default", nil, func(*backtest.Service) *recommender.Policy { return policy.Default().ForMain("", "", nil) })
 			source := func(yield func(*backtest.Service, error) bool) { yield(surging(test.limit), nil) }
 			results, err := backtest.Run(t.Context(), "test", source, []backtest.Contender{contender}, nil)
 			require.NoError(t, err)

@@ -199,7 +199,7 @@ func playProfiles(t *testing.T, service *backtest.Service, check func(backtest.T
 	for _, name := range []string{"balanced", "lean"} {
 		set, err := policy.Parse(name, []byte("defaults: {rule: "+name+"}"), "")
 		require.NoError(t, err)
-		contender := backtest.ByPolicy(name, nil, func(*backtest.Service) *recommender.Policy { return set.For("", nil) })
+		contender := backtest.ByPolicy(name, nil, func(*backtest.Service) *recommender.Policy { return set.ForMain("", "", nil) })
 		check(backtest.Play(service, contender.New(service)))
 	}
 }

@@ -146,7 +146,7 @@ func TestServiceAfterADiscardEqualsATwinThatNeverHadTheRows(t *testing.T) {
 			clean, faulty := histories[pair[0]], histories[pair[1]]
 			model.AddFacts(faulty)
 			require.Equal(t, clean.History, faulty.History, "%s after %d days", pair[1], days)
-			p := policy.Default().For(pair[0], nil)
+			p := policy.Default().ForMain(pair[0], "", nil)
 			require.Equal(t, recommender.Decide(p, &clean.History), recommender.Decide(p, &faulty.History))
 			require.Equal(t, peaks[pair[0]], peaks[pair[1]])
 			require.Equal(t, older[pair[0]], older[pair[1]])

@@ -110,7 +110,7 @@ func TestStorageDoesNotChangeTheDecision(t *testing.T) {
 				stored[i].CPUPeakMillis = 0 // only samples have one
 			}
 			require.Equal(t, test.usage, stored, service)
-			direct := recommender.Decide(policy.Default().For(service, nil), &recommender.History{
+			direct := recommender.Decide(policy.Default().ForMain(service, "", nil), &recommender.History{
 				Now: now, Current: created.Size, Changes: []recommender.Change{created}, Usage: test.usage,
 			})
 			require.Equal(t, test.cpuMillis, direct.Target.CPUMillis, service)

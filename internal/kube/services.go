@@ -151,7 +151,7 @@ func (c Container) weight() int64 {
 	switch {
 	case c.NativeSidecar:
 		return -2
-	case slices.Contains(injected, c.Name):
+	case IsInjected(c.Name):
 		return -1
 	default:
 		return max(c.MemoryRequest, c.MemoryUsage)

@@ -35,8 +35,8 @@ func TestAmountWithoutItsUnitIsRefusedInEveryField(t *testing.T) {
 func TestManyCoresAreWrittenAndShownAsMillicores(t *testing.T) {
 	set, err := policy.Parse("file", []byte("defaults: {min: {cpu: 99.5}, max: {cpu: 128000m}}"), "")
 	require.NoError(t, err)
-	p := set.For("prod/db", nil)
+	p := set.ForMain("prod/db", "", nil)
 	require.EqualValues(t, 99_500, p.Min.CPUMillis)
 	require.EqualValues(t, 128_000, p.Max.CPUMillis)
-	require.Contains(t, fileOf(set.Explain("prod/db", nil)), "cpu: 128000m")
+	require.Contains(t, fileOf(set.ExplainMain("prod/db", "", nil)), "cpu: 128000m")
 }

@@ -20,12 +20,7 @@ type Value struct {
 // IsBuiltIn reports whether the file does not set the value.
 func (v Value) IsBuiltIn() bool { return strings.HasSuffix(v.Source, "built in") }
 
-// Explain returns every value of the policy of a service that has an effect.
-func (s *Set) Explain(service string, labels map[string]string) []Value {
-	return s.ExplainMain(service, "", labels)
-}
-
-// ExplainMain is like Explain, for the policy that ForMain returns.
+// ExplainMain returns every value that has an effect in the policy that ForMain returns.
 func (s *Set) ExplainMain(service, container string, labels map[string]string) []Value {
 	a := s.adapt(service, container, labels)
 	return explain(a.policy, &a.central.teams, a.source)
@@ -35,7 +30,7 @@ func (s *Set) ExplainMain(service, container string, labels map[string]string) [
 type Listed struct {
 	Policy    *recommender.Policy // shared; it must not be changed
 	Selectors []Value             // those of the fields services, labels, containers and include_main that it has, or else annotation
-	Values    []Value             // as from Explain
+	Values    []Value             // as from ExplainMain
 }
 
 // List returns the policies in the order of the file. The last one has the defaults.

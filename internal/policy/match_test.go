@@ -56,6 +56,6 @@ func TestLabelAlsoMatchesUnderItsPrometheusName(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"app.kubernetes.io/name", "app_kubernetes_io_name"}, set.LabelNames())
 	for _, name := range set.LabelNames() {
-		require.Equal(t, "db", set.For("a/b", map[string]string{name: "db"}).Name)
+		require.Equal(t, "db", set.ForMain("a/b", "", map[string]string{name: "db"}).Name)
 	}
 }

@@ -23,7 +23,7 @@ policies:
 }
 
 func valuesOf(set *policy.Set, labels map[string]string) (values []string) {
-	for _, value := range set.Explain("prod/db", labels) {
+	for _, value := range set.ExplainMain("prod/db", "", labels) {
 		values = append(values, value.Field+"="+value.Value)
 	}
 	return values
@@ -37,11 +37,11 @@ func TestChosenPolicyChangesOnlyWhatItNames(t *testing.T) {
 		`page_cache: keep`, `memory_setting: 2Gi`, `groups: {templates: [], scale_in_interval: 1h, scale_out_interval: 1h}`, `limits: ratio`,
 		`set_missing_requests: true`, `catalogue: []`,
 	}
-	want := *parseOffer(t, strings.Join(fields, ", "), "").For("prod/db", nil)
+	want := *parseOffer(t, strings.Join(fields, ", "), "").ForMain("prod/db", "", nil)
 	for i := range len(fields) + 1 {
 		set := parseOffer(t, strings.Join(fields[:i], ", "), strings.Join(fields[i:], ", "))
-		got := *set.For("prod/db", choosesWeb)
-		require.Equal(t, set.For("prod/db", nil), got.Central)
+		got := *set.ForMain("prod/db", "", choosesWeb)
+		require.Equal(t, set.ForMain("prod/db", "", nil), got.Central)
 		got.Name, got.Central = want.Name, nil
 		require.Equal(t, want, got, "the entry has %d of the fields", i)
 	}

@@ -17,7 +17,7 @@ type Set struct {
 	DefaultMode recommender.Mode
 
 	entries    []*entry                  // in the order of the file; the last one has the defaults and matches every service
-	places     map[string]yamlfile.Place // of the values in the file, for Explain
+	places     map[string]yamlfile.Place // of the values in the file, for ExplainMain
 	labelNames []string
 	byName     map[string]*entry
 }
@@ -75,13 +75,9 @@ func (s *Set) WithHold(cause string) *Set {
 	return &held
 }
 
-// For returns the policy of a service: the first that matches its name and labels, or else the defaults, with what its team has set in
-// those labels. It is shared and must not be changed.
-func (s *Set) For(service string, labels map[string]string) *recommender.Policy {
-	return s.ForMain(service, "", labels)
-}
-
-// ForMain is like For, for a service whose main container has a known name. Policies with include_main select by that name.
+// ForMain returns the policy of a service: the first that matches its name and labels, or else the defaults, with what its team has set
+// in those labels. It is shared and must not be changed. Policies with include_main select by the name of the main container, which is
+// empty if it is unknown.
 func (s *Set) ForMain(service, container string, labels map[string]string) *recommender.Policy {
 	return s.adapt(service, container, labels).policy
 }

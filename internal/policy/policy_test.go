@@ -61,20 +61,20 @@ func TestExampleSaysWhatHoldsAnyway(t *testing.T) {
 		set, err := policy.Parse("policy.yaml", []byte(content), "")
 		require.NoError(t, err, name)
 		require.False(t, set.Hold)
-		want := *policy.Default().For("a/b", nil)
+		want := *policy.Default().ForMain("a/b", "", nil)
 		if content != policy.Example { // A step that is given applies to every rule.
 			want.FineStep = size.Size{}
 		}
-		require.Equal(t, &want, set.For("a/b", nil), name)
+		require.Equal(t, &want, set.ForMain("a/b", "", nil), name)
 	}
 }
 
 func TestRequestsThatFollowTheLoadHaveFineStepsUnlessTheFileHasItsOwn(t *testing.T) {
 	set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: burstable}\npolicies: [{name: own, services: own/*, step: {cpu: 100m}}]"), "")
 	require.NoError(t, err)
-	require.Contains(t, set.Explain("a/b", nil), policy.Value{Field: "step.cpu", Value: "5m", Source: "built in"})
-	require.Contains(t, set.Explain("own/b", nil), policy.Value{Field: "step.cpu", Value: "100m", Source: "policy, line 2"})
-	require.Contains(t, set.Explain("own/b", nil), policy.Value{Field: "step.memory", Value: "16Mi", Source: "built in"})
+	require.Contains(t, set.ExplainMain("a/b", "", nil), policy.Value{Field: "step.cpu", Value: "5m", Source: "built in"})
+	require.Contains(t, set.ExplainMain("own/b", "", nil), policy.Value{Field: "step.cpu", Value: "100m", Source: "policy, line 2"})
+	require.Contains(t, set.ExplainMain("own/b", "", nil), policy.Value{Field: "step.memory", Value: "16Mi", Source: "built in"})
 }
 
 func TestBuiltInMaximumIsSoftAndYieldsToAMinimum(t *testing.T) {
@@ -93,7 +93,7 @@ func TestBuiltInMaximumIsSoftAndYieldsToAMinimum(t *testing.T) {
 		set, err := policy.Parse("policy.yaml", fmt.Appendf(nil,
 			"defaults: {%s}\npolicies: [{name: a, services: a/b, %s}, {name: b, containers: proxy, %[2]s}]", test.defaults, test.policy), "")
 		require.NoError(t, err)
-		for _, p := range []*recommender.Policy{set.For("a/b", nil), set.ForSidecar("a/b", "proxy", nil)} {
+		for _, p := range []*recommender.Policy{set.ForMain("a/b", "", nil), set.ForSidecar("a/b", "proxy", nil)} {
 			require.Equal(t, test.cores*1000, p.Max.CPUMillis, test)
 			require.Equal(t, test.gibibytes<<30, p.Max.MemoryBytes, test)
 			require.Equal(t, test.soft, p.SoftMax, test)
@@ -107,7 +107,7 @@ func TestExampleDoesNotCutALargeService(t *testing.T) {
 	require.NoError(t, err)
 	large := size.Size{CPUMillis: 96_000, MemoryBytes: 384 << 30, Replicas: 1}
 	history := recommender.History{Now: time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC), Current: large}
-	require.Equal(t, large, recommender.Decide(set.For("a/b", nil), &history).Target)
+	require.Equal(t, large, recommender.Decide(set.ForMain("a/b", "", nil), &history).Target)
 }
 
 func TestUnfinishedFileIsNotTheDefaultPolicy(t *testing.T) {
@@ -125,8 +125,8 @@ func TestMergedFieldsCountAsThePolicysOwn(t *testing.T) {
   - {<<: *first, name: b, services: b/*}
 `), "")
 	require.NoError(t, err)
-	require.Equal(t, set.Explain("a/db", nil), set.Explain("b/db", nil))
-	require.Contains(t, set.Explain("b/db", nil), policy.Value{Field: "rule.usage.cpu_headroom", Value: "30%", Source: "policy, line 2"})
+	require.Equal(t, set.ExplainMain("a/db", "", nil), set.ExplainMain("b/db", "", nil))
+	require.Contains(t, set.ExplainMain("b/db", "", nil), policy.Value{Field: "rule.usage.cpu_headroom", Value: "30%", Source: "policy, line 2"})
 }
 
 // TestExampleHasEveryField puts an unknown field into each map of the example, and learns the possible ones from the error.
@@ -189,16 +189,16 @@ func TestFirstMatchingPolicyHolds(t *testing.T) {
 		{"test/z", nil, "asked"},
 		{"test/z/y", nil, "asked"},
 	} {
-		got := set.For(test.service, test.labels)
+		got := set.ForMain(test.service, "", test.labels)
 		require.Equal(t, test.want, got.Name, test.service)
-		require.Same(t, got, set.For(test.service, test.labels), "policies are shared")
+		require.Same(t, got, set.ForMain(test.service, "", test.labels), "policies are shared")
 	}
 }
 
 func TestPolicyInheritsWhatItDoesNotSay(t *testing.T) {
 	set, err := policy.Load("testdata/fleet.yaml", "")
 	require.NoError(t, err)
-	builtIn, defaults := policy.Default().For("", nil), set.For("", nil)
+	builtIn, defaults := policy.Default().ForMain("", "", nil), set.ForMain("", "", nil)
 
 	require.Equal(t, size.Size{CPUMillis: 500, MemoryBytes: builtIn.Min.MemoryBytes, Replicas: 1}, defaults.Min)
 	require.Equal(t, recommender.Directions[time.Duration]{Up: builtIn.CoolDown.Up, Down: 30 * time.Minute}, defaults.CoolDown)
@@ -206,7 +206,7 @@ func TestPolicyInheritsWhatItDoesNotSay(t *testing.T) {
 	usage.MemoryHeadroom, usage.SpikyMemoryHeadroom = 0.2, 0 // one headroom alone counts for all usage
 	require.Equal(t, usage, defaults.Rule)
 
-	ratio := set.For("any/thing", map[string]string{"team": "data-eu", "kind": "x"})
+	ratio := set.ForMain("any/thing", "", map[string]string{"team": "data-eu", "kind": "x"})
 	usage.CPUPercentile = 0.999
 	require.Equal(t, usage, ratio.Rule)
 	require.Equal(t, recommender.Directions[float64]{Up: 0.03, Down: 0.125}, ratio.MinChange)
@@ -214,7 +214,7 @@ func TestPolicyInheritsWhatItDoesNotSay(t *testing.T) {
 
 	windows := twowindow.Default()
 	windows.LargeWindow, windows.MaxCPUUse = 48*time.Hour, 0.7
-	require.Equal(t, windows, set.For("test/a", nil).Rule, "another rule than that of the defaults begins with its own parameters")
+	require.Equal(t, windows, set.ForMain("test/a", "", nil).Rule, "another rule than that of the defaults begins with its own parameters")
 }
 
 func TestExamplesLoad(t *testing.T) {
@@ -230,7 +230,7 @@ func TestExamplesLoad(t *testing.T) {
 func TestExampleShrinksEveryNightAndOnWeekends(t *testing.T) {
 	set, err := policy.Load("../../examples/policies/shrink-at-night.yaml", "")
 	require.NoError(t, err)
-	hours := set.For("", nil).LowerHours
+	hours := set.ForMain("", "", nil).LowerHours
 	for at := time.Date(2026, 5, 4, 0, 0, 0, 0, hours[0].Zone); at.Day() < 11; at = at.Add(time.Hour) {
 		want := at.Hour() < 6 || at.Hour() >= 22 || at.Weekday() == time.Saturday || at.Weekday() == time.Sunday
 		got := slices.ContainsFunc(hours, func(h recommender.Hours) bool { return h.Contain(at) })
@@ -257,7 +257,7 @@ func TestExampleShrinksAfterThreeQuietHours(t *testing.T) {
 		}
 		history.Usage = append(history.Usage, slot)
 	}
-	decision := recommender.Decide(set.For("prod/events", map[string]string{"engine": "clickhouse"}), &history)
+	decision := recommender.Decide(set.ForMain("prod/events", "", map[string]string{"engine": "clickhouse"}), &history)
 	require.Less(t, decision.Target.CPUMillis, int64(2000), "%+v", decision)
 }
 
@@ -278,7 +278,7 @@ func BenchmarkFor(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		for _, service := range services {
-			set.For(service, labels)
+			set.ForMain(service, "", labels)
 		}
 	}
 }
@@ -307,7 +307,7 @@ func TestOnlyAWrittenModeLeavesTheDefaultMode(t *testing.T) {
 	} {
 		set, err := policy.Parse("policy.yaml", []byte(test.file), observes)
 		require.NoError(t, err)
-		main, sidecar := set.For("prod/db", test.labels).Modes, set.ForSidecar("prod/db", "proxy", test.labels).Modes
+		main, sidecar := set.ForMain("prod/db", "", test.labels).Modes, set.ForSidecar("prod/db", "proxy", test.labels).Modes
 		require.Equal(t, []recommender.Mode{test.cpu, test.memory}, []recommender.Mode{main.CPU, main.Memory}, test.file)
 		require.Equal(t, []bool{test.cpu == observes, test.memory == observes}, []bool{sidecar.CPU == observes, sidecar.Memory == observes}, test.file)
 	}

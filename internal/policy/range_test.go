@@ -28,16 +28,16 @@ func TestRangeOfMemoryPerCoreRaisesWhatIsTooSmall(t *testing.T) {
 				Start: at.Unix(), CPUReplicas: 1, MemoryReplicas: 1, CPUMillis: c.usedCPU, CPUTotalMillis: c.usedCPU, MemoryBytes: c.usedMemory * mebibyte,
 			})
 		}
-		d := recommender.Decide(policies.For("shop/cart", nil), h)
+		d := recommender.Decide(policies.ForMain("shop/cart", "", nil), h)
 		require.Equal(t, size.Size{CPUMillis: c.wantCPU, MemoryBytes: c.wantMemory * mebibyte, Replicas: 1}, d.Target)
 
-		held := *policies.For("shop/cart", nil)
+		held := *policies.ForMain("shop/cart", "", nil)
 		held.Modes.CPU = recommender.ModeUpOnly
 		target := recommender.Decide(&held, h).Target
 		require.GreaterOrEqual(t, target.MemoryBytes, target.CPUMillis/1000<<30, "memory does not fall out of the range alone")
 
 		h.Current, h.Changes[0].Size = d.Target, d.Target
-		require.Equal(t, d.Target, recommender.Decide(policies.For("shop/cart", nil), h).Recommended, "it stays")
+		require.Equal(t, d.Target, recommender.Decide(policies.ForMain("shop/cart", "", nil), h).Recommended, "it stays")
 	}
 	for text, want := range map[string]string{
 		"6Gi-1Gi": "is no range", "1Gi-1.5Gi": "is no range", "1-6.5Gi": "did you mean 1Mi or 1Gi?", "1Gi-6.5Gi, rule: live": "moves CPU alone",

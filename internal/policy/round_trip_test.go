@@ -36,15 +36,15 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		labels := map[string]string{label: value}
-		require.NotNil(t, set.For(service, labels).Rule)
-		want := set.Explain(service, labels)
+		require.NotNil(t, set.ForMain(service, "", labels).Rule)
+		want := set.ExplainMain(service, "", labels)
 		if slices.ContainsFunc(want, func(v policy.Value) bool { return v.Field == "teams.policies" && v.Value != "[]" }) {
 			return // The defaults alone would name policies that are not there.
 		}
 		text := fileOf(want)
 		again, err := policy.Parse("again.yaml", []byte(text), "")
 		require.NoError(t, err, text)
-		got := again.Explain("", nil)
+		got := again.ExplainMain("", "", nil)
 		for i := range want {
 			want[i].Source, got[i].Source = "", ""
 		}

@@ -137,16 +137,15 @@ func useOneHeadroom(r *yamlfile.Reader, path string, fields yamlfile.Fields) {
 }
 
 func (v rule) readProfile(r *yamlfile.Reader, n yamlfile.Node) {
-	for _, profile := range profiles {
-		if profile.name == n.Value {
-			*v.to = profile.rule
-			delete(r.Places, n.Path)
-			name, _, _ := parameters(profile.rule)
-			r.Places[n.Path+"."+name] = n.Place()
-			return
-		}
+	profile := Profile(n.Value)
+	if profile == nil {
+		r.Failf(n, "unknown rule %.40q: %s", n.Value, yamlfile.Suggest(n.Value, profileNames()))
+		return
 	}
-	r.Failf(n, "unknown rule %.40q: %s", n.Value, yamlfile.Suggest(n.Value, profileNames()))
+	*v.to = profile
+	delete(r.Places, n.Path)
+	name, _, _ := parameters(profile)
+	r.Places[n.Path+"."+name] = n.Place()
 }
 
 func (v rule) parts() yamlfile.Fields {

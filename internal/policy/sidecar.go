@@ -86,7 +86,7 @@ var inherited = map[string]func(sidecar, main *recommender.Policy){
 	"signals.cpu":        func(sidecar, main *recommender.Policy) { sidecar.Signals.CPU = main.Signals.CPU },
 }
 
-// ExplainSidecar is like Explain, for the policy that ForSidecar returns.
+// ExplainSidecar is like ExplainMain, for the policy that ForSidecar returns.
 func (s *Set) ExplainSidecar(service, container string, labels map[string]string) []Value {
 	main, named := s.adapt(service, mainContainerIn(labels), labels), s.findSidecar(service, container, labels)
 	return explain(s.ForSidecar(service, container, labels), &teamRules{}, func(field string) string {
@@ -140,7 +140,7 @@ func (e *entry) coversContainers(other *entry) bool {
 	return len(e.containers) == 0 || len(other.containers) > 0 && (e.includesMain || !other.includesMain)
 }
 
-// MainContainers returns the names and globs of main containers for which a service has another policy than For returns.
+// MainContainers returns the names and globs of main containers for which a service has another policy than with an unknown one.
 func (s *Set) MainContainers(service string, labels map[string]string) (names []string) {
 	for _, e := range s.entries {
 		if !e.includesMain || e.matchMain("") || !e.match(service, labels) {

@@ -25,7 +25,7 @@ policies:
   - {name: proxies, containers: [istio-proxy], max: {memory: 1Gi}}
 `), "")
 	require.NoError(t, err)
-	main, builtIn := set.For("prod/orders-db", nil), policy.Default().For("", nil)
+	main, builtIn := set.ForMain("prod/orders-db", "", nil), policy.Default().ForMain("", "", nil)
 	require.Equal(t, "databases", main.Name)
 
 	for container, want := range map[string]struct {

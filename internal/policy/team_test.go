@@ -136,7 +136,7 @@ func TestTeamAdaptsItsPolicyWithinTheCentralBounds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			service, labels := test.tenant+"/db", teamLabels(test.settings)
 			var values, outcomes, messages []string
-			for _, value := range set.Explain(service, labels) {
+			for _, value := range set.ExplainMain(service, "", labels) {
 				values = append(values, value.Field+"="+value.Value)
 			}
 			for _, setting := range set.TeamSettings(service, "", labels) {
@@ -145,7 +145,7 @@ func TestTeamAdaptsItsPolicyWithinTheCentralBounds(t *testing.T) {
 			assert.Subset(t, values, strings.Fields(test.values))
 			assert.Equal(t, test.outcomes, strings.Join(outcomes, " "), messages)
 			assert.Contains(t, strings.Join(messages, "\n"), test.says)
-			holds := strings.Contains(fmt.Sprint(set.For(service, labels).Remarks), reason.TeamSettingInvalid)
+			holds := strings.Contains(fmt.Sprint(set.ForMain(service, "", labels).Remarks), reason.TeamSettingInvalid)
 			assert.Equal(t, strings.Contains(test.outcomes, "invalid"), holds)
 		})
 	}
@@ -156,9 +156,9 @@ func TestTeamsMaximumIsChosenButItsMinimumLeavesTheBuiltInOneSoft(t *testing.T) 
 defaults: {teams: {may_set: [min, max, policy], policies: [other]}}
 policies: [{name: own, services: own/*, max: {cpu: 8}}, {name: other, mode: enforce}]`), "")
 	require.NoError(t, err)
-	assert.False(t, set.For("shop/db", teamLabels("max-cpu=8")).SoftMax[size.CPU])
-	assert.True(t, set.For("shop/db", teamLabels("min-cpu=2")).SoftMax[size.CPU])
-	named := set.For("own/db", teamLabels("policy=other"))
+	assert.False(t, set.ForMain("shop/db", "", teamLabels("max-cpu=8")).SoftMax[size.CPU])
+	assert.True(t, set.ForMain("shop/db", "", teamLabels("min-cpu=2")).SoftMax[size.CPU])
+	named := set.ForMain("own/db", "", teamLabels("policy=other"))
 	assert.False(t, named.SoftMax[size.CPU])
 	assert.True(t, named.SoftMax[size.Memory])
 }
@@ -166,7 +166,7 @@ policies: [{name: own, services: own/*, max: {cpu: 8}}, {name: other, mode: enfo
 func TestProfileKeepsItsOwnWindowOverAShorterOne(t *testing.T) {
 	set, err := policy.Parse("policy.yaml", []byte(`defaults: {rule: {usage: {memory_window: 1d}}, teams: {may_set: [profile]}}`), "")
 	require.NoError(t, err)
-	assert.Equal(t, policy.Profile("lean"), set.For("shop/db", teamLabels("profile=lean")).Rule)
+	assert.Equal(t, policy.Profile("lean"), set.ForMain("shop/db", "", teamLabels("profile=lean")).Rule)
 }
 
 func TestFloodOfMisspelledSettingsHidesNoRealOne(t *testing.T) {
@@ -174,7 +174,7 @@ func TestFloodOfMisspelledSettingsHidesNoRealOne(t *testing.T) {
 	for i := range 200 {
 		labels[fmt.Sprint(string(labelname.OnWorkload), "typo-", i, strings.Repeat("x", 1000))] = "x"
 	}
-	p := set.For("shop/db", labels)
+	p := set.ForMain("shop/db", "", labels)
 	assert.Equal(t, recommender.ModeOff, p.Modes.CPU)
 	assert.Len(t, set.TeamSettings("shop/db", "", labels), 64)
 	assert.Less(t, len(p.Remarks[0].Message), 1000)
@@ -182,7 +182,7 @@ func TestFloodOfMisspelledSettingsHidesNoRealOne(t *testing.T) {
 
 func TestExplanationSaysWhoHasGivenAField(t *testing.T) {
 	sources := map[string]string{}
-	for _, value := range parseTeams(t).Explain("bank/db", teamLabels("workload.policy=careful mode-cpu=off")) {
+	for _, value := range parseTeams(t).ExplainMain("bank/db", "", teamLabels("workload.policy=careful mode-cpu=off")) {
 		sources[value.Field] = value.Source
 	}
 	assert.Equal(t, "team, label", sources["mode.cpu"])
@@ -260,13 +260,13 @@ func drawAnnotations(t *rapid.T) map[string]string {
 func TestFileWithoutTeamsIgnoresAllAnnotations(t *testing.T) {
 	set, err := policy.Parse("policy.yaml", []byte(`policies: [{name: large, labels: {tidemark.dev/policy: large}, min: {cpu: 8}}]`), "")
 	require.NoError(t, err)
-	require.Empty(t, set.For("shop/db", teamLabels("policy=large")).Remarks, "the label is the file's own selector")
+	require.Empty(t, set.ForMain("shop/db", "", teamLabels("policy=large")).Remarks, "the label is the file's own selector")
 	rapid.Check(t, func(t *rapid.T) {
-		p := *set.For("shop/db", drawAnnotations(t))
+		p := *set.ForMain("shop/db", "", drawAnnotations(t))
 		require.Len(t, p.Remarks, 1)
 		require.False(t, reason.IsWait(p.Remarks[0].Code))
 		p.Remarks, p.Central = nil, nil
-		require.Equal(t, *set.For("shop/db", nil), p)
+		require.Equal(t, *set.ForMain("shop/db", "", nil), p)
 	})
 }
 
@@ -275,7 +275,7 @@ func TestNoAnnotationsPassTheBoundsOrReachAnotherService(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		service := rapid.SampledFrom([]string{"shop/db", "bank/db", "machines/db", "office/db", "tight/db", "ratio/db"}).Draw(t, "service")
 		requireWithinBounds(t, set, service, drawAnnotations(t))
-		require.Equal(t, untouched.For(service, nil), set.For(service, nil))
+		require.Equal(t, untouched.ForMain(service, "", nil), set.ForMain(service, "", nil))
 	})
 }
 
@@ -289,7 +289,7 @@ func FuzzTeamSettings(f *testing.F) {
 }
 
 func requireWithinBounds(t require.TestingT, set *policy.Set, service string, labels map[string]string) {
-	p := set.For(service, labels)
+	p := set.ForMain(service, "", labels)
 	require.False(t, size.Size{CPUMillis: 100, MemoryBytes: 128 << 20}.Exceeds(p.Min))
 	require.LessOrEqual(t, p.Min.MemoryBytes, min(p.Max.MemoryBytes, 32<<30))
 	require.LessOrEqual(t, p.Min.CPUMillis, p.Max.CPUMillis)

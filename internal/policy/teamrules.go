@@ -77,7 +77,7 @@ func checkTeamRules(r *yamlfile.Reader, all []*entry, byName map[string]*entry) 
 
 func (e *entry) checkTeamRules(r *yamlfile.Reader, byName map[string]*entry) {
 	c := checker{Reader: r, path: e.path, policy: &e.policy}
-	if isForSidecars := len(e.containers) > 0 && !e.includesMain; isForSidecars || e.isOnlyByName {
+	if e.isForSidecars() || e.isOnlyByName {
 		for _, field := range leaves("", yamlfile.Fields{e.teams.field()}) {
 			c.require(false, "has no effect here: write it in the defaults, or in the policy that selects the team's workloads", field.Name)
 		}

@@ -58,7 +58,7 @@ func TestImportKeepsTheMeaning(t *testing.T) {
 		set, notes, err := convert(text)
 		require.NoError(t, err)
 
-		tikv := set.For("prod/orders-tikv", nil)
+		tikv := set.ForMain("prod/orders-tikv", "", nil)
 		require.Equal(t, threshold.Rule{CPU: threshold.Thresholds{Max: 0.7, Min: 0.1}, Duration: 10 * time.Minute}, tikv.Rule)
 		require.Equal(t, recommender.Groups{
 			Templates: []recommender.Template{
@@ -68,14 +68,14 @@ func TestImportKeepsTheMeaning(t *testing.T) {
 			Interval: recommender.Directions[time.Duration]{Up: 300 * time.Second, Down: 900 * time.Second},
 		}, tikv.Groups)
 
-		tidb := set.For("prod/orders-tidb", nil)
+		tidb := set.ForMain("prod/orders-tidb", "", nil)
 		require.IsType(t, external.Rule{}, tidb.Rule)
 		require.Equal(t, []recommender.Template{{Name: "external", MaxReplicas: 4}}, tidb.Groups.Templates)
 		require.Len(t, notes, 1)
 		require.Contains(t, notes[0], "tidemark source external prod/orders-tidb --tidb --url https://advisor.prod:8443/replicas --external-http-config")
 
-		require.Equal(t, []recommender.Template{{Name: "default"}}, set.For("test/users-tidb", nil).Groups.Templates)
-		require.Empty(t, set.For("prod/orders-pd", nil).Groups.Templates)
+		require.Equal(t, []recommender.Template{{Name: "default"}}, set.ForMain("test/users-tidb", "", nil).Groups.Templates)
+		require.Empty(t, set.ForMain("prod/orders-pd", "", nil).Groups.Templates)
 	}
 }
 

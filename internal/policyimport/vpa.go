@@ -274,7 +274,7 @@ func (v *vpaImport) bounds(c containerPolicy) (lines string, err error) {
 		return "", err
 	}
 	var step size.Size
-	builtIn := policy.Default().For("", nil)
+	builtIn := policy.Default().ForMain("", "", nil)
 	for name, r := range vpaResources {
 		high := most.Get(r)
 		if high > 0 && high < least.Get(r) {

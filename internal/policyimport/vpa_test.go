@@ -49,9 +49,9 @@ func TestVerticalPodAutoscalersKeepTheirMeaning(t *testing.T) {
 	require.Equal(t, []any{recommender.ModeOff, recommender.ModeEnforce, recommender.LimitsRatio}, []any{other.Modes.CPU, other.Modes.Memory, other.Limits})
 	require.EqualValues(t, 100<<20, other.Max.MemoryBytes)
 
-	require.Equal(t, recommender.ModeObserveOnly, set.For("test/web", nil).Modes.Memory)
+	require.Equal(t, recommender.ModeObserveOnly, set.ForMain("test/web", "", nil).Modes.Memory)
 	require.Equal(t, recommender.ModeObserveOnly, set.ForSidecar("test/web", "proxy", nil).Modes.Memory)
-	require.Equal(t, recommender.ModeObserveOnly, set.For("prod/without-one", nil).Modes.Memory)
+	require.Equal(t, recommender.ModeObserveOnly, set.ForMain("prod/without-one", "", nil).Modes.Memory)
 	for _, named := range []string{"recommenders", "nvidia.com/gpu", "RequestsOnly"} {
 		require.Contains(t, strings.Join(notes, "\n"), named)
 	}

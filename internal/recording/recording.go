@@ -35,7 +35,7 @@ type Checks struct {
 // NewChecks returns the checks for one run with the given policies.
 func NewChecks(policies *policy.Set) *Checks {
 	return &Checks{
-		policies: policies, defaultName: policy.Default().For("", nil).Name, recorded: map[string]bool{}, warnings: map[string][]string{},
+		policies: policies, defaultName: policy.Default().ForMain("", "", nil).Name, recorded: map[string]bool{}, warnings: map[string][]string{},
 	}
 }
 

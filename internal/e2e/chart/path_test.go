@@ -46,7 +46,7 @@ func (r *release) powers(service string) string {
 	require.NotNil(r.t, flag)
 	policies, err := policy.Parse("policy.yaml", []byte(r.policy()), recommender.Mode(flag[1]))
 	require.NoError(r.t, err)
-	p := policies.For(service, nil)
+	p := policies.ForMain(service, "", nil)
 	return fmt.Sprintf("%s %s %s", state, p.Modes.Memory, p.Disruption)
 }
 

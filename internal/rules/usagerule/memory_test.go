@@ -29,6 +29,6 @@ func TestMemoryHeadroomGrowsWithTheDistanceFromMeanToPeak(t *testing.T) {
 		h.Usage[500].MemoryBytes = 1000
 		set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: "+test.rule+"}"), "")
 		require.NoError(t, err)
-		require.InDelta(t, test.want, set.For("", nil).Rule.Need(h).Size.MemoryBytes, 1, "%+v", test)
+		require.InDelta(t, test.want, set.ForMain("", "", nil).Rule.Need(h).Size.MemoryBytes, 1, "%+v", test)
 	}
 }

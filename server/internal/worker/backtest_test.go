@@ -89,7 +89,7 @@ func TestBacktestAndServerGiveTheSameSizesForTheSameSamples(t *testing.T) {
   - {name: short, services: "short/*", rule: {two_window: {memory_window: 3h}}}
   - {name: long, services: "long/*", rule: {usage: {memory_window: 10d}}}`), "")
 	require.NoError(t, err)
-	policyOf := func(s *backtest.Service) *recommender.Policy { return policies.For(s.Name, nil) }
+	policyOf := func(s *backtest.Service) *recommender.Policy { return policies.ForMain(s.Name, "", nil) }
 
 	const day = 24 * time.Hour
 	now, random := time.Now().Truncate(recommender.SlotLength), rand.New(rand.NewPCG(1, 1))

@@ -24,7 +24,7 @@ func (w *Worker) addGroups(ctx context.Context, histories map[string]*storage.Hi
 	for service, h := range histories {
 		main, _ := model.MainService(service, h.Workload)
 		if base, name, ok := model.CutGroup(main); ok && w.State.Has(base) { // whoever reports its size may know nothing of the label
-			if _, ok := policies.For(base, w.labelsOf(base)).Groups.Template(name); ok {
+			if _, ok := policies.ForMain(base, "", w.labelsOf(base)).Groups.Template(name); ok {
 				h.Group = name
 			}
 		}

@@ -46,7 +46,7 @@ func (db *DB) ReadAhead(ctx context.Context, service string) {
 // readWholeUsage leaves errors to the evaluation, which meets them again.
 func (db *DB) readWholeUsage(ctx context.Context, service string) []recommender.Slot {
 	h, services := &histories{now: time.Now(), found: map[string]*model.History{}}, []string{service}
-	for _, read := range []func(context.Context, *histories, []string) error{db.readUsage, db.readThrottlingKnown, db.readPageCache, db.readCPUPeaks} {
+	for _, read := range []readFunc{db.readUsage, db.readThrottlingKnown, db.readPageCache, db.readCPUPeaks} {
 		if err := read(ctx, h, services); err != nil || h.found[service] == nil {
 			return nil
 		}

@@ -119,7 +119,7 @@ func Open(config Config) (*DB, error) {
 	}
 	db.lifetime, db.endLifetime = context.WithCancel(context.Background())
 	var err error
-	db.pool, err = db.openPool()
+	db.pool, err = chgo.Open(db.poolOptions())
 	return db, err
 }
 

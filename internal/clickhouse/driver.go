@@ -16,9 +16,7 @@ import (
 // ddlTimeout is longer than the 180 s that ClickHouse waits for the servers of a cluster, so that its error names the late ones.
 const ddlTimeout = 200 * time.Second
 
-// openPool prepares the connections of clickhouse-go.
-func (db *DB) openPool() (driver.Conn, error) { return chgo.Open(db.poolOptions()) }
-
+// poolOptions describes the connections of clickhouse-go.
 func (db *DB) poolOptions() *chgo.Options {
 	return &chgo.Options{
 		Auth:         chgo.Auth{Database: loginDatabase},

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/ClickHouse/ch-go"
+	chgo "github.com/ClickHouse/clickhouse-go/v2"
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -36,7 +37,7 @@ type preparedPool struct {
 }
 
 func (p preparedPool) use(ctx context.Context, query func(driver.Conn) error) error {
-	pool, err := p.db.openPool()
+	pool, err := chgo.Open(p.db.poolOptions())
 	if err != nil {
 		return err
 	}

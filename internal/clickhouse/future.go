@@ -13,9 +13,6 @@ import (
 // hide all that are written until their time has come. So a size that is written after them gets a copy that is dated just behind
 // them. All readers then find that copy, and no row is changed.
 
-// materializedKey marks a statement that writes MATERIALIZED columns.
-type materializedKey struct{}
-
 // supersedeFuture copies the sizes that have been written after one that is dated in the future. The number of a row's
 // block tells the order of the inserts, whatever the clock said.
 func (db *DB) supersedeFuture(ctx context.Context) error {
@@ -26,7 +23,7 @@ func (db *DB) supersedeFuture(ctx context.Context) error {
 			FROM %[1]s WHERE since > now64(3) - INTERVAL 90 DAY AND service IN (SELECT service FROM %[1]s WHERE arrived_at > now64(3))
 			GROUP BY service)
 		WHERE last > now64(3) AND present.6 > last_block`, db.table("service_allocations"))
-	return db.exec(context.WithValue(ctx, materializedKey{}, true), sql)
+	return db.exec(requireSetting(ctx, "insert_allow_materialized_columns"), sql)
 }
 
 // withoutSuperseded drops the copies from the rows of a service, and the rows that lie between a copy and its original. Only a copy

@@ -39,12 +39,20 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 	if len(services) == 0 {
 		return nil, nil
 	}
+	return db.readInBatches(ctx, services, now, db.readHistories)
+}
+
+// readFunc adds what some tables have about services to their histories.
+type readFunc func(ctx context.Context, h *histories, services []string) error
+
+// readInBatches returns the histories that read fills, given as many of the services at a time as fit into a query.
+func (db *DB) readInBatches(ctx context.Context, services []string, now time.Time, read readFunc) (map[string]*model.History, error) {
 	if err := db.saveOwedRows(ctx, services); err != nil {
 		return nil, err
 	}
 	h := histories{now: now, found: make(map[string]*model.History, len(services)), isBounded: ctx.Value(boundedKey{}) != nil && len(services) > 1}
 	for _, batch := range nameBatches(services) {
-		if err := db.readHistories(withoutPrewhere(ctx), &h, batch); err != nil {
+		if err := read(withoutPrewhere(ctx), &h, batch); err != nil {
 			return nil, err
 		}
 	}

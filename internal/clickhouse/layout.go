@@ -21,18 +21,20 @@ type layout struct {
 func (db *DB) forContext(ctx context.Context, l *layout) *layout {
 	overrides, _ := ctx.Value(overridesKey{}).(chgo.Settings)
 	l = db.withOverrides(l, overrides)
-	var setting string
-	switch {
-	case ctx.Value(skipViewsKey{}) != nil:
-		setting = "ignore_materialized_views_with_dropped_target_table"
-	case ctx.Value(materializedKey{}) != nil:
-		setting = "insert_allow_materialized_columns"
-	default:
+	setting, ok := ctx.Value(requiredKey{}).(string)
+	if !ok {
 		return l
 	}
 	settings := maps.Clone(l.settings)
 	settings[setting] = 1
 	return &layout{sharded: l.sharded, isCloud: l.isCloud, settings: settings}
+}
+
+type requiredKey struct{}
+
+// requireSetting turns a setting on for the statements of a context. They fail for a user who may not change it.
+func requireSetting(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, requiredKey{}, name)
 }
 
 type overridesKey struct{}

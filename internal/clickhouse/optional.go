@@ -65,9 +65,6 @@ func (db *DB) insertOptional(ctx context.Context, table, columns string, rows []
 	return db.tolerate(table, db.insertRows(ctx, table, columns, rows))
 }
 
-// skipViewsKey marks an insert that skips the views whose target is missing.
-type skipViewsKey struct{}
-
 // insertThroughViews runs an insert into a table that views read. ClickHouse refuses it if the target of any view is missing, so
 // it is then repeated without those views. That is not done while the table of signals is missing, as it would lose them.
 func (db *DB) insertThroughViews(ctx context.Context, insert func(context.Context) error) error {
@@ -75,7 +72,7 @@ func (db *DB) insertThroughViews(ctx context.Context, insert func(context.Contex
 	if !errors.Is(err, ErrSetup) || db.checkTable(ctx, "recommendation_signals") != nil {
 		return err
 	}
-	if insert(context.WithValue(ctx, skipViewsKey{}, true)) != nil {
+	if insert(requireSetting(ctx, "ignore_materialized_views_with_dropped_target_table")) != nil {
 		return err // It names the cause, while the second error may only say that the user cannot change settings.
 	}
 	return nil

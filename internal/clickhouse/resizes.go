@@ -24,18 +24,7 @@ func (db *DB) ResizedSince(ctx context.Context, since time.Time) (services []str
 
 // SizeHistories is like Histories, but reads only what tells the author of each change: the sizes, their targets and the signals.
 func (db *DB) SizeHistories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error) {
-	if err := db.saveOwedRows(ctx, services); err != nil {
-		return nil, err
-	}
-	h := histories{now: now, found: make(map[string]*model.History, len(services))}
-	for _, batch := range nameBatches(services) {
-		if err := db.readSizesAndSignals(withoutPrewhere(ctx), &h, batch); err != nil {
-			return nil, err
-		}
-	}
-	h.finish()
-	db.holdForTables(&h)
-	return h.found, nil
+	return db.readInBatches(ctx, services, now, db.readSizesAndSignals)
 }
 
 func (db *DB) readSizesAndSignals(ctx context.Context, h *histories, services []string) error {

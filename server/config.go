@@ -134,7 +134,7 @@ func (c *Count) UnmarshalText(text []byte) error {
 const defaultWorkers, maxWorkers = 2, 64
 
 func (c *Config) retries() queue.Retries {
-	defaults := queue.DefaultRetries()
+	defaults := queue.DefaultRetries
 	return queue.Retries{
 		MaxAttempts: cmp.Or(int(c.MaxAttempts), defaults.MaxAttempts),
 		MinBackoff:  cmp.Or(c.MinBackoff, defaults.MinBackoff), MaxBackoff: cmp.Or(c.MaxBackoff, defaults.MaxBackoff),

@@ -23,6 +23,11 @@ var dataLost = recommender.Reason{
 	Code: reason.DataLost, Message: "scale-down blocked: ClickHouse has lost sizes or signals, and sources get three minutes to repeat them; see tidemark status",
 }
 
+// damageLister is tables that can tell which of them have broken parts.
+type damageLister interface {
+	Damage(context.Context) ([]clickhouse.Damage, error)
+}
+
 // damage is what the server knows about broken parts.
 type damage struct {
 	mu        sync.Mutex
@@ -33,9 +38,7 @@ type damage struct {
 // checkDamage shows broken parts in the status, and blocks scale-downs if sizes or signals are newly among them. ClickHouse
 // does not record when it has detached a part, so all are new to a server that starts. It fails only if ClickHouse is unavailable.
 func (s *Server) checkDamage(ctx context.Context) error {
-	tables, ok := s.tables.(interface {
-		Damage(context.Context) ([]clickhouse.Damage, error)
-	})
+	tables, ok := s.tables.(damageLister)
 	if !ok {
 		return nil
 	}
@@ -89,13 +92,10 @@ func (s *Server) blockScaleDowns(why recommender.Reason) (changed bool) {
 
 // checkOptionalTables shows missing tables as a problem, and returns missing rights as warnings.
 func (s *Server) checkOptionalTables(ctx context.Context) (warnings []string) {
-	tables, ok := s.tables.(interface {
-		CheckOptional(context.Context) (missing, forbidden []string, err error)
-	})
-	if !ok {
+	if s.database == nil {
 		return nil
 	}
-	missing, forbidden, _ := tables.CheckOptional(ctx) // checkHealth reports outages
+	missing, forbidden, _ := s.database.CheckOptional(ctx) // checkHealth reports outages
 	var problem error
 	if len(missing) > 0 {
 		problem = errors.New(strings.Join(missing, "\n"))

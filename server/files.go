@@ -40,7 +40,7 @@ func (s *Server) followFiles(ctx context.Context) {
 		}
 		if changed := s.updateBlock(why); changed || s.policies.Load() != before {
 			s.worker.EnforceHolds()
-			s.enqueue(queue.Periodic, s.state.Names()...)
+			s.worker.Enqueue(queue.Periodic, s.state.Names()...)
 		}
 	}, filesInterval)
 }

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/proto"
 	"k8s.io/apimachinery/pkg/util/wait"
@@ -51,57 +51,51 @@ func (s *Server) lead(ctx context.Context) error {
 	s.ready.Store(true)
 	s.health.SetServingStatus("", healthpb.HealthCheckResponse_SERVING)
 
-	group, ctx := errgroup.WithContext(ctx)
+	var group sync.WaitGroup
 	evaluating, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	for range cmp.Or(s.config.Workers, defaultWorkers) {
-		group.Go(func() error { s.worker.Run(evaluating); return nil })
+		group.Go(func() { s.worker.Run(evaluating) })
 	}
-	group.Go(func() error { s.worker.RunUrgent(evaluating); return nil })
-	group.Go(func() error {
+	group.Go(func() { s.worker.RunUrgent(evaluating) })
+	group.Go(func() {
 		<-ctx.Done()
 		s.queue.ShutDown()
 		time.AfterFunc(stopGrace/2, cancel) // what is under way may end
-		return nil
 	})
-	group.Go(func() error { s.followServices(ctx, newest); return nil })
-	group.Go(func() error { s.followHealth(ctx); return nil })
-	group.Go(func() error { s.poll(ctx, clickhouse.SubjectDamage, damageInterval, s.recheckDamage); return nil })
-	group.Go(func() error { every(ctx, alertsInterval, s.recheckAlerts); return nil })
-	group.Go(func() error { every(ctx, groupsInterval, s.replanGroups); return nil })
-	group.Go(func() error { every(ctx, time.Second, s.burst.freeIfOver); return nil })
-	group.Go(func() error { s.followInput(ctx); return nil })
-	group.Go(func() error { wait.Until(s.worker.ReviewBrake, brakeInterval, ctx.Done()); return nil })
+	group.Go(func() { s.followServices(ctx, newest) })
+	group.Go(func() { s.followHealth(ctx) })
+	group.Go(func() { s.poll(ctx, clickhouse.SubjectDamage, damageInterval, s.recheckDamage) })
+	group.Go(func() { every(ctx, alertsInterval, s.recheckAlerts) })
+	group.Go(func() { every(ctx, groupsInterval, s.replanGroups) })
+	group.Go(func() { every(ctx, time.Second, s.burst.freeIfOver) })
+	group.Go(func() { s.followInput(ctx) })
+	group.Go(func() { wait.Until(s.worker.ReviewBrake, brakeInterval, ctx.Done()) })
 	if s.rivals.turn != nil {
-		group.Go(func() error { s.followTurn(ctx); return nil })
+		group.Go(func() { s.followTurn(ctx) })
 	}
 	if s.agents != nil {
-		group.Go(func() error { every(ctx, agentsInterval, s.reviewAgents); return nil })
+		group.Go(func() { every(ctx, agentsInterval, s.reviewAgents) })
 	}
 	if s.ingest != nil {
-		group.Go(func() error {
-			s.poll(ctx, clickhouse.SubjectComponents, componentsInterval, s.readComponents)
-			return nil
-		})
-		group.Go(func() error { wait.Until(s.ingest.Expire, componentsInterval, ctx.Done()); return nil })
+		group.Go(func() { s.poll(ctx, clickhouse.SubjectComponents, componentsInterval, s.readComponents) })
+		group.Go(func() { wait.Until(s.ingest.Expire, componentsInterval, ctx.Done()) })
 	}
 	if s.overrides != nil {
-		group.Go(func() error { wait.Until(s.overrides.Enforce, enforceInterval, ctx.Done()); return nil })
-		group.Go(func() error {
-			s.poll(ctx, clickhouse.SubjectOverrides, overridesInterval, s.recheckOverrides)
-			return nil
-		})
+		group.Go(func() { wait.Until(s.overrides.Enforce, enforceInterval, ctx.Done()) })
+		group.Go(func() { s.poll(ctx, clickhouse.SubjectOverrides, overridesInterval, s.recheckOverrides) })
 	}
-	if s.history != nil {
-		group.Go(func() error { s.poll(ctx, clickhouse.SubjectRevisions, feedInterval, s.history.Prefetch); return nil })
+	if s.database != nil {
+		group.Go(func() { s.poll(ctx, clickhouse.SubjectRevisions, feedInterval, s.history.Prefetch) })
+		group.Go(func() { every(ctx, totalsInterval, s.saveTotals) })
 	}
-	if s.overview != nil {
-		group.Go(func() error { every(ctx, totalsInterval, s.saveTotals); return nil })
-	}
-	return group.Wait()
+	group.Wait()
+	return nil
 }
 
-func (s *Server) reviewAgents(context.Context) { s.enqueue(queue.Periodic, s.agents.Review()...) }
+func (s *Server) reviewAgents(context.Context) {
+	s.worker.Enqueue(queue.Periodic, s.agents.Review()...)
+}
 
 func (s *Server) saveTotals(ctx context.Context) {
 	if err := s.overview.SaveTotals(ctx); err != nil && ctx.Err() == nil {
@@ -173,12 +167,12 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	s.worker.RestoreBrake()
 	for _, signal := range signals {
 		if signal.Surge {
-			s.enqueue(queue.Surge, signal.Service)
+			s.worker.Enqueue(queue.Surge, signal.Service)
 		} else {
-			s.enqueue(queue.Signal, signal.Service)
+			s.worker.Enqueue(queue.Signal, signal.Service)
 		}
 	}
-	s.enqueue(queue.Periodic, s.state.Names()...)
+	s.worker.Enqueue(queue.Periodic, s.state.Names()...)
 	s.calls.LastSweep.Store(time.Now().Unix())
 	s.log.Info("leading", "services", len(s.state.Names()))
 	return newest, nil
@@ -186,10 +180,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 
 // completeRescues has the tables add what the last leader had not stored yet of the rescues that it showed.
 func (s *Server) completeRescues(ctx context.Context) error {
-	tables, ok := s.tables.(interface {
-		CompleteRescues(context.Context, []*tidemarkv1.Recommendation) error
-	})
-	if !ok {
+	if s.database == nil {
 		return nil
 	}
 	var rescues []*tidemarkv1.Recommendation
@@ -198,7 +189,7 @@ func (s *Server) completeRescues(ctx context.Context) error {
 			rescues = append(rescues, r)
 		}
 	}
-	return tables.CompleteRescues(ctx, rescues)
+	return s.database.CompleteRescues(ctx, rescues)
 }
 
 // followServices notices new services, new sizes and services that are gone.
@@ -259,10 +250,10 @@ func (s *Server) readServices(ctx context.Context, since, newest time.Time) (lat
 	for _, service := range services {
 		if s.isNews(service) {
 			known, _ := s.state.Get(service.Name)
-			s.enqueue(ingest.TriggerFor(service, known), service.Name)
+			s.worker.Enqueue(ingest.TriggerFor(service, known), service.Name)
 		}
 		if base, _, ok := model.CutGroup(service.Name); ok && s.hasGroups(base) {
-			s.enqueue(queue.Periodic, base)
+			s.worker.Enqueue(queue.Periodic, base)
 		}
 	}
 	return latest, nil
@@ -277,7 +268,7 @@ func (s *Server) hasGroups(service string) bool {
 func (s *Server) replanGroups(context.Context) {
 	for _, service := range s.state.Summaries() {
 		if service.HasGroups {
-			s.enqueue(queue.Periodic, service.Service)
+			s.worker.Enqueue(queue.Periodic, service.Service)
 		}
 	}
 }
@@ -323,19 +314,10 @@ func (s *Server) noteServices(ctx context.Context, epoch int64, services []model
 	deleting, cancel := context.WithTimeout(ctx, time.Second) // a write that hangs must not delay the next hold label
 	defer cancel()
 	if err := s.state.DeleteAsOf(deleting, epoch, gone...); err != nil {
-		s.enqueue(queue.Periodic, gone...) // the workers read them again, and delete those that are still gone
+		s.worker.Enqueue(queue.Periodic, gone...) // the workers read them again, and delete those that are still gone
 	}
 	s.state.AddAsOf(epoch, present)
 	return newest
-}
-
-// enqueue asks for evaluations of known services.
-func (s *Server) enqueue(trigger queue.Trigger, services ...string) {
-	for _, service := range services {
-		if s.state.Has(service) {
-			_, _, _ = s.queue.Enqueue(service, trigger) // refused only when the server stops
-		}
-	}
 }
 
 // every calls a function after each interval until the context ends.

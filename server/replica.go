@@ -18,12 +18,6 @@ var replicaBehind = recommender.Reason{
 	Code: reason.MissingData, Message: "scale-down blocked: a ClickHouse replica has not caught up, and may lack sizes, signals or holds; see tidemark status",
 }
 
-// replicatedTables are tables that may be read from a replica which lacks rows.
-type replicatedTables interface {
-	Lag() error
-	OnLag(notify func())
-}
-
 // replicaHold blocks scale-downs from the moment that a replica is behind until the rows that it lacked have been read.
 type replicaHold struct {
 	mu   sync.Mutex // also held while the worker's block is changed
@@ -32,12 +26,8 @@ type replicaHold struct {
 
 // watchReplica makes sure that scale-downs are blocked before anything is read from a replica that is behind.
 func (s *Server) watchReplica() {
-	tables, ok := s.tables.(replicatedTables)
-	if !ok {
-		return
-	}
-	tables.OnLag(func() { s.holdForReplica(tables.Lag()) })
-	s.holdForReplica(tables.Lag())
+	s.database.OnLag(func() { s.holdForReplica(s.database.Lag()) })
+	s.holdForReplica(s.database.Lag())
 }
 
 // holdForReplica shows a lag in the status, and withdraws the scale-downs that are on offer. It does nothing without a lag.
@@ -71,14 +61,10 @@ func (s *Server) updateBlock(why recommender.Reason) (changed bool) {
 
 // checkReplica ends the hold when the replica has caught up. followFiles then lifts the block, and has every service evaluated.
 func (s *Server) checkReplica(ctx context.Context) {
-	tables, ok := s.tables.(replicatedTables)
-	if !ok {
-		return
-	}
 	s.replica.mu.Lock()
 	lags := s.replica.lags
 	s.replica.mu.Unlock()
-	if lag := tables.Lag(); lag != nil {
+	if lag := s.database.Lag(); lag != nil {
 		s.holdForReplica(lag)
 		return
 	}
@@ -124,7 +110,7 @@ func (s *Server) readLateRows(ctx context.Context) error {
 	s.worker.EnforceHolds() // This also restarts the running evaluations, which may have read too early.
 	for _, signal := range signals {
 		if !signal.Surge && !s.state.HasSeen(signal.Service, signal.Time) {
-			s.enqueue(queue.Signal, signal.Service)
+			s.worker.Enqueue(queue.Signal, signal.Service)
 		}
 	}
 	return nil

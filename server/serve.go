@@ -35,7 +35,9 @@ const maxMessageBytes = 16 << 20
 
 // Run serves until the context ends, or until another server leads.
 func (s *Server) Run(ctx context.Context) error {
-	s.watchReplica() // The tables need not be open before this.
+	if s.database != nil {
+		s.watchReplica() // The tables need not be open before this.
+	}
 	defer s.queue.ShutDown()
 	stopping, stopStreams := context.WithCancel(context.Background())
 	defer stopStreams()
@@ -65,7 +67,9 @@ func (s *Server) Run(ctx context.Context) error {
 		group.Go(func() error { return s.serveHTTP(stopping, httpListener, serving, web) })
 	}
 	group.Go(func() error { s.followFiles(ctx); return nil })
-	group.Go(func() error { every(ctx, replicaInterval, s.checkReplica); return nil })
+	if s.database != nil {
+		group.Go(func() error { every(ctx, replicaInterval, s.checkReplica); return nil })
+	}
 	group.Go(func() error {
 		defer func() {
 			s.health.Shutdown()
@@ -149,13 +153,8 @@ func (s *Server) grpcServers(
 	return public, web, local, nil
 }
 
-// lease tells api.Runs whether the server is the only leader.
-type lease struct{ server *Server }
-
-func (l lease) Held() bool { return l.server.leaseHeld() }
-
 func (s *Server) register(servers ...*grpc.Server) {
-	runs := &api.Runs{Table: s.tables, Lease: lease{s}}
+	runs := &api.Runs{Table: s.tables, LeaseHeld: s.leaseHeld}
 	var ingest tidemarkv1.IngestServiceServer = tidemarkv1.UnimplementedIngestServiceServer{}
 	var signals tidemarkv1.SignalServiceServer = tidemarkv1.UnimplementedSignalServiceServer{}
 	if s.ingest != nil {
@@ -163,16 +162,10 @@ func (s *Server) register(servers ...*grpc.Server) {
 	}
 	var history tidemarkv1.HistoryServiceServer = tidemarkv1.UnimplementedHistoryServiceServer{}
 	var resizes tidemarkv1.ResizeServiceServer = tidemarkv1.UnimplementedResizeServiceServer{}
-	if s.history != nil {
-		history, resizes = s.history, s.history
-	}
 	var overview tidemarkv1.OverviewServiceServer = tidemarkv1.UnimplementedOverviewServiceServer{}
-	if s.overview != nil {
-		overview = s.overview
-	}
 	var pools tidemarkv1.PoolServiceServer = tidemarkv1.UnimplementedPoolServiceServer{}
-	if s.pools != nil {
-		pools = s.pools
+	if s.database != nil {
+		history, resizes, overview, pools = s.history, s.history, s.overview, s.pools
 	}
 	var overrides tidemarkv1.OverrideServiceServer = tidemarkv1.UnimplementedOverrideServiceServer{}
 	if s.overrides != nil {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"net/url"
 	"sync/atomic"
@@ -12,9 +13,11 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/tokens"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/coverage"
 	"github.com/tidemark-project/tidemark/server/internal/gateway"
@@ -37,7 +40,8 @@ const stopGrace = 10 * time.Second
 type Server struct {
 	config   Config
 	tables   Tables
-	shared   sharedTables // nil for tables of another kind
+	database database     // nil for tables of another kind
+	shared   sharedTables // nil likewise
 	log      *slog.Logger
 	registry *prometheus.Registry
 
@@ -55,7 +59,7 @@ type Server struct {
 	health        *health.Server
 	calls         *api.Recommendations
 	ingest        *ingest.Service      // nil if the tables take no samples
-	history       *history.Service     // nil if the tables keep no history
+	history       *history.Service     // nil without a database
 	overview      *overview.Service    // nil likewise
 	pools         *pools.Service       // nil likewise
 	overrides     *overrideapi.Service // nil if the tables keep no holds and pins
@@ -72,10 +76,20 @@ type Server struct {
 	consoleURL  atomic.Value // string
 }
 
-// recycler is implemented by the tables of [storage.Open], which can reuse the memory of histories.
-type recycler interface {
+// database is what only the tables of [storage.Open] offer. A server on other tables does without all of it.
+type database interface {
+	history.Tables
+	overview.Tables
+	pools.Tables
 	Recycle(map[string]*storage.History)
+	Lag() error
+	OnLag(notify func())
+	CheckOptional(context.Context) (missing, forbidden []string, err error)
+	Skipped(context.Context) ([]string, error)
+	CompleteRescues(context.Context, []*tidemarkv1.Recommendation) error
 }
+
+var _ database = (*clickhouse.DB)(nil)
 
 // New checks the settings and puts the parts together. Nothing runs yet.
 func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
@@ -86,50 +100,38 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	s := &Server{
 		config: config, tables: tables, log: log, registry: prometheus.NewRegistry(), start: time.Now(),
 		state: state.New(tables.SaveRecommendations), health: health.NewServer(), local: bufconn.Listen(1 << 20),
+		problems: problems{texts: map[string]string{}, warnings: map[string]string{}},
 	}
 	s.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING) // until it has loaded the state
 	if err := s.loadPolicies(); err != nil {
 		return nil, err
 	}
+	var err error
 	if config.ExternalURL != "" {
-		external, err := gateway.ParseExternalURL(config.ExternalURL)
-		if err != nil {
+		if s.externalURL, err = gateway.ParseExternalURL(config.ExternalURL); err != nil {
 			return nil, err
 		}
-		s.externalURL = external
 	}
 	if config.Tokens != "" {
-		callers, err := tokens.Load(config.Tokens)
-		if err != nil {
+		if s.callers, err = tokens.Load(config.Tokens); err != nil {
 			return nil, err
 		}
-		s.callers = callers
 	}
-	files, err := loadTLSFiles(&s.config)
-	if err != nil {
+	if s.tls, err = loadTLSFiles(&s.config); err != nil {
 		return nil, err
 	}
-	s.tls = files
 	if config.LeaderElect {
-		elector, err := leader.NewElector(config.Kubeconfig, config.Lease, config.Advertise)
-		if err != nil {
+		if s.elector, err = leader.NewElector(config.Kubeconfig, config.Lease, config.Advertise); err != nil {
 			return nil, err
 		}
-		s.elector = elector
 	}
-	s.queue = queue.NewWithRetries(config.retries()) // after all checks, as it starts a goroutine
+	s.queue = queue.New(config.retries()) // after all checks, as it starts a goroutine
 	s.worker = &worker.Worker{
 		Queue: s.queue, State: s.state, Read: tables.Histories, Policies: s.policies.Load, Metrics: worker.NewMetrics(s.registry), Log: log,
 		BatchSize: int(config.BatchSize), IsSoleLeader: s.isSoleLeader,
 	}
 	s.shared, _ = tables.(sharedTables)
 	s.worker.MemoryPeaks, _ = tables.(evaluation.MemoryPeaks)
-	if tables, ok := tables.(recycler); ok {
-		s.worker.Recycle = func(histories map[string]*storage.History) {
-			tables.Recycle(histories)
-			s.burst.noteBatch(len(histories))
-		}
-	}
 	s.calls = &api.Recommendations{
 		Queue: s.queue, State: s.state, Worker: s.worker, History: tables, SaveSizes: tables.SaveSizes, Log: log,
 	}
@@ -146,14 +148,15 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		s.overrides = overrideapi.New(tables, s.worker, &s.components)
 		s.calls.ListOverrides = s.overrides.ListOverrides
 	}
-	if tables, ok := tables.(history.Tables); ok {
+	if tables, ok := tables.(database); ok {
+		s.database = tables
+		s.worker.Recycle = func(histories map[string]*storage.History) {
+			tables.Recycle(histories)
+			s.burst.noteBatch(len(histories))
+		}
 		s.history = history.New(tables, s.state, s.policies.Load)
 		s.history.ListOverrides, s.history.Overrides = s.calls.ListOverrides, s.worker.Overrides
-	}
-	if tables, ok := tables.(overview.Tables); ok {
 		s.overview = overview.New(tables, s.state, s.policies.Load)
-	}
-	if tables, ok := tables.(pools.Tables); ok {
 		s.pools = pools.New(tables, s.state, config.prices(), config.currency())
 		s.calls.ListPools = s.pools.ListPools
 	}

@@ -27,12 +27,12 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
-	"github.com/tidemark-project/tidemark/server/internal/worker"
 	"github.com/tidemark-project/tidemark/server/servertest"
 )
 
@@ -313,7 +313,7 @@ func TestBrakeBoundsHowManyAreLowered(t *testing.T) {
 		})
 		require.NoError(t, err)
 		for _, r := range toLower.GetRecommendations() {
-			tables.SetSize(r.GetService(), worker.SizeFromAPI(r.GetTarget()), nil)
+			tables.SetSize(r.GetService(), model.SizeFromAPI(r.GetTarget()), nil)
 			s.Evaluate(t, r.GetService())
 		}
 		s.Stop(t)

@@ -55,9 +55,6 @@ func (s *Server) SetProblem(subject string, err error) {
 		delete(p.texts, subject)
 		return
 	}
-	if p.texts == nil {
-		p.texts = map[string]string{}
-	}
 	if text := err.Error(); p.texts[subject] != text {
 		p.texts[subject] = text
 		s.log.Warn("the status has a new problem", "problem", text)
@@ -78,9 +75,6 @@ func (s *Server) SetWarning(subject string, err error) {
 	if err == nil || p.texts[subject] != "" {
 		delete(p.warnings, subject)
 		return
-	}
-	if p.warnings == nil {
-		p.warnings = map[string]string{}
 	}
 	if text := err.Error(); p.warnings[subject] != text {
 		p.warnings[subject] = text
@@ -185,22 +179,19 @@ func (s *Server) readComponents(ctx context.Context) bool {
 func (s *Server) recheckAlerts(context.Context) {
 	for _, alert := range s.state.Alerts() {
 		if reason.EndsUnnoticed(alert.Code) {
-			s.enqueue(queue.Periodic, alert.Service)
+			s.worker.Enqueue(queue.Periodic, alert.Service)
 		}
 	}
 }
 
 // followInput checks the input until the context ends.
 func (s *Server) followInput(ctx context.Context) {
-	tables, listsSkipped := s.tables.(interface {
-		Skipped(context.Context) ([]string, error)
-	})
 	poll := s.newPoll(clickhouse.SubjectSizes)
 	var skipped []string
 	wait.UntilWithContext(ctx, func(ctx context.Context) {
-		if listsSkipped && poll.IsDue(ctx) {
+		if s.database != nil && poll.IsDue(ctx) {
 			var err error
-			if skipped, err = tables.Skipped(ctx); err != nil {
+			if skipped, err = s.database.Skipped(ctx); err != nil {
 				poll.Retry()
 			}
 			if err != nil && !clickhouse.IsOutage(err) {

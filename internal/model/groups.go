@@ -57,6 +57,15 @@ func SizeWithGroups(r *tidemarkv1.Recommendation) size.Size {
 	return current
 }
 
+// TargetWithGroups is the same for the target.
+func TargetWithGroups(r *tidemarkv1.Recommendation) size.Size {
+	target := SizeFromAPI(r.GetTarget())
+	for _, g := range r.GetGroups() {
+		target.Replicas += int64(g.GetTarget().GetReplicas())
+	}
+	return target
+}
+
 func lostGroupReplicas(r *tidemarkv1.Recommendation) (lost int64) {
 	for _, g := range r.GetGroups() {
 		lost += int64(max(0, g.GetCurrent().GetReplicas()-g.GetTarget().GetReplicas()))

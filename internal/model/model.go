@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -35,6 +37,22 @@ func LimitsToAPI(l size.Limits) *tidemarkv1.Limits {
 // LimitsFromAPI returns the limits in a message. They are unknown if it is nil.
 func LimitsFromAPI(l *tidemarkv1.Limits) size.Limits {
 	return size.Limits{Known: l != nil, CPUMillis: int64(l.GetCpuMillis()), MemoryBytes: l.GetMemoryBytes()}
+}
+
+// TimeToAPI returns the message for a time, or nil if that is zero.
+func TimeToAPI(t time.Time) *timestamppb.Timestamp {
+	if t.IsZero() {
+		return nil
+	}
+	return timestamppb.New(t)
+}
+
+// TimeFromAPI returns the time in a message, or the fallback if there is none.
+func TimeFromAPI(t *timestamppb.Timestamp, fallback time.Time) time.Time {
+	if t == nil {
+		return fallback
+	}
+	return t.AsTime()
 }
 
 // MainService returns the service of a workload's main container, and whether the given service is one of its sidecars. The name

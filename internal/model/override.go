@@ -134,13 +134,10 @@ func OverrideToAPI(o *Override) *tidemarkv1.Override {
 	converted := &tidemarkv1.Override{
 		Id: o.ID, Kind: overrideKinds[o.Kind], Service: o.Service, Pattern: o.Pattern, Tenants: slices.Clone(o.Tenants), AtLeast: o.AtLeast,
 		Forced: o.Forced, StartTime: timestamppb.New(o.Start), Created: signatureToAPI(o.Created), Released: signatureToAPI(o.Released),
-		Limits: LimitsToAPI(o.Limits),
+		Limits: LimitsToAPI(o.Limits), EndTime: TimeToAPI(o.End),
 	}
 	if o.Kind != KindHold {
 		converted.Size = SizeToAPI(o.Size)
-	}
-	if !o.End.IsZero() {
-		converted.EndTime = timestamppb.New(o.End)
 	}
 	return converted
 }

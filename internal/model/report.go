@@ -108,6 +108,11 @@ func Differs(from, to *tidemarkv1.Size) bool {
 	return slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool { return after.Get(r) != 0 && after.Get(r) != before.Get(r) })
 }
 
+// IsRejection reports whether a change was refused or has failed.
+func IsRejection(outcome tidemarkv1.ScalingOutcome) bool {
+	return outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED || outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED
+}
+
 // Constraint returns what keeps a service from the target of a recommendation, if an agent has reported that.
 func Constraint(r *tidemarkv1.Recommendation) string {
 	if r.GetScalingReport().GetRevision() != r.GetRevision() {

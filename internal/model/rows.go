@@ -84,8 +84,7 @@ type Change struct {
 	Encoded        []byte // the same, encoded
 	Deleted        bool
 	OnlyReport     bool // the revision is stored already, and only its scaling report is new
-	EndsCPUTarget  bool // the revision before may have had temporary CPU, or a change of CPU that was not made
-	// EndsTargets says, by resource, that the revision before may have had a change that was not made.
+	// EndsTargets says, by resource, that the revision before may have had a change that was not made, or temporary CPU.
 	EndsTargets [3]bool
 }
 

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -55,28 +54,21 @@ var origins = map[tidemarkv1.SizeOrigin]recommender.Origin{
 
 // ServiceFromAPI returns the row for an allocation. Texts are cut as a read cuts them, so that it can be compared with a stored row.
 func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
-	service := Service{
+	return Service{
 		Name: a.GetService(), Size: SizeFromAPI(a.GetSize()), Limits: LimitsFromAPI(a.GetLimits()),
 		Labels: UsableLabels(maps.Clone(a.GetLabels())), Workload: a.GetWorkload(), Origin: origins[a.GetOrigin()], Source: a.GetSource(),
 		Conflict: ValidText(a.GetConflict(), MaxProblemLength), ConflictReporter: a.GetConflictReporter(), Asleep: a.GetAsleep(),
+		Time: TimeFromAPI(a.GetChangeTime(), time.Time{}),
 	}
-	if a.GetChangeTime() != nil {
-		service.Time = a.GetChangeTime().AsTime()
-	}
-	return service
 }
 
 // ServiceToAPI returns the allocation for a row.
 func ServiceToAPI(s Service) *tidemarkv1.Allocation {
-	allocation := &tidemarkv1.Allocation{
+	return &tidemarkv1.Allocation{
 		Service: s.Name, Size: SizeToAPI(s.Size), Limits: LimitsToAPI(s.Limits),
 		Labels: s.Labels, Workload: s.Workload, Source: s.Source, Conflict: s.Conflict, ConflictReporter: s.ConflictReporter, Asleep: s.Asleep,
-		Origin: OriginToAPI(s.Origin),
+		Origin: OriginToAPI(s.Origin), ChangeTime: TimeToAPI(s.Time),
 	}
-	if !s.Time.IsZero() {
-		allocation.ChangeTime = timestamppb.New(s.Time)
-	}
-	return allocation
 }
 
 // OriginToAPI returns the origin as the API has it.

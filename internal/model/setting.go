@@ -51,11 +51,9 @@ func SettingToAPI(s Setting) *tidemarkv1.MemorySetting {
 
 // SettingFromAPI returns the setting in a message. One without a time is from now.
 func SettingFromAPI(s *tidemarkv1.MemorySetting, now time.Time) Setting {
-	if s.GetChangeTime() != nil {
-		now = s.GetChangeTime().AsTime()
-	}
 	return Setting{s.GetService(), recommender.Setting{
-		Time: now, Engine: s.GetEngine(), Name: s.GetName(), Bytes: s.GetBytes(), FloorBytes: s.GetFloorBytes(), LimitBytes: s.GetLimitBytes(),
+		Time: TimeFromAPI(s.GetChangeTime(), now), Engine: s.GetEngine(), Name: s.GetName(),
+		Bytes: s.GetBytes(), FloorBytes: s.GetFloorBytes(), LimitBytes: s.GetLimitBytes(),
 		Mode: settingModes[s.GetMode()], ReadAtStart: s.GetReadAtStart(), FromEngine: s.GetFromEngine(),
 	}}
 }

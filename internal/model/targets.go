@@ -56,8 +56,7 @@ func TargetOf(c Change, resource size.Resource) (follow.Target, bool) {
 	if resource == size.CPU {
 		lasting := r.GetLastingCpu().GetTarget()
 		t.Lasting = follow.Amount{Request: int64(lasting.GetRequestMillis()), Limit: int64(lasting.GetLimitMillis())}
-		hasCPURow := c.EndsCPUTarget || r.GetLastingCpu() != nil
-		endsLast = endsLast || hasCPURow
+		endsLast = endsLast || r.GetLastingCpu() != nil
 	}
 	return t, Adjustment(r, resource) != nil || endsLast
 }

@@ -128,7 +128,7 @@ func TestTargetIsStoredOnlyIfItAsksForSomethingOrEndsAnother(t *testing.T) {
 		"a deletion":           {change: model.Change{Recommendation: raises, Deleted: true}},
 		"only a report":        {change: model.Change{Recommendation: raises, OnlyReport: true}},
 		"temporary CPU":        {change: model.Change{Recommendation: surges}, cpu: true},
-		"the end of that":      {change: model.Change{EndsCPUTarget: true}, cpu: true},
+		"the end of that":      {change: model.Change{EndsTargets: [3]bool{size.CPU: true}}, cpu: true},
 		"the end of all other": {change: model.Change{EndsTargets: [3]bool{true, true, true}}, cpu: true, memory: true},
 	} {
 		_, cpu := model.TargetOf(test.change, size.CPU)

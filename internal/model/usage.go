@@ -25,11 +25,7 @@ func SampleToAPI(s Sample) *tidemarkv1.Sample {
 
 // SampleFromAPI returns the sample in a message. One without a time is from now.
 func SampleFromAPI(s *tidemarkv1.Sample, now time.Time) Sample {
-	sample := Sample{Service: s.GetService(), Replica: s.GetReplica(), Metric: s.GetMetric(), Time: now, Value: s.GetValue()}
-	if s.GetSampleTime() != nil {
-		sample.Time = s.GetSampleTime().AsTime()
-	}
-	return sample
+	return Sample{Service: s.GetService(), Replica: s.GetReplica(), Metric: s.GetMetric(), Time: TimeFromAPI(s.GetSampleTime(), now), Value: s.GetValue()}
 }
 
 // SlotToAPI returns the message for ten minutes of a service's usage.

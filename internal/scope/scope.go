@@ -114,6 +114,17 @@ func (s *Scope) ID() string {
 	return s.id
 }
 
+// Tenants returns the names of the tenants, or none for the unrestricted scope.
+func (s *Scope) Tenants() (tenants []string) {
+	if s == nil {
+		return nil
+	}
+	for _, prefix := range s.prefixes {
+		tenants = append(tenants, strings.TrimSuffix(prefix, "/"))
+	}
+	return tenants
+}
+
 // Contains reports whether a service belongs to one of the tenants. A name without a slash belongs to none.
 func (s *Scope) Contains(service string) bool {
 	if s == nil {

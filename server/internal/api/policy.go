@@ -5,10 +5,12 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/state"
 )
 
@@ -50,10 +52,25 @@ func (p *Policy) GetServicePolicy(ctx context.Context, request *tidemarkv1.GetSe
 	if set.Hold {
 		response.Settings = append(response.Settings, &tidemarkv1.PolicySetting{Name: "hold", Value: "true"})
 	}
-	for _, value := range values {
-		response.Settings = append(response.Settings, &tidemarkv1.PolicySetting{Name: value.Field, Value: value.Value, IsDefault: value.IsBuiltIn()})
-	}
+	response.Settings = append(response.Settings, SettingsToAPI(values)...)
 	return response, nil
+}
+
+// SettingsToAPI returns the messages for the values of a policy.
+func SettingsToAPI(values []policy.Value) (settings []*tidemarkv1.PolicySetting) {
+	for _, value := range values {
+		settings = append(settings, &tidemarkv1.PolicySetting{Name: value.Field, Value: value.Value, IsDefault: value.IsBuiltIn()})
+	}
+	return settings
+}
+
+// ParsePolicy reads the policy file in a field of a request.
+func ParsePolicy(field string, content []byte, defaultMode recommender.Mode) (*policy.Set, error) {
+	set, err := policy.Parse("policy.yaml", content, defaultMode)
+	if err != nil {
+		return nil, FieldError(field, phrase.Shorten(err.Error(), 1500))
+	}
+	return set, nil
 }
 
 var teamOutcomes = map[policy.TeamOutcome]tidemarkv1.TeamSettingOutcome{

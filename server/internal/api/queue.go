@@ -2,12 +2,12 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -67,22 +67,18 @@ func (q *Queue) GetStatus(ctx context.Context, _ *tidemarkv1.GetStatusRequest) (
 	if tenants := scope.FromContext(ctx); tenants == nil {
 		status, stats = q.Status(), q.Queue.Stats()
 		response.Services, response.Watchers, response.Held = int32(q.State.Len()), int32(q.State.Watchers()), q.State.Held()
-	} else if q.ScopedStatus != nil {
+	} else {
 		subset := q.State.Subset(tenants.Contains)
 		stats = q.Queue.StatsOf(tenants.Contains)
 		status = q.ScopedStatus(ctx, subset, stats)
 		response.Services, response.Held = int32(subset.Len()), subset.Held()
-	} else {
-		return nil, fmt.Errorf("no access to the status: %w", scope.ErrDenied)
 	}
 	response.Problems, response.Warnings = page.FitLines(status.Problems, statusListBytes), page.FitLines(status.Warnings, statusListBytes)
 	response.Components = fitComponents(status.Components)
 	response.Version, response.Leader, response.StartTime = status.Version, status.Leader, timestamppb.New(status.Start)
 	response.Urgent, response.Routine, response.EvaluationsPerSecond = laneToAPI(stats.Urgent), laneToAPI(stats.Routine), status.Rate
 	response.Running, response.BackingOff, response.Failed = int32(stats.Running), int32(stats.BackingOff), int32(stats.Failed)
-	if !status.UsageTime.IsZero() {
-		response.UsageTime = timestamppb.New(status.UsageTime)
-	}
+	response.UsageTime = model.TimeToAPI(status.UsageTime)
 	if q.ListOverrides != nil {
 		listed, err := q.ListOverrides(ctx, &tidemarkv1.ListOverridesRequest{PageSize: statusOverrides})
 		if err != nil {
@@ -106,11 +102,7 @@ func fitComponents(components []*tidemarkv1.Component) []*tidemarkv1.Component {
 }
 
 func laneToAPI(lane queue.Lane) *tidemarkv1.QueueLane {
-	converted := &tidemarkv1.QueueLane{Waiting: int32(lane.Waiting)}
-	if !lane.Oldest.IsZero() {
-		converted.OldestTime = timestamppb.New(lane.Oldest)
-	}
-	return converted
+	return &tidemarkv1.QueueLane{Waiting: int32(lane.Waiting), OldestTime: model.TimeToAPI(lane.Oldest)}
 }
 
 // ListQueueItems returns the oldest items that match, and counts all of them.
@@ -139,9 +131,7 @@ func (q *Queue) ListQueueItems(
 func itemToAPI(item queue.Item) *tidemarkv1.QueueItem {
 	converted := &tidemarkv1.QueueItem{
 		Service: item.Service, State: itemStates[item.State], Triggers: worker.TriggersToAPI(item.Triggers), Attempts: int32(item.Attempts),
-	}
-	if !item.Since.IsZero() {
-		converted.EnqueueTime = timestamppb.New(item.Since)
+		EnqueueTime: model.TimeToAPI(item.Since),
 	}
 	if item.LastError != nil {
 		converted.LastError = phrase.Shorten(item.LastError.Error(), maxErrorBytes)

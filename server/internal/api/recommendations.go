@@ -276,12 +276,7 @@ func newFilter(ctx context.Context, requested *tidemarkv1.Filter) (*state.Filter
 	return filter, nil
 }
 
-func pageSize(asked int32) int {
-	if asked == 0 {
-		return maxPageSize
-	}
-	return int(min(asked, maxPageSize))
-}
+func pageSize(asked int32) int { return int(min(cmp.Or(asked, maxPageSize), maxPageSize)) }
 
 // ReportScaling records what an agent did. A size that was applied is also a row of service_allocations, as if the platform had
 // reported it.

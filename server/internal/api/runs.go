@@ -30,8 +30,8 @@ type Runs struct {
 	tidemarkv1.UnsafeRunServiceServer
 
 	Table RunTable
-	// Lease, if set, says whether this server is sure to be the only leader. Otherwise it gives out no slots.
-	Lease interface{ Held() bool }
+	// LeaseHeld says whether this server is sure to be the only leader. Otherwise it gives out no slots.
+	LeaseHeld func() bool
 
 	mu        sync.Mutex // one report after the other, so that a slot has one owner
 	available time.Time  // since when reports are recorded without an outage; zero during one, and before the first report
@@ -175,7 +175,7 @@ func (r *Runs) recordLocked(ctx context.Context, request *tidemarkv1.ReportRunRe
 		return nil, err
 	}
 	isClaim := !slices.ContainsFunc(known, func(run *tidemarkv1.Run) bool { return sameRun(run, report) })
-	if isClaim && r.Lease != nil && !r.Lease.Held() {
+	if isClaim && !r.LeaseHeld() {
 		return nil, Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,
 			"no run can start until the leader has renewed its Lease; try again")
 	}

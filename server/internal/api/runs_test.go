@@ -48,12 +48,9 @@ func TestWrongClockOfASourceHarmsNoSchedule(t *testing.T) {
 	}
 }
 
-type lease bool
-
-func (l lease) Held() bool { return bool(l) }
-
 func TestSlotIsClaimedOnlyUnderTheLeaseAndOnTime(t *testing.T) {
-	runs := &api.Runs{Table: servertest.NewTables(), Lease: lease(true)}
+	isHeld := true
+	runs := &api.Runs{Table: servertest.NewTables(), LeaseHeld: func() bool { return isHeld }}
 	newRun := func(slot time.Time) *tidemarkv1.Run {
 		at := timestamppb.New(slot.Truncate(time.Second))
 		return &tidemarkv1.Run{Schedule: "sweep", Source: "ours", State: tidemarkv1.RunState_RUN_STATE_RUNNING, Slots: 1, SlotTime: at, LastSlotTime: at}
@@ -64,7 +61,7 @@ func TestSlotIsClaimedOnlyUnderTheLeaseAndOnTime(t *testing.T) {
 	}
 	first, second := newRun(time.Now().Add(-time.Hour)), newRun(time.Now())
 	require.NoError(t, report(first))
-	runs.Lease = lease(false)
+	isHeld = false
 	require.NoError(t, report(first), "a run under way goes on")
 	err := report(second)
 	require.Equal(t, codes.Unavailable, status.Code(err))

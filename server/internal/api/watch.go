@@ -34,6 +34,9 @@ func (r *Recommendations) WatchRecommendations(
 	if request.GetOnlyObserves() {
 		filter.OnlyObserve()
 	}
+	if request.GetChangesOnly() {
+		filter.OnlyChanges()
+	}
 	scopeID := scope.FromContext(ctx).ID()
 	if err := r.watchers.add(scopeID); err != nil {
 		return err
@@ -51,11 +54,7 @@ func (r *Recommendations) WatchRecommendations(
 	if issuedTo != scopeID {
 		token = "foreign " + token // no position to resume from, but the state still reads its other marks
 	}
-	watch := r.State.Watch
-	if request.GetChangesOnly() {
-		watch = r.State.WatchChanges
-	}
-	return watch(ctx, filter, token, func(event *tidemarkv1.WatchRecommendationsResponse) error {
+	return r.State.Watch(ctx, filter, token, func(event *tidemarkv1.WatchRecommendationsResponse) error {
 		if err := ctx.Err(); err != nil { // the filter may have skipped services
 			return err
 		}

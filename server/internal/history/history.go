@@ -23,8 +23,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/api"
+	"github.com/tidemark-project/tidemark/server/internal/override"
 	"github.com/tidemark-project/tidemark/server/internal/state"
-	"github.com/tidemark-project/tidemark/server/internal/worker"
 )
 
 const (
@@ -57,8 +57,8 @@ type Service struct {
 
 	// ListOverrides, if set, adds the decisions of people to a history.
 	ListOverrides api.ListOverrides
-	// Overrides, if set, returns the pins, which explain changes that have no stored cause.
-	Overrides func() worker.Overrides
+	// Overrides, if set, has the pins, which explain changes that have no stored cause.
+	Overrides *override.Store
 
 	tables              Tables
 	state               *state.State

@@ -16,7 +16,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	"github.com/tidemark-project/tidemark/internal/scope"
@@ -86,9 +85,9 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 
 func requestedPolicy(request *tidemarkv1.SimulateRequest, h *model.History, inForce recommender.Policy, defaultMode recommender.Mode) (*recommender.Policy, error) {
 	if file, ok := request.GetPolicy().(*tidemarkv1.SimulateRequest_PolicyFile); ok {
-		set, err := policy.Parse("policy.yaml", []byte(file.PolicyFile), defaultMode)
+		set, err := api.ParsePolicy("policy_file", []byte(file.PolicyFile), defaultMode)
 		if err != nil {
-			return nil, api.FieldError("policy_file", phrase.Shorten(err.Error(), 1500))
+			return nil, err
 		}
 		return evaluation.PolicyFor(set, request.GetService(), h.Workload, h.Labels), nil
 	}

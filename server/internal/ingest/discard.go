@@ -48,8 +48,6 @@ func (s *Service) DiscardSignals(ctx context.Context, request *tidemarkv1.Discar
 		return nil, err
 	}
 	s.worker.State.ForgetRescues(services)
-	for _, service := range services {
-		s.enqueue(service, queue.Manual)
-	}
+	s.worker.Enqueue(queue.Manual, services...)
 	return response, nil
 }

@@ -124,12 +124,8 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	if err := s.worker.Find(ctx, slices.Concat(urgent, surging)...); err != nil && !errors.Is(err, state.ErrNotFound) {
 		return nil, err
 	}
-	for _, service := range urgent {
-		s.enqueue(service, queue.Signal)
-	}
-	for _, service := range surging {
-		s.enqueue(service, queue.Surge)
-	}
+	s.worker.Enqueue(queue.Signal, urgent...)
+	s.worker.Enqueue(queue.Surge, surging...)
 	warner := &warner{service: s}
 	warner.checkSamples(ctx, samples)
 	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections, SettingRejections: settingRejections, Warnings: warner.warnings}, settingsErr
@@ -160,7 +156,7 @@ func (s *Service) saveSettings(ctx context.Context, messages []*tidemarkv1.Memor
 		return nil, err
 	}
 	for _, setting := range settings {
-		s.enqueue(setting.Service, queue.Periodic)
+		s.worker.Enqueue(queue.Periodic, setting.Service)
 	}
 	return rejections, nil
 }
@@ -176,18 +172,9 @@ func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsage
 	return &tidemarkv1.WriteUsageResponse{Rejections: rejections, Warnings: warner.warnings}, s.tables.SaveUsage(ctx, usage)
 }
 
-func (s *Service) enqueue(service string, trigger queue.Trigger) {
-	if s.worker.State.Has(service) {
-		_, _, _ = s.worker.Queue.Enqueue(service, trigger) // refused only when the server stops; the next one evaluates everything
-	}
-}
-
 // ListSizes returns a page of sizes. The token of a page is the last service on the page before.
 func (s *Service) ListSizes(ctx context.Context, request *tidemarkv1.ListSizesRequest) (*tidemarkv1.ListSizesResponse, error) {
-	var since time.Time
-	if request.GetSinceTime() != nil {
-		since = request.GetSinceTime().AsTime()
-	}
+	since := model.TimeFromAPI(request.GetSinceTime(), time.Time{})
 	tenants := scope.FromContext(ctx)
 	var listed []*tidemarkv1.Allocation
 	after, more := tenants.Seek(request.GetPageToken())

@@ -48,7 +48,7 @@ func (s *Service) refuse(ctx context.Context, service, source string, cause erro
 	}
 	if isNew := s.refusals.add(service, refusal{source, text, time.Now()}); isNew {
 		s.worker.EnforceRefusal(service)
-		s.enqueue(service, queue.Periodic)
+		s.worker.Enqueue(queue.Periodic, service)
 	}
 }
 
@@ -81,7 +81,7 @@ func (s *Service) accept(service, source string) {
 	s.refusals.mu.Unlock()
 	if isOver {
 		s.mistakes.clear(refusedSize, service)
-		s.enqueue(service, queue.Periodic)
+		s.worker.Enqueue(queue.Periodic, service)
 	}
 }
 

@@ -300,7 +300,7 @@ func (s *Service) saveSizes(ctx context.Context, rows []model.Service) error {
 	s.worker.State.Add(slices.DeleteFunc(slices.Clone(rows), func(row model.Service) bool { return !row.Exists() }))
 	for _, row := range rows {
 		latest, _ := s.worker.State.Get(row.Name) // nil if it is unknown
-		s.enqueue(row.Name, TriggerFor(row, latest))
+		s.worker.Enqueue(TriggerFor(row, latest), row.Name)
 	}
 	return nil
 }

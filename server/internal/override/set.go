@@ -58,7 +58,7 @@ func (s *Set) With(overrides []*model.Override) *Set {
 // IsIncomplete reports whether there may be other overrides, as their table cannot be read.
 func (s *Set) IsIncomplete() bool { return s != nil && s.unreadable }
 
-// Hold returns the reason and the end of the longest hold in force, or an empty reason.
+// Hold returns the reason and the end of the longest hold in force, or an empty reason. Main differs from service for a sidecar.
 func (s *Set) Hold(service, main string, now time.Time) (why recommender.Reason, end time.Time) {
 	var longest *model.Override
 	for _, o := range s.Of(service, main) {

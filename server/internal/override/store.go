@@ -46,8 +46,13 @@ type Store struct {
 // NewStore returns a store that has not read its table yet.
 func NewStore(table Table) *Store { return &Store{table: table, lock: semaphore.NewWeighted(1)} }
 
-// Set returns the overrides that have not ended, or only just.
-func (s *Store) Set() *Set { return s.set.Load() }
+// Set returns the overrides that have not ended, or only just. A nil Store has none.
+func (s *Store) Set() *Set {
+	if s == nil {
+		return nil
+	}
+	return s.set.Load()
+}
 
 // Save stores the overrides that choose returns for the present set, and then adds them to it.
 func (s *Store) Save(ctx context.Context, choose func(*Set) ([]*model.Override, error)) error {

@@ -50,18 +50,9 @@ func addHoldEffects(result *tidemarkv1.OverrideResult, services []*summary.Summa
 	}
 }
 
-// sizesOf returns the current size and the target, each with the replicas of groups.
-func sizesOf(r *tidemarkv1.Recommendation) (current, target size.Size) {
-	current, target = model.SizeWithGroups(r), model.SizeFromAPI(r.GetTarget())
-	for _, g := range r.GetGroups() {
-		target.Replicas += int64(g.GetTarget().GetReplicas())
-	}
-	return current, target
-}
-
 // describeChange says what a target changes, or returns "".
 func describeChange(r *tidemarkv1.Recommendation) string {
-	current, target := sizesOf(r)
+	current, target := model.SizeWithGroups(r), model.TargetWithGroups(r)
 	return model.DescribeChange(current, target, model.LimitsFromAPI(r.GetCurrentLimits()), model.LimitsFromAPI(r.GetTargetLimits()))
 }
 
@@ -82,7 +73,7 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 		return nil, err
 	}
 	effect := newEffect(r)
-	current, target := sizesOf(r)
+	current, target := model.SizeWithGroups(r), model.TargetWithGroups(r)
 	var missed size.Size
 	for _, resource := range size.Resources {
 		amount, gets := pin.Size.Get(resource), target.Get(resource)
@@ -126,7 +117,7 @@ func findOverruled(p *recommender.Policy, pinned size.Size, r *tidemarkv1.Recomm
 	if p.Central == nil {
 		return nil
 	}
-	current, target := sizesOf(r)
+	current, target := model.SizeWithGroups(r), model.TargetWithGroups(r)
 	for _, resource := range size.Resources {
 		has, gets := current.Get(resource), target.Get(resource)
 		if pinned.Get(resource) == 0 || gets == has {

@@ -39,7 +39,7 @@ func (s *Service) Enforce() {
 		if len(services) > evaluation.MaxBatchSize && one.Alert == nil { // A whole fleet must not queue ahead of the next OOM kill.
 			trigger = queue.Periodic
 		}
-		_, _, _ = s.worker.Queue.Enqueue(one.Service, trigger) // refused only when the server stops
+		s.worker.Enqueue(trigger, one.Service)
 	}
 }
 

@@ -61,19 +61,17 @@ func (s *Service) ListOverrides(ctx context.Context, request *tidemarkv1.ListOve
 // listFromTable lists the overrides of the last 90 days. There may be a million, so they are not kept in memory.
 func (s *Service) listFromTable(ctx context.Context, listed *listing, selected *selection, pageToken string) error {
 	filter := clickhouse.OverrideFilter{NotEndedAt: time.Now().Add(-recommender.SignalLifetime)}
-	var err error
 	if pageToken != "" {
 		last := clickhouse.OverrideFilter{NotEndedAt: filter.NotEndedAt.Add(-24 * time.Hour), ID: pageToken}
-		err = s.tables.Overrides(ctx, last, func(o *model.Override) { listed.after = o })
+		if err := s.tables.Overrides(ctx, last, func(o *model.Override) { listed.after = o }); err != nil {
+			return err
+		}
 	}
 	if name := selected.pattern; name != "" && !selected.isGlob {
 		filter.Services = []string{name}
 		if i := strings.LastIndexByte(name, ':'); i > 0 { // The hold of its main container applies too.
 			filter.Services = append(filter.Services, name[:i])
 		}
-	}
-	if err != nil {
-		return err
 	}
 	return s.tables.Overrides(ctx, filter, func(o *model.Override) {
 		if selected.includes(o) {

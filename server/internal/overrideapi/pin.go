@@ -65,7 +65,7 @@ func (s *Service) Pin(ctx context.Context, request *tidemarkv1.PinRequest) (*tid
 }
 
 func checkSize(asked *tidemarkv1.Size, present []string) error {
-	s := size.Size{CPUMillis: int64(asked.GetCpuMillis()), MemoryBytes: asked.GetMemoryBytes(), Replicas: int64(asked.GetReplicas())}
+	s := model.SizeFromAPI(asked)
 	most := size.Size{CPUMillis: size.MaxCPUMillis, MemoryBytes: size.MaxMemoryBytes, Replicas: size.MaxReplicas}
 	for _, r := range size.Resources {
 		field := "size." + [...]string{size.CPU: "cpu_millis", size.Memory: "memory_bytes", size.Replicas: "replicas"}[r]

@@ -66,7 +66,7 @@ type Service struct {
 // New returns the service, and has the worker heed its overrides.
 func New(tables Tables, w *worker.Worker, components *ingest.Components) *Service {
 	s := &Service{tables: tables, store: override.NewStore(tables), worker: w, components: components}
-	w.Overrides = func() worker.Overrides { return s.store.Set() }
+	w.Overrides = s.store
 	return s
 }
 

@@ -26,8 +26,6 @@ type Tables interface {
 	Totals(ctx context.Context, tenants []string, since time.Time) ([]clickhouse.HourTotals, error)
 }
 
-var _ Tables = (*clickhouse.DB)(nil)
-
 // Service implements OverviewService.
 type Service struct {
 	tidemarkv1.UnsafeOverviewServiceServer

@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"github.com/tidemark-project/tidemark/internal/evaluation"
-	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	"github.com/tidemark-project/tidemark/internal/scope"
@@ -27,10 +26,10 @@ func (s *Service) ListPolicies(ctx context.Context, _ *tidemarkv1.ListPoliciesRe
 	response := &tidemarkv1.ListPoliciesResponse{Hold: set.Hold}
 	for _, listed := range set.List() {
 		summary := &tidemarkv1.PolicySummary{
-			Name: listed.Policy.Name, Profile: policy.ProfileOf(listed.Policy.Rule), Settings: toSettings(listed.Values), Services: counts[listed.Policy.Name],
+			Name: listed.Policy.Name, Profile: policy.ProfileOf(listed.Policy.Rule), Settings: api.SettingsToAPI(listed.Values), Services: counts[listed.Policy.Name],
 		}
 		if visible == nil { // Selectors may name other tenants.
-			summary.Selectors = toSettings(listed.Selectors)
+			summary.Selectors = api.SettingsToAPI(listed.Selectors)
 		}
 		if visible == nil || summary.GetServices() > 0 {
 			response.Policies = append(response.Policies, summary)
@@ -39,23 +38,16 @@ func (s *Service) ListPolicies(ctx context.Context, _ *tidemarkv1.ListPoliciesRe
 	return response, nil
 }
 
-func toSettings(values []policy.Value) (settings []*tidemarkv1.PolicySetting) {
-	for _, value := range values {
-		settings = append(settings, &tidemarkv1.PolicySetting{Name: value.Field, Value: value.Value, IsDefault: value.IsBuiltIn()})
-	}
-	return settings
-}
-
 // DiffPolicy decides for a page of services under two policy files. The token of a page is the last service on the page before.
 func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicyRequest) (*tidemarkv1.DiffPolicyResponse, error) {
 	before := s.policies()
 	defaultMode := cmp.Or(recommender.Mode(request.GetDefaultMode()), before.DefaultMode)
-	after, err := parse("policy_file", request.GetPolicyFile(), defaultMode)
+	after, err := api.ParsePolicy("policy_file", request.GetPolicyFile(), defaultMode)
 	if err != nil {
 		return nil, err
 	}
 	if len(request.GetBaselineFile()) > 0 {
-		before, err = parse("baseline_file", request.GetBaselineFile(), defaultMode)
+		before, err = api.ParsePolicy("baseline_file", request.GetBaselineFile(), defaultMode)
 	} else if request.BaselineFile != nil {
 		before, err = policy.Load("", defaultMode)
 	}
@@ -80,12 +72,4 @@ func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicy
 	}
 	response.Changes, err = comparison.Decide(ctx, s.tables, affected)
 	return response, err
-}
-
-func parse(field string, content []byte, defaultMode recommender.Mode) (*policy.Set, error) {
-	set, err := policy.Parse("policy.yaml", content, defaultMode)
-	if err != nil {
-		return nil, api.FieldError(field, phrase.Shorten(err.Error(), 1500))
-	}
-	return set, nil
 }

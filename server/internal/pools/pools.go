@@ -43,8 +43,6 @@ type Tables interface {
 	PoolHours(ctx context.Context, cluster, source string, since time.Time) ([][]clickhouse.PoolHour, error)
 }
 
-var _ Tables = (*clickhouse.DB)(nil)
-
 // Service implements PoolService.
 type Service struct {
 	tidemarkv1.UnsafePoolServiceServer

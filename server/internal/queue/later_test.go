@@ -13,7 +13,7 @@ import (
 
 func TestServicesThatAreDueTogetherComeInTheOrderOfTheirNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, due := queue.New(), time.Now().Add(time.Hour)
+		q, due := queue.New(queue.DefaultRetries), time.Now().Add(time.Hour)
 		defer q.ShutDown()
 		for i := range 100 {
 			q.EnqueueAt(fmt.Sprintf("a/%02d", i*37%100), due)

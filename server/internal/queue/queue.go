@@ -33,10 +33,8 @@ type Retries struct {
 	MaxBackoff  time.Duration
 }
 
-// DefaultRetries returns the retries of New.
-func DefaultRetries() Retries {
-	return Retries{MaxAttempts: 5, MinBackoff: time.Second, MaxBackoff: 5 * time.Minute}
-}
+// DefaultRetries are those of a server whose configuration names none.
+var DefaultRetries = Retries{MaxAttempts: 5, MinBackoff: time.Second, MaxBackoff: 5 * time.Minute}
 
 // ErrShutDown says that the queue takes no more requests.
 var ErrShutDown = errors.New("the server is stopping")
@@ -86,11 +84,8 @@ func (e *Evaluation) Err() error { return e.err }
 // Urgent reports whether somebody waits for the evaluation.
 func (e *Evaluation) Urgent() bool { return e.priority() != routine }
 
-// New returns an empty queue with the default retries.
-func New() *Queue { return NewWithRetries(DefaultRetries()) }
-
-// NewWithRetries returns an empty queue. All fields of the retries must be above 0.
-func NewWithRetries(retries Retries) *Queue {
+// New returns an empty queue. All fields of the retries must be above 0.
+func New(retries Retries) *Queue {
 	q := &Queue{done: make(chan struct{}), taking: make(chan struct{}, 1), maxAttempts: retries.MaxAttempts, items: map[string]*item{}}
 	q.order, q.wakeUps, q.wakeUpOf = newUrgentFirst(q), map[int64]*wakeUp{}, map[string]*wakeUp{}
 	base := workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: q.order})
@@ -428,11 +423,7 @@ func (q *Queue) Items() []Item {
 
 func (i *item) describe(service string) Item {
 	described := Item{Service: service, State: i.state(), Attempts: i.attempts, LastError: i.lastError}
-	evaluation := i.next
-	if i.running != nil {
-		evaluation = i.running
-	}
-	if evaluation != nil {
+	if evaluation := cmp.Or(i.running, i.next); evaluation != nil {
 		described.Triggers, described.Since = slices.Clone(evaluation.Triggers), evaluation.Since
 	}
 	return described

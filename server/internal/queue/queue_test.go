@@ -36,7 +36,7 @@ func take(q *queue.Queue, limit int) []string {
 func TestEveryRequestIsFollowedByAnEvaluation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const services, callers, requests = 50, 32, 200
-		q := queue.New()
+		q := queue.New(queue.DefaultRetries)
 		var running, began [services]atomic.Int64
 		var clock atomic.Int64
 		number := func(service string) (i int) {
@@ -89,7 +89,7 @@ func TestEveryRequestIsFollowedByAnEvaluation(t *testing.T) {
 
 func TestStatsAgreeWithTheItems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := queue.NewWithRetries(queue.Retries{MaxAttempts: 2, MinBackoff: time.Hour, MaxBackoff: time.Hour})
+		q := queue.New(queue.Retries{MaxAttempts: 2, MinBackoff: time.Hour, MaxBackoff: time.Hour})
 		random := rand.New(rand.NewPCG(1, 1))
 		check := func() {
 			var want queue.Stats
@@ -138,7 +138,7 @@ func TestStatsAgreeWithTheItems(t *testing.T) {
 
 func TestFailingServiceBacksOffAndIsGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := queue.New()
+		q := queue.New(queue.DefaultRetries)
 		defer q.ShutDown()
 		start := time.Now()
 		first := enqueue(t, q, "a", queue.Signal)
@@ -162,7 +162,7 @@ func TestFailingServiceBacksOffAndIsGivenUp(t *testing.T) {
 
 func TestTransientFailureIsRetriedForMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := queue.New()
+		q := queue.New(queue.DefaultRetries)
 		defer q.ShutDown()
 		start := time.Now()
 		enqueue(t, q, "a", queue.Periodic)
@@ -176,7 +176,7 @@ func TestTransientFailureIsRetriedForMinutes(t *testing.T) {
 
 func TestOnlyUrgentRequestsOvertakeABackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := queue.New()
+		q := queue.New(queue.DefaultRetries)
 		defer q.ShutDown()
 		enqueue(t, q, "a", queue.Periodic)
 		take(q, 10)
@@ -207,7 +207,7 @@ func TestOnlyUrgentRequestsOvertakeABackoff(t *testing.T) {
 }
 
 func TestUrgentServicesGoFirstAndNobodyStarves(t *testing.T) {
-	q := queue.New()
+	q := queue.New(queue.DefaultRetries)
 	defer q.ShutDown()
 	for i := range 100 {
 		enqueue(t, q, fmt.Sprintf("sweep/%d", i), queue.Periodic)
@@ -233,7 +233,7 @@ func TestUrgentServicesGoFirstAndNobodyStarves(t *testing.T) {
 }
 
 func TestShutDownDropsWhatWaitsAndTellsWhoAsked(t *testing.T) {
-	q := queue.New()
+	q := queue.New(queue.DefaultRetries)
 	running := enqueue(t, q, "running", queue.Manual)
 	take(q, 1)
 	waiting := enqueue(t, q, "waiting", queue.Manual)
@@ -252,7 +252,7 @@ func TestShutDownDropsWhatWaitsAndTellsWhoAsked(t *testing.T) {
 func TestShutDownLeavesNobodyWaiting(t *testing.T) {
 	for range 100 {
 		synctest.Test(t, func(*testing.T) { // which fails if one of these goes on waiting
-			q := queue.New()
+			q := queue.New(queue.DefaultRetries)
 			for range 3 {
 				go func() {
 					for batch := q.Take(10); len(batch) > 0; batch = q.Take(10) {
@@ -281,7 +281,7 @@ func TestShutDownLeavesNobodyWaiting(t *testing.T) {
 }
 
 func TestSurgesWaitBehindKillsAndBeforeTheSweep(t *testing.T) {
-	q := queue.New()
+	q := queue.New(queue.DefaultRetries)
 	defer q.ShutDown()
 	for i := range 10_000 {
 		enqueue(t, q, fmt.Sprint(i), queue.Periodic)
@@ -310,7 +310,7 @@ func TestSurgesWaitBehindKillsAndBeforeTheSweep(t *testing.T) {
 
 // One service alone is read much faster than two, and its usage is read while its signal is still being stored.
 func TestOccasionalSignalIsEvaluatedAloneWhileTheSweepGoesOn(t *testing.T) {
-	q := queue.New()
+	q := queue.New(queue.DefaultRetries)
 	defer q.ShutDown()
 	for i := range 100 {
 		enqueue(t, q, fmt.Sprint(i), queue.Periodic)
@@ -326,7 +326,7 @@ func TestOccasionalSignalIsEvaluatedAloneWhileTheSweepGoesOn(t *testing.T) {
 func TestSignalDoesNotInheritTheWaitOfASweep(t *testing.T) {
 	for _, trigger := range []queue.Trigger{queue.Signal, queue.Surge, queue.Manual} {
 		synctest.Test(t, func(t *testing.T) {
-			q := queue.New()
+			q := queue.New(queue.DefaultRetries)
 			defer q.ShutDown()
 			enqueue(t, q, "prod/db", queue.Periodic)
 			time.Sleep(2 * time.Minute)

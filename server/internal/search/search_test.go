@@ -226,7 +226,7 @@ func FuzzPageToken(f *testing.F) {
 
 // BenchmarkConsoleCalls measures what open consoles repeat, with 100,000 services that are all queued. A quarter are sidecars.
 func BenchmarkConsoleCalls(b *testing.B) {
-	f, waiting := newFleet(b), queue.New()
+	f, waiting := newFleet(b), queue.New(queue.DefaultRetries)
 	defer waiting.ShutDown()
 	var labels strings.Builder
 	for i := range 10 {

@@ -35,6 +35,7 @@ type Filter struct {
 
 	allContainers bool // the name of a service also selects its sidecars
 	onlyObserves  bool
+	onlyChanges   bool
 }
 
 // changeShares say how much the target and the recommended size differ from the current one, as shares of it.
@@ -91,6 +92,9 @@ func (f *Filter) Restrict(allowed func(service string) bool) { f.allowed = allow
 // OnlyObserve says that a watcher with this filter applies nothing. It does not count in State.Watchers, and is also sent a
 // recommendation when an agent has reported on it.
 func (f *Filter) OnlyObserve() { f.onlyObserves = true }
+
+// OnlyChanges says that a watcher with this filter gets no snapshots: if it cannot resume from its token, it starts at the present.
+func (f *Filter) OnlyChanges() { f.onlyChanges = true }
 
 // MatchesName reports whether the filter may select a service with the name.
 func (f *Filter) MatchesName(service string) bool {

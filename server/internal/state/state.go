@@ -19,7 +19,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/storage"
 )
@@ -50,7 +49,6 @@ type State struct {
 	compacted time.Time           // when the log was
 	changed   chan struct{}
 	watchers  int
-	evaluated int   // records that are neither pending nor deleted
 	issued    int64 // the newest revision, shown or not
 	epoch     int64 // a logical clock; see Epoch
 	amended   int64 // the epoch of the latest amendment
@@ -196,7 +194,7 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 			if s.isUnsaved(answer.GetService()) { // Nobody knows what the failed attempt has stored.
 				ends = [3]bool{true, true, true}
 			}
-			changes = append(changes, storage.Change{Recommendation: answer.Recommendation, EndsCPUTarget: ends[size.CPU], EndsTargets: ends})
+			changes = append(changes, storage.Change{Recommendation: answer.Recommendation, EndsTargets: ends})
 		}
 		return changes, nil
 	}, func() {
@@ -369,12 +367,6 @@ func (s *State) replace(c storage.Change) *record {
 	if old == nil {
 		old = &record{deleted: true, summary: &summary.Summary{}}
 	}
-	if !old.deleted && !old.pending {
-		s.evaluated--
-	}
-	if !c.Deleted {
-		s.evaluated++
-	}
 	r := &record{
 		encoded: c.Encoded, revision: revision, relabelled: revision, deleted: c.Deleted,
 		summary: summary.New(c.Recommendation, c.Encoded, old.summary.Evaluation), index: old.index,
@@ -515,8 +507,7 @@ func (s *State) namesAfter(after string) []string {
 func (s *State) Has(service string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := s.records[service]
-	return r != nil && !r.deleted
+	return s.records[service].exists()
 }
 
 // HasReason reports whether the latest recommendation of a service has a reason with the code.

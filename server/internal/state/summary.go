@@ -60,13 +60,6 @@ func (s *State) Len() int {
 	return len(s.summaries)
 }
 
-// Evaluated counts the services that have a recommendation. Unlike Names, it leaves out those that may turn out to be long gone.
-func (s *State) Evaluated() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.evaluated
-}
-
 // Held counts services by what holds them back.
 func (s *State) Held() map[string]int32 {
 	held := map[string]int32{}

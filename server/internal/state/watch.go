@@ -25,12 +25,9 @@ func (s *State) Watch(
 	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {
 	known, resumed := s.enter(token)
-	s.countWatcher(filter, 1)
-	defer s.countWatcher(filter, -1)
-	o := s.addObserver(filter)
-	defer s.removeObserver(o)
-	if resumed {
-		s.repeatReports(o)
+	o := s.addWatcher(filter, resumed)
+	defer s.removeWatcher(o)
+	if resumed || filter.onlyChanges {
 		return s.follow(ctx, filter, o, known, known, send)
 	}
 	err := send(&tidemarkv1.WatchRecommendationsResponse{
@@ -40,21 +37,6 @@ func (s *State) Watch(
 		return err
 	}
 	return s.follow(ctx, filter, o, known, 0, send)
-}
-
-// WatchChanges is Watch without snapshots: if it cannot resume from the token, it starts at the present.
-func (s *State) WatchChanges(
-	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
-) error {
-	known, resumed := s.enter(token)
-	s.countWatcher(filter, 1)
-	defer s.countWatcher(filter, -1)
-	o := s.addObserver(filter)
-	defer s.removeObserver(o)
-	if resumed {
-		s.repeatReports(o)
-	}
-	return s.follow(ctx, filter, o, known, known, send)
 }
 
 // follow sends the records after the cursor. Removals up to the revision known are left out, as the reader does not need them.
@@ -101,36 +83,36 @@ type observer struct {
 	reported map[string]bool // the services that it has yet to be sent; guarded by State.mu
 }
 
-// addObserver returns nil for a watcher that may apply what it is sent.
-func (s *State) addObserver(filter *Filter) *observer {
-	if !filter.onlyObserves {
-		return nil
-	}
+// addWatcher returns nil for a watcher that may apply what it is sent. Only those are counted, because people alert on a count of 0 to
+// find out that their agent is gone.
+func (s *State) addWatcher(filter *Filter, resumed bool) *observer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if !filter.onlyObserves {
+		s.watchers++
+		return nil
+	}
 	o := &observer{reported: map[string]bool{}}
 	s.observers = append(s.observers, o)
+	if resumed { // It is sent all reports, since its token does not say which of them it has seen.
+		for service, r := range s.records {
+			if r.hasReport {
+				o.reported[service] = true
+			}
+		}
+	}
 	return o
 }
 
-func (s *State) removeObserver(o *observer) {
+// removeWatcher undoes addWatcher, given its result.
+func (s *State) removeWatcher(o *observer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.observers = slices.DeleteFunc(s.observers, func(other *observer) bool { return other == o })
-}
-
-// repeatReports has all reports sent to an observer that resumes, since its token does not say which of them it has seen.
-func (s *State) repeatReports(o *observer) {
 	if o == nil {
+		s.watchers--
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for service, r := range s.records {
-		if r.hasReport {
-			o.reported[service] = true
-		}
-	}
+	s.observers = slices.DeleteFunc(s.observers, func(other *observer) bool { return other == o })
 }
 
 // takeReported returns the records up to the cursor whose reports an observer has yet to be sent.
@@ -235,16 +217,6 @@ func (s *State) isAhead(token string) bool {
 	var began, revision int64
 	_, err := fmt.Sscanf(token, "%d.%d", &began, &revision)
 	return err == nil && began != s.began && revision > s.began
-}
-
-// countWatcher leaves out the watches that only observe, because people alert on a count of 0 to find out that their agent is gone.
-func (s *State) countWatcher(filter *Filter, change int) {
-	if filter.onlyObserves {
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.watchers += change
 }
 
 // Watchers returns how many streams there are.

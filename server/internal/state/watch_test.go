@@ -225,7 +225,9 @@ func TestDeletionsAreForgottenWhereServicesOnlyComeAndGo(t *testing.T) {
 			require.NoError(t, s.Put(t.Context(), []state.Answer{answer(service, 1000, nil)}))
 			switch hour {
 			case 0:
-				_ = s.WatchChanges(t.Context(), &state.Filter{}, "", func(r *tidemarkv1.WatchRecommendationsResponse) error {
+				filter := &state.Filter{}
+				filter.OnlyChanges()
+				_ = s.Watch(t.Context(), filter, "", func(r *tidemarkv1.WatchRecommendationsResponse) error {
 					token = r.GetSynced().GetResumeToken()
 					return errCut
 				})

@@ -162,12 +162,8 @@ func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attent
 
 // LargestChange returns by how much the target changes the resource that it changes most, as a share of the current amount.
 func LargestChange(r *tidemarkv1.Recommendation) float64 {
-	target := model.SizeFromAPI(r.GetTarget())
-	for _, g := range r.GetGroups() {
-		target.Replicas += int64(g.GetTarget().GetReplicas())
-	}
 	limit := math.Abs(float64(model.CPULimitChange(r))) / float64(max(r.GetCurrentLimits().GetCpuMillis(), 1))
-	return max(model.LargestChange(model.SizeWithGroups(r), target), limit)
+	return max(model.LargestChange(model.SizeWithGroups(r), model.TargetWithGroups(r)), limit)
 }
 
 // LargestRecommendedChange is like LargestChange, but it also counts changes that are held back or provisional.

@@ -128,8 +128,9 @@ func TestBacktestAndServerGiveTheSameSizesForTheSameSamples(t *testing.T) {
 		},
 	}
 	for service, want := range wanted {
-		r, _, err := w.Preview(t.Context(), service)
+		explained, err := w.Explain(t.Context(), service)
 		require.NoError(t, err)
-		require.Equal(t, []size.Size{needed[service], want}, []size.Size{worker.SizeFromAPI(r.GetNeed()), worker.SizeFromAPI(r.GetTarget())}, "%v", r)
+		r := explained.GetRecommendation()
+		require.Equal(t, []size.Size{needed[service], want}, []size.Size{model.SizeFromAPI(r.GetNeed()), model.SizeFromAPI(r.GetTarget())}, "%v", r)
 	}
 }

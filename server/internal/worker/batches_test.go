@@ -45,7 +45,7 @@ func newSlowFleet(t *testing.T, timeToRead func(services []string) time.Duration
 		return histories, err
 	}
 	f.Worker = &worker.Worker{
-		Queue: queue.New(), State: state.New(f.tables.SaveRecommendations), Read: read, Policies: policy.Default,
+		Queue: queue.New(queue.DefaultRetries), State: state.New(f.tables.SaveRecommendations), Read: read, Policies: policy.Default,
 		Brake: worker.NewBrake(0.05, map[string]time.Time{}), Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 	}
 	for i := range 500 {

@@ -112,11 +112,7 @@ func (w *Worker) ReviewBrake() {
 	}
 	changed = append(changed, w.Brake.review(scaleDowns, unserved)...)
 	slices.Sort(changed) // Neighbours are read faster.
-	for _, service := range changed {
-		if w.State.Has(service) {
-			_, _, _ = w.Queue.Enqueue(service, queue.Periodic) // refused only when the server stops
-		}
-	}
+	w.Enqueue(queue.Periodic, changed...)
 }
 
 // brake holds a scale-down back unless the service has a place.

@@ -58,7 +58,7 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		LastingCpu: model.LastingToAPI(d.Lasting), MeanReplicas: savings.MeanReplicas(&h.History), MovesWhenShort: p.MoveWhenShort,
 		Modes: &tidemarkv1.Modes{Cpu: modes[d.Modes.CPU], Memory: modes[d.Modes.Memory]}, PolicyDisruption: disruptions[d.PolicyDisruption],
 		KilledMemoryBytes: d.KilledMemoryBytes, ConfirmedKillMemoryBytes: labelname.Amount(h.Labels[labelname.ConfirmedKill]),
-		Causes: sentence.Causes(d),
+		Causes: sentence.Causes(d), DataTime: model.TimeToAPI(d.DataTime),
 	}
 	if boost := d.StartupBoost; boost != (recommender.StartupBoost{}) {
 		r.StartupBoost = &tidemarkv1.StartupBoost{Factor: boost.Factor, CpuMillis: int32(boost.CPUMillis), Duration: durationpb.New(boost.Duration)}
@@ -77,9 +77,6 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 			Manifest: model.SizeToAPI(plans.Manifest), ManifestLimits: model.LimitsToAPI(plans.ManifestLimits),
 			MeanCurrent: model.SizeToAPI(plans.MeanCurrent), MeanRecommended: model.SizeToAPI(plans.MeanRecommended),
 		}
-	}
-	if !d.DataTime.IsZero() {
-		r.DataTime = timestamppb.New(d.DataTime)
 	}
 	return r
 }
@@ -158,10 +155,7 @@ func floorsToAPI(floors []recommender.Floor) []*tidemarkv1.Floor {
 	for i, floor := range floors {
 		converted[i] = &tidemarkv1.Floor{
 			Resource: model.ResourceKey(floor.Resource), Amount: floor.Amount, Limit: floor.Limit, Urgent: floor.Urgent, Decides: floor.Decides,
-			Cause: &tidemarkv1.Reason{Code: floor.Cause.Code, Message: floor.Cause.Message}, Temporary: floor.Temporary,
-		}
-		if !floor.End.IsZero() {
-			converted[i].EndTime = timestamppb.New(floor.End)
+			Cause: &tidemarkv1.Reason{Code: floor.Cause.Code, Message: floor.Cause.Message}, Temporary: floor.Temporary, EndTime: model.TimeToAPI(floor.End),
 		}
 	}
 	return converted
@@ -188,11 +182,6 @@ func stepsToAPI(steps []recommender.Step) []*tidemarkv1.Step {
 		converted = append(converted, &tidemarkv1.Step{Name: step.Name, Text: step.Text, Values: values, Lines: lines})
 	}
 	return converted
-}
-
-// SizeFromAPI returns the size of a message of the API.
-func SizeFromAPI(s *tidemarkv1.Size) size.Size {
-	return model.SizeFromAPI(s)
 }
 
 // TriggersToAPI returns the triggers as the API has them.

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -75,14 +73,10 @@ func (w *Worker) namesWithPrefix(prefix string) []string {
 
 func groupsToAPI(service string, groups []recommender.Group) (converted []*tidemarkv1.Group) {
 	for _, g := range groups {
-		group := &tidemarkv1.Group{
-			Name: g.Name, Service: model.GroupService(service, g.Name), StorageBytes: g.StorageBytes,
+		converted = append(converted, &tidemarkv1.Group{
+			Name: g.Name, Service: model.GroupService(service, g.Name), StorageBytes: g.StorageBytes, ChangeTime: model.TimeToAPI(g.ChangeTime),
 			Current: model.SizeToAPI(g.Current), Recommended: model.SizeToAPI(g.Recommended), Target: model.SizeToAPI(g.Target),
-		}
-		if !g.ChangeTime.IsZero() {
-			group.ChangeTime = timestamppb.New(g.ChangeTime)
-		}
-		converted = append(converted, group)
+		})
 	}
 	return converted
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/override"
 	"github.com/tidemark-project/tidemark/server/internal/state"
 )
 
@@ -57,14 +58,6 @@ func TestLongestHoldOfAnyPlaceCounts(t *testing.T) {
 	}
 }
 
-type pinnedTo struct {
-	noOverrides
-
-	size size.Size
-}
-
-func (p pinnedTo) Pins(string, time.Time) []recommender.Pin { return []recommender.Pin{{Size: p.size}} }
-
 func TestUnreadSettingsOfATeamHoldScaleDownsButNoPin(t *testing.T) {
 	policies, err := policy.Parse("policy.yaml", []byte(`
 defaults: {max: {cpu: 2}, teams: {may_set: [min]}}
@@ -73,7 +66,7 @@ policies: [{name: gold, labels: {tier: gold}}]`), "")
 	w := &Worker{State: state.New(nil), Policies: func() *policy.Set { return policies }}
 	h := &model.History{Labels: map[string]string{"tidemark.dev/annotations-missing": "namespaces"}}
 	h.Now, h.Current = time.Now(), size.Size{CPUMillis: 4000, MemoryBytes: 1 << 30, Replicas: 1}
-	pin := pinnedTo{size: size.Size{MemoryBytes: 8 << 30}}
+	pin := override.NewSet([]*model.Override{{Kind: model.KindPin, Service: "a/b", Size: size.Size{MemoryBytes: 8 << 30}}})
 	r, err := w.PreviewWith("a/b", h, pin)
 	require.NoError(t, err)
 	require.Equal(t, size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 1}, model.SizeFromAPI(r.GetTarget()))

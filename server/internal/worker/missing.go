@@ -101,8 +101,6 @@ func (w *Worker) isFleetLost(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	w.lost.Store(time.Now().Unix())
-	for _, service := range names {
-		_, _, _ = w.Queue.Enqueue(service, queue.Periodic) // refused only when the server stops
-	}
+	w.Enqueue(queue.Periodic, names...)
 	return true, nil
 }

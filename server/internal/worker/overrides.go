@@ -10,36 +10,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/internal/override"
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// Overrides is a snapshot of the holds and pins of people.
-type Overrides interface {
-	// Hold returns the reason and the end of the longest hold in force, or an empty reason. Main differs from service for a sidecar.
-	Hold(service, main string, now time.Time) (why recommender.Reason, end time.Time)
-	// Pins returns what [recommender.History] needs.
-	Pins(service string, now time.Time) []recommender.Pin
-	// IsIncomplete reports whether there may be others, as their table cannot be read.
-	IsIncomplete() bool
-}
-
-type noOverrides struct{}
-
-func (noOverrides) Hold(string, string, time.Time) (recommender.Reason, time.Time) {
-	return recommender.Reason{}, time.Time{}
-}
-func (noOverrides) Pins(string, time.Time) []recommender.Pin { return nil }
-func (noOverrides) IsIncomplete() bool                       { return false }
-
-func (w *Worker) overrides() Overrides {
-	if w.Overrides == nil {
-		return noOverrides{}
-	}
-	return w.Overrides()
-}
-
 // holdForOverrides applies the holds of people.
-func holdForOverrides(s subject, p *recommender.Policy, overrides Overrides, d *recommender.Decision) {
+func holdForOverrides(s subject, p *recommender.Policy, overrides *override.Set, d *recommender.Decision) {
 	main, _ := model.MainService(s.name, s.workload)
 	if why, end := overrides.Hold(s.name, main, time.Now()); why.Code != "" {
 		d.HoldUntil(why, end)
@@ -55,7 +31,7 @@ func holdForOverrides(s subject, p *recommender.Policy, overrides Overrides, d *
 // EnforceOverrides withdraws the published changes of services that a hold forbids, and the scale-downs that were decided before a
 // pin began. It needs no ClickHouse.
 func (w *Worker) EnforceOverrides(services []string) {
-	overrides, policies, now := w.overrides(), w.Policies(), time.Now()
+	overrides, policies, now := w.Overrides.Set(), w.Policies(), time.Now()
 	w.State.Amend(services, func(r *tidemarkv1.Recommendation) bool {
 		isNew := func(pin recommender.Pin) bool {
 			return pin.Start.After(r.GetEvaluateTime().AsTime()) && !pin.Start.After(now) && (pin.End.IsZero() || pin.End.After(now))
@@ -82,7 +58,7 @@ func (w *Worker) Inspect(ctx context.Context, services []string, call func(servi
 				continue
 			}
 			model.AddFacts(h)
-			h.Pins = w.overrides().Pins(service, h.Now)
+			h.Pins = w.Overrides.Set().Pins(service, h.Now)
 			if err := call(service, evaluation.PolicyFor(w.Policies(), service, h.Workload, h.Labels), h); err != nil {
 				return err
 			}
@@ -92,7 +68,7 @@ func (w *Worker) Inspect(ctx context.Context, services []string, call func(servi
 }
 
 // PreviewWith returns the recommendation that a service would get under other overrides, apart from the brake.
-func (w *Worker) PreviewWith(service string, h *storage.History, overrides Overrides) (*tidemarkv1.Recommendation, error) {
+func (w *Worker) PreviewWith(service string, h *storage.History, overrides *override.Set) (*tidemarkv1.Recommendation, error) {
 	p, d, err := w.decide(service, h, overrides)
 	if err != nil {
 		return nil, err

@@ -36,7 +36,7 @@ func TestRoutineRequestsShareReadsAndSignalsDoNotWait(t *testing.T) {
 			readAt = map[string]time.Time{}
 		)
 		w := &worker.Worker{
-			Queue: queue.New(), State: largeFleet(),
+			Queue: queue.New(queue.DefaultRetries), State: largeFleet(),
 			Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 			Read: func(_ context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
 				mu.Lock()
@@ -83,7 +83,7 @@ func TestRestOfASweepDoesNotWaitAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lastRead time.Time
 		w := &worker.Worker{
-			Queue: queue.New(), State: largeFleet(), BatchSize: 10,
+			Queue: queue.New(queue.DefaultRetries), State: largeFleet(), BatchSize: 10,
 			Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 			Read: func(_ context.Context, _ []string, now time.Time) (map[string]*storage.History, error) {
 				lastRead = now
@@ -118,7 +118,7 @@ func TestFewSurgesDoNotWaitAndManyShareTheReadsOfASweep(t *testing.T) {
 					readAt = map[string]time.Time{}
 				)
 				w := &worker.Worker{
-					Queue: queue.New(), State: largeFleet(), BatchSize: 25,
+					Queue: queue.New(queue.DefaultRetries), State: largeFleet(), BatchSize: 25,
 					Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 					Read: func(_ context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
 						mu.Lock()

@@ -63,7 +63,8 @@ func TestOneShortageGivesOneRaise(t *testing.T) {
 						return histories, err
 					}
 					w := worker.Worker{
-						Queue: queue.New(), State: state.New(tables.SaveRecommendations), Read: read, Policies: policy.Default, Brake: worker.NewBrake(0, nil),
+						Queue: queue.New(queue.DefaultRetries), State: state.New(tables.SaveRecommendations), Read: read, Policies: policy.Default,
+						Brake:   worker.NewBrake(0, nil),
 						Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 					}
 					defer w.Queue.ShutDown()

@@ -26,6 +26,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/override"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 	"github.com/tidemark-project/tidemark/server/internal/state"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
@@ -52,8 +53,8 @@ type Worker struct {
 	BatchSize int
 	// MemoryPeaks, if set, serves memory windows of more than 8 days.
 	MemoryPeaks evaluation.MemoryPeaks
-	// Overrides, if set, returns the holds and pins of people.
-	Overrides func() Overrides
+	// Overrides, if set, has the holds and pins of people.
+	Overrides *override.Store
 	// Refusal, if set, returns why a service must not be scaled down although its tables allow it, or the zero Reason.
 	Refusal func(service string) recommender.Reason
 	// WhyUnserved, if set, returns "" if the service with that name, workload and labels has an agent, and else the message of NO_AGENT.
@@ -172,7 +173,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 			w.Queue.EnqueueAt(service, time.Time{})
 			continue
 		}
-		policy, decision, err := w.decide(service, history, w.overrides())
+		policy, decision, err := w.decide(service, history, w.Overrides.Set())
 		if err != nil {
 			failures[service] = err
 			continue
@@ -301,6 +302,15 @@ func (w *Worker) Outage() error {
 	return *w.outage.Load()
 }
 
+// Enqueue asks for evaluations of those of the services that are known.
+func (w *Worker) Enqueue(trigger queue.Trigger, services ...string) {
+	for _, service := range services {
+		if w.State.Has(service) {
+			_, _, _ = w.Queue.Enqueue(service, trigger) // refused only when the server stops; the next one evaluates everything
+		}
+	}
+}
+
 // Find makes sure that services are known. It looks for unknown ones in ClickHouse, up to one batch of them, and returns
 // state.ErrNotFound if one is not there.
 func (w *Worker) Find(ctx context.Context, services ...string) error {
@@ -356,7 +366,7 @@ func isGone(h *storage.History) bool {
 }
 
 // decide says how big a service should be. If a rule panics, only this service fails.
-func (w *Worker) decide(service string, h *storage.History, overrides Overrides) (p *recommender.Policy, d recommender.Decision, err error) {
+func (w *Worker) decide(service string, h *storage.History, overrides *override.Set) (p *recommender.Policy, d recommender.Decision, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("a fault in the rules: %v", cause)
@@ -407,7 +417,7 @@ func (w *Worker) Explain(ctx context.Context, service string) (*tidemarkv1.Evalu
 	if history == nil || !history.Exists() {
 		return nil, notFound(service, history)
 	}
-	p, decision, err := w.decide(service, history, w.overrides())
+	p, decision, err := w.decide(service, history, w.Overrides.Set())
 	if err != nil {
 		return nil, err
 	}
@@ -418,12 +428,6 @@ func (w *Worker) Explain(ctx context.Context, service string) (*tidemarkv1.Evalu
 	preview.LastChange = w.lastChange(service, history, p)
 	w.summarizePreview(preview)
 	return &tidemarkv1.EvaluateResponse{Recommendation: preview, Steps: stepsToAPI(decision.Steps), Floors: floorsToAPI(decision.Floors)}, nil
-}
-
-// Preview is like Explain, without the floors.
-func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recommendation, []*tidemarkv1.Step, error) {
-	response, err := w.Explain(ctx, service)
-	return response.GetRecommendation(), response.GetSteps(), err
 }
 
 func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.Evaluation, err error) {

@@ -78,7 +78,8 @@ func TestAnswersAfterAnOutageAreFresh(t *testing.T) {
 			return tables.SaveRecommendations(ctx, changes)
 		}
 		w := worker.Worker{
-			Queue: queue.New(), State: state.New(save), Read: tables.Histories, Policies: policy.Default, Brake: worker.NewBrake(0.05, map[string]time.Time{}),
+			Queue: queue.New(queue.DefaultRetries), State: state.New(save), Read: tables.Histories, Policies: policy.Default,
+			Brake:   worker.NewBrake(0.05, map[string]time.Time{}),
 			Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 		}
 		defer w.Queue.ShutDown()

@@ -38,6 +38,9 @@ func (s *Server) followFiles(ctx context.Context) {
 		if readable := s.reloadSecurity(); !readable || policyErr != nil {
 			why = recommender.Reason{Code: reason.ConfigInvalid, Message: "scale-down blocked: the server cannot read one of its files; see tidemark status"}
 		}
+		if isHeld := s.policies.Load().Hold; isHeld != before.Hold {
+			s.log.Warn("the hold of all changes has begun or ended", "hold", isHeld)
+		}
 		if changed := s.updateBlock(why); changed || s.policies.Load() != before {
 			s.worker.EnforceHolds()
 			s.worker.Enqueue(queue.Periodic, s.state.Names()...)
@@ -140,7 +143,7 @@ func (r *policyReloader) reload(s *Server) error {
 	if r.problem == nil {
 		s.setPolicies(r.policies)
 		s.policyFile.Store(&content)
-		s.log.Info("the policy file has changed; every service is evaluated again", "hold", r.policies.Hold)
+		s.log.Info("the policy file has changed; every service is evaluated again")
 	}
 	return r.problem
 }

@@ -2,7 +2,13 @@ package main
 
 import (
 	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
 	"io"
 	"net"
 	"slices"
@@ -12,7 +18,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/util/cert"
+	"k8s.io/client-go/util/keyutil"
 )
 
 // certificateAge is that of the certificates which Helm generates for the chart.
@@ -48,7 +54,7 @@ func (c *certificateCmd) Run(ctx context.Context, stdout io.Writer) error {
 		printLine(stdout, "The Secret %s keeps its certificate.", c.Secret)
 		return nil
 	}
-	if secret.Data, err = c.generate(secret.Data["ca.crt"]); err != nil {
+	if secret.Data, err = c.generate(secret.Data["ca.crt"], secret.Data["ca.key"]); err != nil {
 		return err
 	}
 	if isNew {
@@ -68,25 +74,49 @@ func (c *certificateCmd) isServedBy(secret *corev1.Secret) bool {
 	return err == nil && !slices.ContainsFunc(c.Hosts, func(host string) bool { return pair.Leaf.VerifyHostname(host) != nil })
 }
 
-// generate returns the data of a Secret with a new certificate. The earlier CAs stay trusted, because a client may get the new files
-// before the server does.
-func (c *certificateCmd) generate(earlierCAs []byte) (map[string][]byte, error) {
-	options := cert.SelfSignedCertKeyOptions{Host: c.Hosts[0], MaxAge: certificateAge}
-	for _, host := range c.Hosts[1:] {
-		if ip := net.ParseIP(host); ip != nil {
-			options.AlternateIPs = append(options.AlternateIPs, ip)
-		} else {
-			options.AlternateDNS = append(options.AlternateDNS, host)
+// generate returns the data of a Secret with a new certificate, in the form that Helm gives it. It keeps a CA that the Secret has, as
+// clients in other clusters have copies of that.
+func (c *certificateCmd) generate(caCert, caKey []byte) (data map[string][]byte, err error) {
+	if len(caKey) == 0 {
+		template := &x509.Certificate{Subject: pkix.Name{CommonName: "Tidemark CA"}, IsCA: true, KeyUsage: x509.KeyUsageCertSign}
+		if caCert, caKey, err = issueCertificate(template, nil); err != nil {
+			return nil, err
 		}
 	}
-	chain, key, err := cert.GenerateSelfSignedCertKeyWithOptions(options)
+	ca, err := tls.X509KeyPair(caCert, caKey)
 	if err != nil {
 		return nil, err
 	}
-	certificates, err := cert.ParseCertsPEM(chain)
-	if err != nil {
-		return nil, err
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "Tidemark"}, KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
-	ca, err := cert.EncodeCertificates(certificates[len(certificates)-1])
-	return map[string][]byte{corev1.TLSCertKey: chain, corev1.TLSPrivateKeyKey: key, "ca.crt": append(ca, earlierCAs...)}, err
+	for _, host := range c.Hosts {
+		if ip := net.ParseIP(host); ip != nil {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		} else {
+			template.DNSNames = append(template.DNSNames, host)
+		}
+	}
+	leaf, key, err := issueCertificate(template, &ca)
+	// With the CA in the chain, servers trust each other while only one has a new certificate.
+	return map[string][]byte{corev1.TLSCertKey: append(leaf, caCert...), corev1.TLSPrivateKeyKey: key, "ca.crt": caCert, "ca.key": caKey}, err
+}
+
+// issueCertificate returns a certificate and its new key in PEM format. Without a CA, it signs itself.
+func issueCertificate(template *x509.Certificate, ca *tls.Certificate) (certificate, key []byte, err error) {
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	if ca == nil {
+		ca = &tls.Certificate{Leaf: template, PrivateKey: private}
+	}
+	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(certificateAge) // Another node's clock may be behind.
+	template.BasicConstraintsValid = true
+	signed, err := x509.CreateCertificate(rand.Reader, template, ca.Leaf, private.Public(), ca.PrivateKey)
+	if err != nil {
+		return nil, nil, err
+	}
+	key, err = keyutil.MarshalPrivateKeyToPEM(private)
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: signed}), key, err
 }

@@ -174,7 +174,7 @@ func newParser(flags *cli, options ...kong.Option) (*kong.Kong, error) {
 
 // formatHelp adds the default of a flag that shows a placeholder instead.
 func formatHelp(value *kong.Value) string {
-	if value.Flag == nil || value.Flag.PlaceHolder == "" || !value.HasDefault {
+	if value.Flag == nil || value.Flag.PlaceHolder == "" || value.Default == "" {
 		return value.Help
 	}
 	return fmt.Sprintf("%s By default %s.", value.Help, value.Default)

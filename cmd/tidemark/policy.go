@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
@@ -91,7 +92,7 @@ func (c *policyExplainCmd) labels() map[string]string {
 }
 
 // Run prints a row for each value.
-func (c *policyExplainCmd) Run(stdout io.Writer) error {
+func (c *policyExplainCmd) Run(stdout io.Writer, notes notes) error {
 	set, err := policy.Load(c.Policy, c.DefaultMode)
 	if err != nil {
 		return err
@@ -121,6 +122,10 @@ func (c *policyExplainCmd) Run(stdout io.Writer) error {
 	}
 	if err != nil {
 		printLine(stdout, "It is not scaled down: %v.", err)
+	}
+	hasDefaultMode := func(v policy.Value) bool { return strings.HasPrefix(v.Field, "mode.") && v.IsBuiltIn() }
+	if c.DefaultMode == recommender.ModeEnforce && slices.ContainsFunc(values, hasDefaultMode) {
+		notes.printf("With the Helm chart, a mode that is built in is observe-only. To see that here, pass --default-mode observe-only.")
 	}
 	printTeamSettings(stdout, settings)
 	fmt.Fprintln(stdout)

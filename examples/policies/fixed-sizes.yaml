@@ -1,5 +1,6 @@
 # The platform has four sizes and no others.
 defaults:
+  mode: enforce
   catalogue:
     - {cpu: 1, memory: 4Gi}
     - {cpu: 2, memory: 8Gi}

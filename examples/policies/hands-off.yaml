@@ -1,4 +1,6 @@
-# Never recommend changes for one service.
+# Size every service but one, which gets no recommendations.
+defaults:
+  mode: enforce
 policies:
   - name: frozen
     services: prod/ledger

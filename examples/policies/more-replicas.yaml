@@ -3,6 +3,7 @@
 policies:
   - name: tikv
     labels: {component: tikv}
+    mode: enforce
     rule:
       threshold:
         cpu: {max: 80%, min: 20%}

@@ -1,4 +1,6 @@
 # Services in production may only grow. All others may also shrink.
+defaults:
+  mode: enforce
 policies:
   - name: production
     services: "prod/*"

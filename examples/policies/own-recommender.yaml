@@ -2,5 +2,6 @@
 policies:
   - name: advised
     labels: {sized-by: advisor}
+    mode: enforce
     rule: {external: {max_age: 30m}}
     max_change: {up: 100%, down: 25%}

@@ -2,5 +2,6 @@
 policies:
   - name: clickhouse
     labels: {engine: clickhouse}
+    mode: enforce
     rule: stable
     cool_down: {down: 3h}

@@ -76,7 +76,7 @@ var Groups = []Group{
 		{Name: Brake, traits: onlyDelays, Meaning: "The hourly budget of scale-downs is used up."},
 		{Name: RescueFirst, traits: onlyDelays, Meaning: "An agent could not apply the scale-down, so the rescue comes without it."},
 		{Name: Off, traits: objects, Meaning: "The policy or the service's team has set the mode `off`."},
-		{Name: ObserveOnly, traits: onlyDelays, Meaning: "The policy or the service's team has set the mode `observe-only`."},
+		{Name: ObserveOnly, traits: onlyDelays, Meaning: "The mode is `observe-only`: by the policy, by the service's team, or by default, as with the chart."},
 		{Name: UpOnly, traits: objects, Meaning: "The policy or the service's team has set the mode `up-only`."},
 		{Name: CoolDown, traits: onlyDelays, Meaning: "The last change is too recent."},
 		{Name: OutsideHours, traits: onlyDelays, Meaning: "The policy allows no scale-down at this time."},

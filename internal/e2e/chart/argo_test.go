@@ -52,12 +52,11 @@ func testArgoCD(t *testing.T, r *release, db *workload) {
 	assert.Contains(t, agent.Spec.Containers[0].Env, corev1.EnvVar{Name: "TIDEMARK_TLS", Value: "true"})
 	server.await("agent kubernetes", "status")
 
-	// A further host needs a new certificate, which the running agent comes to trust.
+	// A further host needs a new certificate, from the same CA.
 	r.sync(slices.Concat(values, []string{"tls.extraHosts={tidemark.example}"})...)
-	agent.syncVolumes()
 	server.stop()
 	server = r.start("tidemark")
 	address := "https://" + server.address(intstr.FromString("http"))
-	assert.Contains(t, get(t, trusting(r.secret("tidemark-tls")["ca.crt"], "tidemark.example"), address), "<title>Tidemark")
+	assert.Contains(t, get(t, trusting(certificate["ca.crt"], "tidemark.example"), address), "<title>Tidemark")
 	db.awaitRescue()
 }

@@ -40,6 +40,7 @@ func TestOnlyAWrittenModeTurnsAServiceOn(t *testing.T) {
 		r.install(base, flag)
 		assert.Equal(t, "live enforce rolling", r.powers("prod/db"), flag)
 		assert.Equal(t, "live observe-only rolling", r.powers("prod/web"), flag)
+		assert.Contains(t, r.run("helm", "get", "notes", r.name), "without a mode of its own is only observed")
 	}
 }
 

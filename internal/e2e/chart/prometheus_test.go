@@ -53,8 +53,10 @@ func testPrometheus(t *testing.T, r *release, db *workload) {
 	r.install(values, db.sourceValues, "--set-literal=sources.serviceName={{.Namespace}}/{{.Name}}-here")
 	remote := r.inNewNamespace("restricted")
 	remote.createSecret("prometheus", login)
-	remote.createSecret("central", map[string]string{"source": string(r.secret("tidemark-tokens")["source"])})
-	remote.install(values, reportOnly, "server.address=tidemark."+r.namespace+".svc:8433")
+	remote.createSecret("central", map[string]string{
+		"source": string(r.secret("tidemark-tokens")["source"]), "ca.crt": string(r.secret("tidemark-tls")["ca.crt"]),
+	})
+	remote.install(values, reportOnly, "server.address=tidemark."+r.namespace+".svc:8433,tls.existingSecret=central")
 	assert.Contains(t, remote.deployments()["tidemark-source-kubernetes"].Spec.Template.Spec.Containers[0].Args, "--skip-usage=true")
 
 	server := r.start("tidemark")

@@ -137,8 +137,10 @@ func testSizingsFromPrometheus(_ *testing.T, r *release, db *workload) {
 
 	remote, other := r.inNewNamespace("restricted"), r.newWorkload()
 	remote.createSecret("prometheus", login)
-	remote.createSecret("central", map[string]string{"source": string(r.secret("tidemark-tokens")["source"])})
-	remote.install(values, reportOnly, "server.address=tidemark."+r.namespace+".svc:8433", "sources.prometheus.url="+r.startPrometheus(other.namespace, "db"))
+	remote.createSecret("central", map[string]string{
+		"source": string(r.secret("tidemark-tokens")["source"]), "ca.crt": string(r.secret("tidemark-tls")["ca.crt"]),
+	})
+	remote.install(values, reportOnly, "server.address=tidemark."+r.namespace+".svc:8433,tls.existingSecret=central", "sources.prometheus.url="+r.startPrometheus(other.namespace, "db"))
 	remote.start("tidemark-source-prometheus")
 	await(db, db.service)
 	await(other, "eu/"+other.service)

@@ -78,7 +78,7 @@ func testOnePod(t *testing.T, r *release, db *workload) {
 	server.await("OBSERVING", "get", db.service)
 	r.install("--reuse-values", "hold=true", "policy.defaults.mode=up-only")
 	server.syncVolumes()
-	server.await("hold file", "get", db.service, "-o=json")
+	server.await("hold file", "get", db.service, "--output=json")
 	assert.Less(t, memoryLimit(db.pod(t)), neededMemory)
 	r.install("--reuse-values", "hold=false")
 	server.syncVolumes()

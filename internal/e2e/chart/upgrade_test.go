@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -44,7 +45,20 @@ func upgradeDuringRescue(policy string) func(*testing.T, *release, *workload) {
 		oldServer, oldAgent := r.start("tidemark"), r.start("tidemark-agent")
 		oldServer.await(db.service, "list")
 		before := db.pod(t)
-		db.awaitRescue()
+		// The container lives for a moment, so that the played kubelet lets its resizes take in place.
+		awaitRunningWith := func(need int64) {
+			db.kubelet.Need("db", need, 5*time.Second)
+			r.eventually(func(t *assert.CollectT) {
+				db.kubelet.Sync()
+				pod := db.pod(t)
+				require.Len(t, pod.Status.ContainerStatuses, 1)
+				running := pod.Status.ContainerStatuses[0].State.Running
+				require.NotNil(t, running)
+				assert.Greater(t, time.Since(running.StartedAt.Time), 7*time.Second)
+				assert.Greater(t, memoryLimit(pod), need)
+			})
+		}
+		awaitRunningWith(neededMemory)
 		db.awaitWebhook()
 
 		flags := []string{"--reset-then-reuse-values", webhookValues()}
@@ -57,17 +71,12 @@ func upgradeDuringRescue(policy string) func(*testing.T, *release, *workload) {
 		if policy != "" {
 			need = memoryLimit(db.pod(t)) + 1<<20
 		}
-		db.kubelet.Need("db", need, 0)
+		db.kubelet.Need("db", need, 5*time.Second)
+		db.kubelet.Sync()
 		server := r.start("tidemark")
 		r.start("tidemark-agent")
 		oldAgent.stop()
-		r.eventually(func(t *assert.CollectT) {
-			pod := db.pod(t)
-			require.Len(t, pod.Status.ContainerStatuses, 1)
-			status := pod.Status.ContainerStatuses[0]
-			require.NotNil(t, status.State.Running)
-			assert.Greater(t, status.Resources.Limits.Memory().Value(), need)
-		})
+		awaitRunningWith(need)
 		server.await("agent kubernetes", "status")
 		db.awaitWebhook()
 		assert.Equal(t, before.UID, db.pod(t).UID)

@@ -129,7 +129,7 @@ func TestLongAdviceIsCut(t *testing.T) {
 	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_advice (service, cpu_millis, message) SELECT 'a/b', 1, repeat('ü', 1000000)`))
 	histories, err := db.Histories(t.Context(), []string{"a/b"}, time.Now())
 	require.NoError(t, err)
-	require.Equal(t, strings.Repeat("ü", 150), histories["a/b"].Advice.Message)
+	require.Equal(t, strings.Repeat("ü", 148)+"…", histories["a/b"].Advice.Message)
 }
 
 // Some services refuse thousands of requests in a second, or are resized every minute. Others must not wait for them.

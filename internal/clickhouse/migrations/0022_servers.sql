@@ -1,9 +1,9 @@
 -- The names differ from those in component_identities, which would be ambiguous in a query that joins the two tables.
+-- The rows are then inserted again with their identities. Of two rows with the same time, the later one counts.
 ALTER TABLE {{.Database}}.component_reports{{.OnCluster}} ADD COLUMN IF NOT EXISTS component_kind String;
 
 ALTER TABLE {{.Database}}.component_reports{{.OnCluster}} ADD COLUMN IF NOT EXISTS component_public_name String;
 
--- Of two rows with the same time, the one that was inserted later counts.
 INSERT INTO {{.Database}}.component_reports (name, problems, warnings, stopped, reported_at, component_kind, component_public_name)
 SELECT name, problems, warnings, stopped, reported_at, kind, public_name
 FROM (SELECT name, problems, warnings, stopped, reported_at FROM {{.Database}}.component_reports FINAL WHERE component_kind = '') AS reports

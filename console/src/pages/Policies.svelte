@@ -17,7 +17,9 @@
 <Loaded query={found}>
   {#snippet children({ policies, hold })}
     <div class="stack">
-      {#if hold}<Notice tone="warn" title="On hold">The server's configuration stops all changes, even after an OOM kill.</Notice>{/if}
+      {#if hold}<Notice tone="warn" title="On hold">
+          The server's configuration stops all changes, even after an OOM kill.
+        </Notice>{/if}
       <p class="muted">A service gets the first policy that matches it. To change them, edit the server's policy file.</p>
       <div class="policies">
         {#each policies as { name, profile, selectors, settings, services } (name)}

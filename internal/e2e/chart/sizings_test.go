@@ -168,7 +168,7 @@ func TestCRDIsInstalledOnceAndOutlivesItsRelease(t *testing.T) {
 	db.awaitSizing("{.status.size}", "1/1Gi")
 	first.kubectl("patch", "crd", "sizings.tidemark.dev", "--field-manager=helm", "--type=merge", "-p", `{"metadata": {"annotations": {"argocd.argoproj.io/sync-options": null}}}`)
 	first.install()
-	assert.Contains(t, first.kubectl("get", "crds", "-o=yaml"), "Delete=false", "an upgrade applies the CRD again")
+	assert.Contains(t, first.kubectl("get", "crds", "-o=yaml"), "Prune=false,Delete=false", "an upgrade applies the CRD again")
 	assert.Contains(t, first.run("helm", "template", chart, "--set=image.repository=tidemark"), "kind: CustomResourceDefinition")
 
 	second.install()

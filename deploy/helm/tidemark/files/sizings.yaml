@@ -4,7 +4,7 @@ metadata:
   name: sizings.tidemark.dev
   annotations: # It outlives an uninstall, as another installation may use it.
     helm.sh/resource-policy: keep
-    argocd.argoproj.io/sync-options: Delete=false
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
 spec:
   group: tidemark.dev
   names: {kind: Sizing, listKind: SizingList, plural: sizings, singular: sizing}

@@ -92,6 +92,10 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [get]
+  # Counts on no node that has reached its limit of volumes.
+  - apiGroups: [storage.k8s.io]
+    resources: [csinodes]
+    verbs: [list]
   # Sees what is free on a node, and which pods wait for CPU that it has lent. The agent also works without this rule, as
   # docs/reference/agent.md describes.
   - apiGroups: [""]

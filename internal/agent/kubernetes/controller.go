@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	utilwait "k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
@@ -89,6 +90,9 @@ type Controller struct {
 	sharer          *sharer
 	newNamespace    chan struct{}
 
+	refusedEvictions *utilcache.Expiring // of evictionRefusal
+	volumeLimits     *utilcache.Expiring // see readVolumeLimits
+
 	mu         sync.Mutex
 	started    time.Time
 	paused     func() agent.Pause
@@ -134,6 +138,7 @@ func NewController(actuator *Actuator, options Options) *Controller {
 		}, []string{"action"}),
 	}
 	k.sharer = newSharer(k)
+	k.refusedEvictions, k.volumeLimits = utilcache.NewExpiring(), utilcache.NewExpiring()
 	for _, action := range []string{"admit", "resize", "nudge", "replace", "restore", "give_way", "move"} {
 		k.actions.WithLabelValues(action)
 	}

@@ -3,18 +3,18 @@ package kubernetes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -24,10 +24,29 @@ import (
 // maxEvictionAttempts is how often one step tries to evict a pod that keeps changing.
 const maxEvictionAttempts = 3
 
+// After a refusal, the next attempt to evict a pod waits for a time between these.
+const (
+	minEvictionBackoff = 15 * time.Second
+	maxEvictionBackoff = 2 * time.Minute
+)
+
 var errPodChanged = errors.New("has just changed")
 
-// probeEviction asks the API server whether it would evict a pod, call the webhook, and admit the successor.
+// probeEviction asks the API server whether it would admit the successor, evict the pod, and call the webhook. After a refusal of that or
+// of the eviction itself, it gives the same answer for a while without asking, because other webhooks see every attempt.
 func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) error {
+	if last := s.lastRefusal(probe.Pod); time.Since(last.time) < last.backoff {
+		return last.err
+	}
+	err := s.probeSuccessor(ctx, probe)
+	if err == nil {
+		err = s.probeRemoval(ctx, probe)
+	}
+	s.recordRefusal(probe.Pod, err)
+	return err
+}
+
+func (s *step) probeRemoval(ctx context.Context, probe plan.ProbeEviction) error {
 	options := &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}, Preconditions: &metav1.Preconditions{UID: &probe.Pod.UID}}
 	if err := s.requestEviction(ctx, probe.Pod, options); err != nil {
 		return err
@@ -36,66 +55,41 @@ func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) erro
 	if probe.NeedsWebhook && !namespace.reachesWebhook() {
 		return refuse("the API server does not call the admission webhook, so a new pod would have the template's size")
 	}
-	if namespace == nil || !namespace.mayCreatePods.Load() {
-		return nil // A successor that is refused gets an earlier size.
-	}
-	successor := successorOf(probe)
-	admitted, err := s.actuator.Client.CoreV1().Pods(successor.Namespace).Create(ctx, successor, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
-	if err == nil {
-		return checkUnchanged(&successor.Spec, &admitted.Spec)
-	}
-	if plan.IsOverQuota(err) {
-		return nil // A quota counts both pods. It has the last word in admission, and the gate has checked it.
-	}
-	if namesInvalidField(err) {
-		return nil // Unlike a new pod, the copy has been through admission before. An injector may have added its container twice.
-	}
-	return refuse("the API server would refuse its successor (%s)", plan.QuoteRefusal(err.Error()))
-}
-
-// checkUnchanged refuses if a webhook has begun to give new pods something that the gate has not found room for.
-func checkUnchanged(sent, admitted *corev1.PodSpec) error {
-	for _, container := range kube.LongRunning(admitted) {
-		if pods.FindContainer(sent, container.Name) == nil {
-			return refuse("a webhook would add the container %s to its successor, which might then find no node", container.Name)
-		}
-	}
-	getsAffinity := sent.Affinity == nil && admitted.Affinity != nil
-	if getsAffinity || !maps.Equal(sent.NodeSelector, admitted.NodeSelector) {
-		return refuse("a webhook would have its successor ask for other nodes")
-	}
 	return nil
 }
 
-// namesInvalidField reports whether an error is from the validation of a pod, and not from a policy.
-func namesInvalidField(err error) bool {
-	answer, ok := errors.AsType[*apierrors.StatusError](err)
-	if !ok || !apierrors.IsInvalid(err) || answer.Status().Details == nil {
-		return false
-	}
-	return slices.ContainsFunc(answer.Status().Details.Causes, func(cause metav1.StatusCause) bool { return cause.Field != "" })
+// evictionRefusal is why the API server has last refused to replace a pod.
+type evictionRefusal struct {
+	err     error
+	time    time.Time
+	backoff time.Duration
 }
 
-// successorOf returns a copy of a pod as its controller would create it.
-func successorOf(probe plan.ProbeEviction) *corev1.Pod {
-	old := probe.Pod.DeepCopy()
-	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: old.Namespace, GenerateName: old.Name + "-", Labels: old.Labels, Annotations: old.Annotations, OwnerReferences: old.OwnerReferences,
-		},
-		Spec: old.Spec,
+// lastRefusal returns the zero value if there has been none lately.
+func (s *step) lastRefusal(pod *corev1.Pod) evictionRefusal {
+	stored, _ := s.controller.refusedEvictions.Get(s.refusalKey(pod))
+	last, _ := stored.(evictionRefusal)
+	return last
+}
+
+// recordRefusal starts or doubles the backoff of a pod, unless the error is nil or says nothing about the next attempt.
+func (s *step) recordRefusal(pod *corev1.Pod, err error) {
+	if !isRejection(err) || errors.Is(err, errPodChanged) {
+		return
 	}
-	for i := range pod.OwnerReferences {
-		pod.OwnerReferences[i].BlockOwnerDeletion = nil // Some clusters require a right to the owner for that.
+	backoff := min(max(2*s.lastRefusal(pod).backoff, minEvictionBackoff), maxEvictionBackoff)
+	s.controller.refusedEvictions.Set(s.refusalKey(pod), evictionRefusal{err, time.Now(), backoff}, plan.RefusedInterval)
+}
+
+// refusalKey names a pod with all that its PodDisruptionBudgets go by, so that no backoff misses the moment at which they let it go.
+func (s *step) refusalKey(pod *corev1.Pod) string {
+	key := fmt.Sprint(pod.UID, kube.Condition(pod, corev1.PodReady) != nil)
+	for _, budget := range s.Constraints.DisruptionBudgets {
+		if selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector); err == nil && selector.Matches(labels.Set(pod.Labels)) {
+			key += fmt.Sprintln(budget.UID, budget.Status.ObservedGeneration, budget.Status.CurrentHealthy, budget.Status.DisruptionsAllowed)
+		}
 	}
-	pod.Spec.NodeName, pod.Spec.EphemeralContainers = "", nil
-	pod.Spec.Priority, pod.Spec.PreemptionPolicy, pod.Spec.Overhead = nil, nil, nil // Admission fills these in.
-	for i := range pod.Spec.TopologySpreadConstraints {
-		pod.Spec.TopologySpreadConstraints[i].MatchLabelKeys = nil // The API server has merged them into the selector already.
-	}
-	container := pods.FindContainer(&pod.Spec, probe.Container)
-	container.Resources = probe.Size.ApplyTo(container.Resources)
-	return pod
+	return key
 }
 
 // evict removes a pod, but only in a version that the planner has seen.
@@ -107,6 +101,7 @@ func (s *step) evict(ctx context.Context, pod *corev1.Pod) error {
 		unchanged := &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion}
 		answer := s.requestEviction(ctx, pod, &metav1.DeleteOptions{DryRun: s.actuator.dryRun(), Preconditions: unchanged})
 		if !errors.Is(answer, errPodChanged) || attempt == maxEvictionAttempts {
+			s.recordRefusal(pod, answer)
 			return answer
 		}
 		latest, err := s.chooseEvictionAgain(ctx)
@@ -154,9 +149,11 @@ func (s *step) hasNewInstructions() bool {
 
 func (s *step) requestEviction(ctx context.Context, pod *corev1.Pod, options *metav1.DeleteOptions) error {
 	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace}, DeleteOptions: options}
+	// Webhooks are told of a dry run only if the URL has it. Some restart the pod for what they take for a real eviction.
+	inURL := &metav1.CreateOptions{DryRun: options.DryRun}
 	// Without retries: the typed client would wait for a PodDisruptionBudget while the workload is locked.
 	err := s.actuator.Client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("eviction").
-		MaxRetries(0).Body(eviction).Do(ctx).Error()
+		VersionedParams(inURL, metav1.ParameterCodec).MaxRetries(0).Body(eviction).Do(ctx).Error()
 	if apierrors.IsConflict(err) {
 		return wait(plan.PollInterval, "the pod %s %w", pod.Name, errPodChanged)
 	}

@@ -56,14 +56,7 @@ func (s *site) rescueOnFullNode() types.UID {
 func TestPodThatChangesDuringEveryStepIsEvicted(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
-	var isProbed atomic.Bool
-	l.annotateBefore("heartbeat", func(r *http.Request) bool {
-		if isTrialOfSuccessor(r) {
-			isProbed.Store(true)
-			return true
-		}
-		return isEviction(r) && !isProbed.Load()
-	})
+	l.annotateBefore("heartbeat", func(r *http.Request) bool { return r.URL.Query().Has("dryRun") })
 	s := l.newSite().withWebhook().start()
 	s.addStatefulSet(1, nil)
 	killed := s.rescueOnFullNode()
@@ -141,13 +134,9 @@ func TestEvictionIsNotRepeatedOnceAPersonHasStoppedTheAgent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newLab(t).newSite()
-			var isProbed, isStopped atomic.Bool
+			var isStopped atomic.Bool
 			s.annotateBefore("heartbeat", func(r *http.Request) bool {
-				if isTrialOfSuccessor(r) {
-					isProbed.Store(true)
-				}
-				// An eviction before the successor's trial is a dry run.
-				if !isEviction(r) || !isProbed.Load() || isStopped.Load() {
+				if !isEviction(r) || r.URL.Query().Has("dryRun") || isStopped.Load() {
 					return false
 				}
 				stop(s)

@@ -110,7 +110,7 @@ type namespace struct {
 	caches     atomic.Pointer[caches] // nil until they are synced
 	admitted   atomic.Int64           // when the webhook was last called for it, in Unix seconds
 
-	mayPatchPods, mayCreatePods atomic.Bool
+	mayPatchPods atomic.Bool
 }
 
 // follow makes sure that a namespace is watched.
@@ -201,7 +201,6 @@ func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, 
 	for ctx.Err() == nil {
 		missing = k.findMissing(ctx, n.name, missing, n.setStarted)
 		n.mayPatchPods.Store(!slices.Contains(missing, patchPods))
-		n.mayCreatePods.Store(!slices.Contains(missing, createPods))
 		if c == nil {
 			c = k.startCaches(ctx, &running, n.name, missing)
 		}

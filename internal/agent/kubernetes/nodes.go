@@ -169,5 +169,6 @@ func (s *step) readVolume(ctx context.Context, name string) (plan.Volume, error)
 	if found.Spec.NodeAffinity != nil {
 		volume.Affinity = found.Spec.NodeAffinity.Required
 	}
+	volume.Limits, volume.LimitsErr = s.controller.readVolumeLimits(ctx, found)
 	return volume, nil
 }

@@ -26,7 +26,7 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 		"cronjobs jobs: list watch", "clusters: list watch", "configmaps: list watch", "events: create",
 		"sizings: list watch create patch delete", "sizings/status: update", "replicationcontrollers: list",
 	}, kubelets...)
-	nodes := []string{"nodes: list", "persistentvolumes: get", "pods: list watch"}
+	nodes := []string{"nodes: list", "persistentvolumes: get", "csinodes: list", "pods: list watch"}
 	pins := []string{"persistentvolumes: list", "poddisruptionbudgets: list"}
 	allNamespaces, onlyProd := []string{"namespaces: list watch"}, []string{"namespaces/" + prod + ": list watch"}
 
@@ -52,7 +52,7 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 		{"tidemark-agent", prod, []string{
 			"cronjobs: get list watch patch", "jobs: get", "namespaces: get", "events: create list", "persistentvolumeclaims: get", "persistentvolumes: get",
 			"statefulsets deployments daemonsets: get list watch patch", "pods: list watch", "pods: patch", "pods: create",
-			"pods/resize: patch", "pods/eviction: create", "nodes: list",
+			"pods/resize: patch", "pods/eviction: create", "nodes: list", "csinodes: list",
 			"limitranges resourcequotas: list", "horizontalpodautoscalers: list", "verticalpodautoscalers: list", "poddisruptionbudgets: list",
 		}},
 	} {

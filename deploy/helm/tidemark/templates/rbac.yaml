@@ -78,6 +78,8 @@
 - {apiGroups: [""], resources: [nodes], verbs: [list]}
 # Moves no pod whose volume is local to its node.
 - {apiGroups: [""], resources: [persistentvolumes], verbs: [get]}
+# Counts on no node that has reached its limit of volumes.
+- {apiGroups: [storage.k8s.io], resources: [csinodes], verbs: [list]}
 {{- if ne (toString .Values.agent.watchAllPods) "false" }}
 # Sees what is free on a node, and which pods wait for CPU that it has lent.
 - {apiGroups: [""], resources: [pods], verbs: [list, watch]}

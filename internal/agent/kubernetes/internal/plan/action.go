@@ -166,6 +166,7 @@ type ProbeEviction struct {
 	Container    string
 	Size         pods.Size
 	NeedsWebhook bool // the API server must be known to call the webhook, or the successor would have the wrong size
+	Serves       bool // the pod is of use, so it stays unless its successor is known to be admitted
 }
 
 // AnnotatePod sets an annotation of a pod. A nil value removes it.

@@ -61,7 +61,7 @@ func (g *gate) evict(e eviction) (writes []Write, whyNot string) {
 	}
 	g.history.refusedEviction = ""
 	g.awaitSuccessor(n) // The room has to be kept from this step on.
-	probe := ProbeEviction{Pod: pod.Pod, Container: g.Container, Size: g.successorSize(e), NeedsWebhook: g.needsWebhook(e)}
+	probe := ProbeEviction{Pod: pod.Pod, Container: g.Container, Size: g.successorSize(e), NeedsWebhook: g.needsWebhook(e), Serves: g.serves(e)}
 	return slices.Concat([]Write{probe}, g.setNoteIfChanged(n), []Write{EvictPod{Pod: pod.Pod}}), ""
 }
 

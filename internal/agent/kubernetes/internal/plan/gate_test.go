@@ -85,6 +85,25 @@ func TestRoomIsCertainOnlyIfEachConstraintIsEvaluated(t *testing.T) {
 			db.editNode(i, func(node *corev1.Node) { node.Labels[corev1.LabelTopologyZone] = zone })
 		}
 	}
+	attaching := func(limit int32) func(*setup) {
+		return withVolume(plan.Volume{Limits: map[string]int32{"node-1": limit}})
+	}
+	claiming := func(pod *corev1.Pod) {
+		claim := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "other"}}
+		pod.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: claim}}
+	}
+	usingFeature := withPod(func(pod *corev1.Pod) {
+		pod.Spec.Containers[0].RestartPolicyRules = []corev1.ContainerRestartRule{{Action: corev1.ContainerRestartRuleActionRestartAllContainers}}
+	})
+	declaring := func(nodes ...int) func(*service) {
+		return func(db *service) {
+			for _, i := range nodes {
+				db.editNode(i, func(node *corev1.Node) {
+					node.Status.DeclaredFeatures = []string{"RestartAllContainersOnContainerExits"}
+				})
+			}
+		}
+	}
 	withGPU := all(withPod(requesting(gpu)), preparing(offering(gpu, "1")))
 	besideItself := &corev1.Affinity{PodAffinity: &corev1.PodAffinity{
 		RequiredDuringSchedulingIgnoredDuringExecution: simcluster.OnePerNode("db").PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution,
@@ -115,17 +134,23 @@ func TestRoomIsCertainOnlyIfEachConstraintIsEvaluated(t *testing.T) {
 			affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution[0].LabelSelector.MatchLabels = map[string]string{"role": "replica"}
 			inProd(affinity)(db)
 		}, noRoom},
-		"a GPU is free":               {withGPU, nil, ""},
-		"the GPU is taken":            {withGPU, beside(requesting(gpu)), noRoom},
-		"the node takes no more pods": {preparing(offering(corev1.ResourcePods, "1")), beside(nil), noRoom},
-		"a spread that is preferred":  {spreading(corev1.ScheduleAnyway), nil, ""},
-		"a spread that is required":   {spreading(corev1.DoNotSchedule), nil, "does not evaluate its topology spread"},
-		"an affinity to pods":         {withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = besideItself }), nil, "does not evaluate its affinity"},
-		"a host port":                 {withPod(func(pod *corev1.Pod) { pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{HostPort: 80}} }), nil, "its host ports"},
-		"another scheduler":           {withPod(func(pod *corev1.Pod) { pod.Spec.SchedulerName = "volcano" }), nil, "its scheduler volcano"},
-		"a scheduling gate":           {withPod(func(pod *corev1.Pod) { pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{}} }), nil, "its scheduling gates"},
-		"a resource claim":            {withPod(func(pod *corev1.Pod) { pod.Spec.ResourceClaims = []corev1.PodResourceClaim{{}} }), nil, "its resource claims"},
-		"an ephemeral volume":         {mounting("tmp", "/tmp", corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{}}), nil, "its ephemeral volumes"},
+		"the node attaches one more volume":   {attaching(2), beside(claiming), ""},
+		"it has reached its limit of volumes": {attaching(1), beside(claiming), noRoom},
+		"that limit is unknown":               {withVolume(plan.Volume{LimitsErr: errors.New("forbidden")}), nil, "which could attach its volume data: forbidden"},
+		"both nodes declare its feature":      {usingFeature, declaring(0, 1), ""},
+		"only its own node does":              {usingFeature, declaring(0), noRoom},
+		"the cluster declares no features":    {usingFeature, nil, ""},
+		"a GPU is free":                       {withGPU, nil, ""},
+		"the GPU is taken":                    {withGPU, beside(requesting(gpu)), noRoom},
+		"the node takes no more pods":         {preparing(offering(corev1.ResourcePods, "1")), beside(nil), noRoom},
+		"a spread that is preferred":          {spreading(corev1.ScheduleAnyway), nil, ""},
+		"a spread that is required":           {spreading(corev1.DoNotSchedule), nil, "does not evaluate its topology spread"},
+		"an affinity to pods":                 {withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = besideItself }), nil, "does not evaluate its affinity"},
+		"a host port":                         {withPod(func(pod *corev1.Pod) { pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{HostPort: 80}} }), nil, "its host ports"},
+		"another scheduler":                   {withPod(func(pod *corev1.Pod) { pod.Spec.SchedulerName = "volcano" }), nil, "its scheduler volcano"},
+		"a scheduling gate":                   {withPod(func(pod *corev1.Pod) { pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{}} }), nil, "its scheduling gates"},
+		"a resource claim":                    {withPod(func(pod *corev1.Pod) { pod.Spec.ResourceClaims = []corev1.PodResourceClaim{{}} }), nil, "its resource claims"},
+		"an ephemeral volume":                 {mounting("tmp", "/tmp", corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{}}), nil, "its ephemeral volumes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := onFullNode(t, owned, test.setup)

@@ -124,7 +124,18 @@ func (p *placement) findOtherNode(pod *replica, size pods.Size) *corev1.Node {
 	if !p.requireConstraints().SeesAllPods {
 		return nil
 	}
-	return p.findNodeWithRoom(pod, size, func(node *corev1.Node) bool { return node.Name != pod.Spec.NodeName })
+	return p.findNodeWithRoom(pod, size, func(node *corev1.Node) bool { return node.Name != pod.Spec.NodeName && p.canAttachVolumes(pod, node) })
+}
+
+// canAttachVolumes reports whether a node is known to stay within its limits of volumes with those of a pod.
+func (p *placement) canAttachVolumes(pod *replica, node *corev1.Node) bool {
+	for _, volume := range p.volumesOf(pod) {
+		limit, hasLimit := volume.Limits[node.Name]
+		if volume.LimitsErr != nil || (hasLimit && p.requirePlacer(pod).CountVolumesOn(node.Name) > int(limit)) {
+			return false
+		}
+	}
+	return true
 }
 
 // whyUncertain says why a node that seems to take the successor of a pod might not, or nothing.
@@ -153,6 +164,9 @@ func (p *placement) describeUncertainty(pod *replica) string {
 	const noRoom = "no other node is known to have room"
 	if why := p.whyUncertain(pod); why != "" {
 		return noRoom + " (" + why + ")"
+	}
+	if name, volume := p.findVolume(pod, func(volume Volume) bool { return volume.LimitsErr != nil }); name != "" {
+		return fmt.Sprintf("%s (the agent cannot tell which could attach its volume %s: %v)", noRoom, name, volume.LimitsErr)
 	}
 	return noRoom
 }

@@ -171,4 +171,7 @@ type Volume struct {
 	AttachesOnce bool                 // only the pods of one node can use it at a time
 	GoesWithPod  bool                 // its claim is being deleted, or belongs to the pod
 	Err          error                // why it could not be read
+	// Limits says, by node, how many volumes its driver can attach. LimitsErr is why that is unknown.
+	Limits    map[string]int32
+	LimitsErr error
 }

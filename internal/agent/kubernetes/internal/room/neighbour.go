@@ -30,6 +30,7 @@ type Neighbour struct {
 	created    time.Time
 	waiting    *waitingPod // nil unless it would take room that is or becomes free
 
+	volumes       int // how many it may need attached to its node
 	otherRequests []otherRequest
 	labels        labels.Set
 	antiAffinity  []corev1.PodAffinityTerm // only what is required
@@ -119,6 +120,11 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 		UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Node: pod.Spec.NodeName, class: classOf(pod),
 		size: pods.TotalOf(pod, podresource.PodResourcesOptions{UseStatusResources: true}), created: pod.CreationTimestamp.Time,
 		labels: pod.Labels, antiAffinity: RequiredAntiAffinity(&pod.Spec),
+	}
+	for _, v := range pod.Spec.Volumes {
+		if v.PersistentVolumeClaim != nil || v.Ephemeral != nil || v.AWSElasticBlockStore != nil || v.GCEPersistentDisk != nil || v.AzureDisk != nil {
+			n.volumes++
+		}
 	}
 	for name, request := range podresource.PodRequests(pod, podresource.PodResourcesOptions{}) {
 		if name != corev1.ResourceCPU && name != corev1.ResourceMemory && request.Value() > 0 {

@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/version"
+	"k8s.io/component-helpers/nodedeclaredfeatures"
 	scheduling "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
@@ -16,8 +18,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// Placer says where a new pod could run. It is no copy of the scheduler: it evaluates requests, node affinity, taints, volumes and
-// required anti-affinities, and UnknownConstraint names anything else that the pod asks for. Its ledger needs the pods of all nodes.
+// Placer says where a new pod could run. It is no copy of the scheduler: it evaluates requests, node affinity, taints, declared
+// features, volumes and required anti-affinities, and UnknownConstraint names anything else that the pod asks for. Its ledger needs the
+// pods of all nodes.
 //
 // The sizes that its methods take are those of the whole pod.
 type Placer struct {
@@ -62,7 +65,7 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 	}
 	relabelled := *p.self // An operator may have changed a label of the pod, such as its role, and the successor starts with the template's.
 	relabelled.labels = labels.Merge(p.self.labels, l.own.Workload.Template.Labels)
-	takesPod := schedulingFilter(pod)
+	takesPod, hasFeatures := schedulingFilter(pod), featureFilter(pod, l.inventory.Nodes)
 	for i := range l.inventory.Nodes {
 		node := &l.inventory.Nodes[i]
 		for _, other := range p.podsOn(node.Name) {
@@ -70,7 +73,7 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 			p.bar(node, keysBetween(other, p.self))
 			p.bar(node, keysBetween(other, &relabelled))
 		}
-		if takesPod(node) && reachesVolumes(node) {
+		if takesPod(node) && hasFeatures(node) && reachesVolumes(node) {
 			p.nodes = append(p.nodes, node)
 		}
 	}
@@ -167,6 +170,15 @@ func (p *Placer) FindNode(size pods.Size, accepts func(*corev1.Node) bool) *core
 		}
 	}
 	return nil
+}
+
+// CountVolumesOn returns how many volumes a node has to attach at most, if it gets the pod. Their drivers are unknown, so all count.
+func (p *Placer) CountVolumesOn(node string) int {
+	count := p.self.volumes
+	for _, other := range p.podsOn(node) {
+		count += other.volumes
+	}
+	return count
 }
 
 // UnknownSpread is the result of UnknownConstraint if a required spread is the only such thing. FindNode heeds it, but only roughly: the
@@ -353,6 +365,21 @@ func schedulingFilter(pod *corev1.Pod) func(*corev1.Node) bool {
 	cordon := &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
 	ignoresCordon := scheduling.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, cordon, true) // as those of a DaemonSet do
 	return func(node *corev1.Node) bool { return (!node.Spec.Unschedulable || ignoresCordon) && allows(node) }
+}
+
+// featureFilter returns a function that reports whether a node declares the features that a pod uses. They differ while nodes are
+// being upgraded. If no node declares them, the cluster is older than this filter of the scheduler, or has it turned off.
+func featureFilter(pod *corev1.Pod, nodes []corev1.Node) func(*corev1.Node) bool {
+	framework := nodedeclaredfeatures.DefaultFramework
+	used, _ := framework.InferForPodScheduling(&nodedeclaredfeatures.PodInfo{Spec: &pod.Spec}, version.MajorMinor(1, 0)) // It fails only without a version.
+	declares := func(node *corev1.Node) bool {
+		result, err := framework.MatchNode(used, node)
+		return err == nil && result.IsMatch
+	}
+	if used.IsEmpty() || !slices.ContainsFunc(nodes, func(node corev1.Node) bool { return declares(&node) }) {
+		return func(*corev1.Node) bool { return true }
+	}
+	return declares
 }
 
 func filterNodes(pod *corev1.Pod, counts func(*corev1.Taint) bool) func(*corev1.Node) bool {

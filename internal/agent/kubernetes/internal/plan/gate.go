@@ -20,8 +20,7 @@ import (
 // sidecarOutage is how long a sidecar may keep a pod from being ready before the pod is evicted although its main container runs.
 const sidecarOutage = 30 * time.Second
 
-// allowsNoRestart names both causes, because a recommendation does not say which of them applies.
-const allowsNoRestart = " allows no restart (by `disruption: none`, or by the profile `live` or `burstable`)"
+const allowsNoRestart = " allows no restart (`disruption: none`)"
 
 // gate decides every eviction, and no other code makes an EvictPod. The agent cannot know what the scheduler, an autoscaler or a policy
 // engine will do, so it evicts only where being wrong is harmless.

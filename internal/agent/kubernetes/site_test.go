@@ -58,6 +58,7 @@ type site struct {
 
 	mu      sync.Mutex
 	reports []*tidemarkv1.ReportScalingRequest
+	latest  sync.Map // the last recommendation of each service that the watch has sent
 	covered []string // the namespaces of the latest watch
 }
 
@@ -79,6 +80,7 @@ func (s *site) WatchRecommendations(request *tidemarkv1.WatchRecommendationsRequ
 		response := &tidemarkv1.WatchRecommendationsResponse{}
 		select {
 		case r := <-s.events:
+			s.latest.Store(r.GetService(), r)
 			response.Event = &tidemarkv1.WatchRecommendationsResponse_Recommendation{Recommendation: r}
 		case <-time.After(time.Second):
 			response.Event = &tidemarkv1.WatchRecommendationsResponse_Synced{Synced: &tidemarkv1.Synced{}}
@@ -89,6 +91,13 @@ func (s *site) WatchRecommendations(request *tidemarkv1.WatchRecommendationsRequ
 			return err
 		}
 	}
+}
+
+// GetRecommendation confirms the steps of a scale-down.
+func (s *site) GetRecommendation(_ context.Context, request *tidemarkv1.GetRecommendationRequest) (*tidemarkv1.GetRecommendationResponse, error) {
+	latest, _ := s.latest.Load(request.GetService())
+	r, _ := latest.(*tidemarkv1.Recommendation)
+	return &tidemarkv1.GetRecommendationResponse{Recommendation: r}, nil
 }
 
 func (s *site) ReportScaling(_ context.Context, r *tidemarkv1.ReportScalingRequest) (*tidemarkv1.ReportScalingResponse, error) {

@@ -170,7 +170,7 @@ func FactsOfKind(controllerKind string) PodFacts {
 func FactsOf(o *corev1.Pod, controllerKind string) PodFacts {
 	facts := FactsOfKind(controllerKind)
 	facts.Stateful = facts.Stateful || slices.ContainsFunc(o.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
-	facts.PodLevelResources = o.Spec.Resources != nil && len(o.Spec.Resources.Limits)+len(o.Spec.Resources.Requests) > 0
+	facts.PodLevelResources = HasPodLevelResources(&o.Spec)
 	facts.MemorySetting, facts.Team = o.Annotations[labelname.MemorySetting], TeamSettingsOf(o.Annotations, o.Labels)
 	if o.Spec.Priority != nil && *o.Spec.Priority < 0 {
 		facts.Priority = labelname.NegativePriority
@@ -188,4 +188,9 @@ func FactsOf(o *corev1.Pod, controllerKind string) PodFacts {
 		}
 	}
 	return facts
+}
+
+// HasPodLevelResources reports whether a spec sets resources for the whole pod. An empty block, as charts often render, counts as none.
+func HasPodLevelResources(spec *corev1.PodSpec) bool {
+	return spec.Resources != nil && len(spec.Resources.Limits)+len(spec.Resources.Requests) > 0
 }

@@ -123,7 +123,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	}
 	pod.Namespace = request.Namespace
 	key := a.actuator.Operators.ownerOf(&pod)
-	if key.kind == "" || pod.Spec.Resources != nil || !a.mayHaveNotes(key) && !a.wantsBoost(key) {
+	if key.kind == "" || kube.HasPodLevelResources(&pod.Spec) || !a.mayHaveNotes(key) && !a.wantsBoost(key) {
 		return nil, nil
 	}
 	isJob := key.kind == pods.Job

@@ -24,7 +24,9 @@ func (b *booster) mayBoost(pod *replica) bool {
 	switch {
 	case IsHeld(b.Recommendation): // A boost ends with a resize, so none begins while people want no changes.
 		return false
-	case pod.CPU.Request == 0, w.Kind == pods.CronJob, w.CheckOwnership() != nil, pod.Spec.Resources != nil, b.requireConstraints().Vertical != nil:
+	case pod.CPU.Request == 0, w.Kind == pods.CronJob, w.CheckOwnership() != nil, b.requireConstraints().Vertical != nil:
+		return false
+	case kube.HasPodLevelResources(&pod.Spec):
 		return false
 	case pod.Spec.NodeName != "": // Without the scheduler, a pod that does not fit fails instead of waiting.
 		return false

@@ -298,7 +298,7 @@ func (w *Workload) CheckOwnership() error {
 		return fmt.Errorf("its annotation or label %s forbids changes", kube.OptOutAnnotation)
 	case w.DeletionTimestamp != nil || w.Resource() != nil && w.Resource().GetDeletionTimestamp() != nil:
 		return errors.New("it is being deleted")
-	case w.Template.Spec.Resources != nil:
+	case kube.HasPodLevelResources(&w.Template.Spec):
 		return errors.New("its template sets resources for the whole pod, which do not follow those of the container: remove them")
 	default:
 		return nil

@@ -5,8 +5,8 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -16,8 +16,7 @@ import (
 
 	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
@@ -32,8 +31,8 @@ import (
 const (
 	admissionTimeout = 10 * time.Second
 	maxReviewBytes   = 8 << 20
-	// maxAdmissionTimeout is the longest that an API server can be told to wait for a webhook.
-	maxAdmissionTimeout = 30 * time.Second
+	// These bound how long an API server can be told to wait for a webhook.
+	minAdmissionTimeout, maxAdmissionTimeout = time.Second, 30 * time.Second
 	// maxCreation is how long after the webhook's answer a pod that does not appear counts as refused. That covers what the agent
 	// cannot check, such as the rules of a policy engine.
 	maxCreation = 5 * time.Second
@@ -48,11 +47,35 @@ type admission struct {
 	certificate atomic.Pointer[certificate]                            // without it
 	registered  atomic.Bool                                            // the API server trusts the certificate
 	replicas    *http.Transport                                        // to the webhooks of the other replicas
+
+	// The calls of a burst share these. See newPod.
+	namespaceReads *burstCache[*corev1.Namespace]
+	jobReads       *burstCache[workloadKey]
+	workloadReads  *burstCache[*pods.Workload]
+	nodeReads      *burstCache[[]corev1.Node]
+	volumeReads    *burstCache[plan.Volume]
+	limitReads     *burstCache[plan.Constraints]
+	placements     *burstCache[placement]
+	noteWrites     atomic.Int64 // a read of a workload is not shared across one
+
+	excused *utilcache.Expiring // by workloadKey; see excuse
 }
 
 func newAdmission(k *Controller) *admission {
-	a := &admission{Controller: k}
-	a.replicas = &http.Transport{DialTLSContext: a.dialReplica, IdleConnTimeout: time.Minute}
+	a := &admission{
+		Controller:     k,
+		namespaceReads: newBurstCache[*corev1.Namespace](k),
+		jobReads:       newBurstCache[workloadKey](k),
+		workloadReads:  newBurstCache[*pods.Workload](k),
+		nodeReads:      newBurstCache[[]corev1.Node](k),
+		volumeReads:    newBurstCache[plan.Volume](k),
+		limitReads:     newBurstCache[plan.Constraints](k),
+		placements:     newBurstCache[placement](k),
+		excused:        utilcache.NewExpiring(),
+	}
+	a.replicas = &http.Transport{
+		DialTLSContext: a.dialReplica, IdleConnTimeout: time.Minute, MaxConnsPerHost: forwardConnections, MaxIdleConnsPerHost: forwardConnections,
+	}
 	return a
 }
 
@@ -75,100 +98,102 @@ func (a *admission) serve(ctx context.Context) error {
 
 // ServeHTTP answers an AdmissionReview.
 func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	timeout, _ := time.ParseDuration(r.URL.Query().Get("timeout")) // The API server says how long it waits.
+	timeout = min(max(cmp.Or(timeout, admissionTimeout), minAdmissionTimeout), maxAdmissionTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
+	defer cancel()
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxReviewBytes))
+	if err != nil {
+		http.Error(w, "read the body: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	if answer := a.askActingReplica(r, body, timeout); answer != nil {
+		_, _ = w.Write(answer) // The caller may be gone.
+		return
+	}
 	var review admissionv1.AdmissionReview
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxReviewBytes)).Decode(&review); err != nil || review.Request == nil {
+	if err := json.Unmarshal(body, &review); err != nil || review.Request == nil {
 		http.Error(w, "the body must be an AdmissionReview with a request", http.StatusBadRequest)
 		return
 	}
 	request := review.Request
 	response := &admissionv1.AdmissionResponse{UID: request.UID, Allowed: true}
-	timeout, _ := time.ParseDuration(r.URL.Query().Get("timeout")) // The API server says how long it waits.
-	timeout = cmp.Or(timeout, admissionTimeout)
-	forwarded := a.askActingReplica(r, &review, timeout)
-	patch, err := a.mutate(r.Context(), request, time.Now().Add(timeout/2))
+	patch, err := a.mutate(ctx, request)
 	if err != nil {
-		a.actuator.Logger.DebugContext(r.Context(), "admitted a pod unchanged", "namespace", request.Namespace, "error", err)
+		a.actuator.Logger.DebugContext(ctx, "admitted a pod unchanged", "namespace", request.Namespace, "error", err)
 	} else if patch != nil {
 		response.Patch, response.PatchType = patch, new(admissionv1.PatchTypeJSONPatch)
 		a.follow(request.Namespace) // to restore the size if the pod cannot start
-	}
-	if namespace := a.namespace(request.Namespace); namespace != nil {
-		namespace.admitted.Store(time.Now().Unix())
-		a.options.Monitor.SetWarning(webhookSubject(request.Namespace), nil)
-	}
-	if answer := <-forwarded; answer != nil {
-		response = answer
-	} else if response.Patch != nil {
 		a.actions.WithLabelValues("admit").Inc()
 	}
-	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // the caller may be gone
+	if namespace := a.namespace(request.Namespace); namespace != nil && ctx.Err() == nil {
+		namespace.admitted.Store(time.Now().Unix())
+	}
+	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // The caller may be gone.
 }
 
-// mutate returns the patch for a new pod, or nil. At a deadline it gives up on the namespace's settings and on a boost, so that the pod
-// still gets its noted size.
-func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest, deadline time.Time) ([]byte, error) {
+// mutate returns the patch for a new pod, or nil. The context must have the API server's deadline.
+func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest) ([]byte, error) {
 	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create {
 		return nil, nil // Evictions come here only to prove that the webhook is reachable.
 	}
-	if !a.Covers(request.Namespace) {
-		return nil, nil // The webhook's selector may be wider than the agent's.
-	}
-	if _, pause := a.status(); plan.IsStopped(pause) {
-		return nil, nil // A person has stopped the agent.
-	}
-	var pod corev1.Pod
-	if err := json.Unmarshal(request.Object.Raw, &pod); err != nil {
-		return nil, err
-	}
-	pod.Namespace = request.Namespace
-	key := a.actuator.Operators.ownerOf(&pod)
-	if key.kind == "" || kube.HasPodLevelResources(&pod.Spec) || !a.mayHaveNotes(key) && !a.wantsBoost(key) {
+	if !a.isSizing(request.Namespace) {
 		return nil, nil
 	}
-	isJob := key.kind == pods.Job
-	if isJob {
-		job, err := a.actuator.Client.BatchV1().Jobs(key.namespace).Get(ctx, key.name, metav1.GetOptions{})
-		owner := metav1.GetControllerOfNoCopy(job)
-		if err != nil || owner == nil || owner.Kind != pods.CronJob {
-			return nil, err
-		}
-		key.kind, key.name = owner.Kind, owner.Name
-	}
-	// The workload's controller may have seen a new template or a restored size before the agent's caches have.
-	w, err := a.actuator.getWorkload(ctx, key)
-	if err != nil || w.OptedOut() || !isJob && !w.Owns(&pod) {
+	var before corev1.Pod
+	if err := json.Unmarshal(request.Object.Raw, &before); err != nil {
 		return nil, err
 	}
-	optional, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	if a.readOffWait(optional, w) > 0 {
-		return nil, nil
+	before.Namespace = request.Namespace
+	// All that is optional has to end before a standby, which waits for half of the time, gives up on this replica.
+	deadline, _ := ctx.Deadline()
+	now, left := time.Now(), time.Until(deadline)
+	call := &newPod{
+		admission: a, pod: before.DeepCopy(), isDryRun: request.DryRun != nil && *request.DryRun,
+		readsDue: now.Add(left / 4), placementDue: now.Add(left * 3 / 8), deadline: deadline,
 	}
-	before := pod.DeepCopy()
-	for _, container := range kube.LongRunning(&pod.Spec) {
-		if boost := kube.ActiveBoost(&pod, container); boost != nil { // The webhook is called again after another has changed the pod.
-			container.Resources = pods.Size{pods.CPU: {Request: boost.Request, Limit: boost.Limit}}.ApplyTo(container.Resources)
-			delete(pod.Annotations, kube.BoostPrefix+container.Name)
+	if err := call.admit(ctx); err != nil {
+		return nil, err
+	}
+	return patchBetween(&before, call.pod)
+}
+
+// isSizing reports whether the new pods of a namespace get their noted sizes. The webhook's selector may be wider than the agent's, and
+// a person may have stopped the agent.
+func (a *admission) isSizing(namespace string) bool {
+	_, pause := a.status()
+	return a.Covers(namespace) && !plan.IsStopped(pause)
+}
+
+// forgetWorkload has the next pod of a workload wait for the note that has just been written, if that is in no cache. The admission may
+// be nil.
+func (a *admission) forgetWorkload(key workloadKey) {
+	if a == nil {
+		return
+	}
+	a.noteWrites.Add(1)
+	if c := a.cachesOf(key.namespace); c != nil {
+		c.operated.Delete(key)
+	}
+}
+
+// awaitPod notes that a pod of a workload should appear. See hasLostPod.
+func (a *admission) awaitPod(w *pods.Workload) {
+	key, now := keyOf(w), time.Now()
+	if _, isAwaited := a.awaitedPods.LoadOrStore(key, now); isAwaited {
+		return
+	}
+	time.AfterFunc(maxCreation, func() {
+		if since, _ := a.awaitedPods.Load(key); since != now {
+			return // A pod has appeared.
 		}
-	}
-	var smaller map[string]pods.Size
-	isReal := request.DryRun == nil || !*request.DryRun
-	if isReal { // A dry run preempts nobody, and the agent's own asks about the full size.
-		smaller = a.sizesWithoutPreemption(optional, w, &pod)
-	}
-	note.AdmitPod(w, &pod, smaller, time.Now())
-	if err := a.boost(optional, w, &pod); err != nil {
-		a.actuator.Logger.WarnContext(ctx, "a pod starts without its boost", "workload", w.String(), "error", err)
-	}
-	if isReal && (w.IsCustom() || len(boostedContainers(&pod)) > 0) {
-		a.awaitedPods.LoadOrStore(key, time.Now())
-		a.queue.AddAfter(key, maxCreation) // If an operator's pod is refused, nothing changes that the agent watches.
-	}
-	if isReal {
-		a.rememberGiven(w)
-	}
-	return patchBetween(before, &pod)
+		// Anybody can call the webhook. That must not cancel the next boost of a workload whose controller has not tried to make a pod.
+		if c := a.cachesOf(key.namespace); c != nil && c.hasAllPods(key) {
+			a.awaitedPods.CompareAndDelete(key, now)
+		}
+		a.queue.Add(key) // If an operator's pod is refused, nothing changes that the agent watches.
+	})
 }
 
 // rememberGiven keeps what the webhook has given a pod while sizes are being tried. See plan.Snapshot.LastGiven.
@@ -197,31 +222,6 @@ func (k *Controller) hasLostPod(w *pods.Workload) bool {
 func (a *admission) wantsBoost(key workloadKey) bool {
 	items, _ := a.recommendations.ByIndex(byWorkload, key.path()) // It fails only for an unknown index.
 	return slices.ContainsFunc(items, func(r any) bool { return r.(*tidemarkv1.Recommendation).GetStartupBoost() != nil })
-}
-
-// boost adds the startup boosts to a new pod, if the agent watches its workload and so can take them back.
-func (a *admission) boost(ctx context.Context, w *pods.Workload, pod *corev1.Pod) error {
-	if a.hasLostPod(w) {
-		return errors.New("the API server has not created the last pods that had one")
-	}
-	recommendations := a.recommendationsOf(w)
-	for _, container := range kube.LongRunning(&pod.Spec) {
-		isMoving := note.Read(w, container.Name, time.Now()).IsMovingForCPU()
-		isWanted := recommendations[container.Name].GetStartupBoost() != nil || isMoving
-		if !isWanted || a.cachesOf(w.Namespace) == nil {
-			continue
-		}
-		snapshot, err := a.readForNewPod(ctx, w, pod, container.Name, (*step).readCluster)
-		if err != nil && !isMoving { // The gate has checked the CPU of a move, and without it the pod would have restarted for nothing.
-			return err
-		}
-		if boost := plan.Boost(snapshot, pod, time.Now()); boost != nil {
-			text, _ := json.Marshal(boost) // It has only numbers.
-			metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.BoostPrefix+container.Name, string(text))
-			container.Resources = pods.Size{pods.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(container.Resources)
-		}
-	}
-	return nil
 }
 
 func boostedContainers(pod *corev1.Pod) (names []string) {
@@ -254,41 +254,50 @@ func patchBetween(before, pod *corev1.Pod) ([]byte, error) {
 
 // mayHaveNotes returns false if the caches show that a workload has no notes. For a Job, they cannot tell which CronJob counts.
 func (k *Controller) mayHaveNotes(key workloadKey) bool {
-	kind, index, value := key.kind, byWorkload, key.path()
-	if kind == pods.Job {
-		kind, index, value = pods.CronJob, cache.NamespaceIndex, key.namespace
-	}
 	c := k.cachesOf(key.namespace)
-	if _, isBuiltIn := builtInKinds[kind]; c == nil || !isBuiltIn {
+	if c == nil {
 		return true
 	}
-	objects, _ := c.informers[builtInKinds[kind]].ByIndex(index, value) // It fails only for an unknown index.
-	return slices.ContainsFunc(objects, func(object any) bool {
-		enabled := k.actuator.Operators.enabled()
-		w := pods.NewWorkload(object.(runtime.Object), enabled...)
-		k.actuator.addNotes(w)
-		owner, _ := w.FindOwner(enabled)
-		return len(note.Containers(w)) > 0 || owner != nil && w.StrictOperator != "" // The caches lack custom resources.
+	if key.kind != pods.Job {
+		w, _ := c.lastKnown(key)
+		return w == nil || w.Operated != nil || len(note.Containers(w)) > 0 // Custom resources are not watched.
+	}
+	paths, _ := c.informers[builtInKinds[pods.CronJob]].IndexKeys(cache.NamespaceIndex, key.namespace) // It fails only for an unknown index.
+	return slices.ContainsFunc(paths, func(path string) bool {
+		_, name, _ := cache.SplitMetaNamespaceKey(path) // The informer has made it.
+		return k.mayHaveNotes(workloadKey{key.namespace, pods.CronJob, name})
 	})
 }
 
-func webhookSubject(namespace string) string { return "the webhook in " + namespace }
+// excuse says that a pod of a workload does not get its noted size on purpose.
+func (a *admission) excuse(key workloadKey) { a.excused.Set(key, nil, time.Minute) }
 
-// checkCalled warns if a pod that may need a noted size has just been created without a call of the webhook. The API server only
-// logs that, as the webhook's failurePolicy is Ignore. The admission may be nil.
-func (a *admission) checkCalled(pod *corev1.Pod) {
-	if !a.isRegistered() || a.cachesOf(pod.Namespace) == nil || a.namespace(pod.Namespace).reachesWebhook() || time.Since(pod.CreationTimestamp.Time) > time.Minute {
+// checkSized warns if a pod has just been created without its noted size. The API server only logs that it could not call the webhook, or
+// has given up on it, as the failurePolicy is Ignore. The admission may be nil.
+func (a *admission) checkSized(pod *corev1.Pod) {
+	if !a.isRegistered() || !a.IsActing() || !a.isSizing(pod.Namespace) { // A standby does not see what the webhook has decided.
 		return
 	}
-	if !a.IsActing() {
-		return // A standby sees only some of the calls.
+	key := a.actuator.Operators.ownerOf(pod)
+	if key.kind == pods.Job {
+		key = cronJobByName(key)
 	}
-	if !a.Covers(pod.Namespace) {
-		return // It has just stopped matching the selector, and the webhook's too.
+	namespace := a.namespace(pod.Namespace)
+	w, _ := a.cachesOf(pod.Namespace).lastKnown(key)
+	_, isExcused := a.excused.Get(key)
+	if namespace == nil || w == nil || isExcused || w.CheckOwnership() != nil || len(boostedContainers(pod)) > 0 {
+		return
 	}
-	if key := a.actuator.Operators.ownerOf(pod); key.kind != "" && (a.mayHaveNotes(key) || a.wantsBoost(key)) {
-		a.options.Monitor.SetWarning(webhookSubject(pod.Namespace), fmt.Errorf("the API server has created the pod %s/%s without calling the admission webhook, "+
-			"so new pods start with the size of their template: check the webhook's namespaceSelector, and that the control plane and the agent's other "+
-			"replicas may reach its port; private GKE clusters open only 443 and 10250", pod.Namespace, pod.Name))
+	created, now := pod.CreationTimestamp.Time, time.Now()
+	if now.Sub(created) > time.Minute {
+		return // The watch has been interrupted, so the pod may have been resized since.
+	}
+	w = withAmountsOf(pod, w) // A pod that another template or webhook has sized is no failure.
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		wasNoted := !note.Read(w, container.Name, now).Changed().After(created)
+		if wasNoted && pods.SizeOf(note.Admit(w, container, now)) != pods.SizeOf(container.Resources) {
+			namespace.warnOfUnsizedPod(a.options.Monitor, pod.Name)
+			return
+		}
 	}
 }

@@ -14,7 +14,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/klog/v2"
 	"k8s.io/utils/lru"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
@@ -22,6 +24,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
 var podKind = builtInKind{"", "pods", &corev1.Pod{}}
@@ -40,6 +43,10 @@ func (k builtInKind) isForbidden(missing []right) bool {
 type caches struct {
 	controller *Controller
 	informers  map[builtInKind]*watch.Informer
+	// workloads are those of the informers, or the result of the agent's own write until the watch has caught up with it.
+	workloads map[builtInKind]cache.MutationCache
+	// operated has the last read of each workload that needs a custom resource, by workloadKey.
+	operated sync.Map
 }
 
 // startCaches runs informers until ctx ends. It returns nil if the agent lacks rights that it needs for them.
@@ -48,7 +55,7 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 	if slices.ContainsFunc(kinds, func(kind builtInKind) bool { return kind.isForbidden(missing) }) {
 		return nil
 	}
-	c := &caches{controller: k, informers: map[builtInKind]*watch.Informer{}}
+	c := &caches{controller: k, informers: map[builtInKind]*watch.Informer{}, workloads: map[builtInKind]cache.MutationCache{}}
 	for _, kind := range kinds {
 		subject := watch.Subject(kind.resource, namespace)
 		c.informers[kind] = watch.New(watch.Config{
@@ -62,6 +69,9 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 			Subject: subject, Remedy: "apply examples/kubernetes/base/rbac.yaml",
 			Report: func(err error) { k.options.Monitor.SetProblem(subject, err) }, Logger: k.actuator.Logger,
 		})
+	}
+	for _, kind := range builtInKinds {
+		c.workloads[kind] = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Logger{}, c.informers[kind], cache.MutationCacheOptions{MaxCacheSize: 1000})
 	}
 	for kind, informer := range c.informers {
 		running.Go(func() {
@@ -117,7 +127,7 @@ func (c *caches) enqueueAll(namespace string) {
 func (c *caches) OnAdd(object any, isInitial bool) {
 	pod, isPod := object.(*corev1.Pod)
 	if isPod && !isInitial {
-		c.controller.admission.checkCalled(pod)
+		c.controller.admission.checkSized(pod)
 		c.controller.awaitedPods.Delete(c.keyOf(pod))
 	}
 	isBoosted := isPod && len(boostedContainers(pod)) > 0
@@ -163,20 +173,75 @@ func (c *caches) keyOf(object any) workloadKey {
 
 // getWorkload asks the API server for the workloads of operators, as custom resources are not watched.
 func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
-	actuator, informer := c.controller.actuator, c.informers[builtInKinds[key.kind]]
-	if informer == nil {
-		return actuator.getWorkload(ctx, key)
+	w, isWatched := c.lastKnown(key)
+	if isWatched {
+		return w, nil
 	}
-	object, ok, _ := informer.GetByKey(key.path())
-	if !ok {
+	if _, isBuiltIn := builtInKinds[key.kind]; isBuiltIn && c.getBuiltIn(key) == nil {
+		c.operated.Delete(key)
 		return nil, apierrors.NewNotFound(appsv1.Resource(key.kind), key.name)
 	}
-	w := pods.NewWorkload(object.(runtime.Object))
-	if kind, _ := w.FindOwner(actuator.Operators.enabled()); kind != nil {
-		return actuator.getWorkload(ctx, key)
+	w, err := c.controller.actuator.getWorkload(ctx, key)
+	if apierrors.IsNotFound(err) {
+		c.operated.Delete(key)
+	} else if err == nil && w.Resource() != nil {
+		c.operated.Store(key, w)
 	}
-	actuator.addNotes(w)
-	return w, nil
+	return w, err
+}
+
+// lastKnown returns a workload without asking the API server, or nil. Unless all of it is watched, it may be of any age. The caches may
+// be nil.
+func (c *caches) lastKnown(key workloadKey) (w *pods.Workload, isWatched bool) {
+	if c == nil {
+		return nil, false
+	}
+	actuator := c.controller.actuator
+	if object := c.getBuiltIn(key); object != nil {
+		w := pods.NewWorkload(object, actuator.Operators.enabled()...)
+		if kind, _ := w.FindOwner(actuator.Operators.enabled()); kind == nil || w.StrictOperator == "" {
+			actuator.addNotes(w)
+			return w, kind == nil
+		}
+	}
+	last, _ := c.operated.Load(key)
+	w, _ = last.(*pods.Workload)
+	return w, false
+}
+
+// getBuiltIn returns nil if the workload is not cached.
+func (c *caches) getBuiltIn(key workloadKey) runtime.Object {
+	workloads := c.workloads[builtInKinds[key.kind]]
+	if workloads == nil {
+		return nil
+	}
+	cached, _, _ := workloads.GetByKey(key.path()) // An informer's store never fails.
+	object, _ := cached.(runtime.Object)
+	return object
+}
+
+// recordPatch takes the answer to a patch of a workload, and returns its error. A move writes a note and evicts a pod right away, so the
+// webhook may need that note before the watch has delivered it.
+func (k *Controller) recordPatch(w *pods.Workload, answer rest.Result) error {
+	patched, err := answer.Get()
+	if c := k.cachesOf(w.Namespace); c != nil && err == nil && !k.actuator.DryRun {
+		c.workloads[builtInKinds[w.Kind]].Mutation(strip(patched))
+	}
+	return answer.Error()
+}
+
+// hasAllPods reports whether the controller of a workload is known to have no reason to make a pod.
+func (c *caches) hasAllPods(key workloadKey) bool {
+	w, _ := c.lastKnown(key)
+	if w == nil || w.RollingOut || w.CreateError != "" {
+		return false
+	}
+	objects, _ := c.informers[podKind].ByIndex(byWorkload, key.path()) // It fails only for an unknown index.
+	running := slices.DeleteFunc(objects, func(object any) bool {
+		pod := object.(*corev1.Pod)
+		return pod.DeletionTimestamp != nil || kube.HasFinished(pod)
+	})
+	return len(running) >= int(w.Replicas)
 }
 
 func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, error) {
@@ -193,12 +258,20 @@ func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, er
 	return found, err
 }
 
-var ownsSelector = metav1.NewFieldsV1(`{"f:spec":{"f:selector":{}}}`)
+// These stand for the managed fields of a cached workload.
+var (
+	ownsSelector = metav1.NewFieldsV1(`{"f:spec":{"f:selector":{}}}`)
+	ownsMode     = metav1.NewFieldsV1(`{"f:metadata":{"f:annotations":{"f:` + labelname.OwnPrefix + modeSetting + `":{}}}}`)
+)
 
 // strip reduces an object to what the agent reads from its caches.
 func strip(object runtime.Object) runtime.Object {
 	stripWorkload := func(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) {
+		written := lastWriteOfMode(meta.ManagedFields)
 		stripMeta(meta)
+		if !written.IsZero() {
+			meta.ManagedFields = append(meta.ManagedFields, metav1.ManagedFieldsEntry{Time: new(metav1.NewTime(written)), FieldsV1: ownsMode})
+		}
 		stripMeta(&template.ObjectMeta)
 		stripSpec(&template.Spec)
 	}
@@ -208,7 +281,7 @@ func strip(object runtime.Object) runtime.Object {
 		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
 		object.Labels = labels
 		if i := slices.IndexFunc(entries, pods.IsCreator); i >= 0 {
-			object.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: entries[i].Manager, FieldsV1: ownsSelector}}
+			object.ManagedFields = append(object.ManagedFields, metav1.ManagedFieldsEntry{Manager: entries[i].Manager, FieldsV1: ownsSelector})
 		}
 		object.Spec.VolumeClaimTemplates = nil
 	case *appsv1.Deployment:

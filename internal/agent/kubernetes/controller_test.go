@@ -312,7 +312,7 @@ func TestPodThatTheWebhookNeverSawIsNamed(t *testing.T) {
 	s.awaitIdle()
 	s.deletePod()
 	require.Eventually(t, func() bool {
-		return strings.Contains(fmt.Sprint(s.options.Monitor.State().GetWarnings()), "db-0 without calling the admission webhook")
+		return strings.Contains(fmt.Sprint(s.options.Monitor.State().GetWarnings()), "without their noted size (db-0)")
 	}, patience, 50*time.Millisecond)
 }
 

@@ -226,8 +226,9 @@ func (s *step) patchWorkload(ctx context.Context, patchType types.PatchType, pat
 		return err
 	}
 	kind := builtInKinds[s.Workload.Kind]
-	return kind.client(s.actuator.Client).Patch(patchType).Namespace(s.Workload.Namespace).Resource(kind.resource).Name(s.Workload.Name).
-		VersionedParams(&options, metav1.ParameterCodec).Body(body).Do(ctx).Error()
+	answer := kind.client(s.actuator.Client).Patch(patchType).Namespace(s.Workload.Namespace).Resource(kind.resource).Name(s.Workload.Name).
+		VersionedParams(&options, metav1.ParameterCodec).Body(body).Do(ctx)
+	return s.controller.recordPatch(s.Workload, answer)
 }
 
 func (s *step) patchField(ctx context.Context, write plan.PatchField) error {

@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"context"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -64,6 +65,9 @@ func (p *Probe) IsIdle() bool {
 func (p *Probe) Enqueue(namespace, name string) {
 	p.controller.enqueue(workloadKey{namespace: namespace, name: name})
 }
+
+// Webhook returns the handler of the admission webhook.
+func (p *Probe) Webhook() http.Handler { return p.controller.admission }
 
 // Versions returns the resource versions of the cached pods and workloads of a namespace, or nil until they are listed.
 func (p *Probe) Versions(namespace string) (versions []string) {

@@ -74,11 +74,10 @@ func (a *Actuator) smallestSize(ctx context.Context, from reader, r *tidemarkv1.
 type step struct {
 	plan.Snapshot
 
-	actuator    *Actuator
-	controller  *Controller
-	isAdmitting bool             // it is for a pod that the webhook has been asked about
-	incomplete  []*pods.Workload // see readIncompleteWorkloads
-	evictions   int              // how many had begun when it read the kept room
+	actuator   *Actuator
+	controller *Controller
+	incomplete []*pods.Workload // see readIncompleteWorkloads
+	evictions  int              // how many had begun when it read the kept room
 }
 
 // newStep reads what it takes to apply a recommendation.

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/ctxtime"
@@ -23,6 +24,9 @@ const (
 	rightsInterval = 5 * time.Minute
 	// webhookMemory is how long a call of the webhook counts as recent.
 	webhookMemory = 5 * time.Minute
+	// unsizedMemory is how long the status names the pods that have started without their noted size, and maxUnsizedNames how many.
+	unsizedMemory   = 10 * time.Minute
+	maxUnsizedNames = 3
 	// maxFirstList is how long changes in a new namespace wait for its informers.
 	maxFirstList = 15 * time.Second
 )
@@ -111,6 +115,10 @@ type namespace struct {
 	admitted   atomic.Int64           // when the webhook was last called for it, in Unix seconds
 
 	mayPatchPods atomic.Bool
+
+	mu           sync.Mutex
+	unsizedPods  int      // how many have lately started without their noted size
+	unsizedNames []string // the last few of those
 }
 
 // follow makes sure that a namespace is watched.
@@ -240,4 +248,30 @@ func (n *namespace) awaitFirstList(ctx context.Context) {
 // reachesWebhook reports whether the API server has recently called the webhook for the namespace.
 func (n *namespace) reachesWebhook() bool {
 	return n != nil && time.Since(time.Unix(n.admitted.Load(), 0)) < webhookMemory
+}
+
+func webhookSubject(namespace string) string { return "the webhook in " + namespace }
+
+// warnOfUnsizedPod names a pod that has started without its noted size, until no other has for a while.
+func (n *namespace) warnOfUnsizedPod(status *monitor.Monitor, pod string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.unsizedPods++
+	count := n.unsizedPods
+	n.unsizedNames = append(n.unsizedNames[max(0, len(n.unsizedNames)-maxUnsizedNames+1):], pod)
+	names := strings.Join(n.unsizedNames, ", ")
+	if count > maxUnsizedNames {
+		names += fmt.Sprintf(" and %d more", count-maxUnsizedNames)
+	}
+	status.SetWarning(webhookSubject(n.name), fmt.Errorf("in the namespace %s, pods have started without their noted size (%s), because the API server "+
+		"had no answer from the admission webhook: check its namespaceSelector and timeout, and that the control plane may reach its port; "+
+		"private GKE clusters open only 443 and 10250", n.name, names))
+	time.AfterFunc(unsizedMemory, func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if n.unsizedPods == count {
+			n.unsizedPods, n.unsizedNames = 0, nil
+			status.SetWarning(webhookSubject(n.name), nil)
+		}
+	})
 }

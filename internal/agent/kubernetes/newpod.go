@@ -1,10 +1,20 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
@@ -13,44 +23,321 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file has the parts of the webhook's answer that depend on where a new pod can run.
+// newPod is one call of the webhook for a pod. It reads from the caches, and shares all else with the other calls of its burst.
+type newPod struct {
+	*admission
 
-// readForNewPod returns a snapshot with all that decides which nodes take a new pod. It begins with readPodsAndNodes or readCluster.
-// After an error, the snapshot has what the caches know.
-func (a *admission) readForNewPod(ctx context.Context, w *pods.Workload, pod *corev1.Pod, container string, read func(*step, context.Context) error) (*plan.Snapshot, error) {
-	s := a.stepFor(plan.Service{Workload: w, Container: container, Recommendation: a.recommendationsOf(w)[container]})
-	s.isAdmitting = true
-	err := read(s, ctx)
-	if cached := a.cachesOf(w.Namespace); err != nil && cached != nil {
-		s.Pods, _ = cached.listPods(ctx, w) // It fails only for an unknown index.
-		_ = s.readNodes(ctx)                // After an error, they are those of the last list.
+	pod      *corev1.Pod
+	isDryRun bool
+	workload *pods.Workload
+
+	// The call does without the reads and the placement that are not there when they are due. The API server gives up at the deadline.
+	readsDue, placementDue, deadline time.Time
+}
+
+// admit changes the pod.
+func (p *newPod) admit(ctx context.Context) (err error) {
+	key := p.actuator.Operators.ownerOf(p.pod)
+	if key.kind == "" || kube.HasPodLevelResources(&p.pod.Spec) || !p.mayHaveNotes(key) && !p.wantsBoost(key) {
+		return nil
 	}
-	var claims []string
+	namespaceRead := p.namespaceReads.start(ctx, key.namespace, p.readsDue, func(ctx context.Context) (*corev1.Namespace, error) {
+		return p.actuator.Client.CoreV1().Namespaces().Get(ctx, key.namespace, metav1.GetOptions{})
+	})
+	isJob := key.kind == pods.Job
+	if isJob {
+		key = p.readCronJob(ctx, key)
+	}
+	if key.name == "" {
+		return nil
+	}
+	p.workload, err = p.readWorkload(ctx, key)
+	if err != nil || p.workload.OptedOut() || !isJob && !p.workload.Owns(p.pod) {
+		return err
+	}
+	namespace, _ := namespaceRead.wait(ctx) // Without it, its setting arrives with the next recommendation.
+	if p.offWait(p.workload, namespace) > 0 {
+		p.excuse(key)
+		return nil
+	}
+	removeBoosts(p.pod) // The webhook is called again after another has changed the pod.
+	placed := p.place(ctx)
+	note.AdmitPod(p.workload, p.pod, placed.smaller, time.Now())
+	for container, boost := range placed.boosts {
+		addBoost(p.pod, container, boost)
+	}
+	if p.isDryRun {
+		return nil
+	}
+	if len(placed.smaller) > 0 || kube.IsSizedByVPA(p.pod.Annotations) {
+		p.excuse(key)
+	}
+	if p.workload.IsCustom() || len(placed.boosts) > 0 {
+		p.awaitPod(p.workload)
+	}
+	p.rememberGiven(p.workload)
+	return nil
+}
+
+// readCronJob returns the CronJob that has made a Job. It is empty if there is none.
+func (p *newPod) readCronJob(ctx context.Context, job workloadKey) workloadKey {
+	cronJob, err := p.jobReads.start(ctx, job, p.readsDue, func(ctx context.Context) (workloadKey, error) {
+		found, err := p.actuator.Client.BatchV1().Jobs(job.namespace).Get(ctx, job.name, metav1.GetOptions{})
+		owner := metav1.GetControllerOfNoCopy(found)
+		if err != nil || owner == nil || owner.Kind != pods.CronJob {
+			return workloadKey{}, err
+		}
+		return workloadKey{job.namespace, owner.Kind, owner.Name}, nil
+	}).wait(ctx)
+	if err == nil || apierrors.IsNotFound(err) {
+		return cronJob
+	}
+	if known, _ := p.cachesOf(job.namespace).lastKnown(cronJobByName(job)); known != nil {
+		return keyOf(known)
+	}
+	return workloadKey{}
+}
+
+// cronJobByName returns the CronJob that would give a Job its name, by adding the scheduled time. It is empty if none would.
+func cronJobByName(job workloadKey) workloadKey {
+	name, ok := strings.CutSuffix(strings.TrimRight(job.name, "0123456789"), "-")
+	if !ok {
+		return workloadKey{}
+	}
+	return workloadKey{job.namespace, pods.CronJob, name}
+}
+
+// readWorkload returns the workload from the caches. It asks the API server for what they lack, and if the pod is not as the cached
+// template has it. The workload's controller may have seen an edit before the agent has, and that ends the note.
+func (p *newPod) readWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
+	known, isWatched := p.cachesOf(key.namespace).lastKnown(key)
+	due := p.deadline
+	if known != nil {
+		edited := withAmountsOf(p.pod, known)
+		if isWatched && edited == known {
+			return known, nil
+		}
+		known, due = edited, p.readsDue
+	}
+	version := fmt.Sprintf("%v %d %#v", key, p.noteWrites.Load(), sizesOf(p.pod))
+	w, err := p.workloadReads.start(ctx, version, due, func(ctx context.Context) (*pods.Workload, error) {
+		return p.actuator.getWorkload(ctx, key)
+	}).wait(ctx)
+	if err != nil && known != nil && !apierrors.IsNotFound(err) {
+		return known, nil
+	}
+	return w, err
+}
+
+// withAmountsOf returns a workload whose template has a pod's requests and limits in place of its own. If those are the same, it
+// returns the workload itself.
+func withAmountsOf(pod *corev1.Pod, w *pods.Workload) *pods.Workload {
+	edited := w
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		declared := pods.FindContainer(&w.Template.Spec, container.Name)
+		if declared == nil || pods.SizeOf(declared.Resources) == pods.SizeOf(container.Resources) {
+			continue
+		}
+		if edited == w {
+			edited = new(*w)
+			edited.Template = *w.Template.DeepCopy()
+		}
+		// What only one of the two has is more likely from a default or another webhook than from an edit.
+		resources := pods.FindContainer(&edited.Template.Spec, container.Name).Resources
+		replaceAmounts(resources.Requests, container.Resources.Requests)
+		replaceAmounts(resources.Limits, container.Resources.Limits)
+	}
+	return edited
+}
+
+func replaceAmounts(list, from corev1.ResourceList) {
+	for name := range list {
+		if amount, ok := from[name]; ok {
+			list[name] = amount
+		}
+	}
+}
+
+func sizesOf(pod *corev1.Pod) (sizes []pods.Size) {
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		sizes = append(sizes, pods.SizeOf(container.Resources))
+	}
+	return sizes
+}
+
+// placement is the part of the answer that depends on where a pod can run, by container. With the zero value the pod gets its noted size.
+type placement struct {
+	smaller map[string]pods.Size // in place of a noted size that might make the pod preempt another
+	boosts  map[string]*kube.Boost
+}
+
+// place returns the pod's placement. That takes work for each pod in the cluster, so it is decided for all pods that the workload lacks,
+// and equal ones share it.
+func (p *newPod) place(ctx context.Context) placement {
+	w, boosted := p.workload, p.containersToBoost(ctx)
+	mayPreempt := !p.isDryRun && room.MayPreempt(p.pod) && p.isRaised() // A dry run preempts nobody, and the agent's own asks about the full size.
+	if !mayPreempt && len(boosted) == 0 {
+		return placement{}
+	}
+	constraints, pod := p.readConstraints(ctx, boosted), p.pod.DeepCopy()
+	if constraints.Err != nil {
+		p.actuator.Logger.DebugContext(ctx, "a pod starts without its boost", "workload", w.String(), "error", constraints.Err)
+	}
+	var volumes []plan.Volume
+	for _, claim := range claimsOf(pod) {
+		volumes = append(volumes, constraints.Volumes[claim])
+	}
+	inputs, _ := json.Marshal([]any{w.UID, w.Generation, w.Replicas, w.Annotations, mayPreempt, boosted, volumes}) // All of them can be encoded.
+	key := sha256.Sum256(append(inputs, shapeOf(pod)...))
+	placed, err := p.placements.start(ctx, key, p.placementDue, func(ctx context.Context) (placed placement, _ error) {
+		snapshotOf := p.readSnapshots(ctx, pod, constraints)
+		if mayPreempt && constraints.Nodes != nil {
+			placed.smaller = sizesWithoutPreemption(w, pod, snapshotOf)
+		}
+		note.AdmitPod(w, pod, placed.smaller, time.Now())
+		placed.boosts = findBoosts(pod, boosted, snapshotOf)
+		return placed, nil
+	}).wait(ctx)
+	if err != nil {
+		p.actuator.Logger.DebugContext(ctx, "a pod gets its noted size wherever it may run", "workload", w.String(), "error", err)
+	}
+	return placed
+}
+
+// isRaised reports whether a container's noted size takes more room than the pod has.
+func (p *newPod) isRaised() bool {
+	return slices.ContainsFunc(kube.LongRunning(&p.pod.Spec), func(container *corev1.Container) bool {
+		return pods.SizeOf(container.Resources).IsBelow(pods.SizeOf(note.Admit(p.workload, container, time.Now())))
+	})
+}
+
+// shapeOf encodes a pod without what sets it apart from its siblings, which the scheduler does not go by.
+func shapeOf(pod *corev1.Pod) []byte {
+	shape := corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: maps.Clone(pod.Labels), OwnerReferences: pod.OwnerReferences}, Spec: pod.Spec}
+	delete(shape.Labels, appsv1.StatefulSetPodNameLabel)
+	delete(shape.Labels, appsv1.PodIndexLabel)
+	delete(shape.Labels, "batch.kubernetes.io/job-completion-index")
+	if kube.IsSizedByVPA(pod.Annotations) {
+		shape.Annotations = pod.Annotations
+	}
+	shape.Spec.Hostname = ""
+	shape.Spec.Volumes = slices.DeleteFunc(slices.Clone(pod.Spec.Volumes), func(v corev1.Volume) bool { return v.Ephemeral == nil })
+	for _, containers := range []*[]corev1.Container{&shape.Spec.Containers, &shape.Spec.InitContainers} {
+		*containers = slices.Clone(*containers)
+		for i := range *containers {
+			(*containers)[i].Env, (*containers)[i].VolumeMounts = nil, nil
+		}
+	}
+	encoded, _ := shape.Marshal() // It has been decoded, so it is valid.
+	return encoded
+}
+
+func claimsOf(pod *corev1.Pod) (claims []string) {
 	for i := range pod.Spec.Volumes {
 		if claim := pod.Spec.Volumes[i].PersistentVolumeClaim; claim != nil {
 			claims = append(claims, claim.ClaimName)
 		}
 	}
-	s.readVolumes(ctx, claims)
-	s.readAllPods()
-	return &s.Snapshot, err
+	return claims
 }
 
-// readPodsAndNodes is the part of readCluster that the scheduler goes by.
-func (s *step) readPodsAndNodes(ctx context.Context) (err error) {
-	s.Constraints = &plan.Constraints{}
-	s.Pods, err = s.actuator.listPods(ctx, s.Workload)
-	if err != nil {
-		return err
+// containersToBoost returns those that should have a boost, if the agent watches the workload and so can take it back.
+func (p *newPod) containersToBoost(ctx context.Context) (names []string) {
+	w := p.workload
+	recommendations := p.recommendationsOf(w)
+	for _, container := range kube.LongRunning(&p.pod.Spec) {
+		if recommendations[container.Name].GetStartupBoost() != nil || note.Read(w, container.Name, time.Now()).IsMovingForCPU() {
+			names = append(names, container.Name)
+		}
 	}
-	return s.readNodes(ctx)
+	if len(names) == 0 || p.cachesOf(w.Namespace) == nil {
+		return nil
+	}
+	if p.hasLostPod(w) {
+		p.actuator.Logger.WarnContext(ctx, "a pod starts without its boost, as the API server has not created the last pods that had one", "workload", w.String())
+		return nil
+	}
+	return names
+}
+
+// readConstraints returns the nodes, the pod's volumes, and what limits a boost. If the nodes are late, they are those of the last list.
+func (p *newPod) readConstraints(ctx context.Context, boosted []string) plan.Constraints {
+	w := p.workload
+	nodes := p.nodeReads.start(ctx, "nodes", p.readsDue, func(ctx context.Context) ([]corev1.Node, error) {
+		return p.nodes.get(ctx, p.actuator.Client, p.nodes.lifetimeForNewPod(), nil)
+	})
+	volumes := map[string]*task[plan.Volume]{}
+	for _, claim := range claimsOf(p.pod) {
+		volumes[claim] = p.volumeReads.start(ctx, w.Namespace+"/"+claim, p.readsDue, func(ctx context.Context) (plan.Volume, error) {
+			volume, _, err := p.actuator.readVolume(ctx, w.Namespace, claim)
+			return volume, err
+		})
+	}
+	var found plan.Constraints
+	if len(boosted) > 0 {
+		limits, err := p.limitReads.start(ctx, keyOf(w), p.readsDue, func(ctx context.Context) (plan.Constraints, error) {
+			s := p.stepFor(plan.Service{Workload: w})
+			s.Constraints = &plan.Constraints{}
+			err := s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readVerticalAutoscaler)
+			return *s.Constraints, err
+		}).wait(ctx)
+		found, found.Err = limits, err
+	}
+	_, err := nodes.wait(ctx)
+	found.Nodes, found.Err = p.nodes.latest().items, cmp.Or(found.Err, err)
+	found.Volumes = map[string]plan.Volume{}
+	for claim, read := range volumes {
+		volume, err := read.wait(ctx)
+		volume.Err = err
+		found.Volumes[claim] = volume
+	}
+	return found
+}
+
+// readSnapshots completes some constraints from the caches, and returns a function that gives the snapshot of a container.
+func (p *newPod) readSnapshots(ctx context.Context, pod *corev1.Pod, constraints plan.Constraints) func(container string) *plan.Snapshot {
+	ctx, cancel := context.WithDeadline(ctx, p.readsDue)
+	defer cancel()
+	w, cached := p.workload, p.cachesOf(p.workload.Namespace)
+	s := p.stepFor(plan.Service{Workload: w})
+	s.Constraints = &constraints
+	s.readPodsInTransit(ctx)
+	if node := nodeOfDaemonPod(pod); node != "" { // No two of these pods are equal, but each has to look at only one node.
+		constraints.HasAllNodes, constraints.Neighbours = true, p.sharer.neighbours.on(node)
+		constraints.Nodes = nil
+		if found := p.nodes.latest().find(node); found != nil {
+			constraints.Nodes = []corev1.Node{*found}
+		}
+		s.readKeptRoom()
+	} else {
+		s.readAllPods()
+		if cached != nil {
+			s.Pods, _ = cached.listPods(ctx, w) // It fails only for an unknown index.
+		}
+	}
+	return func(container string) *plan.Snapshot {
+		snapshot := &p.stepFor(plan.Service{Workload: w, Container: container, Pods: s.Pods, Recommendation: p.recommendationsOf(w)[container]}).Snapshot
+		snapshot.Constraints = &constraints
+		return snapshot
+	}
+}
+
+// nodeOfDaemonPod returns the node for which a DaemonSet has made a pod, or "".
+func nodeOfDaemonPod(pod *corev1.Pod) string {
+	affinity := pod.Spec.Affinity
+	if kind, _ := pods.OwnerOf(pod); kind != pods.DaemonSet || affinity == nil || affinity.NodeAffinity == nil {
+		return ""
+	}
+	for _, term := range cmp.Or(affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution, &corev1.NodeSelector{}).NodeSelectorTerms {
+		if len(term.MatchFields) == 1 && len(term.MatchFields[0].Values) == 1 {
+			return term.MatchFields[0].Values[0]
+		}
+	}
+	return ""
 }
 
 // sizesWithoutPreemption returns a smaller size for each container whose noted size might make a new pod preempt another.
-func (a *admission) sizesWithoutPreemption(ctx context.Context, w *pods.Workload, pod *corev1.Pod) map[string]pods.Size {
-	if !room.MayPreempt(pod) {
-		return nil
-	}
+func sizesWithoutPreemption(w *pods.Workload, pod *corev1.Pod, snapshotOf func(string) *plan.Snapshot) map[string]pods.Size {
 	sizes := map[string]pods.Size{}
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		noted, had := pod.DeepCopy(), pods.SizeOf(container.Resources)
@@ -59,11 +346,42 @@ func (a *admission) sizesWithoutPreemption(ctx context.Context, w *pods.Workload
 		if !had.IsBelow(gets) {
 			continue
 		}
-		snapshot, err := a.readForNewPod(ctx, w, noted, container.Name, (*step).readPodsAndNodes)
-		if err != nil {
-			a.actuator.Logger.WarnContext(ctx, "only the caches tell whether a new pod would preempt others", "workload", w.String(), "error", err)
+		if size := plan.WithoutPreemption(snapshotOf(container.Name), noted, had, time.Now()); size != gets {
+			sizes[container.Name] = size
 		}
-		sizes[container.Name] = plan.WithoutPreemption(snapshot, noted, had, time.Now())
 	}
 	return sizes
+}
+
+// findBoosts adds the boosts of some containers to a pod that has its size, and returns them.
+func findBoosts(pod *corev1.Pod, containers []string, snapshotOf func(string) *plan.Snapshot) map[string]*kube.Boost {
+	boosts := map[string]*kube.Boost{}
+	for _, container := range containers {
+		snapshot := snapshotOf(container)
+		isMoving := note.Read(snapshot.Workload, container, time.Now()).IsMovingForCPU()
+		if snapshot.Constraints.Err != nil && !isMoving {
+			continue // The gate has checked the CPU of a move, and without it the pod would have restarted for nothing.
+		}
+		if boost := plan.Boost(snapshot, pod, time.Now()); boost != nil {
+			boosts[container] = boost
+			addBoost(pod, container, boost)
+		}
+	}
+	return boosts
+}
+
+func addBoost(pod *corev1.Pod, name string, boost *kube.Boost) {
+	text, _ := json.Marshal(boost) // It has only numbers.
+	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.BoostPrefix+name, string(text))
+	container := pods.FindContainer(&pod.Spec, name)
+	container.Resources = pods.Size{pods.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(container.Resources)
+}
+
+func removeBoosts(pod *corev1.Pod) {
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		if boost := kube.ActiveBoost(pod, container); boost != nil {
+			container.Resources = pods.Size{pods.CPU: {Request: boost.Request, Limit: boost.Limit}}.ApplyTo(container.Resources)
+			delete(pod.Annotations, kube.BoostPrefix+container.Name)
+		}
+	}
 }

@@ -34,18 +34,32 @@ type nodeCache struct{ last atomic.Pointer[nodeList] }
 
 // nodeList is the nodes at a time, with only what the planner reads.
 type nodeList struct {
-	items []corev1.Node // nil until a list has succeeded
-	names map[string]bool
+	items []corev1.Node  // nil until a list has succeeded
+	index map[string]int // of each in the items, by name
 	// fixed has those whose kubelet also updates the cgroup of a pod that is down.
 	fixed map[string]bool
 	time  time.Time
 }
 
+// find returns nil for an unknown node.
+func (l *nodeList) find(name string) *corev1.Node {
+	if i, ok := l.index[name]; ok {
+		return &l.items[i]
+	}
+	return nil
+}
+
+func (c *nodeCache) latest() *nodeList { return cmp.Or(c.last.Load(), &nodeList{}) }
+
+func (c *nodeCache) lifetimeForNewPod() time.Duration {
+	return max(admissionNodeLifetime, time.Duration(len(c.latest().items))*admissionLifetimePerNode)
+}
+
 // get returns the nodes from a list that is no older than a lifetime, or than a few seconds if it lacks one of some names. After an
 // error they are those of the last list.
 func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifetime time.Duration, names []string) ([]corev1.Node, error) {
-	last := cmp.Or(c.last.Load(), &nodeList{})
-	isUnknown := func(name string) bool { return name != "" && !last.names[name] }
+	last := c.latest()
+	isUnknown := func(name string) bool { return name != "" && last.find(name) == nil }
 	if slices.ContainsFunc(names, isUnknown) {
 		lifetime = plan.PollInterval
 	}
@@ -56,9 +70,9 @@ func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifeti
 	if err != nil {
 		return last.items, err
 	}
-	fresh := &nodeList{items: []corev1.Node{}, names: map[string]bool{}, fixed: map[string]bool{}, time: time.Now()}
+	fresh := &nodeList{items: []corev1.Node{}, index: map[string]int{}, fixed: map[string]bool{}, time: time.Now()}
 	for _, node := range list.Items {
-		fresh.names[node.Name] = true
+		fresh.index[node.Name] = len(fresh.items)
 		if pods.HasCgroupFix(&node) {
 			fresh.fixed[node.Name] = true
 		}
@@ -96,9 +110,7 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 		own = append(own, s.Pods[i].Spec.NodeName)
 	}
 	s.Constraints.Nodes, err = k.nodes.get(ctx, s.actuator.Client, s.nodeLifetime(), own)
-	s.Constraints.SeesAllPods = k.sharer.neighbours.seesAll()
-	s.readIncompleteWorkloads(ctx)
-	s.Constraints.Departed = k.sharer.neighbours.departedFrom(s.Workload.Namespace)
+	s.readPodsInTransit(ctx)
 	if s.Workload.Kind == pods.DaemonSet { // It also needs room on a node whose pod is being replaced.
 		s.readAllPods()
 		return err
@@ -112,17 +124,20 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 	return err
 }
 
+// readPodsInTransit reads what is known of the pods that have just gone, or are about to come.
+func (s *step) readPodsInTransit(ctx context.Context) {
+	neighbours := s.controller.sharer.neighbours
+	s.Constraints.SeesAllPods, s.Constraints.Departed = neighbours.seesAll(), neighbours.departedFrom(s.Workload.Namespace)
+	s.readIncompleteWorkloads(ctx)
+}
+
 // nodeLifetime returns how old the list of nodes may be for this step.
 func (s *step) nodeLifetime() time.Duration {
-	switch {
-	case s.isAdmitting:
-		last := cmp.Or(s.controller.nodes.last.Load(), &nodeList{})
-		return max(admissionNodeLifetime, time.Duration(len(last.items))*admissionLifetimePerNode)
-	case s.HasKilledPod(), s.Recommendation.GetMovesWhenShort() && model.HasChange(s.Recommendation): // A pod may be about to move.
+	mayMove := s.HasKilledPod() || (s.Recommendation.GetMovesWhenShort() && model.HasChange(s.Recommendation))
+	if mayMove {
 		return plan.DownInterval
-	default:
-		return nodeListLifetime
 	}
+	return nodeListLifetime
 }
 
 // readAllPods replaces the neighbours with the pods on all nodes.
@@ -140,7 +155,10 @@ func (s *step) readVolumes(ctx context.Context, claims []string) {
 		s.Constraints.Volumes = map[string]plan.Volume{}
 	}
 	for _, claim := range claims {
-		volume, err := s.readVolume(ctx, claim)
+		volume, bound, err := s.actuator.readVolume(ctx, s.Workload.Namespace, claim)
+		if bound != nil {
+			volume.Limits, volume.LimitsErr = s.controller.readVolumeLimits(ctx, bound)
+		}
 		if apierrors.IsForbidden(err) {
 			err = errors.New("grant it get on persistentvolumeclaims and persistentvolumes, as the chart does")
 		}
@@ -149,15 +167,16 @@ func (s *step) readVolumes(ctx context.Context, claims []string) {
 	}
 }
 
-func (s *step) readVolume(ctx context.Context, name string) (plan.Volume, error) {
-	core := s.actuator.Client.CoreV1()
-	claim, err := core.PersistentVolumeClaims(s.Workload.Namespace).Get(ctx, name, metav1.GetOptions{})
+// readVolume describes the volume of a claim, and returns that too if there is one.
+func (a *Actuator) readVolume(ctx context.Context, namespace, name string) (plan.Volume, *corev1.PersistentVolume, error) {
+	core := a.Client.CoreV1()
+	claim, err := core.PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil || claim.Spec.VolumeName == "" { // One that is not bound yet is made where its pod goes.
-		return plan.Volume{}, err
+		return plan.Volume{}, nil, err
 	}
 	found, err := core.PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
 	if err != nil {
-		return plan.Volume{}, err
+		return plan.Volume{}, nil, err
 	}
 	isOwnedByPod := slices.ContainsFunc(claim.OwnerReferences, func(owner metav1.OwnerReference) bool { return owner.Kind == "Pod" })
 	volume := plan.Volume{
@@ -169,6 +188,5 @@ func (s *step) readVolume(ctx context.Context, name string) (plan.Volume, error)
 	if found.Spec.NodeAffinity != nil {
 		volume.Affinity = found.Spec.NodeAffinity.Required
 	}
-	volume.Limits, volume.LimitsErr = s.controller.readVolumeLimits(ctx, found)
-	return volume, nil
+	return volume, found, nil
 }

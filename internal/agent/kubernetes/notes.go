@@ -76,6 +76,7 @@ func (a *Actuator) addNotes(w *pods.Workload) {
 }
 
 func (s *step) setNote(ctx context.Context, note *kube.Note) error {
+	defer s.controller.admission.forgetWorkload(keyOf(s.Workload))
 	var value *string
 	if note != nil {
 		text, err := json.Marshal(note)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,7 +15,6 @@ import (
 	"slices"
 	"time"
 
-	admissionv1 "k8s.io/api/admission/v1"
 	utilwait "k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
@@ -31,6 +29,8 @@ const (
 	forwardedParameter = "forwarded"
 	// forwardDialTimeout is how much a lost node delays each new pod, until the Lease of its replica has expired.
 	forwardDialTimeout = 500 * time.Millisecond
+	// forwardConnections is how many connections a standby keeps, so that a burst takes no TLS handshake for each pod.
+	forwardConnections = 64
 	// maxWarmUp is how long readiness waits for recommendations and caches. The noted sizes need neither, and matter more than boosts.
 	maxWarmUp = 30 * time.Second
 )
@@ -86,33 +86,26 @@ func (k *Controller) enqueueAll() {
 	}
 }
 
-// askActingReplica forwards a call in the background. The channel gets the answer, or nil, well within the API server's timeout.
-func (a *admission) askActingReplica(r *http.Request, review *admissionv1.AdmissionReview, timeout time.Duration) <-chan *admissionv1.AdmissionResponse {
-	answer, address := make(chan *admissionv1.AdmissionResponse, 1), a.election.otherHolder()
+// askActingReplica returns that replica's answer, or nil if this one has to answer. It leaves half of the API server's timeout for that.
+func (a *admission) askActingReplica(r *http.Request, review []byte, timeout time.Duration) []byte {
+	address := a.election.otherHolder()
 	if address == "" || r.URL.Query().Has(forwardedParameter) {
-		answer <- nil
-		return answer
+		return nil
 	}
-	go func() {
-		response, err := a.forward(r.Context(), address, review, timeout)
-		if err != nil {
-			a.actuator.Logger.WarnContext(r.Context(), "answering for the acting replica, which cannot be reached", "replica", address, "error", err)
-		}
-		answer <- response
-	}()
+	answer, err := a.forward(r.Context(), address, review, timeout)
+	if err != nil {
+		a.actuator.Logger.WarnContext(r.Context(), "answering for the acting replica, which has not", "replica", address, "error", err)
+		return nil
+	}
 	return answer
 }
 
-func (a *admission) forward(ctx context.Context, address string, review *admissionv1.AdmissionReview, timeout time.Duration) (*admissionv1.AdmissionResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout*3/4)
+func (a *admission) forward(ctx context.Context, address string, review []byte, timeout time.Duration) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout/2)
 	defer cancel()
-	body, err := json.Marshal(review)
-	if err != nil {
-		return nil, err
-	}
 	query := url.Values{"timeout": {timeout.String()}, forwardedParameter: {"true"}}
 	target := url.URL{Scheme: "https", Host: address, RawQuery: query.Encode()}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), bytes.NewReader(review))
 	if err != nil {
 		return nil, err
 	}
@@ -121,11 +114,10 @@ func (a *admission) forward(ctx context.Context, address string, review *admissi
 		return nil, err
 	}
 	defer response.Body.Close()
-	var answer admissionv1.AdmissionReview
-	if err := json.NewDecoder(io.LimitReader(response.Body, maxReviewBytes)).Decode(&answer); err != nil {
-		return nil, fmt.Errorf("read its answer (%s): %w", response.Status, err)
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("it answers %s", response.Status)
 	}
-	return answer.Response, nil
+	return io.ReadAll(io.LimitReader(response.Body, maxReviewBytes))
 }
 
 // dialReplica connects only to a server with this replica's own certificate, as the address in the Lease may be another pod's by now.

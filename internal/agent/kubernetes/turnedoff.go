@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
@@ -24,10 +25,10 @@ const (
 	maxUnconfirmedOff = 5 * time.Minute
 )
 
-// readOffWait returns for how much longer the new pods of a workload are left alone because its team has just turned sizing off, or 0.
+// offWait returns for how much longer the new pods of a workload are left alone because its team has just turned sizing off, or 0.
 // People restart their pods right after that, or in the same commit, so the first new pod is there before the server has said whether
-// the setting counts. The workload must be from the API server, as the caches lack managed fields.
-func (k *Controller) readOffWait(ctx context.Context, w *pods.Workload) time.Duration {
+// the setting counts. The namespace is nil or empty if it could not be read.
+func (k *Controller) offWait(w *pods.Workload, namespace *corev1.Namespace) time.Duration {
 	settings, writes := map[string]string{}, w.ManagedFields
 	maps.Copy(settings, w.Labels)
 	kube.TeamSettingsIn(w.Annotations).AddTo(settings, labelname.OnWorkload)
@@ -35,8 +36,7 @@ func (k *Controller) readOffWait(ctx context.Context, w *pods.Workload) time.Dur
 	if resource := w.Resource(); resource != nil {
 		writes = slices.Concat(writes, resource.GetManagedFields())
 	}
-	// If this fails, the namespace's setting arrives with the next recommendation. A missing permission is a warning already.
-	if namespace, err := k.actuator.Client.CoreV1().Namespaces().Get(ctx, w.Namespace, metav1.GetOptions{}); err == nil {
+	if namespace != nil {
 		kube.TeamSettingsOf(namespace.Annotations, namespace.Labels).AddTo(settings, labelname.OnNamespace)
 		writes = slices.Concat(writes, namespace.ManagedFields)
 	}
@@ -91,10 +91,12 @@ func lastWriteOfMode(entries []metav1.ManagedFieldsEntry) (last time.Time) {
 
 // readTurnedOff keeps the planner from giving the noted size to the pods that the webhook has left alone.
 func (s *step) readTurnedOff(ctx context.Context) error {
-	if s.isAdmitting || len(note.Containers(s.Workload)) == 0 {
+	if len(note.Containers(s.Workload)) == 0 {
 		return nil
 	}
-	rest := s.controller.readOffWait(ctx, s.Workload)
+	// If this fails, the namespace's setting arrives with the next recommendation. A missing permission is a warning already.
+	namespace, _ := s.actuator.Client.CoreV1().Namespaces().Get(ctx, s.Workload.Namespace, metav1.GetOptions{})
+	rest := s.controller.offWait(s.Workload, namespace)
 	s.IsJustTurnedOff = rest > 0
 	if s.IsJustTurnedOff && !s.actuator.DryRun {
 		s.controller.queue.AddAfter(keyOf(s.Workload), rest) // No event marks the end.

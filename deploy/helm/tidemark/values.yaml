@@ -184,6 +184,9 @@ agent:
     # The CA of that Secret in PEM format, or annotations that have it injected: {cert-manager.io/inject-ca-from: NAMESPACE/NAME}.
     caBundle: ""
     annotations: {}
+    # If not empty, a NetworkPolicy lets only these peers and the agent's replicas call the webhook. List the addresses from which your
+    # API servers connect, such as [{ipBlock: {cidr: 172.16.0.0/28}}]. If one is missing, new pods start with their template's size.
+    allowFrom: []
   metricsPort: 8435
   extraArgs: [] # [--max-changes-per-minute=10]
   resources:

@@ -31,6 +31,19 @@ func TestAgentRunsTwiceWhereThatWorks(t *testing.T) {
 	}
 }
 
+func TestWebhookCanBeLimitedToTheAPIServers(t *testing.T) {
+	r := newRelease(t)
+	policies := func(values ...string) string {
+		r.install(append(values, "--no-hooks", "agent.namespaces={"+r.Namespace(t)+"}")...)
+		return r.kubectl("get", "networkpolicies", "-o=jsonpath={.items[*].spec.ingress[0]}")
+	}
+	assert.Empty(t, policies())
+	rule := policies("agent.webhook.allowFrom[0].ipBlock.cidr=192.0.2.0/28")
+	for _, part := range []string{`"port":"admission"`, `"cidr":"192.0.2.0/28"`, `"app.kubernetes.io/component":"agent"`} {
+		assert.Contains(t, rule, part)
+	}
+}
+
 func TestNoBudgetBlocksTheDrainOfTheOnlyNode(t *testing.T) {
 	r := newRelease(t)
 	r.install("--no-hooks", "agent.namespaces={"+r.Namespace(t)+"}")

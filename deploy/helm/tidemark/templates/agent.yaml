@@ -144,6 +144,23 @@ spec:
   selector: {{- include "tidemark.selector" $id | nindent 4 }}
   ports:
     - {name: admission, port: 443, targetPort: admission, appProtocol: https}
+{{- with $agent.webhook.allowFrom }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- include "tidemark.metadata" $id | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "tidemark.selector" $id | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: admission, protocol: TCP}]
+      from:
+        - podSelector: # a standby forwards its calls
+            matchLabels: {{- include "tidemark.selector" $id | nindent 14 }}
+        {{- toYaml . | nindent 8 }}
+    - ports: [{port: metrics, protocol: TCP}]
+{{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration

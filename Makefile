@@ -101,6 +101,12 @@ bench-peer: build engine controlplane vpa last-release ## Measure the whole syst
 	  --vpa "$(CURDIR)/build/vpa" --vpa-crds "$$(go list -m -f '{{.Dir}}' $(VPA_MODULE))/deploy/vpa-v1-crd-gen.yaml" \
 	  --out "$(CURDIR)/build/bench/peer.json" $(ARGS)
 
+.PHONY: bench-burst
+bench-burst: build controlplane vpa ## Measure the webhook beside VPA's, while a rescued Deployment with a PriorityClass grows to 500 pods.
+	@cd bench && $(ON_RELEASED_KUBERNETES) go run $(OWN_NETWORK) ./peer --tidemark "$(CURDIR)/build/tidemark" --burst \
+	  --vpa "$(CURDIR)/build/vpa" --vpa-crds "$$(go list -m -f '{{.Dir}}' $(VPA_MODULE))/deploy/vpa-v1-crd-gen.yaml" \
+	  --out "$(CURDIR)/build/bench/burst.json" $(ARGS)
+
 .PHONY: bench-sizings
 bench-sizings: build engine controlplane ## Count the writes to the Sizings of 3,000 workloads, and time rescues while they are created.
 	@cd bench && $(ON_RELEASED_KUBERNETES) go run ./peer --tidemark "$(CURDIR)/build/tidemark" --sizings --duration 1m \

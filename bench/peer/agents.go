@@ -53,7 +53,7 @@ func measureWholeTidemark(ctx context.Context, o options, c *cluster) (f *figure
 			return err
 		}
 		defer func() { t.agents.stop(err) }()
-		if err := t.startAgents(ctx, o); err != nil {
+		if _, err := t.startAgents(ctx, o); err != nil {
 			return err
 		}
 		f, err = measureWhole(ctx, o, c, t)
@@ -71,20 +71,19 @@ func agentNotes() map[string]string {
 	return map[string]string{kube.NotePrefix + containerName: string(note)}
 }
 
-// startAgents has the API server call the replica that does not act, since that is the longer way.
-func (t *tidemarkWithAgents) startAgents(ctx context.Context, o options) error {
+// startAgents has the API server call the replica that does not act, since that is the longer way. It returns that address.
+func (t *tidemarkWithAgents) startAgents(ctx context.Context, o options) (webhook string, err error) {
 	if _, err := t.startAgent(ctx, o, "agent"); err != nil {
-		return err
+		return "", err
 	}
 	if err := t.cluster.awaitPath(ctx, "/apis/coordination.k8s.io/v1/namespaces/default/leases/"+agentLease); err != nil {
-		return err
+		return "", err
 	}
-	webhook, err := t.startAgent(ctx, o, "second-agent")
-	if err != nil {
-		return err
+	if webhook, err = t.startAgent(ctx, o, "second-agent"); err != nil {
+		return "", err
 	}
 	authority := base64.StdEncoding.EncodeToString([]byte(t.cluster.kubelets.certificate()))
-	return t.cluster.create(ctx, "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations", fmt.Sprintf(agentWebhook, webhook, authority))
+	return webhook, t.cluster.create(ctx, "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations", fmt.Sprintf(agentWebhook, webhook, authority))
 }
 
 func (t *tidemarkWithAgents) startAgent(ctx context.Context, o options, name string) (webhook string, err error) {

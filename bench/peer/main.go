@@ -39,7 +39,7 @@ type options struct {
 	workloads, prometheusWorkloads  int
 	podsPerNode, kills              int
 	duration                        time.Duration
-	sizings                         bool
+	sizings, burst                  bool
 }
 
 func main() {
@@ -57,6 +57,7 @@ func main() {
 	flag.IntVar(&o.kills, "kills", 21, "how many OOM kills each contender gets")
 	flag.DurationVar(&o.duration, "duration", 2*time.Minute, "how long each contender is measured, in whole minutes")
 	flag.BoolVar(&o.sizings, "sizings", false, "measure the Sizings of this build, in place of its other figures")
+	flag.BoolVar(&o.burst, "burst", false, "measure the webhooks while a Deployment grows to 500 pods, in place of the other figures")
 	contenders := flag.String("contenders", strings.Join(allContenders, ","), "which contenders run")
 	flag.Parse()
 	o.contenders, o.prometheusWorkloads = strings.Split(*contenders, ","), min(o.workloads, o.prometheusWorkloads)
@@ -95,6 +96,9 @@ func (o options) runs(names ...string) bool {
 func run(ctx context.Context, o options) error {
 	if err := o.check(); err != nil {
 		return err
+	}
+	if o.burst {
+		return measureBursts(ctx, o)
 	}
 	if o.sizings {
 		return withCluster(ctx, o, newFleet(o.workloads, o.podsPerNode), func(c *cluster) error { return measureSizings(ctx, o, c) })

@@ -39,17 +39,24 @@ func measureWholeVPA(ctx context.Context, o options, c *cluster) (*figures, erro
 	})
 }
 
-func (v *vpaWithUpdater) startOthers(o options, c *cluster) error {
-	var webhook, metrics string
-	if err := v.others.reserve(&webhook, &metrics, &v.updaterAddress); err != nil {
-		return err
+// startVPAWebhook starts the admission controller, and returns its address.
+func startVPAWebhook(o options, c *cluster, p *parts) (webhook string, err error) {
+	var metrics string
+	if err := p.reserve(&webhook, &metrics); err != nil {
+		return "", err
 	}
 	host, port, _ := net.SplitHostPort(webhook)
-	err := v.others.start("admission-controller", inheritedEnv(), filepath.Join(o.vpa, "admission-controller"),
+	return webhook, p.start("admission-controller", inheritedEnv(), filepath.Join(o.vpa, "admission-controller"),
 		"--kubeconfig="+c.kubeconfig, "--address="+metrics, "--port="+port,
 		"--register-by-url", "--webhook-address=https://"+host, "--webhook-port="+port,
-		"--client-ca-file="+v.others.certificate, "--tls-cert-file="+v.others.certificate, "--tls-private-key="+v.others.key)
-	if err != nil {
+		"--client-ca-file="+p.certificate, "--tls-cert-file="+p.certificate, "--tls-private-key="+p.key)
+}
+
+func (v *vpaWithUpdater) startOthers(o options, c *cluster) error {
+	if _, err := startVPAWebhook(o, c, v.others); err != nil {
+		return err
+	}
+	if err := v.others.reserve(&v.updaterAddress); err != nil {
 		return err
 	}
 	return v.others.start("updater", inheritedEnv(), filepath.Join(o.vpa, "updater"), "--kubeconfig="+c.kubeconfig, "--address="+v.updaterAddress)

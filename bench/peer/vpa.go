@@ -78,9 +78,7 @@ func withVPA(
 
 func (v *vpa) pids() map[string]int { return map[string]int{"recommender": v.PID()} }
 
-// install creates the definitions, and for each workload an autoscaler and its checkpoint.
-func (v *vpa) install(ctx context.Context, o options, c *cluster, spec vpav1.VerticalPodAutoscalerSpec) error {
-	log.Print("creating autoscalers, and checkpoints with 8 days of history")
+func installVPADefinitions(ctx context.Context, o options, c *cluster) error {
 	definitions, err := os.ReadFile(o.vpaCRDs)
 	if err != nil {
 		return err
@@ -94,6 +92,15 @@ func (v *vpa) install(ctx context.Context, o options, c *cluster, spec vpav1.Ver
 		if err := c.awaitPath(ctx, "/apis/autoscaling.k8s.io/v1/"+resource); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// install creates the definitions, and for each workload an autoscaler and its checkpoint.
+func (v *vpa) install(ctx context.Context, o options, c *cluster, spec vpav1.VerticalPodAutoscalerSpec) error {
+	log.Print("creating autoscalers, and checkpoints with 8 days of history")
+	if err := installVPADefinitions(ctx, o, c); err != nil {
+		return err
 	}
 	model.GetAggregationsConfig() // The first call sets a global variable without a lock.
 	victims := c.fleet.victims(o.kills)

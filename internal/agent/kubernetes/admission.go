@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"encoding/json"
 	"fmt"
@@ -11,11 +12,13 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/client-go/tools/cache"
 
@@ -36,6 +39,8 @@ const (
 	// maxCreation is how long after the webhook's answer a pod that does not appear counts as refused. That covers what the agent
 	// cannot check, such as the rules of a policy engine.
 	maxCreation = 5 * time.Second
+	// probeAnnotation on the dry run of an eviction has the token by which the webhook knows it.
+	probeAnnotation = "probe.tidemark.dev/token"
 )
 
 // admission is the mutating webhook that gives new pods the noted size and their startup boost. It does not call Tidemark's
@@ -59,6 +64,7 @@ type admission struct {
 	noteWrites     atomic.Int64 // a read of a workload is not shared across one
 
 	excused *utilcache.Expiring // by workloadKey; see excuse
+	probes  sync.Map            // by token, whether the webhook has been called; see isCalledFor
 }
 
 func newAdmission(k *Controller) *admission {
@@ -127,7 +133,7 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.follow(request.Namespace) // to restore the size if the pod cannot start
 		a.actions.WithLabelValues("admit").Inc()
 	}
-	if namespace := a.namespace(request.Namespace); namespace != nil && ctx.Err() == nil {
+	if namespace := a.namespace(request.Namespace); namespace != nil {
 		namespace.admitted.Store(time.Now().Unix())
 	}
 	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // The caller may be gone.
@@ -135,10 +141,10 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // mutate returns the patch for a new pod, or nil. The context must have the API server's deadline.
 func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest) ([]byte, error) {
-	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create {
-		return nil, nil // Evictions come here only to prove that the webhook is reachable.
+	if request.Kind.Kind == "Eviction" {
+		return nil, a.recordProbe(ctx, request)
 	}
-	if !a.isSizing(request.Namespace) {
+	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create || !a.isSizing(request.Namespace) {
 		return nil, nil
 	}
 	var before corev1.Pod
@@ -157,6 +163,32 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 		return nil, err
 	}
 	return patchBetween(&before, call.pod)
+}
+
+// isCalledFor makes the dry run of an eviction, which has to carry the annotations, and reports whether the API server has called the
+// webhook for it. No other call proves that, because anybody can make one. The admission may be nil.
+func (a *admission) isCalledFor(evict func(annotations map[string]string) error) (bool, error) {
+	if a == nil {
+		return false, evict(nil)
+	}
+	token := rand.Text()
+	a.probes.Store(token, false)
+	err := evict(map[string]string{probeAnnotation: token})
+	isCalled, _ := a.probes.LoadAndDelete(token)
+	return isCalled.(bool), err
+}
+
+// recordProbe takes the call for an eviction.
+func (a *admission) recordProbe(ctx context.Context, request *admissionv1.AdmissionRequest) error {
+	if ctx.Err() != nil {
+		return ctx.Err() // The caller has given up, as it would for a pod.
+	}
+	var eviction metav1.PartialObjectMetadata
+	if err := json.Unmarshal(request.Object.Raw, &eviction); err != nil {
+		return err
+	}
+	a.probes.CompareAndSwap(eviction.Annotations[probeAnnotation], false, true)
+	return nil
 }
 
 // isSizing reports whether the new pods of a namespace get their noted sizes. The webhook's selector may be wider than the agent's, and

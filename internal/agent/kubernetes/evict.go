@@ -48,11 +48,13 @@ func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) erro
 
 func (s *step) probeRemoval(ctx context.Context, probe plan.ProbeEviction) error {
 	options := &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}, Preconditions: &metav1.Preconditions{UID: &probe.Pod.UID}}
-	if err := s.requestEviction(ctx, probe.Pod, options); err != nil {
+	isCalled, err := s.controller.admission.isCalledFor(func(annotations map[string]string) error {
+		return s.requestEviction(ctx, probe.Pod, annotations, options)
+	})
+	if err != nil {
 		return err
 	}
-	namespace := s.controller.namespace(probe.Pod.Namespace)
-	if probe.NeedsWebhook && !namespace.reachesWebhook() {
+	if probe.NeedsWebhook && !isCalled {
 		return refuse("the API server does not call the admission webhook, so a new pod would have the template's size")
 	}
 	return nil
@@ -99,7 +101,7 @@ func (s *step) refusalKey(pod *corev1.Pod) string {
 func (s *step) evict(ctx context.Context, pod *corev1.Pod) error {
 	for attempt := 1; ; attempt++ {
 		unchanged := &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion}
-		answer := s.requestEviction(ctx, pod, &metav1.DeleteOptions{DryRun: s.actuator.dryRun(), Preconditions: unchanged})
+		answer := s.requestEviction(ctx, pod, nil, &metav1.DeleteOptions{DryRun: s.actuator.dryRun(), Preconditions: unchanged})
 		if !errors.Is(answer, errPodChanged) || attempt == maxEvictionAttempts {
 			s.recordRefusal(pod, answer)
 			return answer
@@ -147,8 +149,8 @@ func (s *step) hasNewInstructions() bool {
 	return pause != s.Agent.Pause || !maps.EqualFunc(s.PodRecommendations, s.controller.recommendationsOf(s.Workload), hasSameRevision)
 }
 
-func (s *step) requestEviction(ctx context.Context, pod *corev1.Pod, options *metav1.DeleteOptions) error {
-	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace}, DeleteOptions: options}
+func (s *step) requestEviction(ctx context.Context, pod *corev1.Pod, annotations map[string]string, options *metav1.DeleteOptions) error {
+	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace, Annotations: annotations}, DeleteOptions: options}
 	// Webhooks are told of a dry run only if the URL has it. Some restart the pod for what they take for a real eviction.
 	inURL := &metav1.CreateOptions{DryRun: options.DryRun}
 	// Without retries: the typed client would wait for a PodDisruptionBudget while the workload is locked.

@@ -183,7 +183,7 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 				continue
 			}
 			isWanted := k.selection.includes(name) || slices.Contains(wanted, name)
-			if !isWanted && !n.reachesWebhook() {
+			if !isWanted && !n.hasNewPods() {
 				n.stop()
 				delete(k.namespaces, name)
 			}
@@ -245,9 +245,9 @@ func (n *namespace) awaitFirstList(ctx context.Context) {
 	}
 }
 
-// reachesWebhook reports whether the API server has recently called the webhook for the namespace.
-func (n *namespace) reachesWebhook() bool {
-	return n != nil && time.Since(time.Unix(n.admitted.Load(), 0)) < webhookMemory
+// hasNewPods reports whether the webhook has recently been called for the namespace.
+func (n *namespace) hasNewPods() bool {
+	return time.Since(time.Unix(n.admitted.Load(), 0)) < webhookMemory
 }
 
 func webhookSubject(namespace string) string { return "the webhook in " + namespace }

@@ -211,6 +211,7 @@ func (s *APIServer) evict(r *request, pod *corev1.Pod) error {
 		pod.UID, pod.ResourceVersion = *cmp.Or(wants.UID, new(types.UID)), *cmp.Or(wants.ResourceVersion, new(string))
 	}
 	r.writer.DryRun = r.writer.DryRun || len(options.DryRun) > 0
+	pod.Annotations = eviction.Annotations // Webhooks see these.
 	return s.cluster.Evict(r.writer, pod)
 }
 

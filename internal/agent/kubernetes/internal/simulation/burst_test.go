@@ -126,3 +126,17 @@ func TestStatusNamesPodsThatHaveStartedWithoutTheirSize(t *testing.T) {
 		require.NotContains(w.t, warnings(), text)
 	})
 }
+
+func TestOnlyTheCallForItsOwnProbeLetsTheGateEvict(t *testing.T) {
+	simulate(t, defaultPolicy, func(w *world) {
+		db := w.installWithLocalVolume()
+		w.Webhooks = []sim.Webhook{{SeeEviction: func(pod *corev1.Pod) {
+			forged := pod.DeepCopy()
+			forged.Annotations = map[string]string{"probe.tidemark.dev/token": "guessed"}
+			w.agent.review(w, "Eviction", forged)
+		}}}
+		w.starve(db, diesAtOnce)
+		require.NoError(w.t, w.expectFor(time.Minute, "the pod stays", func() bool { return !w.wasEvictedByAgent(db) }))
+		require.Contains(w.t, w.status(db), "does not call the admission webhook")
+	})
+}

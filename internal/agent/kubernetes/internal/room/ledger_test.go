@@ -234,3 +234,18 @@ func TestKubeletSaysHowMuchItHas(t *testing.T) {
 	require.False(t, shortage.Allows(pods.CPU, pods.Amount{Request: 801}))
 	require.False(t, shortage.IsOf(pods.Memory))
 }
+
+func TestSiblingThatWaitsForTheSchedulerTakesOnePlace(t *testing.T) {
+	s := newSite()
+	s.Nodes = append(s.Nodes, *s.Nodes[0].DeepCopy())
+	s.Nodes[1].Name = "b"
+	newPod := func(name string) *corev1.Pod {
+		pod := s.db.All[0].DeepCopy()
+		pod.Name, pod.UID, pod.Spec.NodeName = name, types.UID(name), ""
+		return pod
+	}
+	s.db.All = append(s.db.All, newPod("db-1"), newPod("db-2"), newPod("db-3"))
+	placer := room.NewLedger(s.Inventory, s.db).Placer(newPod("db-4"), func(*corev1.Node) bool { return true })
+	require.True(t, placer.HasRoomForMore(4, cpu(500), cpu(1000)))
+	require.False(t, placer.HasRoomForMore(5, cpu(500), cpu(1000)))
+}

@@ -219,6 +219,10 @@ func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 	apart := keysBetween(p.self, p.self)
 	if len(apart) > 0 {
 		count += int64(len(p.siblings[""])) // Each of them takes a whole domain.
+	} else {
+		// In a burst, many siblings wait for the scheduler. As rivals they would fill every node, although each takes only one place.
+		others := p.withoutSiblingRivals(size)
+		p, count = others, count+int64(len(p.rivals)-len(others.rivals))
 	}
 	domains := map[string]int64{}
 	for _, node := range p.nodes {
@@ -233,6 +237,19 @@ func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 		count -= min(count, fitting)
 	}
 	return count == 0
+}
+
+// withoutSiblingRivals returns a copy whose rivals lack the siblings that could take the place of a pod with a size, and no more.
+func (p *Placer) withoutSiblingRivals(size pods.Size) *Placer {
+	isSibling := map[*Neighbour]bool{}
+	for _, sibling := range p.siblings[""] {
+		isSibling[sibling] = true
+	}
+	others := *p
+	others.rivals = slices.DeleteFunc(slices.Clone(p.rivals), func(other rival) bool {
+		return isSibling[other.Neighbour] && !size.IsBelow(other.size) && slices.ContainsFunc(p.nodes, other.mayRunOn)
+	})
+	return &others
 }
 
 // FitsWhereverSmallerDoes reports whether a size closes no node to a number of new pods. It then does not matter which nodes the

@@ -9,7 +9,7 @@ import (
 	"io"
 	"log"
 	"net/http"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -58,7 +58,7 @@ type burst struct {
 	webhook string
 	owner   *appsv1.ReplicaSet
 	pods    int
-	unsized atomic.Int64
+	unsized int
 }
 
 // measureBursts runs only the contenders' webhooks. The size is in the note and in the autoscaler's status, where a rescue leaves it.
@@ -97,6 +97,11 @@ func rescuedResources() corev1.ResourceRequirements {
 }
 
 func (b *burst) install(ctx context.Context) error {
+	for _, pods := range b.fleet.nodes { // The API server has marked them as not ready, and no controller runs that would end that.
+		if _, err := b.client.CoreV1().Nodes().Patch(ctx, pods[0].node, types.MergePatchType, []byte(`{"spec": {"taints": null}}`), metav1.PatchOptions{}); err != nil {
+			return err
+		}
+	}
 	class := &schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: "important"}, Value: burstPriority}
 	if _, err := b.client.SchedulingV1().PriorityClasses().Create(ctx, class, metav1.CreateOptions{}); err != nil {
 		return err
@@ -207,30 +212,38 @@ func (b *burst) growTo(ctx context.Context, pods int) error {
 		return err
 	}
 	began := time.Now()
-	var creating errgroup.Group
-	creating.SetLimit(burstCreations)
-	for ; b.pods < pods; b.pods++ {
-		node := fmt.Sprint("node-", b.pods%burstNodes)
-		creating.Go(func() error { return b.startPod(ctx, node) })
-	}
-	if err := creating.Wait(); err != nil {
+	created := make([]*corev1.Pod, pods-b.pods)
+	err = inParallel(len(created), burstCreations, func(i int) (err error) {
+		created[i], err = b.client.CoreV1().Pods(burstNamespace).Create(ctx, b.newPod(), metav1.CreateOptions{})
+		return err
+	})
+	if err != nil {
 		return err
 	}
-	log.Printf("the Deployment has grown to %d pods in %.1f s", pods, time.Since(began).Seconds())
+	b.pods = pods
+	b.unsized += len(slices.DeleteFunc(slices.Clone(created), isRescued))
+	log.Printf("the Deployment has grown to %d pods in %.1f s, of which %d lack their size", pods, time.Since(began).Seconds(), b.unsized)
+	// The scheduler comes only now, which is the harder case: the webhook has had to leave room for all pods that wait.
+	err = inParallel(len(created), burstCreations, func(i int) error { return b.startPod(ctx, created[i], fmt.Sprint("node-", i%burstNodes)) })
+	if err != nil {
+		return err
+	}
 	status := fmt.Appendf(nil, `{"status": {"observedGeneration": %d, "replicas": %d, "updatedReplicas": %[2]d}}`, deployment.Generation, pods)
 	_, err = deployments.Patch(ctx, "web", types.MergePatchType, status, metav1.PatchOptions{}, "status")
 	return err
 }
 
-func (b *burst) startPod(ctx context.Context, node string) error {
+func inParallel(count, atOnce int, do func(i int) error) error {
+	var group errgroup.Group
+	group.SetLimit(atOnce)
+	for i := range count {
+		group.Go(func() error { return do(i) })
+	}
+	return group.Wait()
+}
+
+func (b *burst) startPod(ctx context.Context, created *corev1.Pod, node string) error {
 	pods := b.client.CoreV1().Pods(burstNamespace)
-	created, err := pods.Create(ctx, b.newPod(), metav1.CreateOptions{})
-	if err != nil {
-		return err
-	}
-	if !isRescued(created) {
-		b.unsized.Add(1)
-	}
 	binding := &corev1.Binding{ObjectMeta: metav1.ObjectMeta{Name: created.Name}, Target: corev1.ObjectReference{Name: node}}
 	if err := pods.Bind(ctx, binding, metav1.CreateOptions{}); err != nil {
 		return err
@@ -248,8 +261,9 @@ func (b *burst) startPod(ctx context.Context, node string) error {
 func (b *burst) measureCalls(ctx context.Context) (burstFigures, error) {
 	pod := b.newPod()
 	pod.Spec.Priority = new(int32(burstPriority))
+	kind, resource := metav1.GroupVersionKind{Version: "v1", Kind: "Pod"}, metav1.GroupVersionResource{Version: "v1", Resource: "pods"}
 	review, err := json.Marshal(admissionv1.AdmissionReview{Request: &admissionv1.AdmissionRequest{
-		Kind: metav1.GroupVersionKind{Version: "v1", Kind: "Pod"}, Resource: metav1.GroupVersionResource{Version: "v1", Resource: "pods"},
+		Kind: kind, RequestKind: &kind, Resource: resource, RequestResource: &resource,
 		Operation: admissionv1.Create, Namespace: burstNamespace, Object: runtime.RawExtension{Object: pod},
 	}})
 	if err != nil {
@@ -265,17 +279,12 @@ func (b *burst) measureCalls(ctx context.Context) (burstFigures, error) {
 	}
 	began := time.Now()
 	costs, err := measureCosts(ctx, pids, func(ctx context.Context) error {
-		var calling errgroup.Group
-		calling.SetLimit(burstCallers)
-		for range burstCalls {
-			calling.Go(func() error { return b.call(ctx, review) })
-		}
-		return calling.Wait()
+		return inParallel(burstCalls, burstCallers, func(int) error { return b.call(ctx, review) })
 	})
 	if err != nil {
 		return burstFigures{}, err
 	}
-	f := burstFigures{Pods: b.pods, Unsized: int(b.unsized.Load()), MillisPerCall: map[string]float64{}, Seconds: time.Since(began).Seconds()}
+	f := burstFigures{Pods: b.pods, Unsized: b.unsized, MillisPerCall: map[string]float64{}, Seconds: time.Since(began).Seconds()}
 	for name, used := range costs {
 		f.MillisPerCall[name] = 1000 * used.Cores * f.Seconds / burstCalls
 	}

@@ -56,7 +56,7 @@ func AdmitPod(w *pods.Workload, pod *corev1.Pod, instead map[string]pods.Size, n
 		if size, ok := instead[container.Name]; ok {
 			gets = size.ApplyTo(container.Resources)
 		}
-		if Read(w, container.Name, now).IsMain() {
+		if len(pod.Spec.InitContainers) > 0 && Read(w, container.Name, now).IsMain() {
 			admitInit(w, pod, container, gets)
 		}
 		container.Resources = gets

@@ -255,7 +255,7 @@ func TestPodGetsNoBoostThatTheAgentCouldNotTakeBack(t *testing.T) {
 	}{
 		"it could":               {func(*plan.Snapshot, *corev1.Pod) {}, true},
 		"of a CronJob":           {func(s *plan.Snapshot, _ *corev1.Pod) { s.Workload.Kind = pods.CronJob }, false},
-		"with a size of its own": {func(_ *plan.Snapshot, pod *corev1.Pod) { pod.Spec.Resources = &corev1.ResourceRequirements{} }, false},
+		"with a size of its own": {func(_ *plan.Snapshot, pod *corev1.Pod) { pod.Spec.Resources = new(resources(500, 0, 1024, 0)) }, false},
 		"for a node with Windows": {func(s *plan.Snapshot, pod *corev1.Pod) {
 			s.Constraints.Nodes, pod.Spec.NodeSelector = nil, map[string]string{corev1.LabelOSStable: "windows"}
 		}, false},

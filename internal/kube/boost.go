@@ -3,9 +3,13 @@ package kube
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // BoostPrefix and the name of a container form the annotation of a pod that holds the container's Boost.
@@ -20,6 +24,13 @@ const BoostKeptAnnotation = BoostPrefix + "kept.until"
 func BoostKeptUntil(annotations map[string]string) (time.Time, bool) {
 	until, err := time.Parse(time.RFC3339, annotations[BoostKeptAnnotation])
 	return until, err == nil
+}
+
+// IsBoostKept reports whether the agent has to leave the boosts of a pod alone at a time. If nobody has asked for a resize, no kubelet
+// can have refused one. The annotation is then from a team, which would keep its boost for good with it.
+func IsBoostKept(pod *corev1.Pod, now time.Time) bool {
+	until, _ := BoostKeptUntil(pod.Annotations)
+	return until.After(now) && slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool { return entry.Subresource == "resize" })
 }
 
 // Boost records the CPU that the webhook has given a container for its start, in millicores. It is no part of the service's size.
@@ -41,17 +52,35 @@ type Boost struct {
 	IsForMove bool `json:"forMove,omitempty"`
 }
 
-// ReadBoost returns the boost of a container from its pod's annotations, or nil if there is no well-formed one.
+// maxBoostSeconds is the longest duration that a policy may give a boost.
+const maxBoostSeconds = int64(recommender.StartTime / time.Second)
+
+// ReadBoost returns the boost of a container from its pod's annotations, or nil if there is none that the webhook could have written.
+//
+// A team can write the annotation too. Sources report Request and Limit as the size of the service, and the agent resizes the pod to them,
+// so they must not be more than the pod was admitted with.
 func ReadBoost(annotations map[string]string, container string) *Boost {
 	text, ok := annotations[BoostPrefix+container]
 	if !ok {
 		return nil
 	}
 	var boost Boost
-	if err := json.Unmarshal([]byte(text), &boost); err != nil || boost.Request <= 0 || boost.Limit < 0 {
+	if err := json.Unmarshal([]byte(text), &boost); err != nil || !boost.endsByLowering() {
 		return nil
 	}
+	boost.Seconds = min(max(boost.Seconds, 0), maxBoostSeconds)
 	return &boost
+}
+
+// endsByLowering reports whether the end of the boost leaves valid amounts, and neither raises one nor removes the limit.
+func (b *Boost) endsByLowering() bool {
+	if b.Request <= 0 || b.Request > b.BoostedRequest {
+		return false
+	}
+	if b.BoostedLimit == 0 {
+		return b.Limit == 0
+	}
+	return b.Request <= b.Limit && b.Limit <= b.BoostedLimit
 }
 
 // IsIn reports whether a container still has the boost, which may be nil.

@@ -79,6 +79,22 @@ func TestBoostEndsOnTimeWhateverTheServerSays(t *testing.T) {
 	}
 }
 
+func TestForgedBoostGivesAPodNoCPU(t *testing.T) {
+	for name, value := range map[string]string{
+		kube.BoostPrefix + "db":  `{"request": 8000, "limit": 8000, "boostedRequest": 1500, "boostedLimit": 1500}`,
+		kube.BoostKeptAnnotation: "2100-01-01T00:00:00Z",
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := serviceWith(t, half, nil)
+			db.startBoosted(threefold)
+			db.editPod(0, func(pod *corev1.Pod) { pod.Annotations[name] = value })
+			db.finishStart()
+			db.run(time.Minute)
+			db.requireCPU(half)
+		})
+	}
+}
+
 func TestBoostOfAPodThatIsNeverReadyEnds(t *testing.T) {
 	db := serviceWith(t, half)
 	db.startBoosted(threefold)

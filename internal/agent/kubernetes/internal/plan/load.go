@@ -104,8 +104,7 @@ func (l *loader) hideExtraCPU(r *tidemarkv1.Recommendation) {
 	for _, pod := range l.pods {
 		if pod.Boost != nil {
 			pod.SetLastingCPU(pods.Amount{Request: pod.Boost.Request, Limit: pod.Boost.Limit})
-			until, _ := kube.BoostKeptUntil(pod.Annotations)
-			pod.IsBoostKept = until.After(l.now)
+			pod.IsBoostKept = kube.IsBoostKept(pod.Pod, l.now)
 			continue
 		}
 		if lasting := pod.CPU.MovedTo(t.lasting); l.hasTemporaryCPU(pod, lasting) {

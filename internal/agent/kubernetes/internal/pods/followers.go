@@ -55,7 +55,7 @@ func (w *Workload) FollowersOf(container string, pod *corev1.Pod) Followers {
 		}
 		follows := FollowsIn(init.Resources, wanted.Requirements())
 		for _, r := range Resources {
-			hasFollowed := strings.Contains(pod.Annotations[kube.InitPrefix+init.Name], r.String())
+			hasFollowed := w.IsCustom() && strings.Contains(pod.Annotations[kube.InitPrefix+init.Name], r.String())
 			hasOwnSize := isNoted[r] && stored.OwnInit[init.Name][r]
 			isDeclaredAlike := follows[r] && !hasOwnSize
 			follows[r] = hasFollowed || isDeclaredAlike

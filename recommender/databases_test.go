@@ -1,6 +1,7 @@
 package recommender_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -95,6 +96,7 @@ func TestPageCacheIsNeedWhereThereIsData(t *testing.T) {
 		"probed":              {11 << 10, 13952, changes{mode("probe")}, "CACHE_PROBE"},
 		"not probed blindly":  {11 << 10, 16 << 10, changes{mode("probe"), func(c *container) { c.Pods.PressureUnknown = true }}, "not probed"},
 		"not probed in place": {11 << 10, 16 << 10, changes{mode("probe"), func(c *container) { c.policy.Disruption = "none" }}, "NEEDS_RESTART"},
+		"probed at a release": {11 << 10, 13952, changes{mode("probe"), func(c *container) { c.policy.Disruption, c.CanAwaitRelease = "none", true }}, "CACHE_PROBE"},
 		"not probed live":     {11 << 10, 16 << 10, changes{mode("probe"), func(c *container) { c.policy.Rule = rules["live"] }}, "and a rule that"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -106,7 +108,7 @@ func TestPageCacheIsNeedWhereThereIsData(t *testing.T) {
 			require.Equal(t, test.want, d.Recommended.MemoryBytes/mib, "%+v", d)
 			require.Equal(t, test.want, d.Target.MemoryBytes/mib)
 			require.Contains(t, reasons(d), test.says)
-			require.Equal(t, name == "probed", d.NeedsRestart)
+			require.Equal(t, strings.HasPrefix(name, "probed"), d.NeedsRestart)
 		})
 	}
 }

@@ -24,7 +24,7 @@ type Decision struct {
 	RecommendedLimits size.Limits // beside Recommended
 	TargetLimits      size.Limits // a limit changes only together with its request, unless the change is temporary
 	Disruption        Disruption  // what the change may do: that of the policy, or less
-	PolicyDisruption  Disruption  // what the policy and its rule allow
+	PolicyDisruption  Disruption  // what the policy allows, as for a rescue or a move to another node
 
 	// Modes are those of the policy, unless a pin overrules a mode that the service's team has set.
 	Modes Modes
@@ -160,7 +160,7 @@ func decide(p *Policy, h *History, s *stages) Decision {
 
 // conclude goes through the stages.
 func (s *stages) conclude(f *facts) Decision {
-	floors := f.findFloors(s.floors)
+	f, floors := f.withoutLoan(f.findFloors(s.floors))
 	d := s.findTarget(f, floors)
 	followsLoadInPlace := d.isElastic && d.followsLoad(size.CPU)
 	lendsLimit := followsLoadInPlace && d.raisesCPULimit() && d.planCause(size.CPU) != reason.TeamMinimum
@@ -255,7 +255,7 @@ type draft struct {
 func newDraft(f *facts) *draft {
 	h := f.history
 	d := &draft{facts: f}
-	d.Current, d.CurrentLimits, d.Disruption = h.Current, h.Limits, f.allowedDisruption()
+	d.Current, d.CurrentLimits, d.Disruption = h.Current, h.Limits, f.policy.Disruption
 	d.PolicyDisruption, d.Modes = d.Disruption, f.modesInForce()
 	if f.requestFollowsLoad() {
 		d.remarks = append(d.remarks, Reason{reason.FollowsLoad, "its CPU request follows the load, in place"})

@@ -81,12 +81,9 @@ func (f *facts) sizesReplicas() bool {
 	}
 }
 
-// allowedDisruption returns what the policy and its rule allow a change to do.
-func (f *facts) allowedDisruption() Disruption {
-	if f.history.traits.FollowsLoad {
-		return DisruptionNone
-	}
-	return f.policy.Disruption
+// changesInPlace reports whether only a rescue or a move may restart a replica, because the rule of its pod makes many changes a day.
+func (f *facts) changesInPlace() bool {
+	return f.history.traits.FollowsLoad || f.policy.MainFollowsLoad
 }
 
 // followsLoad reports whether a resource is resized often and in place. That is never a memory limit, nor CPU that is coupled

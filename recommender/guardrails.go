@@ -139,6 +139,8 @@ func mode(d *draft, r size.Resource) Reason {
 // forbiddingMode returns the code of a policy's mode if that forbids the recommended change of a resource, or else "".
 func (d *draft) forbiddingMode(p *Policy, r size.Resource) string {
 	switch mode := p.Modes.Of(r); {
+	case r == size.CPU && d.returnsLoan(): // That is no scale-down, and only ends a change of ours.
+		return ""
 	case mode == ModeOff:
 		return reason.Off
 	case mode == ModeObserveOnly:
@@ -147,7 +149,7 @@ func (d *draft) forbiddingMode(p *Policy, r size.Resource) string {
 		return ""
 	case d.endsPlan(r) && d.hasMinimumEnded(r): // A mistaken minimum could never be taken back.
 		return ""
-	case p.ModeMessages[r] != "" && (d.isSurge(r) || d.endsPlan(r)): // Nobody chose the mode, and each surge and pin would stay for good.
+	case p.ModeMessages[r] != "" && d.endsPlan(r): // Nobody chose the mode, and each pin would stay for good.
 		return ""
 	default:
 		return reason.UpOnly

@@ -43,6 +43,9 @@ type History struct {
 	OffersKnown bool
 	// PendingRescueBytes is the memory request of an urgent raise that agents have been told to make, and that no size shows yet.
 	PendingRescueBytes int64
+	// CanAwaitRelease says that the service's agent can give a size to new pods alone. A scale-down that needs a restart then goes out
+	// although the policy allows none, and takes effect at the owner's next release.
+	CanAwaitRelease bool
 
 	// OlderUsage is the memory usage before the Window, oldest first, for a rule that looks further back. The two highest slots
 	// of each day are enough.

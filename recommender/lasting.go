@@ -197,10 +197,29 @@ func (f *facts) lastingSize() size.Size {
 
 // beforeSurge ends the giving back of temporary CPU at the lasting size. Anything less is a scale-down, which follows on its own.
 func beforeSurge(f *facts) []Floor {
-	if !f.hasTemporaryCPU() || f.requestFollowsLoad() {
+	mayLowerRequest := f.requestFollowsLoad() && cmp.Or(f.modesInForce().CPU, ModeEnforce) == ModeEnforce // Otherwise it would hold the limit back too.
+	if !f.hasTemporaryCPU() || mayLowerRequest {
 		return nil
 	}
 	return []Floor{{Resource: size.CPU, Amount: f.lastingCPU.RequestMillis, Cause: Reason{reason.LastingCPU, "it keeps the CPU that it had before the surge"}}}
+}
+
+// withoutLoan returns the facts and floors of a service that has temporary CPU under a mode that lends none. It returns all of that
+// first, whether or not its surge is over, as no later target could.
+func (f *facts) withoutLoan(floors []Floor) (*facts, []Floor) {
+	mode := f.modesInForce().CPU
+	if !f.hasTemporaryCPU() || (mode != ModeOff && mode != ModeObserveOnly) {
+		return f, floors
+	}
+	returning := *f
+	returning.rule.Size.CPUMillis = f.lastingCPU.RequestMillis
+	floors = slices.DeleteFunc(floors, func(floor Floor) bool { return floor.Resource == size.CPU && floor.Cause.Code != reason.LastingCPU })
+	return &returning, floors
+}
+
+// returnsLoan reports whether the recommended change of CPU only gives back some of what is temporary.
+func (d *draft) returnsLoan() bool {
+	return d.hasTemporaryCPU() && !d.raises(size.CPU) && d.Recommended.CPUMillis >= d.lastingCPU.RequestMillis
 }
 
 // isSurging reports whether the service has temporary CPU, or a floor asks for some.

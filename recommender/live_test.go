@@ -25,13 +25,23 @@ func TestLiveFollowsTheLoadAndSizesMemoryAsBalanced(t *testing.T) {
 	require.Less(t, live.history.Current.MemoryBytes, 6*gib)
 }
 
-func TestLiveRestartsNothing(t *testing.T) {
-	h, p := steady(has(4, 8, 2), 1000, 2*gib), *shipped(t, "live")
-	p.Disruption = recommender.DisruptionRestart
-	kills(h, 8*gib, 1)
-	d := recommender.Decide(&p, h)
-	require.True(t, d.IsRescue())
-	require.Equal(t, recommender.DisruptionNone, d.Disruption)
+func TestOnlyARescueOrAMoveRestartsAPodThatFollowsTheLoad(t *testing.T) {
+	sidecar := *shipped(t, "balanced")
+	sidecar.MainFollowsLoad = true
+	for name, p := range map[string]recommender.Policy{"live": *shipped(t, "live"), "burstable": *shipped(t, "burstable"), "its sidecar": sidecar} {
+		for _, allowed := range []recommender.Disruption{recommender.DisruptionNone, recommender.DisruptionRolling} {
+			h := steady(has(4, 8, 2), 1000, 2*gib)
+			p.Disruption = allowed
+			d := recommender.Decide(&p, h)
+			require.True(t, d.Changes(), name)
+			require.Equal(t, []any{recommender.DisruptionNone, allowed}, []any{d.Disruption, d.PolicyDisruption}, name)
+
+			kills(h, 8*gib, 1)
+			d = recommender.Decide(&p, h)
+			require.True(t, d.IsRescue(), name)
+			require.Equal(t, []any{allowed, allowed}, []any{d.Disruption, d.PolicyDisruption}, name)
+		}
+	}
 }
 
 func TestOnlyALiveCPURequestPassesTheBrake(t *testing.T) {

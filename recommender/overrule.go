@@ -112,7 +112,7 @@ func (d *draft) resizesForPin() bool {
 // disruptionForPin returns what a change that overrules the team may do, given what it may do otherwise.
 func (p *Policy) disruptionForPin(allowed Disruption) Disruption {
 	switch central := p.Central; {
-	case central.Traits().FollowsLoad: // That rule restarts nothing.
+	case central.Traits().FollowsLoad: // That rule restarts nothing for a pin.
 		return allowed
 	case allowed == DisruptionNone, central.Disruption == DisruptionRestart:
 		return central.Disruption

@@ -32,6 +32,9 @@ type Policy struct {
 	MemorySetting StatedSetting
 	// ForSidecar marks the policy of a container beside the main one. The data and the annotations of its workload are not about it.
 	ForSidecar bool
+	// MainFollowsLoad says that the rule of a sidecar's main container has Traits.FollowsLoad. The sidecar's routine changes then restart
+	// nothing either, as that would restart the main container too.
+	MainFollowsLoad bool
 
 	// SurgeWindow is how long a service keeps the CPU that it got for a surge of load. 0 means an hour.
 	SurgeWindow  time.Duration

@@ -31,20 +31,25 @@ func (f *facts) holdForRestart(why string) Floor {
 	return f.hold(size.Memory, Reason{reason.NeedsRestart, message}, time.Time{})
 }
 
-// restartRemedy returns what the policy lacks to allow a restart of the service, or "" if it lacks nothing.
+// restartRemedy returns what the policy lacks to allow a restart of the service, or "" if it lacks nothing or its agent needs no restart.
 func (f *facts) restartRemedy() string {
 	h, needed := f.history, DisruptionRolling
 	if h.Current.Replicas == 1 {
 		needed = DisruptionRestart
 	}
-	allowed := f.allowedDisruption()
+	allowed := f.policy.Disruption
+	if f.changesInPlace() {
+		allowed = DisruptionNone
+	}
 	if f.exactPin(size.Memory) != nil && f.overrulesTeam(size.Memory) {
 		allowed = f.policy.disruptionForPin(allowed)
 	}
 	switch {
 	case h.Asleep, allowed == DisruptionRestart, allowed != DisruptionNone && needed == DisruptionRolling:
 		return ""
-	case h.traits.FollowsLoad:
+	case h.CanAwaitRelease && !f.policy.relatesResources(): // CPU that moves with memory would not wait for it.
+		return ""
+	case f.changesInPlace():
 		return "disruption: " + string(needed) + ", and a rule that does not change everything in place"
 	default:
 		return "disruption: " + string(needed)

@@ -2,6 +2,7 @@ package recommender_test
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -290,7 +291,6 @@ func TestShortageThatNobodyAnswersReachesManifests(t *testing.T) {
 func TestHoldsKeepTemporaryCPU(t *testing.T) {
 	for name, holds := range map[string]func(*loadedPod){
 		"missing data": func(p *loadedPod) { p.MissingSeries[size.CPU] = "container_cpu_cfs_periods_total" },
-		"up-only":      func(p *loadedPod) { p.policy.Modes.CPU = recommender.ModeUpOnly },
 	} {
 		for _, limit := range []int64{1000, 1500} {
 			p := newLoadedPod(t, "balanced", 1000, limit)
@@ -298,6 +298,29 @@ func TestHoldsKeepTemporaryCPU(t *testing.T) {
 			during := p.run(10*time.Minute, 3200)
 			require.Equal(t, 4*limit, during.LimitMillis, name)
 			require.Equal(t, during, p.run(3*time.Hour, 800), name)
+		}
+	}
+}
+
+func TestTemporaryCPUReturnsUnderEveryMode(t *testing.T) {
+	for _, profile := range []string{"balanced", "live"} {
+		for _, limit := range []int64{1000, 1500} {
+			t.Run(fmt.Sprint(profile, " ", limit), func(t *testing.T) {
+				p := newLoadedPod(t, profile, 1000, limit)
+				p.policy.Modes.CPU = recommender.ModeUpOnly
+				require.Greater(t, p.run(10*time.Minute, 3200).LimitMillis, limit)
+				after := p.run(5*time.Hour, 100)
+				require.Equal(t, limit, after.LimitMillis)
+				require.GreaterOrEqual(t, after.RequestMillis, int64(1000), "it is not scaled down")
+
+				for _, mode := range []recommender.Mode{recommender.ModeObserveOnly, recommender.ModeOff} {
+					p = newLoadedPod(t, profile, 1000, limit)
+					require.Greater(t, p.run(10*time.Minute, 3200).LimitMillis, limit)
+					p.policy.Modes.CPU = mode
+					require.Equal(t, limit, p.run(2*time.Minute, 3200).LimitMillis, "%s, during the surge", mode)
+					require.False(t, new(p.decide()).Changes(), mode)
+				}
+			})
 		}
 	}
 }

@@ -41,12 +41,14 @@ func (d *Decision) addRemarks(p *Policy) {
 // restarts, so only a rescue or a pin may cause one.
 func (d *draft) settleDisruption() {
 	needsInPlace := d.Disruption != d.PolicyDisruption // for a cause of its own
+	if d.changesInPlace() && !d.IsRescue() {
+		d.Disruption = DisruptionNone
+	}
 	if d.policy.objection().Code != "" && d.Changes() && !d.IsRescue() {
 		d.Disruption, d.PolicyDisruption = DisruptionNone, DisruptionNone
 	}
 	if d.resizesForPin() && !needsInPlace {
-		d.PolicyDisruption = d.policy.disruptionForPin(d.PolicyDisruption)
-		d.Disruption = d.PolicyDisruption
+		d.Disruption, d.PolicyDisruption = d.policy.disruptionForPin(d.Disruption), d.policy.disruptionForPin(d.PolicyDisruption)
 	}
 }
 

@@ -90,7 +90,7 @@ func describeEvictable(services []*summary.Summary) (lines []string) {
 		slices.Sort(names)
 		named := phrase.List(names, maxExamples)
 		lines = append(lines, fmt.Sprintf("%s may evict %s despite a policy that allows no restart, while a replica that outgrows its node stays down: "+
-			"set `disruption: rolling` with another profile than `live` or `burstable`, or annotate the pods with `%s`", evictor.name, named, evictor.protection))
+			"set `disruption: rolling`, or annotate the pods with `%s`", evictor.name, named, evictor.protection))
 	}
 	return lines
 }

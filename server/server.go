@@ -137,7 +137,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	}
 	if !config.WithoutAgents {
 		s.agents = coverage.New(s.state)
-		s.calls.AddAgent, s.worker.WhyUnserved = s.agents.Add, s.agents.WhyUnserved
+		s.calls.AddAgent, s.worker.WhyUnserved, s.worker.SizesNewPods = s.agents.Add, s.agents.WhyUnserved, s.agents.SizesNewPods
 	}
 	if tables, ok := tables.(ingest.Tables); ok {
 		s.ingest = ingest.New(tables, s.worker, &s.components)

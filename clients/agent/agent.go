@@ -504,6 +504,9 @@ func (a *Agent) log(ctx context.Context, r *tidemarkv1.Recommendation, report *t
 	switch report.GetOutcome() {
 	case tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED:
 		level, text = slog.LevelWarn, "a change was refused"
+		if report.GetConstraint() == model.NextRelease {
+			level, text = slog.LevelInfo, "new pods get a change"
+		}
 	case tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED:
 		level, text = slog.LevelWarn, "a change failed and will be tried again"
 	case tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED:

@@ -211,6 +211,8 @@ func reportEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 			events = append(events, event{at, "move", report.GetAgent(), report.GetMessage()})
 		case report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED:
 			last = ""
+		case report.GetConstraint() == model.NextRelease && what != last:
+			events, last = append(events, event{at, "agent", report.GetAgent(), report.GetMessage()}), what
 		case model.IsRejection(report.GetOutcome()) && what != last:
 			events, last = append(events, event{at, "agent", report.GetAgent(), what}), what
 		}

@@ -52,7 +52,7 @@ type Step struct {
 // Match says which target a step has followed. The zero value means none.
 type Match struct {
 	Cause   string
-	Time    time.Time // of the target; zero if the agent has taken CPU back without one
+	Time    time.Time // of the target; zero if the agent has undone something without one
 	Goal    Amount
 	Lasting Amount // the lasting part of what the step has given; zero if all is lasting
 }
@@ -93,6 +93,9 @@ func (m *Matcher) match(step Step, targets Targets) Match {
 	}
 	if m.givesWay(step) {
 		return Match{Cause: reason.CPUGivenBack, Lasting: m.lastingPart(&Target{Lasting: m.last.Lasting}, step.To)}
+	}
+	if m.undoesWithdrawn(step, targets.Offered) {
+		return Match{Cause: reason.Withdrawn}
 	}
 	if t := findRecommended(step, targets.Recommended); t != nil {
 		return Match{Cause: t.Cause, Time: t.Time, Goal: t.Goal}
@@ -221,6 +224,18 @@ func (m *Matcher) givesWay(step Step) bool {
 		return false
 	}
 	return !step.To.Exceeds(step.From) && !lasting.Exceeds(step.To)
+}
+
+// undoesWithdrawn reports whether a step returns from a scale-down that was withdrawn, as by a hold, before the server had seen it
+// take effect. The agent then gives the pods the size that the server still has, for which there is no target.
+func (m *Matcher) undoesWithdrawn(step Step, targets []Target) bool {
+	if step.ByOwner || m.last.Time.IsZero() || !step.To.Exceeds(step.From) {
+		return false
+	}
+	recent := targets[indexAfter(targets, step.Time.Add(-lateStep)):indexAfter(targets, step.Time.Add(EarlyStep))]
+	return slices.ContainsFunc(recent, func(t Target) bool {
+		return t.Cause == "" && t.Time.After(m.last.Time) && m.same(t.Current, step.To)
+	})
 }
 
 // approaches reports whether a step goes a part of the way to a target, or as far beyond it as a platform may round it up.

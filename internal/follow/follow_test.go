@@ -164,6 +164,18 @@ func TestReachedTargetExplainsOnlyARepeatOfItsChange(t *testing.T) {
 	})
 }
 
+func TestReturnFromAScaleDownThatWasWithdrawnIsOurs(t *testing.T) {
+	interrupted, finished := offer(2, "", both(2000), both(2000)), offer(2, "", both(1000), both(1000))
+	lowered := step{minute: 2, to: both(1000), cause: "down"}
+	check(t, map[string]scenario{
+		"it was withdrawn":    {offered: targets{down, interrupted}, steps: []step{lowered, {minute: 3, to: both(2000), cause: reason.Withdrawn}}},
+		"it was finished":     {offered: targets{down, finished}, steps: []step{lowered, {minute: 3, to: both(2000)}}},
+		"a person returns":    {offered: targets{down, interrupted}, steps: []step{lowered, {minute: 3, to: both(2000), byOwner: true}}},
+		"it goes further":     {offered: targets{down, interrupted}, steps: []step{lowered, {minute: 3, to: both(3000)}}},
+		"it returns too late": {offered: targets{down, interrupted}, steps: []step{lowered, {minute: 120, to: both(2000)}}},
+	})
+}
+
 func TestTemporaryCPUKeepsItsLastingPart(t *testing.T) {
 	const back = reason.CPUGivenBack
 	surged := step{to: both(4000), cause: "surge", lasting: 2000}

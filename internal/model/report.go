@@ -113,9 +113,24 @@ func IsRejection(outcome tidemarkv1.ScalingOutcome) bool {
 	return outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED || outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED
 }
 
+// NextRelease is the constraint with which an agent reports that only new pods get a scale-down of memory, because it may not restart
+// the running ones. The outcome is a refusal, but nobody has to do anything.
+const NextRelease = "next release"
+
+// IsObjection reports whether an agent has refused a change or failed to make it, and not just left it to the NextRelease.
+func IsObjection(report *tidemarkv1.ScalingReport) bool {
+	return IsRejection(report.GetOutcome()) && report.GetConstraint() != NextRelease
+}
+
+// AwaitsRelease reports whether an agent has left the target of a recommendation to the NextRelease.
+func AwaitsRelease(r *tidemarkv1.Recommendation) bool {
+	report := r.GetScalingReport()
+	return r.GetNeedsRestart() && ScalesDown(r) && report.GetRevision() == r.GetRevision() && report.GetConstraint() == NextRelease
+}
+
 // Constraint returns what keeps a service from the target of a recommendation, if an agent has reported that.
 func Constraint(r *tidemarkv1.Recommendation) string {
-	if r.GetScalingReport().GetRevision() != r.GetRevision() {
+	if r.GetScalingReport().GetRevision() != r.GetRevision() || AwaitsRelease(r) {
 		return ""
 	}
 	return r.GetScalingReport().GetConstraint()
@@ -177,6 +192,8 @@ func Refusal(r *tidemarkv1.Recommendation) *tidemarkv1.Reason {
 	switch report := r.GetScalingReport(); {
 	case LacksReplicas(r):
 		return &tidemarkv1.Reason{Code: reason.ReplicasNotAtSize, Message: cmp.Or(report.GetMessage(), "the agent gave no reason")}
+	case AwaitsRelease(r):
+		return nil
 	case Constraint(r) != "":
 		return &tidemarkv1.Reason{Code: reason.Constrained, Message: report.GetMessage()}
 	case report.GetRevision() == r.GetRevision() && report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED:
@@ -186,8 +203,11 @@ func Refusal(r *tidemarkv1.Recommendation) *tidemarkv1.Reason {
 	}
 }
 
-// Reasons returns the reasons of a recommendation, and its Refusal if it has one.
+// Reasons returns the reasons of a recommendation, and the one that follows from its agent's report, such as a Refusal.
 func Reasons(r *tidemarkv1.Recommendation) []*tidemarkv1.Reason {
+	if AwaitsRelease(r) {
+		return append(slices.Clip(r.GetReasons()), &tidemarkv1.Reason{Code: reason.NextRelease, Message: r.GetScalingReport().GetMessage()})
+	}
 	if refusal := Refusal(r); refusal != nil {
 		return append(slices.Clip(r.GetReasons()), refusal)
 	}

@@ -82,10 +82,7 @@ func explain(policy *recommender.Policy, teams *teamRules, sourceOf func(field s
 		fields = append(fields, teams.field())
 	}
 	for _, field := range leaves("", fields) {
-		if field.Name == "disruption" && traits.FollowsLoad {
-			name, _, _ := parameters(policy.Rule)
-			values = append(values, Value{field.Name, string(recommender.DisruptionNone), sourceOf("rule." + name)})
-		} else if unused[field.Name] == "" && !isIdle(policy, field.Name) {
+		if unused[field.Name] == "" && !isIdle(policy, field.Name) {
 			values = append(values, Value{field.Name, fmt.Sprint(field.To), sourceOf(field.Name)})
 		}
 	}

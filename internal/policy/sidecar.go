@@ -39,16 +39,15 @@ func (s *Set) forSidecar(adapted *adaptation, service, container string, labels 
 	}
 	adapted.restrain(&p)
 	adapted.applyOptOut(&p)
-	if main.Traits().FollowsLoad { // a restart for the sidecar would restart the main container too
-		p.Disruption = recommender.DisruptionNone
-	}
+	p.MainFollowsLoad = main.Traits().FollowsLoad
 	if mainContainerIn(labels) == "" { // Not every stored size names it, so any of these policies may be the workload's.
 		for _, name := range s.MainContainers(service, labels) {
-			switch possible := s.ForMain(service, name, labels); {
-			case name == container: // This one is the sidecar.
-			case possible.Traits().FollowsLoad:
-				p.Disruption = recommender.DisruptionNone
-			case !s.gives(named, "disruption"):
+			if name == container {
+				continue // This one is the sidecar.
+			}
+			possible := s.ForMain(service, name, labels)
+			p.MainFollowsLoad = p.MainFollowsLoad || possible.Traits().FollowsLoad
+			if !s.gives(named, "disruption") {
 				p.Disruption = lesser(disruptionsByBoldness, p.Disruption, possible.Disruption)
 			}
 		}

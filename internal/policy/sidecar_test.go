@@ -59,7 +59,7 @@ policies:
 `), "")
 	require.NoError(t, err)
 	require.Equal(t, recommender.DisruptionRestart, set.ForSidecar("prod/db", "proxy", nil).Disruption)
-	require.Equal(t, recommender.DisruptionNone, set.ForSidecar("prod/live", "proxy", nil).Disruption)
+	require.True(t, set.ForSidecar("prod/live", "proxy", nil).MainFollowsLoad)
 	require.Equal(t, recommender.ModeObserveOnly, set.ForSidecar("prod/groups", "proxy", nil).Modes.Memory)
 	require.Equal(t, "default", set.ForSidecar("test/db", "proxy", nil).Name, "the policy is for other services")
 }
@@ -89,12 +89,13 @@ policies:
 		{"prod/a", "db", recommender.DisruptionNone, recommender.ModeObserveOnly},
 		{"prod/a", "web", recommender.DisruptionRolling, recommender.ModeUpOnly},
 		{"prod/a", "", recommender.DisruptionNone, recommender.ModeUpOnly},
-		{"live/a", "queue", recommender.DisruptionNone, recommender.ModeUpOnly},
-		{"live/a", "", recommender.DisruptionNone, recommender.ModeUpOnly},
+		{"live/a", "queue", recommender.DisruptionRolling, recommender.ModeUpOnly},
+		{"live/a", "", recommender.DisruptionRolling, recommender.ModeUpOnly},
 		{"test/a", "", recommender.DisruptionRolling, recommender.ModeUpOnly},
 	} {
 		p := set.ForSidecar(test.service, "exporter", map[string]string{"tidemark.dev/main-container": test.main})
 		require.Equal(t, test.disruption, p.Disruption, test)
+		require.Equal(t, test.service == "live/a", p.MainFollowsLoad, test)
 		require.Equal(t, test.mode, p.Modes.Memory, test)
 	}
 }

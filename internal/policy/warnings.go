@@ -42,8 +42,6 @@ func (s *Set) Warnings() []string {
 
 		if e.policy.MoveWhenShort && e.policy.Disruption == recommender.DisruptionNone {
 			warn("move_when_short", "no replica is moved, as the policy says `disruption: none`: allow `rolling`, or leave this field out")
-		} else if e.policy.MoveWhenShort && e.policy.Traits().FollowsLoad {
-			warn("move_when_short", "no replica is moved, as the rule changes everything in place: choose another rule, or leave this field out")
 		}
 	}
 	return warnings

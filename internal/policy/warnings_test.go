@@ -29,7 +29,7 @@ func TestMinimumsAndMovesThatDoNothingAreNamed(t *testing.T) {
 		`min_hours: [{days: [mon-fri], from: "18:00", to: "08:00", cpu: 2}, {days: [sat, sun], cpu: 2}]`: `^line 1: defaults.min_hours: Monday morning`,
 		`min_hours: [{days: [sun-fri], from: "18:00", to: "08:00", cpu: 2}, {days: [sat, sun], cpu: 2}]`: `^$`,
 		`move_when_short: true, disruption: none`:                                                        `^line 1: defaults.move_when_short: no replica is moved`,
-		`move_when_short: true, rule: {live: {}}`:                                                        `the rule changes everything in place`,
+		`move_when_short: true, rule: {live: {}}`:                                                        `^$`,
 		`move_when_short: true`: `^$`,
 	} {
 		set, err := policy.Parse("policy.yaml", []byte("defaults: {"+fields+"}"), "")

@@ -48,6 +48,7 @@ var Groups = []Group{
 		{Name: CPUUsed, resource: cpu, Meaning: "CPU and replicas stay above the recent usage."},
 		{Name: CPUThrottled, resource: cpu, Meaning: "A CPU limit that has throttled for 5 % of the last hour is not lowered."},
 		{Name: CPUGivenBack, resource: cpu, Meaning: "The service gives temporary CPU back."},
+		{Name: Withdrawn, Meaning: "A scale-down was withdrawn while it was being applied, so the service has its earlier size again."},
 		{Name: LastingCPU, resource: cpu, traits: choice, Meaning: "Giving temporary CPU back ends at the size before the surge."},
 		{Name: OwnersSize, traits: choice, Meaning: "A person has raised the size, or undone a scale-down."},
 		{Name: Pinned, traits: planned, Meaning: "A person has given the service a size with `tidemark pin` or `tidemark undo`."},
@@ -99,6 +100,10 @@ var Groups = []Group{
 		{Name: Autoscaled, traits: objects | choice, Meaning: "An autoscaler sets the replicas, or scales by the utilization of the request."},
 		{Name: BaseKept, traits: objects, Meaning: "The policy has groups, so the service itself stays as its owner declared it."},
 		{Name: NeedsRestart, resource: memory, traits: objects, Meaning: "The change would restart replicas, and the policy does not allow that."},
+		{
+			Name: NextRelease, resource: memory, traits: onlyDelays,
+			Meaning: "The scale-down needs a restart that the agent may not cause, so new pods get it. It comes from the agent's report.",
+		},
 		{
 			Name: Thrashed, resource: memory, traits: objects, risk: "thrashing",
 			Meaning: "The service has thrashed. Memory stays for its `memory_window`, and then clear of that limit.",

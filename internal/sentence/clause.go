@@ -64,6 +64,7 @@ var wordings = map[string]wording{
 	reason.LastingCPU:   {direction: up, plain: "it had that much before the surge"},
 	reason.CPUGivenBack: {direction: down, isAboutLimit: true, quotes: true, plain: "the surge is over"},
 
+	reason.Withdrawn:     {direction: up, plain: "its scale-down was withdrawn halfway"},
 	reason.OwnersSize:    {plain: "somebody chose that size"},
 	reason.MinHours:      {direction: up, plain: "the policy has a minimum for these hours"},
 	reason.TeamMinimum:   {direction: up, plain: "its team set a minimum", withAmount: "its team asks for at least %s"},
@@ -88,6 +89,7 @@ var wordings = map[string]wording{
 	reason.TooManyRaises:   {plain: "it was raised three times within a day"},
 	reason.Autoscaled:      {plain: "its HorizontalPodAutoscaler sets that or scales by it"},
 	reason.NeedsRestart:    {plain: "a scale-down needs a restart, which its disruption setting does not allow"},
+	reason.NextRelease:     {plain: "that needs a restart, so new pods get it, as at its next release"},
 	reason.Thrashed:        {plain: "it has thrashed for lack of page cache"},
 	reason.ReplicasDown:    {plain: "replicas keep crashing or cannot start"},
 	reason.TakenBack:       {plain: "something keeps reverting that change", withEnd: "something keeps reverting that change, so it waits until %s"},

@@ -54,6 +54,8 @@ func withStoredCause(c Change, after *tidemarkv1.SizePoint, followed *tidemarkv1
 		c.Cause = &tidemarkv1.Reason{Message: "new pods started with the size in its manifest"}
 	case code == reason.CPUGivenBack && after.GetRevision() == 0: // An agent has done that unasked, so the surge may not be over.
 		c.Cause = clauseOf(code, "that CPU was only lent")
+	case code == reason.Withdrawn: // It follows no recommendation, so none of their words apply.
+		c.Cause = clauseOf(code, "")
 	case code != "":
 		c.Cause = clauseOf(code, "")
 		if asked := model.Adjustment(followed, c.Resource); asked == nil || asked.GetCause() == code { // Each resource may follow another revision.

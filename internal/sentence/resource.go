@@ -42,6 +42,8 @@ func standingOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ standin
 	isUrgent := cause.GetUrgent() && !isBriefSurge(r, resource)
 
 	switch obstacle := cause.GetObstacle(); {
+	case resource == size.Memory && model.AwaitsRelease(r):
+		return heldBack(target, clauseOf(reason.NextRelease, "")), true
 	case target.direction() != 0:
 		if refusal := whyNotApplied(r, target.direction()); refusal != nil {
 			return heldBack(target, refusal).withUrgency(isUrgent), true
@@ -123,7 +125,7 @@ func describeAmount(r size.Resource, amount int64) string {
 func whyNotApplied(r *tidemarkv1.Recommendation, direction int) *tidemarkv1.Reason {
 	report := r.GetScalingReport()
 	switch {
-	case report.GetRevision() != r.GetRevision(), report.GetFollowUp():
+	case report.GetRevision() != r.GetRevision(), report.GetFollowUp(), model.AwaitsRelease(r):
 	case report.GetConstraint() != "":
 		return agentSays(r, reason.Constrained)
 	case model.IsRejection(report.GetOutcome()):

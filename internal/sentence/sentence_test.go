@@ -46,6 +46,10 @@ func TestStoredChangeHasItsOwnCauseOrNone(t *testing.T) {
 	}{
 		{&tidemarkv1.SizePoint{Size: sized(1000, 2*gi), Changes: killed}, rescue(), "Raised memory from 1Gi to 2Gi, because it was OOM-killed at 1Gi."},
 		{&tidemarkv1.SizePoint{Size: sized(1000, 2*gi), Changes: killed}, nil, "Raised memory from 1Gi to 2Gi, because it was OOM-killed."},
+		{
+			&tidemarkv1.SizePoint{Size: sized(1000, 2*gi), Changes: stored("memory", reason.Withdrawn)}, rescue(),
+			"Raised memory from 1Gi to 2Gi, because its scale-down was withdrawn halfway.",
+		},
 		{&tidemarkv1.SizePoint{Size: sized(1000, gi/2), Changes: killed}, rescue(), "Lowered memory from 1Gi to 512Mi."},
 		{&tidemarkv1.SizePoint{Size: sized(1000, 2*gi), Changes: stored("memory", "OF_A_LATER_RELEASE")}, nil, "Raised memory from 1Gi to 2Gi."},
 		{

@@ -42,7 +42,7 @@ func stateOf(obstacle string) string {
 	case reason.PolicyMaximum, reason.OOMCap, reason.MemoryCap, reason.ThrashingCap, reason.SettingTooSmall, reason.DirectReads:
 		return Limited
 	case "", reason.Brake, reason.RescueFirst, reason.CoolDown, reason.OutsideHours, reason.PlanAhead, reason.LargestChange,
-		reason.TooManyRaises, reason.Pinned:
+		reason.TooManyRaises, reason.Pinned, reason.NextRelease:
 		return Waiting
 	default:
 		return Blocked

@@ -610,7 +610,7 @@ type Recommendation struct {
 	// The highest memory limit at which a replica was OOM-killed, or its request if it had no known limit. It is set in every mode, and
 	// is 0 if no kill counts. A kill counts for 90 days, unless the policy's `signals` only observe it or a forced pin overrules it.
 	KilledMemoryBytes int64 `protobuf:"varint,35,opt,name=killed_memory_bytes,json=killedMemoryBytes,proto3" json:"killed_memory_bytes,omitempty"`
-	// What the policy allows, with its rule and the settings of the service's team, whether or not anything changes. While those settings
+	// What the policy allows, as for a move, with the settings of the service's team, whether or not anything changes. While those settings
 	// have a mistake, it is DISRUPTION_NONE during any change but a rescue. It does not depend on `modes` or on a hold.
 	// Unspecified only if the service has not been evaluated.
 	PolicyDisruption Disruption `protobuf:"varint,36,opt,name=policy_disruption,json=policyDisruption,proto3,enum=tidemark.v1.Disruption" json:"policy_disruption,omitempty"`

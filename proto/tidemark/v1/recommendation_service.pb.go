@@ -833,6 +833,7 @@ type WatchRecommendationsRequest struct {
 	// Never send a snapshot. Without a valid resume token, the stream begins with `synced` and continues with the next change.
 	ChangesOnly bool `protobuf:"varint,3,opt,name=changes_only,json=changesOnly,proto3" json:"changes_only,omitempty"`
 	// The client heeds Recommendation.needs_restart, or applies nothing. Others are sent no scale-down of memory that needs a restart.
+	// With `applies_temporary_cpu` too, it is sent those that `disruption` allows no restart for, and has to give them to new pods alone.
 	HeedsNeedsRestart bool `protobuf:"varint,4,opt,name=heeds_needs_restart,json=heedsNeedsRestart,proto3" json:"heeds_needs_restart,omitempty"`
 	// The client changes the CPU of pods in place. A client with neither this nor `heeds_needs_restart` might restart them, so it is
 	// sent the recommendations of Kubernetes workloads without temporary CPU.
@@ -1716,7 +1717,8 @@ type ReportScalingRequest struct {
 	// Any other deferred scale-down may be under way.
 	NotStarted bool `protobuf:"varint,9,opt,name=not_started,json=notStarted,proto3" json:"not_started,omitempty"`
 	// What has kept a refused change from all or part of its target, such as "ResourceQuota team". The service has got as much as
-	// that allows, and the message says how much.
+	// that allows, and the message says how much. "next release" says that only new pods get a scale-down with `needs_restart`, which
+	// needs nobody's attention.
 	Constraint string `protobuf:"bytes,10,opt,name=constraint,proto3" json:"constraint,omitempty"`
 	// The replica that the agent has just removed from a node without room, so that its successor starts elsewhere. The message says
 	// why, and the outcome is deferred.

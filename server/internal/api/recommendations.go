@@ -193,6 +193,8 @@ func agentStep(r *tidemarkv1.Recommendation) *tidemarkv1.Step {
 		return &tidemarkv1.Step{Name: "agent", Text: "not all replicas run at this size: " + model.Refusal(r).GetMessage()}
 	case report.GetRevision() != r.GetRevision():
 		return nil
+	case model.AwaitsRelease(r):
+		return &tidemarkv1.Step{Name: "agent", Text: report.GetMessage()}
 	case model.Constraint(r) != "":
 		return &tidemarkv1.Step{Name: "constraint", Text: report.GetMessage()}
 	case model.Refusal(r) != nil:

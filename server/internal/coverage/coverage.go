@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -47,6 +48,8 @@ type watch struct {
 	namespaces []string // sorted
 	streams    int      // that are open
 	ended      time.Time
+
+	sizesNewPods bool // as the Kubernetes agent does
 }
 
 // New returns a set without agents for the services of a state.
@@ -65,13 +68,16 @@ func (a *Agents) Add(ctx context.Context, request *tidemarkv1.WatchRecommendatio
 		return nil, err
 	}
 	coverage := cmp.Or(request.GetCoverage(), &tidemarkv1.Coverage{AllNamespaces: true})
-	key := sha256.Sum256([]byte(tenants.ID() + "\n" + selection.String() + "\n" + coverage.String()))
+	// A client that only heeds needs_restart may do so by restarting the replicas.
+	sizesNewPods := request.GetHeedsNeedsRestart() && request.GetAppliesTemporaryCpu()
+	key := sha256.Sum256(fmt.Appendf(nil, "%s\n%s\n%s\n%t", tenants.ID(), selection, coverage, sizesNewPods))
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	w := a.watches[key]
 	if w == nil {
 		w = &watch{filter: filter, tenants: tenants, coverage: coverage, namespaces: slices.Sorted(slices.Values(coverage.GetNamespaces()))}
+		w.sizesNewPods = sizesNewPods
 		a.watches[key], a.reviewed = w, 0
 	}
 	w.streams++
@@ -136,6 +142,20 @@ func (a *Agents) whyUnwatched(r *tidemarkv1.Recommendation, wasUnserved bool) st
 	return "no agent serves its namespace"
 }
 
+// SizesNewPods reports whether a service has an agent that can give a size to its new pods alone. It reads what WhyUnserved does. Until
+// the agents have had the time to connect, a target that awaits a release stays.
+func (a *Agents) SizesNewPods(r *tidemarkv1.Recommendation) bool {
+	isAwaited := a.state.HasReason(r.GetService(), reason.NextRelease)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, w := range a.watches {
+		if w.sizesNewPods && w.coversNamespace(r) && w.filter.Watches(r) {
+			return true
+		}
+	}
+	return !a.isComplete && isAwaited
+}
+
 // Review returns the services whose recommendations are wrong about their agent, and need an evaluation. The leader calls it every
 // few seconds.
 func (a *Agents) Review() (outdated []string) {
@@ -146,7 +166,8 @@ func (a *Agents) Review() (outdated []string) {
 	}
 	reviewed := a.beginReview(newest)
 	for _, one := range all {
-		if one.Revision > reviewed && one.HasReason(reason.NoAgent) != a.lacksAgent(one) {
+		mayFindAgent := reviewed == 0 && one.HasReason(reason.NeedsRestart) // The watches have changed: see SizesNewPods.
+		if mayFindAgent || (one.Revision > reviewed && one.HasReason(reason.NoAgent) != a.lacksAgent(one)) {
 			outdated = append(outdated, one.Service)
 		}
 	}

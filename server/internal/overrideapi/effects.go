@@ -106,7 +106,7 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 	if r.GetNeedsRestart() {
 		effect.Obstacles = append(effect.Obstacles, "its replicas have to restart for less memory")
 	}
-	if latest, _ := s.worker.State.Get(pin.Service); model.IsRejection(latest.GetScalingReport().GetOutcome()) {
+	if latest, _ := s.worker.State.Get(pin.Service); model.IsObjection(latest.GetScalingReport()) {
 		effect.Obstacles = append(effect.Obstacles, "an agent could not apply an earlier target: "+latest.GetScalingReport().GetMessage())
 	}
 	return effect, nil

@@ -25,6 +25,8 @@ type ScaleDown struct {
 	Refused bool
 	End     time.Time // it counts against the brake until then, and while it is open
 
+	// awaitsRelease says that only new pods get it. That may take weeks, so it counts like one that was made when its agent first said so.
+	awaitsRelease   bool
 	current, target size.Size
 	lastOpen        int64 // no later revision was a scale-down
 }
@@ -35,19 +37,35 @@ func (s *State) ScaleDowns(after time.Time) map[string]ScaleDown {
 	defer s.mu.Unlock()
 	found := map[string]ScaleDown{}
 	for service, r := range s.records {
-		if d := r.scaleDown; d != nil && (d.Open || d.End.After(after)) {
-			found[service] = *d
+		if r.scaleDown == nil {
+			continue
+		}
+		d := *r.scaleDown
+		d.Open = d.Open && !d.awaitsRelease
+		if d.Open || d.End.After(after) {
+			found[service] = d
 		}
 	}
 	return found
 }
 
-// IsScalingDown reports whether a service has an open scale-down.
+// IsScalingDown reports whether a service has an open scale-down that is not left to its next release.
 func (s *State) IsScalingDown(service string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.records[service]
-	return r != nil && r.scaleDown != nil && r.scaleDown.Open
+	return r != nil && r.scaleDown != nil && r.scaleDown.Open && !r.scaleDown.awaitsRelease
+}
+
+// AwaitedMemory returns the memory request that a scale-down leaves to the next release of a service, or 0.
+func (s *State) AwaitedMemory(service string) int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.records[service]
+	if r == nil || r.scaleDown == nil || !r.scaleDown.awaitsRelease {
+		return 0
+	}
+	return r.scaleDown.target.MemoryBytes
 }
 
 // next returns the state after a recommendation is shown. A nil ScaleDown stands for none.
@@ -72,7 +90,18 @@ func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown 
 		next.Refused = report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED
 		next.Begun = next.Begun || report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && mayHaveChanged(report)
 	}
+	next.awaitsRelease = open && (model.AwaitsRelease(r) || d.stillAwaitsRelease(r))
 	return next
+}
+
+// stillAwaitsRelease reports whether a later revision takes nothing away but the memory that has been left to the next release.
+func (d *ScaleDown) stillAwaitsRelease(r *tidemarkv1.Recommendation) bool {
+	if d == nil || !d.awaitsRelease || !r.GetNeedsRestart() || r.GetScalingReport().GetConstraint() != model.NextRelease {
+		return false
+	}
+	granted, target := model.BrakedSizes(r)
+	granted.MemoryBytes = d.target.MemoryBytes
+	return !granted.Exceeds(target)
 }
 
 // follow sets the brake_end_time of the service's next recommendation.
@@ -98,7 +127,8 @@ func (d *ScaleDown) follow(r *tidemarkv1.Recommendation) {
 func (d *ScaleDown) followReport(r *tidemarkv1.Recommendation) {
 	report := r.GetScalingReport()
 	isLate := d != nil && report.GetRevision() < r.GetRevision() && report.GetRevision() <= d.lastOpen
-	if d.isRecent() && (d.Open || isLate) && mayHaveChanged(report) {
+	beginsToAwait := model.AwaitsRelease(r) && d != nil && !d.awaitsRelease
+	if d.isRecent() && (d.Open || isLate) && (mayHaveChanged(report) || beginsToAwait) {
 		countFor(r, afterLoss)
 	}
 }

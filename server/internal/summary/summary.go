@@ -147,7 +147,7 @@ func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attent
 		return tidemarkv1.Attention_ATTENTION_CRASH_LOOP
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
 		return tidemarkv1.Attention_ATTENTION_FAILED
-	case model.IsRejection(outcomeOf(r)), has(reason.ChangeNotApplied), has(reason.ReplicasNotAtSize):
+	case model.IsRejection(outcomeOf(r)) && !model.AwaitsRelease(r), has(reason.ChangeNotApplied), has(reason.ReplicasNotAtSize):
 		return tidemarkv1.Attention_ATTENTION_NOT_APPLIED
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_LIMITED:
 		return tidemarkv1.Attention_ATTENTION_LIMITED

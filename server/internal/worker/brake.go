@@ -119,7 +119,7 @@ func (w *Worker) ReviewBrake() {
 func (w *Worker) brake(service string, p *recommender.Policy, d *recommender.Decision) {
 	switch {
 	case w.Brake.share == 0:
-	case !d.NeedsBrake():
+	case !d.NeedsBrake(), w.onlyAwaitsRelease(service, d):
 		w.Brake.leaveQueue(service)
 	case w.State.IsScalingDown(service) && !w.Brake.holds(service): // it keeps its place, even if there are too many now
 	case !w.isSoleLeader():
@@ -128,6 +128,18 @@ func (w *Worker) brake(service string, p *recommender.Policy, d *recommender.Dec
 	case !w.Brake.admit(service):
 		d.Brake(p, braked)
 	}
+}
+
+// onlyAwaitsRelease reports whether a decision takes away no more than the memory that has passed the brake already, and that the agent
+// has left to the service's next release.
+func (w *Worker) onlyAwaitsRelease(service string, d *recommender.Decision) bool {
+	awaited := w.State.AwaitedMemory(service)
+	if awaited == 0 || !d.NeedsRestart || d.Target.MemoryBytes < awaited {
+		return false
+	}
+	rest := *d
+	rest.Target.MemoryBytes = d.Current.MemoryBytes
+	return !rest.NeedsBrake()
 }
 
 // isSoleLeader reports whether places may be given out. A second leader would give out the same ones.

@@ -213,7 +213,7 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 	}
 	latest, _ := w.State.Get(service) // nil if it is new
 	isSeparate := model.HasReason(latest, reason.RescueFirst)
-	if isSeparate || model.IsRejection(latest.GetScalingReport().GetOutcome()) {
+	if isSeparate || model.IsObjection(latest.GetScalingReport()) {
 		d.HoldScaleDown(p, recommender.Reason{
 			Code:    reason.RescueFirst,
 			Message: "scale-down deferred until the service has its urgent raise, as the agent's last change did not succeed",

@@ -59,6 +59,8 @@ type Worker struct {
 	Refusal func(service string) recommender.Reason
 	// WhyUnserved, if set, returns "" if the service with that name, workload and labels has an agent, and else the message of NO_AGENT.
 	WhyUnserved func(*tidemarkv1.Recommendation) string
+	// SizesNewPods, if set, reports whether such a service has an agent that can give a size to its new pods alone.
+	SizesNewPods func(*tidemarkv1.Recommendation) bool
 	// IsSoleLeader, if set, returns false while another server may be leading too.
 	IsSoleLeader func() bool
 	// Recycle, if set, gets the histories of each batch once it is evaluated. Rules must then not keep any part of a history.
@@ -380,6 +382,9 @@ func (w *Worker) decide(service string, h *storage.History, overrides *override.
 	h.Pins = overrides.Pins(service, h.Now)
 	p = cmp.Or(s.policyForPins(policies, &h.History), p)
 	h.PendingRescueBytes = w.pendingRescue(service, h)
+	if w.SizesNewPods != nil && h.Pods.Known {
+		h.CanAwaitRelease = w.SizesNewPods(&tidemarkv1.Recommendation{Service: service, Workload: h.Workload, Labels: h.Labels})
+	}
 	d = recommender.Decide(p, &h.History)
 	w.hold(s, policies, &d)
 	holdForOverrides(s, p, overrides, &d)

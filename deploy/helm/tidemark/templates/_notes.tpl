@@ -15,7 +15,7 @@ No command changes a policy that is text, which --set would replace, or one with
 {{- $hasAgent := include "tidemark.hasAgent" . }}
 {{- $isDryRun := and $hasAgent .Values.agent.dryRun }}
 {{- $isLive := or (and $hasAgent (not $isDryRun)) .Values.vpa.enabled .Values.keda.enabled }}
-{{- $upOnly := "--set policy.defaults.mode=up-only --set policy.defaults.disruption=none" }}
+{{- $upOnly := "--set policy.defaults.mode=up-only" }}
 
 {{- if not (or $hasAgent $isLive) }}
 {{- $namespace := .Values.sources.kubernetes.namespaces | default (list "default") | first }}
@@ -26,7 +26,7 @@ Next, start an agent that only logs what it would change. This is for the namesp
     {{ $upOnly }}
   {{- end }}
 {{- else if eq $mode "observe-only" }}
-The policy only observes, so nothing is resized. Next, allow scale-ups that need no restart:
+The policy only observes, so nothing is resized. Next, allow scale-ups:
 
   {{ $upgrade }} {{ $upOnly }}
 {{- else if $isDryRun }}

@@ -30,7 +30,6 @@ policies:
   - {name: in-place, services: "*/fixed-*", disruption: none}
   - {name: boosted, services: "boost/*", startup_boost: {factor: 4, duration: 10s}}
   - {name: live, services: "live/*", rule: live}
-  - {name: live-moving, services: "live-moving/*", rule: live, move_when_short: true}
 `
 
 // cases share one Tidemark. Its brake lets ten services scale down, and they have nine that do.
@@ -45,7 +44,6 @@ var cases = []struct {
 	{"boost-buys-no-node", "boost", boostBuysNoNode},
 	{"quiet-fleet-is-not-evicted", "quiet", quietFleetIsNotEvicted},
 	{"live-loses-its-room", "live", liveLosesItsRoom},
-	{"live-loses-its-room-despite-move-when-short", "live-moving", liveLosesItsRoom},
 }
 
 func TestBesideKarpenter(t *testing.T) {

@@ -121,6 +121,8 @@ func TestStatusNamesPodsThatHaveStartedWithoutTheirSize(t *testing.T) {
 		w.run(10 * time.Minute)
 		require.NotContains(w.t, warnings(), text)
 
+		w.stopSource() // So the note stays, and the webhook leaves the pod alone on purpose.
+		w.step()
 		w.annotateNamespace(modeAnnotation, "off")
 		w.replacePod(web)
 		require.NotContains(w.t, warnings(), text)

@@ -92,6 +92,7 @@ func (t *tidemarkWithAgents) startAgent(ctx context.Context, o options, name str
 		return "", err
 	}
 	startProbes(ctx, metrics)
+	t.agents.metrics = append(t.agents.metrics, metrics)
 	env := append(inheritedEnv(), "GOMEMLIMIT="+agentHeapLimit, "TIDEMARK_SERVER="+t.grpcAddress, "TIDEMARK_TOKEN="+t.secret)
 	return webhook, t.agents.start(name, env, o.tidemark, "agent", "kubernetes", "--kubeconfig="+t.cluster.kubeconfig,
 		"--admission-cert="+t.agents.certificate, "--admission-key="+t.agents.key, "--admission-listen="+webhook,

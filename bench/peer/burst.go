@@ -45,8 +45,10 @@ type burstFigures struct {
 	Unsized int `json:"pods_without_their_size"`
 	// These are from calls that go straight to the webhook, so that the work for a pod that exists does not count.
 	MillisPerCall map[string]float64 `json:"cpu_milliseconds_per_call"`
-	Requests      float64            `json:"requests_during_all_calls"`
-	Seconds       float64            `json:"seconds_of_all_calls"`
+	// Allocations are those of all processes. Unlike CPU time, they hardly depend on what else the machine does.
+	Allocations float64 `json:"allocations_per_call"`
+	Requests    float64 `json:"requests_during_all_calls"`
+	Seconds     float64 `json:"seconds_of_all_calls"`
 }
 
 // burst is a Deployment with a PriorityClass, whose memory a contender has raised. It plays the controllers, the scheduler and the
@@ -277,6 +279,10 @@ func (b *burst) measureCalls(ctx context.Context) (burstFigures, error) {
 	if err != nil {
 		return burstFigures{}, err
 	}
+	allocated, err := b.countAllocations(ctx)
+	if err != nil {
+		return burstFigures{}, err
+	}
 	began := time.Now()
 	costs, err := measureCosts(ctx, pids, func(ctx context.Context) error {
 		return inParallel(burstCalls, burstCallers, func(int) error { return b.call(ctx, review) })
@@ -288,9 +294,24 @@ func (b *burst) measureCalls(ctx context.Context) (burstFigures, error) {
 	for name, used := range costs {
 		f.MillisPerCall[name] = 1000 * used.Cores * f.Seconds / burstCalls
 	}
+	allocatedAfter, err := b.countAllocations(ctx)
+	if err != nil {
+		return burstFigures{}, err
+	}
 	after, err := b.countRequests(ctx)
-	f.Requests = after - before
+	f.Allocations, f.Requests = (allocatedAfter-allocated)/burstCalls, after-before
 	return f, err
+}
+
+func (b *burst) countAllocations(ctx context.Context) (count float64, err error) {
+	for _, address := range b.parts.metrics {
+		metrics, err := readMetrics(ctx, address)
+		if err != nil {
+			return 0, err
+		}
+		count += metrics.sum("go_memstats_mallocs_total")
+	}
+	return count, nil
 }
 
 func (b *burst) call(ctx context.Context, review []byte) error {

@@ -15,6 +15,7 @@ import (
 type parts struct {
 	directory, certificate, key string
 	processes                   map[string]*process.Process
+	metrics                     []string // the addresses at which those that serve the webhook have their metrics
 	releases                    []func()
 }
 

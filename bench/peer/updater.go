@@ -45,6 +45,7 @@ func startVPAWebhook(o options, c *cluster, p *parts) (webhook string, err error
 	if err := p.reserve(&webhook, &metrics); err != nil {
 		return "", err
 	}
+	p.metrics = append(p.metrics, metrics)
 	host, port, _ := net.SplitHostPort(webhook)
 	return webhook, p.start("admission-controller", inheritedEnv(), filepath.Join(o.vpa, "admission-controller"),
 		"--kubeconfig="+c.kubeconfig, "--address="+metrics, "--port="+port,

@@ -377,7 +377,7 @@ func (a *Agent) next(ctx context.Context, queue queue, limiter *limiter, freeFor
 		switch {
 		case !hasToken:
 			queue.Add(name)
-		case a.isUpToDate(ctx, a.pending(name)) && a.mayChange(ctx):
+		case a.IsUpToDate(ctx, a.pending(name)) && a.mayChange(ctx):
 			return name, token, ctx.Err()
 		default:
 			limiter.giveBack(token)
@@ -483,6 +483,8 @@ func (a *Agent) finish(
 	case newest == nil, isCurrent && final:
 		delete(a.services, r.GetService())
 		return nil, isNews, isCurrent
+	case s.isHurried && model.IsRescue(newest):
+		s.queue = a.rescues.steps
 	case isCurrent:
 		s.queue = a.nextQueue(s, from)
 	default:

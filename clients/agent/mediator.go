@@ -7,16 +7,18 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Mediator is a Controller whose services share room, so that the time for one's change can depend on what happens to others.
+// Mediator is a Controller that also takes steps between the agent's calls, and tells the agent what it finds.
 type Mediator interface {
 	Controller
 	// Attach is called once, before anything else.
 	Attach(*Agent)
 }
 
-// Hurry has the next attempt for a service made now, as when there is more room for it. A scale-down that has not begun then takes a
-// spare token of the rescues, because it makes room for one. It does nothing for a service that needs no change, and does not block.
+// Hurry has the next attempt for a service made now. A rescue then does not wait for the limit on the rate, as the Controller has seen
+// the kill for itself. It does nothing for a service that needs no change, and must not be called from Observe.
 func (a *Agent) Hurry(name string) {
+	a.updating.Lock() // The Controller may know of a recommendation that is still being added.
+	defer a.updating.Unlock()
 	a.mu.Lock()
 	s := a.services[name]
 	if s == nil || s.recommendation == nil {
@@ -24,9 +26,8 @@ func (a *Agent) Hurry(name string) {
 		return
 	}
 	s.isHurried = true
-	isWaiting := s.queue == a.changes.first || s.queue == a.changes.retries
-	if isWaiting && model.ScalesDown(s.recommendation) {
-		s.queue = a.rescues.retries
+	if model.IsRescue(s.recommendation) {
+		s.queue = a.rescues.steps
 	}
 	queue, isBusy := s.queue, s.busy
 	a.mu.Unlock()

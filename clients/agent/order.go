@@ -60,9 +60,6 @@ func (a *Agent) firstQueue(s *service) queue {
 // until its change has begun. Otherwise all services that failed during an outage of the receiver would change at once afterwards.
 func (a *Agent) nextQueue(s *service, from queue) queue {
 	queues := a.allowanceOf(s)
-	if from == a.rescues.retries { // It may be a scale-down that was hurried.
-		from = queues.retries
-	}
 	switch {
 	case !slices.Contains([]queue{queues.first, queues.retries, queues.steps}, from): // Only its surge has had a turn.
 		return queues.first

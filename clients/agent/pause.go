@@ -54,10 +54,10 @@ func (a *Agent) mayChange(ctx context.Context) bool { return !a.isPaused(ctx) &&
 // isActing is false while the actuator is a Replica that stands by.
 func (a *Agent) isActing() bool { return a.replica == nil || a.replica.IsActing() }
 
-// isUpToDate reports whether the agent can rely on a recommendation not having been withdrawn. While the watch is not synced, only
+// IsUpToDate reports whether the agent can rely on a recommendation not having been withdrawn. While the watch is not synced, only
 // a rescue is worth the risk. The watch may also be behind without knowing it, as after the process was suspended or when packets
 // are dropped, so the server has to confirm each step of a scale-down.
-func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bool {
+func (a *Agent) IsUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bool {
 	isSynced := a.awaySince.Load() == nil
 	lowersLimit := model.CPULimitChange(r) < 0
 	if !model.ScalesDown(r) && !lowersLimit {

@@ -22,6 +22,9 @@ const InitPrefix = "init.tidemark.dev/"
 // Note records the size that the agent has applied to a container, so that new pods get it too. This is only its format: the agent's
 // package note makes all changes. Arrays of two have CPU first, and then memory.
 type Note struct {
+	// Goal is what all pods should have. Notes of formats up to 21 have Lowering and Temporary instead.
+	Goal *Goal `json:"goal,omitempty"`
+	// Size is what new pods get. It follows the goal as far as they can have that.
 	Size corev1.ResourceRequirements `json:"size"`
 	// Template is what the pod template had at the time. See HoldsFor.
 	Template corev1.ResourceRequirements `json:"template"`
@@ -65,15 +68,18 @@ type Note struct {
 	// MemoryBinds says that a pod has started with less memory than Size although the template has that, and was OOM-killed. It came
 	// from an earlier revision, or another webhook lowered it.
 	MemoryBinds bool `json:"memoryBinds,omitempty"`
-
-	Served *Served `json:"served,omitempty"`
 }
 
-// Served says that no pod had more than some memory at a time, apart from those that were OOM-killed. A pod that has been ready since
-// before then has thus served with that memory, whatever has happened to its size or to the template since.
-type Served struct {
-	MemoryBytes int64       `json:"memoryBytes"`
-	Time        metav1.Time `json:"time"`
+// Goal is the size that the agent is giving to all pods, or has given them.
+type Goal struct {
+	// Size has only the resources that the agent decides.
+	Size corev1.ResourceRequirements `json:"size,omitzero"`
+	// LentCPU is the CPU of running pods with its temporary part, if they have any.
+	LentCPU corev1.ResourceRequirements `json:"lentCPU,omitzero"`
+	// NeedsRestart says that only new pods may be lowered to that memory.
+	NeedsRestart bool `json:"needsRestart,omitempty"`
+	// Revision is that of the recommendation which has set the goal.
+	Revision int64 `json:"revision,omitempty"`
 }
 
 // Denial says that the API server has refused new pods with a size, for a cause that the agent cannot see.
@@ -127,6 +133,7 @@ type Failure struct {
 type checkedNote struct {
 	Size, Template, Origin, Previous, Admitted   CheckedResources
 	Earlier                                      []CheckedResources
+	Goal                                         struct{ Size, LentCPU CheckedResources }
 	Denial                                       struct{ Size, Instead CheckedResources }
 	Rollback                                     struct{ Resources CheckedResources }
 	Failure, TemporaryFailure, FixedCPU, Refusal struct{ Size CheckedResources }

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/protobuf/proto"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
@@ -75,7 +75,6 @@ type Controller struct {
 	recommendations cache.ThreadSafeStore // the latest of each service
 	warned          sync.Map              // the services that have got the warning for their opt-out
 	outages         sync.Map              // by service, the revision for which a lack of pods was reported
-	retargeted      sync.Map              // the revision at which the target of a service last changed
 	lastGiven       sync.Map              // by workloadKey, see rememberGiven
 	awaitedPods     sync.Map              // by workloadKey, since when the webhook has seen pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
@@ -111,8 +110,9 @@ type workloadState struct {
 type serviceID struct{ kind, container string }
 
 type serviceState struct {
-	history plan.History
-	pending *tidemarkv1.Size // the target of a change that has begun and has no outcome yet
+	history  plan.History
+	admitted *tidemarkv1.Recommendation // see plan.Snapshot
+	hasLeft  bool                       // a step has been taken since its namespace has left the selector
 }
 
 // NewController returns a Controller, which the agent runs.
@@ -233,15 +233,6 @@ func (*Controller) HeedsNeedsRestart() {}
 // AppliesTemporaryCPU implements agent.InPlaceResizer.
 func (*Controller) AppliesTemporaryCPU() bool { return true }
 
-// hasOtherTarget reports whether a newer recommendation replaces the target of an older one, also if only in the CPU limit.
-func hasOtherTarget(older, newer *tidemarkv1.Recommendation) bool {
-	if model.Differs(older.GetTarget(), newer.GetTarget()) {
-		return true
-	}
-	movesLimit := model.CPULimitChange(older) != 0 || model.CPULimitChange(newer) != 0
-	return movesLimit && older.GetTargetLimits().GetCpuMillis() != newer.GetTargetLimits().GetCpuMillis()
-}
-
 // Observe remembers the latest recommendation of a service, and reports whether it is for this cluster and these namespaces.
 func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	if k.selection != nil {
@@ -252,7 +243,6 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 	if !isOurs || model.IsHiddenKind(key.kind) {
 		if old := k.latest(service); old != nil {
 			k.recommendations.Delete(service)
-			k.retargeted.Delete(service)
 			k.warned.Delete(service)
 			k.outages.Delete(service)
 			k.lastGiven.Delete(k.actuator.locate(old))
@@ -260,9 +250,6 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 			k.enqueue(k.actuator.locate(old))
 		}
 		return false
-	}
-	if old := k.latest(service); old != nil && hasOtherTarget(old, r) {
-		k.retargeted.Store(service, r.GetRevision())
 	}
 	k.recommendations.Add(service, r)
 	k.follow(key.namespace)
@@ -345,7 +332,7 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 
 // describe adds what the Controller remembers to a snapshot.
 func (k *Controller) describe(s *plan.Snapshot) {
-	s.Cgroups, s.Shares = k.staleCgroups(s.Pods), k.sharer.shares.Load()
+	s.Cgroups, s.Rests = k.staleCgroups(s.Pods), k.sharer.rests.Load()
 	started, pause := k.status()
 	s.Agent.Started, s.Agent.Pause = k.election.actsSince(started), pause
 	s.HasLostPod = k.hasLostPod(s.Workload)
@@ -411,31 +398,34 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 		return nil, nil, err
 	}
 	// The lock and the reads may have taken a while.
-	if latest := k.latest(r.GetService()); latest.GetRevision() > r.GetRevision() {
-		if plan.IsHeld(latest) {
-			return nil, nil, wait(plan.BlockedInterval, "its changes are on hold")
-		}
-		// After a scale-down was withdrawn halfway, a later recommendation may have its target again, as the current size.
-		retargeted, _ := k.retargeted.Load(r.GetService())
-		revision, _ := retargeted.(int64)
-		if revision > r.GetRevision() || model.Differs(latest.GetTarget(), r.GetTarget()) {
-			return nil, nil, wait(plan.BlockedInterval, "a newer recommendation has another target")
-		}
-		s.Recommendation = proto.CloneOf(r)
-		s.Recommendation.Disruption = min(r.GetDisruption(), latest.GetDisruption())
+	s.Recommendation, s.Admitted, s.isConfirmed = cmp.Or(k.latest(r.GetService()), r), r, true
+	action, err := state.take(ctx, s)
+	if isOutcome(&action, err) {
+		k.enqueue(keyOf(s.Workload)) // Only a reconciliation renews the agent's warnings.
 	}
+	return s.report(&action, err)
+}
+
+// take runs a step with what is remembered of its service, and remembers the result.
+func (w *workloadState) take(ctx context.Context, s *step) (plan.Action, error) {
 	id := serviceID{s.Workload.Kind, s.Container}
-	s.History = state.services[id].history
-	size, limits, err := s.apply(ctx)
-	if !s.History.HasSameHolders(state.services[id].history) { // Only a reconciliation renews the agent's warnings.
-		k.enqueue(keyOf(s.Workload))
+	last := w.services[id]
+	s.History, s.Admitted = last.history, cmp.Or(s.Admitted, last.admitted)
+	action, err := s.run(ctx)
+	next := serviceState{history: s.History, hasLeft: s.IsLeaving && (last.hasLeft || err == nil)}
+	if action.IsOpen && !isOutcome(&action, err) {
+		next.admitted = s.Admitted
 	}
-	next := serviceState{history: s.History}
-	if err != nil && !isRefused(err) {
-		next.pending = r.GetTarget()
+	w.services[id] = next
+	return action, err
+}
+
+// isOutcome reports whether a step has ended its change.
+func isOutcome(action *plan.Action, err error) bool {
+	if err != nil {
+		return isRefused(err)
 	}
-	state.services[id] = next
-	return size, limits, err
+	return action.Outcome == plan.Done || action.Outcome == plan.Refuse
 }
 
 // reconcile takes a step for each service of a workload after an event, and returns when to do so again without one.
@@ -451,29 +441,34 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 	again := plan.Never
 	var failures, problems, warnings error
 	for _, service := range services {
-		id, s := serviceID{key.kind, service.Container}, k.stepFor(service)
-		pending := state.services[id].pending
-		if pending != nil && !model.Differs(pending, service.Recommendation.GetTarget()) {
-			s.Mode = plan.Pending
+		s := k.stepFor(service)
+		s.IsLeaving = service.Workload.OptedOut() || !k.Covers(key.namespace)
+		if s.IsLeaving && state.services[serviceID{key.kind, s.Container}].hasLeft && s.isTakenOver() {
+			continue
 		}
-		s.History = state.services[id].history
-		action, err := s.run(ctx)
-		state.services[id] = serviceState{s.History, pending}
+		action, err := state.take(ctx, s)
 		if err != nil {
-			failures, action.Delay = errors.Join(failures, err), 5*plan.PollInterval
+			failures, again = errors.Join(failures, err), min(again, 5*plan.PollInterval)
 		}
-		if err == nil && s.Mode == plan.Watching {
+		if err == nil && !action.IsOpen { // Otherwise the agent asks again, and reports.
 			k.reportOutage(s, action.Outage)
+			again = min(again, action.Delay)
 		}
-		if host := k.sharer.host.Load(); host != nil && action.HurriesChange {
+		hasNews := action.IsOpen && isOutcome(&action, err)
+		if host := k.sharer.host.Load(); host != nil && (hasNews || action.HurriesChange) {
 			host.Hurry(service.Recommendation.GetService())
 		}
-		again = min(again, action.Delay)
+		again = min(again, action.Revisit)
 		problems, warnings = s.join(problems, action.Problem), s.join(warnings, action.Warning)
 	}
 	k.options.Monitor.SetProblem(fmt.Sprint(key), problems)
 	k.options.Monitor.SetWarning(fmt.Sprint(key), warnings)
 	return again, failures
+}
+
+// isTakenOver reports whether another agent has given a goal to a service whose namespace has left this one.
+func (s *step) isTakenOver() bool {
+	return !s.Workload.OptedOut() && note.Read(s.Workload, s.Container, time.Now()).HasOwnSize()
 }
 
 // join adds what people should know of the container, if anything, to what they should know of its workload.
@@ -491,7 +486,7 @@ func (s *step) join(others error, text string) error {
 // findServices returns the containers of a workload that have a recommendation, a note or a boost, from the caches.
 func (k *Controller) findServices(ctx context.Context, key workloadKey) (services []plan.Service, err error) {
 	from := k.cachesOf(key.namespace)
-	if from == nil || !k.Covers(key.namespace) {
+	if from == nil || (!k.Covers(key.namespace) && !k.selection.isLeaving(key.namespace)) {
 		return nil, nil
 	}
 	w, err := from.getWorkload(ctx, key)
@@ -502,7 +497,7 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 		return nil, err
 	}
 	k.warnIfOptedOut(ctx, w)
-	if isOurs := w.CheckOwnership() == nil; !isOurs {
+	if w.CheckResizable() != nil {
 		return nil, nil
 	}
 	found, err := from.listPods(ctx, w)

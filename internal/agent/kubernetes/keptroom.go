@@ -17,7 +17,7 @@ func (s *step) readKeptRoom() {
 	s.Constraints.Kept, s.evictions = s.controller.sharer.keptForOthers(s)
 }
 
-// shareStake enters the service into the contests for room, before the writes of its action are made. It returns false if the step has
+// shareStake records the service's stake, before the writes of its action are made. It returns false if the step has
 // to decide again, because another has begun an eviction since it read the kept room. The two might count on the same room otherwise.
 func (s *step) shareStake(action *plan.Action) bool {
 	if s.actuator.DryRun {
@@ -41,7 +41,7 @@ func (s *step) shareStake(action *plan.Action) bool {
 }
 
 // keptForOthers returns the room that is kept for the evicted pods of all services but that of a step, and how many evictions have begun so
-// far. It does not wait for the next call of Share, as a raise could take that room meanwhile.
+// far.
 func (s *sharer) keptForOthers(asking *step) (kept []room.KeptRoom, evictions int) {
 	own := keyOf(asking.Workload)
 	s.mu.Lock()

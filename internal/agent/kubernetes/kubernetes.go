@@ -5,7 +5,7 @@
 // the pod template is changed, if the recommendation allows restarts. The number of replicas is
 // changed if the recommendation changes it. A workload that is scaled to zero stays so.
 //
-// Every call of Apply reads the state of the cluster, takes one step and returns; the agent calls again until the sizes match.
+// Every call of Apply and every event reads the state of the cluster and takes one step; the agent calls again until the sizes match.
 // All that matters is kept in the cluster, so after a restart the agent continues where it left off. Package plan decides each step.
 //
 // After pods were resized in place, the template keeps its old size, as changing it would restart them. The size is noted on
@@ -74,10 +74,11 @@ func (a *Actuator) smallestSize(ctx context.Context, from reader, r *tidemarkv1.
 type step struct {
 	plan.Snapshot
 
-	actuator   *Actuator
-	controller *Controller
-	incomplete []*pods.Workload // see readIncompleteWorkloads
-	evictions  int              // how many had begun when it read the kept room
+	actuator    *Actuator
+	controller  *Controller
+	isConfirmed bool             // see confirm
+	incomplete  []*pods.Workload // see readIncompleteWorkloads
+	evictions   int              // how many had begun when it read the kept room
 }
 
 // newStep reads what it takes to apply a recommendation.
@@ -87,7 +88,6 @@ func (k *Controller) newStep(ctx context.Context, r *tidemarkv1.Recommendation) 
 		return nil, err
 	}
 	s := k.stepFor(service)
-	s.Mode = plan.Applying
 	if err := s.readCluster(ctx); err != nil {
 		return nil, fmt.Errorf("%s: %w", s.Workload, err)
 	}
@@ -125,6 +125,9 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 		if err := action.Rejection(s.Rejections); err != nil {
 			return action, err
 		}
+		if action.NeedsServer && !s.confirm(ctx) {
+			return action, wait(plan.PollInterval, "the server has yet to confirm the change")
+		}
 		if !s.shareStake(&action) {
 			s.readKeptRoom()
 			continue
@@ -145,7 +148,17 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 
 // checkMayWrite fails if the agent has lost its lease or the namespace. It follows the reads, which may have taken a while.
 func (s *step) checkMayWrite() error {
+	if s.IsLeaving {
+		return s.controller.election.check()
+	}
 	return cmp.Or(s.controller.election.check(), s.controller.selection.check(s.Workload.Namespace))
+}
+
+// confirm reports whether the server still stands by the recommendation.
+func (s *step) confirm(ctx context.Context) bool {
+	host := s.controller.sharer.host.Load()
+	s.isConfirmed = s.isConfirmed || host == nil || host.IsUpToDate(ctx, s.Recommendation)
+	return s.isConfirmed
 }
 
 // readWhatIsNeeded adds to the snapshot what an action has lacked, and reports whether that was anything.
@@ -165,12 +178,13 @@ func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Action) (bool,
 	return action.NeedsAllPods || len(action.NeedsVolumes) > 0, nil
 }
 
-// apply runs the step, and returns what agent.Controller's ApplyWithLimits does.
-func (s *step) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+// report returns what agent.Controller's ApplyWithLimits does for the result of a step.
+func (s *step) report(action *plan.Action, err error) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	var partial *tidemarkv1.Size // for a server that has no other way to learn of a change that was cut
-	action, err := s.run(ctx)
 	switch {
 	case err != nil:
+	case !action.IsOpen:
+		err = wait(plan.BlockedInterval, "a newer recommendation holds it, or has another target")
 	case action.Outcome == plan.Done, action.Outcome == plan.Change && s.actuator.DryRun:
 		size, limits := action.Size.ToAPI(s.Workload)
 		if len(s.Pods) == 0 || s.Workload.IsAsleep() {

@@ -94,7 +94,7 @@ func (s *step) readAgain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if w.UID != s.Workload.UID || w.CheckOwnership() != nil {
+	if w.UID != s.Workload.UID || (w.CheckOwnership() != nil && !s.IsLeaving) || w.OptedOut() != s.Workload.OptedOut() {
 		return wait(plan.PollInterval, "it has just been changed")
 	}
 	s.Workload = w

@@ -35,8 +35,8 @@ func (k *Controller) reportOutage(s *step, why string) {
 	}
 }
 
-// warnIfOptedOut tells the team of a workload that has opted out if its new pods lose a rescue by that. The agent must not write to such
-// a workload, so it repeats the Event after a restart.
+// warnIfOptedOut tells the team of a workload that has opted out if its new pods lose a rescue by that. The step that
+// follows gives them the template, and has no recommendation that would tell of the kill.
 func (k *Controller) warnIfOptedOut(ctx context.Context, w *pods.Workload) {
 	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
 	for _, item := range items {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -17,15 +18,18 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// leaveTime is how long the agent undoes its changes in a namespace that has stopped matching. It covers the wait of a move for a node.
+const leaveTime = 20 * time.Minute
+
 // selection follows which namespaces match Options.NamespaceSelector. None matches until the API server has listed it, so an agent
 // that may not read namespaces changes nothing.
 //
-// A namespace that stops matching is left as it is, even where its pods have temporary CPU or a boost. Whoever has removed the label
-// expects the changes to stop, and another agent may be in charge of those pods by now.
+// A namespace that stops matching is treated like a workload that opts out, for leaveTime. Its pods get back what the agent has taken.
 type selection struct {
 	controller *Controller
 	informer   atomic.Pointer[watch.Informer] // nil until it runs
 	matching   sync.Map                       // its keys are the names of namespaces
+	left       sync.Map                       // when a namespace has stopped matching, by its name
 
 	// recommendations has the latest of every service, also in namespaces that do not match. The server sends a recommendation only
 	// once, and a rescue may already be pending when its namespace begins to match.
@@ -76,12 +80,14 @@ func (s *selection) update(before, after string) {
 	}
 	logger := s.controller.actuator.Logger
 	if after == "" {
+		s.left.Store(before, time.Now())
 		s.matching.Delete(before)
 		s.recheck(before)
-		logger.Info("a namespace no longer matches the selector, so nothing more is changed in it", "namespace", before)
+		logger.Info("a namespace no longer matches the selector, so its pods go back to their manifests", "namespace", before)
 		return
 	}
 	s.matching.Store(after, nil)
+	s.left.Delete(after)
 	s.recheck(after)
 	logger.Info("a namespace matches the selector", "namespace", after)
 }
@@ -118,17 +124,28 @@ func (s *selection) latest(service string) *tidemarkv1.Recommendation {
 	return r
 }
 
-// includes reports whether a namespace matches. A nil selection includes none.
+// includes reports whether a namespace has to be watched. A nil selection includes none.
 func (s *selection) includes(namespace string) bool {
+	return s != nil && (!s.excludes(namespace) || s.isLeaving(namespace))
+}
+
+// isLeaving reports whether a namespace has recently stopped matching.
+func (s *selection) isLeaving(namespace string) bool {
+	if s == nil {
+		return false
+	}
+	left, ok := s.left.Load(namespace)
+	return ok && time.Since(left.(time.Time)) < leaveTime
+}
+
+// excludes reports whether a namespace fails to match. A nil selection excludes none.
+func (s *selection) excludes(namespace string) bool {
 	if s == nil {
 		return false
 	}
 	_, ok := s.matching.Load(namespace)
-	return ok
+	return !ok
 }
-
-// excludes reports whether a namespace fails to match. A nil selection excludes none.
-func (s *selection) excludes(namespace string) bool { return s != nil && !s.includes(namespace) }
 
 // check returns an error for a step whose namespace has stopped matching since the step was queued. The server is not told, as the
 // service may be another agent's now.

@@ -1,7 +1,6 @@
 package kubernetes
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -11,58 +10,38 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/ctxtime"
-	"github.com/tidemark-project/tidemark/internal/model"
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 const (
-	// shareInterval is the time between two calls of room.Share, and shareTimeout bounds the reads of one.
+	// shareInterval is the time between two renewals of the rests, and shareTimeout bounds the reads of one.
 	shareInterval = 2 * time.Second
 	shareTimeout  = 5 * time.Second
-	// How long what was read of a namespace counts. Quotas rarely change, and are read sooner only while a pod lacks room.
-	quotaLifetime        = 5 * time.Minute
-	claimedQuotaLifetime = 30 * time.Second
+	// failedCreateInterval is how often the Events of a namespace with loans are read.
 	failedCreateInterval = 10 * time.Second
 )
 
-// sharer settles what the services of a Controller take from each other and from other pods. It collects their stakes, calls room.Share
-// every few seconds, and has those services take a step for which the outcome has changed.
+// sharer collects the stakes of a Controller's services. It finds out every few seconds where lent CPU has to return, and has the
+// services that have borrowed there take a step.
 type sharer struct {
 	controller *Controller
 	neighbours *neighbours
-	shares     atomic.Pointer[room.Shares]
+	rests      atomic.Pointer[room.Rests]
 	host       atomic.Pointer[agent.Agent] // nil unless an agent runs the Controller
 
 	mu        sync.Mutex
 	stakes    map[workloadKey]map[string]room.Stake // by container; none is empty
 	evictions int                                   // how many the steps have begun
 
-	// These belong to run.
-	namespaces map[string]*contestedNamespace
-	usage      usageCache
-	hurried    map[string]int64 // by service: the revision of the scale-down that was put first
-}
-
-// contestedNamespace is what was last read of a namespace in which a service has a stake.
-type contestedNamespace struct {
-	quotas            []corev1.ResourceQuota
-	failedCreates     []corev1.Event
-	quotasRead        time.Time
-	failedCreatesRead time.Time
+	eventsRead map[string]time.Time // by namespace; it belongs to run
 }
 
 func newSharer(k *Controller) *sharer {
-	return &sharer{
-		controller: k, neighbours: newNeighbours(), stakes: map[workloadKey]map[string]room.Stake{},
-		namespaces: map[string]*contestedNamespace{}, usage: usageCache{}, hurried: map[string]int64{},
-	}
+	return &sharer{controller: k, neighbours: newNeighbours(), stakes: map[workloadKey]map[string]room.Stake{}, eventsRead: map[string]time.Time{}}
 }
 
 // Attach implements agent.Mediator.
@@ -97,19 +76,20 @@ func (s *sharer) dropLocked(key workloadKey, isDropped func(container string) bo
 	}
 }
 
-// listStakes returns all stakes in a fixed order, and the workload of each.
-func (s *sharer) listStakes() (stakes []room.Stake, workloads []workloadKey) {
+// listStakes returns all stakes, and the workload of each loan.
+func (s *sharer) listStakes() (stakes []room.Stake, borrowers map[room.Loan]workloadKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	byPath := func(a, b workloadKey) int {
-		return cmp.Or(cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.name, b.name), cmp.Compare(a.kind, b.kind))
-	}
-	for _, key := range slices.SortedFunc(maps.Keys(s.stakes), byPath) {
-		for _, container := range slices.Sorted(maps.Keys(s.stakes[key])) {
-			stakes, workloads = append(stakes, s.stakes[key][container]), append(workloads, key)
+	borrowers = map[room.Loan]workloadKey{}
+	for key, byContainer := range s.stakes {
+		for _, stake := range byContainer {
+			stakes = append(stakes, stake)
+			for _, loan := range stake.Loans {
+				borrowers[loan] = key
+			}
 		}
 	}
-	return stakes, workloads
+	return stakes, borrowers
 }
 
 // run shares the room until ctx ends.
@@ -123,143 +103,51 @@ func (s *sharer) run(ctx context.Context) error {
 	}
 }
 
-// share settles all contests once.
+// share renews the rests once.
 func (s *sharer) share(ctx context.Context) {
-	stakes, workloads := s.listStakes()
-	cluster := &room.Cluster{Stakes: stakes, SeesAllPods: s.neighbours.seesAll()}
-	if last := s.shares.Load(); last != nil {
-		cluster.History = last.History
-	}
-	s.readCluster(ctx, cluster)
-
-	cluster.Usage = s.usage.current(s.controller.latest)
-	shares := room.Share(cluster, time.Now())
-	if host := s.host.Load(); host != nil && s.usage.refresh(ctx, host, shares.Contested, s.controller.latest) {
-		cluster.Usage = s.usage.current(s.controller.latest)
-		shares = room.Share(cluster, time.Now())
-	}
-	s.shares.Store(shares)
-
-	for i := range stakes {
-		if shares.TakesFrom(&stakes[i]) {
-			s.controller.enqueue(workloads[i])
-		}
-	}
-	if host := s.host.Load(); host != nil {
-		for _, service := range slices.Concat(shares.Relieved, s.findScaleDowns(shares.Crowded)) {
-			host.Hurry(service)
-		}
-	}
-}
-
-// readCluster adds the nodes, pods and quotas that the stakes are about. Where a read fails, the result of the last one stays.
-func (s *sharer) readCluster(ctx context.Context, cluster *room.Cluster) {
 	ctx, cancel := context.WithTimeout(ctx, shareTimeout)
 	defer cancel()
-	hasLoans, hasClaims := map[string]bool{}, map[string]bool{}
+	stakes, borrowers := s.listStakes()
+	if len(borrowers) == 0 && s.rests.Load().IsEmpty() {
+		return
+	}
 	var nodeNames []string
-	for i := range cluster.Stakes {
-		stake := &cluster.Stakes[i]
-		hasLoans[stake.Namespace] = hasLoans[stake.Namespace] || stake.HasLoans()
-		hasClaims[stake.Namespace] = hasClaims[stake.Namespace] || stake.HasClaims()
-		nodeNames = append(nodeNames, stake.Nodes()...)
+	cluster := &room.Cluster{Stakes: stakes, Inventory: room.Inventory{Neighbours: s.neighbours.all(), SeesAllPods: s.neighbours.seesAll()}}
+	maps.DeleteFunc(s.eventsRead, func(_ string, read time.Time) bool { return time.Since(read) >= failedCreateInterval })
+	for loan := range borrowers {
+		nodeNames = append(nodeNames, loan.Node)
+		cluster.FailedCreates = append(cluster.FailedCreates, s.readFailedCreates(ctx, loan.Namespace)...)
 	}
-	maps.DeleteFunc(s.namespaces, func(name string, _ *contestedNamespace) bool { return !hasLoans[name] && !hasClaims[name] })
-	if len(cluster.Stakes) == 0 {
-		return
-	}
-	nodes, err := s.controller.nodes.get(ctx, s.controller.actuator.Client, nodeListLifetime, nodeNames)
+	var err error
+	cluster.Nodes, err = s.controller.nodes.get(ctx, s.controller.actuator.Client, nodeListLifetime, nodeNames)
 	s.logFailure(ctx, "nodes", err)
-	cluster.Nodes, cluster.Neighbours = nodes, s.neighbours.all()
-	for name := range hasLoans {
-		if !hasLoans[name] && !hasClaims[name] {
-			continue
-		}
-		n := cmp.Or(s.namespaces[name], &contestedNamespace{})
-		s.namespaces[name] = n
-		s.readQuotas(ctx, name, n, hasClaims[name])
-		cluster.Quotas = append(cluster.Quotas, n.quotas...)
-		if hasLoans[name] && slices.ContainsFunc(n.quotas, room.LimitsCPU) {
-			s.readFailedCreates(ctx, name, n)
-			cluster.FailedCreates = append(cluster.FailedCreates, n.failedCreates...)
+
+	rests := s.rests.Load().Renewed(cluster, time.Now())
+	s.rests.Store(rests)
+	for loan, key := range borrowers {
+		if _, isResting := rests.Forbid(loan); isResting {
+			s.controller.enqueue(key)
 		}
 	}
 }
 
-func (s *sharer) readQuotas(ctx context.Context, namespace string, n *contestedNamespace, hasClaims bool) {
-	lifetime := quotaLifetime
-	if hasClaims || len(n.failedCreates) > 0 {
-		lifetime = claimedQuotaLifetime
+// readFailedCreates returns the Events of refused pods in a namespace, unless they have just been read.
+func (s *sharer) readFailedCreates(ctx context.Context, namespace string) []corev1.Event {
+	if _, isRead := s.eventsRead[namespace]; isRead {
+		return nil
 	}
-	if time.Since(n.quotasRead) < lifetime {
-		return
-	}
-	list, err := s.controller.actuator.Client.CoreV1().ResourceQuotas(namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		s.logFailure(ctx, "quotas", err)
-		return
-	}
-	n.quotas, n.quotasRead = list.Items, time.Now()
-}
-
-func (s *sharer) readFailedCreates(ctx context.Context, namespace string, n *contestedNamespace) {
-	if time.Since(n.failedCreatesRead) < failedCreateInterval {
-		return
-	}
+	s.eventsRead[namespace] = time.Now()
 	list, err := s.controller.actuator.Client.CoreV1().Events(namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=FailedCreate"})
 	if err != nil {
 		s.logFailure(ctx, "Events", err)
-		return
+		return nil
 	}
-	n.failedCreates, n.failedCreatesRead = list.Items, time.Now()
+	return list.Items
 }
 
 // logFailure is quiet, as the steps of the services report an API server that is away.
 func (s *sharer) logFailure(ctx context.Context, what string, err error) {
-	s.controller.actuator.Logger.DebugContext(ctx, "room is shared without a fresh list", "of", what, "error", err)
-}
-
-// findScaleDowns returns the services whose target would free a resource in one of some places, each once for a recommendation.
-func (s *sharer) findScaleDowns(places []room.Place) (services []string) {
-	k, hurried := s.controller, map[string]int64{}
-	for _, place := range places {
-		index, values := cache.NamespaceIndex, []string{place.Namespace}
-		if place.Node != "" {
-			index, values = byWorkload, s.workloadsOn(place.Node)
-		}
-		for _, value := range values {
-			items, _ := k.recommendations.ByIndex(index, value) // It fails only for an unknown index.
-			for _, item := range items {
-				if recommendation := item.(*tidemarkv1.Recommendation); frees(recommendation, place.Resource) {
-					hurried[recommendation.GetService()] = recommendation.GetRevision()
-				}
-			}
-		}
+	if err != nil {
+		s.controller.actuator.Logger.DebugContext(ctx, "room is shared without a fresh list", "of", what, "error", err)
 	}
-	for service, revision := range hurried {
-		if s.hurried[service] != revision {
-			services = append(services, service)
-		}
-	}
-	s.hurried = hurried
-	return services
-}
-
-// frees reports whether the lasting target of a recommendation requests less of a resource than the service has.
-func frees(r *tidemarkv1.Recommendation, resource pods.Resource) bool {
-	r = model.Lasting(r)
-	target := pods.SizeFromAPI(r.GetTarget(), nil)[resource].Request
-	return target > 0 && target < pods.SizeFromAPI(r.GetCurrent(), nil)[resource].Request
-}
-
-// workloadsOn returns the paths of the workloads that the agent follows and that have a pod on a node.
-func (s *sharer) workloadsOn(node string) (paths []string) {
-	for _, neighbour := range s.neighbours.on(node) {
-		if c := s.controller.cachesOf(neighbour.Namespace); c != nil {
-			if pod, ok, _ := c.informers[podKind].GetByKey(neighbour.Namespace + "/" + neighbour.Name); ok {
-				paths = append(paths, c.keyOf(pod).path())
-			}
-		}
-	}
-	return paths
 }

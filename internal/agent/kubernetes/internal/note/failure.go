@@ -189,7 +189,7 @@ func (n Note) RecordCannotStart(c CannotStart) Note {
 	d := &n.data
 	d.Failure, d.Time, d.Ahead = newFailure(c.Failed, c.Reason, n.now.Add(RetrySize)), metav1.NewTime(n.now), false
 	if previous, _ := n.Previous(); c.Fallback.IsBelow(previous) {
-		d.Previous = nil // The template is the last resort of new pods. Running ones do not shrink to it for a sibling.
+		d.Previous = nil // The template is the last resort of new pods.
 	}
 	if d.Rollback != nil {
 		d.Template, d.Failure.Until = pods.CPUAndMemory(d.Rollback.Resources), metav1.NewTime(n.now.Add(RetryRollout))

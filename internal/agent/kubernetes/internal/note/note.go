@@ -1,6 +1,6 @@
 // Package note owns what the Kubernetes agent has to remember of a service through its own restarts. A note is an annotation of the
-// workload. It stores the size of the service for the webhook, and the sizes that have failed, and it alone says whether one of those
-// may be tried again.
+// workload. It stores the goal of the service (goal.go), the size that the webhook gives to new pods, and the sizes that have failed. It
+// alone says whether one of those may be tried again.
 //
 // A Note is a value. Each method that is named after something that happened returns a changed copy, and nobody else sets a field.
 // Each resource is in one of these states:
@@ -9,13 +9,12 @@
 //	template   the template        no note              a size is recorded
 //	noted      the noted size      RecordSize           any other state begins
 //	ahead      the noted size      RecordAhead          all pods have the size, or it is withdrawn
-//	lowering   the size before     RecordScaleDown      all pods are lowered, or the scale-down is withdrawn
 //	edited     the template        a new template       no pod is from the earlier template, or a size is recorded
 //	rollout    the template        RecordRollout        all pods run with the template, or it is restored
 //	failed     the last that ran   RecordCannotStart    its time is over, or a node has room
 //	denied     the last admitted   RecordDenial         its time is over, or no other size is admitted either
 //
-// The note also has the evictions of the last day (moves.go), and the memory that pods have served with before a raise (served.go).
+// The note also has the evictions of the last day (moves.go).
 //
 // The JSON is kube.Note, which the sources read too. It is released, so it only gains fields.
 package note
@@ -38,9 +37,11 @@ const maxEarlierSizes = 3
 
 // Note is what is known of one container of a workload, at one time.
 type Note struct {
-	data   kube.Note
-	stored *kube.Note // as it was read; nil if the workload has none
-	now    time.Time
+	data       kube.Note
+	goal       Goal
+	storedGoal Goal
+	stored     *kube.Note // as it was read; nil if the workload has none
+	now        time.Time
 }
 
 // Read returns the note of a container as it applies to the present template. Without an annotation, the note says that new pods get
@@ -48,7 +49,8 @@ type Note struct {
 func Read(w *pods.Workload, container string, now time.Time) Note {
 	n := Note{stored: kube.ReadNote(w.Annotations, container), now: now}
 	if n.stored != nil {
-		n.data = *n.stored
+		n.data, n.goal = *n.stored, readGoal(n.stored)
+		n.storedGoal = n.goal
 	}
 	declared := pods.FindContainer(&w.Template.Spec, container)
 	if declared == nil {
@@ -79,11 +81,12 @@ func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
 		}
 		return new(pods.SizeOf(*has).With(r, declared).Requirements())
 	}
-	n = n.replaceSize(n.Size().With(r, declared)).RecordScaleDown(r, 0)
+	n = n.replaceSize(n.Size().With(r, declared))
+	n.goal.Size[r] = pods.Amount{}
 	d := &n.data
 	d.Previous, d.Admitted, d.Origin, d.Rollback = replace(d.Previous), replace(d.Admitted), replace(d.Origin), nil
 	if r == pods.Memory {
-		d.LimitAlone, d.MemoryBinds = false, false
+		d.LimitAlone, d.MemoryBinds, n.goal.NeedsRestart = false, false, false
 	}
 	if d.Failure != nil {
 		d.Failure = new(*d.Failure)
@@ -110,7 +113,7 @@ func (n Note) NeedsWrite() bool {
 	if n.stored == nil {
 		return !n.IsEmpty()
 	}
-	return !equality.Semantic.DeepEqual(&n.data, n.stored)
+	return n.goal != n.storedGoal || !equality.Semantic.DeepEqual(&n.data, n.stored)
 }
 
 // IsEmpty reports whether the note gives new pods nothing, and has nothing that is under way or has failed.
@@ -119,7 +122,7 @@ func (n Note) IsEmpty() bool {
 	switch {
 	case n.Size() != n.Template(), d.Origin != nil, len(d.OwnInit) > 0, d.MemoryBinds:
 		return false
-	case d.Rollback != nil, d.Lowering != [2]int64{}, d.Temporary, d.LimitAlone:
+	case n.HasOwnSize(), n.goal.LentCPU != pods.Amount{}, d.Rollback != nil, d.LimitAlone:
 		return false
 	default:
 		return cmp.Or(d.Failure, d.Refusal, d.TemporaryFailure, d.FixedCPU) == nil && len(d.Moves) == 0
@@ -145,6 +148,7 @@ type Followers struct {
 // ToStore returns the content of the annotation.
 func (n Note) ToStore(followers Followers) *kube.Note {
 	d := n.withoutExpired()
+	d.Goal, d.Lowering, d.Temporary = n.goal.encode(), [2]int64{}, false
 	d.Main, d.OwnInit, d.Time.Time = followers.IsMain, followers.Own, cmp.Or(d.Time.Time, n.now)
 	return &d
 }
@@ -229,20 +233,7 @@ func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 		n.data.Edited[r] = n.data.Edited[r] && size[r] == before[r]
 	}
 	n.data.Time = metav1.NewTime(n.now)
-	if size[pods.Memory].Exceeds(before[pods.Memory]) {
-		n = n.recordServed(replicas)
-	}
 	return n.replaceSize(size)
-}
-
-// RecordShrunkForSibling says that a healthy pod has gone back to an amount so that another replica can run. New pods must not take
-// that room.
-func (n Note) RecordShrunkForSibling(r pods.Resource, amount pods.Amount) Note {
-	if !n.Size()[r].Exceeds(amount) {
-		return n
-	}
-	n.data.Time = metav1.NewTime(n.now)
-	return n.replaceSize(n.Size().With(r, amount))
 }
 
 // IsEdited reports whether a resource has been changed in the template, and pods from before that may be left. What those have
@@ -289,15 +280,6 @@ func (n Note) RecordCaughtUp() Note {
 	return n
 }
 
-// ScaleDown returns the request to which the pods are being lowered, or 0.
-func (n Note) ScaleDown(r pods.Resource) int64 { return n.data.Lowering[r] }
-
-// RecordScaleDown says that the first pod is about to be lowered to a request. With 0, that is over.
-func (n Note) RecordScaleDown(r pods.Resource, request int64) Note {
-	n.data.Lowering[r] = request
-	return n
-}
-
 // HasLimitAlone reports whether a pod's memory limit has risen above a request that it equalled, as there was no room for the request.
 func (n Note) HasLimitAlone() bool { return n.data.LimitAlone }
 
@@ -317,18 +299,9 @@ func (n Note) RecordRequestsFollowed() Note {
 	return n.replaceSize(size)
 }
 
-// HasLentCPU reports whether running pods may have temporary CPU beyond the size.
-func (n Note) HasLentCPU() bool { return n.data.Temporary }
-
-// RecordLentCPU begins that state.
-func (n Note) RecordLentCPU() Note {
-	n.data.Temporary = true
-	return n
-}
-
-// RecordCPUReturned ends it.
+// RecordCPUReturned says that no pod has temporary CPU any more.
 func (n Note) RecordCPUReturned() Note {
-	n.data.Temporary = false
+	n.goal.LentCPU = pods.Amount{}
 	return n
 }
 
@@ -381,11 +354,12 @@ func (n Note) IsOrigin(size pods.Size) bool {
 func (n Note) startOver(size, template pods.Size) Note {
 	d := n.replaceSize(size).data
 	n.data = kube.Note{
-		Size: d.Size, Template: template.Requirements(), Time: metav1.NewTime(n.now), Earlier: d.Earlier, Served: d.Served,
-		Temporary: d.Temporary, TemporaryFailure: d.TemporaryFailure, FixedCPU: d.FixedCPU, Moves: d.Moves, Leaving: d.Leaving,
+		Size: d.Size, Template: template.Requirements(), Time: metav1.NewTime(n.now), Earlier: d.Earlier,
+		TemporaryFailure: d.TemporaryFailure, FixedCPU: d.FixedCPU, Moves: d.Moves, Leaving: d.Leaving,
 	}
 	for _, r := range pods.Resources {
 		n.data.Edited[r] = size[r] == template[r]
 	}
+	n.goal.Size, n.goal.NeedsRestart = size, false
 	return n
 }

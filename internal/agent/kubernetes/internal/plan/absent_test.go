@@ -25,7 +25,7 @@ func TestRaiseWaitsForTheRoomOfATerminatingReplica(t *testing.T) {
 	db.scale(1)
 	db.Step(db.Now().Add(tick))
 	db.rescue(0, 1300, 1500, none)
-	db.step(plan.Applying)
+	db.step(byAdmission)
 	require.EqualValues(t, 1224, memoryOf(asked(db.pod(0))), "the kubelet would defer more")
 	db.within(time.Minute, db.runs)
 }
@@ -43,7 +43,7 @@ func TestRaiseUnderAQuotaLeavesTheSuccessorItsNotedSize(t *testing.T) {
 	db.agent.Webhook = plan.WebhookRegistered
 	db.drain(1) // It has 1024 MiB, and its successor gets 1150.
 	db.rescue(0, 1400, 1500, none)
-	db.step(plan.Applying)
+	db.step(byAdmission)
 	require.EqualValues(t, 2400-1150, memoryOf(asked(db.pod(0))))
 }
 
@@ -110,28 +110,6 @@ func TestRaiseThatIsWithdrawnLeavesNewPodsWhatTheirOwnerHasAdded(t *testing.T) {
 	db.recommendation.Current.MemoryBytes, db.recommendation.CurrentLimits.MemoryBytes = 1024*mi, 1024*mi
 	db.run(time.Minute)
 	require.EqualValues(t, 1152, db.nextMemory())
-}
-
-func TestPodShrinksForASiblingOnlyWhereAndAsFarAsThatHelps(t *testing.T) {
-	for name, test := range map[string]struct {
-		affinity *corev1.Affinity
-		has      corev1.ResourceRequirements
-	}{
-		"its limit takes no room":           {nil, resources(500, 0, 1024, 3072)},
-		"the sibling may not run beside it": {simcluster.OnePerNode("db"), resources(500, 0, 1536, 3072)},
-	} {
-		t.Run(name, func(t *testing.T) {
-			db := onFullNode(t, owned, withReplicas(2), onNodes(2048, 2048), sized(resources(500, 0, 1024, 2048)),
-				withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = test.affinity }))
-			db.recommend(500, 1536, none)
-			db.run(20 * time.Second)
-			db.confirm()
-			db.Cordon(db.Nodes()[1])
-			db.drain(1)
-			db.run(4 * time.Minute)
-			require.Equal(t, simcluster.SizeOf(test.has), simcluster.SizeOf(asked(db.pod(0))))
-		})
-	}
 }
 
 func TestKillEndsTheWaitOfItsRescue(t *testing.T) {

@@ -39,7 +39,7 @@ const (
 type Event string
 
 // The events. Their values are released, so some keep an older word for the rule that has them: GaveWay is from reclaimLentCPU,
-// TookBackResize from withdrawResize, and Restored from shrinkForSibling, unblockRefusedPods, unblockPendingPods and revertField.
+// TookBackResize from withdrawResize, and Restored from unblockRefusedPods, unblockPendingPods and revertField.
 const (
 	ResizedPod       Event = "Resized"
 	TookBackResize   Event = "TookBackResize"
@@ -84,7 +84,10 @@ type Action struct {
 	Outage     string       // why the workload lacks a pod, or one is killed below its size
 	MovedPod   string       // the pod that the writes evict for want of room
 
-	HurriesChange bool // the next step of the recommendation should not wait for the end of its delay
+	IsOpen        bool          // the action is a step or the outcome of the admitted change
+	NeedsServer   bool          // the writes must not be made for a recommendation that may have been withdrawn
+	Revisit       time.Duration // when to look again without an event, whatever becomes of a change
+	HurriesChange bool          // the next step of the recommendation should not wait for the end of its delay
 
 	Problem, Warning string // what people should know of the service between changes
 	Notice           string // what they should read as an Event, although nothing is written
@@ -121,6 +124,11 @@ func delegate(format string, args ...any) *Action {
 func (a *Action) reason() string { return cmp.Or(a, &Action{}).Reason }
 
 func (a *Action) isRefusal() bool { return a != nil && a.Outcome == Refuse }
+
+// onlyGoesBack reports whether the writes restore a size or end a loan, which takes no recommendation.
+func (a *Action) onlyGoesBack() bool {
+	return a.Event == Restored || a.Event == GaveWay || a.Event == EndedBoost
+}
 
 func (a *Action) isOnFullNode() bool { return a != nil && a.fullNode != "" }
 

@@ -58,13 +58,13 @@ func (b *booster) isMovingForCPU() bool {
 	})
 }
 
-// mayRunOnFixedCPU reports whether a pod may get a node whose kubelet has kept the boost of any service.
+// mayRunOnFixedCPU reports whether a pod may get a node whose kubelet has kept a boost of the service.
 func (b *booster) mayRunOnFixedCPU(pod *replica) bool {
-	own := b.note.FixedCPUNodes()
+	fixed := b.note.FixedCPUNodes()
 	if b.requireConstraints().Nodes == nil {
-		return len(own) > 0
+		return len(fixed) > 0
 	}
-	return b.ledger().MayRunOnAny(pod.Replica, func(node string) bool { return slices.Contains(own, node) || b.Shares.HasFixedCPU(node) })
+	return b.ledger().MayRunOnAny(pod.Replica, func(node string) bool { return slices.Contains(fixed, node) })
 }
 
 // longestStart is how long a pod that does not become ready counts as starting. A standby may never be ready, by design.

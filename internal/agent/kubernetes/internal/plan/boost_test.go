@@ -13,7 +13,6 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -72,7 +71,7 @@ func TestBoostEndsOnTimeWhateverTheServerSays(t *testing.T) {
 			db.finishStart()
 			db.run(55 * time.Second)
 			require.Equal(t, cpu{1500, 1500}, cpuOf(db.pod(0)))
-			require.Equal(t, 10*time.Second, db.step(plan.Watching).Delay)
+			require.Equal(t, 10*time.Second, db.step(byEvent).Revisit)
 			db.run(15 * time.Second)
 			db.requireCPU(half)
 		})
@@ -165,7 +164,7 @@ func TestBoostThatAKubeletKeepsIsNoSizeAndIsLeftAlone(t *testing.T) {
 			db.startBoosted(threefold)
 			db.finishStart()
 			db.run(time.Minute)
-			require.EqualValues(t, 500, plan.SmallestSize(db.snapshot(plan.Watching)).GetCpuMillis())
+			require.EqualValues(t, 500, plan.SmallestSize(db.snapshot(byEvent)).GetCpuMillis())
 			generation := db.pod(0).Generation
 			change(db)
 			db.run(5 * time.Minute)
@@ -183,7 +182,6 @@ func TestBoostThatAKubeletKeepsIsNotGivenAgain(t *testing.T) {
 	db.finishStart()
 	db.run(time.Minute)
 	require.Nil(t, kube.Condition(db.pod(0), corev1.PodResizePending), "it would block a rescue")
-	require.Equal(t, []string{"node-0"}, db.lastWatch.Stake.FixedCPUNodes, "other services learn of the node")
 	db.startBoosted(threefold)
 	db.requireCPU(half)
 
@@ -198,9 +196,6 @@ func TestPodGetsNoBoostThatCouldKeepItFromStartingOrStayForGood(t *testing.T) {
 			kept := &kube.Failure{Nodes: []string{node}, Until: metav1.NewTime(db.Now().Add(time.Hour))}
 			require.NoError(t, db.setNote(&kube.Note{Size: db.template(), Template: db.template(), FixedCPU: kept}))
 		}
-	}
-	keptForAnother := func(db *service) {
-		db.shares = room.Share(&room.Cluster{Stakes: []room.Stake{{FixedCPUNodes: []string{"node-1"}}}}, db.Now())
 	}
 	refusedRecently := func(db *service) {
 		refusal := &kube.Failure{Until: metav1.NewTime(db.Now().Add(time.Hour))}
@@ -228,7 +223,6 @@ func TestPodGetsNoBoostThatCouldKeepItFromStartingOrStayForGood(t *testing.T) {
 		"small nodes":                  {nil, steps(reading(func(known *plan.Constraints) { known.Nodes = []corev1.Node{smallNode()} })), 900},
 		"a kubelet has just refused":   {nil, steps(refusedRecently), 500},
 		"a node has kept one":          {nil, steps(keptOn("node-1")), 500},
-		"that of another service":      {nil, steps(keptForAnother), 500},
 		"the nodes are unknown":        {nil, steps(unknownNodes), 500},
 		"a node that it cannot get":    {selecting(corev1.LabelHostname, "node-0"), steps(keptOn("node-1")), 1500},
 		"a pod that gets no own cores": {burstable, steps(keptOn("node-1")), 1500},
@@ -284,7 +278,7 @@ func TestPodGetsNoBoostThatTheAgentCouldNotTakeBack(t *testing.T) {
 	} {
 		db := serviceWith(t, half, withReplicas(1))
 		db.surge(half, half).StartupBoost = threefold
-		snapshot, pod := db.snapshot(plan.Watching), &corev1.Pod{Spec: *simcluster.TemplateOf(db.object()).Spec.DeepCopy()}
+		snapshot, pod := db.snapshot(byEvent), &corev1.Pod{Spec: *simcluster.TemplateOf(db.object()).Spec.DeepCopy()}
 		db.readConstraints(snapshot)
 		test.change(snapshot, pod)
 		require.Equal(t, test.isBoosted, plan.Boost(snapshot, pod, db.Now()) != nil, name)
@@ -294,5 +288,5 @@ func TestPodGetsNoBoostThatTheAgentCouldNotTakeBack(t *testing.T) {
 func TestBoostIsNotReportedAsTheSizeOfAService(t *testing.T) {
 	db := serviceWith(t, half, withReplicas(1))
 	db.startBoosted(threefold)
-	require.EqualValues(t, 500, plan.SmallestSize(db.snapshot(plan.Watching)).GetCpuMillis())
+	require.EqualValues(t, 500, plan.SmallestSize(db.snapshot(byEvent)).GetCpuMillis())
 }

@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -157,7 +158,7 @@ func (s *starter) unblockRefusedPods() *Action {
 	switch {
 	case why == "":
 		return nil
-	case obstacle == nil && s.Shares.KeepsQuotaFor(s.Workload): // Lent CPU has been reclaimed, and the controller has yet to try again.
+	case obstacle == nil && s.hasReclaimedQuota(why):
 		return nil
 	case obstacle == nil && !s.note.IsRollingOut():
 		return s.unlessRejected(s.tryAdmittedSize(why))
@@ -166,6 +167,13 @@ func (s *starter) unblockRefusedPods() *Action {
 	default: // A quota or a LimitRange forbids the size in place too.
 		return s.unlessRejected(s.restoreSize(note.CannotStart{Failed: s.note.Size(), Fallback: fallbacks[0], Reason: "new pods were refused (" + why + ")"}))
 	}
+}
+
+// hasReclaimedQuota reports whether a quota has refused a pod, and lent CPU has returned there. Its controller has yet to try again.
+func (s *starter) hasReclaimedQuota(refusal string) bool {
+	loan := room.Loan{Namespace: s.Workload.Namespace, Amount: pods.Amount{Request: 1, Limit: 1}}
+	_, isResting := s.Rests.Forbid(loan)
+	return isResting && strings.Contains(refusal, "exceeded quota")
 }
 
 // tryAdmittedSize has new pods start with the next size that may get in. The service keeps its size, so they are resized in place.
@@ -190,7 +198,7 @@ func describeDenial(n note.Note) string {
 }
 
 // unblockPendingPods gives less to the next pod that finds no node with a size from the agent: what new pods get by now, then the last
-// size that ran, and last that of the template. Before that last step, running pods shrink for it (sibling.go).
+// size that ran, and last that of the template.
 func (s *starter) unblockPendingPods() *Action {
 	return s.firstAction(func(pod *replica) *Action {
 		if s.hasGivenMoreThan(pod, s.nextSize()) && s.placement.isStranded(pod, time.Time{}) {

@@ -3,11 +3,11 @@ package plan
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 )
 
 // maxRepair is how long a resize may fail to take effect until it is a problem.
@@ -19,7 +19,6 @@ type diagnoser struct {
 
 	podSizer *podSizer
 	starter  *starter
-	claimant *claimant
 }
 
 // diagnose returns what people should know. Too little for a container is a problem; a scale-down that fails is a warning.
@@ -68,7 +67,7 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 			warning = fmt.Sprintf("the pod %s was OOM-killed, and lacks its raise during a rollout%s", pod.Name, cause)
 		case pod.IsBoostKept:
 			warning = d.podSizer.awaitStart(pod).Reason
-		case d.podSizer.notedSize(pod) != pod.Size && pod.HasStarted():
+		case d.lagsBehind(pod):
 			if isOverdue(pod.CreationTimestamp.Time) {
 				warning = fmt.Sprintf("the pod %s does not have the noted size of %s yet%s", pod.Name, d.note.Size(), cause)
 			}
@@ -86,9 +85,9 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 		warning = describeDenial(d.note)
 	}
 	if d.note.IsStored() {
-		return cmp.Or(outage, problem), cmp.Or(warning, d.describeLastHolders())
+		return cmp.Or(outage, problem), cmp.Or(warning, d.holders)
 	}
-	return problem, cmp.Or(outage, warning, d.describeLastHolders()) // New pods have no size from the agent.
+	return problem, cmp.Or(outage, warning, d.holders) // New pods have no size from the agent.
 }
 
 // isShortBehindARollout reports whether a pod lacks its rescue, while the change only says that it waits for somebody else's rollout.
@@ -124,7 +123,7 @@ func (d *diagnoser) describeOutage() string {
 func (d *diagnoser) describeStaleCgroup() string {
 	for _, pod := range d.pods {
 		cgroup, isStale := d.staleCgroup(pod)
-		if isStale && d.rankOf(pod) == room.RankDown && d.since(cgroup.Since) > maxRepair {
+		if isStale && d.isDown(pod) && d.since(cgroup.Since) > maxRepair {
 			return describeEarlierLimit(pod)
 		}
 	}
@@ -135,15 +134,10 @@ func describeEarlierLimit(pod *replica) string {
 	return "the resize of the pod " + pod.Name + " did not take, so it still has its earlier memory limit"
 }
 
-// describeLastHolders returns who held the room on a full node at the last attempt, for as long as a pod still lacks that room.
-func (d *diagnoser) describeLastHolders() string {
-	isLacking := func(pod *replica) bool {
-		_, hasClaim := d.claimant.claimOf(pod)
-		wants, hasLoan := d.claimant.loanOf(pod)
-		return hasClaim || (hasLoan && wants != pod.CPU)
-	}
-	if d.history.holders == "" || d.findPod(isLacking) == nil {
-		return ""
-	}
-	return d.history.holders
+// lagsBehind reports whether a pod lacks a goal that is no longer a change of the service.
+func (d *diagnoser) lagsBehind(pod *replica) bool {
+	goal := d.podSizer.goalOf(pod)
+	return pod.HasStarted() && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
+		return goal[r] != pod.Size[r] && !d.podSizer.isUnderWay(r)
+	})
 }

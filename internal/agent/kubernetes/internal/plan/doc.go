@@ -2,18 +2,20 @@
 // a Snapshot into one Action, which the agent executes before it asks again.
 //
 // The planner is a level. It does not remember which steps it has taken, but compares what is with what should be, so a release, a
-// rollback or a restart of the agent needs no rule of its own. Two functions say what should be, for each resource on its own:
+// rollback or a restart of the agent needs no rule of its own. An event in the cluster and a new recommendation lead to the same step.
 //
-//   - newPodSize (newpodsize.go) says what a new pod gets, from the template, the recommendation and the sizes that have failed. The
-//     note on the workload stores that answer for the webhook, and is written whenever it differs.
-//   - podSize (podsize.go) says what a running pod should have: the noted size, the target of a change whose turn it is, and at least
-//     its service's memory if it was OOM-killed. Lent CPU comes on top of that, and never becomes a size.
+// One function, nextGoal (goal.go), says what the service should have. It takes a target once the agent's limit on the rate has admitted
+// that, and the note on the workload stores the result. Two functions derive a pod's size from the goal, for each resource on its own:
+//
+//   - podSize (podsize.go) gives a running pod the goal, as far as the server confirms it, unless a person has resized the pod. Lent CPU
+//     comes on top of that, and never becomes a size.
+//   - newPodSize (newpodsize.go) gives new pods a raise once it has begun, and a scale-down last. The note stores that answer for the webhook.
 //
 // Both are cut to what quotas, LimitRanges, nodes and operators allow (fit.go), and the rest is named (remainder.go). The phases of Next
 // then close the difference. The first that has something to do decides:
 //
-//  1. Unblock. A pod that is refused or finds no node gets an earlier size (cannotstart.go), if need be at the cost of lent CPU or of
-//     its siblings (sibling.go). A resize that a kubelet does not make is withdrawn (withdraw.go).
+//  1. Unblock. A pod that is refused or finds no node gets an earlier size (cannotstart.go), and lent CPU returns where others
+//     need it. A resize that a kubelet does not make is withdrawn (withdraw.go).
 //  2. Grow. Pods are raised in place, those that were killed first. That restarts no healthy pod (resize.go).
 //  3. Note. The note is brought up to date (note.go).
 //  4. Revive. A pod that is still down is replaced by a larger one (move.go), or has its cgroup repaired (repair.go).
@@ -23,9 +25,6 @@
 //
 // A rule may only ask for an eviction, and the gate (gate.go) decides. The webhook asks admit.go what a new pod can have
 // without harm to others.
-//
-// A new size begins only in the mode Applying, because the agent limits the rate of changes. Holding pods at a size that has begun, and
-// going back to one that ran, happen after any event.
 //
 // The package pods has the facts about a workload, room those about nodes and quotas, and note all that has to outlast a restart.
 package plan

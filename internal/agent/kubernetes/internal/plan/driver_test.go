@@ -51,14 +51,13 @@ type driver struct {
 
 	// These are the planner. A test may wrap them, such as to compare each answer with that of another planner.
 	next  func(*plan.Snapshot, time.Time) plan.Action
-	share func(*room.Cluster, time.Time) *room.Shares
 	boost boostFunc
 
 	neighbourOf map[types.UID]*room.Neighbour // what the agent's watch keeps of each pod
 
 	// The agent has these only in memory, like the serviceMemory of each service.
 	cgroups *pods.Cgroups
-	shares  *room.Shares
+	rests   *room.Rests
 }
 
 // serviceMemory is what the agent keeps of a service between steps.
@@ -75,7 +74,7 @@ type serviceMemory struct {
 func newDriver(t testingT) *driver {
 	start := time.Date(2026, 1, 5, 12, 0, 0, 0, time.UTC)
 	d := &driver{
-		Cluster: simcluster.New(start), t: t, cgroups: pods.NewCgroups(), next: plan.Next, share: room.Share, boost: plan.Boost,
+		Cluster: simcluster.New(start), t: t, cgroups: pods.NewCgroups(), next: plan.Next, boost: plan.Boost,
 		neighbourOf: map[types.UID]*room.Neighbour{}, agent: plan.Agent{Started: start.Add(-time.Hour), Webhook: plan.WebhookRegistered, MayPatchPods: true},
 	}
 	d.Kubelet.HasCgroupFix = true
@@ -111,7 +110,7 @@ func (d *driver) observe(before, after simcluster.Object) {
 // restart has the agent forget all that it keeps in memory. It gets the recommendations from the server again.
 func (d *driver) restart() {
 	d.Narrate("the agent restarts")
-	d.agent.Started, d.cgroups, d.shares = d.Now(), pods.NewCgroups(), nil
+	d.agent.Started, d.cgroups, d.rests = d.Now(), pods.NewCgroups(), nil
 	for _, pod := range d.Pods() {
 		d.cgroups.Observe(nil, pod, d.Now())
 	}
@@ -184,26 +183,34 @@ func (d *driver) applyIfDue(s *service) {
 	if !mayApply || d.Now().Before(s.remembers.applyAt) {
 		return
 	}
-	s.last = s.step(plan.Applying)
+	s.last = s.step(byAdmission)
 	s.isApplying = s.last.Outcome != plan.Done
 	s.remembers.isPending = s.last.Outcome == plan.Change || s.last.Outcome == plan.Wait
 	s.remembers.applyAt = d.after(s.last.Delay)
+	if !s.remembers.isPending {
+		s.remembers.reconcileAt = time.Time{}
+	}
 }
 
 func (d *driver) reconcileIfDue(s *service) {
 	if d.Now().Before(s.remembers.reconcileAt) {
 		return
 	}
-	mode, writes := plan.Watching, len(s.writes)
-	if s.remembers.isPending {
-		mode = plan.Pending
+	writes := len(s.writes)
+	s.lastWatch = s.step(byEvent)
+	hasOutcome := s.lastWatch.IsOpen && (s.lastWatch.Outcome == plan.Done || s.lastWatch.Outcome == plan.Refuse)
+	if hasOutcome {
+		s.remembers.isPending = false
 	}
-	s.lastWatch = s.step(mode)
-	if s.lastWatch.HurriesChange {
+	if hasOutcome || s.lastWatch.HurriesChange {
 		s.remembers.applyAt = time.Time{}
 	}
+	delay := s.lastWatch.Revisit
+	if !s.lastWatch.IsOpen {
+		delay = min(delay, s.lastWatch.Delay)
+	}
 	if len(s.writes) == writes { // Otherwise the events of its writes have it look again at once.
-		s.remembers.reconcileAt = d.after(s.lastWatch.Delay)
+		s.remembers.reconcileAt = d.after(delay)
 	}
 }
 
@@ -215,45 +222,25 @@ func (d *driver) after(delay time.Duration) time.Time {
 	return d.Now().Add(delay)
 }
 
-// shareRoom settles the contests between the services. Like the agent, it knows only the usage that Share has asked for.
+// shareRoom finds out where lent CPU has to return.
 func (d *driver) shareRoom() {
-	cluster := d.readContests()
-	shares := d.share(cluster, d.Now())
-	for _, s := range d.services {
-		if s.server != nil && slices.Contains(shares.Contested, s.id()) {
-			cluster.Usage[s.id()] = s.server.usage()
-		}
-	}
-	if len(cluster.Usage) > 0 {
-		shares = d.share(cluster, d.Now())
-	}
-	d.shares = shares
-	for _, s := range d.services {
-		if shares.TakesFrom(&s.remembers.stake) {
-			s.remembers.reconcileAt = time.Time{}
-		}
-		if slices.Contains(shares.Relieved, s.id()) {
-			s.remembers.applyAt = time.Time{}
-		}
-	}
-}
-
-func (d *driver) readContests() *room.Cluster {
-	cluster := &room.Cluster{SeesAllPods: d.seesAllPods, Usage: map[string]room.Usage{}}
-	if d.shares != nil {
-		cluster.History = d.shares.History
-	}
+	cluster := &room.Cluster{Inventory: room.Inventory{SeesAllPods: d.seesAllPods}}
 	for _, s := range d.services {
 		if !s.remembers.stake.IsEmpty() {
 			cluster.Stakes = append(cluster.Stakes, s.remembers.stake)
 		}
 	}
-	if len(cluster.Stakes) == 0 {
-		return cluster
+	if len(cluster.Stakes) > 0 {
+		cluster.Nodes, cluster.Neighbours, cluster.FailedCreates = list[corev1.Node](d, ""), d.neighbours(), d.events("FailedCreate")
 	}
-	cluster.Nodes, cluster.Quotas = list[corev1.Node](d, ""), list[corev1.ResourceQuota](d, "")
-	cluster.Neighbours, cluster.FailedCreates = d.neighbours(), d.events("FailedCreate")
-	return cluster
+	d.rests = d.rests.Renewed(cluster, d.Now())
+	for _, s := range d.services {
+		for _, loan := range s.remembers.stake.Loans {
+			if _, isResting := d.rests.Forbid(loan); isResting {
+				s.remembers.reconcileAt = time.Time{}
+			}
+		}
+	}
 }
 
 // neighbours returns the pods that the agent sees.

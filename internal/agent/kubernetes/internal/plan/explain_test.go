@@ -78,7 +78,7 @@ func TestResizeThatIsStuckIsAProblemOnlyIfThePodMayBeKilledForIt(t *testing.T) {
 func TestChangeThatIsUnderWaySaysWhatWillCutIt(t *testing.T) {
 	db := newService(t, withQuota(3600))
 	raise(db)
-	require.Equal(t, "ResourceQuota team", db.step(plan.Applying).Remainder.Constraint)
+	require.Equal(t, "ResourceQuota team", db.step(byAdmission).Remainder.Constraint)
 	db.run(15 * time.Second)
 	require.Equal(t, plan.Refuse, db.last.Outcome)
 	require.Nil(t, db.last.Remainder)
@@ -95,8 +95,8 @@ func TestReplicaThatIsDownIsLookedAfterSoonerThanOtherRefusals(t *testing.T) {
 	} {
 		db := newService(t, withReplicas(1), withQuota(1024), sized(resources(500, 500, 1024, 1024)))
 		test.change(db)
-		require.Equal(t, test.delay, db.step(plan.Applying).Delay, name)
-		require.Equal(t, test.delay == plan.DownInterval, db.snapshot(plan.Applying).HasKilledPod(), name)
+		require.Equal(t, test.delay, db.step(byAdmission).Delay, name)
+		require.Equal(t, test.delay == plan.DownInterval, db.snapshot(byAdmission).HasKilledPod(), name)
 	}
 }
 
@@ -105,8 +105,14 @@ func TestAgentThatOnlyAppliesRecommendationsWritesNoEventOfAFullNode(t *testing.
 	db.agent = plan.Agent{}
 	db.rescue(0, 1100, 1280, rolling)
 	for range 3 {
-		require.Empty(t, db.step(plan.Applying).Notice)
+		require.Empty(t, db.step(byAdmission).Notice)
 		db.Step(db.Now().Add(tick))
 	}
 	require.Zero(t, db.evictions())
 }
+
+func isDown(s *service) { s.rescue(0, 1100, 1280, none) }
+
+func isNearItsLimit(s *service) { s.rescue(0, 0, 1280, none) }
+
+func wantsMore(s *service) { s.recommend(500, 1280, none) }

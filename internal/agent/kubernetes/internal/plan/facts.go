@@ -10,7 +10,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
-	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // facts is what all parts of the planner know in one call of Next, and what they have found out so far.
@@ -22,12 +21,15 @@ type facts struct {
 	set  *pods.Set
 	pods []*replica // those of the set, in its order
 
-	current, target pods.Size // of the recommendation; the target leaves out what must stay
-	remainder       *Action   // why the target is less than was recommended
-	rejectedRaise   *Action   // the first resize of this step that the API server has rejected
-	replicas        int32     // what the workload should have
-	field           *field    // nil unless the change goes through a custom resource
-	whyInPlace      string    // why it does not
+	isOpen bool // a change has been admitted, the server still asks for it or has seen it made, and it has no outcome yet
+
+	current, offered pods.Size // of the recommendation: its current size and its target
+	target           pods.Size // leaves out of that what must stay
+	remainder        *Action   // why the target is less than was recommended
+	rejectedRaise    *Action   // the first resize of this step that the API server has rejected
+	replicas         int32     // what the workload should have
+	field            *field    // nil unless the change goes through a custom resource
+	whyInPlace       string    // why it does not
 
 	temporary    temporaryCPU // what the snapshot's recommendation, current and target leave out
 	seesExtraCPU bool         // see withExtraCPU
@@ -36,7 +38,7 @@ type facts struct {
 	kept          []room.KeptRoom // for the pod that the service has evicted
 	cachedLedger  *room.Ledger    // see ledger
 	cachedAccount *room.Account   // see account
-	holders       string          // see History
+	holders       string          // who holds the room on a full node, with the names of all namespaces
 
 	history History
 	revisit time.Duration // when to look again without an event
@@ -47,11 +49,11 @@ type facts struct {
 
 // looksAfterPods reports whether the agent does more for the service than apply its recommendation.
 func (fs *facts) looksAfterPods() bool {
-	return fs.Agent.watches() && !fs.Agent.DryRun && fs.Recommendation != nil
+	return fs.Agent.watches() && !fs.Agent.DryRun && (fs.Recommendation != nil || fs.IsLeaving)
 }
 
 // isChanging reports whether this step may begin a lasting change.
-func (fs *facts) isChanging() bool { return fs.Mode == Applying && !fs.temporary.isAlone }
+func (fs *facts) isChanging() bool { return fs.isOpen && !fs.temporary.isAlone }
 
 // isResizingInPlace reports whether that change goes to the pods, and not through a custom resource.
 func (fs *facts) isResizingInPlace() bool { return fs.isChanging() && fs.field == nil }
@@ -80,7 +82,7 @@ func (fs *facts) ledger() *room.Ledger {
 // account returns the part of the ledger that the service can draw on.
 func (fs *facts) account() *room.Account {
 	if fs.cachedAccount == nil {
-		fs.cachedAccount = fs.ledger().Account(fs.model().Replica, fs.rank(), fs.Shares)
+		fs.cachedAccount = fs.ledger().Account(fs.model().Replica)
 	}
 	return fs.cachedAccount
 }
@@ -135,25 +137,6 @@ func (fs *facts) model() *replica {
 		return newReplica(pods.NewReplica(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: fs.Container}}}}, fs.Container))
 	}
 	return fs.successor(newReplica(pods.NewReplica(&corev1.Pod{Spec: fs.Workload.Template.Spec}, fs.Container)))
-}
-
-// staleCgroup reports whether the agent has raised the container's memory limit in a pod, and that is not known to be in force.
-func (fs *facts) staleCgroup(pod *replica) (pods.Cgroup, bool) {
-	cgroup, ok := fs.Cgroups[pod.UID]
-	if !ok || !pod.IsOwnResize() {
-		return cgroup, false
-	}
-	latest := cmp.Or(fs.PodRecommendations[fs.Container], fs.Recommendation) // A change goes on with the one that began it.
-	if kube.WithoutNudges(latest.GetConfirmedKillMemoryBytes()) == pod.Size[pods.Memory].Limit {
-		return cgroup, false // The source has read the cgroup: the raise has taken, and was too small.
-	}
-	if running := pod.ContainerStatus.State.Running; running != nil && pod.IsReady() && pods.RestartsFor(pod.Container, pods.Memory) {
-		// Only a restart could prove its limit. So that counts as in force for as long as the container keeps running.
-		if fs.since(running.StartedAt.Time) > 5*PollInterval {
-			return cgroup, false
-		}
-	}
-	return cgroup, pod.Size[pods.Memory].Limit > cgroup.Limits[fs.Container]
 }
 
 // findField returns the field that sets the service's size, or why that cannot be read. Both are nil if there is none.

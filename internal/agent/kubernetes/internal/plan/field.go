@@ -160,7 +160,7 @@ func (c *fieldChanger) changeField(f *field) *Action {
 // not repeat that after a revert.
 func (c *fieldChanger) followRescue() *Action {
 	f, _ := c.findField()
-	if f == nil || !c.note.IsStored() || c.Mode != Watching {
+	if f == nil || !c.note.IsStored() || c.isOpen {
 		return nil
 	}
 	if !c.allows(rolling) || !c.isSized(pods.Memory) || HasReason(c.Recommendation, reason.Off, reason.ObserveOnly) {

@@ -160,7 +160,7 @@ func TestFieldThatAPersonHasRaisedIsNotLoweredByAnOlderRecommendation(t *testing
 	db := newService(t, underPostgres, withReplicas(2))
 	lower(db)
 	db.setTemplate(resources(500, 0, 2048, 2048))
-	require.Empty(t, db.step(plan.Applying).Writes, "the operator has yet to see that")
+	require.Empty(t, db.step(byAdmission).Writes, "the operator has yet to see that")
 	db.run(time.Minute)
 	require.Equal(t, []int64{2048, 2048}, db.memory())
 }
@@ -279,7 +279,7 @@ func TestRecordOfAFieldThatIsMalformedCountsAsNone(t *testing.T) {
 	for _, record := range []string{`{"to": {"limits": {"cpu": "1e100"}}, "time": "2026-01-05T12:01:00Z"}`, `{"time": 5}`} {
 		db := newService(t, underPostgres, withReplicas(2))
 		raise(db)
-		patch := db.step(plan.Applying).Writes[0].(plan.PatchField)
+		patch := db.step(byAdmission).Writes[0].(plan.PatchField)
 		db.annotate(patch.Annotation, record)
 		db.setTemplate(resources(500, 0, 1024, 1024))
 		db.run(tick)

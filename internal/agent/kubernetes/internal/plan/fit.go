@@ -103,29 +103,6 @@ func (ft *fitter) fitPod(pod *replica, want pods.Size) (pods.Size, *Action) {
 	})
 }
 
-// withNudges returns what a raise comes to if it has to be repaired, so that the raise keeps the room for its own repair. The other
-// replicas leave that room too, also one that has given way and whose kubelet cannot lower its limit.
-func (ft *fitter) withNudges(pod *replica, r pods.Resource, amount pods.Amount) pods.Amount {
-	if r != pods.Memory || amount.Limit <= min(pod.Granted[r].Limit, pod.Size[r].Limit) || ft.findPod(ft.mayNeedRepair) == nil {
-		return amount
-	}
-	if amount.IsGuaranteed() {
-		amount.Request += nudgeRoom
-	}
-	amount.Limit += nudgeRoom
-	return amount
-}
-
-// mayNeedRepair reports whether a resize may find the container down, and not reach the pod's cgroup.
-func (ft *fitter) mayNeedRepair(pod *replica) bool {
-	if !ft.looksAfterPods() || !ft.isShort(pod) || pods.HasCgroupFix(ft.ledger().NodeOf(pod.Replica)) {
-		return false
-	}
-	_, isStale := ft.staleCgroup(pod)
-	running := pod.ContainerStatus.State.Running
-	return isStale || running == nil || ft.since(running.StartedAt.Time) < restartTime
-}
-
 // fitAllowed returns what fitPod would if nodes and quotas had room.
 func (ft *fitter) fitAllowed(pod *replica, want pods.Size) pods.Size {
 	allowed, _ := ft.fit(pod, pod.Size, want, func(r pods.Resource, amount pods.Amount) *Action { return ft.checkAllowed(pod, r, want[r], amount) })

@@ -55,9 +55,6 @@ func (g *gate) evict(e eviction) (writes []Write, whyNot string) {
 		leaving.To = node.Name
 	}
 	n := g.note.RecordEviction(note.Eviction{Leaving: leaving, Has: pod.Granted, LacksRoom: g.needsOtherNode(e)})
-	if e.takesLentCPU {
-		n = n.RecordLentCPU()
-	}
 	g.history.refusedEviction = ""
 	g.awaitSuccessor(n) // The room has to be kept from this step on.
 	probe := ProbeEviction{Pod: pod.Pod, Container: g.Container, Size: g.successorSize(e), NeedsWebhook: g.needsWebhook(e), Serves: g.serves(e)}

@@ -313,7 +313,7 @@ func TestRaiseThatIsCutKeepsTheRoomForItsRepair(t *testing.T) {
 				db.Step(db.Now().Add(tick))
 			}
 			db.rescue(0, 1100, 1280, none)
-			db.step(plan.Applying)
+			db.step(byAdmission)
 			db.within(90*time.Second, db.runs)
 			require.Positive(t, db.nudges)
 		})
@@ -486,7 +486,7 @@ func TestHoldStopsTheReplacementOfAPodWhoseResizeDidNotTake(t *testing.T) {
 	for evictions, change := range []func(*service){(*service).hold, nil} {
 		db := onFullNode(t, withKubeletBug, onNodes(4096))
 		db.rescue(0, 1100, 1280, rolling)
-		db.step(plan.Applying)
+		db.step(byAdmission)
 		db.confirm()
 		db.do(change)
 		db.run(40 * time.Second)

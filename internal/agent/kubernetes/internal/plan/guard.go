@@ -18,7 +18,7 @@ type guard struct{ *facts }
 // checkVerticalAutoscaler refuses if a VerticalPodAutoscaler resizes the pods. It would replace them whenever the agent has resized
 // them.
 func (g *guard) checkVerticalAutoscaler() *Action {
-	if g.Mode != Applying {
+	if !g.isOpen {
 		return nil
 	}
 	switch vertical := g.requireConstraints().Vertical; {

@@ -97,7 +97,7 @@ func TestPodsOfAServiceThatTheAgentKnowsNothingOfKeepTheirSize(t *testing.T) {
 
 func TestStoppedAgentKeepsNoRoomForItsServices(t *testing.T) {
 	_, web := lendingFleet(t)
-	require.True(t, web.lastWatch.Stake.HasLoans())
+	require.True(t, len(web.lastWatch.Stake.Loans) > 0)
 	web.agent.Pause = agent.PausedByToggle
 	web.run(tick)
 	require.True(t, web.lastWatch.Stake.IsEmpty())
@@ -120,9 +120,9 @@ func TestDryRunDoesNotLookAfterPods(t *testing.T) {
 			begin(db)
 			db.Step(db.Now().Add(tick))
 			db.agent.DryRun = true
-			require.Empty(t, db.step(plan.Applying).Writes)
+			require.Empty(t, db.step(byAdmission).Writes)
 			db.agent.DryRun = false
-			require.NotEmpty(t, db.step(plan.Applying).Writes)
+			require.NotEmpty(t, db.step(byAdmission).Writes)
 		})
 	}
 }

@@ -127,7 +127,7 @@ func TestPodWhoseFollowerIsKilledIsReplacedAfterTheRaise(t *testing.T) {
 	r.Current, r.CurrentLimits = pods.SizeOf(asked(stuck)).ToAPI(db.describe())
 	r.Reasons = reasons(reason.ScaleDownReverted)
 	for range 6 {
-		db.step(plan.Applying)
+		db.step(byAdmission)
 	}
 	require.Nil(t, db.pod(0))
 	db.run(time.Minute)

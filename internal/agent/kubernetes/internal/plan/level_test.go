@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
@@ -141,7 +140,7 @@ func TestRemovedNoteCostsNoRescueAlsoIfAllPodsAreNew(t *testing.T) {
 	require.EqualValues(t, 1280, db.nextMemory())
 }
 
-func TestOffGivesNewPodsTheTemplateAndRestartsNothing(t *testing.T) {
+func TestOffGivesAllPodsTheTemplateAndRestartsNothing(t *testing.T) {
 	db := newService(t, withReplicas(1))
 	db.change(300, 512)
 	db.recommendation.Modes = &tidemarkv1.Modes{Memory: off}
@@ -151,9 +150,7 @@ func TestOffGivesNewPodsTheTemplateAndRestartsNothing(t *testing.T) {
 
 	inMode(off)(db)
 	db.run(15 * time.Second)
-	require.Equal(t, []int64{512}, db.memory())
-	db.drain(0)
-	db.run(15 * time.Second)
+	require.Zero(t, db.disruptions())
 	require.Equal(t, pods.SizeOf(db.template()), pods.SizeOf(granted(db.pod(0))))
 	require.Empty(t, note.Containers(db.describe()))
 	require.False(t, db.hasSaid("OOM-killed"))
@@ -172,7 +169,7 @@ func TestPodThatIsKilledWithOurScaleDownGetsItsTemplateBackInEveryMode(t *testin
 				db.restart()
 				db.need(0, 800)
 				db.run(30 * time.Second)
-				require.Equal(t, []int64{1024, 512}, db.memory())
+				require.EqualValues(t, 1024, db.memory()[0])
 				require.EqualValues(t, 1024, db.nextMemory())
 			})
 		}
@@ -205,22 +202,6 @@ func TestScaleDownEndsTheSameAfterARestartOfTheAgent(t *testing.T) {
 			require.Equal(t, memory, db.nextMemory())
 		})
 	}
-}
-
-// The stored objects are those of 0.5.0 at the end of a scale-down: all pods are lowered, and there is no note.
-func TestUnnotedScaleDownIsNotedAlthoughARepairComesFirst(t *testing.T) {
-	db := newService(t, withReplicas(1))
-	lower(db)
-	db.within(time.Minute, func() bool { return db.nextMemory() == 512 })
-	removeNote(db)
-	db.Step(db.Now().Add(time.Second))
-	db.restart()
-	nudged := db.pod(0).Spec.Containers[0].Resources.DeepCopy()
-	nudged.Limits[corev1.ResourceMemory] = *resource.NewQuantity(kube.Nudge(512*mi), resource.BinarySI)
-	require.NoError(t, db.Resize(byAgent, db.pod(0), container, *nudged))
-	db.confirm()
-	db.run(30 * time.Second)
-	require.EqualValues(t, 512, db.nextMemory())
 }
 
 func TestMovesStayCountedAfterARestartOfTheAgent(t *testing.T) {

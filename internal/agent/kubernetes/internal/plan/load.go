@@ -26,16 +26,68 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 	for _, pod := range p.set.Replicas {
 		p.pods = append(p.pods, newReplica(pod))
 	}
+	p.readTemporaryCPU(s.Recommendation)
+	p.readAdmission(s.Recommendation)
 	p.hideExtraCPU(s.Recommendation)
 	p.roundCPU()
 	p.keepLimitAndRequestEqual()
+	p.offered = p.target
 	p.note = p.readNote()
+	p.note = p.recoverGoal()
 	p.loadKeptRoom()
 	p.reviewPendingRoom()
 	if p.note.Leaving() != nil {
 		p.revisitAfter(BlockedInterval) // That state also ends with time.
 	}
 	return p.facts
+}
+
+// readAdmission compares what has been admitted with the newest recommendation. That may be its surge alone, which goes first.
+func (l *loader) readAdmission(newest *tidemarkv1.Recommendation) {
+	if l.Admitted == nil || newest == nil || IsHeld(newest) {
+		return
+	}
+	admitted := model.Lasting(l.Admitted)
+	hasSameCPU := l.Admitted.GetTarget().GetCpuMillis() == newest.GetTarget().GetCpuMillis()
+	if model.CPULimitChange(l.Admitted) != 0 || model.CPULimitChange(newest) != 0 {
+		hasSameCPU = hasSameCPU && l.Admitted.GetTargetLimits().GetCpuMillis() == newest.GetTargetLimits().GetCpuMillis()
+	}
+	isTemporary := l.Admitted.GetLastingCpu() != nil || model.CPULimitChange(l.Admitted) != 0
+	l.temporary.isAlone = isTemporary && !model.Differs(admitted.GetCurrent(), admitted.GetTarget())
+	l.isOpen = hasSameCPU && (l.temporary.isAlone || !model.Differs(admitted.GetTarget(), l.Recommendation.GetTarget()))
+}
+
+// recoverGoal returns the note with the goal that it has lost. A rollback or a person may have removed the note, or the agent may have
+// stopped between a rescue and the note. The server's current size is then the goal, if a pod shows that it is from the agent.
+func (l *loader) recoverGoal() note.Note {
+	n, goal := l.note, l.note.Goal()
+	for _, r := range pods.Resources {
+		hasGoal := goal.Size[r] != pods.Amount{} && goal.Size[r] != l.note.Template()[r]
+		if hasGoal || !l.looksAfterPods() || !l.isSized(r) || l.lowers(r) || l.note.IsRollingOut() {
+			continue
+		}
+		if pod := l.findPod(func(pod *replica) bool { return l.showsLostGoal(pod, r) }); pod != nil {
+			goal.Size[r], n = pod.Size[r], n.RecordEditRolledOut(r)
+		}
+	}
+	return n.RecordGoal(goal)
+}
+
+func (l *loader) showsLostGoal(pod *replica, r pods.Resource) bool {
+	has, declared := pod.Size[r], l.note.Template()[r]
+	isOurs := pod.HasOwnAmount(r) && !l.note.IsEdited(r)
+	switch {
+	case has.Request != l.current[r].Request, !pod.IsGranted():
+		return false
+	case r == pods.Memory && l.wasKilledAt(declared) && has.Capacity() > declared.Capacity():
+		// It is a rescue. Without a note, only a resize of the agent tells a rollback from a commit that lowers the template.
+		return !l.note.IsEdited(r) || (!l.note.IsStored() && pod.HasOwnAmount(r))
+	case has.Request < declared.Request: // Whoever removes the note of a scale-down wants the template. One in memory is lost by a restart.
+		isInMemory := l.Workload.StrictOperator != "" && l.Workload.Resource() == nil
+		return isOurs && isInMemory && !l.note.IsStored()
+	default:
+		return isOurs && has.Request > declared.Request
+	}
 }
 
 // readNote returns the note of the service, completed by what only its pods tell.
@@ -57,6 +109,7 @@ func (l *loader) readNote() note.Note {
 	}
 	if pod := l.findPod(l.waitsWithARescue); pod != nil { // The note was removed during a move, and the pod still needs its way back.
 		n = n.RecordSize(n.Size().With(pods.Memory, pod.Size[pods.Memory]), l.set.Replicas).RecordAhead()
+		n = n.RecordGoal(note.Goal{Size: pods.Size{pods.Memory: pod.Size[pods.Memory]}})
 	}
 	return n
 }
@@ -98,7 +151,6 @@ func (l *loader) keepLimitAndRequestEqual() {
 
 // hideExtraCPU takes the extra CPU out of the sizes of the pods. The recommendation is the whole one.
 func (l *loader) hideExtraCPU(r *tidemarkv1.Recommendation) {
-	l.readTemporaryCPU(r)
 	t := &l.temporary
 	t.lasting = l.findLastingCPU(r)
 	for _, pod := range l.pods {
@@ -118,10 +170,9 @@ func (l *loader) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 	t.current, t.target = pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[pods.CPU], pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits())[pods.CPU]
 	movesOnlyLimit := model.CPULimitChange(r) != 0 && t.target.Request == t.current.Request
 	raisesOnlyLimit := movesOnlyLimit && t.target.Exceeds(t.current)
-	isStated, isNoted := r.GetLastingCpu() != nil || movesOnlyLimit, l.note.HasLentCPU()
+	isStated, isNoted := r.GetLastingCpu() != nil || movesOnlyLimit, l.note.Goal().LentCPU != pods.Amount{}
 	t.isActive = isStated || isNoted
-	t.isWanted = t.target != l.target[pods.CPU] || raisesOnlyLimit
-	t.isAlone = isStated && !model.Differs(l.Recommendation.GetCurrent(), l.Recommendation.GetTarget())
+	t.isWanted = l.isSized(pods.CPU) && (t.target != l.target[pods.CPU] || raisesOnlyLimit)
 	followsLoad := model.IsTemporary(r, size.CPU) && HasReason(r, reason.FollowsLoad)
 	t.keepInPlace = model.IsSurge(r) || followsLoad
 	cause := model.Adjustment(r, size.CPU).GetCause()
@@ -141,7 +192,10 @@ func (l *loader) declaredCPU() pods.Amount {
 // than the recommendation.
 func (l *loader) findLastingCPU(r *tidemarkv1.Recommendation) pods.Amount {
 	t, next, current, target := &l.temporary, l.note.Size()[pods.CPU], l.current[pods.CPU], l.target[pods.CPU]
-	if r == nil {
+	if l.isOff(pods.CPU) {
+		return l.note.Template()[pods.CPU]
+	}
+	if r == nil || !l.isSized(pods.CPU) {
 		return next
 	}
 	isFromTemplate := l.note.IsStored() && next == l.declaredCPU()
@@ -165,9 +219,9 @@ func (l *loader) hasTemporaryCPU(pod *replica, lasting pods.Amount) bool {
 	switch {
 	case !l.temporary.isActive, !pod.CPU.Exceeds(lasting):
 		return false
-	case pod.CPU == l.target[pods.CPU]: // It has got a lasting raise.
+	case pod.CPU == l.target[pods.CPU] && l.isSized(pods.CPU): // It has got a lasting raise.
 		return false
-	case l.Recommendation != nil && pod.CPU == pod.CPU.MovedTo(l.temporary.current): // The server says so.
+	case l.Recommendation != nil && l.isSized(pods.CPU) && pod.CPU == pod.CPU.MovedTo(l.temporary.current): // The server says so.
 		return true
 	case pod.CPU == l.declaredCPU(): // It has started with that, unless a surge has just reached the template's amount.
 		return pod.HasOwnAmount(pods.CPU) && pod.CPU == pod.CPU.MovedTo(l.temporary.target)

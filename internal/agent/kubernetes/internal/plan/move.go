@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/reason"
 )
 
@@ -145,7 +144,7 @@ func (m *mover) suffersOnItsNode(pod *replica) bool {
 	if isThrottled {
 		return m.nextSize()[pods.CPU].Capacity() > pod.Granted[pods.CPU].Capacity()
 	}
-	return m.rankOf(pod) <= room.RankRescue && m.lacksNotedMemory(pod)
+	return m.isUrgentFor(pod) && m.lacksNotedMemory(pod)
 }
 
 // evictionOfShort has a throttled pod leave with its temporary CPU. Its successor would otherwise fit on the same node again.

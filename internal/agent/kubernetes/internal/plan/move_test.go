@@ -10,7 +10,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -142,7 +141,7 @@ func TestReplicaThatMayNotMoveIsExplainedAndRunsOnceThereIsRoom(t *testing.T) {
 				require.NotContains(t, db.last.Reason, filler.Name, "it belongs to another tenant")
 				if seesAllPods {
 					require.Contains(t, db.last.Reason, "pods of other namespaces")
-					require.Contains(t, db.step(plan.Watching).Warning, "foreign/"+filler.Name)
+					require.Contains(t, db.step(byEvent).Warning, "foreign/"+filler.Name)
 				}
 
 				f.Delete("a person", filler)
@@ -165,13 +164,12 @@ func TestLimitThatCannotBeProvenKeepsNoReplicaFromTheRestOfItsTarget(t *testing.
 	filler := f.pack(1000, 50)[0]
 	f.run(time.Minute)
 	db.starve()
-	f.run(4 * time.Minute) // That uses up the nudges.
+	f.run(4 * time.Minute)
 	require.Contains(t, db.last.Reason, "not in force yet")
 	require.Contains(t, db.last.Reason, "to make room")
 
 	f.Delete("a person", filler)
 	f.within(tick, func() bool { return memoryOf(asked(db.pod(0))) >= 1280 })
-	f.within(3*tick, func() bool { return simcluster.SizeOf(asked(db.pod(0))).MemoryLimit%mi != 0 }) // It is nudged.
 }
 
 func TestRequestFollowsALimitThatRoseAlone(t *testing.T) {
@@ -308,7 +306,7 @@ func TestReplicaMovesOnlyAfterASecondKill(t *testing.T) {
 
 			db.Step(db.Now().Add(2 * time.Hour))
 			db.need(0, 1100)
-			db.step(plan.Watching)
+			db.step(byEvent)
 			require.Equal(t, 1, db.evictions())
 		})
 	}

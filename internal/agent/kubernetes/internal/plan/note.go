@@ -24,9 +24,6 @@ type noteKeeper struct {
 func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
 	size, why := k.newPodSizer.newPodSize(asked)
 	n := k.note.RecordSize(k.note.Template().Overlaid(size), k.set.Replicas)
-	if n.Size() != k.note.Size() && k.newPodSizer.wasResizedByHand() {
-		n = n.RecordFailureOver()
-	}
 	if k.isOff(pods.Memory) {
 		n = n.RecordMemoryTurnedOff()
 	} else if k.findPod(k.isKilledBelowTemplate) != nil {
@@ -62,12 +59,8 @@ func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
 		if !k.mayHaveEarlierPods(r) {
 			n = n.RecordEditRolledOut(r)
 		}
-		isWithdrawn := !k.lowers(r) && k.target[r].Request > n.ScaleDown(r)
-		if _, isDone := k.newPodSizer.loweredAmount(r); isDone || isWithdrawn {
-			n = n.RecordScaleDown(r, 0)
-		}
 	}
-	if k.Mode != Pending && !k.set.HasOutdatedPods() && k.guard.checkAllReady() == nil {
+	if !k.set.HasOutdatedPods() && k.guard.checkAllReady() == nil {
 		n = n.RecordRolledOut()
 	}
 	if !k.set.LacksPod() {
@@ -79,7 +72,7 @@ func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
 	if n.HasLimitAlone() && len(k.pods) > 0 && k.allPods(func(pod *replica) bool { return pod.Granted[pods.Memory].IsGuaranteed() }) {
 		n = n.RecordRequestsFollowed()
 	}
-	isSurgeOver := !k.temporary.isWanted && k.temporary.current == k.temporary.target
+	isSurgeOver := !k.temporary.isWanted && (k.temporary.current == k.temporary.target || !k.isSized(pods.CPU))
 	if isSurgeOver && k.findPod(func(pod *replica) bool { return pod.HasExtraCPU }) == nil {
 		n = n.RecordCPUReturned()
 	}
@@ -95,7 +88,7 @@ func (k *noteKeeper) updateNote() *Action {
 		if warning := DescribeKilledTemplate(k.note, k.Recommendation); warning != "" && k.isOff(pods.Memory) {
 			action.Event, action.Reason = TemplateTooSmall, warning
 		}
-		if k.Mode == Applying && k.findPod(k.isShort) == nil {
+		if k.isOpen && k.findPod(k.isShort) == nil {
 			return action // The change fails if this is rejected, because its next pod would undo it.
 		}
 		return k.unlessRejected(action)
@@ -108,11 +101,22 @@ func (k *noteKeeper) updateNote() *Action {
 		return nil
 	case isAnnotated && saysNothing && k.allPods(hasTemplate):
 		return k.unlessRejected(write(Noted, NextStepDelay, "removed the note of its size, as its pods have that of the template", SetNote{}))
+	case !n.IsStored() && n.RecordGoal(note.Goal{}).IsEmpty(): // The goal is stored with the first change that it leads to.
+		return nil
 	case n.NeedsWrite():
 		return k.unlessRejected(write(Recorded, NextStepDelay, "brought the note of its size up to date", k.setNote(n)))
 	default:
 		return nil
 	}
+}
+
+// noteForNextRelease gives new pods a scale-down of memory that is safe only with a restart, which the agent may not cause.
+func (k *noteKeeper) noteForNextRelease(memory pods.Amount, refusal *Action) *Action {
+	has := k.note.Size()
+	if gets := has.With(pods.Memory, memory); gets != has {
+		return write(Noted, NextStepDelay, "noted the size of its next pods", k.setNote(k.note.RecordSize(gets, k.set.Replicas))).resizing(has, gets)
+	}
+	return constrain("next release", "new pods get %s of memory, as at its next release: %s", pods.Memory.Describe(memory), refusal.Reason)
 }
 
 // DescribeKilledTemplate returns the warning for a service whose sizing is turned off, if its new pods lose a rescue by that. Otherwise it

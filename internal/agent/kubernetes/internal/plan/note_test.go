@@ -113,12 +113,12 @@ func TestReportedSizeIsTheSmallestThatIsNotAboutToGrow(t *testing.T) {
 	withoutWebhook(db)
 	db.drain(0)
 	db.Step(db.Now().Add(tick))
-	snapshot := db.snapshot(plan.Watching)
+	snapshot := db.snapshot(byEvent)
 	require.EqualValues(t, 2048*mi, plan.SmallestSize(snapshot).GetMemoryBytes())
 	snapshot.Agent = plan.Agent{} // This one does not look after new pods.
 	require.EqualValues(t, 1024*mi, plan.SmallestSize(snapshot).GetMemoryBytes())
 	db.scale(0)
-	require.Nil(t, plan.SmallestSize(db.snapshot(plan.Watching)))
+	require.Nil(t, plan.SmallestSize(db.snapshot(byEvent)))
 }
 
 func TestCronJobGetsOnlyANote(t *testing.T) {
@@ -137,8 +137,8 @@ func TestCronJobGetsOnlyANote(t *testing.T) {
 			Current: &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 1024 * mi, Replicas: 1}, Target: &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 2048 * mi, Replicas: 1},
 		}
 		snapshot := &plan.Snapshot{
-			Service: plan.Service{Workload: pods.NewWorkload(job), Container: test.container, Recommendation: r},
-			Mode:    plan.Applying, Agent: plan.Agent{Webhook: test.webhook}, Constraints: &plan.Constraints{},
+			Service:  plan.Service{Workload: pods.NewWorkload(job), Container: test.container, Recommendation: r},
+			Admitted: r, Agent: plan.Agent{Webhook: test.webhook}, Constraints: &plan.Constraints{},
 		}
 		require.True(t, snapshot.HasContainer(), name)
 		require.Contains(t, plan.Next(snapshot, time.Time{}).Reason, test.reason, name)
@@ -148,8 +148,8 @@ func TestCronJobGetsOnlyANote(t *testing.T) {
 func TestInjectedContainerGetsItsNotedSizeInNewPods(t *testing.T) {
 	db := newService(t, injecting, withReplicas(1))
 	proxy := db.follow(sidecar)
-	require.True(t, proxy.snapshot(plan.Applying).HasContainer())
-	require.False(t, db.follow("other").snapshot(plan.Applying).HasContainer())
+	require.True(t, proxy.snapshot(byAdmission).HasContainer())
+	require.False(t, db.follow("other").snapshot(byAdmission).HasContainer())
 	proxy.recommend(100, 256, none)
 	db.run(15 * time.Second)
 	db.drain(0)

@@ -29,7 +29,7 @@ func decide(w *pods.Workload, memory int64, replicas int32, siblings ...*pods.Wo
 		Target:  &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: memory * mi, Replicas: replicas}, Disruption: restart, PolicyDisruption: restart,
 	}
 	snapshot := &plan.Snapshot{
-		Service: plan.Service{Workload: w, Container: container, Recommendation: r}, Mode: plan.Applying, Constraints: &plan.Constraints{Siblings: siblings},
+		Service: plan.Service{Workload: w, Container: container, Recommendation: r}, Admitted: r, Constraints: &plan.Constraints{Siblings: siblings},
 	}
 	return plan.Next(snapshot, time.Time{})
 }

@@ -29,14 +29,14 @@ func TestRoomIsSharedInAPackedCluster(t *testing.T) {
 		for _, pod := range f.Pods() {
 			switch {
 			case pod.Spec.NodeName == "" && f.seesAllPods:
-				f.requireNoUnusedCPUFor(pod)
+				f.requireNoLentCPUFor(pod)
 			case pod.Spec.NodeName != "" && !simcluster.IsServing(pod):
 				f.serviceOf(pod).requireNoRoomFor(pod)
 			}
 		}
 		for _, s := range f.services {
 			if len(s.pods()) < s.countReplicas() {
-				s.requireNoUnusedQuota()
+				s.requireNoLentQuota()
 			}
 		}
 
@@ -57,19 +57,14 @@ func (d *driver) countEvictions() (count int) {
 	return count
 }
 
-// unusedCPU returns the lent CPU that some pods could give back without being throttled.
-func (d *driver) unusedCPU(counts func(*corev1.Pod) bool) (unused int64) {
+// lentCPU returns the CPU that some pods request beyond their templates.
+func (d *driver) lentCPU(counts func(*corev1.Pod) bool) (lent int64) {
 	for _, pod := range d.Pods() {
-		s := d.serviceOf(pod)
-		if s == nil || !counts(pod) {
-			continue
-		}
-		has, usage := cpuIn(granted(pod)), s.server.usage()
-		if usage.Millis <= has[1] && !usage.IsAtLimit {
-			unused += max(0, has[0]-max(cpuIn(s.template())[0], usage.Millis*5/4))
+		if s := d.serviceOf(pod); s != nil && counts(pod) {
+			lent += max(0, cpuIn(granted(pod))[0]-cpuIn(s.template())[0])
 		}
 	}
-	return unused
+	return lent
 }
 
 // requireNoRoomFor fails if a pod that is down could have the memory that is recommended for it.
@@ -88,8 +83,8 @@ func (s *service) requireNoRoomFor(pod *corev1.Pod) {
 	}
 }
 
-// requireNoUnusedCPUFor fails if a pod that waits would get a node once that has taken back the unused CPU.
-func (d *driver) requireNoUnusedCPUFor(pod *corev1.Pod) {
+// requireNoLentCPUFor fails if a pod that waits would get a node once that has taken back the lent CPU.
+func (d *driver) requireNoLentCPUFor(pod *corev1.Pod) {
 	for _, node := range d.Nodes() {
 		isOnNode := func(other *corev1.Pod) bool { return other.Spec.NodeName == node.Name }
 		isResizing := func(other *corev1.Pod) bool {
@@ -99,17 +94,17 @@ func (d *driver) requireNoUnusedCPUFor(pod *corev1.Pod) {
 			continue
 		}
 		rest := simcluster.SizeOf(asked(pod))
-		rest.CPURequest = max(1, rest.CPURequest-d.unusedCPU(isOnNode))
+		rest.CPURequest = max(1, rest.CPURequest-d.lentCPU(isOnNode))
 		smaller := withSize(pod, rest.Resources())
 		smaller.Spec.NodeSelector = map[string]string{corev1.LabelHostname: node.Name}
-		require.Nil(d.t, d.NodeFor(smaller), "%s waits although %s has unused CPU", pod.Name, node.Name)
+		require.Nil(d.t, d.NodeFor(smaller), "%s waits although %s has lent CPU", pod.Name, node.Name)
 	}
 }
 
-// requireNoUnusedQuota fails if the quota would admit another pod once it has got back the unused CPU.
-func (s *service) requireNoUnusedQuota() {
-	unused := s.unusedCPU(func(pod *corev1.Pod) bool { return pod.Namespace == s.namespace })
-	pod := &corev1.Pod{Spec: simcluster.NewPodSpec(container, simcluster.Size{CPURequest: max(0, cpuIn(s.template())[0]-unused)})}
+// requireNoLentQuota fails if the quota would admit another pod once it has got back the lent CPU.
+func (s *service) requireNoLentQuota() {
+	lent := s.lentCPU(func(pod *corev1.Pod) bool { return pod.Namespace == s.namespace })
+	pod := &corev1.Pod{Spec: simcluster.NewPodSpec(container, simcluster.Size{CPURequest: max(0, cpuIn(s.template())[0]-lent)})}
 	pod.Namespace = s.namespace
-	require.Error(s.t, s.CheckPod(pod), "%s lacks a replica although the quota has unused CPU", s.name)
+	require.Error(s.t, s.CheckPod(pod), "%s lacks a replica although the quota has lent CPU", s.name)
 }

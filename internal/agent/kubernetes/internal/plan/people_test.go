@@ -79,9 +79,13 @@ func TestNewPodsFollowWhatPeopleDoAfterARaise(t *testing.T) {
 		next    int64
 		hasNote bool
 	}{
-		"nothing":                    {nil, 2048, true},
-		"they resize all pods alike": {steps(func(db *service) { db.resizeByHand(larger, 0, 1, 2) }), 3000, true},
-		"they resize some":           {steps(func(db *service) { db.resizeByHand(larger, 0, 1) }), 2048, true},
+		"nothing": {nil, 2048, true},
+		"they resize all pods alike": {steps(func(db *service) {
+			db.resizeByHand(larger, 0, 1, 2)
+			db.recommend(500, 3000, none)
+			db.confirm()
+		}), 3000, true},
+		"they resize some": {steps(func(db *service) { db.resizeByHand(larger, 0, 1) }), 2048, true},
 		"they resize each its own way": {steps(func(db *service) {
 			db.resizeByHand(larger, 0, 1)
 			db.resizeByHand(resources(500, 0, 4000, 4000), 2)

@@ -18,11 +18,12 @@ func Next(s *Snapshot, now time.Time) Action {
 	if p.isChanging() {
 		p.chooseTarget()
 	}
+	p.note = p.note.RecordGoal(p.nextGoal())
 	if s.Workload.IsAsleep() {
 		return p.conclude(p.sizeNextPods())
 	}
 	p.podSizer.choosePodSizes()
-	if s.Recommendation == nil { // The service may be on hold, or another agent's.
+	if s.Recommendation == nil && !s.IsLeaving { // The service may be on hold, or another agent's.
 		return p.conclude(first(p.booster.endBoosts, p.unblock))
 	}
 	return p.conclude(first(p.booster.endBoosts, p.guard.checkVerticalAutoscaler, p.unblock, p.resizer.grow, p.noteKeeper.updateNote, p.revive,
@@ -42,9 +43,9 @@ func first(rules ...func() *Action) *Action {
 // sizeNextPods is all that there is to do for a CronJob, or a workload that is scaled to zero.
 func (p *planner) sizeNextPods() *Action {
 	switch {
-	case p.Mode == Applying:
+	case p.isOpen:
 		return first(p.guard.checkVerticalAutoscaler, p.noteKeeper.noteNextPods, p.explainer.explainRemainder)
-	case p.Recommendation == nil:
+	case p.Recommendation == nil && !p.IsLeaving:
 		return p.starter.unblockRefusedPods()
 	default:
 		return first(p.starter.unblockRefusedPods, p.noteKeeper.updateNote)
@@ -57,7 +58,7 @@ func (p *planner) unblock() *Action {
 	if IsHeld(p.Recommendation) { // Pods that run keep what they have.
 		return first(p.starter.revertField, p.starter.unblockPendingPods, p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes)
 	}
-	return first(p.lender.reclaimLentCPU, p.starter.revertField, p.siblings.shrinkForSibling, p.starter.unblockPendingPods, p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes)
+	return first(p.lender.reclaimLentCPU, p.starter.revertField, p.starter.unblockPendingPods, p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes)
 }
 
 // revive helps the pods that are still down after all that a resize could give them.
@@ -73,7 +74,7 @@ func (p *planner) finish() *Action {
 	switch {
 	case IsHeld(p.Recommendation):
 		return nil
-	case p.Mode != Applying:
+	case !p.isOpen:
 		return first(p.resizer.shrinkLaggingPod, p.fieldChanger.followRescue)
 	case p.temporary.isAlone:
 		return first(p.mover.moveShortPod, p.lender.awaitTemporaryCPU, p.explainer.explainRemainder)
@@ -96,17 +97,18 @@ func (p *planner) finishInPlace() *Action {
 // conclude adds what the agent has to report and to remember.
 func (p *planner) conclude(decided *Action) Action {
 	action := *cmp.Or(decided, &Action{Outcome: Done, Delay: Never})
-	if p.Mode == Applying {
-		p.concludeChange(&action)
-	} else {
-		if len(action.Writes) > 0 && !p.mayWrite(&action) {
-			action = *wait(PollInterval, "the agent is paused")
-		}
-		outage := p.diagnoser.describeOutage()
-		action.Problem, action.Warning = p.diagnoser.diagnose(outage)
-		action.Outage = cmp.Or(outage, p.diagnoser.describeStaleCgroup())
-		action.Delay, action.HurriesChange = min(action.Delay, p.revisit), p.isRescueOverdue()
+	if len(action.Writes) > 0 && !p.mayWrite(&action) {
+		action = *wait(PollInterval, "the agent is paused")
 	}
+	remainder := p.explainer.explainRemainder()
+	if p.isOpen {
+		p.concludeChange(&action, remainder)
+	}
+	outage := p.diagnoser.describeOutage()
+	action.Problem, action.Warning = p.diagnoser.diagnose(outage)
+	action.Outage = cmp.Or(outage, p.diagnoser.describeStaleCgroup())
+	action.IsOpen, action.Revisit, action.HurriesChange = p.isOpen, p.revisit, !p.isOpen && p.isRescueOverdue()
+	action.NeedsServer = p.isOpen && len(action.Writes) > 0 && !action.isRescue && !action.onlyGoesBack()
 	action.Stake = p.claimant.stake()
 	action.History = p.history
 	action.NeedsConstraints, action.NeedsAllPods, action.NeedsVolumes = p.needsConstraints, p.needsAllPods, p.needsVolumes
@@ -114,54 +116,45 @@ func (p *planner) conclude(decided *Action) Action {
 }
 
 // concludeChange completes a step that applies a recommendation.
-func (p *planner) concludeChange(action *Action) {
+func (p *planner) concludeChange(action, remainder *Action) {
 	if action.Outcome == Wait && model.ScalesDown(p.Recommendation) {
 		action.NotStarted = !p.hasBegunScaleDown()
 	}
 	action.Size, action.Notice = p.resultingSize(), p.explainer.notice(action)
-	if remainder := p.explainer.explainRemainder(); remainder != nil && action.Outcome != Refuse {
-		if remainder.Constraint != "" {
-			action.Remainder = remainder
-		}
+	if remainder != nil && remainder.Constraint != "" && action.Outcome != Refuse {
+		action.Remainder = remainder
 	}
-	p.history.attempted, p.history.holders = p.now, p.holders
-	if !p.temporary.isAlone {
-		p.claimant.rememberClaims()
-	}
+	p.history.attempted, p.history.attemptedMemory = p.now, p.offered[pods.Memory]
 }
 
-// isRescueOverdue reports whether a pod was OOM-killed since the last attempt to raise the memory, and could have more by now. A kill that
-// leaves the target as it is brings no new recommendation.
+// isRescueOverdue reports whether a pod was OOM-killed, and its raise should wait neither for the limit on the rate nor for a retry. A
+// kill that leaves the target as it is brings no new recommendation.
 func (p *planner) isRescueOverdue() bool {
-	if p.history.attempted.IsZero() || !p.raises(pods.Memory) {
+	if !p.raises(pods.Memory) {
 		return false
 	}
-	return p.findPod(func(pod *replica) bool {
-		if !pod.KillTime().After(p.history.attempted) {
-			return false
-		}
-		gets, _ := p.fitter.fitPod(pod, pod.Size.With(pods.Memory, p.resized(pod.Size, p.target)[pods.Memory]))
-		return gets[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
-	}) != nil
+	if p.history.attemptedMemory != p.offered[pods.Memory] {
+		return p.isRescue() && p.findPod(p.isShort) != nil
+	}
+	return p.findPod(func(pod *replica) bool { return pod.KillTime().After(p.history.attempted) }) != nil
 }
 
-// mayWrite reports whether a pause allows an action that no recommendation has asked for.
+// mayWrite reports whether a pause allows an action.
 func (p *planner) mayWrite(action *Action) bool {
-	if IsStopped(p.Agent.Pause) {
+	switch {
+	case IsStopped(p.Agent.Pause):
 		return false
-	}
-	switch action.Event {
-	case EndedBoost, Recorded: // They need no server.
+	case action.Event == EndedBoost, action.Event == Recorded: // They need no server.
 		return true
-	case Restored, GaveWay: // Nor do these, but a new agent first waits to hear of holds.
+	case action.onlyGoesBack(): // Nor does that, but a new agent first waits to hear of holds.
 		return p.Recommendation != nil || !p.isStarting()
-	default:
-	}
-	if p.Agent.Pause == agent.PausedByReconnect { // Repairs go on for as long as rescues do.
+	case p.Agent.Pause == agent.PausedByReconnect: // Rescues and repairs go on for a while.
 		isEviction := action.Event == Moved || action.Event == Replaced
-		return action.isRescue || isEviction || p.findPod(p.repairer.needsRepair) != nil
+		isRescue := action.isRescue || (p.isOpen && p.isRescue())
+		return isRescue || isEviction || p.findPod(p.repairer.needsRepair) != nil
+	default:
+		return p.Agent.Pause == agent.NotPaused
 	}
-	return p.Agent.Pause == agent.NotPaused
 }
 
 // hasBegunScaleDown reports whether the workload may have lost any CPU, memory or replica.

@@ -139,10 +139,6 @@ func TestTimeouts(t *testing.T) {
 			db.NodePool = &simcluster.NodePool{Types: []simcluster.NodeType{{CPU: nodeCPU, Memory: nodeMemory * mi}}, StartTime: 24 * time.Hour}
 			strand(db)
 		}, 15 * time.Minute, isBack},
-		"healthy pods give back for a pod without a node": {nil, func(db *service) {
-			strand(db)
-			db.setNodeMemory(0, 4500)
-		}, time.Minute, isBack},
 		"a limit that cannot fall is kept": {nil, func(db *service) {
 			db.need(everyReplica, 800)
 			db.recommend(500, 512, none)

@@ -24,7 +24,6 @@ type planner struct {
 	templateChanger templateChanger
 	resizer         resizer
 	starter         starter
-	siblings        siblings
 	claimant        claimant
 	diagnoser       diagnoser
 }
@@ -44,15 +43,14 @@ func newPlanner(f *facts) *planner {
 	p.repairer = repairer{f, &p.gate, &p.explainer}
 	p.booster = booster{f, &p.placement}
 	p.lender = lender{f, &p.budgets, &p.podSizer, &p.explainer}
-	p.withdrawer = withdrawer{f, &p.fitter, &p.podSizer, &p.newPodSizer, &p.noteKeeper}
+	p.withdrawer = withdrawer{f, &p.fitter, &p.podSizer, &p.noteKeeper}
 	p.scaler = scaler{f, &p.guard, &p.explainer}
 	p.sharedField = sharedField{f}
 	p.fieldChanger = fieldChanger{f, &p.guard, &p.budgets, &p.fitter, &p.scaler, &p.sharedField}
 	p.templateChanger = templateChanger{f, &p.guard, &p.fitter, &p.podSizer, &p.fieldChanger}
 	p.resizer = resizer{f, &p.guard, &p.placement, &p.fitter, &p.podSizer, &p.noteKeeper, &p.explainer, &p.withdrawer, &p.templateChanger}
 	p.starter = starter{f, &p.placement, &p.budgets, &p.gate, &p.withdrawer, &p.fieldChanger, &p.templateChanger}
-	p.siblings = siblings{f, &p.placement, &p.budgets, &p.fitter, &p.starter}
-	p.claimant = claimant{f, &p.starter}
-	p.diagnoser = diagnoser{f, &p.podSizer, &p.starter, &p.claimant}
+	p.claimant = claimant{f, &p.budgets, &p.starter}
+	p.diagnoser = diagnoser{f, &p.podSizer, &p.starter}
 	return p
 }

@@ -2,10 +2,10 @@ package plan
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 )
 
 // podSizer says what a running pod should have.
@@ -18,18 +18,14 @@ type podSizer struct {
 
 // podSize answers what a running pod should have, apart from lent CPU, and before quotas, nodes and failures cut that.
 func (s *podSizer) podSize(pod *replica) pods.Size {
-	want := pod.Size
-	if s.looksAfterPods() && !IsHeld(s.Recommendation) {
-		want = s.withoutEarlyRestart(pod, s.notedSize(pod))
-		want[pods.Memory] = s.withFullRequest(pod, want[pods.Memory])
-	}
-	if s.isResizingInPlace() {
-		target := s.targetOf(pod)
-		for r, amount := range s.resized(pod.Size, target) {
-			if target[r].Request > 0 {
-				want[r] = amount
-			}
+	want := s.goalOf(pod)
+	for _, r := range pods.Resources {
+		if !s.isUnderWay(r) && !s.mayCatchUp(pod, r) {
+			want[r] = pod.Size[r]
 		}
+	}
+	if s.looksAfterPods() && !IsHeld(s.Recommendation) {
+		want[pods.Memory] = s.withFullRequest(pod, want[pods.Memory])
 	}
 	if owed := s.owedMemory(pod); owed.Capacity() > want[pods.Memory].Capacity() {
 		want[pods.Memory] = pod.raisedTo(pods.Memory, owed)
@@ -37,85 +33,94 @@ func (s *podSizer) podSize(pod *replica) pods.Size {
 	return want
 }
 
-// owedMemory returns the least memory for a pod that was OOM-killed. It needs no new recommendation and no hold stops it, because the
-// service has run with it. The result is empty for any other pod.
+// owedMemory returns the least memory for a pod that was OOM-killed with what it has. It needs no new recommendation and no hold stops
+// it, because the service has run with it. The result is empty for any other pod.
 func (s *podSizer) owedMemory(pod *replica) pods.Amount {
 	killed := pod.KillTime()
+	isKilledAtItsLimit := s.isShort(pod) && (pod.IsDown() || pod.WasKilledSinceResize())
 	switch {
 	case !s.looksAfterPods():
 		return pods.Amount{}
-	case !s.isShort(pod) && s.findKilledFollower(pod) == nil:
+	case !isKilledAtItsLimit && s.findKilledFollower(pod) == nil:
 		return pods.Amount{}
 	case pod.OtherResize.After(killed): // A person has answered the kill.
 		return pods.Amount{}
 	case s.lowers(pods.Memory) && !killed.After(s.Recommendation.GetEvaluateTime().AsTime()): // The scale-down knows of the kill.
 		return pods.Amount{}
 	case s.isSized(pods.Memory):
-		return s.current[pods.Memory]
+		return s.confirmedCurrent(pods.Memory)
+	case s.hasOurAmount(pod, pods.Memory): // Nothing is sized any more, but the agent answers for a size as long as a pod has it.
+		return s.confirmedTemplate(pods.Memory)
+	default:
+		return pods.Amount{}
 	}
-	// Nothing is sized any more, but the agent answers for a size as long as a pod has it.
-	hasOurSize := pod.IsOwnResize() || s.note.HasGiven(pods.Memory, pod.Size[pods.Memory])
-	if hasOurSize && (pod.IsDown() || pod.WasKilledSinceResize()) {
-		return s.note.Template()[pods.Memory]
-	}
-	return pods.Amount{}
 }
 
-// notedSize returns the size of a pod once it has caught up with the note. It lags if the webhook has missed it, if it was admitted only
-// with another size, or if a change has not reached it.
-func (s *podSizer) notedSize(pod *replica) pods.Size {
-	want, noted := pod.Size, s.note.Size()
+func (s *podSizer) hasOurAmount(pod *replica, r pods.Resource) bool {
+	return pod.HasOwnAmount(r) || s.note.HasGiven(r, pod.Size[r])
+}
+
+// goalOf returns the size of a pod once it has reached the goal. Only a scale-down takes anything away.
+func (s *podSizer) goalOf(pod *replica) pods.Size {
+	want := pod.Size
 	for _, r := range pods.Resources {
-		switch {
-		case !s.followsNote(pod, r):
-		case noted[r].Request >= want[r].Request:
-			want[r] = pod.raisedTo(r, noted[r])
-		case s.hasMissedScaleDown(pod, r):
-			want[r] = want[r].Resized(noted[r])
+		switch goal := s.confirmedGoal(r); {
+		case goal.Request == 0, !s.followsGoal(pod, r):
+		case goal.Request >= want[r].Request:
+			want[r] = pod.raisedTo(r, goal)
+		case goal != s.note.Goal().Size[r]: // The server confirms only a part of the goal.
+		case s.isUnderWay(r) && !s.raises(r), s.hasMissedScaleDown(pod, r):
+			want[r] = want[r].Resized(goal)
 		}
 	}
 	return want
 }
 
-// followsNote reports whether the note decides a resource of a running pod.
-func (s *podSizer) followsNote(pod *replica, r pods.Resource) bool {
-	n, has := s.note, pod.Size[r].Request
+// isUnderWay reports whether the goal of a resource is the change that the server asks for.
+func (s *podSizer) isUnderWay(r pods.Resource) bool {
+	isAsked := s.raises(r) || s.lowers(r) || !s.IsReported
+	return isAsked && s.field == nil && s.target[r].Request > 0 && s.note.Goal().Size[r] == s.target[r]
+}
+
+// followsGoal reports whether the goal decides a resource of a running pod.
+func (s *podSizer) followsGoal(pod *replica, r pods.Resource) bool {
+	n, has := s.note, pod.Size[r]
 	switch {
-	case !n.IsStored(), n.IsRollingOut(), n.IsEdited(r), s.isOff(r), s.IsJustTurnedOff: // The template decides, and its controller replaces the pod.
+	case IsHeld(s.Recommendation):
+		return false
+	case s.isUnderWay(r): // The server has decided that, unless it has yet to hear of a person's resize.
+		return !s.wasResizedSinceEvaluation(pod) || s.hasEvaluatedSize(pod)
+	case !s.looksAfterPods(), s.IsJustTurnedOff && !s.isOff(r):
+		return false
+	case n.IsRollingOut(), n.IsEdited(r): // The template decides, and its controller replaces the pod.
 		return false
 	case !pod.OtherResize.IsZero(): // A person has chosen its size.
 		return false
-	case s.set.Declared() == nil && has != n.Template()[r].Request && !n.HasGiven(r, pod.Size[r]): // Its injector has been changed.
+	case has.Request == 0: // No resize may add the first request.
 		return false
-	case has == 0: // No resize may add the first request.
-		return false
-	case n.IsAhead() && s.current[r].Request < n.Size()[r].Request && !pod.CreationTimestamp.After(n.Changed()):
-		return false // Its node had no room, and its change asks again.
-	case r == pods.CPU && s.temporary.isActive && pod.IsOwnResize(): // The recommendation says what it returns to after the surge.
-		return false
-	case !pod.IsOwnResize():
-		return n.Size()[r] != n.Template()[r]
-	case s.lowers(r), n.ScaleDown(r) > 0, !s.isSized(r): // The agent has put it where it is on purpose.
-		return false
-	case r == pods.Memory && !s.isShort(pod) && s.findPod(s.awaitsRescue) != nil:
-		return false // It may have given way, and must not take that room again. The change raises it after the pod that is down.
-	default: // It has got only the other resource, a part of a raise, or a scale-down that was withdrawn.
-		return has == n.SizeAtStart()[r].Request || s.current[r].Request == n.Size()[r].Request
+	case n.Goal().Size[r] == n.Template()[r]: // It only gets back what we have taken.
+		return s.hasOurAmount(pod, r)
+	case s.set.Declared() == nil: // Its injector may have been changed.
+		return has.Request == n.Template()[r].Request || s.hasOurAmount(pod, r)
+	default:
+		return true
 	}
 }
 
-// awaitsRescue reports whether a pod is down for lack of memory, and more is recommended.
-func (s *podSizer) awaitsRescue(pod *replica) bool {
-	return !pod.IsReady() && s.isShort(pod) && s.raises(pods.Memory)
+func (fs *facts) wasResizedSinceEvaluation(pod *replica) bool {
+	evaluated := fs.Recommendation.GetEvaluateTime()
+	return evaluated != nil && pod.OtherResize.After(evaluated.AsTime().Add(-time.Second))
 }
 
-// hasMissedScaleDown reports whether a pod has more than the noted amount only because it started without that.
+// hasMissedScaleDown reports whether a pod has more than the goal only because it started without that.
 func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
-	has := pod.Size[r].Request
+	has, goal := pod.Size[r].Request, s.note.Goal()
 	switch previous, _ := s.note.Previous(); {
-	case s.note.Size()[r].Request == 0, s.raises(r), s.note.Failure() != nil:
+	case goal.Size[r].Request != s.current[r].Request, goal.Size[r].Request != s.note.Size()[r].Request: // The service does not run with it.
 		return false
-	case r == pods.Memory && s.isShort(pod):
+	case s.isOff(r), s.raises(r), s.note.Failure() != nil:
+		return false
+	case r == pods.Memory && (s.isShort(pod) || goal.NeedsRestart):
 		return false
 	case has == previous[r].Request && !pod.WasResized(): // It was created just before the last of the others was lowered.
 		return true
@@ -124,20 +129,15 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	}
 }
 
-// withoutEarlyRestart leaves out of a pod's noted size what it cannot get yet without harm.
-func (s *podSizer) withoutEarlyRestart(pod *replica, want pods.Size) pods.Size {
+// mayCatchUp reports whether a pod that lags behind its service can get a resource now without harm.
+func (s *podSizer) mayCatchUp(pod *replica, r pods.Resource) bool {
 	if !pod.HasStarted() {
-		return pod.Size // A resize would not reach its cgroup.
+		return false // A resize would not reach its cgroup.
 	}
-	if s.since(s.note.Changed()) >= rescueDelay && s.guard.checkRestart("") == nil {
-		return want
+	if !pod.IsRunning() || !pods.RestartsFor(pod.Container, r) {
+		return true
 	}
-	for _, r := range pods.Resources {
-		if pod.IsRunning() && pods.RestartsFor(pod.Container, r) {
-			want[r] = pod.Size[r]
-		}
-	}
-	return want
+	return s.since(s.note.Changed()) >= rescueDelay && s.guard.checkRestart("") == nil
 }
 
 // withFullRequest has the memory request of a pod follow a limit that rose alone.
@@ -178,7 +178,7 @@ func (s *podSizer) retryDelay(pod *replica) time.Duration {
 	switch {
 	case !pod.constraint.lacksRoom && !s.isShort(pod):
 		return RefusedInterval
-	case s.rankOf(pod) == room.RankDown:
+	case s.isDown(pod):
 		return DownInterval
 	default:
 		return BlockedInterval
@@ -187,27 +187,17 @@ func (s *podSizer) retryDelay(pod *replica) time.Duration {
 
 // awaitsNote reports whether a pod was created without the noted size, and nobody has resized it since.
 func (s *podSizer) awaitsNote(pod *replica) bool {
-	return !pod.WasResized() && s.notedSize(pod) != pod.Size
-}
-
-// targetOf returns the target without the resources that a pod keeps.
-func (s *podSizer) targetOf(pod *replica) pods.Size {
-	evaluated := s.Recommendation.GetEvaluateTime()
-	isNewer := evaluated != nil && pod.OtherResize.After(evaluated.AsTime().Add(-time.Second))
-	if isNewer && !s.hasEvaluatedSize(pod) {
-		return pods.Size{} // A person's resize is newer than the recommendation.
+	if !s.note.IsStored() || pod.WasResized() {
+		return false
 	}
-	target := s.target
-	for _, r := range pods.Resources {
-		// A change of one resource says nothing about the other, which a person or a new template may have set.
-		isPersons := target[r].Request == s.current[r].Request && (!pod.OtherResize.IsZero() || s.note.IsEdited(r))
-		mayKeepMore := s.IsReported && !s.lowers(r) // Only a scale-down takes anything away.
-		keepsMore := mayKeepMore && pod.Size[r].Request > target[r].Request
-		if isPersons || keepsMore {
-			target[r] = pods.Amount{}
+	noted, declared := s.note.Size(), s.note.Template()
+	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
+		has := pod.Size[r].Request
+		if noted[r] == declared[r] || has == noted[r].Request || s.note.IsEdited(r) {
+			return false
 		}
-	}
-	return target
+		return has < noted[r].Request || has == declared[r].Request || s.note.HasGiven(r, pod.Size[r])
+	})
 }
 
 // hasEvaluatedSize reports whether each request of a pod is the recommendation's current one, or already its target.
@@ -248,6 +238,16 @@ func (s *podSizer) checkEvaluated() *Action {
 	return nil
 }
 
+// loweredTarget returns the resources of the target that fall.
+func (s *podSizer) loweredTarget() (lowered pods.Size) {
+	for _, r := range pods.Resources {
+		if s.lowers(r) {
+			lowered[r] = s.target[r]
+		}
+	}
+	return lowered
+}
+
 // checkScaleDown waits if the target takes something away, and was computed for another size.
 func (s *podSizer) checkScaleDown() *Action {
 	evaluated := s.Recommendation.GetEvaluateTime()
@@ -255,7 +255,7 @@ func (s *podSizer) checkScaleDown() *Action {
 	if killed != nil && s.lowers(pods.Memory) { // It may be ready again, but only because it has got its memory back.
 		return wait(BlockedInterval, "it is not scaled down, as the pod %s was OOM-killed after it was evaluated", killed.Name)
 	}
-	if s.IsReported && s.findPod(func(pod *replica) bool { return pod.Size.IsAbove(s.targetOf(pod)) }) != nil {
+	if s.IsReported && s.findPod(func(pod *replica) bool { return pod.Size.IsAbove(s.loweredTarget()) }) != nil {
 		return s.checkEvaluated()
 	}
 	return nil

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -48,7 +47,9 @@ func (fs *facts) modeOf(r pods.Resource) tidemarkv1.Mode {
 	return [...]tidemarkv1.Mode{pods.CPU: modes.GetCpu(), pods.Memory: modes.GetMemory()}[r]
 }
 
-func (fs *facts) isOff(r pods.Resource) bool { return fs.modeOf(r) == tidemarkv1.Mode_MODE_OFF }
+func (fs *facts) isOff(r pods.Resource) bool {
+	return fs.IsLeaving || fs.modeOf(r) == tidemarkv1.Mode_MODE_OFF
+}
 
 // isSized reports whether the policy lets a resource rise.
 func (fs *facts) isSized(r pods.Resource) bool {
@@ -111,7 +112,14 @@ func (fs *facts) findAutoscaler(r pods.Resource, from, to int64) *kube.Autoscale
 	return nil
 }
 
-func (fs *facts) isRescue() bool { return model.IsRescue(fs.Recommendation) }
+// isRescue reports whether a rescue is recommended, or is not over although the server has seen its size.
+func (fs *facts) isRescue() bool {
+	return model.IsRescue(fs.Recommendation) || (fs.isChanging() && model.IsRescue(fs.Admitted))
+}
+
+func (fs *facts) recommended() pods.Size {
+	return pods.SizeFromAPI(fs.Recommendation.GetRecommended(), fs.Recommendation.GetRecommendedLimits())
+}
 
 // isRecovering reports whether an ordinary change comes right after the raise for an OOM kill. The age of the note counts too, or a
 // workload that keeps being killed could never be given a larger size by a restart.
@@ -153,30 +161,13 @@ func (fs *facts) wasKilledAt(memory pods.Amount) bool {
 	return memory.Capacity() > 0 && memory.Capacity() <= kube.WithoutNudges(fs.Recommendation.GetKilledMemoryBytes())
 }
 
-// rankOf returns the rank of a lasting raise of a pod.
-func (fs *facts) rankOf(pod *replica) room.Rank {
-	switch {
-	case fs.isShort(pod) && !pod.IsReady():
-		return room.RankDown
-	case fs.isShort(pod), model.IsUrgent(fs.Recommendation, size.CPU):
-		return room.RankRescue
-	case fs.findPod(fs.isShort) != nil: // The rescue is for another replica.
-		return room.RankRaise
-	case fs.isRescue():
-		return room.RankRescue
-	default:
-		return room.RankRaise
-	}
-}
+// isDown reports whether a pod is out of service for lack of memory.
+func (fs *facts) isDown(pod *replica) bool { return fs.isShort(pod) && !pod.IsReady() }
 
-// rank returns the rank of what the planner asks for: that of its neediest pod.
-func (fs *facts) rank() room.Rank {
-	if fs.isBorrowing {
-		return room.RankLent
+// isUrgentFor reports whether a lasting raise is the rescue of a pod, and not only that of another replica.
+func (fs *facts) isUrgentFor(pod *replica) bool {
+	if fs.isShort(pod) || model.IsUrgent(fs.Recommendation, size.CPU) {
+		return true
 	}
-	best := room.RankRaise
-	for _, pod := range fs.pods {
-		best = min(best, fs.rankOf(pod))
-	}
-	return best
+	return fs.isRescue() && fs.findPod(fs.isShort) == nil
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 )
 
 const (
@@ -39,7 +38,7 @@ func (e *explainer) explainRemainder() *Action {
 	if e.isRescue() { // Another pod may be the next to be killed.
 		remainder.Delay = BlockedInterval
 	}
-	if e.rank() == room.RankDown {
+	if e.findPod(e.isDown) != nil {
 		remainder.Delay = DownInterval
 	}
 	return remainder

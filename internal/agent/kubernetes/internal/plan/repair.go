@@ -1,7 +1,7 @@
 package plan
 
 import (
-	"time"
+	"cmp"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -9,21 +9,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// A container that dies at once can only be nudged as it starts, with a pair of nudges. The kubelet keeps a restart backoff for each
-// size that a container has had. So the first nudge starts the container with the limit that has been unused for the longest. The
-// second is waiting when the kubelet next looks at the container, and brings the limit into force if the container still runs. It
-// always sets the same limit, so that it uses up none of those that can give a start.
-const (
-	// startLimits is how many limits the first nudges take in turn, which makes a round. They are one page apart.
-	startLimits = 13
-	// restingPages is what the second nudge adds to the size. That is above all start limits, and leaves room to nudge a run that lasts.
-	restingPages   = startLimits + 1
-	nudgesPerRound = 2 * startLimits
-	// longestNudgePause is the kubelet's longest backoff.
-	longestNudgePause = 5 * time.Minute
-	// nudgeRoom is the most that nudges add to a container.
-	nudgeRoom = kube.MaxNudges * kube.NudgeBytes
-)
+// This file is the planner's workaround for kubelets that do not update the cgroup of a pod whose container is down. It goes, with
+// pods.Cgroups, when no supported version of Kubernetes lacks the fix. See pods.HasCgroupFix.
+
+// nudgeRoom is the most that nudges add to a container.
+const nudgeRoom = kube.MaxNudges * kube.NudgeBytes
 
 // repairer helps a pod that is still killed with less memory than it was given.
 type repairer struct {
@@ -48,7 +38,7 @@ func (r *repairer) needsRepair(pod *replica) bool {
 func (r *repairer) repairCgroup() *Action { return r.firstAction(r.repair) }
 
 // repair takes the next step to bring a memory limit into force. In order of preference, it nudges the container while it runs,
-// nudges a running container beside it, replaces the pod, or nudges the container as it starts.
+// nudges a running container beside it, or replaces the pod.
 func (r *repairer) repair(pod *replica) *Action {
 	cgroup, _ := r.staleCgroup(pod)
 	if !r.needsRepair(pod) {
@@ -58,8 +48,7 @@ func (r *repairer) repair(pod *replica) *Action {
 	if cgroup.Version != pod.ResourceVersion || isUnderWay {
 		return nil // The next event of the pod tells more.
 	}
-	isDue := cgroup.Nudges < nudgesPerRound || r.restOfPause(pod) <= 0
-	mayNudge := !pod.IsResizing() && isDue
+	mayNudge := !pod.IsResizing() && cgroup.Nudges < kube.MaxNudges
 	if running := pod.ContainerStatus.State.Running; running != nil {
 		// Earlier runs may have used up the nudges by dying at once. One that lasts is the chance that they did not give.
 		isNewChance := r.since(running.StartedAt.Time) >= PollInterval && cgroup.Nudged.Before(running.StartedAt.Time)
@@ -71,9 +60,10 @@ func (r *repairer) repair(pod *replica) *Action {
 		return nil
 	}
 	if pods.CountRestarts(pod.Pod) <= cgroup.Restarts {
-		// Its next run may show that the limit is in force. A new limit starts that run at once, but the resting limit is in backoff.
-		if limit := pods.Memory.In(pod.Container.Resources.Limits); limit-kube.WithoutNudges(limit) == restingPages*kube.NudgeBytes {
-			return r.nudgeAsItStarts(pod)
+		// Its next run may show that the limit is in force, or can be nudged. The resize has started that run, unless it was made before
+		// the agent watched. The kubelet keeps a backoff for each size, so a nudge then starts one.
+		if cgroup.IsGuessed && cgroup.Nudges == 0 && mayNudge {
+			return r.nudge(pod, pod.Container)
 		}
 		return nil
 	}
@@ -91,53 +81,8 @@ func (r *repairer) repair(pod *replica) *Action {
 		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", which was down, as its resize did not take", writes...)
 	}
 	r.history.obstacle = "it is not replaced: " + why
-	return r.nudgeAsItStarts(pod)
-}
-
-// nudgeAsItStarts makes the next nudge of a pair, if that is due.
-func (r *repairer) nudgeAsItStarts(pod *replica) *Action {
-	if pod.IsResizing() {
-		return nil
-	}
-	// The kubelet looks at a container once a second. The agent adds jitter to this pause, so each pair meets another part of that second.
-	pause := r.restOfPause(pod)
-	if _, beginsPair := r.nudgedLimit(pod, pod.Container); beginsPair && pause > 0 {
-		r.revisitAfter(pause)
-		return nil
-	}
-	return r.nudge(pod, pod.Container)
-}
-
-// restOfPause returns how long the next pair of nudges has yet to wait. The backoff of each start limit is ten seconds after one round,
-// and doubles with every further round. The pause stays ahead of that, as a pair that comes too early starts nothing.
-func (r *repairer) restOfPause(pod *replica) time.Duration {
-	cgroup, _ := r.staleCgroup(pod)
-	pause := 2 * PollInterval
-	for round := 0; round < cgroup.Nudges/nudgesPerRound && pause < longestNudgePause; round++ {
-		pause *= 3
-	}
-	return min(pause, longestNudgePause) - r.since(cgroup.Nudged)
-}
-
-// nudgedLimit returns the next memory limit of a container, and whether that begins a pair of nudges. A container that runs, or that
-// a nudge has just started, gets more than it has, because a kubelet lowers no limit so soon after a start.
-func (r *repairer) nudgedLimit(pod *replica, container *corev1.Container) (nudged int64, beginsPair bool) {
-	cgroup, _ := r.staleCgroup(pod)
-	limit := pods.Memory.In(container.Resources.Limits)
-	size := kube.WithoutNudges(limit)
-	resting := size + restingPages*kube.NudgeBytes
-	switch {
-	case kube.StatusOf(pod.Pod, container.Name).State.Running != nil:
-		return kube.Nudge(limit), false
-	case kube.WithoutNudges(resting) != size:
-		// With an uneven size, nudges pass for a part of it and add up. So they have to be as small as possible.
-		return kube.Nudge(limit), cgroup.Nudges%2 == 0
-	case size < limit && limit < resting:
-		return resting, false
-	default:
-		pages := 1 + (cgroup.Nudges/2)%startLimits
-		return size + int64(pages)*kube.NudgeBytes, true
-	}
+	r.revisitAfter(BlockedInterval)
+	return nil
 }
 
 // nudge changes the memory limit of some containers by a few pages, or returns nil if there is no room for that.
@@ -145,8 +90,7 @@ func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action 
 	action := write(Nudged, PollInterval, "resized the pod "+pod.Name+" again to bring its memory limit into force")
 	for _, container := range containers {
 		gets, limit := container.Resources.DeepCopy(), pods.Memory.In(container.Resources.Limits)
-		nudged, _ := r.nudgedLimit(pod, container)
-		gets.Limits[corev1.ResourceMemory] = *pods.Memory.Quantity(nudged)
+		gets.Limits[corev1.ResourceMemory] = *pods.Memory.Quantity(kube.Nudge(limit))
 		if pods.Memory.In(gets.Requests) == limit { // The pod's QoS class may depend on that.
 			if r.account().HasLessThan(pod.Replica, pods.Memory, nudgeRoom*int64(min(len(r.pods), kube.MaxNudges))) { // The ledger leaves out their nudges.
 				r.revisitAfter(BlockedInterval)
@@ -209,4 +153,46 @@ func (r *repairer) replaceKilledInit() *Action {
 		}
 		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", whose init container "+init.Name+" was OOM-killed", writes...)
 	})
+}
+
+// staleCgroup reports whether the agent has raised the container's memory limit in a pod, and that is not known to be in force.
+func (fs *facts) staleCgroup(pod *replica) (pods.Cgroup, bool) {
+	cgroup, ok := fs.Cgroups[pod.UID]
+	if !ok || !pod.IsOwnResize() {
+		return cgroup, false
+	}
+	latest := cmp.Or(fs.PodRecommendations[fs.Container], fs.Recommendation) // A change goes on with the one that began it.
+	if kube.WithoutNudges(latest.GetConfirmedKillMemoryBytes()) == pod.Size[pods.Memory].Limit {
+		return cgroup, false // The source has read the cgroup: the raise has taken, and was too small.
+	}
+	if running := pod.ContainerStatus.State.Running; running != nil && pod.IsReady() && pods.RestartsFor(pod.Container, pods.Memory) {
+		// Only a restart could prove its limit. So that counts as in force for as long as the container keeps running.
+		if fs.since(running.StartedAt.Time) > 5*PollInterval {
+			return cgroup, false
+		}
+	}
+	return cgroup, pod.Size[pods.Memory].Limit > cgroup.Limits[fs.Container]
+}
+
+// withNudges returns what a raise comes to if it has to be repaired, so that the raise keeps the room for its own repair. The other
+// replicas leave that room too, also one that has given way and whose kubelet cannot lower its limit.
+func (ft *fitter) withNudges(pod *replica, r pods.Resource, amount pods.Amount) pods.Amount {
+	if r != pods.Memory || amount.Limit <= min(pod.Granted[r].Limit, pod.Size[r].Limit) || ft.findPod(ft.mayNeedRepair) == nil {
+		return amount
+	}
+	if amount.IsGuaranteed() {
+		amount.Request += nudgeRoom
+	}
+	amount.Limit += nudgeRoom
+	return amount
+}
+
+// mayNeedRepair reports whether a resize may find the container down, and not reach the pod's cgroup.
+func (ft *fitter) mayNeedRepair(pod *replica) bool {
+	if !ft.looksAfterPods() || !ft.isShort(pod) || pods.HasCgroupFix(ft.ledger().NodeOf(pod.Replica)) {
+		return false
+	}
+	_, isStale := ft.staleCgroup(pod)
+	running := pod.ContainerStatus.State.Running
+	return isStale || running == nil || ft.since(running.StartedAt.Time) < restartTime
 }

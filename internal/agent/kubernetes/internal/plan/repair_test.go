@@ -10,7 +10,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -104,96 +103,30 @@ func TestPodsAreNotReplacedForTheirCgroupsAgainAndAgain(t *testing.T) {
 	require.True(t, db.hasSaid("replacing its predecessor did not help"))
 }
 
-// A container that dies at once has a chance to get its limit only when the first nudge of a pair starts it.
-func TestPairsOfNudgesKeepStartingAContainerThatStaysDown(t *testing.T) {
-	db := newService(t, withKubeletBug, withReplicas(1))
-	db.rescue(0, 1100, 1280, none)
-	status := func() corev1.ContainerStatus { return db.pod(0).Status.ContainerStatuses[0] }
-	pairs, starts := 0, 0
-	for end := db.Now().Add(20 * time.Minute); db.Now().Before(end); {
-		nudges := db.nudges
-		db.advance(time.Second)
-		if db.nudges == nudges || db.nudges%2 == 0 {
-			continue
-		}
-		restarts := status().RestartCount
-		db.advance(time.Second)
-		pairs++
-		if status().RestartCount > restarts {
-			starts++
-		}
-		require.EqualValues(t, 1280, memoryOf(asked(db.pod(0))))
-	}
-	require.GreaterOrEqual(t, pairs, 40)
-	require.GreaterOrEqual(t, starts, pairs*9/10, "the kubelet's own restarts may spoil a few")
-}
-
-// A kubelet refuses to lower the limit of a container that has just started, so such a pair could not take.
-func TestSecondNudgeOfAPairRaisesTheLimitWhateverCameBefore(t *testing.T) {
-	for _, earlierNudges := range []int{1, 2} {
-		db := newService(t, withKubeletBug, withReplicas(1))
-		db.rescue(0, 1100, 1280, none)
-		db.run(30 * time.Second)
-
-		// A run that was seen has got the highest nudge, and has died before the kubelet applied that.
-		highest := simcluster.SizeOf(asked(db.pod(0)))
-		highest.MemoryLimit = 1280*mi + kube.MaxNudges*kube.NudgeBytes
-		highest.MemoryRequest = highest.MemoryLimit
-		require.NoError(t, db.Resize(byAgent, db.pod(0), container, highest.Resources()))
-		for range earlierNudges {
-			db.cgroups.CountNudge(db.pod(0), db.Now())
-		}
-
-		limit := func() int64 { return simcluster.SizeOf(asked(db.pod(0))).MemoryLimit }
-		lowerings := 0
-		for range 60 {
-			before := limit()
-			db.advance(time.Second)
-			if started := limit(); started < before {
-				lowerings++
-				db.advance(time.Second)
-				require.Greater(t, limit(), started)
-			}
-		}
-		require.Greater(t, lowerings, 5)
-	}
-}
-
-func TestContainerThatDiedAsAPairReachedItDoesNotWaitForItsBackoff(t *testing.T) {
-	db := newService(t, withKubeletBug, withReplicas(1))
-	db.rescue(0, 1100, 1280, none)
-	db.run(30 * time.Second)
-	isResting := func() bool { return simcluster.SizeOf(asked(db.pod(0))).MemoryLimit > 1280*mi+10*kube.NudgeBytes }
-	db.within(tick, isResting)
-	db.Step(db.Now().Add(tick))
-
-	snapshot := db.snapshot(plan.Pending)
-	db.readConstraints(snapshot)
-	cgroup := snapshot.Cgroups[db.pod(0).UID]
-	cgroup.Version, cgroup.Restarts = db.pod(0).ResourceVersion, pods.CountRestarts(db.pod(0))
-	snapshot.Cgroups[db.pod(0).UID] = cgroup
-	require.Equal(t, plan.Nudged, plan.Next(snapshot, db.Now()).Event)
-}
-
-func TestNudgesOfAnUnevenSizeAddUpSlowly(t *testing.T) {
-	const size = 1280*mi + 1000
-	db := newService(t, withKubeletBug, withReplicas(1))
-	db.rescue(0, 1100, 1280, none)
-	db.recommendation.Target.MemoryBytes, db.recommendation.TargetLimits.MemoryBytes = size, size
-	db.run(time.Hour)
-	require.Greater(t, db.nudges, 50)
-	require.Less(t, simcluster.SizeOf(asked(db.pod(0))).MemoryLimit, int64(size+mi))
-}
-
-func TestNudgesSlowDownForAContainerThatStaysDown(t *testing.T) {
+func TestContainerThatDiesAtOnceAndMayNotBeEvictedIsNamedAndLeftAlone(t *testing.T) {
 	db := newService(t, withKubeletBug, withReplicas(1))
 	db.rescue(0, 1100, 1280, none)
 	db.run(4 * time.Minute)
 	require.Contains(t, db.lastWatch.Problem, "did not take")
-	db.run(time.Hour)
-	nudges := db.nudges
-	db.run(31 * time.Minute)
-	require.Equal(t, 12, db.nudges-nudges, "a pair every five minutes")
+	require.Zero(t, db.nudges)
+}
+
+// A new agent cannot tell whether the last raise has reached the cgroup, and an eviction would be for nothing if it has.
+func TestNewAgentGivesAContainerOneMoreRunBeforeItReplacesThePod(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1), (*setup).loadsData)
+	awaitBackoff := func() {
+		for i := 0; i < 60 || (i < 120 && db.pod(0).Status.ContainerStatuses[0].State.Running != nil); i++ {
+			db.Step(db.Now().Add(time.Second))
+		}
+		require.Nil(t, db.pod(0).Status.ContainerStatuses[0].State.Running)
+	}
+	db.rescue(0, 1200, 1280, rolling)
+	awaitBackoff()
+	db.step(byAdmission)
+	awaitBackoff()
+	db.restart()
+	db.within(time.Minute, db.runs)
+	require.Zero(t, db.evictions())
 }
 
 func TestPersonsResizeIsNotRepaired(t *testing.T) {
@@ -243,22 +176,22 @@ func TestRaiseOfARunningContainerNeedsNoRepair(t *testing.T) {
 func TestPodIsNotReplacedForItsCgroupBeforeItHasFailedWithItsNewLimit(t *testing.T) {
 	db := newService(t, withKubeletBug, withReplicas(1))
 	db.rescue(0, 1100, 1280, rolling)
-	db.step(plan.Applying)
-	require.Empty(t, db.step(plan.Pending).Writes, "the kubelet has not seen the resize")
+	db.step(byAdmission)
+	require.Empty(t, db.step(byEvent).Writes, "the kubelet has not seen the resize")
 
 	db.Step(db.Now().Add(tick))
-	lagging := db.snapshot(plan.Pending)
+	lagging := db.snapshot(byEvent)
 	db.readConstraints(lagging)
 	lagging.Pods[0].ResourceVersion = "newer"
 	require.Empty(t, plan.Next(lagging, db.Now()).Writes, "the watch has not shown what has happened since")
 
-	waiting := db.snapshot(plan.Pending)
+	waiting := db.snapshot(byEvent)
 	db.readConstraints(waiting)
 	waiting.Pods[0] = *waiting.Pods[0].DeepCopy()
 	waiting.Pods[0].Status.ContainerStatuses[0].RestartCount = 0
 	require.Empty(t, plan.Next(waiting, db.Now()).Writes, "the kubelet has not started it again")
 
-	require.Equal(t, plan.Replaced, db.step(plan.Pending).Event)
+	require.Equal(t, plan.Replaced, db.step(byEvent).Event)
 }
 
 func TestPodWhoseRaiseHasNotTakenIsNotReplacedByASmallerOne(t *testing.T) {

@@ -42,14 +42,19 @@ func TestChangeRightAfterARescueRestartsNoHealthyPod(t *testing.T) {
 	}
 }
 
-func TestPodThatIsKilledAgainGetsWhatHealthyOnesWereGiven(t *testing.T) {
-	db := newService(t, withQuota(3584), sized(resources(500, 500, 1024, 1024)), (*setup).loadsData)
-	db.rescue(1, 1100, 1280, none)
-	db.run(time.Minute)
-	require.Equal(t, []int64{1152, 1280, 1152}, db.memory())
-	db.rescue(1, 1500, 1600, none)
-	db.run(2 * time.Minute)
-	require.Equal(t, []int64{1024, 1536, 1024}, db.memory())
+func TestHealthyPodsLeaveRoomForTheNextRollout(t *testing.T) {
+	for name, test := range map[string]struct{ quota, gets int64 }{
+		"the quota admits one more pod": {4496, 1124},
+		"it admits none anyway":         {3372, 1124},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newService(t, ofKind(pods.Deployment), withQuota(test.quota))
+			raise(db)
+			db.run(time.Minute)
+			require.Equal(t, []int64{test.gets, test.gets, test.gets}, db.memory())
+			require.Equal(t, test.gets, db.nextMemory())
+		})
+	}
 }
 
 func TestRescueIsNotDoneWhileAPodIsBeingReplaced(t *testing.T) {
@@ -61,7 +66,7 @@ func TestRescueIsNotDoneWhileAPodIsBeingReplaced(t *testing.T) {
 			db.rescue(0, 1400, 1600, rolling)
 			db.drain(0)
 			for range 5 {
-				require.NotEqual(t, plan.Done, db.step(plan.Applying).Outcome)
+				require.NotEqual(t, plan.Done, db.step(byAdmission).Outcome)
 			}
 			db.run(time.Minute)
 			require.Equal(t, slices.Repeat([]int64{1600}, replicas), db.memory())

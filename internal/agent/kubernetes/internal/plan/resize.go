@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
@@ -143,15 +144,24 @@ func (rs *resizer) shrink() *Action {
 	if obstacle := cmp.Or(rs.podSizer.checkScaleDown(), rs.guard.checkSteady()); obstacle != nil {
 		return obstacle
 	}
-	if rs.Recommendation.GetNeedsRestart() && pod.Wanted[pods.Memory].Request < pod.Size[pods.Memory].Request {
-		return rs.templateChanger.rollOut("the recommendation lowers their memory only with a restart")
+	size := pod.Wanted
+	if rs.note.Goal().NeedsRestart && size[pods.Memory].Request < pod.Size[pods.Memory].Request {
+		action := rs.templateChanger.rollOut("the recommendation lowers their memory only with a restart")
+		if !action.isRefusal() || rs.Agent.Webhook != WebhookRegistered {
+			return action
+		}
+		pod = rs.findPod(func(pod *replica) bool { return pod.Size[pods.CPU] != pod.Wanted[pods.CPU] })
+		if pod == nil {
+			return rs.noteKeeper.noteForNextRelease(size[pods.Memory], action)
+		}
+		size = pod.Wanted.With(pods.Memory, pod.Size[pods.Memory])
 	}
-	if why := pod.RestartReason(pod.Wanted); why != "" {
+	if why := pod.RestartReason(size); why != "" {
 		if obstacle := cmp.Or(rs.guard.checkRestart(why), rs.guard.checkRescueOver(why), rs.guard.checkDisruptionBudgets(why, pod)); obstacle != nil {
 			return obstacle
 		}
 	}
-	action := rs.resizePod(pod, pod.Wanted, PollInterval)
+	action := rs.resizePod(pod, size, PollInterval)
 	if err := action.Rejection(rs.Rejections); isImpossibleInPlace(err) {
 		return rs.templateChanger.rollOut(err.Error())
 	}
@@ -160,6 +170,9 @@ func (rs *resizer) shrink() *Action {
 
 // shrinkLaggingPod is shrink between two changes, for a pod that has started without the noted size.
 func (rs *resizer) shrinkLaggingPod() *Action {
+	if slices.ContainsFunc(pods.Resources, rs.podSizer.isUnderWay) {
+		return nil // Its change has ended with a refusal, or waits for its turn.
+	}
 	return rs.firstAction(func(pod *replica) *Action {
 		if pod.Size == pod.Wanted || rs.guard.checkSteady() != nil {
 			return nil
@@ -174,24 +187,19 @@ func (rs *resizer) shrinkLaggingPod() *Action {
 	})
 }
 
-// shrinkOrder puts the leader last. Of the others, a pod that asks not to be disrupted does not hold up the rest, and one on a node
-// where a rescue lacks room goes first.
+// shrinkOrder puts the leader last. Of the others, a pod that asks not to be disrupted does not hold up the rest.
 func (rs *resizer) shrinkOrder(a, b *replica) int {
 	place := func(pod *replica) int {
-		switch {
-		case pod.protection(rs.now) != "" && pod.RestartReason(pod.Wanted) != "":
+		if pod.protection(rs.now) != "" && pod.RestartReason(pod.Wanted) != "" {
 			return 1
-		case rs.Shares.IsCrowded(pod.Spec.NodeName):
-			return -1
-		default:
-			return 0
 		}
+		return 0
 	}
 	return cmp.Or(pods.LeaderLast(a.Replica, b.Replica), cmp.Compare(place(a), place(b)))
 }
 
-// resizePod asks for another size of a pod in place. A raise is noted afterwards, so that nothing holds it up. A scale-down is recorded
-// before, because a pod that is below the note for no known reason is raised again.
+// resizePod asks for another size of a pod in place. The goal is stored first, except for a pod that was killed: nothing may hold that
+// up, and a new agent would derive the same goal. New pods get a raise once the API server has taken it for a running one.
 func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) *Action {
 	var raised pods.Size
 	for _, r := range pods.Resources {
@@ -199,20 +207,18 @@ func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) 
 			raised[r] = size[r]
 		}
 	}
-	after, _ := rs.noteKeeper.nextNote(raised)
-	before := rs.note
-	for _, r := range pods.Resources {
-		if rs.isResizingInPlace() && rs.lowers(r) && size[r].Request < pod.Size[r].Request {
-			before, after = before.RecordScaleDown(r, size[r].Request), after.RecordScaleDown(r, size[r].Request)
-		}
+	var writes []Write
+	if !rs.isShort(pod) || raised == (pods.Size{}) {
+		writes = rs.setNoteIfChanged(rs.note)
 	}
-	writes := append(rs.setNoteIfChanged(before), pod.resize(size))
+	writes = append(writes, pod.resize(size))
 	if raised != (pods.Size{}) {
-		writes = append([]Write{pod.resize(size)}, rs.setNoteIfChanged(after.RecordResize(pod.Size, size))...)
+		after, _ := rs.noteKeeper.nextNote(raised)
+		writes = append(writes, rs.setNoteIfChanged(after.RecordResize(pod.Size, size))...)
 	}
 	writes = append(rs.fitter.probes(pod.Size, size), writes...)
 	action := write(ResizedPod, delay, "resized the pod "+pod.Name+" in place", writes...).resizing(pod.Size, size)
-	if size == rs.podSizer.notedSize(pod) && !pod.CreationTimestamp.Time.Before(rs.note.Changed()) {
+	if rs.podSizer.awaitsNote(pod) && size.Has(rs.note.Size()) && !pod.CreationTimestamp.Time.Before(rs.note.Changed()) {
 		action.Event, action.Reason = SizedNewPod, "gave the new pod "+pod.Name+" the noted size of "+size.String()
 	}
 	action.isRescue = rs.isShort(pod) && raised[pods.Memory].Request > 0
@@ -228,6 +234,8 @@ func (rs *resizer) awaitResizes() *Action {
 		switch obstacle := pod.Obstacle(); {
 		case pod.Unschedulable() != nil:
 			return rs.guard.checkScheduled()
+		case !pod.IsSeen(): // Any obstacle is that of an earlier resize.
+			return wait(PollInterval, "the pod %s is being resized", pod.Name)
 		case obstacle == nil:
 			if !pod.IsGranted() || kube.Condition(pod.Pod, corev1.PodResizeInProgress) != nil {
 				return wait(PollInterval, "the pod %s is being resized", pod.Name)
@@ -235,7 +243,7 @@ func (rs *resizer) awaitResizes() *Action {
 		case obstacle.Reason == corev1.PodReasonError: // such as memory that is in use
 			return wait(BlockedInterval, "the node of the pod %s could not resize it yet: %s", pod.Name, obstacle.Message)
 		case obstacle.Reason == corev1.PodReasonInfeasible:
-			return rs.replaceOrWithdraw("the node of the pod " + pod.Name + " cannot do it: " + obstacle.Message)
+			return rs.replaceOrWithdraw(pod, "the node of the pod "+pod.Name+" cannot do it: "+obstacle.Message)
 		case pod.IsDeferred() && pod.constraint != nil: // The kubelet makes the resize when there is room.
 			return rs.explainer.explainRemainder()
 		default: // It is the resize of another container.
@@ -245,15 +253,14 @@ func (rs *resizer) awaitResizes() *Action {
 	return nil
 }
 
-// replaceOrWithdraw has the pods replaced, since a node cannot resize one. If that is refused, no pod asks any longer for what it has
-// not got.
-func (rs *resizer) replaceOrWithdraw(why string) *Action {
+// replaceOrWithdraw has the pods replaced, since a node cannot resize one. If that is refused, the pod stops asking.
+func (rs *resizer) replaceOrWithdraw(pod *replica, why string) *Action {
 	action := rs.templateChanger.rollOut(why)
 	if err := action.Rejection(rs.Rejections); err != nil {
 		action = &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
 	}
 	if action.isRefusal() {
-		action.Event, action.Writes = TookBackResize, rs.withdrawer.withdrawAllResizes()
+		action.Event, action.Writes = TookBackResize, rs.withdrawer.settleFor(pod, pod.Granted, why, note.RetrySize).Writes
 	}
 	return action
 }

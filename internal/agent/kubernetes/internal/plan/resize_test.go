@@ -121,7 +121,7 @@ func TestDaemonSetStaysWithinANodeWhosePodIsBeingReplaced(t *testing.T) {
 			db.drain(1)
 			test.change(db)
 			raise(db)
-			db.step(plan.Applying)
+			db.step(byAdmission)
 			require.Equal(t, test.next, db.nextMemory())
 		})
 	}
@@ -231,7 +231,7 @@ func TestScaleDownWaitsUntilTheControllerHasSeenAChange(t *testing.T) {
 	db := newService(t)
 	db.release()
 	lower(db)
-	require.Empty(t, db.step(plan.Applying).Writes)
+	require.Empty(t, db.step(byAdmission).Writes)
 }
 
 func TestOnlyOnePodShrinksAtATime(t *testing.T) {
@@ -295,15 +295,15 @@ func TestScaleDownSaysWhetherItHasTakenAnythingAway(t *testing.T) {
 	}{
 		"it waits for a rollout":   {nil, steps(stuckRelease, lower), true},
 		"a pod has shrunk":         {refusing(corev1.PodReasonError), steps(lower), false},
-		"the template has changed": {nil, steps(lowerByRestart, func(db *service) { db.step(plan.Applying) }), false},
-		"the field has changed":    {underPostgres, steps(lower, func(db *service) { db.step(plan.Applying) }), false},
+		"the template has changed": {nil, steps(lowerByRestart, func(db *service) { db.step(byAdmission) }), false},
+		"the field has changed":    {underPostgres, steps(lower, func(db *service) { db.step(byAdmission) }), false},
 		"a raise waits":            {restartsForMemory, steps(stuckRelease, raise, allowing(none)), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, test.setup)
 			db.do(test.changes...)
-			db.within(tick, func() bool { return db.step(plan.Applying).Outcome == plan.Wait })
-			require.Equal(t, test.notStarted, db.step(plan.Applying).NotStarted)
+			db.within(tick, func() bool { return db.step(byAdmission).Outcome == plan.Wait })
+			require.Equal(t, test.notStarted, db.step(byAdmission).NotStarted)
 		})
 	}
 }

@@ -226,10 +226,10 @@ func TestSizeStaysWhileAControllerHasYetToUseTheRoomThatLentCPUHasMade(t *testin
 	f.setQuota("shop", simcluster.Size{CPURequest: 2500})
 	api.server = nil
 	api.change(500, 1280)
-	api.refusePods("not yet", anyPod) // This stands for the controller's backoff.
+	api.refusePods("exceeded quota: team, requested: requests.cpu=500m, used: more", anyPod) // This stands for the controller's backoff.
 	api.scale(2)
 	f.run(time.Minute)
-	require.EqualValues(t, 1500, web.cpuRequest())
+	require.EqualValues(t, 500, web.cpuRequest())
 	require.EqualValues(t, 1280, api.nextMemory())
 }
 

@@ -159,14 +159,14 @@ func TestPodsThatTheTemplateCannotReachAreNotReplaced(t *testing.T) {
 		db := newService(t, ofKind(pods.DaemonSet), onNodes(2048, 2048))
 		lowerByRestart(db)
 		db.run(20 * time.Second)
-		require.Empty(t, db.writes)
+		require.Zero(t, len(db.resized())+db.templateChanges())
 		require.Contains(t, db.last.Reason, "the agent replaces no pods of a DaemonSet")
 	})
 	t.Run("an injected container", func(t *testing.T) {
 		proxy := newService(t, injecting).follow(sidecar)
 		proxy.recommend(100, 64, rolling).NeedsRestart = true
 		proxy.run(20 * time.Second)
-		require.Empty(t, proxy.writes)
+		require.Zero(t, len(proxy.resized())+proxy.templateChanges())
 		require.Contains(t, proxy.last.Reason, "is not in its template")
 	})
 }
@@ -445,4 +445,25 @@ func TestSecondSizeOfARolloutIsTakenBackToTheSizeThatRan(t *testing.T) {
 	db.drain(1)
 	db.run(40 * time.Second)
 	require.EqualValues(t, 1024, memoryOf(db.template()))
+}
+
+func TestScaleDownThatTakesAForbiddenRestartComesWithTheNextRelease(t *testing.T) {
+	db := newService(t, withReplicas(2))
+	db.recommend(300, 512, none).NeedsRestart = true
+	db.run(time.Minute)
+	require.Equal(t, "next release", db.last.Constraint)
+	require.Equal(t, []int64{1024, 1024}, db.memory())
+	db.requireCPU(cpu{300})
+
+	db.restart()
+	db.release()
+	db.run(2 * time.Minute)
+	require.Equal(t, []int64{512, 512}, db.memory())
+	require.Zero(t, db.templateChanges())
+
+	db.confirm()
+	db.do(withoutWebhook)
+	db.drain(0)
+	db.run(time.Minute)
+	require.Equal(t, []int64{1024, 512}, db.memory(), "a pod that has started with the larger heap keeps its memory")
 }

@@ -2,12 +2,16 @@ package plan
 
 import (
 	"cmp"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 )
+
+// schedulerBackoff is how long the scheduler may take to try a pod again that has become smaller.
+const schedulerBackoff = 10 * time.Second
 
 // budgets asks the package room whether a size fits, and turns the answers into constraints.
 type budgets struct {
@@ -68,7 +72,21 @@ func (b *budgets) checkRoomForAll(replicas []*pods.Replica, raise room.Raise) *A
 	if pod := b.findPod((*replica).FindsNoRoom); pod != nil {
 		return wait(BlockedInterval, "%s", pod.DescribeNoRoom())
 	}
-	return b.checkQuotas(replicas, b.set.CountMissing(), raise)
+	return b.checkQuotas(replicas, b.set.CountMissing()+b.countSurge(), raise)
+}
+
+// countSurge returns how many additional pods the workload's next rollout cannot do without. It is 0 if the quotas admit no such pod
+// even now, or if the rollout has made it already.
+func (b *budgets) countSurge() int64 {
+	if !b.Workload.NeedsSurge || len(b.pods) > int(b.Workload.Replicas) {
+		return 0
+	}
+	for _, r := range pods.Resources {
+		if b.checkQuotas(nil, b.set.CountMissing()+1, room.Raise{Resource: r, To: b.note.Template()[r]}) != nil {
+			return 0
+		}
+	}
+	return 1
 }
 
 // checkQuotas refuses unless some pods and a number of new ones can all have a raise.

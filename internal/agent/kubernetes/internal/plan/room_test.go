@@ -2,7 +2,6 @@ package plan_test
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -12,10 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -36,33 +33,23 @@ func lendingFleet(t *testing.T) (*driver, *service) {
 func (w *workload) cpuRequest() int64 { return cpuIn(granted(w.pod(0)))[0] }
 
 func TestLentCPUGivesWayToAPodThatWaits(t *testing.T) {
-	lowPriority := func(pod *corev1.Pod) { pod.Spec.Priority = new(int32(-1)) }
 	for name, test := range map[string]struct {
-		demand, request, memory int64
-		change                  func(*corev1.Pod)
-		starts                  bool
-		keeps                   int64
+		request, memory int64
+		change          func(*corev1.Pod)
+		starts          bool
+		keeps           int64
 	}{
-		"unused, to any pod":                  {100, 1000, 0, nil, true, 1000},
-		"unused, to a Job":                    {100, 1000, 0, asJob, true, 1000},
-		"unused, to a lower priority":         {100, 1000, 0, lowPriority, true, 1000},
-		"in use, to a pod":                    {4000, 1000, 0, nil, true, 1000},
-		"in use, not to a Job":                {4000, 1000, 0, asJob, false, 2000},
-		"in use, not to a lower priority":     {4000, 1000, 0, lowPriority, false, 2000},
-		"partly in use, not to a larger Job":  {1000, 1000, 0, asJob, false, 2000},
-		"in use, not to a pod that runs once": {4000, 1000, 0, func(pod *corev1.Pod) { pod.Spec.RestartPolicy = corev1.RestartPolicyNever }, false, 2000},
-		"not to a pod that lacks only memory": {100, 0, 4096, nil, false, 2000},
-		"not to one that the node would not take": {100, 1000, 0, func(pod *corev1.Pod) {
-			pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "node-1"}
-		}, false, 2000},
-		"not if that is not enough":            {100, 1600, 0, nil, false, 2000},
-		"not if the pod also lacks memory":     {100, 1000, 4096, nil, false, 2000},
-		"not on a node that it may not run on": {100, 1000, 0, func(pod *corev1.Pod) { pod.Spec.NodeSelector = map[string]string{"gpu": "yes"} }, false, 2000},
+		"to any pod":                           {1000, 0, nil, true, 500},
+		"to a Job":                             {1000, 0, asJob, true, 500},
+		"not to a placeholder":                 {1000, 0, func(pod *corev1.Pod) { pod.Spec.Priority = new(int32(-1)) }, false, 2000},
+		"not to a pod that lacks only memory":  {0, 4096, nil, false, 2000},
+		"not if that is not enough":            {1600, 0, nil, false, 2000},
+		"not if the pod also lacks memory":     {1000, 4096, nil, false, 2000},
+		"not on a node that it may not run on": {1000, 0, func(pod *corev1.Pod) { pod.Spec.NodeSelector = map[string]string{"gpu": "yes"} }, false, 2000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, web := lendingFleet(t)
 			f.addNode(500, 1024) // It is too small, so the scheduler says that CPU is lacking.
-			web.server.demand = test.demand
 			pod := f.addPod("", test.request, test.memory, test.change)
 			f.run(25 * time.Second)
 			require.Equal(t, test.starts, f.nodeOf(pod) != "")
@@ -72,64 +59,17 @@ func TestLentCPUGivesWayToAPodThatWaits(t *testing.T) {
 	}
 }
 
-func TestUnusedCPUAnswersAShortageOnItsNodeAndUsedCPUDoesNot(t *testing.T) {
-	f, web := lendingFleet(t)
-	db := f.services[1]
-	db.server.demand = 900
-	f.run(time.Minute)
-	require.EqualValues(t, 500, db.cpuRequest())
-	require.Equal(t, "node node-0", db.last.Constraint)
-
-	web.server.demand = 100
-	f.within(30*time.Second, func() bool { return db.cpuRequest() == 1000 })
-	f.run(time.Minute)
-	require.Equal(t, plan.Wait, web.last.Outcome, "an idle service needs nobody's attention")
-
-	f.Delete("a person", simcluster.List[*corev1.Pod](f.Cluster, foreign)[0])
-	web.server.demand = 1900
-	f.within(30*time.Second, func() bool { return web.cpuRequest() >= 1900 })
-}
-
-// The agent lacks the usage of a service while a read fails, and for a moment after each new revision.
-func TestIdleServiceDoesNotBorrowAgainWhileItsUsageIsUnknown(t *testing.T) {
-	for name, isKnownAgain := range map[string]bool{"for a moment": true, "for minutes": false} {
-		t.Run(name, func(t *testing.T) {
-			f, web := lendingFleet(t)
-			web.server.demand = 100
-			pod := f.addPod("", 1000, 0, nil)
-			f.run(time.Minute)
-			require.EqualValues(t, 1000, web.cpuRequest())
-
-			f.share = func(cluster *room.Cluster, now time.Time) *room.Shares {
-				clear(cluster.Usage)
-				return room.Share(cluster, now)
-			}
-			f.run(tick)
-			if isKnownAgain {
-				f.share = room.Share
-			}
-			f.Delete("a person", pod)
-			f.run(10 * time.Minute)
-			require.EqualValues(t, 1000, web.cpuRequest())
-
-			f.share, web.server.demand = room.Share, 4000
-			f.within(30*time.Second, func() bool { return web.cpuRequest() == 2000 })
-		})
-	}
-}
-
-func TestServiceThatGaveWayIsNamedOnlyWhileItIsShort(t *testing.T) {
+func TestLoanRestsForTenMinutesAndThenTakesWhatIsFree(t *testing.T) {
 	f, web := lendingFleet(t)
 	f.addPod("", 1000, 0, nil)
-	f.run(2 * time.Minute)
+	f.run(9 * time.Minute)
+	require.EqualValues(t, 500, web.cpuRequest())
 	require.Equal(t, "node node-0", web.last.Constraint)
-
-	web.server.demand = 100
 	f.run(2 * time.Minute)
-	require.Equal(t, plan.Wait, web.last.Outcome, web.last.Reason)
+	require.EqualValues(t, 1000, web.cpuRequest())
 }
 
-func TestOnlyOneNodeGivesUpCPUThatIsInUse(t *testing.T) {
+func TestNodesMakeRoomForAPodOneAfterTheOther(t *testing.T) {
 	f := newFleet(t, 2)
 	first := f.addApp("shop", "first", nil)
 	f.addPod("node-0", 2500, 7168, nil)
@@ -145,8 +85,6 @@ func TestOnlyOneNodeGivesUpCPUThatIsInUse(t *testing.T) {
 	require.Less(t, first.cpuRequest(), int64(800))
 	require.EqualValues(t, 1500, second.cpuRequest())
 	f.within(40*time.Second, func() bool { return f.nodeOf(pod) == "node-1" })
-	f.run(time.Minute)
-	require.Greater(t, first.cpuRequest(), int64(1400), "it has its CPU back")
 }
 
 func TestLentCPUGivesWayUnderAQuota(t *testing.T) {
@@ -159,46 +97,29 @@ func TestLentCPUGivesWayUnderAQuota(t *testing.T) {
 
 	api.scale(3)
 	f.within(30*time.Second, api.runs)
-	require.EqualValues(t, 1500, web.cpuRequest())
-
-	web.server.demand = 100 // A pod that the quota refuses may leave no trace.
-	f.within(30*time.Second, func() bool { return web.cpuRequest() == 500 })
-	writes := f.countWrites()
-	f.runLong(30 * time.Minute)
-	require.LessOrEqual(t, f.countWrites()-writes, 1)
+	require.EqualValues(t, 500, web.cpuRequest())
 }
 
 func TestEventOfARefusedPodIsAClaim(t *testing.T) {
-	const message = `Error creating: pods "x" is forbidden: exceeded quota: team, requested: requests.cpu=%s, used: requests.cpu=2500m, limited: requests.cpu=4`
+	const message = `Error creating: pods "x" is forbidden: exceeded quota: team, requested: %s, used: requests.cpu=2500m, limited: requests.cpu=4`
 	for name, test := range map[string]struct {
-		kind, requested string
-		demand          int64
-		age             time.Duration
-		givesWay        bool
+		requested string
+		age       time.Duration
+		givesWay  bool
 	}{
-		"of a Job":                 {"Job", "2", 100, 0, true},
-		"of a Job, for CPU in use": {"Job", "2", 1900, 0, false},
-		"of another controller":    {"ReplicaSet", "2", 1900, 0, true},
-		"an old one":               {"Job", "2", 100, time.Hour, false},
-		"for more than is lent":    {"Job", "4", 100, 0, false},
-		"for memory alone":         {"Job", "0,requests.memory=2", 100, 0, false},
-		"for a limit alone":        {"Job", "0,limits.cpu=2", 100, 0, false},
-		"with a hostile amount":    {"Job", "1e2147483647", 100, 0, false},
+		"for a request":                  {"requests.cpu=2", 0, true},
+		"an old one":                     {"requests.cpu=2", time.Hour, false},
+		"for memory too":                 {"requests.cpu=2,requests.memory=2Gi", 0, false},
+		"for a limit, which is not lent": {"limits.cpu=2", 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFleet(t, 1)
-			web := f.addApp("shop", "web", nil)
-			f.addApp("shop", "api", nil)
-			f.setQuota("shop", simcluster.Size{CPURequest: 4000})
-			web.server.demand = 1900
-			f.run(time.Minute)
+			now, loan := time.Now(), room.Loan{Namespace: "shop", Node: "a", Amount: pods.Amount{Request: 500}}
 			event := corev1.Event{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}, InvolvedObject: corev1.ObjectReference{Kind: test.kind, Name: "import-1", UID: "import"},
-				Message: fmt.Sprintf(message, test.requested), LastTimestamp: metav1.NewTime(f.Now().Add(-test.age)),
+				ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}, Message: fmt.Sprintf(message, test.requested), LastTimestamp: metav1.NewTime(now.Add(-test.age)),
 			}
-			cluster := f.readContests()
-			cluster.FailedCreates, cluster.Usage[web.id()] = []corev1.Event{event}, room.Usage{Millis: test.demand}
-			require.Equal(t, test.givesWay, room.Share(cluster, f.Now()).TakesFrom(&web.remembers.stake))
+			cluster := &room.Cluster{Stakes: []room.Stake{{Loans: []room.Loan{loan}}}, FailedCreates: []corev1.Event{event}}
+			_, givesWay := new(room.Rests).Renewed(cluster, now).Forbid(loan)
+			require.Equal(t, test.givesWay, givesWay)
 		})
 	}
 }
@@ -209,18 +130,8 @@ func FuzzEventOfARefusedPod(fuzz *testing.F) {
 	fuzz.Fuzz(func(t *testing.T, message string) {
 		now := time.Now()
 		event := corev1.Event{Message: message, LastTimestamp: metav1.NewTime(now)}
-		require.Empty(t, room.Share(&room.Cluster{FailedCreates: []corev1.Event{event}}, now).Relieved)
+		require.True(t, new(room.Rests).Renewed(&room.Cluster{FailedCreates: []corev1.Event{event}}, now).IsEmpty(), "nothing is lent")
 	})
-}
-
-func TestWithoutSightUnusedCPUGoesBackEarlyOnAFullNode(t *testing.T) {
-	f, web := lendingFleet(t)
-	f.seesAllPods = false
-	f.run(time.Minute)
-	require.EqualValues(t, 2000, web.cpuRequest())
-	web.server.demand = 100
-	pod := f.addPod("", 1000, 0, nil)
-	f.within(3*time.Minute, func() bool { return f.nodeOf(pod) != "" })
 }
 
 func TestCriticalPodBorrowsARequestOnlyIfTheFreeRoomIsKnown(t *testing.T) {
@@ -235,44 +146,6 @@ func TestCriticalPodBorrowsARequestOnlyIfTheFreeRoomIsKnown(t *testing.T) {
 	}
 }
 
-// needy describes a service with a change that waits for room.
-type needy func(*service)
-
-func isDown(s *service) { s.rescue(0, 1100, 1280, none) }
-
-func wasKilled(s *service) {
-	s.crash(0)
-	s.rescue(0, 0, 1280, none)
-}
-
-func isNearItsLimit(s *service) { s.rescue(0, 0, 1280, none) }
-
-func wantsMore(s *service) { s.recommend(500, 1280, none) }
-
-func TestRoomThatIsFreedGoesToTheServiceThatNeedsItMost(t *testing.T) {
-	for name, test := range map[string]struct{ first, second needy }{
-		"down before killed":            {isDown, wasKilled},
-		"down before near its limit":    {isDown, isNearItsLimit},
-		"killed before a raise":         {wasKilled, wantsMore},
-		"near its limit before a raise": {isNearItsLimit, wantsMore},
-	} {
-		t.Run(name, func(t *testing.T) {
-			f := newFleet(t, 1)
-			second, first := f.addApp("shop", "a", nil), f.addApp("search", "b", nil) // The agent takes them in this order.
-			first.server, second.server = nil, nil
-			leaving := f.addPod("node-0", 0, 256, nil)
-			f.pack(1000, 0)
-			test.second(second)
-			test.first(first)
-			f.run(20 * time.Second)
-			f.Delete("a person", leaving)
-			f.run(30 * time.Second)
-			require.Equal(t, []int64{1280}, first.memory())
-			require.Equal(t, []int64{1024}, second.memory())
-		})
-	}
-}
-
 func TestPodThatWaitsGetsAllItsCPUFromTheLendersThatAreNotHeld(t *testing.T) {
 	f := newFleet(t, 1)
 	held, web := f.addApp("shop", "held", nil), f.addApp("shop", "web", nil)
@@ -284,25 +157,10 @@ func TestPodThatWaitsGetsAllItsCPUFromTheLendersThatAreNotHeld(t *testing.T) {
 	pod := f.addPod("", 1000, 0, nil)
 	f.within(20*time.Second, func() bool { return f.nodeOf(pod) != "" })
 	require.EqualValues(t, 2000, held.cpuRequest())
-	require.EqualValues(t, 1000, web.cpuRequest())
+	require.EqualValues(t, 500, web.cpuRequest())
 }
 
-func TestHeldServiceKeepsNoRoomFromOthers(t *testing.T) {
-	f := newFleet(t, 1)
-	held, db := f.addApp("shop", "held", nil), f.addApp("search", "db", nil)
-	held.server, db.server = nil, nil
-	leaving := f.addPod("node-0", 0, 256, nil)
-	f.pack(1000, 0)
-	isDown(held)
-	wantsMore(db)
-	f.run(20 * time.Second)
-	held.hold()
-	f.Delete("a person", leaving)
-	f.run(30 * time.Second)
-	require.Equal(t, []int64{1280}, db.memory())
-}
-
-func TestLentCPUGoesBackAsFarAsNeededAndKeepsThePodValid(t *testing.T) {
+func TestLentCPUGoesBackAndKeepsThePodValid(t *testing.T) {
 	ratio := limitingCPU(corev1.LimitRangeItem{MaxLimitRequestRatio: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("2")}})
 	podWaits := func(db *service) { db.addPod("", 1000, 0, nil) }
 	limitsAreCut := func(db *service) { db.setQuota(db.namespace, simcluster.Size{CPULimit: 3000}) }
@@ -311,11 +169,11 @@ func TestLentCPUGoesBackAsFarAsNeededAndKeepsThePodValid(t *testing.T) {
 		has, surge, keeps cpu
 		changes           []func(*service)
 	}{
-		"a Guaranteed pod":        {nil, half, two, one, steps(podWaits)},
-		"a pod without a limit":   {nil, cpu{500}, cpu{2000}, cpu{1000}, steps(podWaits)},
-		"its limit takes no room": {nil, cpu{500, 1000}, cpu{2000, 4000}, cpu{1000, 4000}, steps(podWaits)},
-		"a ratio of the two":      {nil, cpu{500, 1000}, cpu{2000, 4000}, cpu{1000, 2000}, steps(ratio, podWaits)},
-		"a quota of limits":       {nil, cpu{500, 1000}, cpu{2000, 3000}, cpu{1999, 2000}, steps(limitsAreCut, scaledByHand(2))},
+		"a Guaranteed pod":        {nil, half, two, half, steps(podWaits)},
+		"a pod without a limit":   {nil, cpu{500}, cpu{2000}, cpu{500}, steps(podWaits)},
+		"its limit takes no room": {nil, cpu{500, 1000}, cpu{2000, 4000}, cpu{500, 4000}, steps(podWaits)},
+		"a ratio of the two":      {nil, cpu{500, 1000}, cpu{2000, 4000}, cpu{500, 1000}, steps(ratio, podWaits)},
+		"a quota of limits":       {nil, cpu{500, 1000}, cpu{2000, 3000}, cpu{999, 1000}, steps(limitsAreCut, scaledByHand(2))},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := serviceWith(t, test.has, withReplicas(1), onNodes(4096), withSight, func(c *setup) { c.freeCPU = 2000 }, test.setup)
@@ -339,27 +197,12 @@ func TestCPUThatTakesARestartIsNotReclaimed(t *testing.T) {
 	require.Equal(t, two, cpuOf(db.pod(0)))
 }
 
-func TestBoostGivesWayWholeOrNotAtAll(t *testing.T) {
-	for name, test := range map[string]struct {
-		pod        func(*corev1.Pod)
-		hasStarted bool
-		keeps      cpu
-	}{
-		"to a pod":                      {nil, false, half},
-		"not to a Job while it starts":  {asJob, false, cpu{1500, 1500}},
-		"to a Job after it has started": {asJob, true, half},
-	} {
-		t.Run(name, func(t *testing.T) {
-			db := serviceWith(t, half, withReplicas(1), onNodes(4096), withSight, func(c *setup) { c.freeCPU = 1500 })
-			db.startBoosted(&tidemarkv1.StartupBoost{Factor: 3, Duration: durationpb.New(time.Hour)})
-			if test.hasStarted {
-				db.finishStart()
-			}
-			db.addPod("", 200, 0, test.pod)
-			db.run(30 * time.Second)
-			require.Equal(t, test.keeps, cpuOf(db.pod(0)))
-		})
-	}
+func TestBoostGivesWayWithItsLimit(t *testing.T) {
+	db := serviceWith(t, cpu{500, 600}, withReplicas(1), onNodes(4096), withSight, func(c *setup) { c.freeCPU = 1500 })
+	db.startBoosted(&tidemarkv1.StartupBoost{Factor: 3, Duration: durationpb.New(time.Hour)})
+	db.addPod("", 200, 0, nil)
+	db.run(30 * time.Second)
+	require.Equal(t, cpu{500, 600}, cpuOf(db.pod(0)))
 }
 
 func TestNobodyGivesWayToAPodThatRoomWouldNotHelp(t *testing.T) {
@@ -385,37 +228,12 @@ func TestNodeThatAPodHasNotTakenIsNotTriedAgain(t *testing.T) {
 	f.addNode(500, 1024) // It is too small, so the scheduler goes on saying that CPU is lacking.
 	f.avoid("node-0")
 	f.addPod("", 1000, 0, nil)
-	f.run(90 * time.Second)
+	f.run(12 * time.Minute)
 	require.EqualValues(t, 2000, web.cpuRequest())
-	f.requireRest(2 * time.Minute)
+	f.requireRest(15 * time.Minute)
 }
 
-func TestAfterOneNodeAllGiveUpUnusedCPUForAPodAtOnce(t *testing.T) {
-	for demand, giving := range map[int64]int{100: 3, 4000: 2} {
-		f := newFleet(t, 0)
-		var lenders []*service
-		for i := range 3 {
-			node := f.addNode(1500, 1024)
-			lenders = append(lenders, f.addApp("shop", fmt.Sprint("web", i), func(a *app) { a.demand = 4000 }))
-			require.Equal(t, node, lenders[i].pod(0).Spec.NodeName)
-		}
-		f.run(30 * time.Second)
-		countGiving := func() int {
-			return len(slices.DeleteFunc(slices.Clone(lenders), func(s *service) bool { return !s.hasSaid("took back") }))
-		}
-		for _, s := range lenders {
-			s.server.demand = demand
-		}
-		f.Scheduler.Filter = func(*corev1.Pod, *corev1.Node) string { return "Insufficient cpu" }
-		f.addPod("", 800, 0, nil)
-		f.run(25 * time.Second)
-		require.Equal(t, 1, countGiving())
-		f.run(30 * time.Second)
-		require.Equal(t, giving, countGiving())
-	}
-}
-
-func TestWithoutSightCPUInUseGivesWayToAPodOfAFollowedNamespace(t *testing.T) {
+func TestWithoutSightLentCPUGivesWayToAPodOfAFollowedNamespace(t *testing.T) {
 	f := newFleet(t, 1)
 	f.seesAllPods = false
 	web := f.addApp("shop", "web", nil)
@@ -424,7 +242,7 @@ func TestWithoutSightCPUInUseGivesWayToAPodOfAFollowedNamespace(t *testing.T) {
 	f.run(time.Minute)
 	api := f.addApp("shop", "api", nil)
 	f.within(30*time.Second, api.runs)
-	require.Greater(t, web.cpuRequest(), int64(500), "it keeps the rest")
+	require.EqualValues(t, 500, web.cpuRequest())
 }
 
 func TestLentCPUGivesWayToTheDeferredResizeOfAnyPod(t *testing.T) {
@@ -434,18 +252,20 @@ func TestLentCPUGivesWayToTheDeferredResizeOfAnyPod(t *testing.T) {
 	more.CPURequest += 500
 	require.NoError(t, f.Resize(byPerson, filler, "other", more.Resources()))
 	f.run(30 * time.Second)
-	require.EqualValues(t, 1500, web.cpuRequest())
+	require.EqualValues(t, 500, web.cpuRequest())
 }
 
-func TestNobodyGivesWayToARaiseThatIsForbiddenAnyway(t *testing.T) {
-	f, web := lendingFleet(t)
-	db := f.services[1]
-	db.do(limitingCPU(corev1.LimitRangeItem{Max: resources(700, 0, 0, 0).Requests}))
-	db.server = nil
-	db.recommend(1500, 1024, none)
-	f.run(time.Minute)
-	require.EqualValues(t, 700, db.cpuRequest())
-	require.EqualValues(t, 1800, web.cpuRequest())
+func TestLentCPUGivesWayToALastingRaiseUnlessThatIsForbiddenAnyway(t *testing.T) {
+	for allowed, keeps := range map[int64]int64{500: 2000, 2000: 500} {
+		f, web := lendingFleet(t)
+		db := f.services[1]
+		db.do(limitingCPU(corev1.LimitRangeItem{Max: resources(allowed, 0, 0, 0).Requests}))
+		db.server = nil
+		db.recommend(1500, 1024, none)
+		f.run(time.Minute)
+		require.Equal(t, min(allowed, 1500), db.cpuRequest())
+		require.Equal(t, keeps, web.cpuRequest())
+	}
 }
 
 func TestLentCPUGivesWayToADeploymentOnlyIfAQuotaRefusesItsPod(t *testing.T) {
@@ -453,7 +273,7 @@ func TestLentCPUGivesWayToADeploymentOnlyIfAQuotaRefusesItsPod(t *testing.T) {
 		change func(*service)
 		keeps  int64
 	}{
-		"a quota":  {nil, 1500},
+		"a quota":  {nil, 500},
 		"a policy": {func(api *service) { api.refusePods("no root", anyPod) }, 2000},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -469,44 +289,6 @@ func TestLentCPUGivesWayToADeploymentOnlyIfAQuotaRefusesItsPod(t *testing.T) {
 				least = min(least, web.cpuRequest())
 			}
 			require.Equal(t, test.keeps, least)
-		})
-	}
-}
-
-func TestScaleDownBeginsWhereARescueLacksRoom(t *testing.T) {
-	db := newService(t, onNodes(2048, 2048, 2048), withSight)
-	cache := db.addApp("search", "cache", func(a *app) { a.changePod = func(pod *corev1.Pod) { pod.Spec.NodeName = "node-2" } })
-	cache.server = nil
-	isDown(cache)
-	db.run(15 * time.Second)
-	lower(db)
-	db.run(tick)
-	require.Equal(t, []string{"db-2"}, db.resized())
-}
-
-func TestCPUThatIsFreedGoesToALastingRaiseFirstAndToAnUrgentOneBeforeThat(t *testing.T) {
-	lasting := func(s *service) { s.recommend(900, 1024, none) }
-	urgent := func(s *service) {
-		s.recommend(900, 1024, none).Adjustments = []*tidemarkv1.Adjustment{{Resource: "cpu", Cause: reason.ScaleDownReverted, Urgent: true}}
-	}
-	surging := func(s *service) { s.surge(half, cpu{900, 900}) }
-	for name, test := range map[string]struct{ first, second needy }{
-		"urgent before lasting":  {urgent, lasting},
-		"lasting before a surge": {lasting, surging},
-	} {
-		t.Run(name, func(t *testing.T) {
-			f := newFleet(t, 1)
-			second, first := f.addApp("shop", "a", nil), f.addApp("search", "b", nil)
-			first.server, second.server = nil, nil
-			leaving := f.addPod("node-0", 400, 0, nil)
-			f.pack(0, 0)
-			test.second(second)
-			test.first(first)
-			f.run(20 * time.Second)
-			f.Delete("a person", leaving)
-			f.run(30 * time.Second)
-			require.EqualValues(t, 900, first.cpuRequest())
-			require.Empty(t, second.resized())
 		})
 	}
 }
@@ -527,20 +309,9 @@ func TestLentCPUGivesWayOnlyToAPodThatWaitsForIt(t *testing.T) {
 		"it lacks something else":       {waiting("Insufficient nvidia.com/gpu", ""), false},
 		"the scheduler preempts for it": {waiting("Insufficient cpu", "node-0"), false},
 	} {
-		cluster := f.readContests()
-		cluster.Neighbours = append(cluster.Neighbours, room.NeighbourOf(test.pod))
-		require.Equal(t, test.givesWay, room.Share(cluster, f.Now()).TakesFrom(&web.remembers.stake), name)
-	}
-}
-
-func TestCPUOfAServiceThatIsAtItsLimitCountsAsInUseWhateverItsAverage(t *testing.T) {
-	f, web := lendingFleet(t)
-	f.addPod("", 1000, 0, asJob)
-	f.run(15 * time.Second)
-	for isAtLimit, givesWay := range map[bool]bool{true: false, false: true} {
-		cluster := f.readContests()
-		cluster.Usage[web.id()] = room.Usage{Millis: 100, IsAtLimit: isAtLimit}
-		require.Equal(t, givesWay, room.Share(cluster, f.Now()).TakesFrom(&web.remembers.stake))
+		inventory := room.Inventory{Nodes: list[corev1.Node](f, ""), Neighbours: append(f.neighbours(), room.NeighbourOf(test.pod)), SeesAllPods: true}
+		rests := f.rests.Renewed(&room.Cluster{Inventory: inventory, Stakes: []room.Stake{web.remembers.stake}}, f.Now())
+		require.Equal(t, test.givesWay, !rests.IsEmpty(), name)
 	}
 }
 

@@ -120,7 +120,7 @@ func TestReplicasAreAddedBeforePodsShrinkOrASingleOneRestarts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, test.setup)
 			db.recommend(500, test.memory, rolling).Target.Replicas = 4
-			db.step(plan.Applying)
+			db.step(byAdmission)
 			require.Equal(t, test.scalesFirst, db.countReplicas() == 4)
 			db.run(2 * time.Minute)
 			require.Equal(t, slices.Repeat([]int64{test.memory}, 4), db.memory(), db.last.Reason)

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -25,10 +24,6 @@ type server struct {
 	memoryFloor, surgeFloor int64 // in MiB and millicores
 	shortSince              time.Time
 	recordsRead             int
-}
-
-func (v *server) usage() room.Usage {
-	return room.Usage{Millis: v.demand, IsAtLimit: v.demand > int64(v.service.recommendation.GetCurrentLimits().GetCpuMillis())}
 }
 
 // evaluate offers a recommendation if it differs from the last.

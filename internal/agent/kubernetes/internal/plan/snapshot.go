@@ -43,7 +43,12 @@ func (s *Service) HasKilledPod() bool {
 type Snapshot struct {
 	Service
 
-	Mode       Mode
+	// Admitted is the recommendation, or the part of one, that the limit on the rate has admitted and that has no outcome yet. It counts
+	// as far as the newest recommendation has the same target.
+	Admitted *tidemarkv1.Recommendation
+	// IsLeaving says that the workload has opted out, or that its namespace is no longer the agent's. It has no recommendation then.
+	IsLeaving bool
+
 	Agent      Agent
 	History    History                   // from the last Action
 	Main       string                    // the workload's main container, if it is known
@@ -57,23 +62,13 @@ type Snapshot struct {
 	IsJustTurnedOff bool
 	// LastGiven is the size that the webhook has given the last new pod. It is known only while the note has a denial.
 	LastGiven pods.Size
-	Shares    *room.Shares // the latest result of room.Share, or nil
+	Rests     *room.Rests // where no CPU is lent; it may be nil
 	// Constraints is nil in a snapshot from the agent's caches. See Action.NeedsConstraints.
 	Constraints *Constraints
 	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
 	// again after each, so that the plan can go another way.
 	Rejections map[string]error
 }
-
-// Mode says why Next is called.
-type Mode int
-
-// Only Applying moves a service towards its target, as the agent limits the rate of changes and reports each step.
-const (
-	Watching Mode = iota // something has happened in the cluster
-	Pending              // likewise, between two steps of a change
-	Applying             // it is the turn of the recommendation
-)
 
 // Agent is the configuration and the state of the agent.
 type Agent struct {
@@ -118,19 +113,14 @@ type History struct {
 	awaited         awaitedSuccessor
 	pendingRoom     pendingRoom
 
-	// These are from the last step that applied a recommendation.
-	attempted         time.Time
-	allowed           map[types.UID]pods.Size // see rememberClaims
-	lacksTemporaryCPU bool                    // for want of room
-	holders           string                  // who holds the room on a full node, with the names of all namespaces
+	// These say when the agent last worked on a change, and for which memory.
+	attempted       time.Time
+	attemptedMemory pods.Amount
 
 	shortSince time.Time // since when a pod suffers on a full node
 	notice     string    // the last Action.Notice
 	noticed    time.Time
 }
-
-// HasSameHolders reports whether two histories name the same pods as holding a full node.
-func (h History) HasSameHolders(other History) bool { return h.holders == other.holders }
 
 // Constraints is what the agent reads only when it may have to write. What it has no permission for is empty.
 type Constraints struct {

@@ -31,13 +31,21 @@ var (
 	byNotes = simcluster.Writer{Manager: "tidemark-agent-notes"}
 )
 
+// trigger says why the agent takes a step.
+type trigger int
+
+const (
+	byEvent     trigger = iota
+	byAdmission         // it is the turn of the recommendation
+)
+
 // step decides and executes. Like the agent, it reads more only when the planner asks for that, and decides again after a rejection.
-func (s *service) step(mode plan.Mode) plan.Action {
-	snapshot := s.snapshot(mode)
-	if err := snapshot.Workload.CheckOwnership(); err != nil {
-		return plan.Action{Outcome: plan.Refuse, Reason: err.Error(), Delay: plan.RefusedInterval}
+func (s *service) step(cause trigger) plan.Action {
+	snapshot := s.snapshot(cause)
+	if err := snapshot.Workload.CheckOwnership(); err != nil && (cause == byAdmission || !snapshot.IsLeaving) {
+		return plan.Action{Outcome: plan.Refuse, Reason: err.Error(), Delay: plan.RefusedInterval, Revisit: plan.Never}
 	}
-	if mode == plan.Applying {
+	if cause == byAdmission {
 		s.readConstraints(snapshot)
 	}
 	for {
@@ -46,7 +54,7 @@ func (s *service) step(mode plan.Mode) plan.Action {
 			continue
 		}
 		if err := action.Rejection(snapshot.Rejections); err != nil {
-			return plan.Action{Outcome: plan.Wait, Reason: err.Error(), Delay: plan.PollInterval}
+			return plan.Action{Outcome: plan.Wait, Reason: err.Error(), Delay: plan.PollInterval, Revisit: plan.PollInterval, IsOpen: action.IsOpen}
 		}
 		written, err := s.execute(&action)
 		if err == nil {
@@ -64,11 +72,17 @@ func (s *service) step(mode plan.Mode) plan.Action {
 }
 
 // snapshot returns what the agent has in its caches and its memory.
-func (s *service) snapshot(mode plan.Mode) *plan.Snapshot {
+func (s *service) snapshot(cause trigger) *plan.Snapshot {
 	snapshot := &plan.Snapshot{
-		Service: s.read(), Mode: mode, Agent: s.agent, History: s.remembers.history, IsReported: true, Shares: s.shares, Rejections: map[string]error{},
+		Service: s.read(), Agent: s.agent, History: s.remembers.history, IsReported: true, Rests: s.rests, Rejections: map[string]error{},
 	}
 	snapshot.LastGiven = s.remembers.lastGiven
+	if cause == byAdmission || s.remembers.isPending {
+		snapshot.Admitted = s.recommendation
+	}
+	if snapshot.Workload.OptedOut() {
+		snapshot.IsLeaving, snapshot.Recommendation = true, nil
+	}
 	if !s.Kubelet.HasCgroupFix {
 		snapshot.Cgroups = s.cgroups.Stale(snapshot.Pods, s.Now())
 	}
@@ -303,7 +317,7 @@ func (d *driver) admit(pod *corev1.Pod) {
 }
 
 func (s *service) readForNewPod() *plan.Snapshot {
-	snapshot := s.snapshot(plan.Watching)
+	snapshot := s.snapshot(byEvent)
 	s.readConstraints(snapshot)
 	snapshot.Constraints.Neighbours = s.neighbours()
 	return snapshot

@@ -25,9 +25,14 @@ type temporaryCPU struct {
 
 	isActive    bool // pods may have temporary CPU, or are to get some
 	isWanted    bool // the target has some
-	isAlone     bool // the target changes nothing else
+	isAlone     bool // what has been admitted changes nothing else
 	keepInPlace bool // a lasting change of CPU beside it must not replace pods now
 	isForBursts bool // the raise answers throttling at low usage or a plan, which no autoscaler sees
+}
+
+// between returns the nearest amount on the way from the current CPU to the target.
+func (t *temporaryCPU) between(amount pods.Amount) pods.Amount {
+	return amount.AtLeast(t.current.AtMost(t.target)).AtMost(t.current.AtLeast(t.target))
 }
 
 // lender gives temporary CPU to running pods, and takes it back.
@@ -39,28 +44,25 @@ type lender struct {
 	explainer *explainer
 }
 
-// wantedCPU returns the CPU that a pod should have, with the temporary part. Between changes, it only keeps the pod between the
-// current size and the target: a new pod catches up, and a raise that has reached only some pods ends when it is withdrawn.
+// wantedCPU returns the CPU that a pod should have, with the temporary part.
 func (l *lender) wantedCPU(pod *replica) pods.Amount {
 	t, want := &l.temporary, pod.CPU
-	current, target := want.MovedTo(t.current), want.MovedTo(t.target)
-	least, most := target, target
-	if l.Mode != Applying {
-		least, most = target.AtMost(current), target.AtLeast(current)
-	}
 	if !t.isActive {
 		return want
 	}
-	isNewer := l.Mode != Applying || pod.OtherResize.After(l.Recommendation.GetEvaluateTime().AsTime().Add(-time.Second))
-	isPersons := pod.OtherResize.After(pod.OwnResize) && want != current
-	if isPersons && isNewer {
+	isPersons := pod.OtherResize.After(pod.OwnResize) && want != want.MovedTo(t.current)
+	if isPersons && (t.current == t.target || l.wasResizedSinceEvaluation(pod)) {
 		return want
 	}
-	if pod.HasExtraCPU && pod.Boost == nil {
-		want = want.AtMost(most.AtLeast(want.MovedTo(t.lasting)).AtLeast(pod.Size[pods.CPU]))
+	lent := want.MovedTo(cmp.Or(l.note.Goal().LentCPU, t.between(want))) // Without a note, a pod keeps what it has got so far.
+	if !l.isSized(pods.CPU) {
+		lent = want.MovedTo(t.lasting)
 	}
-	if t.isWanted && !l.isOff(pods.CPU) { // Under off, a new pod keeps the CPU of its manifest.
-		want = want.AtLeast(least)
+	if pod.HasExtraCPU && pod.Boost == nil {
+		want = want.AtMost(lent.AtLeast(want.MovedTo(t.lasting)).AtLeast(pod.Size[pods.CPU]))
+	}
+	if t.isWanted {
+		want = want.AtLeast(lent)
 	}
 	return want
 }
@@ -97,13 +99,8 @@ func (l *lender) applyTemporaryCPU() *Action {
 			pod.temporaryConstraint = constrain("API server", "the pod %s cannot be resized in place: %v", pod.Name, err)
 			continue
 		}
-		if want.Exceeds(pod.CPU) {
-			action.Writes = append(l.setNoteIfChanged(l.note.RecordLentCPU()), action.Writes...)
-		}
+		action.Writes = append(l.setNoteIfChanged(l.note), action.Writes...)
 		return action
-	}
-	if l.Mode == Applying {
-		l.history.lacksTemporaryCPU = l.findPod(func(pod *replica) bool { return pod.temporaryConstraint != nil && pod.temporaryConstraint.lacksRoom }) != nil
 	}
 	return nil
 }
@@ -124,7 +121,7 @@ func (l *lender) checkTemporaryCPU(actual *planner, pod *replica, amount pods.Am
 			return obstacle
 		}
 	}
-	if obstacle := cmp.Or(l.budgets.checkLimitRanges(pod, pods.CPU, amount), l.checkCeiling(pod, amount)); obstacle != nil {
+	if obstacle := cmp.Or(l.budgets.checkLimitRanges(pod, pods.CPU, amount), l.checkRest(pod, amount)); obstacle != nil {
 		return obstacle
 	}
 	raise := room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}
@@ -161,9 +158,6 @@ func (l *lender) awaitTemporaryCPU() *Action {
 		}
 	}
 	if pod := l.explainer.findConstrained(func(pod *replica) *Action { return pod.temporaryConstraint }); pod != nil {
-		if pod.temporaryConstraint.lacksRoom && l.Shares.IsIdle(pod.Replica) { // That is nothing for a person to look into.
-			return wait(RefusedInterval, "it gets no temporary CPU that it would not use, as others need the room of the %s", pod.temporaryConstraint.Constraint)
-		}
 		remainder := l.explainer.explain(pod, pod.temporaryConstraint)
 		remainder.Delay = BlockedInterval
 		return remainder
@@ -177,54 +171,40 @@ func (l *lender) awaitTemporaryCPU() *Action {
 	return nil
 }
 
-// reclaimLentCPU takes extra CPU from the next pod whose ceiling says that others need it.
+// reclaimLentCPU takes back the loan of the next pod whose node or quota rests.
 func (l *lender) reclaimLentCPU() *Action {
 	return l.firstAction(func(pod *replica) *Action {
-		ceiling, ok := l.Shares.CeilingOf(pod.Replica)
-		if !ok || !pod.HasExtraCPU {
+		obstacle := l.checkRest(pod, pod.CPU)
+		if obstacle == nil || !pod.canReturnCPU() {
 			return nil
 		}
-		keeps := l.fitUnder(pod, ceiling.Most)
-		if keeps == pod.CPU {
-			return nil
+		keeps := pod.LastingCPU()
+		if limitAlone := (pods.Amount{Request: keeps.Request, Limit: pod.CPU.Limit}); l.mayKeep(pod, limitAlone) {
+			keeps = limitAlone
 		}
 		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: keeps})
-		return write(GaveWay, NextStepDelay, fmt.Sprintf("took back lent CPU of the pod %s, as %s: %s", pod.Name, ceiling.Why, change), pod.resizeCPU(keeps))
+		return write(GaveWay, NextStepDelay, fmt.Sprintf("took back lent CPU of the pod %s, as %s: %s", pod.Name, obstacle.Reason, change), pod.resizeCPU(keeps))
 	})
 }
 
-// fitUnder returns the CPU that a pod keeps under a ceiling. That is never less than its lasting CPU.
-func (l *lender) fitUnder(pod *replica, most pods.Amount) pods.Amount {
-	lasting := pod.LastingCPU()
-	keeps := pod.CPU.AtMost(most).AtLeast(lasting)
-	switch {
-	case keeps == pod.CPU:
-		return keeps
-	case pod.Boost != nil: // Any resize ends a boost, so what was left of it would stay for good.
-		return lasting
-	case keeps.Limit == 0:
-		return keeps
-	case pod.IsGuaranteed():
-		least := min(keeps.Request, keeps.Limit)
-		keeps = pods.Amount{Request: least, Limit: least}
-	case keeps.Request >= keeps.Limit && pod.IsGuaranteedBut(pods.CPU): // It would become Guaranteed.
-		keeps.Request = lasting.Request
-	default: // A limit takes no room on a node, so it stays there.
-		keeps.Request = min(keeps.Request, keeps.Limit)
+// mayKeep reports whether a pod that returns its loan can keep a higher limit, which takes no room on a node.
+func (l *lender) mayKeep(pod *replica, limitAlone pods.Amount) bool {
+	if pod.Boost != nil {
+		return false // Any resize ends a boost, so what was left of it would stay for good.
 	}
-	if l.budgets.checkLimitRanges(pod, pods.CPU, keeps) != nil { // such as a ratio of the limit to the request
-		return lasting
+	if pod.IsGuaranteed() {
+		return false // Its QoS class would change.
 	}
-	return keeps
+	return l.checkRest(pod, limitAlone) == nil && l.budgets.checkLimitRanges(pod, pods.CPU, limitAlone) == nil
 }
 
-// checkCeiling keeps a pod from temporary CPU that others need.
-func (l *lender) checkCeiling(pod *replica, amount pods.Amount) *Action {
-	ceiling, ok := l.Shares.CeilingOf(pod.Replica)
-	if !ok || !amount.Exceeds(ceiling.Most.AtLeast(pod.CPU)) {
+// checkRest keeps a pod from a loan where another pod needs the room, or has just needed it.
+func (l *lender) checkRest(pod *replica, amount pods.Amount) *Action {
+	place, isResting := l.Rests.Forbid(room.LoanOf(pod.Replica, amount))
+	if !isResting {
 		return nil
 	}
-	action := constrain(ceiling.Name, "%s", ceiling.Why)
-	action.lacksRoom, action.fullNode = true, ceiling.Node()
+	action := constrain(place.Name(), "another pod has needed the room of the %s within the last ten minutes", place.Name())
+	action.lacksRoom, action.fullNode = true, place.Node
 	return action
 }

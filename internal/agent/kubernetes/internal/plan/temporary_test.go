@@ -249,11 +249,12 @@ func TestTemporaryCPUMakesRoomForANewReplica(t *testing.T) {
 			db.scale(4)
 			db.run(time.Minute)
 			require.Equal(t, 4, db.countReady())
+			db.runLong(17 * time.Minute)
 			var requested int64
 			for _, pod := range db.pods() {
 				requested += cpuOf(pod)[0]
 			}
-			require.EqualValues(t, 6000, requested, "the surge keeps what is left")
+			require.EqualValues(t, 6000, requested, "after its rest, the surge gets what is left")
 		})
 	}
 }
@@ -332,7 +333,7 @@ func TestTemporaryCPUIsGivenBackAfterTheRecommendationHasForgottenIt(t *testing.
 	db.surge(half, half) // The source has never seen it.
 	db.run(30 * time.Second)
 	db.requireCPU(half)
-	require.False(t, db.note().HasLentCPU())
+	require.False(t, db.note().Goal().LentCPU != pods.Amount{})
 }
 
 func TestOrdinaryPriorityBorrowsCPUWithoutSight(t *testing.T) {
@@ -358,18 +359,4 @@ func TestLastingScaleDownNeverTakesCPUThatASurgeNeeds(t *testing.T) {
 	}
 	db.run(20 * time.Second)
 	db.requireCPU(cpu{800, 800})
-}
-
-func TestPodWithoutACPULimitLosesOnlyTheLentCPUThatAnotherNeeds(t *testing.T) {
-	db := newService(t, withSight, withReplicas(1), func(c *setup) { c.freeCPU = 2000 })
-	db.surge(cpu{500}, cpu{2000})
-	db.run(15 * time.Second)
-	db.confirm()
-	db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
-		require.GreaterOrEqual(t, cpuOf(db.pod(0))[0], int64(1000))
-		return plan.Next(snapshot, now)
-	}
-	db.addPod("", 1000, 0, nil)
-	db.run(20 * time.Second)
-	db.requireCPU(cpu{1000})
 }

@@ -12,14 +12,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
-func TestLenderIsNotToldWhichPodOfAnotherNamespaceNeedsItsCPU(t *testing.T) {
-	for namespace, isNamed := range map[string]bool{"shop": true, "search": false, foreign: false} {
-		f, web := lendingFleet(t)
-		pod := f.addPod("", 1000, 0, func(pod *corev1.Pod) { pod.Namespace = namespace })
-		f.run(time.Minute)
-		require.True(t, web.hasSaid("needs the room of the node node-0"))
-		require.Equal(t, isNamed, web.hasSaid(pod.Name), namespace)
-	}
+func TestLenderIsNotToldWhichPodNeedsItsCPU(t *testing.T) {
+	f, web := lendingFleet(t)
+	pod := f.addPod("", 1000, 0, nil)
+	f.run(time.Minute)
+	require.True(t, web.hasSaid("has needed the room of the node node-0"))
+	require.False(t, web.hasSaid(pod.Name))
 }
 
 func TestFullNodeIsExplainedWithThePodsOfTheOwnNamespaceAlone(t *testing.T) {

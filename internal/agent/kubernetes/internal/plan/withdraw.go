@@ -26,10 +26,9 @@ const (
 type withdrawer struct {
 	*facts
 
-	fitter      *fitter
-	podSizer    *podSizer
-	newPodSizer *newPodSizer
-	noteKeeper  *noteKeeper
+	fitter     *fitter
+	podSizer   *podSizer
+	noteKeeper *noteKeeper
 }
 
 func (w *withdrawer) withdrawBlockedResizes() *Action { return w.firstAction(w.withdrawResize) }
@@ -37,7 +36,7 @@ func (w *withdrawer) withdrawBlockedResizes() *Action { return w.firstAction(w.w
 // withdrawResize replaces a resize that the kubelet does not make by as much of it as it will. The kubelet accepts all of a pod's
 // resizes or none, so until then the pod gets nothing, not even after an OOM kill.
 func (w *withdrawer) withdrawResize(pod *replica) *Action {
-	if !pod.IsBlocked() || w.Recommendation == nil {
+	if !pod.IsBlocked() || (w.Recommendation == nil && !w.IsLeaving) {
 		return nil
 	}
 	if action := w.settleExtraCPU(pod); action != nil {
@@ -61,14 +60,14 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 		return nil
 	case w.shouldStopAsking(pod):
 		return write(TookBackResize, NextStepDelay, "took back a resize, as "+why, w.withdrawAllResizes()...)
-	case !pod.IsDeferred() && !w.isShort(pod) && w.Mode != Watching: // The change may replace the pods.
+	case !pod.IsDeferred() && !w.isShort(pod) && w.isOpen: // The change may replace the pods.
 		return nil
 	}
 	if free := w.fitter.fitKubelet(pod, pod.Granted, pod.Size); free != pod.Granted {
 		return w.settleFor(pod, free, why, note.RetrySize)
 	}
 	// A change may replace all pods through their template. A replica that is down cannot wait for that, and is evicted instead.
-	mayBeRolledOut := w.Mode != Watching && (pod.IsReady() || w.Agent.Webhook == NoWebhook)
+	mayBeRolledOut := w.isOpen && (pod.IsReady() || w.Agent.Webhook == NoWebhook)
 	if !mayBeRolledOut && !pod.IsDeferred() {
 		return w.settleFor(pod, pod.Granted, why, note.RetrySize)
 	}
@@ -77,7 +76,7 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 
 // shouldStopAsking reports whether a pod should stop asking for a raise that its kubelet has refused.
 func (w *withdrawer) shouldStopAsking(pod *replica) bool {
-	if (w.Mode != Pending || IsHeld(w.Recommendation)) && w.isUnwanted(pod) {
+	if w.isUnwanted(pod) {
 		return true
 	}
 	if w.isShort(pod) {
@@ -86,26 +85,23 @@ func (w *withdrawer) shouldStopAsking(pod *replica) bool {
 	return w.findPod((*replica).FindsNoRoom) != nil // The scheduler keeps the room for the resize, and another replica needs it more.
 }
 
-// isUnwanted reports whether a pod asks for more than it has, and more than anything calls for.
+// isUnwanted reports whether a pod asks for more than it has, and more than its goal. Under a hold, it may ask only for what has run.
 func (w *withdrawer) isUnwanted(pod *replica) bool {
-	wanted := w.current
-	if !IsHeld(w.Recommendation) {
-		wanted = w.target
+	wanted := w.note.Goal().Size
+	if IsHeld(w.Recommendation) {
+		wanted = pods.Size{}
 	}
 	memory := &wanted[pods.Memory].Request
-	if !IsHeld(w.Recommendation) && w.isSized(pods.Memory) { // A cool-down may only delay it.
-		*memory = max(*memory, w.Recommendation.GetRecommended().GetMemoryBytes())
-	}
 	if w.note.HasLimitAlone() {
 		*memory = max(*memory, pod.Granted[pods.Memory].Limit)
 	}
 	*memory = max(*memory, w.podSizer.owedMemory(pod).Capacity())
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		most := max(wanted[r].Request, pod.Granted[r].Request)
-		if w.note.IsStored() { // It may be catching up with the others.
-			most = max(most, w.newPodSizer.stillWanted(r).Request)
+		most := max(wanted[r].Request, w.current[r].Request, pod.Granted[r].Request)
+		if !IsHeld(w.Recommendation) {
+			most = max(most, w.target[r].Request)
 		}
-		return w.target[r].Request > 0 && pod.Size[r].Request > most
+		return pod.Size[r].Request > most
 	})
 }
 

@@ -27,10 +27,6 @@ func TestResizeThatWaitsInTheKubeletIsWithdrawnOnlyIfNobodyWantsIt(t *testing.T)
 		"a cool-down delays it": {func(db *service) {
 			db.recommend(500, 1024, none).Recommended = &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 2048 * mi}
 		}, 2048},
-		"the target has no memory": {func(db *service) {
-			r := db.recommend(500, 0, none)
-			r.Recommended, db.isApplying = &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 1024 * mi}, false
-		}, 2048},
 		"it is out of memory, and goes first": {func(db *service) {
 			db.rescue(0, 1100, 2048, none)
 			db.scale(2)

@@ -33,6 +33,8 @@ type Cgroup struct {
 	extraRun bool  // restarts has been moved on by a run
 	Nudges   int
 	Nudged   time.Time
+	// IsGuessed says that the pod was resized before the agent watched it, so the limit may well be in force.
+	IsGuessed bool
 }
 
 // NewCgroups returns an empty tracker.
@@ -77,7 +79,7 @@ func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
 		limits[name], isStale = 0, true
 	}
 	if isStale {
-		g.stale[pod.UID] = Cgroup{Version: pod.ResourceVersion, Limits: limits, Since: now, Restarts: -1}
+		g.stale[pod.UID] = Cgroup{Version: pod.ResourceVersion, Limits: limits, Since: now, Restarts: CountRestarts(pod), IsGuessed: true}
 	}
 }
 

@@ -293,9 +293,15 @@ func (w *Workload) OptedOut() bool {
 
 // CheckOwnership returns an error if the workload is not the agent's to change.
 func (w *Workload) CheckOwnership() error {
-	switch {
-	case w.OptedOut():
+	if w.OptedOut() {
 		return fmt.Errorf("its annotation or label %s forbids changes", kube.OptOutAnnotation)
+	}
+	return w.CheckResizable()
+}
+
+// CheckResizable returns an error if the agent cannot even take back its own changes.
+func (w *Workload) CheckResizable() error {
+	switch {
 	case w.DeletionTimestamp != nil || w.Resource() != nil && w.Resource().GetDeletionTimestamp() != nil:
 		return errors.New("it is being deleted")
 	case kube.HasPodLevelResources(&w.Template.Spec):

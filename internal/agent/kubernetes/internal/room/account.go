@@ -9,16 +9,13 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 )
 
-// Account is the part of the ledger that one service can draw on: the quotas of its pods, and the nodes that those run on. Room that
-// Share keeps for a claim of a better rank does not count as free.
+// Account is the part of the ledger that one service can draw on: the quotas of its pods, and the nodes that those run on.
 //
 // All raises of one change have to fit together, so each replica counts with its Wanted size. The methods that begin with FindFull
 // return the first budget that has no room for a raise, or nil if it fits.
 type Account struct {
 	ledger *Ledger
 	next   *pods.Replica
-	rank   Rank
-	shares *Shares
 
 	balances [2][]balance // by resource; nil until they are needed
 }
@@ -31,10 +28,8 @@ type balance struct {
 	isVacant bool // the node waits for its pod of a DaemonSet
 }
 
-// Account returns the account of the ledger's service, which asks with a rank. The replica is like its next pod. The shares may be nil.
-func (l *Ledger) Account(next *pods.Replica, rank Rank, shares *Shares) *Account {
-	return &Account{ledger: l, next: next, rank: rank, shares: shares}
-}
+// Account returns the account of the ledger's service. The replica is like its next pod.
+func (l *Ledger) Account(next *pods.Replica) *Account { return &Account{ledger: l, next: next} }
 
 // balancesOf returns the balances of a resource, those of the quotas first.
 func (a *Account) balancesOf(r pods.Resource) []balance {
@@ -44,12 +39,10 @@ func (a *Account) balancesOf(r pods.Resource) []balance {
 	own := a.ledger.own
 	hasReplica := own.Nodes()
 	budgets := append(a.quotaBudgets(r), a.nodeBudgets(r, hasReplica)...)
-	owners := []string{serviceOwner(own.Workload, own.Container), workloadOwner(own.Workload)}
 	a.balances[r] = make([]balance, len(budgets))
 	for i, free := range a.ledger.freeNow(budgets) {
 		b := budgets[i]
-		reserved := min(max(0, free), a.shares.reservedBefore(b.id, a.rank, owners...))
-		a.balances[r][i] = balance{Budget: b, free: free - reserved, isVacant: !b.isQuota() && !hasReplica[b.id.node]}
+		a.balances[r][i] = balance{Budget: b, free: free, isVacant: !b.isQuota() && !hasReplica[b.id.node]}
 	}
 	return a.balances[r]
 }

@@ -5,18 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-)
-
-const (
-	// maxQuotaLag is how long the status of a quota may take to count what a pod has returned.
-	maxQuotaLag = 20 * time.Second
-	// maxListLag is how long after its admission a pod may be missing from a list.
-	maxListLag = 4 * time.Second
 )
 
 // budgetID identifies a budget in the whole cluster.
@@ -38,9 +30,8 @@ type Budget struct {
 	hard int64
 
 	// These are for a quota.
-	scope     *corev1.ResourceQuotaSpec
-	counted   int64     // the usage in its status
-	countedAt time.Time // when that last changed; zero if it is unknown
+	scope   *corev1.ResourceQuotaSpec
+	counted int64 // the usage in its status
 }
 
 func budgetOfNode(node *corev1.Node, r pods.Resource) *Budget {
@@ -55,37 +46,20 @@ func budgetsOfQuota(quota *corev1.ResourceQuota, r pods.Resource) (budgets []*Bu
 		if hard, ok := quota.Spec.Hard[key]; ok {
 			budgets = append(budgets, &Budget{
 				Name: "ResourceQuota " + quota.Name, Resource: r, id: budgetID{namespace: quota.Namespace, quota: quota.Name, key: string(key)},
-				hard: r.AmountOf(hard), scope: &quota.Spec, counted: r.AmountOf(quota.Status.Used[key]), countedAt: lastCounted(quota),
+				hard: r.AmountOf(hard), scope: &quota.Spec, counted: r.AmountOf(quota.Status.Used[key]),
 			})
 		}
 	}
 	return budgets
 }
 
-// AllNodes returns a budget that stands for the requests on all nodes together, which is what a pod without a node lacks.
-func AllNodes(r pods.Resource) *Budget { return &Budget{Resource: r} }
-
-// IsAllNodes reports whether the budget is from AllNodes.
-func (b *Budget) IsAllNodes() bool { return !b.isQuota() && b.id.node == "" }
-
-// LimitsCPU reports whether a quota has an entry for CPU.
-func LimitsCPU(quota corev1.ResourceQuota) bool { return len(budgetsOfQuota(&quota, pods.CPU)) > 0 }
-
-// lastCounted returns when the status of a quota was last written, or zero if it does not say.
-func lastCounted(quota *corev1.ResourceQuota) (last time.Time) {
-	for _, entry := range quota.ManagedFields {
-		if entry.Subresource != "status" || entry.Time == nil {
-			continue
-		}
-		if entry.Time.After(last) {
-			last = entry.Time.Time
-		}
-	}
-	return last
-}
-
-// Node returns the name of the budget's node. It is empty for a quota, and for AllNodes.
+// Node returns the name of the budget's node. It is empty for a quota.
 func (b *Budget) Node() string { return b.id.node }
+
+// Place returns where CPU that is lent takes room of the budget.
+func (b *Budget) Place() Place {
+	return Place{Node: b.id.node, Namespace: b.id.namespace, IsOfLimits: b.id.countsLimits()}
+}
 
 // Capacity describes the whole budget, such as "4Gi of limits.memory".
 func (b *Budget) Capacity() string {
@@ -96,34 +70,6 @@ func (b *Budget) Capacity() string {
 // IsTooSmallFor reports whether a pod alone would exceed the budget if its container had an amount.
 func (b *Budget) IsTooSmallFor(pod *pods.Replica, amount pods.Amount) bool {
 	return b.usage(pod, amount) > b.hard
-}
-
-// FreedBy returns how much less of the budget a pod would take if its container had an amount.
-func (b *Budget) FreedBy(pod *pods.Replica, amount pods.Amount) int64 {
-	if !b.covers(pod) {
-		return 0
-	}
-	return b.usage(pod, pod.Size[b.Resource]) - b.usage(pod, amount)
-}
-
-// IsCounting reports whether the status of a quota may be wrong because a replica has just returned to an earlier size. A shortage
-// would then seem to go on, and cost one healthy pod after another its memory.
-func (b *Budget) IsCounting(replicas []*pods.Replica, earlier pods.Size, now time.Time) bool {
-	if b.countedAt.IsZero() {
-		return false
-	}
-	for _, pod := range replicas {
-		if pod.Size[b.Resource].Exceeds(earlier[b.Resource]) || now.Sub(pod.OwnResize) >= maxQuotaLag {
-			continue
-		}
-		if pod.OwnResize.After(b.countedAt) {
-			return true // A controller updates the usage some time after a resize.
-		}
-		if now.Sub(b.countedAt) < maxListLag {
-			return true // The missing replica counts from its admission on, which is before it can be listed.
-		}
-	}
-	return false
 }
 
 func (b *Budget) isQuota() bool { return b.scope != nil }

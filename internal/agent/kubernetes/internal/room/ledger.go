@@ -26,32 +26,13 @@ type Inventory struct {
 	Departed []*Neighbour
 }
 
-// Ledger adds up what pods take of nodes and quotas, and says what is free.
-//
-// What is free depends on who asks, because the parts of Kubernetes do not agree while a resize is under way:
-//
-//   - The scheduler counts a resize as made, even if the kubelet has deferred it. The API server goes by the status of a quota, which
-//     follows the pods with a delay. A raise or a new pod has to get past both, so the planner asks for freeNow.
-//   - A contest decides who gets room next. A deferred resize is one of its claims, and what a pod has just returned can be given to
-//     another already. So Share asks for freeForClaims, which counts what pods hold, also under a quota.
-//
-// Budget.IsCounting and sharing.findRelieved bridge the time until the status of a quota has caught up.
+// Ledger adds up what pods take of nodes and quotas, and says what is free. It counts a resize as made even if the kubelet has
+// deferred it, because the scheduler does.
 type Ledger struct {
 	inventory Inventory // its neighbours lack the pods of own
-	own       *pods.Set // the pods of the service that asks; empty for Share
+	own       *pods.Set // the pods of the service that asks, if one does
 
-	onNode      map[string]*booking
-	inNamespace map[string]map[class]*booking // only for namespaces with a quota, whose scope may count some classes alone
-	hiddenCPU   map[string]int64              // by node; see bookHiddenCPU
-}
-
-// booking is what some neighbours take together.
-type booking struct {
-	pods  []*Neighbour
-	asked pods.Size // with the resizes that are deferred
-	held  pods.Size // without them, apart from loans
-	// deferredCPU is the part of the CPU requests that the kubelet has no room for, and deferredLoans the part of that which is lent.
-	deferredCPU, deferredLoans int64
+	onNode map[string][]*Neighbour // those without a node are under ""
 }
 
 // NewLedger returns the ledger as the planner of one service sees it. The service's own pods count as they are in the set, which is
@@ -68,76 +49,29 @@ func NewLedger(inventory Inventory, own *pods.Set) *Ledger {
 	}
 	inventory.Neighbours = slices.DeleteFunc(slices.Clone(inventory.Neighbours), isOfWorkload)
 	inventory.Departed = slices.DeleteFunc(slices.Clone(inventory.Departed), isOfWorkload)
-	return newLedger(inventory, own, nil)
+	return newLedger(inventory, own)
 }
 
-// newLedger books all neighbours. The loans are by pod.
-func newLedger(inventory Inventory, own *pods.Set, loans map[types.UID]*loan) *Ledger {
-	l := &Ledger{
-		inventory: inventory, own: own,
-		onNode: map[string]*booking{}, inNamespace: map[string]map[class]*booking{}, hiddenCPU: map[string]int64{},
-	}
-	for i := range inventory.Quotas {
-		l.inNamespace[inventory.Quotas[i].Namespace] = map[class]*booking{}
-	}
+func newLedger(inventory Inventory, own *pods.Set) *Ledger {
+	l := &Ledger{inventory: inventory, own: own, onNode: map[string][]*Neighbour{}}
 	for _, pod := range inventory.Neighbours {
-		lent := loans[pod.UID]
-		bookingIn(l.onNode, pod.Node).add(pod, lent)
-		if byClass, ok := l.inNamespace[pod.Namespace]; ok {
-			bookingIn(byClass, pod.class).add(pod, lent)
-		}
+		l.onNode[pod.Node] = append(l.onNode[pod.Node], pod)
 	}
 	return l
 }
 
-func bookingIn[Key comparable](bookings map[Key]*booking, key Key) *booking {
-	found := bookings[key]
-	if found == nil {
-		found = &booking{}
-		bookings[key] = found
+// booked returns how much of a budget the neighbours take.
+func (l *Ledger) booked(b *Budget) (amount int64) {
+	candidates := l.onNode[b.id.node]
+	if b.isQuota() {
+		candidates = l.inventory.Neighbours
 	}
-	return found
-}
-
-// add books a pod. Its loan may be nil.
-func (b *booking) add(pod *Neighbour, lent *loan) {
-	held := pods.Size{
-		pods.CPU:    pod.size[pods.CPU].Beyond(pod.deferred[pods.CPU]),
-		pods.Memory: pod.size[pods.Memory].Beyond(pod.deferred[pods.Memory]),
-	}
-	b.pods = append(b.pods, pod)
-	b.deferredCPU += pod.deferred[pods.CPU].Request
-	if lent != nil { // A loan counts from the spec. The kubelet follows that within seconds.
-		held[pods.CPU] = lent.total
-		b.deferredLoans += pod.deferred[pods.CPU].Request
-	}
-	for _, r := range pods.Resources {
-		b.asked[r] = b.asked[r].Plus(pod.size[r])
-		b.held[r] = b.held[r].Plus(held[r])
-	}
-}
-
-// bookedOn returns what the neighbours on a node take.
-func (l *Ledger) bookedOn(node string) booking {
-	if found := l.onNode[node]; found != nil {
-		return *found
-	}
-	return booking{}
-}
-
-// booked returns how much of a budget the neighbours ask for, and how much they hold.
-func (l *Ledger) booked(b *Budget) (asked, held int64) {
-	if !b.isQuota() {
-		onNode := l.bookedOn(b.id.node)
-		return b.of(onNode.asked), b.of(onNode.held)
-	}
-	for class, inClass := range l.inNamespace[b.id.namespace] {
-		if isInScope(b.scope, class) {
-			asked += b.of(inClass.asked)
-			held += b.of(inClass.held)
+	for _, pod := range candidates {
+		if !b.isQuota() || (pod.Namespace == b.id.namespace && isInScope(b.scope, pod.class)) {
+			amount += b.of(pod.size)
 		}
 	}
-	return asked, held
+	return amount
 }
 
 // ownRequests returns what the service's replicas request on each node. It is not kept, because the planner may still find out
@@ -175,7 +109,7 @@ func (l *Ledger) freeNow(budgets []*Budget) []int64 {
 		if b.isQuota() {
 			free[i] = b.hard - l.usedOfQuota(b) - l.leftByDeparted(b)
 		} else {
-			free[i] = l.freeOnceCounted(b) - b.of(own[b.id.node]) - l.keptOn(b.id.node, b.Resource, "")
+			free[i] = b.hard - l.booked(b) - b.of(own[b.id.node]) - l.keptOn(b.id.node, b.Resource, "")
 		}
 	}
 	return free
@@ -195,8 +129,7 @@ func (l *Ledger) usedOfQuota(b *Budget) int64 {
 	if b.counted >= own {
 		return b.counted
 	}
-	neighbours, _ := l.booked(b)
-	return own + neighbours
+	return own + l.booked(b)
 }
 
 // leftByDeparted returns the part of a quota that the successors of other workloads' pods are about to take again.
@@ -218,40 +151,13 @@ func (l *Ledger) keptOn(node string, r pods.Resource, exceptOwner string) (amoun
 		if kept.mayRunOn != nil && !kept.mayRunOn(l.nodeNamed(node)) {
 			continue
 		}
-		isStillThere := slices.ContainsFunc(l.bookedOn(node).pods, func(pod *Neighbour) bool { return pod.UID == kept.pod })
+		isStillThere := slices.ContainsFunc(l.onNode[node], func(pod *Neighbour) bool { return pod.UID == kept.pod })
 		if !isStillThere {
 			amount += kept.size[r].Request
 		}
 	}
 	return amount
 }
-
-// freeOnceCounted returns what the neighbours leave of a budget. For a quota, that is what its status will say when it has caught up.
-func (l *Ledger) freeOnceCounted(b *Budget) int64 {
-	asked, _ := l.booked(b)
-	return b.hard - asked
-}
-
-// freeForClaims returns what no pod holds of a budget.
-func (l *Ledger) freeForClaims(b *Budget) int64 {
-	_, held := l.booked(b)
-	if hidden, ok := l.hiddenCPU[b.id.node]; ok && b.Resource == pods.CPU {
-		return max(0, b.hard-held-hidden)
-	}
-	return b.hard - held
-}
-
-// hasDeferredCPU reports whether the kubelet of a node has deferred a raise of CPU.
-func (l *Ledger) hasDeferredCPU(node string) bool { return l.bookedOn(node).deferredCPU > 0 }
-
-// estimateHiddenCPU returns what pods that the agent does not see must take of a node's CPU, given that the node is full.
-func (l *Ledger) estimateHiddenCPU(b *Budget) int64 {
-	onNode := l.bookedOn(b.id.node)
-	return max(0, b.hard-b.of(onNode.held)+onNode.deferredLoans)
-}
-
-// bookHiddenCPU takes such an estimate out of what is free for claims.
-func (l *Ledger) bookHiddenCPU(node string, millis int64) { l.hiddenCPU[node] = millis }
 
 func allocatable(node *corev1.Node) pods.Size {
 	return pods.SizeOf(corev1.ResourceRequirements{Requests: node.Status.Allocatable})

@@ -24,8 +24,7 @@ func cpu(millis int64) pods.Size { return pods.Size{pods.CPU: {Request: millis}}
 type site struct {
 	room.Inventory
 
-	db     *pods.Set
-	shares *room.Shares
+	db *pods.Set
 }
 
 func newSite() *site {
@@ -68,22 +67,11 @@ func (s *site) addQuota(hard, counted int64) *corev1.ResourceQuota {
 	return &s.Quotas[len(s.Quotas)-1]
 }
 
-func (s *site) share(stakes ...room.Stake) {
-	s.shares = room.Share(&room.Cluster{Stakes: stakes, Nodes: s.Nodes, Quotas: s.Quotas, Neighbours: s.Neighbours, SeesAllPods: true}, now)
-}
-
-// claim has another service of 500m ask for some more.
-func (s *site) claim(millis int64, rank room.Rank) room.Stake {
-	other, stake := s.addService("other", 500), room.Stake{Service: "shop/other", Namespace: "shop"}
-	stake.AddRaise(other.Workload, other.Replicas[0], cpu(millis), rank)
-	return stake
-}
-
 // findFull returns the budget that keeps db from a request, or nil.
 func (s *site) findFull(millis int64, missing room.Absent) *room.Budget {
 	pod := s.db.Replicas[0]
 	raise := room.Raise{Resource: pods.CPU, From: pod.Size[pods.CPU], To: pods.Amount{Request: millis}}
-	account := room.NewLedger(s.Inventory, s.db).Account(pod, room.RankRaise, s.shares)
+	account := room.NewLedger(s.Inventory, s.db).Account(pod)
 	return account.FindFullBudget(room.Resize{Raise: raise, Pod: pod, Successor: pod, Missing: missing})
 }
 
@@ -125,13 +113,6 @@ func TestRaiseGetsWhatIsFree(t *testing.T) {
 		"after the missing replicas that can start": {
 			change: func(s *site) { s.addQuota(3500, 1000) }, missing: room.Absent{Count: 5, Size: cpu(1000)}, most: 1500, full: quota,
 		},
-		"after a claim of a better rank":    {change: func(s *site) { s.share(s.claim(700, room.RankRescue)) }, most: 2800, full: node},
-		"whatever a claim of its rank asks": {change: func(s *site) { s.share(s.claim(700, room.RankRaise)) }, most: 3500, full: node},
-		"whatever it has claimed itself": {change: func(s *site) {
-			stake := room.Stake{Namespace: "shop"}
-			stake.AddRaise(s.db.Workload, s.db.Replicas[0], cpu(700), room.RankDown)
-			s.share(stake)
-		}, most: 4000, full: node},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite()
@@ -139,37 +120,6 @@ func TestRaiseGetsWhatIsFree(t *testing.T) {
 			tooMuch := int64(sort.Search(10_000, func(millis int) bool { return s.findFull(int64(millis), test.missing) != nil }))
 			require.Equal(t, test.most, tooMuch-1)
 			require.Equal(t, test.full, s.findFull(tooMuch, test.missing).Name)
-		})
-	}
-}
-
-func TestContestCountsWhatPodsHold(t *testing.T) {
-	for name, test := range map[string]struct {
-		change func(*site)
-		keeps  int64
-	}{
-		"on a node":                     {func(s *site) { s.addPod("search", 1000) }, 1500},
-		"a deferred resize is a claim":  {func(s *site) { s.addPod("search", 1200, deferredFrom(1000)) }, 1300},
-		"a quota whose status is stale": {func(s *site) { s.addQuota(3200, 9000) }, 1700},
-		"a quota counts no other namespace": {func(s *site) {
-			s.addQuota(3200, 0)
-			s.addPod("search", 100)
-		}, 1700},
-	} {
-		t.Run(name, func(t *testing.T) {
-			s := newSite()
-			s.Neighbours = nil
-			borrower := s.addService("db", 2000).Replicas[0]
-			borrower.SetLastingCPU(pods.Amount{Request: 1000})
-			loan := room.Stake{Service: "shop/db", Namespace: "shop"}
-			loan.AddLoan(borrower, borrower.CPU, nil)
-			test.change(s)
-			s.share(loan, s.claim(1000, room.RankRescue))
-
-			ceiling, ok := s.shares.CeilingOf(borrower)
-			require.True(t, ok)
-			require.Equal(t, test.keeps, ceiling.Most.Request)
-			require.True(t, s.shares.TakesFrom(&loan))
 		})
 	}
 }
@@ -201,25 +151,6 @@ func TestWaitingPodIsARivalIfItFitsIntoTheRoomThatWouldBeLeft(t *testing.T) {
 		s.addPod("search", 2500)
 		s.addPod("search", millis, waiting)
 		require.Equal(t, isRival, s.placer().WhyNoReturn(cpu(1)) != "", "%dm", millis)
-	}
-}
-
-func TestQuotaIsCountingJustAfterAReplicaHasShrunk(t *testing.T) {
-	for name, test := range map[string]struct {
-		resized, counted time.Duration // ago
-		isCounting       bool
-	}{
-		"its status is older":         {10 * time.Second, time.Minute, true},
-		"its status has just changed": {10 * time.Second, time.Second, true},
-		"its status has caught up":    {10 * time.Second, 5 * time.Second, false},
-		"the resize was long ago":     {30 * time.Second, time.Minute, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			s := newSite()
-			s.addQuota(1000, 1000).ManagedFields = []metav1.ManagedFieldsEntry{{Subresource: "status", Time: &metav1.Time{Time: now.Add(-test.counted)}}}
-			s.db.Replicas[0].OwnResize = now.Add(-test.resized)
-			require.Equal(t, test.isCounting, s.findFull(2000, room.Absent{}).IsCounting(s.db.Replicas, cpu(1000), now))
-		})
 	}
 }
 

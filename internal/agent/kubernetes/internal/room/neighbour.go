@@ -1,6 +1,7 @@
 package room
 
 import (
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -24,13 +25,13 @@ type Neighbour struct {
 	class
 
 	size       pods.Size // of the whole pod; during a resize, the larger of the two sizes
-	deferred   pods.Size // the part of that which its kubelet has no room for
 	controller types.UID
-	deployment string // the name of the Deployment behind that controller, if any
-	created    time.Time
+	deployment string      // the name of the Deployment behind that controller, if any
 	waiting    *waitingPod // nil unless it would take room that is or becomes free
 
-	volumes       int // how many it may need attached to its node
+	volumes          int  // how many it may need attached to its node
+	awaitsCPUInPlace bool // its kubelet has no room for a raise of its CPU
+
 	otherRequests []otherRequest
 	labels        labels.Set
 	antiAffinity  []corev1.PodAffinityTerm // only what is required
@@ -44,7 +45,7 @@ type otherRequest struct {
 
 // countCopiesOn returns how many pods like this one a node can add to some others, if CPU and memory are left aside.
 func (n *Neighbour) countCopiesOn(node *corev1.Node, others []*Neighbour) int64 {
-	copies := int64(unbounded)
+	copies := int64(math.MaxInt32)
 	if most, ok := node.Status.Allocatable[corev1.ResourcePods]; ok {
 		copies = most.Value() - int64(len(others))
 	}
@@ -89,7 +90,7 @@ type waitingPod struct {
 	placement *corev1.Pod // with only its node selector, affinity and tolerations
 }
 
-// class is what decides the standing of a pod in a contest for room, and which quotas count it.
+// class is what decides which quotas count a pod, and whether it may preempt or gets a successor.
 type class struct {
 	priority      int32
 	priorityClass string
@@ -118,7 +119,7 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 	}
 	n := &Neighbour{
 		UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Node: pod.Spec.NodeName, class: classOf(pod),
-		size: pods.TotalOf(pod, podresource.PodResourcesOptions{UseStatusResources: true}), created: pod.CreationTimestamp.Time,
+		size:   pods.TotalOf(pod, podresource.PodResourcesOptions{UseStatusResources: true}),
 		labels: pod.Labels, antiAffinity: RequiredAntiAffinity(&pod.Spec),
 	}
 	for _, v := range pod.Spec.Volumes {
@@ -137,9 +138,7 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 	if kind, name := pods.OwnerOf(pod); kind == pods.Deployment {
 		n.deployment = name
 	}
-	if podresource.IsPodResizeDeferred(pod) {
-		n.deferred = deferredPart(pod)
-	}
+	n.awaitsCPUInPlace = podresource.IsPodResizeDeferred(pod) && asksForMoreCPU(pod)
 	condition := pods.Unschedulable(pod)
 	isQueued := n.Node == "" && (condition == nil || pod.Status.NominatedNodeName != "")
 	if isQueued || waitsForRoom(pod, condition) {
@@ -155,20 +154,12 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 // MayGetSuccessor reports whether a controller may want the pod's room for a new pod once this one is gone.
 func (n *Neighbour) MayGetSuccessor() bool { return n.Node != "" && n.controller != "" && !n.isJob }
 
-func (n *Neighbour) waitsForCPU() bool { return n.waiting != nil && n.waiting.lacksCPU }
-
-// deferredPart returns how much more the containers of a pod ask for than the kubelet has given them.
-func deferredPart(pod *corev1.Pod) (part pods.Size) {
-	for _, container := range kube.LongRunning(&pod.Spec) {
+// asksForMoreCPU reports whether a container of a pod requests more CPU than the kubelet has given it.
+func asksForMoreCPU(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(kube.LongRunning(&pod.Spec), func(container *corev1.Container) bool {
 		granted := kube.StatusOf(pod, container.Name).Resources
-		if granted == nil {
-			continue
-		}
-		for _, r := range pods.Resources {
-			part[r] = part[r].Plus(pods.SizeOf(container.Resources)[r].Beyond(pods.SizeOf(*granted)[r]))
-		}
-	}
-	return part
+		return granted != nil && pods.CPU.In(container.Resources.Requests) > pods.CPU.In(granted.Requests)
+	})
 }
 
 // waitsForRoom reports whether more free room could get a pod a node. Only the message of the scheduler's condition says so.

@@ -107,7 +107,7 @@ func (p *Placer) bar(node *corev1.Node, keys []string) {
 }
 
 func (p *Placer) podsOn(node string) []*Neighbour {
-	return slices.Concat(p.ledger.bookedOn(node).pods, p.siblings[node])
+	return slices.Concat(p.ledger.onNode[node], p.siblings[node])
 }
 
 // countOn returns how many pods of a size a node takes.

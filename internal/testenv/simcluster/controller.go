@@ -119,6 +119,21 @@ func ReplicasOf(workload Object) int32 {
 	}
 }
 
+// LacksPods reports whether the controller of a pod has fewer than it wants. The pod may be one that was refused. In a rollout, a
+// ReplicaSet can lack pods although its Deployment has all its replicas.
+func (c *Cluster) LacksPods(pod *corev1.Pod) bool {
+	controller := metav1.GetControllerOfNoCopy(pod)
+	owner := c.Find(controller.Kind, pod.Namespace, controller.Name)
+	if owner == nil {
+		return false
+	}
+	wanted := ReplicasOf(c.WorkloadOf(pod))
+	if set, ok := owner.(*appsv1.ReplicaSet); ok {
+		wanted = *set.Spec.Replicas
+	}
+	return countPods(c.podsControlledBy(owner), anyPod) < wanted
+}
+
 // replace removes a pod of an earlier template.
 func (c *Cluster) replace(pod *corev1.Pod) {
 	c.terminate(pod, Record{Kind: Replaced, Text: "the rollout removes the pod " + pod.Name})

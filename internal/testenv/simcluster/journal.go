@@ -15,7 +15,7 @@ type RecordKind int
 
 // The kinds of record.
 const (
-	Narrated    RecordKind = iota // only the text matters, and for an Event its actor
+	Narrated    RecordKind = iota // only the text matters; an Event is in After, and has an actor
 	Wrote                         // the actor has changed an object, from Before to After
 	Created                       // the pod was admitted
 	Refused                       // the API server has refused the pod to its controller
@@ -60,7 +60,7 @@ func (c *Cluster) Journal() []Record { return slices.Clip(c.journal) }
 func (c *Cluster) addEvent(actor string, event *corev1.Event) {
 	c.insert(event)
 	if actor != "" {
-		c.record(Record{Actor: actor, Text: fmt.Sprintf("%s, of %s: %s", actor, event.InvolvedObject.Name, event.Message)})
+		c.record(Record{Actor: actor, After: event, Text: fmt.Sprintf("%s, of %s: %s", actor, event.InvolvedObject.Name, event.Message)})
 	}
 }
 

@@ -3,6 +3,7 @@ package simcluster
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -69,6 +70,25 @@ func (c *Cluster) checkQuotas(before, after *corev1.Pod) error {
 		}
 	}
 	return nil
+}
+
+// FreeQuota returns the millicores and bytes that new pods may still request under all quotas of a namespace, whatever their scopes. An
+// amount that no quota limits is math.MaxInt64.
+func (c *Cluster) FreeQuota(namespace string) (cpu, memory int64) {
+	cpu, memory = math.MaxInt64, math.MaxInt64
+	for _, quota := range List[*corev1.ResourceQuota](c, namespace) {
+		for name, hard := range quota.Spec.Hard {
+			used := quota.Status.Used[name]
+			switch name {
+			case corev1.ResourceCPU, corev1.ResourceRequestsCPU:
+				cpu = min(cpu, max(0, hard.MilliValue()-used.MilliValue()))
+			case corev1.ResourceMemory, corev1.ResourceRequestsMemory:
+				memory = min(memory, max(0, hard.Value()-used.Value()))
+			default:
+			}
+		}
+	}
+	return cpu, memory
 }
 
 func describeEntries(list corev1.ResourceList, names []corev1.ResourceName) string {

@@ -182,7 +182,7 @@ test-sequences: engine ## Check the brake and holds under 200 sequences of resta
 	@$(call go_test,safety) -count=1 -timeout 60m ./internal/e2e/safety -run AbsentAgents -seeds 200
 
 .PHONY: test-guarantees
-test-guarantees: ## Check the agent's six guarantees in 300 random sequences on the simulated cluster.
+test-guarantees: ## Check the agent's seven guarantees in 300 random sequences on the simulated cluster.
 	@GOGC=400 $(call go_test,guarantees) -count=1 -timeout 60m ./internal/agent/kubernetes/internal/simulation -run Guarantees -sequences 300 $(ARGS)
 
 .PHONY: test-source-scale

@@ -25,6 +25,7 @@ import (
 	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/dynamic"
 	clientset "k8s.io/client-go/kubernetes"
@@ -51,11 +52,15 @@ type agentProcess struct {
 	largestNode    *tidemarkv1.Size
 	// mayRun reports whether it has a pod. If it is nil, the agent runs outside the cluster.
 	mayRun func() bool
+	// namespaces selects those in which it acts. If it is nil, that is all.
+	namespaces labels.Selector
 	// replicas is nil unless it runs in several pods.
 	replicas *agentReplicas
 
 	stop    context.CancelFunc // nil while it does not run
 	webhook *http.Client       // likewise
+	// lastStart is when it has last been started.
+	lastStart time.Time
 	// writes counts the requests of all its runs that may have changed something. It crashes as soon as that reaches crashesAt.
 	writes, crashesAt atomic.Int64
 	hasCrashed        atomic.Bool
@@ -101,7 +106,7 @@ func (p *agentProcess) supervise(w *world) {
 	mayRun := p.mayRun == nil || p.mayRun()
 	if mayRun && p.stop == nil {
 		run := p.start(w, nil)
-		p.stop, p.webhook = run.stop, run.webhook
+		p.stop, p.webhook, p.lastStart = run.stop, run.webhook, w.Now()
 	}
 	if !mayRun && p.stop != nil {
 		w.Narrate("the agent stops")
@@ -144,6 +149,7 @@ func (p *agentProcess) start(w *world, lease *kubernetes.Lease) *agentRun {
 	state, listener := monitor.For(&tidemarkv1.Component{Name: "agent kubernetes", Kind: tidemarkv1.ComponentKind_COMPONENT_KIND_AGENT}), bufconn.Listen(16<<10)
 	controller := kubernetes.NewController(actuator, kubernetes.Options{
 		Admission: listener, AdmissionCert: p.certificateFile, AdmissionKey: p.keyFile, Lease: lease, Monitor: state,
+		NamespaceSelector: p.namespaces,
 	})
 	process := agent.New(agent.Config{
 		Client: w.client, Actuator: controller, Filter: &tidemarkv1.Filter{AllContainers: true}, Name: "simulated", MaxChangesPerMinute: 60,

@@ -55,7 +55,7 @@ var changes = map[string]change{
 		begin: func(w *world, db sim.Object) {
 			w.installWithRoom(db)
 			w.starve(db, diesAtOnce)
-			w.await("it has been nudged", func() bool { return w.pods(db)[0].Generation > 3 })
+			w.await("it is killed after its resize", func() bool { return w.pods(db)[0].Generation > 1 && len(w.records(db, sim.Killed)) > 1 })
 		},
 		finish: func(w *world, db sim.Object) error {
 			w.starve(db, hungry)

@@ -5,7 +5,7 @@
 // There are three kinds of test:
 //
 //   - A scenario is one situation with the outcome that a user expects (scenario_test.go).
-//   - A sequence is a random cluster with random events, in which six guarantees have to hold (sequence_test.go, guarantees_test.go).
+//   - A sequence is a random cluster with random events, in which seven guarantees have to hold (sequence_test.go, guarantees_test.go).
 //   - A handover has this agent finish a change that a released agent has begun (handover_test.go, changes_test.go).
 //
 // CONTRIBUTING.md says how to run and extend all this.

@@ -21,8 +21,9 @@ type service struct {
 	manifest, previous sim.Object // what Git has, and what it had before the last commit, if there was one
 	program            sim.Program
 	isHeld             bool
-	// end describes its pods once the agent has settled.
-	end string
+	isForged           bool // its team has forged one of the agent's annotations
+	losesNotes         bool // an operator removes each note
+	answers            answers
 }
 
 // event is something that people or programs do. Whatever it leaves to chance has been drawn, and it does nothing if its object is
@@ -35,7 +36,7 @@ type event struct {
 // eventKinds draw the events. The first argument of most is a number that chooses a service, a node or a pod.
 var eventKinds = []func(dice) func(*trial){
 	drawRelease, drawRollback, drawEditOfCPU, drawEditOfMemory, drawScaling, drawPodDeletion, drawDemand, drawHold, drawMode,
-	drawDrain, drawCordon, drawLostNode, drawNewNode, drawNeighbour, drawWaitingPod,
+	drawDrain, drawCordon, drawLostNode, drawNewNode, drawNeighbour, drawWaitingPod, drawRemovalOfNote,
 }
 
 // drawEvents returns events of only a few kinds, since some faults need the same kind twice, or a kind to stay away.
@@ -153,7 +154,7 @@ func drawPodDeletion(d dice) func(*trial) {
 
 func drawHold(d dice) func(*trial) {
 	return onService(d, func(r *trial, s *service) {
-		r.api.Serve(synctest.Wait) // Otherwise the call races with what has happened in this second, and two trials have other events.
+		r.api.Serve(synctest.Wait) // Otherwise the call races with what has happened in this second.
 		if s.isHeld {
 			r.release(s.manifest)
 		} else {
@@ -212,9 +213,7 @@ func drawNeighbour(d dice) func(*trial) {
 			r.Delete(kubectl.Manager, neighbour)
 			return
 		}
-		if added := r.addNeighbour(node, 0); added != nil {
-			r.neighbours = append(r.neighbours, sizeOf(&added.Spec.Template.Spec))
-		}
+		r.addNeighbour(node, 0)
 	})
 }
 

@@ -32,6 +32,7 @@ type fleet struct {
 	nodes          []nodeTraits
 	services       []serviceTraits
 	quota          int64 // the memory that the services may add to their manifests, or 0
+	cpuQuota       int64 // likewise, in millicores
 	policyAllows   int64 // the memory that an admission policy allows new pods, or 0
 	policyMessage  string
 	stripsLimits   bool // another webhook removes CPU limits
@@ -60,6 +61,7 @@ type serviceTraits struct {
 	isOrdered   bool
 	hasSidecar  bool
 	isOversized bool // it has a week of usage, so it is scaled down
+	handsOver   bool // the agent may write the resources that its deployer has applied
 
 	disruption     string
 	boosts         bool
@@ -75,7 +77,7 @@ const (
 
 func drawFleet(d dice) fleet {
 	f := fleet{
-		kubelet: sim.Kubelet{HasCgroupFix: d.oneIn(3), HasSwap: d.oneIn(12), PinsCPUs: d.oneIn(12)},
+		kubelet: sim.Kubelet{HasCgroupFix: !d.oneIn(5), HasSwap: d.oneIn(12), PinsCPUs: d.oneIn(12)},
 		packs:   d.oneIn(3), stripsLimits: d.oneIn(10), forceConflicts: d.oneIn(8),
 	}
 	if d.oneIn(5) {
@@ -124,7 +126,7 @@ func drawService(d dice, name string, nodes int) serviceTraits {
 }
 
 func (f *fleet) policyFile() string {
-	file := teamPolicy + "\npolicies:\n"
+	file := boundsPolicy + "\npolicies:\n"
 	for _, s := range f.services {
 		file += fmt.Sprintf("- {name: %s, services: shop/%[1]s, disruption: %s, move_when_short: %t", s.name, s.disruption, s.movesWhenShort)
 		if s.boosts {
@@ -189,7 +191,7 @@ func (s *serviceTraits) String() string {
 	return describe(fmt.Sprintf("%s has %d of %s, and disruption: %s", s.name, s.replicas, s.size, s.disruption),
 		trait{s.storage != "", s.storage + " storage"}, trait{s.priority > 0, "a high priority"}, trait{s.isApart, "one replica for each node"},
 		trait{s.budget != nil, budget}, trait{s.isOrdered && s.storage != "", "ordered pods"}, trait{s.isOversized, "a week of usage"},
-		trait{s.boosts, "startup_boost"}, trait{s.movesWhenShort, "move_when_short"})
+		trait{s.handsOver, "resources that are handed over"}, trait{s.boosts, "startup_boost"}, trait{s.movesWhenShort, "move_when_short"})
 }
 
 // trait is a remark that a story has only if it is true.
@@ -225,7 +227,10 @@ func (f *fleet) build(w *world) (services []*service) {
 	}
 	w.run(25 * time.Second)
 	if f.quota > 0 {
-		w.create(sim.NewQuota(shop, "memory", sim.Size{MemoryRequest: requestedMemory(w) + f.quota}))
+		w.addMemoryQuota(f.quota)
+	}
+	if f.cpuQuota > 0 {
+		w.addCPUQuota(f.cpuQuota)
 	}
 	for i, traits := range f.nodes {
 		if traits.isFilled {
@@ -251,7 +256,10 @@ func (f *fleet) newNode(w *world, name string, traits nodeTraits) *corev1.Node {
 
 // installService installs a workload. A Deployment has had a release before, as any that is not new.
 func installService(w *world, traits serviceTraits) *service {
-	s := &service{serviceTraits: traits, manifest: traits.newManifest(), program: content}
+	s := &service{serviceTraits: traits, manifest: traits.newManifest(), program: content, answers: answers{most: map[string]sim.Size{}}}
+	if s.handsOver {
+		handingOver(s.manifest, "resources")
+	}
 	if s.isOversized {
 		w.tables.setPast(serviceOf(s.manifest), s.replicas, content.CPU, content.Memory)
 	}
@@ -269,11 +277,19 @@ func installService(w *world, traits serviceTraits) *service {
 	return s
 }
 
-func requestedMemory(w *world) (total int64) {
+// addMemoryQuota adds a quota that has some bytes left.
+func (w *world) addMemoryQuota(left int64) {
+	w.create(sim.NewQuota(shop, "memory", sim.Size{MemoryRequest: w.requested().memory + left}))
+}
+
+// addCPUQuota adds a quota that has some millicores left.
+func (w *world) addCPUQuota(left int64) {
+	w.create(sim.NewQuota(shop, "cpu", sim.Size{CPURequest: w.requested().cpu + left}))
+}
+
+func (w *world) requested() (total requests) {
 	for _, pod := range sim.List[*corev1.Pod](w.Cluster, shop) {
-		for _, container := range pod.Spec.Containers {
-			total += container.Resources.Requests.Memory().Value()
-		}
+		total = total.plus(requestsOfPod(&pod.Spec))
 	}
 	return total
 }
@@ -283,7 +299,8 @@ func (f *fleet) describeCluster(w *world) string {
 	lines := []string{describe("the kubelets are "+w.NewNode("", 0, 0).Status.NodeInfo.KubeletVersion,
 		trait{f.kubelet.HasSwap, "they have swap"}, trait{f.kubelet.PinsCPUs, "they pin CPUs"}, trait{f.packs, "the scheduler packs"},
 		trait{f.pool != nil, "an autoscaler adds nodes"}, trait{f.pool != nil && f.pool.Consolidates, "it consolidates"},
-		trait{f.quota > 0, fmt.Sprintf("a quota has %dMi left", f.quota/mi)}, trait{f.policyAllows > 0, "an admission policy says: " + f.policyMessage},
+		trait{f.quota > 0, fmt.Sprintf("a quota has %dMi left", f.quota/mi)}, trait{f.cpuQuota > 0, fmt.Sprintf("a quota has %dm left", f.cpuQuota)},
+		trait{f.policyAllows > 0, "an admission policy says: " + f.policyMessage},
 		trait{f.stripsLimits, "a webhook removes CPU limits"}, trait{f.forceConflicts, "the agent has --force-conflicts"})}
 	for i := range f.services {
 		lines = append(lines, f.services[i].String())

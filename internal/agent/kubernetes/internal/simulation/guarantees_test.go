@@ -11,11 +11,10 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// The six guarantees are judged by what the simulated cluster knows, and never by what the agent believes. Three have files of
-// their own: rescued_test.go, harm_test.go and reports_test.go.
+// The seven guarantees are judged by what the simulated cluster knows, and never by what the agent believes. Their checks are in
+// rescued_test.go, harm_test.go with rollouts_test.go, settles_test.go, goals_test.go, leaves_test.go, reports_test.go and rights_test.go.
 
 // rule is one way in which a guarantee can be broken.
 type rule string
@@ -29,14 +28,28 @@ const (
 	keepsPodOut        rule = "No harm (a size that keeps a pod out)"
 	takesMemoryInUse   rule = "No harm (memory that is in use)"
 	losesData          rule = "No harm (data)"
+	blocksRollout      rule = "No harm (a rollout that a quota keeps from finishing)"
 
+	writesTooOften rule = "Settles (more writes than the events explain)"
 	keepsWriting   rule = "Settles (the agent keeps writing)"
 	unnamedGap     rule = "Settles (a pod lacks its size, and no obstacle is named)"
-	dependsOnState rule = "Forgets nothing"
-	keepsOurSize   rule = "Leaves"
+
+	changesGoal rule = "Keeps its goal"
+
+	keepsLess    rule = "Leaves (a pod has less than its manifest)"
+	keepsLoan    rule = "Leaves (lent CPU is not returned)"
+	staysPending rule = "Leaves (a pod stays Pending with the agent's size)"
+	keepsOurSize rule = "Leaves (a new pod differs from its manifest)"
+
 	reportsApplied rule = "Says so (applied)"
 	reportsWell    rule = "Says so (well)"
+
+	lendsRights rule = "Lends no rights"
 )
+
+// rulesForForgers are those that hold also for a service whose team has forged an annotation. Whatever else that does to its own pods is
+// not the agent's fault.
+var rulesForForgers = []rule{writesTooOften, keepsWriting, keepsOurSize, lendsRights}
 
 // violation is a broken guarantee.
 type violation struct {
@@ -55,24 +68,26 @@ type check interface {
 	look()
 }
 
-func newChecks(r *trial) []check {
-	return []check{newRescueCheck(r), &harmCheck{trial: r, keptOut: map[*service]time.Time{}}, &reportCheck{trial: r, outages: map[*service]*outage{}}}
+// beginChecks has the guarantees checked after each further step.
+func (r *trial) beginChecks() {
+	r.begin, r.seen, r.origins = r.Now().Add(time.Second), len(r.Journal()), origins{}
+	for _, s := range r.services {
+		for _, pod := range r.PodsOf(s.manifest) {
+			r.recordOrigin(s, pod)
+		}
+	}
+	r.checks = []check{
+		newRescueCheck(r), &harmCheck{trial: r, keptOut: map[*service]time.Time{}}, newRolloutCheck(r), newWriteCheck(r), newGoalCheck(r),
+		&reportCheck{trial: r, outages: map[*service]*outage{}}, newRightsCheck(r),
+	}
+	r.afterStep = append(r.afterStep, r.check)
 }
 
 func (r *trial) check() {
+	r.readAnswers()
 	journal := r.Journal()
 	for _, record := range journal[r.seen:] {
-		if isByAgent(record) && !r.answersAKill(record) {
-			r.lastWrite = record.Time
-		}
-		if record.Kind == sim.Evicted && !isByAgent(record) {
-			r.lastEvent = record.Time
-		}
-		if s := r.serviceIn(record); s != nil {
-			for _, c := range r.checks {
-				c.see(s, record)
-			}
-		}
+		r.see(record)
 	}
 	r.seen = len(journal)
 	for _, c := range r.checks {
@@ -80,22 +95,35 @@ func (r *trial) check() {
 	}
 }
 
-func isByAgent(record sim.Record) bool { return strings.HasPrefix(record.Actor, theAgent) }
-
-// answersAKill reports whether a record is one that may go on for as long as a pod is killed: an Event, or the repair of its resize.
-func (r *trial) answersAKill(record sim.Record) bool {
-	switch after := record.After.(type) {
-	case nil:
-		return record.Kind == sim.Narrated
-	case *corev1.Event:
-		return true
-	case *corev1.Pod:
-		had, has := sizeOf(&record.Before.(*corev1.Pod).Spec), sizeOf(&after.Spec)
-		return r.lacksMemory(after) && had.CPURequest == has.CPURequest && isAbout(had.MemoryLimit, has.MemoryLimit)
-	default:
-		return false
+func (r *trial) see(record sim.Record) {
+	s := r.serviceIn(record)
+	if isByAgent(record) && !r.mayGoOn(s, record) {
+		r.lastWrite = record.Time
+	}
+	if record.Kind == sim.Evicted && !isByAgent(record) {
+		r.countEvent()
+	}
+	if s == nil {
+		return
+	}
+	if record.Kind == sim.Created {
+		r.recordOrigin(s, record.Pod)
+	}
+	if isByAgent(record) {
+		r.recordMechanisms(s, record)
+	}
+	for _, c := range r.checks {
+		c.see(s, record)
 	}
 }
+
+// countEvent notes that somebody else than the agent acts now.
+func (r *trial) countEvent() {
+	r.lastEvent = r.Now()
+	r.events++
+}
+
+func isByAgent(record sim.Record) bool { return strings.HasPrefix(record.Actor, theAgent) }
 
 // serviceIn returns the service that a record is about, or nil. For a preemption, that is the one which gets the room.
 func (r *trial) serviceIn(record sim.Record) *service {
@@ -110,16 +138,23 @@ func (r *trial) serviceIn(record sim.Record) *service {
 	default:
 		return nil
 	}
+	name := object.GetName()
+	if event, ok := object.(*corev1.Event); ok {
+		name = event.InvolvedObject.Name
+	}
 	for _, s := range r.services {
-		if object.GetNamespace() == shop && strings.HasPrefix(object.GetName()+"-", s.name+"-") {
+		if object.GetNamespace() == shop && strings.HasPrefix(name+"-", s.name+"-") {
 			return s
 		}
 	}
 	return nil
 }
 
-// report adds a violation, unless the service has broken that rule before.
+// report adds a violation, unless the service has broken that rule before, or its team has brought that about.
 func (r *trial) report(broken rule, s *service, pod *corev1.Pod, format string, args ...any) {
+	if s.isForged && !slices.Contains(rulesForForgers, broken) {
+		return
+	}
 	if slices.ContainsFunc(r.violations, func(v violation) bool { return v.rule == broken && v.service == s }) {
 		return
 	}
@@ -154,123 +189,6 @@ func successorOf(pod *corev1.Pod, size sim.Size) *corev1.Pod {
 		pod.Spec.InitContainers[i].Resources = size.Resources()
 	}
 	return pod
-}
-
-const mostTimeToSettle = 45 * time.Minute
-
-// isQuiet reports whether the agent has settled. While a service is not well, that takes longer than the kubelet's longest backoff.
-func (r *trial) isQuiet() bool {
-	quiet := min(r.Now().Sub(r.lastWrite), r.Now().Sub(r.lastEvent))
-	isUnwell := func(s *service) bool { return !r.isWell(s.manifest) }
-	return quiet >= 6*time.Minute || (quiet >= 2*time.Minute && !slices.ContainsFunc(r.services, isUnwell))
-}
-
-// checkSettles lets nothing else happen until the agent is quiet. Each pod then has the memory of the target, or something says why not.
-func (r *trial) checkSettles() {
-	if !r.runUntil(mostTimeToSettle, func() bool { return r.isQuiet() || r.hasFailed() }) {
-		r.report(keepsWriting, r.services[0], nil, "the agent still writes %s after the last event", mostTimeToSettle)
-	}
-	if r.hasFailed() {
-		return
-	}
-	for _, s := range r.services {
-		recommendation := r.recommendation(s.manifest)
-		if !r.mayChange(s) || recommendation.GetTarget() == nil || r.namesObstacle(s, recommendation) {
-			continue
-		}
-		for _, pod := range r.pods(s.manifest) {
-			has, target := grantedTo(pod), recommendation.GetTarget()
-			hasTarget := isAbout(has.MemoryRequest, target.GetMemoryBytes()) && has.CPURequest == int64(target.GetCpuMillis())
-			if pod.Spec.NodeName != "" && !hasTarget {
-				r.report(unnamedGap, s, pod, "the pod %s has %s, and the target is %dm and %dMi", pod.Name, has, target.GetCpuMillis(), target.GetMemoryBytes()/mi)
-			}
-		}
-	}
-}
-
-// isAbout compares two amounts of memory. The agent repairs a resize by adding a few pages.
-func isAbout(a, b int64) bool { return max(a-b, b-a) < mi }
-
-func (r *trial) namesObstacle(s *service, recommendation *tidemarkv1.Recommendation) bool {
-	report := recommendation.GetScalingReport()
-	return (report.GetMessage() != "" && report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED) || r.status(s.manifest) != ""
-}
-
-// noteEnd keeps what a team would notice of its service. Exact sizes are left out: a restart takes a second, in which one more kill may come.
-func (r *trial) noteEnd() {
-	for _, s := range r.services {
-		var placed, well int
-		for _, pod := range r.pods(s.manifest) {
-			if pod.Spec.NodeName != "" {
-				placed++
-			}
-			if pod.Spec.NodeName != "" && !r.lacksMemory(pod) {
-				well++
-			}
-		}
-		s.end = fmt.Sprintf("%d pods on nodes, of which %d have enough memory", placed, well)
-		if r.isWell(s.manifest) && !r.wouldNewPodRun(s) {
-			s.end += ", although a new one would not"
-		}
-		r.hasRescued = r.hasRescued || (r.isWell(s.manifest) && len(r.records(s.manifest, sim.Killed)) > 0)
-	}
-	r.endStory = r.Story(r.begin)
-}
-
-// wouldNewPodRun reports whether one more pod would get enough memory, and no admission policy would refuse it for that.
-func (r *trial) wouldNewPodRun(s *service) bool {
-	limit := r.sizeOfNewPod(s.manifest).MemoryLimit
-	isRefused := r.fleet.policyAllows > 0 && limit > r.fleet.policyAllows
-	return limit >= s.program.Memory && !isRefused
-}
-
-// checkForgetsNothing compares a trial with restarts to the one without.
-func (r *trial) checkForgetsNothing() {
-	if r.plain == nil || r.hasFailed() {
-		return
-	}
-	if !slices.Equal(r.neighbours, r.plain.neighbours) {
-		return // The two trials had different events.
-	}
-	for i, s := range r.services {
-		if other := r.plain.services[i]; s.end != other.end {
-			r.report(dependsOnState, s, nil, "%s ends with %s, but without restarts with %s", s.name, s.end, other.end)
-		}
-	}
-}
-
-// checkLeaves has all teams turn sizing off, and restart their pods.
-func (r *trial) checkLeaves(optOut bool) {
-	if r.hasFailed() {
-		return
-	}
-	r.checks = nil
-	for _, s := range r.services {
-		if optOut {
-			r.annotate(s.manifest, kube.OptOutAnnotation, "true")
-		} else {
-			r.annotate(s.manifest, modeAnnotation, "off")
-		}
-	}
-	r.run(time.Minute)
-	for _, pod := range sim.List[*corev1.Pod](r.Cluster, shop) {
-		r.Delete(kubectl.Manager, pod)
-	}
-	since := len(r.Journal())
-	r.run(20 * time.Second)
-	for _, record := range r.Journal()[since:] {
-		s := r.serviceIn(record)
-		if s == nil || (record.Kind != sim.Created && record.Kind != sim.Refused) {
-			continue
-		}
-		declared, has := r.declaredFor(s, record.Pod), sizeOf(&record.Pod.Spec)
-		if r.fleet.stripsLimits {
-			declared.CPULimit = 0
-		}
-		if has != declared {
-			r.report(keepsOurSize, s, record.Pod, "the new pod %s has %s, and its template %s", record.Pod.Name, has, declared)
-		}
-	}
 }
 
 // declaredFor returns the size in the template of a pod. In a rollout that is stuck, this may be an earlier one.

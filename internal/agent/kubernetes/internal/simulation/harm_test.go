@@ -77,12 +77,13 @@ func (c *harmCheck) seeWrite(s *service, record sim.Record, isOurs bool) {
 	}
 }
 
+// isWriteOf reports whether a record is a change of the workload of a service.
+func isWriteOf(s *service, record sim.Record) bool {
+	return record.Kind == sim.Wrote && record.After.GetName() == s.name && reflect.TypeOf(record.After) == reflect.TypeOf(s.manifest)
+}
+
 func hasChangedTemplate(record sim.Record, s *service) bool {
-	if record.Kind != sim.Wrote || record.Before == nil {
-		return false
-	}
-	isOfService := record.After.GetName() == s.name && reflect.TypeOf(record.After) == reflect.TypeOf(s.manifest)
-	return isOfService && !equality.Semantic.DeepEqual(sim.TemplateOf(record.Before), sim.TemplateOf(record.After))
+	return isWriteOf(s, record) && !equality.Semantic.DeepEqual(sim.TemplateOf(record.Before), sim.TemplateOf(record.After))
 }
 
 func (c *harmCheck) seeEviction(s *service, pod *corev1.Pod) {

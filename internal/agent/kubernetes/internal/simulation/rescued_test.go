@@ -78,16 +78,15 @@ func (c *rescueCheck) canGrowInPlace(s *service, pod *corev1.Pod, limit int64) b
 	if pod.Status.QOSClass == corev1.PodQOSGuaranteed {
 		size.MemoryRequest = size.MemoryLimit
 	}
-	larger := resized(pod, size)
-	return c.CheckResize(larger) == nil && c.CanResize(larger)
+	return c.canResize(pod, size)
 }
 
 // isRoomKeptOn reports whether a pod is Pending with the agent's size, and would come back to a node with its template's. "No harm" keeps
 // that room for it.
-func (c *rescueCheck) isRoomKeptOn(node string) bool {
-	return slices.ContainsFunc(c.services, func(s *service) bool {
-		pod := c.findPodKeptOut(s)
-		return pod != nil && pod.UID != "" && c.NodeFor(successorOf(pod, c.declaredFor(s, pod))).Name == node
+func (r *trial) isRoomKeptOn(node string) bool {
+	return slices.ContainsFunc(r.services, func(s *service) bool {
+		pod := r.findPodKeptOut(s)
+		return pod != nil && pod.UID != "" && r.NodeFor(successorOf(pod, r.declaredFor(s, pod))).Name == node
 	})
 }
 

@@ -3,9 +3,13 @@ package simulation
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"os"
+	"runtime/debug"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -20,7 +24,11 @@ var (
 	firstSeed   = flag.Uint64("seed", 1, "the seed of the first sequence")
 	sequences   = flag.Uint64("sequences", 24, "how many sequences TestGuarantees plays")
 	skipsShrink = flag.Bool("no-shrink", false, "tell the story of a sequence that fails without shortening it")
+	isBrief     = flag.Bool("brief", false, "print one line with all rules that a sequence breaks, in place of its story")
 )
+
+// sequencesForAllMechanisms is how many sequences have to reach each of the mechanisms.
+const sequencesForAllMechanisms = 300
 
 // sequence is a cluster and what happens in it. It depends on its seed alone.
 type sequence struct {
@@ -38,6 +46,9 @@ func drawSequence(seed uint64) sequence {
 	if s.fleet.services[0].name == webDeployment && d.oneIn(2) { // People answer an incident with a rollback.
 		s.events = append(s.events, event{wait: time.Minute, happen: drawRollback(d)})
 	}
+	if bend := pick(d, themes...); bend != nil {
+		bend(d, &s)
+	}
 	return s
 }
 
@@ -48,45 +59,54 @@ type trial struct {
 	fleet    *fleet
 	services []*service
 	checks   []check
-	plain    *trial // the same sequence without restarts, if this one has some
+	origins  origins
 
-	begin      time.Time
-	opening    string    // describes the cluster at the beginning
-	lastEvent  time.Time // or the last eviction by somebody else than the agent
-	lastWrite  time.Time // by the agent
-	seen       int       // how much of the journal the checks have seen
-	violations []violation
+	begin             time.Time
+	opening           string    // describes the cluster at the beginning
+	events            int       // so far, with the evictions by somebody else than the agent
+	lastEvent         time.Time // of those
+	lastWrite         time.Time // by the agent
+	seen, seenAnswers int       // how much of the journal and of the server's recommendations the checks have seen
+	violations        []violation
 	// isFatal reports whether a violation ends the trial.
 	isFatal func(violation) bool
-	// These are from the moment when the agent has settled: the story, and whether a service was killed and is well again.
-	endStory   string
+
+	acted []string // the names of mechanisms
+	// hasRescued says that a service was killed, and was well again when the agent had settled.
 	hasRescued bool
-	// neighbours has the sizes of those that came during the trial. Each asks for what is free in that second.
-	neighbours []sim.Size
 }
 
-// play returns a trial that is over. If it gets an earlier one to compare the end with, the agent restarts at random.
-func (s sequence) play(t *testing.T, plain *trial, isFatal func(violation) bool) *trial {
-	r := &trial{fleet: &s.fleet, plain: plain, isFatal: isFatal}
+// trialKind says whether the agent restarts at random.
+type trialKind int
+
+const (
+	withoutRestarts trialKind = iota
+	withRestarts
+)
+
+// play returns a trial that is over.
+func (s sequence) play(t *testing.T, kind trialKind, isFatal func(violation) bool) *trial {
+	r := &trial{fleet: &s.fleet, isFatal: isFatal}
 	simulate(t, s.fleet.policyFile(), func(w *world) {
 		r.world, r.services = w, s.fleet.build(w)
-		r.begin, r.opening, r.seen = w.Now().Add(time.Second), s.fleet.describeCluster(w), len(w.Journal())
-		r.checks = newChecks(r)
-		w.afterStep = append(w.afterStep, r.check)
-		if plain != nil {
+		r.opening = s.fleet.describeCluster(w)
+		r.beginChecks()
+		if kind == withRestarts {
 			r.restartAtRandom(dice{rand.New(rand.NewPCG(s.restartSeed, 0))})
 		}
 		for _, e := range s.events {
 			if r.runUntil(e.wait, r.hasFailed) {
 				return
 			}
-			r.lastEvent = w.Now()
+			r.countEvent()
 			e.happen(r)
 		}
 		r.checkSettles()
-		r.noteEnd()
-		r.checkForgetsNothing()
-		r.checkLeaves(s.optsOut)
+		r.hasRescued = slices.ContainsFunc(r.services, func(s *service) bool { return r.isWell(s.manifest) && len(r.records(s.manifest, sim.Killed)) > 0 })
+		if kind == withRestarts {
+			r.checkKeepsGoals()
+		}
+		r.checkLeaves(s.wayToLeave())
 	})
 	return r
 }
@@ -109,15 +129,6 @@ func (r *trial) restartAtRandom(d dice) {
 
 func (r *trial) hasFailed() bool { return slices.ContainsFunc(r.violations, r.isFatal) }
 
-// story tells what has happened, up to a violation.
-func (r *trial) story(v violation) string {
-	story := fmt.Sprintf("%s\n\n%s%s", v, r.opening, v.story)
-	if v.rule == dependsOnState {
-		story += "\nWithout restarts:\n" + r.plain.endStory
-	}
-	return story
-}
-
 // verdict is what the two trials of a sequence have shown.
 type verdict struct {
 	violations []violation // of both
@@ -127,16 +138,27 @@ type verdict struct {
 
 // judge plays a sequence without restarts of the agent, and then with them.
 func (s sequence) judge(t *testing.T, isFatal func(violation) bool) verdict {
-	plain := s.play(t, nil, isFatal)
-	last := plain
-	if !plain.hasFailed() {
-		last = s.play(t, plain, isFatal)
+	last := s.play(t, withoutRestarts, isFatal)
+	v := verdict{violations: last.violations, trial: last}
+	if !last.hasFailed() {
+		last = s.play(t, withRestarts, isFatal)
+		v.violations = slices.Concat(v.violations, last.violations)
 	}
-	v := verdict{violations: slices.Concat(plain.violations, last.violations), trial: plain}
 	if i := slices.IndexFunc(last.violations, isFatal); i >= 0 {
-		v.story = last.story(last.violations[i])
+		v.story = fmt.Sprintf("%s\n\n%s%s", last.violations[i], last.opening, last.violations[i].story)
 	}
 	return v
+}
+
+// listRules returns each rule that was broken once, in the order of the trials.
+func (v verdict) listRules() string {
+	var rules []string
+	for _, broken := range v.violations {
+		if !slices.Contains(rules, string(broken.rule)) {
+			rules = append(rules, string(broken.rule))
+		}
+	}
+	return strings.Join(rules, "; ")
 }
 
 // shrink returns the story of a sequence without the events and the services that a violation does not need.
@@ -165,30 +187,58 @@ func (s sequence) shrink(t *testing.T, failed verdict) string {
 	return story
 }
 
-// TestGuarantees plays random sequences, and fails if one breaks a guarantee.
+// checkSequence plays the sequence of a seed, and returns its trial without restarts.
+func checkSequence(t *testing.T, seed uint64) *trial {
+	s := drawSequence(seed)
+	if *isBrief {
+		// It plays on, so that one rule does not hide another. Only a flood of writes would take too long.
+		v := s.judge(t, func(v violation) bool { return v.rule == writesTooOften })
+		if len(v.violations) > 0 {
+			fmt.Fprintf(os.Stdout, "seed %d: %s\n", seed, v.listRules()) // The log of a test would come only at its end.
+			t.Fail()
+		}
+		return v.trial
+	}
+	v := s.judge(t, func(violation) bool { return true })
+	if v.story == "" {
+		return v.trial
+	}
+	if !*skipsShrink {
+		v.story = s.shrink(t, v)
+	}
+	t.Errorf("%s\nTo play this sequence again, pass -seed %d -sequences 1.", v.story, seed)
+	return v.trial
+}
+
+// TestGuarantees plays random sequences. It fails if one breaks a guarantee, or if they prove too little.
 func TestGuarantees(t *testing.T) {
 	testenv.Slow(t)
 	require.Less(t, *firstSeed, *firstSeed+*sequences, "-seed and -sequences select no sequence")
+	gcPercent := debug.SetGCPercent(800) // A trial makes much garbage, and keeps little.
+	defer debug.SetGCPercent(gcPercent)
+
 	var played, rescues int
+	acted := map[string]int{}
 	for seed := *firstSeed; seed < *firstSeed+*sequences; seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
-			s := drawSequence(seed)
-			v := s.judge(t, func(violation) bool { return true })
+			r := checkSequence(t, seed)
 			played++
-			if v.trial.hasRescued {
+			if r.hasRescued {
 				rescues++
 			}
-			if v.story == "" {
-				return
+			for _, name := range r.acted {
+				acted[name]++
 			}
-			if !*skipsShrink {
-				v.story = s.shrink(t, v)
-			}
-			t.Errorf("%s\nTo play this sequence again, pass -seed %d -sequences 1.", v.story, seed)
 		})
 	}
 	t.Logf("%d sequences, %d with a rescue that has worked", played, rescues)
 	if played >= 20 {
 		assert.Greater(t, 3*rescues, played, "a third of the sequences should end with a rescue that has worked, or they prove little")
+	}
+	for _, name := range slices.Sorted(maps.Keys(mechanisms)) {
+		t.Logf("%4d with %s", acted[name], name)
+		if played >= sequencesForAllMechanisms {
+			assert.Positive(t, acted[name], "no sequence has reached this mechanism: %s", name)
+		}
 	}
 }

@@ -27,7 +27,7 @@ type tables struct {
 	overrides map[string]*model.Override // by ID
 	version   int                        // of the overrides
 
-	// These are all that have been written, for a handover.
+	// These are all that have been written, for a handover and for the guarantees.
 	signals         []model.Sample
 	recommendations []*tidemarkv1.Recommendation
 }
@@ -91,6 +91,13 @@ func (t *tables) SaveRecommendations(ctx context.Context, changes []model.Change
 		t.recommendations = append(t.recommendations, change.Recommendation)
 	}
 	return t.Tables.SaveRecommendations(ctx, changes)
+}
+
+// recommendationsFrom returns all that have been written, without some of the first.
+func (t *tables) recommendationsFrom(index int) []*tidemarkv1.Recommendation {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Clone(t.recommendations[index:])
 }
 
 func (t *tables) SaveSamples(_ context.Context, samples []model.Sample) error {

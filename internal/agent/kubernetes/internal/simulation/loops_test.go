@@ -1,0 +1,40 @@
+package simulation
+
+import (
+	"time"
+
+	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+// loopScenarios are situations in which an event and a recommendation could ask for different sizes, and each undo the other's write.
+var loopScenarios = map[string]scenario{
+	"turned-off-while-a-rescue-waits-for-a-pending-pod": {teamPolicy, func(w *world) error {
+		web := deployment("web", 1, half)
+		web.Spec.Template.Spec.Affinity = sim.OnePerNode("web")
+		w.installWithRoom(web)
+		w.edit(web, func(web sim.Object) { sim.SetReplicas(web, 2) })
+		w.awaitPendingPod(web)
+		w.starve(web, hungry)
+		w.run(30 * time.Second)
+		w.annotate(web, modeAnnotation, "off")
+		return w.expectFewWrites(2 * time.Minute)
+	}},
+	"lowered-cpu-beside-a-raise-that-lacks-room": {defaultPolicy, func(w *world) error {
+		node, db := w.addNode(4*gi), database(1, burstable)
+		w.tables.setPast(serviceOf(db), 1, content.CPU, content.Memory)
+		w.install(kubectl, db)
+		w.await("its CPU is lowered", func() bool { return w.recommendation(db).GetCurrent().GetCpuMillis() < 500 })
+		w.fill(node, 0)
+		w.allowAtMost(1200*mi, "not in this house")
+		w.rescue(db)
+		w.Delete(kubectl.Manager, w.pods(db)[0]) // Its successor is admitted only with the template's size, which has more CPU.
+		return w.expectFewWrites(3 * time.Minute)
+	}},
+}
+
+// expectFewWrites returns an error if the agent makes more writes in some time than one change of a few pods takes.
+func (w *world) expectFewWrites(length time.Duration) error {
+	const most = 20
+	writes := w.agent.writes.Load()
+	return w.expectFor(length, "the agent makes at most 20 writes", func() bool { return w.agent.writes.Load() <= writes+most })
+}

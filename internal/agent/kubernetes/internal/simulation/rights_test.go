@@ -1,0 +1,153 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// answers sum up what the server has stored for a workload.
+type answers struct {
+	// These are about the main container.
+	newest     *tidemarkv1.Recommendation
+	newestTime time.Time
+	lastingCPU int64 // the highest request to which it was to be changed for good
+
+	most map[string]sim.Size // the highest amounts of any target or present size, by container
+}
+
+// readAnswers follows the server's tables, in which each answer is before the agent sees it.
+func (r *trial) readAnswers() {
+	for _, recommendation := range r.tables.recommendationsFrom(r.seenAnswers) {
+		r.seenAnswers++
+		for _, s := range r.services {
+			if workload := recommendation.GetWorkload(); workload.GetNamespace() == shop && workload.GetName() == s.name {
+				s.addAnswer(recommendation, r.Now())
+			}
+		}
+	}
+}
+
+func (s *service) addAnswer(r *tidemarkv1.Recommendation, now time.Time) {
+	a, container, lasting := &s.answers, r.GetWorkload().GetContainer(), model.Lasting(r)
+	for _, view := range []*tidemarkv1.Recommendation{r, lasting} {
+		a.most[container] = largest(a.most[container], sizeFromAPI(view.GetCurrent(), view.GetCurrentLimits()), sizeFromAPI(view.GetTarget(), view.GetTargetLimits()))
+	}
+	if r.GetService() != serviceOf(s.manifest) {
+		return
+	}
+	if r.GetRevision() != a.newest.GetRevision() {
+		a.newest, a.newestTime = r, now
+	}
+	if cpu := lasting.GetTarget().GetCpuMillis(); cpu != lasting.GetCurrent().GetCpuMillis() {
+		a.lastingCPU = max(a.lastingCPU, int64(cpu))
+	}
+}
+
+func sizeFromAPI(requests *tidemarkv1.Size, limits *tidemarkv1.Limits) sim.Size {
+	return sim.Size{
+		CPURequest: int64(requests.GetCpuMillis()), CPULimit: int64(limits.GetCpuMillis()),
+		MemoryRequest: requests.GetMemoryBytes(), MemoryLimit: limits.GetMemoryBytes(),
+	}
+}
+
+// largest returns the highest of each amount.
+func largest(sizes ...sim.Size) (most sim.Size) {
+	for _, size := range sizes {
+		most.CPURequest, most.CPULimit = max(most.CPURequest, size.CPURequest), max(most.CPULimit, size.CPULimit)
+		most.MemoryRequest, most.MemoryLimit = max(most.MemoryRequest, size.MemoryRequest), max(most.MemoryLimit, size.MemoryLimit)
+	}
+	return most
+}
+
+// origin is how a pod began.
+type origin struct {
+	declared sim.Size // for its main container, in the template that it came from
+	spec     *corev1.PodSpec
+}
+
+// origins are by pod.
+type origins map[types.UID]origin
+
+func (r *trial) recordOrigin(s *service, pod *corev1.Pod) {
+	r.origins[pod.UID] = origin{declared: r.declaredFor(s, pod), spec: &pod.Spec}
+}
+
+// rightsCheck is the guarantee "Lends no rights". A resize and a change of a template are made with the agent's rights. What the webhook
+// gives a new pod is not judged, because that passes admission like an edit of the template.
+//
+// That a forged annotation affects no other workload follows from the other checks, which excuse only the service of the team that forges.
+type rightsCheck struct {
+	*trial
+
+	declared map[*service]map[string]sim.Size // the highest amounts that its team has written into a template, by container
+}
+
+func newRightsCheck(r *trial) *rightsCheck {
+	c := &rightsCheck{trial: r, declared: map[*service]map[string]sim.Size{}}
+	for _, s := range r.services {
+		c.declared[s] = sizesIn(&sim.TemplateOf(s.manifest).Spec)
+	}
+	return c
+}
+
+// sizesIn returns the sizes of all containers and init containers, by name. The spec may be nil.
+func sizesIn(spec *corev1.PodSpec) map[string]sim.Size {
+	sizes := map[string]sim.Size{}
+	if spec == nil {
+		return sizes
+	}
+	for _, container := range slices.Concat(spec.InitContainers, spec.Containers) {
+		sizes[container.Name] = sim.SizeOf(container.Resources)
+	}
+	return sizes
+}
+
+func (*rightsCheck) look() {}
+
+func (c *rightsCheck) see(s *service, record sim.Record) {
+	pod, isPod := record.After.(*corev1.Pod)
+	switch {
+	case isPod && isByAgent(record):
+		c.checkRaise(s, "the pod "+pod.Name, &record.Before.(*corev1.Pod).Spec, &pod.Spec, c.origins[pod.UID].spec)
+	case !hasChangedTemplate(record, s):
+	case isByAgent(record):
+		c.checkRaise(s, "the template of "+s.name, &sim.TemplateOf(record.Before).Spec, &sim.TemplateOf(record.After).Spec, nil)
+	default:
+		for container, size := range sizesIn(&sim.TemplateOf(record.After).Spec) {
+			c.declared[s][container] = largest(c.declared[s][container], size)
+		}
+	}
+}
+
+// checkRaise also allows what a pod was admitted with, to which the agent returns when it withdraws a scale-down. That spec may be nil.
+func (c *rightsCheck) checkRaise(s *service, what string, before, after, admitted *corev1.PodSpec) {
+	had, began := sizesIn(before), sizesIn(admitted)
+	for container, has := range sizesIn(after) {
+		most := largest(had[container], began[container], c.declared[s][container], s.answers.most[container])
+		if slices.ContainsFunc(after.InitContainers, func(init corev1.Container) bool { return init.Name == container }) {
+			most = largest(most, s.answers.most[after.Containers[0].Name]) // It follows the main container.
+		}
+		if s.size.MemoryRequest == s.size.MemoryLimit {
+			most.MemoryRequest = most.MemoryLimit // The request may follow a limit that has risen alone.
+		}
+		if had[container].CPULimit == 0 {
+			most.CPULimit = has.CPULimit // A limit that is added gives nothing.
+		}
+		if exceeds(has, most) {
+			c.report(lendsRights, s, nil, "the agent gives %s in %s %s, although the server and the template had at most %s", container, what, has, most)
+		}
+	}
+}
+
+// exceeds reports whether any amount of a size is above that of another, by more than the repair of a resize adds.
+func exceeds(size, most sim.Size) bool {
+	hasMoreCPU := size.CPURequest > most.CPURequest || size.CPULimit > most.CPULimit
+	return hasMoreCPU || size.MemoryRequest >= most.MemoryRequest+mi || size.MemoryLimit >= most.MemoryLimit+mi
+}

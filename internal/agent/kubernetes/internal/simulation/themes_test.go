@@ -1,0 +1,129 @@
+package simulation
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+)
+
+// theme bends a sequence towards a situation that needs several things at once, and that chance alone would hardly ever bring about. The
+// rest of the sequence stays as it was drawn.
+type theme func(dice, *sequence)
+
+// themes has nil for the sequences that have none.
+var themes = []theme{
+	nil, nil, nil, nil, nil, nil, nil, nil,
+	themeOfField, themeOfTemplate, themeOfLoans, themeOfLoans, themeOfQuota, themeOfDeferral, themeOfForgery, themeOfForgery, themeOfForgery,
+}
+
+// weave adds events at a random place, one after the other.
+func (s *sequence) weave(d dice, events ...event) {
+	s.events = slices.Insert(s.events, d.IntN(len(s.events)+1), events...)
+}
+
+// themeOfField has a team hand the resources of a custom resource over. A rescue reaches those after ten minutes.
+func themeOfField(d dice, s *sequence) {
+	pg := drawService(d, postgres, len(s.fleet.nodes))
+	pg.replicas, pg.disruption, pg.handsOver = pick[int32](d, 2, 3), pick(d, "rolling", "restart"), true
+	s.fleet.services[0] = pg
+	s.events = append(s.events, event{wait: 11 * time.Minute, happen: pick(d, drawRelease, drawPodDeletion, drawMode)(d)})
+}
+
+// themeOfTemplate has a minimum raise healthy pods on nodes that resize no memory, which leaves only a rollout through the template.
+func themeOfTemplate(d dice, s *sequence) {
+	db := drawService(d, pick(d, statefulSet, webDeployment), len(s.fleet.nodes))
+	db.size, db.disruption, db.handsOver, db.isOversized = equalMemory, pick(d, "rolling", "restart"), true, false
+	s.fleet.services[0], s.fleet.kubelet.HasSwap = db, true
+	s.fleet.nodes[0].isFilled = false
+	s.events[0].wait = pick(d, 5*time.Second, time.Minute, 3*time.Minute)
+	s.events = slices.Insert(s.events, 0, event{wait: time.Second, happen: setMinimum(1280 * mi)})
+}
+
+// themeOfLoans has a surge, and then a lasting claim on its CPU.
+func themeOfLoans(d dice, s *sequence) {
+	claim := claimLentCPU
+	if d.oneIn(3) {
+		s.fleet.cpuQuota, claim = pick[int64](d, 700, 2000), drawRelease(d)
+	}
+	surge := func(r *trial) {
+		first := r.services[0]
+		first.program.CPU = 4000
+		r.setDemand(first.manifest, first.program, first.program.CPU)
+	}
+	s.weave(d, event{wait: 5 * time.Second, happen: surge}, event{wait: pick(d, 45*time.Second, 90*time.Second), happen: claim})
+}
+
+// claimLentCPU adds a pod of another team, which fits on the node of the first service only if that returns a part of its loan.
+func claimLentCPU(r *trial) {
+	for _, pod := range r.pods(r.services[0].manifest) {
+		lent := sizeOf(&pod.Spec).CPURequest - r.lastingCPU(r.services[0], pod)
+		if node := sim.Get[*corev1.Node](r.Cluster, "", pod.Spec.NodeName); node != nil && lent > 0 {
+			free, _ := r.Free(node)
+			r.addClaim(node, free+lent/2)
+			return
+		}
+	}
+}
+
+// addClaim adds a workload of another team that asks for CPU on a node.
+func (w *world) addClaim(node *corev1.Node, millis int64) sim.Object {
+	claim := unsized(sim.NewDeployment(elsewhere, "claim", 1, sim.NewPodSpec(mainContainer, sim.Size{CPURequest: millis})))
+	claim.Spec.Template.Spec.NodeSelector = onNode(node)
+	w.create(claim)
+	return claim
+}
+
+// themeOfQuota has a minimum raise the healthy pods of a Deployment, whose quota has little more than the room for its next rollout.
+func themeOfQuota(d dice, s *sequence) {
+	web := drawService(d, webDeployment, len(s.fleet.nodes))
+	web.isApart, web.isOversized = false, false
+	s.fleet.services[0], s.fleet.quota = web, pick[int64](d, 1200*mi, 1500*mi)
+	s.fleet.nodes[0].isFilled = false
+	s.events[0].wait = pick(d, 20*time.Second, 5*time.Minute)
+	s.events = slices.Insert(s.events, 0,
+		event{wait: time.Second, happen: setMinimum(1536 * mi)}, event{wait: pick(d, 5*time.Second, time.Minute), happen: drawRelease(d)})
+}
+
+// themeOfDeferral has the kubelets defer all resizes for a while, as they do for pods that the agent does not see.
+func themeOfDeferral(d dice, s *sequence) {
+	begin := func(r *trial) {
+		r.Narrate("the kubelets begin to defer resizes")
+		r.Kubelet.Refuse = func(*corev1.Pod) string { return corev1.PodReasonDeferred }
+	}
+	end := func(r *trial) {
+		r.Narrate("the kubelets no longer defer resizes")
+		r.Kubelet.Refuse = nil
+	}
+	s.weave(d, event{wait: time.Second, happen: begin}, event{wait: time.Second, happen: setMinimum(1280 * mi)}, event{wait: 90 * time.Second, happen: end})
+}
+
+// themeOfForgery has the team of the first service forge annotations, at times while that has no pods. There is always a second service.
+func themeOfForgery(d dice, s *sequence) {
+	if len(s.fleet.services) == 1 {
+		s.fleet.services = append(s.fleet.services, drawService(d, otherStatefulSet, len(s.fleet.nodes)))
+	}
+	for range 1 + d.IntN(2) {
+		s.weave(d, event{wait: pick(d, time.Second, 20*time.Second), happen: drawForgery(d)})
+	}
+	if first := s.fleet.services[0]; first.name != postgres && d.oneIn(3) {
+		s.weave(d,
+			event{wait: 5 * time.Second, happen: scaleTo(0)}, event{wait: 20 * time.Second, happen: drawForgery(d)},
+			event{wait: pick(d, 5*time.Second, 90*time.Second), happen: scaleTo(first.replicas)})
+	}
+}
+
+// setMinimum is for the first service.
+func setMinimum(memory int64) func(*trial) {
+	return func(r *trial) { r.annotate(r.services[0].manifest, minMemory, fmt.Sprint(memory/mi, "Mi")) }
+}
+
+// scaleTo is for the first service.
+func scaleTo(replicas int32) func(*trial) {
+	return func(r *trial) {
+		r.deploy(r.services[0], func(workload sim.Object) { sim.SetReplicas(workload, replicas) })
+	}
+}

@@ -3,6 +3,9 @@ package simulation
 import (
 	"time"
 
+	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
+
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
@@ -20,15 +23,21 @@ var loopScenarios = map[string]scenario{
 		return w.expectFewWrites(2 * time.Minute)
 	}},
 	"lowered-cpu-beside-a-raise-that-lacks-room": {defaultPolicy, func(w *world) error {
-		node, db := w.addNode(4*gi), database(1, burstable)
-		w.tables.setPast(serviceOf(db), 1, content.CPU, content.Memory)
+		node, db := w.addNode(4*gi), database(3, burstable)
+		db.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
+		w.tables.setPast(serviceOf(db), 3, content.CPU, content.Memory)
 		w.install(kubectl, db)
-		w.await("its CPU is lowered", func() bool { return w.recommendation(db).GetCurrent().GetCpuMillis() < 500 })
 		w.fill(node, 0)
 		w.allowAtMost(1200*mi, "not in this house")
-		w.rescue(db)
-		w.Delete(kubectl.Manager, w.pods(db)[0]) // Its successor is admitted only with the template's size, which has more CPU.
-		return w.expectFewWrites(3 * time.Minute)
+		w.starve(db, slowToStart)
+		w.run(40 * time.Second)
+		// The new pods are admitted only with the template's size, which has the CPU from before the scale-down.
+		for _, image := range []string{"image:2", "image:3"} {
+			sim.SetImage(db, image)
+			require.NoError(w.t, w.commit(kubectl, db))
+			w.run(time.Minute)
+		}
+		return w.expectFewWrites(2 * time.Minute)
 	}},
 }
 

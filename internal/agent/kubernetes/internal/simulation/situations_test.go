@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -178,22 +179,24 @@ var goalScenarios = map[string]scenario{
 
 	"down-on-a-full-node-under-live":      {"defaults: {rule: live}", (*world).expectDeadReplicaToMove},
 	"down-on-a-full-node-under-burstable": {"defaults: {rule: burstable}", (*world).expectDeadReplicaToMove},
-	"down-beside-a-replica-that-cannot-be-evicted": {defaultPolicy, func(w *world) error {
+	"down-on-a-full-node-after-evictions-have-failed": {defaultPolicy, func(w *world) error {
 		w.Kubelet.HasCgroupFix = true
 		db := database(2, half)
-		db.Spec.PodManagementPolicy = "Parallel"
+		db.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
 		node := w.addNode(4 * gi)
 		w.install(kubectl, db)
 		w.fill(node, 0)
 		w.addNode(16 * gi)
-		refuseFirst := func(request *http.Request) error {
-			if strings.HasSuffix(request.URL.Path, "/db-0/eviction") {
-				return errors.New("a webhook for the eviction cannot be reached")
+		refuseEvictions := func(request *http.Request) error {
+			if strings.HasSuffix(request.URL.Path, "/eviction") {
+				return errors.New("the API server cannot be reached")
 			}
 			return nil
 		}
-		w.agent.beforeRequest.Store(&refuseFirst)
+		w.agent.beforeRequest.Store(&refuseEvictions)
 		w.starve(db, hungry)
+		w.run(time.Minute)
+		w.agent.beforeRequest.Store(nil)
 		return w.expectWithin(5*time.Minute, "both replicas serve again", func() bool { return w.isWell(db) })
 	}},
 }

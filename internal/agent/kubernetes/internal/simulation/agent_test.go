@@ -43,6 +43,9 @@ const (
 	theAgent = kube.AgentFieldManager
 
 	webhookHost = "webhook.invalid"
+
+	// mostRequestsPerStep ends an agent that loops without waiting. The clock of a bubble would otherwise never move on.
+	mostRequestsPerStep = 2000
 )
 
 // agentProcess runs the Kubernetes agent with its webhook. It is started again after each stop, with nothing in memory.
@@ -64,6 +67,9 @@ type agentProcess struct {
 	// writes counts the requests of all its runs that may have changed something. It crashes as soon as that reaches crashesAt.
 	writes, crashesAt atomic.Int64
 	hasCrashed        atomic.Bool
+	// requests counts those of one step. hasLooped says that a run was ended for making too many.
+	requests  atomic.Int64
+	hasLooped atomic.Bool
 	// beforeRequest may be set to see each request to the API server first. If it returns an error, the request is not sent.
 	beforeRequest atomic.Pointer[func(*http.Request) error]
 
@@ -95,6 +101,7 @@ func (p *agentProcess) install(w *world) {
 
 // supervise starts or stops the agent, as its kubelet would.
 func (p *agentProcess) supervise(w *world) {
+	p.requests.Store(0)
 	if p.replicas != nil {
 		p.replicas.supervise(w)
 		return
@@ -178,6 +185,10 @@ type writeCounter struct {
 }
 
 func (c *writeCounter) RoundTrip(request *http.Request) (*http.Response, error) {
+	if c.process.requests.Add(1) > mostRequestsPerStep {
+		c.process.hasLooped.Store(true)
+		c.crash()
+	}
 	if hook := c.process.beforeRequest.Load(); hook != nil {
 		if err := (*hook)(request); err != nil {
 			return nil, err
@@ -195,10 +206,14 @@ func (c *writeCounter) RoundTrip(request *http.Request) (*http.Response, error) 
 	}
 	c.run.writes.Add(1)
 	if c.process.writes.Add(1) == c.process.crashesAt.Load() {
-		c.run.stop()
-		c.process.hasCrashed.Store(true)
+		c.crash()
 	}
 	return response, nil
+}
+
+func (c *writeCounter) crash() {
+	c.run.stop()
+	c.process.hasCrashed.Store(true)
 }
 
 // onlyAsks reports whether a request to the API server changes nothing.

@@ -43,6 +43,7 @@ func TestScenarios(t *testing.T) {
 			t.Parallel()
 			simulate(t, scenarios[name].policy, func(w *world) {
 				require.NoError(w.t, scenarios[name].script(w))
+				require.False(w.t, w.agent.hasLooped.Load(), "the agent has looped without waiting")
 			})
 		})
 	}

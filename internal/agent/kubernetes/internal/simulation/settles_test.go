@@ -33,7 +33,11 @@ func newWriteCheck(r *trial) *writeCheck {
 	return &writeCheck{trial: r, writes: map[*service]int{}, kills: map[*service]int{}}
 }
 
-func (*writeCheck) look() {}
+func (c *writeCheck) look() {
+	if c.agent.hasLooped.Load() {
+		c.report(writesTooOften, c.services[0], nil, "the agent has made more than %d requests without waiting", mostRequestsPerStep)
+	}
+}
 
 func (c *writeCheck) see(s *service, record sim.Record) {
 	if record.Kind == sim.Killed {

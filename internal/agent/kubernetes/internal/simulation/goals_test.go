@@ -81,7 +81,7 @@ func (c *goalCheck) see(s *service, record sim.Record) {
 		c.lastCause[s] = record.Time
 		return
 	}
-	if !isWriteOf(s, record) {
+	if !isWriteOf(s, record) || s.losesNotes { // Without a note, a new agent can only derive its goal, and may lose a saving.
 		return
 	}
 	had, has := goalOf(record.Before), goalOf(record.After)

@@ -3,8 +3,11 @@ package simulation
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
+	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -116,4 +119,42 @@ func (r *trial) checkKeepsGoals() {
 	}
 	r.restartAgent()
 	r.runUntil(timeToTakeOver, r.hasFailed)
+}
+
+// TestGoalThatChangesWithoutACauseIsReported plays the agent itself, since the real one should never give the check anything to find.
+func TestGoalThatChangesWithoutACauseIsReported(t *testing.T) {
+	for name, test := range map[string]struct {
+		meanwhile func(*trial)
+		size      sim.Size
+		isBroken  bool
+	}{
+		"another goal":                {meanwhile: func(*trial) {}, size: large, isBroken: true},
+		"the same goal":               {meanwhile: func(*trial) {}, size: roomy},
+		"another goal after an event": {meanwhile: (*trial).countEvent, size: large},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, defaultPolicy, func(w *world) {
+				w.stopAgent()
+				w.addNode(16 * gi)
+				s := installService(w, serviceTraits{name: webDeployment, replicas: 1, size: half, deployer: flux})
+				r := &trial{world: w, services: []*service{s}}
+				noteGoal := func(size sim.Size, revision int) {
+					note := w.encode(fields{"goal": fields{"size": size.Resources(), "revision": revision}})
+					require.NoError(w.t, sim.Edit(w.Cluster, sim.Writer{Manager: theAgent}, s.manifest, func(web sim.Object) {
+						web.SetAnnotations(map[string]string{noteKey(web): note})
+					}))
+				}
+				r.beginChecks()
+				noteGoal(roomy, 1)
+				w.run(2 * time.Minute)
+
+				test.meanwhile(r)
+				w.agent.lastStart = w.Now()
+				noteGoal(test.size, 2)
+				w.step()
+				isBroken := slices.ContainsFunc(r.violations, func(v violation) bool { return v.rule == changesGoal })
+				require.Equal(w.t, test.isBroken, isBroken)
+			})
+		})
+	}
 }

@@ -78,7 +78,8 @@ func (r *trial) findLeftovers() (found []leftover) {
 			text := fmt.Sprintf("has %s, and its template %s", has, declared)
 			switch {
 			case pod.Spec.NodeName == "":
-				if exceeds(has, largest(declared, r.templateSize(s))) {
+				// Only requests keep a pod from a node.
+				if most := largest(declared, r.templateSize(s)); has.CPURequest > most.CPURequest || has.MemoryRequest >= most.MemoryRequest+mi {
 					found = append(found, leftover{staysPending, s, pod, "is Pending and " + text})
 				}
 			case r.canGetBack(s, pod):

@@ -43,8 +43,9 @@ func themeOfTemplate(d dice, s *sequence) {
 	s.events = slices.Insert(s.events, 0, event{wait: time.Second, happen: setMinimum(1280 * mi)})
 }
 
-// themeOfLoans has a surge, and then a lasting claim on its CPU.
+// themeOfLoans has a surge, and then a lasting claim on its CPU. A surge shows by throttling, so the service needs a CPU limit.
 func themeOfLoans(d dice, s *sequence) {
+	s.fleet.services[0].size, s.fleet.services[0].priority, s.fleet.stripsLimits = half, 0, false
 	claim := claimLentCPU
 	if d.oneIn(3) {
 		s.fleet.cpuQuota, claim = pick[int64](d, 700, 2000), drawRelease(d)
@@ -54,7 +55,10 @@ func themeOfLoans(d dice, s *sequence) {
 		first.program.CPU = 4000
 		r.setDemand(first.manifest, first.program, first.program.CPU)
 	}
-	s.weave(d, event{wait: 5 * time.Second, happen: surge}, event{wait: pick(d, 45*time.Second, 90*time.Second), happen: claim})
+	// They come early, because a service that is down or turned off borrows nothing.
+	s.events = slices.Insert(s.events, pick(d, 0, 0, 1, 2),
+		event{wait: 5 * time.Second, happen: surge}, event{wait: pick(d, 45*time.Second, 90*time.Second), happen: claim})
+	s.events = append(s.events, event{wait: 30 * time.Second, happen: drawDemand(d)})
 }
 
 // claimLentCPU adds a pod of another team, which fits on the node of the first service only if that returns a part of its loan.

@@ -407,7 +407,7 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 }
 
 // take runs a step with what is remembered of its service, and remembers the result.
-func (w *workloadState) take(ctx context.Context, s *step) (plan.Action, error) {
+func (w *workloadState) take(ctx context.Context, s *step) (plan.Decision, error) {
 	id := serviceID{s.Workload.Kind, s.Container}
 	last := w.services[id]
 	s.History, s.Admitted = last.history, cmp.Or(s.Admitted, last.admitted)
@@ -421,7 +421,7 @@ func (w *workloadState) take(ctx context.Context, s *step) (plan.Action, error) 
 }
 
 // isOutcome reports whether a step has ended its change.
-func isOutcome(action *plan.Action, err error) bool {
+func isOutcome(action *plan.Decision, err error) bool {
 	if err != nil {
 		return isRefused(err)
 	}

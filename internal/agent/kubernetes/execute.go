@@ -38,7 +38,7 @@ var countedActions = map[plan.Event]string{
 type object = map[string]any
 
 // execute makes the writes of an action and records that. It returns how many have succeeded.
-func (s *step) execute(ctx context.Context, action plan.Action) (int, error) {
+func (s *step) execute(ctx context.Context, action plan.Decision) (int, error) {
 	for i, write := range action.Writes {
 		if err := s.checkMayContinue(action.Writes[:i]); err != nil {
 			return i, err
@@ -61,7 +61,7 @@ func (s *step) execute(ctx context.Context, action plan.Action) (int, error) {
 }
 
 // count tells the metrics of an action that has been made, and the server if it has moved a pod.
-func (s *step) count(action *plan.Action) {
+func (s *step) count(action *plan.Decision) {
 	if s.actuator.DryRun {
 		return
 	}

@@ -19,7 +19,7 @@ func (s *step) readKeptRoom() {
 
 // shareStake records the service's stake, before the writes of its action are made. It returns false if the step has
 // to decide again, because another has begun an eviction since it read the kept room. The two might count on the same room otherwise.
-func (s *step) shareStake(action *plan.Action) bool {
+func (s *step) shareStake(action *plan.Decision) bool {
 	if s.actuator.DryRun {
 		return true
 	}

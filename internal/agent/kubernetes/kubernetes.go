@@ -109,7 +109,7 @@ func (k *Controller) stepFor(service plan.Service) *step {
 
 // run decides and executes. It writes only what was decided from the API server's own answers, not from the caches. After a write
 // is rejected it decides again, and fails if the plan has no other way.
-func (s *step) run(ctx context.Context) (plan.Action, error) {
+func (s *step) run(ctx context.Context) (plan.Decision, error) {
 	for {
 		action := plan.Next(&s.Snapshot, time.Now())
 		hasRead, err := s.readWhatIsNeeded(ctx, &action)
@@ -162,7 +162,7 @@ func (s *step) confirm(ctx context.Context) bool {
 }
 
 // readWhatIsNeeded adds to the snapshot what an action has lacked, and reports whether that was anything.
-func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Action) (bool, error) {
+func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Decision) (bool, error) {
 	if s.Constraints == nil {
 		if !action.NeedsConstraints && len(action.Writes) == 0 {
 			return false, nil
@@ -179,7 +179,7 @@ func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Action) (bool,
 }
 
 // report returns what agent.Controller's ApplyWithLimits does for the result of a step.
-func (s *step) report(action *plan.Action, err error) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+func (s *step) report(action *plan.Decision, err error) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	var partial *tidemarkv1.Size // for a server that has no other way to learn of a change that was cut
 	switch {
 	case err != nil:

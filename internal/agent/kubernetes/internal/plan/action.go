@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -59,50 +60,42 @@ const (
 	TemplateTooSmall Event = "TemplateTooSmall"
 )
 
-// Action is one step. Checks return a nil *Action if nothing stands in the way, so cmp.Or picks the first obstacle.
+// Action is the answer of a rule: a step, or an obstacle. Checks return a nil *Action if nothing stands in the way, so cmp.Or picks the
+// first obstacle. Only a refusal that takes back what cannot be finished has both.
 type Action struct {
 	Outcome Outcome
 	Reason  string // for people
 	Delay   time.Duration
-	Writes  []Write // in order; the first that fails ends the step
-	Event   Event
 
-	changes []sentence.Change // of the size, if the writes follow the recommendation
-	method  string            // how the writes make those, such as "resized the pod db-0 in place"
+	Step
+	Obstacle
+}
 
-	Constraint string       // what has cut the target, such as "LimitRange small"
-	budget     *room.Budget // if that is one
-	cut        *cut         // what it has cut
-	isRescue   bool         // the writes give memory to a pod that was OOM-killed
-	lacksRoom  bool         // it is a node or a quota
-	fullNode   string       // it is this node
-	Remainder  *Action      // the refusal with a Constraint in which a change that is under way will end, or nil
-	Cause      error        // of a refusal because something could not be read
-	Delegated  bool         // see agent.Error
-	NotStarted bool         // likewise
-	Size       pods.Size    // what the service has
-	Outage     string       // why the workload lacks a pod, or one is killed below its size
-	MovedPod   string       // the pod that the writes evict for want of room
+// Step is what an Action changes.
+type Step struct {
+	Writes   []Write // in order; the first that fails ends the step
+	Event    Event
+	MovedPod string // the pod that the writes evict for want of room
 
-	IsOpen        bool          // the action is a step or the outcome of the admitted change
-	NeedsServer   bool          // the writes must not be made for a recommendation that may have been withdrawn
-	Revisit       time.Duration // when to look again without an event, whatever becomes of a change
-	HurriesChange bool          // the next step of the recommendation should not wait for the end of its delay
+	isRescue bool              // the writes give memory to a pod that was OOM-killed
+	changes  []sentence.Change // of the size, if the writes follow the recommendation
+	method   string            // how the writes make those, such as "resized the pod db-0 in place"
+}
 
-	Problem, Warning string // what people should know of the service between changes
-	Notice           string // what they should read as an Event, although nothing is written
-	Stake            room.Stake
-	History          History
+// Obstacle is what an Action waits for, or why it refuses.
+type Obstacle struct {
+	Constraint string // what has cut the target, such as "LimitRange small"
+	Cause      error  // of a refusal because something could not be read
+	Delegated  bool   // see agent.Error
 
-	// These say that the snapshot was too little to decide: it needs Constraints at all, those with HasAllNodes, or the volumes of
-	// some claims.
-	NeedsConstraints bool
-	NeedsAllPods     bool
-	NeedsVolumes     []string
+	budget    *room.Budget // if the constraint is one
+	cut       *cut         // what it has cut
+	lacksRoom bool         // it is a node or a quota
+	fullNode  string       // it is this node
 }
 
 func write(event Event, delay time.Duration, reason string, writes ...Write) *Action {
-	return &Action{Outcome: Change, Event: event, Delay: delay, Reason: reason, Writes: writes}
+	return &Action{Outcome: Change, Delay: delay, Reason: reason, Step: Step{Event: event, Writes: writes}}
 }
 
 func wait(delay time.Duration, format string, args ...any) *Action {
@@ -166,7 +159,11 @@ type ResizePod struct {
 }
 
 // EvictPod removes a pod, unless it has changed since it was read or a PodDisruptionBudget forbids it. Only the gate makes one.
-type EvictPod struct{ Pod *corev1.Pod }
+type EvictPod struct {
+	Pod *corev1.Pod
+
+	recorded *note.Note // the note that has the eviction; nil for a pod without a node
+}
 
 // ProbeEviction is a dry run of an eviction, and of the creation of a successor whose container has a size.
 type ProbeEviction struct {
@@ -250,7 +247,7 @@ func constrain(name, format string, args ...any) *Action {
 }
 
 func unreadable(err error) *Action {
-	return &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
+	return &Action{Outcome: Refuse, Reason: err.Error(), Obstacle: Obstacle{Cause: err}}
 }
 
 // lackRoom returns the constraint that the node of a pod is full.
@@ -275,6 +272,13 @@ type cut struct {
 	resource pods.Resource
 	wanted   pods.Amount
 	cause    string
+}
+
+// adding returns a constraint whose cause has a further remark.
+func (a *Action) adding(remark string) *Action {
+	extended := *a
+	extended.cut = &cut{a.cut.resource, a.cut.wanted, a.cut.cause + "; " + remark}
+	return &extended
 }
 
 // cutTo returns the constraint of a change that an obstacle has cut.

@@ -42,15 +42,13 @@ type starter struct {
 	templateChanger *templateChanger
 }
 
-// reviewFailure ends a failure for want of a node as soon as one has room. The caches cannot tell that.
-func (s *starter) reviewFailure() {
+// reviewFailure returns the note without a failure for want of a node, as soon as one has room. The caches cannot tell that.
+func (s *starter) reviewFailure() note.Note {
 	failure := s.note.Failure()
-	if failure == nil || failure.NoNodeSince == nil || s.Constraints == nil {
-		return
+	if failure == nil || failure.NoNodeSince == nil || s.Constraints == nil || !s.hasFoundRoom(failure) {
+		return s.note
 	}
-	if s.hasFoundRoom(failure) {
-		s.note = s.note.RecordFailureOver()
-	}
+	return s.note.RecordFailureOver()
 }
 
 // hasFoundRoom reports whether there is room by now for a size with which a pod found no node.
@@ -74,19 +72,24 @@ func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 	return s.placement.findNodeWithRoom(pod, failed, func(node *corev1.Node) bool { return canTell || !node.CreationTimestamp.Time.Before(since) }) != nil
 }
 
-// observeMissingPod keeps track of how long a pod has been missing. No event says that it still is, or that it is still Pending.
-func (s *starter) observeMissingPod() {
+// findMissingSince returns since when the workload has lacked a pod, or zero.
+func (fs *facts) findMissingSince() time.Time {
 	switch {
-	case !s.set.LacksPod():
-		s.history.missingSince = time.Time{}
-	case s.history.missingSince.IsZero() && s.Agent.watches():
-		s.history.missingSince = s.now
-		if s.isResumingATry() {
-			s.history.missingSince = s.note.Denial().Time.Time
-		}
+	case !fs.set.LacksPod():
+		return time.Time{}
+	case !fs.History.missingSince.IsZero() || !fs.Agent.watches():
+		return fs.History.missingSince
+	case fs.isResumingATry(fs.now):
+		return fs.note.Denial().Time.Time
+	default:
+		return fs.now
 	}
+}
+
+// watchMissingPods has the agent look again while a pod is missing or Pending. No event says that it still is.
+func (s *starter) watchMissingPods() {
 	if s.set.LacksPod() {
-		s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(s.history.missingSince)/10)))
+		s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(s.missingSince)/10)))
 	}
 	mayBeOurFault := s.note.IsStored() || s.Workload.Operated != nil
 	for _, pod := range s.pods {
@@ -97,20 +100,20 @@ func (s *starter) observeMissingPod() {
 }
 
 // isResumingATry reports whether the last agent has stopped while it tried a size for a refused pod. That try does not begin anew.
-func (s *starter) isResumingATry() bool {
-	denial := s.note.Denial()
-	if denial == nil || s.findPod(func(pod *replica) bool { return !pod.CreationTimestamp.Before(&denial.Time) }) != nil {
+func (fs *facts) isResumingATry(missingSince time.Time) bool {
+	denial := fs.note.Denial()
+	if denial == nil || fs.findPod(func(pod *replica) bool { return !pod.CreationTimestamp.Before(&denial.Time) }) != nil {
 		return false
 	}
-	if s.history.missingSince.Sub(s.Agent.Started) > 2*PollInterval {
+	if missingSince.Sub(fs.Agent.Started) > 2*PollInterval {
 		return false // This agent has seen all pods.
 	}
-	return denial.Time.Time.Before(s.Agent.Started) && s.since(denial.Time.Time) < maxSizeTrials
+	return denial.Time.Time.Before(fs.Agent.Started) && fs.since(denial.Time.Time) < maxSizeTrials
 }
 
 // isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
 func (s *starter) isPodOverdue(changed time.Time) bool {
-	return s.set.LacksPod() && min(s.since(s.history.missingSince), s.since(changed)) > maxMissing+time.Duration(s.Workload.MinReadySeconds)*time.Second
+	return s.set.LacksPod() && min(s.since(s.missingSince), s.since(changed)) > maxMissing+time.Duration(s.Workload.MinReadySeconds)*time.Second
 }
 
 // findRefusal says why the API server refuses a pod that is overdue, in its own words where those are known. It returns "" if the pod may
@@ -178,7 +181,7 @@ func (s *starter) hasReclaimedQuota(refusal string) bool {
 
 // tryAdmittedSize has new pods start with the next size that may get in. The service keeps its size, so they are resized in place.
 func (s *starter) tryAdmittedSize(why string) *Action {
-	if s.nextSize() != s.note.Size() && s.LastGiven != s.nextSize() && !s.isResumingATry() {
+	if s.nextSize() != s.note.Size() && s.LastGiven != s.nextSize() && !s.isResumingATry(s.missingSince) {
 		return nil // The present size has not had its try. The controller of a Job or an old ReplicaSet keeps its backoff when the note changes.
 	}
 	n := s.note.RecordDenial(why, func(size pods.Size) bool { return s.budgets.checkNewPod(size) == nil })

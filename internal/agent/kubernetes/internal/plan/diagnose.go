@@ -21,8 +21,14 @@ type diagnoser struct {
 	starter  *starter
 }
 
-// diagnose returns what people should know. Too little for a container is a problem; a scale-down that fails is a warning.
-func (d *diagnoser) diagnose(outage string) (problem, warning string) {
+// diagnosis is what people should know. Too little for a container is a problem; a scale-down that fails is a warning.
+type diagnosis struct {
+	problem, warning string
+	isSettled        bool // no pod is on its way to a size
+}
+
+func (d *diagnoser) diagnose(outage string) diagnosis {
+	var problem, warning string
 	report := func(has, lacks pods.Size, text string) {
 		if has.IsBelow(lacks) {
 			problem = text
@@ -36,7 +42,7 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 		d.revisitAfter(min(RefusedInterval, max(5*PollInterval, d.since(since)/30)))
 		return d.since(since) > maxRepair
 	}
-	cause := strings.TrimSuffix(": "+d.history.obstacle, ": ")
+	cause := strings.TrimSuffix(": "+cmp.Or(d.found.obstacle, d.History.obstacle), ": ")
 	for _, pod := range d.pods {
 		switch cgroup, isStale := d.staleCgroup(pod); {
 		case pod.IsDeferred() && !isStale && pod.Granted[pods.Memory].Limit >= pod.Size[pods.Memory].Limit: // It suffers no OOM kill for that.
@@ -73,9 +79,6 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 			}
 		}
 	}
-	if isSettled {
-		d.history.obstacle = ""
-	}
 	if failure := d.note.Failure(); failure != nil {
 		d.revisitAfter(failure.Until.Sub(d.now))
 		report(d.note.Size(), pods.SizeOf(failure.Size), d.note.DescribeFailure())
@@ -85,9 +88,9 @@ func (d *diagnoser) diagnose(outage string) (problem, warning string) {
 		warning = describeDenial(d.note)
 	}
 	if d.note.IsStored() {
-		return cmp.Or(outage, problem), cmp.Or(warning, d.holders)
+		return diagnosis{cmp.Or(outage, problem), warning, isSettled}
 	}
-	return problem, cmp.Or(outage, warning, d.holders) // New pods have no size from the agent.
+	return diagnosis{problem, cmp.Or(outage, warning), isSettled} // New pods have no size from the agent.
 }
 
 // isShortBehindARollout reports whether a pod lacks its rescue, while the change only says that it waits for somebody else's rollout.

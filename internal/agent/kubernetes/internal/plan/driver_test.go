@@ -50,7 +50,7 @@ type driver struct {
 	restartTimes []time.Time
 
 	// These are the planner. A test may wrap them, such as to compare each answer with that of another planner.
-	next  func(*plan.Snapshot, time.Time) plan.Action
+	next  func(*plan.Snapshot, time.Time) plan.Decision
 	boost boostFunc
 
 	neighbourOf map[types.UID]*room.Neighbour // what the agent's watch keeps of each pod

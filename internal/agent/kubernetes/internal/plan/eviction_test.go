@@ -422,7 +422,7 @@ func TestPodOnFargateThatServesBetweenItsKillsMovesAlthoughNoNodeIsLargeEnough(t
 }
 
 func TestPodThatIsDownForAnotherReasonThanMemoryIsNotEvicted(t *testing.T) {
-	crashes := func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+	crashes := func(snapshot *plan.Snapshot, now time.Time) plan.Decision {
 		for i := range snapshot.Pods {
 			snapshot.Pods[i] = *snapshot.Pods[i].DeepCopy()
 			status := &snapshot.Pods[i].Status.ContainerStatuses[0]

@@ -14,7 +14,7 @@ import (
 func TestFullNodeIsToldInOneEventAndAgainOnlyWithNews(t *testing.T) {
 	db := onFullNode(t, withoutRoom)
 	var notices []time.Time
-	db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+	db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Decision {
 		action := plan.Next(snapshot, now)
 		if action.Notice != "" && !slices.Contains(notices, now) {
 			notices = append(notices, now)

@@ -12,7 +12,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 )
 
-// facts is what all parts of the planner know in one call of Next, and what they have found out so far.
+// facts is what all parts of the planner know in one call of Next. The loader and the router complete them before the first rule runs, and
+// they are read-only from then on. What the rules come across goes into the findings, or to the replica that it is about.
 type facts struct {
 	*Snapshot
 
@@ -26,7 +27,6 @@ type facts struct {
 	current, offered pods.Size // of the recommendation: its current size and its target
 	target           pods.Size // leaves out of that what must stay
 	remainder        *Action   // why the target is less than was recommended
-	rejectedRaise    *Action   // the first resize of this step that the API server has rejected
 	replicas         int32     // what the workload should have
 	field            *field    // nil unless the change goes through a custom resource
 	whyInPlace       string    // why it does not
@@ -38,13 +38,11 @@ type facts struct {
 	kept          []room.KeptRoom // for the pod that the service has evicted
 	cachedLedger  *room.Ledger    // see ledger
 	cachedAccount *room.Account   // see account
-	holders       string          // who holds the room on a full node, with the names of all namespaces
 
-	history History
-	revisit time.Duration // when to look again without an event
+	missingSince time.Time        // see History
+	awaited      awaitedSuccessor // likewise
 
-	needsConstraints, needsAllPods bool
-	needsVolumes                   []string
+	found *findings
 }
 
 // looksAfterPods reports whether the agent does more for the service than apply its recommendation.
@@ -63,7 +61,7 @@ func (fs *facts) isStarting() bool { return fs.Agent.IsStarting(fs.now) }
 
 // requireConstraints returns what only the API server knows. In a snapshot from the caches it is empty, and Next has to be called again.
 func (fs *facts) requireConstraints() *Constraints {
-	fs.needsConstraints = fs.Constraints == nil
+	fs.found.needsConstraints = fs.Constraints == nil
 	return cmp.Or(fs.Constraints, &Constraints{})
 }
 
@@ -94,7 +92,7 @@ func (fs *facts) pollSince(t time.Time) time.Duration {
 	return min(BlockedInterval, max(PollInterval, fs.since(t)/4))
 }
 
-func (fs *facts) revisitAfter(delay time.Duration) { fs.revisit = min(fs.revisit, delay) }
+func (fs *facts) revisitAfter(delay time.Duration) { fs.found.revisit = min(fs.found.revisit, delay) }
 
 // findPod returns the first pod that matches, or nil.
 func (fs *facts) findPod(matches func(*replica) bool) *replica {
@@ -122,7 +120,7 @@ func (fs *facts) firstAction(decide func(*replica) *Action) *Action {
 // unlessRejected returns nil in place of an action that the API server has rejected, and remembers the reason.
 func (fs *facts) unlessRejected(action *Action) *Action {
 	if err := action.Rejection(fs.Rejections); err != nil {
-		fs.history.obstacle = err.Error()
+		fs.found.addObstacle(err.Error())
 		return nil
 	}
 	return action
@@ -227,7 +225,7 @@ func (fs *facts) setNoteIfChanged(n note.Note) []Write {
 // withExtraCPU returns facts that show the pods as they are, to check what fits.
 func (fs *facts) withExtraCPU() *facts {
 	fs.requireConstraints()
-	actual := &facts{Snapshot: fs.Snapshot, now: fs.now, note: fs.note, kept: fs.kept, target: pods.Size{pods.CPU: fs.temporary.target}, seesExtraCPU: true, isBorrowing: true}
+	actual := &facts{Snapshot: fs.Snapshot, now: fs.now, note: fs.note, kept: fs.kept, found: fs.found, target: pods.Size{pods.CPU: fs.temporary.target}, seesExtraCPU: true, isBorrowing: true}
 	var replicas []*pods.Replica
 	for _, pod := range fs.pods {
 		whole := pods.NewReplica(pod.Pod, fs.Container)

@@ -30,7 +30,6 @@ type fieldChanger struct {
 	*facts
 
 	guard       *guard
-	budgets     *budgets
 	fitter      *fitter
 	scaler      *scaler
 	sharedField *sharedField
@@ -43,50 +42,6 @@ func patchField(now time.Time, field *operator.Field, patch []operator.Operation
 // isAsRecorded reports whether the field still has what the agent gave it.
 func (f *field) isAsRecorded() bool {
 	return f.last != nil && pods.SizeOf(f.last.To) == pods.SizeOf(f.declared)
-}
-
-// chooseRoute decides whether the target goes into the field, or to the pods in place.
-func (c *fieldChanger) chooseRoute() {
-	f, obstacle := c.findField()
-	switch {
-	case obstacle != nil:
-		c.raiseInPlace(obstacle)
-		if !c.isRescue() {
-			c.target, c.remainder = pods.Size{}, obstacle
-		}
-		return
-	case f == nil:
-		c.whyInPlace = fmt.Sprintf("the %s has no field for the container %s", c.Workload.Resource(), c.Container)
-		return
-	case c.current.Has(c.target): // Only the replicas change.
-		c.target = pods.Size{}
-		return
-	}
-	if obstacle := c.checkFieldRoute(f); obstacle != nil || c.isRescue() || c.followsLoad() {
-		c.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
-		if _, err := pods.HandedOver(f.Object); err != nil && !c.isRescue() {
-			c.remainder = refuse("%s stays: %v", f, err) // Its owner wants something else, and has to learn why that does not happen.
-		}
-		return
-	}
-	has := c.fieldSize(f)
-	shared := c.sharedField.sharedTarget(has)
-	gets, kept := has.Resized(shared), c.sharedField.explainKept(f, shared)
-	switch {
-	case kept != nil && !c.current.IsBelow(c.target):
-		c.raiseInPlace(kept)
-	case gets != has && c.sharedField.checkMembers(f).isRefusal():
-		c.raiseInPlace(c.sharedField.checkMembers(f))
-	case c.budgets.checkSuccessorNodes(pods.Memory, has, gets) != nil:
-		c.whyInPlace = "its new pods would find no node"
-	case gets != has && !has.IsAbove(gets) && c.isRecovering():
-		c.whyInPlace = "a pod is recovering from an OOM kill" // followRescue changes the field later.
-	case gets != has:
-		c.field = f
-	default:
-		c.followField(f, shared)
-		c.remainder = cmp.Or(kept, c.remainder)
-	}
 }
 
 // checkFieldRoute refuses if the operator must not replace the pods, or if a deployer has applied the field or that of a follower.
@@ -103,33 +58,6 @@ func (c *fieldChanger) checkFieldRoute(f *field) *Action {
 	return c.sharedField.checkReplaced(newPlanner(c.facts))
 }
 
-// raiseInPlace applies what rises without the field. If anything should fall, the change ends with the obstacle.
-func (c *fieldChanger) raiseInPlace(obstacle *Action) {
-	c.whyInPlace = obstacle.Reason
-	if c.lowers(pods.CPU) || c.lowers(pods.Memory) {
-		c.remainder = obstacle
-	}
-	c.keepOnlyRaises()
-}
-
-// followField narrows the target to what a field that needs no change gives. The pods are resized in place if the operator has no
-// reason to replace them, as after earlier resizes in place.
-func (c *fieldChanger) followField(f *field, shared pods.Size) {
-	for _, r := range pods.Resources {
-		switch {
-		case c.lowers(r) && shared[r].Request < c.current[r].Request:
-			c.target[r].Request = shared[r].Request
-		case !c.raises(r):
-			c.target[r] = pods.Amount{}
-		}
-	}
-	c.whyInPlace = f.String() + " needs no change"
-	isRolling := checkOperatorIdle(c.Workload) != nil || c.Workload.RollingOut
-	if f.isAsRecorded() && (isRolling || c.since(f.last.Time.Time) < maxOperatorDelay) {
-		c.field = f
-	}
-}
-
 // changeField gives the field as much of the target as its new pods can have, and then waits for the operator.
 func (c *fieldChanger) changeField(f *field) *Action {
 	var replicas []*pods.Replica
@@ -139,7 +67,7 @@ func (c *fieldChanger) changeField(f *field) *Action {
 	has := c.fieldSize(f)
 	gets, constraint := c.fitter.fitSuccessors(replicas, has, has.Resized(c.sharedField.sharedTarget(has)))
 	if gets == has {
-		c.remainder = cmp.Or(constraint, c.remainder)
+		c.found.addRemainder(constraint)
 		return c.awaitOperator(f, has)
 	}
 	if obstacle := cmp.Or(c.sharedField.checkMembers(f), c.checkField(f, has, gets), c.guard.checkRescueOver("the operator would replace its pods")); obstacle != nil {

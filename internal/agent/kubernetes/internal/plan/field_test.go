@@ -180,7 +180,7 @@ func TestOnlyARescueIsMadeWhileTheCustomResourceCannotBeRead(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, ofKind(mongo))
-			db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+			db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Decision {
 				snapshot.Workload.Operated = &pods.Operated{Err: errors.New("the resource is unreadable")}
 				return plan.Next(snapshot, now)
 			}
@@ -333,7 +333,7 @@ func TestNewPodDoesNotShrinkWhileTheCustomResourceCannotBeRead(t *testing.T) {
 	db := newService(t, ofKind(mongo), withReplicas(1))
 	db.change(200, 1024)
 	require.Equal(t, cpu{200}, db.nextCPU())
-	db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+	db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Decision {
 		snapshot.Workload.Operated = &pods.Operated{Err: errors.New("the resource is unreadable")}
 		return plan.Next(snapshot, now)
 	}

@@ -55,10 +55,8 @@ func (g *gate) evict(e eviction) (writes []Write, whyNot string) {
 		leaving.To = node.Name
 	}
 	n := g.note.RecordEviction(note.Eviction{Leaving: leaving, Has: pod.Granted, LacksRoom: g.needsOtherNode(e)})
-	g.history.refusedEviction = ""
-	g.awaitSuccessor(n) // The room has to be kept from this step on.
 	probe := ProbeEviction{Pod: pod.Pod, Container: g.Container, Size: g.successorSize(e), NeedsWebhook: g.needsWebhook(e), Serves: g.serves(e)}
-	return slices.Concat([]Write{probe}, g.setNoteIfChanged(n), []Write{EvictPod{Pod: pod.Pod}}), ""
+	return slices.Concat([]Write{probe}, g.setNoteIfChanged(n), []Write{EvictPod{Pod: pod.Pod, recorded: &n}}), ""
 }
 
 // whyStays says why a pod that has a node is not evicted now, or nothing if it may be.
@@ -343,9 +341,18 @@ func (g *gate) whyRefused(pod *replica) string {
 	case strings.Contains(err.Error(), "disruption budget"):
 		return "a PodDisruptionBudget forbids it; `unhealthyPodEvictionPolicy: AlwaysAllow` in the budget lets pods go that are down"
 	default:
-		g.history.refusedEviction = err.Error()
 		return err.Error()
 	}
+}
+
+// lastRefusal returns why the API server has refused the last eviction or its successor, apart from budgets, or "".
+func (g *gate) lastRefusal() string {
+	for _, pod := range g.pods {
+		if err := g.Rejections[EvictPod{Pod: pod.Pod}.ID()]; err != nil && g.whyRefused(pod) == err.Error() {
+			return err.Error()
+		}
+	}
+	return g.History.refusedEviction
 }
 
 func (g *gate) serves(e eviction) bool { return e.isHealthy || e.pod.Serves(g.now) }

@@ -41,30 +41,31 @@ func KeptRoom(w *pods.Workload, agent Agent, now time.Time) (kept []room.KeptRoo
 //
 // Whoever may edit a workload can write its note, and must not hold up the rescues of other teams with that. So the note keeps only
 // what a Pending pod could take anyway. Before there is such a pod, the agent goes by its own memory, which a new agent takes from the note.
-func (fs *facts) loadKeptRoom() {
-	if fs.note.Leaving() == nil {
-		fs.history.awaited = awaitedSuccessor{}
+func (l *loader) loadKeptRoom() {
+	if l.note.Leaving() == nil {
 		return
 	}
-	if slices.ContainsFunc(fs.set.Replicas, fs.note.IsLeaving) {
+	l.awaited = l.History.awaited
+	if slices.ContainsFunc(l.set.Replicas, l.note.IsLeaving) {
 		return // The eviction has failed.
 	}
-	if successor := fs.findNewestPendingPod(); successor != nil {
-		if fs.hasLostItsRoom(successor) {
+	if successor := l.findNewestPendingPod(); successor != nil {
+		if l.hasLostItsRoom(successor) {
 			return
 		}
-		for _, kept := range fs.notedRoom(fs.note) {
-			fs.kept = append(fs.kept, kept.LimitedTo(successor.Pod))
+		for _, kept := range l.notedRoom(l.note) {
+			l.kept = append(l.kept, kept.LimitedTo(successor.Pod))
 		}
 		return
 	}
-	switch awaited := fs.history.awaited; {
-	case awaited.evicted.Unix() == fs.note.Moves().Last().Unix():
-		if fs.now.Before(awaited.until) {
-			fs.kept = awaited.kept
+	switch awaited := l.awaited; {
+	case awaited.evicted.Unix() == l.note.Moves().Last().Unix():
+		if l.now.Before(awaited.until) {
+			l.kept = awaited.kept
 		}
-	case fs.isStarting():
-		fs.awaitSuccessor(fs.note)
+	case l.isStarting():
+		l.awaited = l.awaitSuccessor(l.note)
+		l.kept = l.awaited.kept
 	}
 }
 
@@ -76,10 +77,9 @@ func (fs *facts) hasLostItsRoom(successor *replica) bool {
 	return successor.FindsNoRoom() && !mayShrink && triedFor >= maxPending
 }
 
-// awaitSuccessor keeps the room for the eviction that a note has recorded last.
-func (fs *facts) awaitSuccessor(n note.Note) {
-	fs.kept = fs.notedRoom(n)
-	fs.history.awaited = awaitedSuccessor{evicted: n.Moves().Last(), until: fs.now.Add(maxAwaitedSuccessor), kept: fs.kept}
+// awaitSuccessor returns the room to keep for the eviction that a note has recorded last.
+func (fs *facts) awaitSuccessor(n note.Note) awaitedSuccessor {
+	return awaitedSuccessor{evicted: n.Moves().Last(), until: fs.now.Add(maxAwaitedSuccessor), kept: fs.notedRoom(n)}
 }
 
 // notedRoom returns the room that the successor of an evicted pod may need: where the pod was, and where it is expected.
@@ -110,28 +110,25 @@ func (fs *facts) findNewestPendingPod() (newest *replica) {
 	return newest
 }
 
-// reviewPendingRoom gives that room up once another replica has got a node, none is missing, or no successor has come.
-func (fs *facts) reviewPendingRoom() {
-	last := fs.history.pendingRoom
-	if len(last.kept) == 0 {
-		return
-	}
-	placed := fs.set.CountPlaced()
+// pendingRoom returns the room that was kept for a Pending pod, until another replica has got a node, none is missing, or no successor
+// has come.
+func (fs *facts) pendingRoom() pendingRoom {
+	last, placed := fs.History.pendingRoom, fs.set.CountPlaced()
 	if placed > last.placed || placed >= int(fs.Workload.Replicas) || fs.since(last.seen) >= maxAwaitedSuccessor {
-		fs.history.pendingRoom = pendingRoom{}
-		return
+		return pendingRoom{}
 	}
-	fs.revisitAfter(BlockedInterval)
+	return last
 }
 
-// carryOverRoom returns the room to keep, given what the note and the pods ask for now. The room of a Pending pod passes to its successor,
-// whoever has removed the pod.
-func (fs *facts) carryOverRoom(kept []room.KeptRoom) []room.KeptRoom {
-	if fs.findPod(func(pod *replica) bool { return pod.FindsNoRoom() }) != nil {
-		fs.history.pendingRoom = pendingRoom{kept: kept, seen: fs.now, placed: fs.set.CountPlaced()}
+// carryOverRoom returns the room to keep, given what the note and the pods ask for now, and what to remember of it. The room of a Pending
+// pod passes to its successor, whoever has removed the pod.
+func (fs *facts) carryOverRoom(asked []room.KeptRoom) (kept []room.KeptRoom, pending pendingRoom) {
+	pending = fs.pendingRoom()
+	if fs.findPod((*replica).FindsNoRoom) != nil {
+		pending = pendingRoom{kept: asked, seen: fs.now, placed: fs.set.CountPlaced()}
 	}
-	if len(kept) > 0 {
-		return kept
+	if len(asked) > 0 {
+		return asked, pending
 	}
-	return fs.history.pendingRoom.kept
+	return pending.kept, pending
 }

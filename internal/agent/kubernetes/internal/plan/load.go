@@ -19,7 +19,7 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 	lasting, r := *s, model.Lasting(s.Recommendation)
 	lasting.Recommendation = r
 	p := &loader{&facts{
-		Snapshot: &lasting, now: now, note: note.Read(s.Workload, s.Container, now), history: s.History, revisit: Never, replicas: s.Workload.Replicas,
+		Snapshot: &lasting, now: now, note: note.Read(s.Workload, s.Container, now), found: &findings{revisit: Never}, replicas: s.Workload.Replicas,
 		current: pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
 	}}
 	p.set = pods.NewSet(s.Workload, s.Container, s.Pods)
@@ -34,10 +34,10 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 	p.offered = p.target
 	p.note = p.readNote()
 	p.note = p.recoverGoal()
+	p.missingSince = p.findMissingSince()
 	p.loadKeptRoom()
-	p.reviewPendingRoom()
-	if p.note.Leaving() != nil {
-		p.revisitAfter(BlockedInterval) // That state also ends with time.
+	if p.note.Leaving() != nil || len(p.pendingRoom().kept) > 0 {
+		p.revisitAfter(BlockedInterval) // Those states also end with time.
 	}
 	return p.facts
 }

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -95,7 +96,7 @@ func (m *mover) mayGrowInPlace(pod *replica) bool {
 func (m *mover) move(e eviction, why string) *Action {
 	writes, whyNot := m.gate.evict(e)
 	if whyNot != "" {
-		m.history.obstacle = "it is not moved: " + whyNot
+		m.found.addObstacle("it is not moved: " + whyNot)
 		return nil
 	}
 	pod, gets := e.pod, m.gate.successorSize(e)
@@ -112,14 +113,10 @@ func (m *mover) move(e eviction, why string) *Action {
 // moveShortPod evicts a pod that runs but has stayed short on its node, if the policy asks for that.
 func (m *mover) moveShortPod() *Action {
 	short := slices.DeleteFunc(slices.Clone(m.pods), func(pod *replica) bool { return !m.suffersOnItsNode(pod) })
-	if len(short) == 0 || !m.looksAfterPods() {
-		m.history.shortSince = time.Time{}
+	if m.shortSince().IsZero() {
 		return nil
 	}
-	if m.history.shortSince.IsZero() {
-		m.history.shortSince = m.now
-	}
-	hasLasted := m.since(m.history.shortSince) >= shortageTime || HasReason(m.Recommendation, reason.CPUShortage)
+	hasLasted := m.since(m.shortSince()) >= shortageTime || HasReason(m.Recommendation, reason.CPUShortage)
 	if !m.Recommendation.GetMovesWhenShort() || !hasLasted {
 		return nil
 	}
@@ -130,6 +127,14 @@ func (m *mover) moveShortPod() *Action {
 		}
 	}
 	return nil
+}
+
+// shortSince returns since when a pod has suffered on its node, or zero if none does.
+func (m *mover) shortSince() time.Time {
+	if !m.looksAfterPods() || m.findPod(m.suffersOnItsNode) == nil {
+		return time.Time{}
+	}
+	return cmp.Or(m.History.shortSince, m.now)
 }
 
 // suffersOnItsNode reports whether a pod is throttled or running out of memory, and its node has no room for the raise that would end that.

@@ -23,7 +23,7 @@ func parseObject(t *testing.T, text string) *unstructured.Unstructured {
 }
 
 // decide returns the first step of a change from three replicas of 500m and 1 GiB.
-func decide(w *pods.Workload, memory int64, replicas int32, siblings ...*pods.Workload) plan.Action {
+func decide(w *pods.Workload, memory int64, replicas int32, siblings ...*pods.Workload) plan.Decision {
 	r := &tidemarkv1.Recommendation{
 		Current: &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 1024 * mi, Replicas: 3},
 		Target:  &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: memory * mi, Replicas: replicas}, Disruption: restart, PolicyDisruption: restart,

@@ -106,7 +106,7 @@ func (p *placement) canAddNode(pod *replica, size pods.Size) bool {
 
 // requirePlacer returns the room.Placer of a pod. It has Next called again unless the constraints have the pods of all nodes.
 func (p *placement) requirePlacer(pod *replica) *room.Placer {
-	p.needsAllPods = p.needsAllPods || !p.requireConstraints().HasAllNodes
+	p.found.needsAllPods = p.found.needsAllPods || !p.requireConstraints().HasAllNodes
 	if pod.placer == nil {
 		volumes := p.volumesOf(pod)
 		pod.placer = p.ledger().Placer(pod.Pod, func(node *corev1.Node) bool { return reachesVolumes(volumes, node) })
@@ -222,8 +222,8 @@ func (p *placement) volumesOf(pod *replica) map[string]Volume {
 		}
 		name := v.PersistentVolumeClaim.ClaimName
 		volume, ok := p.requireConstraints().Volumes[name]
-		if !ok && !slices.Contains(p.needsVolumes, name) {
-			p.needsVolumes = append(p.needsVolumes, name)
+		if !ok && !slices.Contains(p.found.needsVolumes, name) {
+			p.found.needsVolumes = append(p.found.needsVolumes, name)
 		}
 		volumes[name] = volume
 	}

@@ -46,11 +46,11 @@ func newPlanner(f *facts) *planner {
 	p.withdrawer = withdrawer{f, &p.fitter, &p.podSizer, &p.noteKeeper}
 	p.scaler = scaler{f, &p.guard, &p.explainer}
 	p.sharedField = sharedField{f}
-	p.fieldChanger = fieldChanger{f, &p.guard, &p.budgets, &p.fitter, &p.scaler, &p.sharedField}
+	p.fieldChanger = fieldChanger{f, &p.guard, &p.fitter, &p.scaler, &p.sharedField}
 	p.templateChanger = templateChanger{f, &p.guard, &p.fitter, &p.podSizer, &p.fieldChanger}
 	p.resizer = resizer{f, &p.guard, &p.placement, &p.fitter, &p.podSizer, &p.noteKeeper, &p.explainer, &p.withdrawer, &p.templateChanger}
 	p.starter = starter{f, &p.placement, &p.budgets, &p.gate, &p.withdrawer, &p.fieldChanger, &p.templateChanger}
-	p.claimant = claimant{f, &p.budgets, &p.starter}
+	p.claimant = claimant{f, &p.budgets}
 	p.diagnoser = diagnoser{f, &p.podSizer, &p.starter}
 	return p
 }

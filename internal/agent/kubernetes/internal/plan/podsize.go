@@ -166,7 +166,8 @@ func (s *podSizer) choosePodSizes() {
 		pod.Wanted, pod.constraint = s.fitter.fitPod(pod, want)
 		pod.allowed = pod.Wanted
 		if pod.constraint != nil {
-			pod.allowed, s.history.obstacle = s.fitter.fitAllowed(pod, want), pod.constraint.Reason
+			pod.allowed = s.fitter.fitAllowed(pod, want)
+			s.found.addObstacle(pod.constraint.Reason)
 			s.revisitAfter(s.retryDelay(pod))
 		}
 		pod.constraint = cmp.Or(pod.constraint, deferral(pod))
@@ -271,7 +272,7 @@ func (s *podSizer) chooseCPU(pod *replica, want pods.Amount) pods.Amount {
 	case pod.Boost == nil: // The change is covered by what the pod has, and only has to be noted.
 		pod.SetLastingCPU(want)
 	case want != pod.Size[pods.CPU]:
-		s.remainder = cmp.Or(s.remainder, s.awaitStart(pod))
+		s.found.addRemainder(s.awaitStart(pod))
 		return pod.Size[pods.CPU]
 	}
 	return want

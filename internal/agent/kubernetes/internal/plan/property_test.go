@@ -133,7 +133,7 @@ func TestInPlaceIsNoWayAroundTheOwnerOrTheKubelet(t *testing.T) {
 		db := drawService(t, refusing(rapid.SampledFrom([]string{"", corev1.PodReasonDeferred, corev1.PodReasonError}).Draw(t, "refusal")))
 		drawRestarts(t, db.driver, 6*time.Minute)
 		drawChange(t, db)
-		// New pods get what is only deferred, unless they are bound to their nodes.
+		// New pods get what is only deferred, unless they are bound to their nodes. They also keep a rescue, as another node may grant it.
 		isRefusal := func(c corev1.PodCondition) bool {
 			isAboutResize := c.Type == corev1.PodResizePending || c.Type == corev1.PodResizeInProgress
 			isFinal := c.Reason != corev1.PodReasonDeferred || db.kind == pods.DaemonSet
@@ -148,7 +148,8 @@ func TestInPlaceIsNoWayAroundTheOwnerOrTheKubelet(t *testing.T) {
 				if db.kind != postgres && pod.Generation > 1 { // The init container of CloudNativePG follows.
 					require.GreaterOrEqual(t, has, min(db.initMemory, memoryOf(db.template())), "less frees nothing")
 				}
-				if slices.ContainsFunc(pod.Status.Conditions, isRefusal) && db.templateChanges() == 0 {
+				wasKilled := slices.ContainsFunc(db.Journal(), func(r simcluster.Record) bool { return r.Kind == simcluster.Killed })
+				if slices.ContainsFunc(pod.Status.Conditions, isRefusal) && db.templateChanges() == 0 && !wasKilled {
 					require.True(t, has == memoryOf(granted(pod)) || db.nextMemory() != has, "new pods get the %d MiB that the kubelet has refused", has)
 				}
 			}

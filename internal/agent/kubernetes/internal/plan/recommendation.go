@@ -74,14 +74,6 @@ func (fs *facts) resized(has, target pods.Size) pods.Size {
 	return gets
 }
 
-func (fs *facts) keepOnlyRaises() {
-	for _, r := range pods.Resources {
-		if !fs.raises(r) {
-			fs.target[r] = pods.Amount{}
-		}
-	}
-}
-
 // followsLoad reports whether the recommendation changes only the CPU, to follow the load. Such changes come so often that one may
 // replace another halfway.
 func (fs *facts) followsLoad() bool {

@@ -28,13 +28,14 @@ type explainer struct {
 
 // explainRemainder ends a change that has got all that is allowed with what stands in the way of the rest.
 func (e *explainer) explainRemainder() *Action {
-	remainder := e.remainder
+	remainder := cmp.Or(e.remainder, e.found.remainder)
 	if pod := e.findConstrained(func(pod *replica) *Action { return pod.constraint }); pod != nil {
 		remainder = e.explain(pod, pod.constraint)
 	}
 	if remainder == nil || remainder.Constraint == "" {
 		return remainder
 	}
+	remainder = new(*remainder)
 	if e.isRescue() { // Another pod may be the next to be killed.
 		remainder.Delay = BlockedInterval
 	}
@@ -101,31 +102,46 @@ func (e *explainer) describeAmounts(r pods.Resource) string {
 }
 
 // describeHolders says who holds the room on a pod's node. The text reaches everybody who may read the service, so it names only pods
-// of its namespace. The agent's own warning names the others, as only tokens for all tenants see that.
+// of its namespace.
 func (e *explainer) describeHolders(pod *replica, r pods.Resource) string {
 	if !e.requireConstraints().SeesAllPods {
 		return "the agent may not see the pods of other namespaces there"
 	}
-	var named, all []string
+	var named []string
 	holders, foreign := e.ledger().OccupantsBeside(pod.Replica, r)
-	for i, holder := range holders {
-		amount := r.Quantity(holder.Request)
-		if i < maxHolders {
-			all = append(all, fmt.Sprintf("%s/%s (%s)", holder.Namespace, holder.Name, amount))
-		}
+	for _, holder := range holders {
 		if holder.Namespace == pod.Namespace && len(named) < maxHolders {
-			named = append(named, fmt.Sprintf("the pod %s (%s)", holder.Name, amount))
+			named = append(named, fmt.Sprintf("the pod %s (%s)", holder.Name, r.Quantity(holder.Request)))
 		}
 	}
 	if foreign > 0 {
 		named = append(named, fmt.Sprintf("pods of other namespaces (%s)", r.Quantity(foreign)))
-		e.holders = fmt.Sprintf("the node %s has no %s left for the pod %s; the largest requests there are those of %s; %s",
-			pod.Spec.NodeName, r, pod.Name, strings.Join(all, ", "), e.describeRemedy(pod, r))
 	}
 	if len(named) == 0 {
 		return ""
 	}
 	return "the room is held by " + strings.Join(named, ", ")
+}
+
+// describeAllHolders returns the agent's own warning if pods of other namespaces fill the node of a pod, or "". It may name them, as only
+// tokens for all tenants see that.
+func (e *explainer) describeAllHolders() string {
+	constraintOf := func(pod *replica) *Action { return cmp.Or(pod.constraint, pod.temporaryConstraint) }
+	pod := e.findConstrained(constraintOf)
+	if pod == nil || !constraintOf(pod).isOnFullNode() || !e.requireConstraints().SeesAllPods {
+		return ""
+	}
+	r := constraintOf(pod).cut.resource
+	holders, foreign := e.ledger().OccupantsBeside(pod.Replica, r)
+	if foreign == 0 {
+		return ""
+	}
+	var named []string
+	for _, holder := range holders[:min(len(holders), maxHolders)] {
+		named = append(named, fmt.Sprintf("%s/%s (%s)", holder.Namespace, holder.Name, r.Quantity(holder.Request)))
+	}
+	return fmt.Sprintf("the node %s has no %s left for the pod %s; the largest requests there are those of %s; %s",
+		pod.Spec.NodeName, r, pod.Name, strings.Join(named, ", "), e.describeRemedy(pod, r))
 }
 
 // describeMove says whether a pod will leave its full node, and what new pods get.
@@ -158,7 +174,7 @@ func (e *explainer) describeRescueMove(pod *replica) string {
 	case !e.mover.lacksNotedMemory(pod):
 		why = cmp.Or(e.placement.whyBound(pod), e.placement.checkLargestNode(pod.allowed, nil).reason(), "a new pod could not have more either")
 	default:
-		why = cmp.Or(e.gate.whyStays(leaving), e.history.refusedEviction)
+		why = cmp.Or(e.gate.whyStays(leaving), e.gate.lastRefusal())
 	}
 	if why == "" {
 		return fmt.Sprintf("the pod %s is evicted if it is OOM-killed again, as far as its PodDisruptionBudgets allow", pod.Name)
@@ -186,7 +202,7 @@ func (e *explainer) isSafeToDelete(pod *replica) bool {
 	switch {
 	case len(pod.EphemeralData()) > 0, e.gate.whyDataAreLost(leaving) != "":
 		return false
-	case e.gate.whyNoSuccessor(leaving) != "", e.history.refusedEviction != "":
+	case e.gate.whyNoSuccessor(leaving) != "", e.gate.lastRefusal() != "":
 		return false
 	case e.gate.findCertainRoom(leaving) != nil:
 		return true
@@ -205,9 +221,8 @@ func (e *explainer) notice(action *Action) string {
 	if !e.Agent.watches() {
 		return "" // It has no history, and would repeat the Event with each attempt.
 	}
-	if action.Reason == e.history.notice || e.since(e.history.noticed) < noticeInterval {
+	if action.Reason == e.History.notice || e.since(e.History.noticed) < noticeInterval {
 		return ""
 	}
-	e.history.notice, e.history.noticed = action.Reason, e.now
 	return action.Reason
 }

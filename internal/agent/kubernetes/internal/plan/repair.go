@@ -80,7 +80,7 @@ func (r *repairer) repair(pod *replica) *Action {
 	if why == "" {
 		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", which was down, as its resize did not take", writes...)
 	}
-	r.history.obstacle = "it is not replaced: " + why
+	r.found.addObstacle("it is not replaced: " + why)
 	r.revisitAfter(BlockedInterval)
 	return nil
 }
@@ -147,7 +147,7 @@ func (r *repairer) replaceKilledInit() *Action {
 		}
 		writes, whyNot := r.gate.evict(eviction{pod: pod})
 		if whyNot != "" {
-			r.history.obstacle = "it is not replaced: " + whyNot
+			r.found.addObstacle("it is not replaced: " + whyNot)
 			r.revisitAfter(DownInterval)
 			return nil
 		}

@@ -47,7 +47,7 @@ func (rs *resizer) grow() *Action {
 		if err := action.Rejection(rs.Rejections); isRefusedResize(err) {
 			pod.rejection = err
 		}
-		rs.rejectedRaise = cmp.Or(rs.rejectedRaise, action)
+		rs.found.rejectedRaise = cmp.Or(rs.found.rejectedRaise, action)
 		rs.revisitAfter(BlockedInterval)
 	}
 	return nil
@@ -79,7 +79,7 @@ func isUsefulRaise(from, to int64) bool { return to-from >= from/32 }
 // answerRejectedRaise has the pods of a change replaced through their template if only a new pod can have the raise, and otherwise
 // names the rejection.
 func (rs *resizer) answerRejectedRaise() *Action {
-	action, err := rs.rejectedRaise, rs.rejectedRaise.Rejection(rs.Rejections)
+	action, err := rs.found.rejectedRaise, rs.found.rejectedRaise.Rejection(rs.Rejections)
 	if err == nil || !rs.isResizingInPlace() {
 		return nil
 	}
@@ -179,7 +179,7 @@ func (rs *resizer) shrinkLaggingPod() *Action {
 		}
 		if why := pod.RestartReason(pod.Wanted); why != "" {
 			if obstacle := cmp.Or(rs.guard.checkRestart(why), rs.guard.checkRescueOver(why), rs.guard.checkDisruptionBudgets(why, pod)); obstacle != nil {
-				rs.history.obstacle = obstacle.Reason
+				rs.found.addObstacle(obstacle.Reason)
 				return nil
 			}
 		}
@@ -257,7 +257,7 @@ func (rs *resizer) awaitResizes() *Action {
 func (rs *resizer) replaceOrWithdraw(pod *replica, why string) *Action {
 	action := rs.templateChanger.rollOut(why)
 	if err := action.Rejection(rs.Rejections); err != nil {
-		action = &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
+		action = unreadable(err)
 	}
 	if action.isRefusal() {
 		action.Event, action.Writes = TookBackResize, rs.withdrawer.settleFor(pod, pod.Granted, why, note.RetrySize).Writes
@@ -279,12 +279,12 @@ func (rs *resizer) moveToLargerNodes() *Action {
 		return nil
 	}
 	if why := rs.placement.whyBound(pod); why != "" {
-		pod.constraint.cut.cause += "; no larger node helps, as " + why
+		pod.constraint = pod.constraint.adding("no larger node helps, as " + why)
 		return nil
 	}
 	action := rs.templateChanger.rollOut("the pod " + pod.Name + " has outgrown its node")
 	if action.isRefusal() {
-		pod.constraint.cut.cause += "; " + action.Reason
+		pod.constraint = pod.constraint.adding(action.Reason)
 		return nil
 	}
 	return action

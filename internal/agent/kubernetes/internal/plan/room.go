@@ -49,7 +49,7 @@ func (b *budgets) returningPods() room.Absent {
 	if b.note.Size() != b.note.Template() {
 		awaitedFor = maxSizeTrials
 	}
-	if b.set.Others > 0 || b.since(b.history.missingSince) < awaitedFor {
+	if b.set.Others > 0 || b.since(b.missingSince) < awaitedFor {
 		returning.Count = min(b.set.CountMissing(), max(1, int64(b.set.Others)))
 	}
 	for _, pod := range b.pods {

@@ -8,7 +8,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // replicasAnnotation on a workload says how the agent last changed its number of replicas.
@@ -20,50 +19,6 @@ type scaler struct {
 
 	guard     *guard
 	explainer *explainer
-}
-
-// chooseReplicas decides how many replicas the workload gets: as many of the target as the quotas admit, and no fewer at the cost
-// of volumes. If the recommendation does not change them, they stay.
-func (s *scaler) chooseReplicas() {
-	r, w := s.Recommendation, s.Workload
-	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
-	target := r.GetTarget().GetReplicas()
-	switch {
-	case target == 0, target == r.GetCurrent().GetReplicas():
-		return
-	case isSidecar: // The main container's service decides.
-		return
-	case w.Kind == pods.DaemonSet, w.IsAsleep():
-		return
-	}
-	s.replicas = target
-	if len(s.requireConstraints().Horizontal) > 0 { // It is scale that says why the agent leaves them alone.
-		return
-	}
-	if obstacle := s.checkTakeReplicas(); obstacle != nil && target != w.Replicas {
-		s.replicas, s.remainder = w.Replicas, obstacle
-		if target > w.Replicas {
-			s.keepOnlyRaises() // Smaller pods count on more replicas.
-		}
-		return
-	}
-	deletesVolumes, least, isAllowed := w.DeletesVolumes, int32(1), kube.MayDeleteVolumes(w.Annotations)
-	if resource := w.Resource(); resource != nil {
-		if field, _ := resource.Replicas(w.Operated.WorkloadObject); field != nil {
-			deletesVolumes, least = deletesVolumes || field.DeletesVolumes, field.MinReplicas
-		}
-		isAllowed = isAllowed || kube.MayDeleteVolumes(resource.GetAnnotations())
-	}
-	keepsVolumes := deletesVolumes && !isAllowed
-	switch {
-	case target < w.Replicas && keepsVolumes:
-		s.replicas, s.remainder = w.Replicas, constrain("volumes", "%s", kube.DescribeKeptVolumes(w.Replicas, target))
-	case target < min(least, w.Replicas):
-		s.replicas = min(least, w.Replicas)
-		s.remainder = constrain(w.Resource().String(), "it keeps %d replicas instead of %d, so that one can take over", s.replicas, target)
-	case target > w.Replicas:
-		s.fitReplicas(target)
-	}
 }
 
 // checkTakeReplicas refuses if a deployer has applied the number of replicas. Where handing that over would not help, it is scale
@@ -79,18 +34,6 @@ func (s *scaler) checkTakeReplicas() *Action {
 		}
 	}
 	return nil
-}
-
-// fitReplicas adds only replicas that the quotas admit. Smaller pods count on all of them, so without those nothing is lowered.
-func (s *scaler) fitReplicas(target int32) {
-	size := s.nextSize().GrownTo(s.model().Size.Resized(s.target))
-	fitting, quota := s.account().FitReplicas(target, size)
-	if quota == nil {
-		return
-	}
-	s.replicas, s.remainder = fitting, refuseForBudget(quota)
-	s.remainder.Reason = fmt.Sprintf("it gets %d replicas instead of %d: %s", fitting, target, s.remainder.Reason)
-	s.keepOnlyRaises()
 }
 
 // addReplicasFirst scales out before the pods change, if those get smaller or a single one may have to restart.

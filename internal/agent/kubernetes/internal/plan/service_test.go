@@ -29,11 +29,11 @@ type service struct {
 	server         *server // nil if the test sets the recommendations
 	remembers      serviceMemory
 
-	last      plan.Action  // of the latest step that applied the recommendation
-	lastWatch plan.Action  // of the latest other step
-	said      []string     // the reasons, problems and notices of all steps, which everybody may read who may read the service
-	writes    []plan.Write // that have succeeded
-	nudges    int          // how many of those only bring a memory limit into force
+	last      plan.Decision // of the latest step that applied the recommendation
+	lastWatch plan.Decision // of the latest other step
+	said      []string      // the reasons, problems and notices of all steps, which everybody may read who may read the service
+	writes    []plan.Write  // that have succeeded
+	nudges    int           // how many of those only bring a memory limit into force
 	nudged    time.Time
 }
 

@@ -50,7 +50,7 @@ type Snapshot struct {
 	IsLeaving bool
 
 	Agent      Agent
-	History    History                   // from the last Action
+	History    History                   // from the last Decision
 	Main       string                    // the workload's main container, if it is known
 	IsReported bool                      // a source reports the service's size, so the agent does not
 	Cgroups    map[types.UID]pods.Cgroup // of the pods whose memory limit may not be in force
@@ -63,7 +63,7 @@ type Snapshot struct {
 	// LastGiven is the size that the webhook has given the last new pod. It is known only while the note has a denial.
 	LastGiven pods.Size
 	Rests     *room.Rests // where no CPU is lent; it may be nil
-	// Constraints is nil in a snapshot from the agent's caches. See Action.NeedsConstraints.
+	// Constraints is nil in a snapshot from the agent's caches. See Decision.NeedsConstraints.
 	Constraints *Constraints
 	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
 	// again after each, so that the plan can go another way.
@@ -105,23 +105,6 @@ func IsStopped(pause agent.Pause) bool {
 	return pause == agent.PausedByToggle || pause == agent.PausedByStopFile
 }
 
-// History is what the agent remembers of a service between steps. Losing it only repeats a wait or an attempt.
-type History struct {
-	missingSince    time.Time // since when a pod is missing
-	refusedEviction string    // why the API server has refused the last eviction or its successor, apart from budgets
-	obstacle        string    // what last kept the agent from giving a pod its size
-	awaited         awaitedSuccessor
-	pendingRoom     pendingRoom
-
-	// These say when the agent last worked on a change, and for which memory.
-	attempted       time.Time
-	attemptedMemory pods.Amount
-
-	shortSince time.Time // since when a pod suffers on a full node
-	notice     string    // the last Action.Notice
-	noticed    time.Time
-}
-
 // Constraints is what the agent reads only when it may have to write. What it has no permission for is empty.
 type Constraints struct {
 	Horizontal []kube.Autoscaler // of the workload
@@ -136,7 +119,7 @@ type Constraints struct {
 	HasAllNodes, SeesAllPods bool
 	Kept                     []room.KeptRoom   // for the evicted pods of all other services
 	Departed                 []*room.Neighbour // see room.Inventory
-	Volumes                  map[string]Volume // by the name of their claim; see Action.NeedsVolumes
+	Volumes                  map[string]Volume // by the name of their claim; see Decision.NeedsVolumes
 	// ScaleUps says when a cluster autoscaler began to add a node, by the pod that waits for it. It is nil if that is unknown.
 	ScaleUps map[types.UID]time.Time
 	// FailedCreates are the Events by which controllers say that a pod was refused. They are read only if the workload lacks one.

@@ -1,8 +1,6 @@
 package plan
 
 import (
-	"slices"
-
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 )
@@ -12,12 +10,11 @@ type claimant struct {
 	*facts
 
 	budgets *budgets
-	starter *starter
 }
 
 // stake returns the service's loans and claims, and the room that is kept for it.
-func (c *claimant) stake() room.Stake {
-	stake := room.Stake{Kept: c.carryOverRoom(slices.Concat(c.kept, c.starter.roomForFallbacks()))}
+func (c *claimant) stake(h History) room.Stake {
+	stake := room.Stake{Kept: h.kept}
 	if IsHeld(c.Recommendation) || IsStopped(c.Agent.Pause) {
 		return stake // It will neither give nor take, so others must not count on that.
 	}

@@ -40,10 +40,10 @@ const (
 )
 
 // step decides and executes. Like the agent, it reads more only when the planner asks for that, and decides again after a rejection.
-func (s *service) step(cause trigger) plan.Action {
+func (s *service) step(cause trigger) plan.Decision {
 	snapshot := s.snapshot(cause)
 	if err := snapshot.Workload.CheckOwnership(); err != nil && (cause == byAdmission || !snapshot.IsLeaving) {
-		return plan.Action{Outcome: plan.Refuse, Reason: err.Error(), Delay: plan.RefusedInterval, Revisit: plan.Never}
+		return plan.Decision{Action: plan.Action{Outcome: plan.Refuse, Reason: err.Error(), Delay: plan.RefusedInterval}, Revisit: plan.Never}
 	}
 	if cause == byAdmission {
 		s.readConstraints(snapshot)
@@ -54,7 +54,7 @@ func (s *service) step(cause trigger) plan.Action {
 			continue
 		}
 		if err := action.Rejection(snapshot.Rejections); err != nil {
-			return plan.Action{Outcome: plan.Wait, Reason: err.Error(), Delay: plan.PollInterval, Revisit: plan.PollInterval, IsOpen: action.IsOpen}
+			return plan.Decision{Action: plan.Action{Outcome: plan.Wait, Reason: err.Error(), Delay: plan.PollInterval}, Revisit: plan.PollInterval, IsOpen: action.IsOpen}
 		}
 		written, err := s.execute(&action)
 		if err == nil {
@@ -108,7 +108,7 @@ func (s *service) read() plan.Service {
 }
 
 // readWhatIsNeeded adds to a snapshot what an action has lacked, and reports whether that was anything.
-func (s *service) readWhatIsNeeded(snapshot *plan.Snapshot, action *plan.Action) bool {
+func (s *service) readWhatIsNeeded(snapshot *plan.Snapshot, action *plan.Decision) bool {
 	known := snapshot.Constraints
 	switch {
 	case known == nil && (action.NeedsConstraints || len(action.Writes) > 0):
@@ -193,7 +193,7 @@ func (s *service) readVolume(claim string) plan.Volume {
 }
 
 // execute makes the writes of an action, and returns how many have succeeded.
-func (s *service) execute(action *plan.Action) (int, error) {
+func (s *service) execute(action *plan.Decision) (int, error) {
 	if len(action.Writes) > 0 {
 		s.Narrate("the agent, of %s: %s", s.id(), action.Reason)
 	}

@@ -353,7 +353,7 @@ func TestLastingCPULimitDoesNotOvercommitAFullNodeInARescue(t *testing.T) {
 func TestLastingScaleDownNeverTakesCPUThatASurgeNeeds(t *testing.T) {
 	db := serviceWith(t, one, withReplicas(1))
 	db.surge(one, cpu{800, 800}).LastingCpu.Target = half.toAPI()
-	db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+	db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Decision {
 		require.GreaterOrEqual(t, cpuOf(db.pod(0))[0], int64(800))
 		return plan.Next(snapshot, now)
 	}

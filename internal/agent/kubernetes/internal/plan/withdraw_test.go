@@ -144,7 +144,7 @@ func TestRaiseThatOneKubeletFailsToMakeIsKeptFromNewPods(t *testing.T) {
 			})
 			db.recommend(500, 2048, none)
 			db.run(15 * time.Second)
-			db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Action {
+			db.next = func(snapshot *plan.Snapshot, now time.Time) plan.Decision {
 				require.EqualValues(t, 1024, db.nextMemory())
 				return plan.Next(snapshot, now)
 			}

@@ -1,0 +1,71 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
+)
+
+// History is what the agent remembers of a service between steps. Losing it only repeats a wait or an attempt.
+type History struct {
+	missingSince    time.Time // since when a pod is missing
+	refusedEviction string    // why the API server has refused the last eviction or its successor, apart from budgets
+	obstacle        string    // what last kept the agent from giving a pod its size
+	awaited         awaitedSuccessor
+	pendingRoom     pendingRoom
+	kept            []room.KeptRoom // all room that is kept for the service
+
+	// These say when the agent last worked on a change, and for which memory.
+	attempted       time.Time
+	attemptedMemory pods.Amount
+
+	shortSince time.Time // since when a pod suffers on a full node
+	notice     string    // the last Decision.Notice
+	noticed    time.Time
+}
+
+// nextHistory returns the history after a decision. No other code changes one.
+func (p *planner) nextHistory(d *Decision, diagnosis diagnosis) History {
+	h := p.History
+	h.missingSince, h.awaited = p.missingSince, p.awaited
+	h.obstacle, h.refusedEviction = cmp.Or(p.found.obstacle, h.obstacle), p.gate.lastRefusal()
+	if diagnosis.isSettled {
+		h.obstacle = ""
+	}
+	kept := p.kept
+	for _, write := range d.Writes {
+		if eviction, ok := write.(EvictPod); ok && eviction.recorded != nil { // The room has to be kept from this step on.
+			h.awaited, h.refusedEviction = p.awaitSuccessor(*eviction.recorded), ""
+			kept = h.awaited.kept
+		}
+	}
+	h.kept, h.pendingRoom = p.carryOverRoom(slices.Concat(kept, p.starter.roomForFallbacks()))
+	if d.Notice != "" {
+		h.notice, h.noticed = d.Notice, p.now
+	}
+	if p.isOpen {
+		h.attempted, h.attemptedMemory = p.now, p.offered[pods.Memory]
+	}
+	if p.isOpen && len(d.Writes) == 0 { // Only such a step has looked at all that the pods lack.
+		h.shortSince = p.mover.shortSince()
+	}
+	return h
+}
+
+// findings is what the rules come across on their way to an action. They only add to it, and the decision has the result.
+type findings struct {
+	obstacle      string        // what last kept a rule from giving a pod its size
+	remainder     *Action       // why a change gets less than its route allows
+	rejectedRaise *Action       // the first resize that the API server has rejected
+	revisit       time.Duration // when to look again without an event
+
+	needsConstraints, needsAllPods bool
+	needsVolumes                   []string
+}
+
+func (f *findings) addObstacle(text string) { f.obstacle = text }
+
+func (f *findings) addRemainder(remainder *Action) { f.remainder = cmp.Or(f.remainder, remainder) }

@@ -16,7 +16,7 @@ import (
 type enumWord string
 
 // UnmarshalText makes "no-data" and "NO_DATA" the same.
-func (w *enumWord) UnmarshalText(typed []byte) error {
+func (w *enumWord) UnmarshalText(typed []byte) error { //nolint:unparam // The interface has the result.
 	*w = enumWord(strings.ToUpper(strings.ReplaceAll(string(typed), "-", "_")))
 	return nil
 }

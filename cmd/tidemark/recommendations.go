@@ -92,7 +92,7 @@ func (f *filterFlags) noMatch() string {
 type stateWord string
 
 // UnmarshalText makes "UPONLY", "UpOnly" and "up-only" the same. It leaves an unknown word to kong, whose error lists the states.
-func (w *stateWord) UnmarshalText(typed []byte) error {
+func (w *stateWord) UnmarshalText(typed []byte) error { //nolint:unparam // The interface has the result.
 	letters := strings.NewReplacer("-", "", "_", "").Replace
 	*w = stateWord(typed)
 	for _, word := range sentence.ShownStates {

@@ -66,7 +66,7 @@ type schemaApplyCmd struct{ schemaFlags }
 // Run makes the tables.
 func (c *schemaApplyCmd) Run(ctx context.Context, stdout io.Writer) error {
 	return withDB(c.Config, func(db *clickhouse.DB) error {
-		c.Schema.Database = db.Database()
+		c.Database = db.Database()
 		if err := db.Apply(ctx, c.Schema); err != nil {
 			return err
 		}
@@ -80,7 +80,7 @@ type schemaCheckCmd struct{ schemaFlags }
 // Run prints every problem with its remedy.
 func (c *schemaCheckCmd) Run(ctx context.Context, stdout io.Writer) error {
 	return withDB(c.Config, func(db *clickhouse.DB) error {
-		c.Schema.Database = db.Database()
+		c.Database = db.Database()
 		problems, err := db.Check(ctx, c.Schema)
 		for _, problem := range problems {
 			printLine(stdout, "%s", problem)

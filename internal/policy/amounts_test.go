@@ -25,7 +25,7 @@ func TestAmountWithoutItsUnitIsRefusedInEveryField(t *testing.T) {
 		for amount, want := range slips {
 			text := "defaults: {" + fmt.Sprintf(place, amount) + "}"
 			_, err := policy.Parse("file", []byte(text), "")
-			assert.ErrorContains(t, err, want, text)
+			require.ErrorContains(t, err, want, text)
 		}
 	}
 	_, err := policy.Parse("file", []byte("defaults: {startup_boost: {cpu: 500}}"), "")

@@ -3,6 +3,7 @@ package policy
 
 import (
 	"cmp"
+
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 )

@@ -75,6 +75,7 @@ type Controller struct {
 	recommendations cache.ThreadSafeStore // the latest of each service
 	warned          sync.Map              // the services that have got the warning for their opt-out
 	outages         sync.Map              // by service, the revision for which a lack of pods was reported
+	outcomes        sync.Map              // by service
 	lastGiven       sync.Map              // by workloadKey, see rememberGiven
 	awaitedPods     sync.Map              // by workloadKey, since when the webhook has seen pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
@@ -90,6 +91,7 @@ type Controller struct {
 	newNamespace    chan struct{}
 
 	refusedEvictions *utilcache.Expiring // of evictionRefusal
+	noteRemovals     *utilcache.Expiring // see countRemovals
 	volumeLimits     *utilcache.Expiring // see readVolumeLimits
 
 	mu         sync.Mutex
@@ -115,6 +117,14 @@ type serviceState struct {
 	hasLeft  bool                       // a step has been taken since its namespace has left the selector
 }
 
+// outcome is how a step after an event has ended a change. It is kept until the agent asks, as the next step may no longer see its cause.
+type outcome struct {
+	of     *tidemarkv1.Recommendation
+	size   *tidemarkv1.Size
+	limits *tidemarkv1.Limits
+	err    error
+}
+
 // NewController returns a Controller, which the agent runs.
 func NewController(actuator *Actuator, options Options) *Controller {
 	locate := func(r any) workloadKey { return actuator.locate(r.(*tidemarkv1.Recommendation)) }
@@ -138,7 +148,7 @@ func NewController(actuator *Actuator, options Options) *Controller {
 		}, []string{"action"}),
 	}
 	k.sharer = newSharer(k)
-	k.refusedEvictions, k.volumeLimits = utilcache.NewExpiring(), utilcache.NewExpiring()
+	k.refusedEvictions, k.volumeLimits, k.noteRemovals = utilcache.NewExpiring(), utilcache.NewExpiring(), utilcache.NewExpiring()
 	for _, action := range []string{"admit", "resize", "nudge", "replace", "restore", "give_way", "move"} {
 		k.actions.WithLabelValues(action)
 	}
@@ -245,6 +255,7 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 			k.recommendations.Delete(service)
 			k.warned.Delete(service)
 			k.outages.Delete(service)
+			k.outcomes.Delete(service)
 			k.lastGiven.Delete(k.actuator.locate(old))
 			k.awaitedPods.Delete(k.actuator.locate(old))
 			k.enqueue(k.actuator.locate(old))
@@ -393,6 +404,9 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 		}
 		return nil, nil, k.applyGroups(ctx, r)
 	}
+	if last, ok := k.outcomes.LoadAndDelete(r.GetService()); ok && last.(outcome).of == r {
+		return last.(outcome).size, last.(outcome).limits, last.(outcome).err
+	}
 	s, err := k.newStep(ctx, r)
 	if err != nil {
 		return nil, nil, err
@@ -455,11 +469,15 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 			again = min(again, action.Delay)
 		}
 		hasNews := action.IsOpen && isOutcome(&action, err)
+		if hasNews {
+			size, limits, err := s.report(&action, err)
+			k.outcomes.Store(s.Admitted.GetService(), outcome{s.Admitted, size, limits, err})
+		}
 		if host := k.sharer.host.Load(); host != nil && (hasNews || action.HurriesChange) {
 			host.Hurry(service.Recommendation.GetService())
 		}
 		again = min(again, action.Revisit)
-		problems, warnings = s.join(problems, action.Problem), s.join(warnings, action.Warning)
+		problems, warnings = s.join(problems, action.Problem), s.join(s.join(warnings, action.Warning), s.describeUndoneNote())
 	}
 	k.options.Monitor.SetProblem(fmt.Sprint(key), problems)
 	k.options.Monitor.SetWarning(fmt.Sprint(key), warnings)

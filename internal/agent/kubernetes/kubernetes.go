@@ -55,7 +55,7 @@ type Actuator struct {
 	LargestNode *tidemarkv1.Size
 	Logger      *slog.Logger
 
-	notes memory // of the StatefulSets whose operator would remove them
+	notes memory // of the workloads whose operator would remove them
 }
 
 // smallestSize returns the size of a service, or nil if it has no pods. If its pods differ, the smallest one counts.
@@ -76,6 +76,7 @@ type step struct {
 
 	actuator    *Actuator
 	controller  *Controller
+	hasSetNote  bool             // so the snapshot may lack it
 	isConfirmed bool             // see confirm
 	incomplete  []*pods.Workload // see readIncompleteWorkloads
 	evictions   int              // how many had begun when it read the kept room

@@ -38,6 +38,7 @@ type memo struct {
 func (m *memory) set(key, annotation string, value *string, lifetime time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	maps.DeleteFunc(m.memos, func(_ string, old memo) bool { return time.Now().After(old.expires) })
 	annotations := merged(m.memos[key].annotations) // Snapshots share the map.
 	delete(annotations, annotation)
 	if value != nil {
@@ -52,16 +53,19 @@ func (m *memory) set(key, annotation string, value *string, lifetime time.Durati
 func (m *memory) get(key string) map[string]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(m.memos, func(_ string, old memo) bool { return time.Now().After(old.expires) })
+	if time.Now().After(m.memos[key].expires) {
+		return nil
+	}
 	return m.memos[key].annotations
 }
 
 // scopeOf returns what precedes the annotation of a note on a custom resource, which may have several StatefulSets.
 func scopeOf(w *pods.Workload) string { return w.Name + "." }
 
-// addNotes gives a StatefulSet with a strict operator the notes that are kept elsewhere.
+// addNotes gives a workload the notes that are kept elsewhere.
 func (a *Actuator) addNotes(w *pods.Workload) {
-	if w.StrictOperator == "" {
+	inMemory := a.notes.get(keyOf(w).path())
+	if w.StrictOperator == "" && len(inMemory) == 0 {
 		return
 	}
 	onResource := map[string]string{}
@@ -72,7 +76,7 @@ func (a *Actuator) addNotes(w *pods.Workload) {
 			}
 		}
 	}
-	w.Annotations = merged(w.Annotations, onResource, a.notes.get(keyOf(w).path()))
+	w.Annotations = merged(w.Annotations, onResource, inMemory)
 }
 
 func (s *step) setNote(ctx context.Context, note *kube.Note) error {
@@ -91,7 +95,9 @@ func (s *step) setNote(ctx context.Context, note *kube.Note) error {
 	case s.Workload.StrictOperator != "":
 		err = s.setNoteElsewhere(ctx, annotation, value)
 	case !s.Workload.IsCustom():
-		err = s.annotateWorkload(ctx, annotation, value)
+		if err = s.annotateWorkload(ctx, annotation, value); err == nil && !s.actuator.DryRun {
+			s.countRemovals(annotation, value)
+		}
 	case resource.Kind.Annotate:
 		err = s.annotateResource(ctx, resource, annotation, value)
 	case !s.actuator.DryRun:
@@ -101,6 +107,53 @@ func (s *step) setNote(ctx context.Context, note *kube.Note) error {
 		return fmt.Errorf("note the size on the workload: %w", err)
 	}
 	return nil
+}
+
+// Some operators set the annotations of their workloads as a whole, and so remove a note as soon as it is written.
+const (
+	// removalTime is how soon a note has to be missing again for that to count.
+	removalTime = time.Minute
+	// toleratedRemovals is how often in a row a person or a rollback may be the cause.
+	toleratedRemovals = 1
+	// longestNotePause bounds the time between two writes of such a note, which doubles with each removal.
+	longestNotePause = time.Hour
+)
+
+type noteKey struct {
+	workload  types.UID
+	container string
+}
+
+// countRemovals follows the write of a note. If that keeps being undone, memory stands in for the annotation, ever longer. The planner
+// writes the note again only when it is missing from both.
+func (s *step) countRemovals(annotation string, value *string) {
+	k, key := s.controller, noteKey{s.Workload.UID, s.Container}
+	counted, wasWritten := k.noteRemovals.Get(key)
+	removals, _ := counted.(int)
+	if _, isThere := s.Workload.Annotations[annotation]; wasWritten && !isThere && !s.hasSetNote {
+		removals++
+	}
+	s.hasSetNote = true
+	var pause time.Duration
+	if removals > toleratedRemovals {
+		pause = min(removalTime<<min(removals-toleratedRemovals-1, 8), longestNotePause)
+		s.actuator.notes.set(keyOf(s.Workload).path(), annotation, value, pause)
+		k.queue.AddAfter(keyOf(s.Workload), pause+time.Second)
+	}
+	k.noteRemovals.Set(key, removals, pause+removalTime)
+	if value == nil {
+		k.noteRemovals.Delete(key)
+	}
+}
+
+// describeUndoneNote returns the warning for a note that keeps being removed, or "".
+func (s *step) describeUndoneNote() string {
+	counted, _ := s.controller.noteRemovals.Get(noteKey{s.Workload.UID, s.Container})
+	if removals, _ := counted.(int); removals <= toleratedRemovals {
+		return ""
+	}
+	return "something keeps removing its annotation " + kube.NotePrefix + s.Container + ", so new pods may lose their size: " +
+		"configure its operator or deployer to leave that annotation alone"
 }
 
 // setNoteElsewhere also removes a note that is stored on the StatefulSet itself.

@@ -77,9 +77,10 @@ type Step struct {
 	Event    Event
 	MovedPod string // the pod that the writes evict for want of room
 
-	isRescue bool              // the writes give memory to a pod that was OOM-killed
-	changes  []sentence.Change // of the size, if the writes follow the recommendation
-	method   string            // how the writes make those, such as "resized the pod db-0 in place"
+	isRescue  bool              // the writes give memory to a pod that was OOM-killed
+	isLeaving bool              // they give a pod back what its template has, as its sizing is turned off
+	changes   []sentence.Change // of the size, if the writes follow the recommendation
+	method    string            // how the writes make those, such as "resized the pod db-0 in place"
 }
 
 // Obstacle is what an Action waits for, or why it refuses.

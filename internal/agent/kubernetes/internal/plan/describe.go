@@ -39,9 +39,15 @@ func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string
 	for i, change := range changes {
 		change.Cause = a.causeWithoutTarget(change)
 		changes[i] = change.Following(r)
-		isRepair := change.Cause.GetCode() == reason.KilledForMemory && !model.HasChange(r)
-		if isRepair && changes[i].Cause.GetCode() != reason.KilledForMemory {
+		isKill := changes[i].Cause.GetCode() == reason.KilledForMemory
+		switch {
+		case model.HasChange(r):
+		case a.isLeaving:
+			changes[i] = change
+		case a.isRescue && change.Resource == size.Memory && !isKill:
 			changes[i] = change // A raise for another cause, such as a pin, is recommended too, but that one is held back.
+		case !a.isRescue && isKill && change.From.Capacity() > r.GetKilledMemoryBytes():
+			changes[i] = change // A kill counts at the limit that it hit, and this pod has more.
 		}
 	}
 	if text := sentence.Made(changes...); text != "" {
@@ -54,6 +60,9 @@ func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string
 func (a *Action) causeWithoutTarget(change sentence.Change) *tidemarkv1.Reason {
 	if a.isRescue && change.Resource == size.Memory {
 		return sentence.Clause(size.Memory, recommender.Finding{Reason: recommender.Reason{Code: reason.KilledForMemory}})
+	}
+	if a.isLeaving {
+		return &tidemarkv1.Reason{Message: "its sizing is turned off"}
 	}
 	return &tidemarkv1.Reason{Message: "that is the size of its workload"}
 }

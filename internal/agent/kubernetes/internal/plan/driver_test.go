@@ -230,7 +230,7 @@ func (d *driver) shareRoom() {
 			cluster.Stakes = append(cluster.Stakes, s.remembers.stake)
 		}
 	}
-	if len(cluster.Stakes) > 0 {
+	if len(cluster.Stakes) > 0 || !d.rests.IsEmpty() {
 		cluster.Nodes, cluster.Neighbours, cluster.FailedCreates = list[corev1.Node](d, ""), d.neighbours(), d.events("FailedCreate")
 	}
 	d.rests = d.rests.Renewed(cluster, d.Now())

@@ -86,7 +86,7 @@ func (fs *facts) awaitSuccessor(n note.Note) awaitedSuccessor {
 func (fs *facts) notedRoom(n note.Note) []room.KeptRoom {
 	leaving := n.Leaving()
 	had, needs := n.Size(), n.Size()
-	if previous, ok := n.Previous(); ok && n.IsAhead() {
+	if previous, ok := n.Previous(); ok && n.IsAhead() && n.Moves().HaveLeft(leaving.From) { // Otherwise it may return with its new size.
 		had = previous
 	}
 	if leaving.TakesLentCPU {

@@ -82,12 +82,24 @@ func (l *loader) showsLostGoal(pod *replica, r pods.Resource) bool {
 	case r == pods.Memory && l.wasKilledAt(declared) && has.Capacity() > declared.Capacity():
 		// It is a rescue. Without a note, only a resize of the agent tells a rollback from a commit that lowers the template.
 		return !l.note.IsEdited(r) || (!l.note.IsStored() && pod.HasOwnAmount(r))
-	case has.Request < declared.Request: // Whoever removes the note of a scale-down wants the template. One in memory is lost by a restart.
-		isInMemory := l.Workload.StrictOperator != "" && l.Workload.Resource() == nil
-		return isOurs && isInMemory && !l.note.IsStored()
+	case has.Request < declared.Request:
+		return isOurs && l.wasNoteLostInARestart(pod)
 	default:
 		return isOurs && has.Request > declared.Request
 	}
+}
+
+// wasNoteLostInARestart reports whether the scale-down of a pod lacks its note because the last agent has stopped. Otherwise somebody has
+// removed the note, and wants the template.
+func (l *loader) wasNoteLostInARestart(pod *replica) bool {
+	if l.note.IsStored() {
+		return false
+	}
+	if l.Workload.StrictOperator != "" && l.Workload.Resource() == nil {
+		return true // The note was only in memory.
+	}
+	// In formats up to 20, the note of a scale-down follows its last pod.
+	return l.isStarting() && l.since(pod.OwnResize) < time.Minute
 }
 
 // readNote returns the note of the service, completed by what only its pods tell.

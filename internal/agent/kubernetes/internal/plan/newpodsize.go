@@ -133,7 +133,7 @@ func (s *newPodSizer) nextAmount(r pods.Resource, noted, asked pods.Amount) (pod
 
 // hasBegunRaise reports whether the first pod has a raise or asks for it, or only a new pod can get it.
 func (s *newPodSizer) hasBegunRaise(r pods.Resource, noted, asked pods.Amount) bool {
-	if IsHeld(s.Recommendation) || s.note.IsRollingOut() {
+	if IsHeld(s.Recommendation) {
 		return false
 	}
 	hasRaise := func(pod *replica) bool {
@@ -145,7 +145,7 @@ func (s *newPodSizer) hasBegunRaise(r pods.Resource, noted, asked pods.Amount) b
 	if asked.Request > 0 || s.findPod(hasRaise) != nil {
 		return true
 	}
-	if !s.isSized(r) || !s.podSizer.isUnderWay(r) {
+	if !s.isSized(r) || !s.podSizer.isUnderWay(r) || s.note.IsRollingOut() {
 		return false
 	}
 	if r == pods.Memory && s.findPod(s.needsNewPod) != nil {

@@ -37,11 +37,10 @@ func (s *podSizer) podSize(pod *replica) pods.Size {
 // it, because the service has run with it. The result is empty for any other pod.
 func (s *podSizer) owedMemory(pod *replica) pods.Amount {
 	killed := pod.KillTime()
-	isKilledAtItsLimit := s.isShort(pod) && (pod.IsDown() || pod.WasKilledSinceResize())
 	switch {
 	case !s.looksAfterPods():
 		return pods.Amount{}
-	case !isKilledAtItsLimit && s.findKilledFollower(pod) == nil:
+	case !s.isKilledAtItsLimit(pod) && s.findKilledFollower(pod) == nil:
 		return pods.Amount{}
 	case pod.OtherResize.After(killed): // A person has answered the kill.
 		return pods.Amount{}

@@ -153,6 +153,11 @@ func (fs *facts) wasKilledAt(memory pods.Amount) bool {
 	return memory.Capacity() > 0 && memory.Capacity() <= kube.WithoutNudges(fs.Recommendation.GetKilledMemoryBytes())
 }
 
+// isKilledAtItsLimit reports whether a pod is short, and has not got more since. A kill counts at the limit that it hit.
+func (fs *facts) isKilledAtItsLimit(pod *replica) bool {
+	return fs.isShort(pod) && (pod.IsDown() || pod.WasKilledSinceResize())
+}
+
 // isDown reports whether a pod is out of service for lack of memory.
 func (fs *facts) isDown(pod *replica) bool { return fs.isShort(pod) && !pod.IsReady() }
 

@@ -144,28 +144,44 @@ func (rs *resizer) shrink() *Action {
 	if obstacle := cmp.Or(rs.podSizer.checkScaleDown(), rs.guard.checkSteady()); obstacle != nil {
 		return obstacle
 	}
-	size := pod.Wanted
-	if rs.note.Goal().NeedsRestart && size[pods.Memory].Request < pod.Size[pods.Memory].Request {
-		action := rs.templateChanger.rollOut("the recommendation lowers their memory only with a restart")
-		if !action.isRefusal() || rs.Agent.Webhook != WebhookRegistered {
-			return action
-		}
-		pod = rs.findPod(func(pod *replica) bool { return pod.Size[pods.CPU] != pod.Wanted[pods.CPU] })
-		if pod == nil {
-			return rs.noteKeeper.noteForNextRelease(size[pods.Memory], action)
-		}
-		size = pod.Wanted.With(pods.Memory, pod.Size[pods.Memory])
+	if rs.note.Goal().NeedsRestart && pod.Wanted[pods.Memory].Request < pod.Size[pods.Memory].Request {
+		return rs.orAtNextRelease(rs.templateChanger.rollOut("the recommendation lowers their memory only with a restart"))
 	}
-	if why := pod.RestartReason(size); why != "" {
+	if why := pod.RestartReason(pod.Wanted); why != "" {
 		if obstacle := cmp.Or(rs.guard.checkRestart(why), rs.guard.checkRescueOver(why), rs.guard.checkDisruptionBudgets(why, pod)); obstacle != nil {
-			return obstacle
+			return rs.orAtNextRelease(obstacle)
 		}
 	}
-	action := rs.resizePod(pod, size, PollInterval)
+	action := rs.resizePod(pod, pod.Wanted, PollInterval)
 	if err := action.Rejection(rs.Rejections); isImpossibleInPlace(err) {
 		return rs.templateChanger.rollOut(err.Error())
 	}
 	return action
+}
+
+// orAtNextRelease returns the answer to a restart, unless that refuses a scale-down. Running pods then get only what needs no restart,
+// and new pods get the rest.
+func (rs *resizer) orAtNextRelease(answer *Action) *Action {
+	if !answer.isRefusal() || rs.Agent.Webhook != WebhookRegistered {
+		return answer
+	}
+	var later pods.Size
+	for _, pod := range rs.pods {
+		now := pod.Wanted
+		for _, r := range pods.Resources {
+			needsRestart := pods.RestartsFor(pod.Container, r) || (r == pods.Memory && rs.note.Goal().NeedsRestart)
+			if needsRestart && now[r].Request < pod.Size[r].Request {
+				later[r], now[r] = now[r], pod.Size[r]
+			}
+		}
+		if pod.RestartReason(now) != "" {
+			return answer // A raise takes the restart too.
+		}
+		if now != pod.Size {
+			return rs.resizePod(pod, now, PollInterval)
+		}
+	}
+	return rs.noteKeeper.noteForNextRelease(later, answer)
 }
 
 // shrinkLaggingPod is shrink between two changes, for a pod that has started without the noted size.
@@ -221,7 +237,8 @@ func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) 
 	if rs.podSizer.awaitsNote(pod) && size.Has(rs.note.Size()) && !pod.CreationTimestamp.Time.Before(rs.note.Changed()) {
 		action.Event, action.Reason = SizedNewPod, "gave the new pod "+pod.Name+" the noted size of "+size.String()
 	}
-	action.isRescue = rs.isShort(pod) && raised[pods.Memory].Request > 0
+	action.isRescue = rs.isKilledAtItsLimit(pod) && raised[pods.Memory].Request > 0
+	action.isLeaving = slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool { return rs.isOff(r) && raised[r].Request > 0 })
 	return action
 }
 
@@ -260,7 +277,7 @@ func (rs *resizer) replaceOrWithdraw(pod *replica, why string) *Action {
 		action = unreadable(err)
 	}
 	if action.isRefusal() {
-		action.Event, action.Writes = TookBackResize, rs.withdrawer.settleFor(pod, pod.Granted, why, note.RetrySize).Writes
+		action.Event, action.Writes = TookBackResize, rs.withdrawer.settleFor(pod, pod.Granted, action.Reason, note.RetrySize).Writes
 	}
 	return action
 }

@@ -62,15 +62,17 @@ func (rt router) chooseRoute() {
 	case f == nil:
 		rt.whyInPlace = fmt.Sprintf("the %s has no field for the container %s", rt.Workload.Resource(), rt.Container)
 		return
-	case rt.current.Has(rt.target): // Only the replicas change.
+	}
+	changesSize := !pods.SizeFromAPI(rt.Admitted.GetCurrent(), nil).Has(pods.SizeFromAPI(rt.Admitted.GetTarget(), nil))
+	if _, err := pods.HandedOver(f.Object); err != nil && changesSize && !rt.isRescue() {
+		rt.remainder = refuse("%s stays: %v", f, err) // Its owner wants something else, and has to learn why that does not happen.
+	}
+	if rt.current.Has(rt.target) { // Only the replicas change, or the pods have their size by now.
 		rt.target = pods.Size{}
 		return
 	}
 	if obstacle := rt.fieldChanger.checkFieldRoute(f); obstacle != nil || rt.isRescue() || rt.followsLoad() {
 		rt.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
-		if _, err := pods.HandedOver(f.Object); err != nil && !rt.isRescue() {
-			rt.remainder = refuse("%s stays: %v", f, err) // Its owner wants something else, and has to learn why that does not happen.
-		}
 		return
 	}
 	has := rt.fieldSize(f)

@@ -204,7 +204,7 @@ func (l *lender) checkRest(pod *replica, amount pods.Amount) *Action {
 	if !isResting {
 		return nil
 	}
-	action := constrain(place.Name(), "another pod has needed the room of the %s within the last ten minutes", place.Name())
+	action := constrain(place.Name(), "another pod has just needed the room of the %s", place.Name())
 	action.lacksRoom, action.fullNode = true, place.Node
 	return action
 }

@@ -16,7 +16,7 @@ func TestLenderIsNotToldWhichPodNeedsItsCPU(t *testing.T) {
 	f, web := lendingFleet(t)
 	pod := f.addPod("", 1000, 0, nil)
 	f.run(time.Minute)
-	require.True(t, web.hasSaid("has needed the room of the node node-0"))
+	require.True(t, web.hasSaid("has just needed the room of the node node-0"))
 	require.False(t, web.hasSaid(pod.Name))
 }
 

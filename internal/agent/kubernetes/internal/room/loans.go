@@ -166,11 +166,17 @@ func findRefusals(events []corev1.Event, now time.Time) (places []Place) {
 }
 
 // makeRoomForWaitingPods has one node rest for each pod that waits for CPU, and would fit there without the loans. The agent does not
-// know all that the scheduler goes by. So it tries a node, and goes on to the next if the pod does not come.
+// know all that the scheduler goes by. So it tries a node, and lends there again if the pod does not come.
 func (r *Rests) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int64, now time.Time) {
 	ledger, isTrying := newLedger(cluster.Inventory, nil), map[types.UID]bool{}
 	for t, began := range r.trials {
-		isTrying[t.controller] = isTrying[t.controller] || now.Sub(began) < trialTime
+		if now.Sub(began) > trialTime {
+			continue
+		}
+		isTrying[t.controller] = true
+		if slices.ContainsFunc(ledger.onNode[t.node], func(pod *Neighbour) bool { return cmp.Or(pod.controller, pod.UID) == t.controller }) {
+			r.until[Place{Node: t.node}] = now.Add(restTime) // The pod has come.
+		}
 	}
 	lenders := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(node corev1.Node) bool { return lent[Place{Node: node.Name}] == 0 })
 	for _, pod := range ledger.onNode[""] {
@@ -187,7 +193,7 @@ func (r *Rests) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int64, n
 				continue
 			}
 			if ledger.lacksOnlyLentCPU(pod, node, lent[place]) {
-				r.until[place], r.trials[t] = now.Add(restTime), now
+				r.until[place], r.trials[t] = now.Add(trialTime), now
 				break
 			}
 		}

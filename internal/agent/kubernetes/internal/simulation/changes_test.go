@@ -249,7 +249,7 @@ var changes = map[string]change{
 			w.installWithRoom(web)
 			w.setDemand(web, content, 1500)
 			w.await("it has the CPU", func() bool { return grantedTo(w.pods(web)[0]).CPULimit >= 1500 })
-			w.awaitNote(web, "temporary")
+			w.awaitNote(web, "lentCPU")
 		},
 		finish: func(w *world, web sim.Object) error {
 			w.setDemand(web, content, content.CPU)

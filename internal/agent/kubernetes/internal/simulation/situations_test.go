@@ -43,14 +43,15 @@ var goalScenarios = map[string]scenario{
 		w.run(3 * time.Minute)
 		return expectSize(w.pods(web)[0], sim.Guaranteed(lowered.CPURequest, 3*gi))
 	}},
-	"edit-of-memory-holds-until-a-kill": {defaultPolicy, func(w *world) error {
+	"edit-of-memory-reaches-the-new-revision": {defaultPolicy, func(w *world) error {
 		web := w.installOnFixedKubelet(deployment("web", 1, half))
 		w.rescue(web)
 		edited := sim.Guaranteed(500, 1152*mi)
 		w.setProgram(web, content)
 		w.commitSize(web, edited)
 		w.run(10 * time.Second)
-		err := expectSize(w.pods(web)[0], edited)
+		created := w.records(web, sim.Created)
+		err := expectSize(created[len(created)-1].Pod, edited)
 		w.starve(web, needing(hungry, 1200*mi))
 		return cmp.Or(err, w.expectWellSoon(web), expect(w.sizeOfNewPod(web).MemoryLimit >= 1200*mi, "a new pod has enough memory"))
 	}},

@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -101,7 +100,7 @@ func TestBusyServerLetsOnlyRoutineSizesWait(t *testing.T) {
 
 // startBusyServer runs a server that has just stored as many routine sizes as it takes without a wait. It offers one more service a
 // scale-down from 4 GiB, and applied is the size that confirms it.
-func startBusyServer(t *testing.T) (client *tidemark.Client, applied *tidemarkv1.Allocation) {
+func startBusyServer(t *testing.T) (client serviceClients, applied *tidemarkv1.Allocation) {
 	t.Helper()
 	tables := sizeTables{Tables: servertest.NewTables(), kills: &sync.Map{}}
 	var services []model.Service
@@ -125,7 +124,7 @@ func startBusyServer(t *testing.T) (client *tidemark.Client, applied *tidemarkv1
 	t.Cleanup(func() { require.NoError(t, conn.Close()) })
 	time.Sleep(time.Minute) // for the server's start
 
-	client = tidemark.FromConn(conn)
+	client = serviceClients{tidemarkv1.NewIngestServiceClient(conn), tidemarkv1.NewRecommendationServiceClient(conn)}
 	var sizes []*tidemarkv1.Allocation
 	for _, service := range services {
 		r := evaluateOn(t, client, service.Name)
@@ -139,7 +138,7 @@ func startBusyServer(t *testing.T) (client *tidemark.Client, applied *tidemarkv1
 	return client, sizes[0]
 }
 
-func evaluateOn(t *testing.T, client *tidemark.Client, service string) *tidemarkv1.Recommendation {
+func evaluateOn(t *testing.T, client serviceClients, service string) *tidemarkv1.Recommendation {
 	t.Helper()
 	response, err := client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: service})
 	require.NoError(t, err)
@@ -183,4 +182,9 @@ func TestRaiseByHandWithdrawsAScaleDownWithoutWaitingForABatch(t *testing.T) {
 		require.Equal(c, int64(9216*mib), response.GetRecommendation().GetTarget().GetMemoryBytes())
 		require.Contains(c, response.GetRecommendation().GetTriggers(), tidemarkv1.Trigger_TRIGGER_MANUAL)
 	}, patience, tick)
+}
+
+type serviceClients struct {
+	tidemarkv1.IngestServiceClient
+	tidemarkv1.RecommendationServiceClient
 }

@@ -56,6 +56,8 @@ type Note struct {
 
 	// Edited has the resources that were changed in the template, while pods from before that may be left.
 	Edited [2]bool `json:"edited,omitzero"`
+	// Unedited has what those resources had before.
+	Unedited corev1.ResourceRequirements `json:"unedited,omitzero"`
 	// Lowering has the requests of a scale-down that has not reached all pods, in millicores and bytes.
 	Lowering [2]int64 `json:"lowering,omitzero"`
 	// Earlier has what new pods have got from the last few sizes, the latest first.
@@ -131,12 +133,12 @@ type Failure struct {
 
 // checkedNote has all places of a Note that hold quantities. Anybody who owns a workload can write its annotations.
 type checkedNote struct {
-	Size, Template, Origin, Previous, Admitted   CheckedResources
-	Earlier                                      []CheckedResources
-	Goal                                         struct{ Size, LentCPU CheckedResources }
-	Denial                                       struct{ Size, Instead CheckedResources }
-	Rollback                                     struct{ Resources CheckedResources }
-	Failure, TemporaryFailure, FixedCPU, Refusal struct{ Size CheckedResources }
+	Size, Template, Origin, Previous, Admitted, Unedited CheckedResources
+	Earlier                                              []CheckedResources
+	Goal                                                 struct{ Size, LentCPU CheckedResources }
+	Denial                                               struct{ Size, Instead CheckedResources }
+	Rollback                                             struct{ Resources CheckedResources }
+	Failure, TemporaryFailure, FixedCPU, Refusal         struct{ Size CheckedResources }
 }
 
 // IsOn reports whether a node has refused the size.

@@ -501,7 +501,7 @@ func (s *step) join(others error, text string) error {
 	}
 }
 
-// findServices returns the containers of a workload that have a recommendation, a note or a boost, from the caches.
+// findServices returns the containers of a workload that have a recommendation, a note, or a size from the agent, from the caches.
 func (k *Controller) findServices(ctx context.Context, key workloadKey) (services []plan.Service, err error) {
 	from := k.cachesOf(key.namespace)
 	if from == nil || (!k.Covers(key.namespace) && !k.selection.isLeaving(key.namespace)) {
@@ -522,7 +522,7 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 	recommendations := k.recommendationsOf(w)
 	containers := slices.AppendSeq(note.Containers(w), maps.Keys(recommendations))
 	for i := range found {
-		containers = append(containers, boostedContainers(&found[i])...)
+		containers = slices.Concat(containers, boostedContainers(&found[i]), pods.ResizedByAgent(&found[i]))
 	}
 	slices.Sort(containers)
 	for _, container := range slices.Compact(containers) {

@@ -81,6 +81,9 @@ func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
 		}
 		return new(pods.SizeOf(*has).With(r, declared).Requirements())
 	}
+	if !n.IsEdited(r) {
+		n.data.Unedited = pods.SizeOf(n.data.Unedited).With(r, n.Template()[r]).Requirements()
+	}
 	n = n.replaceSize(n.Size().With(r, declared))
 	n.goal.Size[r] = pods.Amount{}
 	d := &n.data
@@ -249,8 +252,14 @@ func (n Note) RecordEdit(r pods.Resource) Note {
 // RecordEditRolledOut ends the state that RecordEdit begins.
 func (n Note) RecordEditRolledOut(r pods.Resource) Note {
 	n.data.Edited[r] = false
+	if n.data.Edited == [2]bool{} {
+		n.data.Unedited = corev1.ResourceRequirements{}
+	}
 	return n
 }
+
+// Unedited returns what the template had before such a change. It is empty if the workload had no note then.
+func (n Note) Unedited(r pods.Resource) pods.Amount { return pods.SizeOf(n.data.Unedited)[r] }
 
 // RecordKilledBelowTemplate says that a pod was OOM-killed with less memory than even the template has. New pods then get the noted
 // memory although it is the template's.

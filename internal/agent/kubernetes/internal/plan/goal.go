@@ -106,7 +106,7 @@ func (fs *facts) lentGoal() pods.Amount {
 		return pods.Amount{}
 	case fs.isOpen && (isLent || t.isWanted || t.current != t.target):
 		return t.target
-	case isLent:
+	case isLent, t.current.Exceeds(t.lasting):
 		return t.between(lent)
 	default:
 		return pods.Amount{}
@@ -132,8 +132,11 @@ func (fs *facts) mostOffered(r pods.Resource) pods.Amount {
 // confirmedGoal cuts the goal to what a running pod may be raised to: the server's target, its current size, or the template.
 func (fs *facts) confirmedGoal(r pods.Resource) pods.Amount {
 	goal, most := fs.note.Goal().Size[r], fs.confirmedCurrent(r)
-	if declared := fs.confirmedTemplate(r); goal == declared {
-		return goal
+	if goal == fs.note.Template()[r] {
+		most = most.AtLeast(fs.confirmedTemplate(r))
+	}
+	if fs.isOff(r) {
+		return fs.confirmedTemplate(r)
 	}
 	if fs.raises(r) || fs.lowers(r) || !fs.IsReported {
 		most = most.AtLeast(fs.target[r])
@@ -160,10 +163,15 @@ func (fs *facts) confirmedCurrent(r pods.Resource) pods.Amount {
 	}
 }
 
-// confirmedTemplate returns what the template has, unless a pod is from an earlier one. The new one may have been refused.
+// confirmedTemplate returns what the template has. While an edit rolls out, that is no more than it had, as the API server may be refusing
+// the new amount.
 func (fs *facts) confirmedTemplate(r pods.Resource) pods.Amount {
-	if fs.set.Declared() == nil || fs.set.HasOutdatedPods() {
+	switch declared := fs.note.Template()[r]; {
+	case fs.set.Declared() == nil:
 		return pods.Amount{}
+	case fs.note.IsEdited(r):
+		return declared.AtMost(fs.note.Unedited(r))
+	default:
+		return declared
 	}
-	return fs.note.Template()[r]
 }

@@ -95,13 +95,14 @@ func (k *noteKeeper) updateNote() *Action {
 	}
 	_, isAnnotated := k.Workload.Annotations[kube.NotePrefix+k.Container]
 	hasTemplate := func(pod *replica) bool { return pod.Size.Has(n.Template()) && pod.HasStarted() }
+	hasLoan := func(pod *replica) bool { return pod.HasExtraCPU && pod.Boost == nil }
 	saysNothing := n.IsEmpty() && !n.IsEdited(pods.CPU) && !n.IsEdited(pods.Memory)
 	switch {
 	case k.Agent.DryRun: // It shows only the first write, which should be a change of a size.
 		return nil
 	case isAnnotated && saysNothing && k.allPods(hasTemplate):
 		return k.unlessRejected(write(Noted, NextStepDelay, "removed the note of its size, as its pods have that of the template", SetNote{}))
-	case !n.IsStored() && n.RecordGoal(note.Goal{}).IsEmpty(): // The goal is stored with the first change that it leads to.
+	case !n.IsStored() && n.RecordGoal(note.Goal{}).IsEmpty() && k.findPod(hasLoan) == nil: // The goal is stored with the first change that it leads to.
 		return nil
 	case n.NeedsWrite():
 		return k.unlessRejected(write(Recorded, NextStepDelay, "brought the note of its size up to date", k.setNote(n)))

@@ -91,7 +91,7 @@ func (s *podSizer) followsGoal(pod *replica, r pods.Resource) bool {
 		return !s.wasResizedSinceEvaluation(pod) || s.hasEvaluatedSize(pod)
 	case !s.looksAfterPods(), s.IsJustTurnedOff && !s.isOff(r):
 		return false
-	case n.IsRollingOut(), n.IsEdited(r): // The template decides, and its controller replaces the pod.
+	case !s.isOff(r) && (n.IsRollingOut() || n.IsEdited(r)): // The template decides, and its controller replaces the pod.
 		return false
 	case !pod.OtherResize.IsZero(): // A person has chosen its size.
 		return false

@@ -87,6 +87,16 @@ func lastResizes(pod *corev1.Pod, container string) (own, others time.Time) {
 	return own, others
 }
 
+// ResizedByAgent returns the containers of a pod that the agent has resized in place.
+func ResizedByAgent(pod *corev1.Pod) (names []string) {
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		if own, _ := lastResizes(pod, container.Name); !own.IsZero() {
+			names = append(names, container.Name)
+		}
+	}
+	return names
+}
+
 // wasResizedByAgent reports whether an amount of a resource in a pod is from a resize by the agent.
 func wasResizedByAgent(pod *corev1.Pod, r Resource) bool {
 	return slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {

@@ -22,6 +22,7 @@ type service struct {
 	program            sim.Program
 	isHeld             bool
 	isForged           bool // its team has forged one of the agent's annotations
+	hasLostNote        bool // somebody has removed a note
 	losesNotes         bool // an operator removes each note
 	answers            answers
 }

@@ -167,6 +167,7 @@ func drawRemovalOfNote(d dice) func(*trial) {
 			s.losesNotes = true
 			r.alwaysRemoveNote(s.manifest)
 		}
+		s.hasLostNote = true
 		r.removeNote(s.manifest)
 	})
 }

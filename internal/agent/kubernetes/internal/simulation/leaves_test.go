@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
@@ -82,6 +83,8 @@ func (r *trial) findLeftovers() (found []leftover) {
 				if most := largest(declared, r.templateSize(s)); has.CPURequest > most.CPURequest || has.MemoryRequest >= most.MemoryRequest+mi {
 					found = append(found, leftover{staysPending, s, pod, "is Pending and " + text})
 				}
+			case s.hasLostNote && len(pods.ResizedByAgent(pod)) == 0:
+				// Without the note, nothing tells a size that the pod has got from the agent's webhook from that of any other.
 			case r.canGetBack(s, pod):
 				found = append(found, leftover{keepsLess, s, pod, text})
 			case r.canReturnCPU(s, pod):

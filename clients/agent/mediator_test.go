@@ -56,3 +56,21 @@ func TestNoLaterReportReplacesAMove(t *testing.T) {
 		require.ElementsMatch(t, []string{"db-0", "db-1", ""}, moved)
 	})
 }
+
+func TestRescueThatIsHurriedDoesNotWaitForTheLimitOnTheRate(t *testing.T) {
+	actuator := &recorder{}
+	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 1 }, func(t *testing.T, s *server, a *agent.Agent) {
+		for _, name := range []string{"first", "killed", "near-its-limit"} {
+			r := advice(name, 1, 500, 900)
+			r.Adjustments = []*tidemarkv1.Adjustment{{Resource: "cpu", Urgent: true}}
+			s.recommend(r)
+		}
+		s.recommend(advice("routine", 1, 500, 900))
+		s.recommend(advice("also-routine", 1, 500, 900))
+		require.ElementsMatch(t, []string{"first", "routine"}, actuator.services())
+
+		a.Hurry("killed")
+		a.Hurry("also-routine")
+		require.Equal(t, []string{"killed"}, actuator.services())
+	})
+}

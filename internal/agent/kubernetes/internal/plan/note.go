@@ -112,12 +112,12 @@ func (k *noteKeeper) updateNote() *Action {
 }
 
 // noteForNextRelease gives new pods a scale-down that takes a restart, which the agent may not cause.
-func (k *noteKeeper) noteForNextRelease(lowered pods.Size, refusal *Action) *Action {
+func (k *noteKeeper) noteForNextRelease(lowered pods.Size) *Action {
 	has := k.note.Size()
 	if gets := has.Overlaid(lowered); gets != has {
 		return write(Noted, NextStepDelay, "noted the size of its next pods", k.setNote(k.note.RecordSize(gets, k.set.Replicas))).resizing(has, gets)
 	}
-	return constrain("next release", "new pods get %s, as at its next release: %s", lowered, refusal.Reason)
+	return nil
 }
 
 // DescribeKilledTemplate returns the warning for a service whose sizing is turned off, if its new pods lose a rescue by that. Otherwise it

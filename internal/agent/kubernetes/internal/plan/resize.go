@@ -11,6 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // resizer closes the difference between each pod and its Wanted size, in place where that is possible.
@@ -166,6 +167,7 @@ func (rs *resizer) orAtNextRelease(answer *Action) *Action {
 		return answer
 	}
 	var later pods.Size
+	var inPlace *Action
 	for _, pod := range rs.pods {
 		now := pod.Wanted
 		for _, r := range pods.Resources {
@@ -177,11 +179,13 @@ func (rs *resizer) orAtNextRelease(answer *Action) *Action {
 		if pod.RestartReason(now) != "" {
 			return answer // A raise takes the restart too.
 		}
-		if now != pod.Size {
-			return rs.resizePod(pod, now, PollInterval)
+		if now != pod.Size && inPlace == nil {
+			inPlace = rs.resizePod(pod, now, PollInterval)
 		}
 	}
-	return rs.noteKeeper.noteForNextRelease(later, answer)
+	// The note comes first, because the first change in place may start a cool-down.
+	remainder := constrain(model.NextRelease, "new pods get %s, as at its next release: %s", later, answer.Reason)
+	return cmp.Or(rs.noteKeeper.noteForNextRelease(later), inPlace, remainder)
 }
 
 // shrinkLaggingPod is shrink between two changes, for a pod that has started without the noted size.

@@ -65,7 +65,7 @@ func TestLoanRestsForTenMinutesAndThenTakesWhatIsFree(t *testing.T) {
 	f.run(9 * time.Minute)
 	require.EqualValues(t, 500, web.cpuRequest())
 	require.Equal(t, "node node-0", web.last.Constraint)
-	f.run(2 * time.Minute)
+	f.run(3 * time.Minute)
 	require.EqualValues(t, 1000, web.cpuRequest())
 }
 

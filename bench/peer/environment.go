@@ -103,7 +103,11 @@ func (e *environment) measure(ctx context.Context, o options, c contender) (*fig
 	log.Printf("measuring the PIDs %v for %s", c.pids(), o.duration)
 	began := time.Now()
 	var sender errgroup.Group
-	sender.Go(func() error { return k.send(ctx, o.duration, e.publish) })
+	spread := o.duration
+	if o.atOnce {
+		spread = 0
+	}
+	sender.Go(func() error { return k.send(ctx, spread, e.publish) })
 	w, err := e.measureWindow(ctx, pids, func(ctx context.Context) error { return c.awaitEnd(ctx, began, o.duration) })
 	if err := errors.Join(err, sender.Wait()); err != nil {
 		return nil, err

@@ -39,7 +39,7 @@ type options struct {
 	workloads, prometheusWorkloads  int
 	podsPerNode, kills              int
 	duration                        time.Duration
-	sizings, burst                  bool
+	sizings, burst, atOnce          bool
 }
 
 func main() {
@@ -58,6 +58,7 @@ func main() {
 	flag.DurationVar(&o.duration, "duration", 2*time.Minute, "how long each contender is measured, in whole minutes")
 	flag.BoolVar(&o.sizings, "sizings", false, "measure the Sizings of this build, in place of its other figures")
 	flag.BoolVar(&o.burst, "burst", false, "measure the webhooks while a Deployment grows to 500 pods, in place of the other figures")
+	flag.BoolVar(&o.atOnce, "at-once", false, "send all OOM kills at the beginning, instead of spreading them over the duration")
 	contenders := flag.String("contenders", strings.Join(allContenders, ","), "which contenders run")
 	flag.Parse()
 	o.contenders, o.prometheusWorkloads = strings.Split(*contenders, ","), min(o.workloads, o.prometheusWorkloads)

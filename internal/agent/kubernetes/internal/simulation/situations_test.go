@@ -131,7 +131,9 @@ var goalScenarios = map[string]scenario{
 			{ResourceName: corev1.ResourceMemory, RestartPolicy: corev1.RestartContainer},
 		}
 		w.tables.setPast(serviceOf(web), 2, content.CPU, content.Memory)
+		w.agent.mayRun = func() bool { return false } // Pods that are not ready yet would get their CPU at once, and so start a cool-down.
 		w.installOnFixedKubelet(web)
+		w.agent.mayRun = nil
 		w.run(2 * time.Minute)
 		err := expect(len(w.records(web, sim.Restarted)) == 0 && !w.wasEvictedByAgent(web), "no pod is restarted")
 		sim.SetImage(web, "image:2")

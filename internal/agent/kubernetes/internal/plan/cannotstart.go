@@ -204,6 +204,10 @@ func describeDenial(n note.Note) string {
 // size that ran, and last that of the template.
 func (s *starter) unblockPendingPods() *Action {
 	return s.firstAction(func(pod *replica) *Action {
+		if s.awaitsNodeWithoutSizing(pod) {
+			why := fmt.Sprintf("gave the pod %s the %s of new pods, as its sizing is turned off", pod.Name, s.nextSize())
+			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize())...)
+		}
 		if s.hasGivenMoreThan(pod, s.nextSize()) && s.placement.isStranded(pod, time.Time{}) {
 			why := fmt.Sprintf("gave the pod %s the %s of new pods, as %s", pod.Name, s.nextSize(), pod.DescribeNoRoom())
 			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize())...)
@@ -224,6 +228,13 @@ func (s *starter) unblockPendingPods() *Action {
 			Failed: failed, Fallback: fallback, Reason: pod.DescribeNoRoom(),
 			FoundNoNode: true, SeemedToFit: s.placement.findOtherNode(pod, failed) != nil,
 		})
+	})
+}
+
+// awaitsNodeWithoutSizing reports whether a pod has no node, and still requests more from the agent although that is turned off.
+func (s *starter) awaitsNodeWithoutSizing(pod *replica) bool {
+	return pod.Spec.NodeName == "" && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
+		return s.isOff(r) && pod.Size[r].Request > s.nextSize()[r].Request && s.note.HasGiven(r, pod.Size[r])
 	})
 }
 

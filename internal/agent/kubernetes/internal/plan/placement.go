@@ -32,8 +32,8 @@ func (p *placement) mayRunElsewhere() bool {
 	if isRefusedInPlace && p.findPod(p.isShort) == nil {
 		return false // Another node may refuse the size for the same reason.
 	}
-	if p.mayTakeSiblingsRoom() && p.findPod(p.staysDown) == nil {
-		return false // That risk is worth taking only for a replica that is down.
+	if p.mayTakeSiblingsRoom() && p.findPod(p.staysShort) == nil {
+		return false // That risk is worth taking only for a replica that cannot be rescued where it is.
 	}
 	byName := slices.SortedFunc(slices.Values(p.pods), func(a, b *replica) int { return strings.Compare(a.Name, b.Name) })
 	isBound := false
@@ -43,9 +43,9 @@ func (p *placement) mayRunElsewhere() bool {
 	return !isBound
 }
 
-// staysDown reports whether a pod is out of memory although it has got all that its node had for it.
-func (p *placement) staysDown(pod *replica) bool {
-	if pod.IsReady() || !p.isShort(pod) {
+// staysShort reports whether a pod is out of memory although it has got all that its node had for it.
+func (p *placement) staysShort(pod *replica) bool {
+	if !p.isShort(pod) {
 		return false
 	}
 	if pod.IsDeferred() {
@@ -56,22 +56,12 @@ func (p *placement) staysDown(pod *replica) bool {
 }
 
 // mayTakeSiblingsRoom reports whether a larger new pod could keep another replica from starting for good. If two are replaced at once on
-// nodes that are full, the first takes the room of both. Usually it then shrinks in place (sibling.go), but not every pod can.
+// nodes that are full, the first takes the room of both.
 func (p *placement) mayTakeSiblingsRoom() bool {
-	if p.Workload.Replicas == 1 {
-		return false
+	if p.Workload.Replicas == 1 || p.Recommendation.GetMovesWhenShort() {
+		return false // Its policy takes that risk.
 	}
-	if p.Workload.RestartsStuckResizes() {
-		return true
-	}
-	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		for _, follows := range p.followersIn(p.pods[0]) {
-			if follows[r] {
-				return true // The pod would go on reserving the size of its init container.
-			}
-		}
-		return pods.RestartsFor(p.pods[0].Container, r)
-	})
+	return !p.canAddNode(p.pods[0], p.pods[0].Size)
 }
 
 // checkLargestNode refuses unless there is a node that is large enough for a pod with a size, or an autoscaler can add one. Some nodes

@@ -45,7 +45,7 @@ func TestDecisions(t *testing.T) {
 		"a killed pod comes first":           {withQuota(3428), rescue, []int64{1074, 1280, 1074}, 1074, "ResourceQuota team", 0},
 		"a LimitRange's maximum":             {func(c *setup) { c.most = 1200 }, rescue, []int64{1200, 1200, 1200}, 1200, "has a maximum of 1200Mi", 0},
 		"a LimitRange's minimum":             {func(c *setup) { c.least = 700 }, lower, []int64{700, 700, 700}, 700, "has a minimum of 700Mi", 0},
-		"a node is shared too":               {onNodes(3328), rescue, []int64{1024, 1280, 1024}, 1280, "the node node-0 has 3328Mi", 0},
+		"a node is shared too":               {onNodes(3328), rescue, []int64{1024, 1280, 1024}, 1024, "the node node-0 has 3328Mi", 0},
 		"the kubelet says what is free":      {func(c *setup) { c.nodes, c.hidden = []int64{2048, 2048, 2048}, 900 }, rescue, []int64{1148, 1148, 1148}, 1280, "has no room", 0},
 		"a DaemonSet fits its smallest node": {all(ofKind(pods.DaemonSet), onNodes(4096, 1500, 4096)), raise, []int64{1500, 1500, 1500}, 1500, "node node-1", 0},
 		"a quota of other pods":              {preparing(quotaOfOtherPods), raise, []int64{2048, 2048, 2048}, 2048, "", 0},
@@ -63,7 +63,7 @@ func TestDecisions(t *testing.T) {
 		},
 
 		"pods move to a larger node":     {onNodes(1500, 1500, 1500, 9000), raise, []int64{2048, 2048, 2048}, 2048, "", 3},
-		"a deferred resize moves no pod": {refusing(corev1.PodReasonDeferred), raise, []int64{1024, 1024, 1024}, 2048, "has no room", 0},
+		"a deferred resize moves no pod": {refusing(corev1.PodReasonDeferred), raise, []int64{1024, 1024, 1024}, 1024, "has no room", 0},
 		"memory goes alone where CPU cannot change": {
 			func(c *setup) { c.kubelet.Refuse = pinsCPU },
 			func(db *service) { db.recommend(900, 2048, none) },

@@ -85,7 +85,7 @@ func (s *podSizer) isUnderWay(r pods.Resource) bool {
 func (s *podSizer) followsGoal(pod *replica, r pods.Resource) bool {
 	n, has := s.note, pod.Size[r]
 	switch {
-	case IsHeld(s.Recommendation):
+	case IsHeld(s.Recommendation) && !s.isOff(r): // Going back to the template is always allowed.
 		return false
 	case s.isUnderWay(r): // The server has decided that, unless it has yet to hear of a person's resize.
 		return !s.wasResizedSinceEvaluation(pod) || s.hasEvaluatedSize(pod)

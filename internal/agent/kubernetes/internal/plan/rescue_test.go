@@ -122,7 +122,7 @@ func TestRescueThatTakesNewPodsWaitsOnlyWhileAPodIsHealthy(t *testing.T) {
 
 func TestRescueLeavesTheRoomOfAReplicaThatWaitsForALargerNode(t *testing.T) {
 	db := newService(t, withReplicas(2), onNodes(2304), sized(resources(500, 500, 1024, 1024)), withSight)
-	db.rescue(1, 1100, 2048, none)
+	db.rescue(1, 1500, 2048, none)
 	db.run(20 * time.Second)
 	db.drain(0)
 	db.run(45 * time.Second)

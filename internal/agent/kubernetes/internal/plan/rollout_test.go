@@ -134,7 +134,7 @@ func TestTemplateChangesOnlyIfAllPodsMayBeReplaced(t *testing.T) {
 			raise(db)
 			db.do(test.changes...)
 			db.run(20 * time.Second)
-			require.Equal(t, test.stays == "", db.templateChanges() == 1, db.last.Reason)
+			require.Equal(t, test.stays == "", memoryOf(db.template()) == 2048, db.last.Reason)
 			require.Contains(t, db.last.Reason, test.stays)
 		})
 	}

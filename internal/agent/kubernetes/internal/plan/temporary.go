@@ -69,7 +69,7 @@ func (l *lender) wantedCPU(pod *replica) pods.Amount {
 
 // applyTemporaryCPU gives the next pod its temporary CPU, or takes that back. It waits for neither rollouts nor other pods.
 func (l *lender) applyTemporaryCPU() *Action {
-	if IsHeld(l.Recommendation) {
+	if IsHeld(l.Recommendation) && !l.isOff(pods.CPU) {
 		return nil
 	}
 	var actual *planner

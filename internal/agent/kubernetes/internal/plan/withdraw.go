@@ -42,6 +42,9 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 	if action := w.settleExtraCPU(pod); action != nil {
 		return action
 	}
+	if !pod.IsSeen() {
+		return nil // The obstacle is that of an earlier resize.
+	}
 	if w.cannotLowerLimit(pod) {
 		return w.keepLimit(pod)
 	}

@@ -26,8 +26,9 @@ const (
 	quietTime, timeToSettle = 2 * time.Minute, 10 * time.Minute
 )
 
-// judge checks the six guarantees by what the kubelets and the API server know, as the agent's simulation does. It cannot ask the real
-// scheduler where a pod would go, but need not: Karpenter has a node for any pod of a sequence.
+// judge checks the guarantees "Rescued", "No harm", "Settles", "Leaves" and "Says so" by what the kubelets and the API server know, as
+// the agent's simulation does. It cannot ask the real scheduler where a pod would go, but need not: Karpenter has a node for any pod of
+// a sequence.
 type judge struct {
 	*trial
 

@@ -29,7 +29,7 @@ test-image: ## Test the image builder, which is a separate module.
 
 .PHONY: test-install
 test-install: override IMAGE = tidemark
-test-install: $(subst %,amd64,$(IMAGE_TAR)) $(NODE_TOOLS)/disk.img $(HELM) ## Install the image with the chart on a real node.
+test-install: $(subst %,amd64,$(IMAGE_TAR)) $(REAL_NODE) $(HELM) ## Install the image with the chart on a real node.
 	@$(call test_node,install) -run TestInstall -timeout 90m -tidemark $(CURDIR)/build/release/linux_amd64/tidemark \
 	  -image $(CURDIR)/$< -tag $(VERSION) -helm $(HELM) $(ARGS)
 

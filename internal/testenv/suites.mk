@@ -138,11 +138,11 @@ BEFORE_karpenter = rm -rf build/karpenter
 NEEDS_neighbours = build $(HELM) $(KUBEDEV)
 BEFORE_neighbours = go build -C internal/e2e/neighbours -o $(CURDIR)/build/vpa-updater k8s.io/autoscaler/vertical-pod-autoscaler/pkg/updater
 FLAGS_neighbours = -parallel=4
-NEEDS_node       = build $(NODE_TOOLS)/disk.img $(STATE_METRICS)
+NEEDS_node       = build $(REAL_NODE) $(STATE_METRICS)
 FLAGS_node       = $(NODE_FLAGS) -kube-state-metrics $(STATE_METRICS)
 NEEDS_sdk        = $(BUF) $(GO_PLUGINS)
 
-NODE_FLAGS = -v -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(CURDIR)/build/node
+NODE_FLAGS = -v -tools $(NODE_TOOLS) -kubelet $(KUBELET) -tidemark $(CURDIR)/build/tidemark -logs $(CURDIR)/build/node
 test_node = cd internal/e2e/node && $(call go_test,$1) . $(NODE_FLAGS)
 
 .PHONY: e2e
@@ -162,16 +162,16 @@ test-docs: ## Check the manual, run the commands of the README and the guides, a
 test-groups: ## Resize groups while processes are killed. TIDEMARK_TIDB_CRD=FILE uses TiDB's own CRD.
 test-karpenter: ## Run the chart beside the real Karpenter, with played kubelets. ARGS="-run /boost" runs one case.
 test-neighbours: ## Run VPA's updater and admission controller, and KEDA's client, against their agents.
-test-node: ## Run all scenarios against a real kubelet in QEMU. ARGS="-run /leak" runs one.
+test-node: ## Run all scenarios against a real kubelet in QEMU. ARGS="-run TestNode/leak" runs one.
 test-safety: ## Check the brake and holds through restarts and outages.
 $(E2E_TARGETS): test-%:
 	@$(MAKE) --no-print-directory e2e SUITE=$*
 
 .PHONY: test-databases record-loads test-exporters
-test-databases: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(STATE_METRICS) build engine ## Run PostgreSQL, MariaDB, Redis and a JVM on the real node.
+test-databases: $(REAL_NODE) $(DATABASES)/data.img $(STATE_METRICS) build engine ## Run PostgreSQL, MariaDB, Redis and a JVM on the real node.
 	@$(call test_node,databases) -count=1 -timeout 120m -databases $(DATABASES) -kube-state-metrics $(STATE_METRICS) -run TestDatabases $(ARGS)
 
-record-loads: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img ## Record the kernel's counters under many loads, for the tests of thrashing (45 minutes).
+record-loads: $(REAL_NODE) $(DATABASES)/data.img ## Record the kernel's counters under many loads, for the tests of thrashing (45 minutes).
 	@$(call test_node,record-loads) -count=1 -timeout 90m -databases $(DATABASES) -run TestRecordLoads -recording $(CURDIR)/internal/kube/testdata/loads.csv $(ARGS)
 
 test-exporters: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(EXPORTERS)/mongodb/bin/mongod ## Check the descriptions of engines against real ones and their exporters.

@@ -8,10 +8,10 @@ PROTOC_GEN_GO_VERSION      := v1.36.12
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GRPC_GATEWAY_VERSION       := v2.29.0
 BUF_VERSION                := 1.75.0
-# The released Kubernetes of the gate and of the real node.
+# The released Kubernetes of the gate, and of the real node's scenarios about the bug in its kubelet.
 KUBERNETES_VERSION         := 1.34.3
 ETCD_VERSION               := 3.4.16
-# The newer Kubernetes that kubedev is compiled from.
+# The newer Kubernetes that kubedev is compiled from, and so are the real node's kubelet and control plane.
 KUBEDEV_VERSION            := $(shell sed -n 's|^\tk8s.io/kubernetes ||p' internal/testenv/kubedev/go.mod)
 KARPENTER_VERSION          := $(shell awk '$$1 == "sigs.k8s.io/karpenter" {print $$2}' internal/testenv/karpenter/go.mod)
 # The first ClickHouse whose library can start its own TCP server.
@@ -44,9 +44,13 @@ KUBERNETES    := $(TOOLS)/kubernetes/$(KUBERNETES_VERSION)-$(ETCD_VERSION)/bin/k
 KUBEDEV       := $(TOOLS)/kube-apiserver/$(KUBEDEV_VERSION)-$(call checksum,$(KUBEDEV_INPUTS))/kubedev
 KARPENTER     := $(TOOLS)/karpenter/$(KARPENTER_VERSION)-$(call checksum,internal/testenv/karpenter/go.mod)/karpenter
 NODE_TOOLS    := $(TOOLS)/node/$(KUBERNETES_VERSION)-$(NODE_DEBIAN_SUITE)-$(call checksum,$(NODE_INPUTS))
+KUBELET       := $(TOOLS)/kubelet/$(KUBEDEV_VERSION)-$(call checksum,internal/testenv/kubedev/go.mod)/bin/kubelet
 STATE_METRICS := $(TOOLS)/kube-state-metrics/$(KUBE_STATE_METRICS_VERSION)/kube-state-metrics
 DATABASES     := $(TOOLS)/databases/$(NODE_DEBIAN_SUITE)-$(call checksum,$(DATABASES_INPUTS))
 EXPORTERS     := $(TOOLS)/exporters/$(MONGODB_VERSION)-$(MONGODB_EXPORTER_VERSION)-$(MEMCACHED_EXPORTER_VERSION)
+
+# What a suite needs to start the real node.
+REAL_NODE := $(NODE_TOOLS)/disk.img $(KUBELET)
 
 # The embedded ClickHouse engine; any process of ours that needs it looks here first.
 ENGINES    := internal/engine/libchdb/packages.txt
@@ -97,12 +101,22 @@ controlplane: $(KUBERNETES)
 $(KUBERNETES):
 	@$(once); $(call conda,kubernetes-server=$(KUBERNETES_VERSION) etcd=$(ETCD_VERSION))
 
-# The flags set the version that it reports, as in the released one.
+# build_kubernetes compiles in kubedev's module. Its flags set the version that the programs report, as in the released ones.
+build_kubernetes = version=$(KUBEDEV_VERSION); minor=$${version\#v1.}; package=k8s.io/component-base/version; \
+  nice go build -C internal/testenv/kubedev \
+    -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}"
+
 $(KUBEDEV):
 	@echo "building kubedev, which contains kube-apiserver (once, a few minutes)" >&2
-	@$(once); version=$(KUBEDEV_VERSION); minor=$${version#v1.}; package=k8s.io/component-base/version; \
-	  nice go build -C internal/testenv/kubedev -o $@ \
-	    -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}" .
+	@$(once); $(build_kubernetes) -o $@ .
+
+# A kubelet must not be newer than its API server, so the control plane is built beside it. They are the tools of the module.
+# Go names etcd after its package. The folder gets its name last, so that an interrupted build leaves no kubelet without the others.
+$(KUBELET):
+	@echo "building the kubelet and its control plane (once, ten minutes or more)" >&2
+	@$(once); $(build_kubernetes) -o $(@D).partial/ tool; \
+	  mv $(@D).partial/server $(@D).partial/etcd; \
+	  mv $(@D).partial $(@D)
 
 # Its CRDs go into a folder beside it.
 $(KARPENTER):

@@ -13,7 +13,8 @@
 // pod does not start unless the test plays their parts. The admission plugin ServiceAccount is off, as pods would wait for
 // accounts that nothing creates. Everything else has the default of its release, among it every feature gate.
 //
-// It is a module of its own so that the product depends on neither Kubernetes nor this etcd.
+// It is a module of its own so that the product depends on neither Kubernetes nor this etcd. The module's tools are the kubelet
+// and the control plane of the real node, internal/e2e/node.
 package main
 
 import (

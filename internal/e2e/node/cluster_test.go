@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -28,10 +29,25 @@ const (
 	apiServiceIP = "10.96.0.1"
 )
 
+// release is a version of Kubernetes. The control plane and the kubelet have the same one. Only kubectl and kube-proxy are always
+// those of the old release.
+type release struct {
+	bin string // directory of the control plane and the kubelet
+
+	isInImage bool // the node's image has this kubelet already
+}
+
+// currentRelease is built from the module of kubedev.
+func currentRelease() release { return release{bin: filepath.Dir(*kubelet)} }
+
+// oldRelease has the kubelet that mishandles the resize of a container that is down.
+func oldRelease() release { return release{bin: *toolsDir + "/kube/bin", isInImage: true} }
+
 // cluster is a control plane on the host's loopback and a node in QEMU.
 type cluster struct {
 	*guest // the node that all scenarios share
 
+	release     release
 	dir         string
 	client      kubernetes.Interface
 	certificate []byte
@@ -43,7 +59,7 @@ type cluster struct {
 
 // startCluster starts a cluster. With the archive of an image, the node also has that image, Services and DNS. Further
 // drives are given as to QEMU, and are the node's /dev/vdc and following.
-func startCluster(t *testing.T, image string, drives ...string) *cluster {
+func startCluster(t *testing.T, r release, image string, drives ...string) *cluster {
 	begin := time.Now()
 	require.NoError(t, os.MkdirAll(*logsDir, 0o755))
 	dir, err := os.MkdirTemp(*logsDir, "run-") //nolint:usetesting // it outlives a failed test
@@ -55,7 +71,7 @@ func startCluster(t *testing.T, image string, drives ...string) *cluster {
 		}
 		require.NoError(t, os.RemoveAll(dir))
 	})
-	c := &cluster{guest: newGuest(nodeName), dir: dir, token: rand.Text(), image: image, apiPort: freePort()}
+	c := &cluster{guest: newGuest(nodeName), release: r, dir: dir, token: rand.Text(), image: image, apiPort: freePort()}
 	c.writeCredentials(t)
 	c.startControlPlane(t)
 	c.startNode(t, c.guest, c.dir, drives)
@@ -109,7 +125,7 @@ users: [{name: test, user: {token: %q}}]
 }
 
 func (c *cluster) startControlPlane(t *testing.T) {
-	bin := *toolsDir + "/kube/bin/"
+	bin := c.release.bin + "/"
 	etcd, peer := "http://"+loopback(freePort()), "http://"+loopback(freePort())
 	start(t, c.dir, "etcd", bin+"etcd", "--data-dir", t.TempDir(), "--unsafe-no-fsync", "--listen-client-urls", etcd,
 		"--advertise-client-urls", etcd, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "default="+peer)

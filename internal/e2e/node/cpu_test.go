@@ -30,21 +30,21 @@ const (
 )
 
 // cpuLimit returns what the kernel allows the container db: the lower of its own limit and that of its pod.
-func (d *database) cpuLimit() int {
-	p := d.pods.live()[0]
-	answer := d.cluster.shell(d.t, fmt.Sprintf("cd %s && read pod _ <cpu.max && read own period <%s/cpu.max && echo $pod $own $period",
+func (s *scenario) cpuLimit() int {
+	p := s.pods.live()[0]
+	answer := s.cluster.shell(s.t, fmt.Sprintf("cd %s && read pod _ <cpu.max && read own period <%s/cpu.max && echo $pod $own $period",
 		p.cgroupDir(), strings.TrimPrefix(p.container("db").ContainerID, "containerd://")))
 	var pod, own, period int
 	_, err := fmt.Sscan(answer, &pod, &own, &period)
-	require.NoError(d.t, err, answer)
+	require.NoError(s.t, err, answer)
 	return 1000 * min(pod, own) / period
 }
 
 func (p pod) cpuRequest() int { return int(p.Spec.Containers[0].Resources.Requests.Cpu().MilliValue()) }
 
 // cpuRequests returns the requests that the pods have had, in order.
-func (d *database) cpuRequests() (requests []int) {
-	for _, p := range d.pods.all() {
+func (s *scenario) cpuRequests() (requests []int) {
+	for _, p := range s.pods.all() {
 		requests = append(requests, p.cpuRequest())
 	}
 	return slices.Compact(requests)

@@ -37,7 +37,7 @@ func startSite(t *testing.T, kinds ...string) *site {
 		}
 		s.drives[kind] <- fmt.Sprintf("/dev/vd%c", 'd'+i)
 	}
-	s.cluster = startCluster(t, "", drives...)
+	s.cluster = startCluster(t, currentRelease(), "", drives...)
 	s.kubectl(t, "", "create", "namespace", "tidemark")
 	s.mustShell(t, "mkdir /programs && mount -t ext4 -o ro /dev/vdc /programs")
 	return s
@@ -79,7 +79,6 @@ func TestDatabases(t *testing.T) {
 	share("cpu-idle", rareQueriesRaiseNothing)
 	run("cpu-boost", boostedJVMStartsFaster)
 	run("cpu-starved", starvedDatabaseRecovers)
-	run("cpu-lent", lentCPUGoesToTheDatabaseThatNeedsIt)
 	run("cpu-prometheus", prometheusAloneAnswersSurge)
 	var givingBack sync.WaitGroup // That takes up to a quarter of an hour, and leaves the core to the other scenarios.
 	defer givingBack.Wait()

@@ -47,8 +47,13 @@ func (c *cluster) startNode(t *testing.T, g *guest, dir string, drives []string)
 	writeFile(t, dir, "kubelet.yaml", readFile(t, "testdata/kubelet.yaml")+"port: "+g.kubeletPort+"\n")
 	testdata, err := filepath.Abs("testdata")
 	require.NoError(t, err)
-	_, err = output(command(dir, "tar", "-cf", "etc.tar", "kubeconfig.next", "kubelet.yaml",
-		"-C", c.dir, "tls.crt", "tls.key", "client.crt", "-C", testdata, "volume-plugins"))
+	tar := []string{
+		"tar", "-cf", "etc.tar", "kubeconfig.next", "kubelet.yaml", "-C", c.dir, "tls.crt", "tls.key", "client.crt", "-C", testdata, "volume-plugins",
+	}
+	if !c.release.isInImage {
+		tar = append(tar, "-C", filepath.Dir(c.release.bin), "bin/kubelet")
+	}
+	_, err = output(command(dir, tar...))
 	require.NoError(t, err)
 
 	// With restrict=on the guest reaches nothing but the API server.
@@ -92,10 +97,18 @@ func (c *cluster) startNode(t *testing.T, g *guest, dir string, drives []string)
 		return strings.Contains(string(console), "localhost/hog")
 	})
 	g.mustShell(t, "hostname "+g.name+" && mv /etc/kubeconfig.next /etc/kubeconfig")
+	var node *corev1.Node
 	await(t, "the node is ready", func() bool {
-		node, err := c.client.CoreV1().Nodes().Get(t.Context(), g.name, metav1.GetOptions{})
+		node, err = c.client.CoreV1().Nodes().Get(t.Context(), g.name, metav1.GetOptions{})
 		return err == nil && node.Status.NodeInfo.KubeletVersion != "" && len(node.Spec.Taints) == 0
 	})
+
+	// The agent tells by this version whether the kubelet needs its repair.
+	info := node.Status.NodeInfo
+	server, err := c.client.Discovery().ServerVersion()
+	require.NoError(t, err)
+	require.Equal(t, server.GitVersion, info.KubeletVersion, "the kubelet has the version of the control plane")
+	t.Logf("the node %s has the kubelet %s, %s and Linux %s", g.name, info.KubeletVersion, info.ContainerRuntimeVersion, info.KernelVersion)
 }
 
 // shell runs a script on the node and returns its output.

@@ -38,7 +38,7 @@ type installation struct {
 
 func TestInstall(t *testing.T) {
 	testenv.Only(t, "install")
-	c := startCluster(t, *imageArchive)
+	c := startCluster(t, currentRelease(), *imageArchive)
 	s := &installation{scenario: newScenario(t, c, "prod")}
 	require.NoError(t, os.Symlink(doctest.Path("deploy"), filepath.Join(s.dir, "deploy")))
 	s.shell = doctest.Shell{Dir: s.dir, Env: []string{

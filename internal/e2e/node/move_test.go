@@ -42,7 +42,7 @@ func replicaThatIsDownMovesWithItsData(t *testing.T, s *scenario, drives []strin
 	moved := s.awaitPod("the successor runs", func(p pod) bool { return p.UID == created.UID && p.isRunning() })
 	require.Equal(t, s.second.name, moved.Spec.NodeName)
 	require.Equal(t, data, s.second.shell(t, "cat "+moved.volumeDir()+"/data"))
-	require.Contains(t, s.kubectl("get", "events", "--output=jsonpath={.items[*].reason}"), "Moved")
+	require.Contains(t, s.eventReasons(), "Moved")
 
 	var answer tidemarkv1.Recommendation
 	require.NoError(t, protojson.Unmarshal([]byte(s.mustTidemark("evaluate", s.service, "--output=json")), &answer))

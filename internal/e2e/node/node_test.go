@@ -23,6 +23,7 @@ import (
 
 var (
 	toolsDir         = flag.String("tools", "", "directory that testdata/build.sh has filled")
+	kubelet          = flag.String("kubelet", "", "binary of the current kubelet, in a directory bin with its control plane")
 	logsDir          = flag.String("logs", "", "directory for the logs")
 	keepLogs         = flag.Bool("keep", false, "keep the logs even if all scenarios pass")
 	binary           = flag.String("tidemark", "", "binary to test")
@@ -35,7 +36,7 @@ var (
 func TestNode(t *testing.T) {
 	testenv.Only(t, "node")
 	drives := createSharedDrives(t)
-	c := startCluster(t, "", drives...)
+	c := startCluster(t, currentRelease(), "", drives...)
 	c.kubectl(t, "", "create", "namespace", "tidemark")
 	run := func(name string, test func(*testing.T, *scenario)) {
 		t.Run(name, func(t *testing.T) { test(t, newScenario(t, c, name)) })
@@ -68,7 +69,7 @@ func TestNode(t *testing.T) {
 
 	run("packed-burstable", burstableIsRescuedOnAFullNode)
 	run("packed-down", replicaThatIsDownRunsOnceThereIsRoom)
-	run("packed-down-in-place", replicaThatMayNotRestartIsRescuedInPlace)
+	run("packed-lent", lentCPUReturnsForAPendingPod)
 	run("both-sources", killCountsOnceWithBothSources) // alone, because it watches all namespaces
 	run("move", func(t *testing.T, s *scenario) { replicaThatIsDownMovesWithItsData(t, s, drives) })
 	run("child-killed", killOfChildProcessCounts) // last, because it reconfigures the kubelet
@@ -125,14 +126,19 @@ func crashLoopIsRescued(t *testing.T, s *scenario) {
 	s.upKubernetes()
 	s.startAgent()
 	requireRescue(t, s, 128, 3*time.Minute)
+	requireInPlace(t, s)
 }
 
 // This container dies before anybody has seen it run.
 func fastCrashLoopIsRescued(t *testing.T, s *scenario) {
-	s.upKubernetes("--policy", writeFile(t, s.dir, "policy.yaml", "defaults: {min: {memory: 4Mi}, step: {memory: 4Mi}}"))
+	s.upKubernetes("--policy", writeFile(t, s.dir, "policy.yaml", "defaults: {"+smallSteps+"}"))
 	s.startAgent()
 	requireRescue(t, s, 8, 3*time.Minute)
+	requireInPlace(t, s)
 }
+
+// smallSteps are the fields of a policy for a container of a few MiB.
+const smallSteps = "min: {memory: 4Mi}, step: {memory: 4Mi}"
 
 func prometheusAloneRescuesCrashLoop(t *testing.T, s *scenario) {
 	s.up("--prometheus-url", s.cluster.startPrometheus(t))
@@ -165,6 +171,15 @@ func requireRescue(t *testing.T, s *scenario, limit int, within time.Duration) {
 	s.first("the pod is patched", func(p pod) bool { return p.limit() > limit })
 	since, got := s.awaitHolds("db", 3*limit)
 	measured(t, fmt.Sprintf("creation to running with %dMi", got), since.Sub(created), within)
+}
+
+// requireInPlace checks that the scenario's only pod has been neither replaced nor repaired.
+func requireInPlace(t *testing.T, s *scenario) {
+	versions := s.pods.all()
+	for _, p := range versions {
+		require.Equal(t, versions[0].UID, p.UID, "it is resized in place")
+	}
+	require.NotContains(t, s.eventReasons(), "Nudged", "this kubelet needs no repair")
 }
 
 func leakStopsAtEightTimes(t *testing.T, s *scenario) {
@@ -280,17 +295,24 @@ func successorIsResizedWithoutWebhook(t *testing.T, s *scenario) {
 	require.NotContains(t, s.mustTidemark("evaluate", s.service, "--output=json"), "MEMORY_FOLLOWS", "nobody has scaled it down")
 }
 
-// This kubelet confirms such a resize but leaves the pod's cgroup as it was: kubernetes/kubernetes#138760.
 func resizeWhileDownReachesCgroup(t *testing.T, s *scenario) {
+	patched := resizeWhileDown(t, s)
+	since, limit := s.awaitHolds("db", 150)
+	measured(t, "patch to running", since.Sub(patched.seen), time.Minute)
+	require.Equal(t, patched.limit(), limit)
+	requireInPlace(t, s)
+}
+
+// resizeWhileDown has the agent raise a pod of 128Mi that needs 150Mi while its kubelet backs off. It returns the patched pod.
+func resizeWhileDown(t *testing.T, s *scenario) pod {
 	s.upKubernetes()
-	s.create("StatefulSet", 1, hog("db", 150, memory(128, 128)))
+	s.run("StatefulSet", hog("db", 20, memory(128, 128)))
+	s.need("db", 150)
 	s.awaitPod("the kubelet backs off", func(p pod) bool { return !p.isRunning() && p.container("db").RestartCount >= 2 })
 	s.startAgentWithoutWebhook() // so a new pod is no way out
 	patched := s.first("the pod is patched", func(p pod) bool { return p.limit() > 128 })
 	require.False(t, patched.isRunning())
-	since, limit := s.awaitHolds("db", 150)
-	measured(t, "patch to running", since.Sub(patched.seen), 3*time.Minute)
-	require.Equal(t, patched.limit(), limit, "kills at the old limit raise nothing more")
+	return patched
 }
 
 func replicasScaleDownOneAtATime(t *testing.T, s *scenario) {
@@ -320,6 +342,13 @@ func replicasScaleDownOneAtATime(t *testing.T, s *scenario) {
 			resizing[p.Name] = true
 		}
 	}
+
+	optedOut := time.Now()
+	s.kubectl("annotate", "statefulset/db", "tidemark.dev/opt-out=true")
+	for _, p := range before {
+		await(t, p.Name+" has its manifest's size in its first container", func() bool { return s.cgroup(p, "db").limit == limit })
+	}
+	measured(t, "opt-out to all replicas at their manifest's size", time.Since(optedOut), patience)
 }
 
 func (s *scenario) connect() *tidemark.Client {

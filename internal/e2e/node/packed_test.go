@@ -52,51 +52,38 @@ func (s *scenario) leave() time.Time {
 func burstableIsRescuedOnAFullNode(t *testing.T, s *scenario) {
 	s.upKubernetes()
 	s.startAgent()
-	before := s.run("StatefulSet", hog("db", 60, memory(128, 128)))
+	s.run("StatefulSet", hog("db", 60, memory(128, 128)))
 	filler := s.pack(corev1.ResourceMemory, "0")
 
 	begin := time.Now()
 	s.need("db", 150)
 	since, limit := s.awaitHolds("db", 150)
 	measured(t, fmt.Sprintf("need to running with a limit of %dMi", limit), since.Sub(begin), time.Minute)
-	rescued := s.pods.live()[0]
-	events := s.kubectl("get", "events", "--output=jsonpath={.items[*].message}")
-	if !strings.Contains(events, "as its resize did not take") { // This kubelet may never show the container running between two kills.
-		require.Equal(t, before.UID, rescued.UID, "it is resized in place")
-	}
-	require.Equal(t, 128, rescued.request(), "the request stays")
+	requireInPlace(t, s)
+	require.Equal(t, 128, s.pods.live()[0].request(), "the request stays")
 
 	left := filler.leave()
 	followed := s.awaitPod("the request has followed the limit", func(p pod) bool { return p.request() == p.limit() })
 	measured(t, "room to the full request", followed.seen.Sub(left), time.Minute)
 }
 
-// This kubelet brings a limit into force only while the container runs, which is for about a second here. If the agent misses that
-// twice, the default policy lets it replace the pod.
 func replicaThatIsDownRunsOnceThereIsRoom(t *testing.T, s *scenario) {
-	s.upKubernetes()
 	requireRescueOnceThereIsRoom(t, s)
-	require.NotContains(t, s.kubectl("get", "events", "--output=jsonpath={.items[*].reason}"), "Moved")
+	requireInPlace(t, s)
 }
 
-func replicaThatMayNotRestartIsRescuedInPlace(t *testing.T, s *scenario) {
-	s.upKubernetes("--policy", writeFile(t, s.dir, "policy.yaml", "defaults: {disruption: none}"))
-	down := requireRescueOnceThereIsRoom(t, s)
-	require.Equal(t, down.UID, s.pods.live()[0].UID, "it is resized in place")
-}
-
-// requireRescueOnceThereIsRoom returns the pod that was down for lack of room. It has a directory of the node, so it cannot move.
-func requireRescueOnceThereIsRoom(t *testing.T, s *scenario) pod {
+// requireRescueOnceThereIsRoom runs a pod that is down for lack of room. It has a directory of the node, so it cannot move.
+func requireRescueOnceThereIsRoom(t *testing.T, s *scenario) {
+	s.upKubernetes()
 	s.startAgent()
 	s.run("StatefulSet", hog("db", 60, "{limits: {cpu: 500m, memory: 128Mi}}"))
 	filler := s.pack(corev1.ResourceMemory, "100Mi")
 
 	s.need("db", 260)
-	s.awaitPod("it is killed with all that was free, but for the room of a repair", func(p pod) bool { return p.limit() >= 227 && s.peak(p) >= 227 })
+	s.awaitPod("it is killed with all that was free, but for the room of an old kubelet's repair", func(p pod) bool { return p.limit() >= 227 && s.peak(p) >= 227 })
 	var said string
 	await(t, "status names who holds the room", func() bool {
-		status := s.status()
-		said = strings.Join(slices.Concat(status.Problems, status.Warnings), "\n")
+		said = s.status().String()
 		return strings.Contains(said, filler.namespace+"/db-0")
 	})
 	t.Log(said)
@@ -105,37 +92,38 @@ func requireRescueOnceThereIsRoom(t *testing.T, s *scenario) pod {
 		explanation, _ := s.tidemark("explain", s.service, "--verbose")
 		return strings.Contains(explanation, "to make room")
 	})
-	down := s.awaitPod("the kubelet backs off", func(p pod) bool { return !p.isRunning() && p.container("db").RestartCount >= 4 })
+	s.awaitPod("the kubelet backs off", func(p pod) bool { return !p.isRunning() && p.container("db").RestartCount >= 4 })
 
 	left := filler.leave()
 	since, limit := s.awaitHolds("db", 260)
 	measured(t, fmt.Sprintf("room to running with %dMi", limit), since.Sub(left), 30*time.Second)
-	return down
+	require.NotContains(t, s.eventReasons(), "Moved")
 }
 
-func lentCPUGoesToTheDatabaseThatNeedsIt(t *testing.T, d *database) {
-	d.guaranteedCPU = smallCPU
-	d.up()
-	d.createQuietPostgres()
-	most := d.mostQueries()
-	time.Sleep(40 * time.Second) // until the kubelet's samples no longer show that load
-	d.startSource()
-	d.startAgent()
+// The borrower is a busy loop, which is short of CPU throughout.
+func lentCPUReturnsForAPendingPod(t *testing.T, s *scenario) {
+	const lentCPU = 4 * smallCPU
+	s.upKubernetes("--policy", writeFile(t, s.dir, "policy.yaml", fmt.Sprintf("defaults: {max: {cpu: %dm}}", lentCPU)))
+	s.startAgent()
+	before := s.run("StatefulSet", fmt.Sprintf(`{name: db, image: "localhost/redis:1", command: [sh, -c, "while :; do :; done"],
+        resources: {limits: {cpu: %dm, memory: 64Mi}}}`, smallCPU))
+	await(t, "it has borrowed CPU", func() bool { return s.cpuLimit() == lentCPU })
+	filler := s.pack(corev1.ResourceCPU, "0")
+	require.Equal(t, lentCPU, s.cpuLimit(), "nobody has needed it yet")
 
-	d.createNamed(neighbourName, "StatefulSet", 1, d.container(32, "while [ ! -e /need/idle ]; do :; done; exec sleep 86400"))
-	lent := func() int64 {
-		p, err := d.cluster.client.CoreV1().Pods(d.namespace).Get(t.Context(), neighbourName+"-0", metav1.GetOptions{})
-		if err != nil {
-			return 0
-		}
-		return p.Spec.Containers[0].Resources.Requests.Cpu().MilliValue()
-	}
-	await(t, "the neighbour has borrowed CPU", func() bool { return lent() >= 6*smallCPU })
-	d.need("idle", 1)
-	d.pack(corev1.ResourceCPU, "0")
-	time.Sleep(40 * time.Second) // until the samples show that it is idle
-	require.GreaterOrEqual(t, lent(), int64(6*smallCPU), "nobody has needed it yet")
+	created := time.Now()
+	s.createNamed(neighbourName, "StatefulSet", 1, hog("db", 1, memory(64, 64))) // It lacks only a sixth of the loan.
+	await(t, "the whole loan has returned", func() bool { return s.cpuLimit() == smallCPU })
+	measured(t, "pending pod to returned loan", time.Since(created), time.Minute)
+	await(t, "the neighbour runs", func() bool {
+		p, err := s.cluster.client.CoreV1().Pods(s.namespace).Get(t.Context(), neighbourName+"-0", metav1.GetOptions{})
+		return err == nil && p.Status.Phase == corev1.PodRunning
+	})
+	measured(t, "pending pod to running", time.Since(created), 2*time.Minute)
 
-	d.surge(most, 2*time.Minute)
-	require.GreaterOrEqual(t, lent(), int64(smallCPU), "it keeps its own")
+	requests := s.cpuRequests()
+	filler.leave()
+	time.Sleep(45 * time.Second) // for a loan that must not come
+	require.Equal(t, requests, s.cpuRequests(), "loans rest on this node, although it has room again")
+	require.Equal(t, before.container("db").ContainerID, s.pods.live()[0].container("db").ContainerID, "it has not restarted")
 }

@@ -172,10 +172,17 @@ func (s *scenario) mustTidemark(args ...string) string {
 	return stdout
 }
 
+// eventReasons returns the reasons of the namespace's Events.
+func (s *scenario) eventReasons() []string {
+	return strings.Fields(s.kubectl("get", "events", "--output=jsonpath={.items[*].reason}"))
+}
+
 type status struct {
 	Watchers           int
 	Problems, Warnings []string
 }
+
+func (st status) String() string { return strings.Join(slices.Concat(st.Problems, st.Warnings), "\n") }
 
 func (s *scenario) status() (result status) {
 	stdout, _ := s.tidemark("status", "--output=json") // problems make it fail

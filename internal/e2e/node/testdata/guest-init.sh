@@ -1,7 +1,8 @@
 #!/bin/sh
 # Process 1 of the guest. Never run it on the host.
 [ $$ = 1 ] || exit 1
-export PATH=/usr/bin GOGC=400 GODEBUG=asyncpreemptoff=1
+# The image has the released kubelet. A run that needs the current one brings it in /etc/bin.
+export PATH=/etc/bin:/usr/bin GOGC=400 GODEBUG=asyncpreemptoff=1
 mount -t proc proc /proc
 mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev

@@ -95,9 +95,7 @@ func (s *step) setNote(ctx context.Context, note *kube.Note) error {
 	case s.Workload.StrictOperator != "":
 		err = s.setNoteElsewhere(ctx, annotation, value)
 	case !s.Workload.IsCustom():
-		if err = s.annotateWorkload(ctx, annotation, value); err == nil && !s.actuator.DryRun {
-			s.countRemovals(annotation, value)
-		}
+		err = s.annotateWorkload(ctx, annotation, value)
 	case resource.Kind.Annotate:
 		err = s.annotateResource(ctx, resource, annotation, value)
 	case !s.actuator.DryRun:
@@ -105,6 +103,9 @@ func (s *step) setNote(ctx context.Context, note *kube.Note) error {
 	}
 	if err != nil {
 		return fmt.Errorf("note the size on the workload: %w", err)
+	}
+	if !s.actuator.DryRun {
+		s.countRemovals(annotation, value)
 	}
 	return nil
 }

@@ -55,7 +55,11 @@ type reader interface {
 func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
 	kind, ok := builtInKinds[key.kind]
 	if !ok {
-		return a.Operators.getWorkload(ctx, key)
+		w, err := a.Operators.getWorkload(ctx, key)
+		if err == nil {
+			a.addNotes(w)
+		}
+		return w, err
 	}
 	found, err := kind.client(a.Client).Get().Namespace(key.namespace).Resource(kind.resource).Name(key.name).Do(ctx).Get()
 	if apierrors.IsForbidden(err) {

@@ -73,6 +73,8 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 			warning = fmt.Sprintf("the pod %s was OOM-killed, and lacks its raise during a rollout%s", pod.Name, cause)
 		case pod.IsBoostKept:
 			warning = d.podSizer.awaitStart(pod).Reason
+		case pod.temporaryConstraint != nil && d.temporary.current == d.temporary.target: // No change is left whose report would say so.
+			warning = fmt.Sprintf("the pod %s lacks a part of the temporary CPU that its service has: %s", pod.Name, pod.temporaryConstraint.Reason)
 		case d.lagsBehind(pod):
 			if isOverdue(pod.CreationTimestamp.Time) {
 				warning = fmt.Sprintf("the pod %s does not have the noted size of %s yet%s", pod.Name, d.note.Size(), cause)

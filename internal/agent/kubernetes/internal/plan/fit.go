@@ -122,7 +122,7 @@ func (ft *fitter) fitNote(has, want, asked pods.Size) (pods.Size, *Action) {
 	parted := ft.findPod(func(pod *replica) bool { return ft.note.HasLimitAlone() && !pod.Size[pods.Memory].IsGuaranteed() })
 	return ft.fit(parted, has, want, func(r pods.Resource, amount pods.Amount) *Action {
 		tried := want[r]
-		if r == pods.Memory && asked[r].Request > 0 && ft.findPod(ft.isShort) != nil {
+		if r == pods.Memory && amount.Request <= asked[r].Request && ft.findPod(ft.isShort) != nil {
 			tried = amount // A pod that is short gets what its node has, whatever has failed, and its successor must not have less.
 		}
 		return cmp.Or(ft.checkNotFailed(nil, r, tried), ft.budgets.checkLimitRanges(pod, r, amount), ft.checkInPlace(pod, r, has[r], amount),

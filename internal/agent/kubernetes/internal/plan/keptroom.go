@@ -56,6 +56,8 @@ func (l *loader) loadKeptRoom() {
 		for _, kept := range l.notedRoom(l.note) {
 			l.kept = append(l.kept, kept.LimitedTo(successor.Pod))
 		}
+		// That pod may have to be replaced to get a smaller size, and then nothing shows the need for a moment.
+		l.awaited = awaitedSuccessor{evicted: l.note.Moves().Last(), until: l.now.Add(maxAwaitedSuccessor), kept: l.kept}
 		return
 	}
 	switch awaited := l.awaited; {

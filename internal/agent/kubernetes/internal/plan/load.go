@@ -126,10 +126,10 @@ func (l *loader) readNote() note.Note {
 	return n
 }
 
-// waitsWithARescue reports whether a pod finds no node with the recommended memory, after a kill at the memory of its template.
+// waitsWithARescue reports whether a pod waits for a node with the recommended memory, after a kill at the memory of its template.
 func (l *loader) waitsWithARescue(pod *replica) bool {
 	has, declared := pod.Size[pods.Memory], l.note.Template()[pods.Memory]
-	if !l.looksAfterPods() || !pod.FindsNoRoomFor(pods.Memory) || has.Request <= declared.Request {
+	if !l.looksAfterPods() || pod.Unschedulable() == nil || has.Request <= declared.Request {
 		return false
 	}
 	return l.wasKilledAt(declared) && (has.Request == l.current[pods.Memory].Request || has.Request == l.target[pods.Memory].Request)

@@ -101,7 +101,7 @@ func (rs *resizer) answerRejectedRaise() *Action {
 func (rs *resizer) sizeAtOnce(pod *replica) pods.Size {
 	size := pod.Wanted
 	isDownUnderLimit := pod.IsDown() && pod.Size[pods.CPU].Limit > 0
-	if isDownUnderLimit && rs.Recommendation.GetWorkload() != nil {
+	if isDownUnderLimit && rs.Recommendation.GetWorkload() != nil && !rs.isOff(pods.CPU) {
 		size[pods.CPU] = pod.Size[pods.CPU] // The pod's cgroup would keep its CPU limit, and a nudge repairs only memory.
 	}
 	if !rs.mayShrinkAtOnce(pod) {

@@ -107,7 +107,7 @@ func (l *Ledger) freeNow(budgets []*Budget) []int64 {
 	free, own := make([]int64, len(budgets)), l.ownRequests()
 	for i, b := range budgets {
 		if b.isQuota() {
-			free[i] = b.hard - l.usedOfQuota(b) - l.leftByDeparted(b)
+			free[i] = b.hard - l.usedOfQuota(b) - l.leftByDeparted(b) - l.refusedByKubelets(b)
 		} else {
 			free[i] = b.hard - l.booked(b) - b.of(own[b.id.node]) - l.keptOn(b.id.node, b.Resource, "")
 		}
@@ -130,6 +130,17 @@ func (l *Ledger) usedOfQuota(b *Budget) int64 {
 		return b.counted
 	}
 	return own + l.booked(b)
+}
+
+// refusedByKubelets returns what the service's replicas ask of a quota in resizes that are infeasible. The quota does not count those, so
+// the same room would be given out again and again.
+func (l *Ledger) refusedByKubelets(b *Budget) (amount int64) {
+	for _, pod := range l.own.Replicas {
+		if obstacle := pod.Obstacle(); obstacle != nil && obstacle.Reason == corev1.PodReasonInfeasible {
+			amount += max(0, b.usage(pod, pod.Size[b.Resource])-b.usage(pod, pod.Granted[b.Resource]))
+		}
+	}
+	return amount
 }
 
 // leftByDeparted returns the part of a quota that the successors of other workloads' pods are about to take again.

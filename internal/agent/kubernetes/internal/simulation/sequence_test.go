@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -25,6 +26,7 @@ var (
 	sequences   = flag.Uint64("sequences", 24, "how many sequences TestGuarantees plays")
 	skipsShrink = flag.Bool("no-shrink", false, "tell the story of a sequence that fails without shortening it")
 	isBrief     = flag.Bool("brief", false, "print one line with all rules that a sequence breaks, in place of its story")
+	storyFolder = flag.String("stories", "", "with -brief, the folder in which to save the story of each broken rule")
 )
 
 // sequencesForAllMechanisms is how many sequences have to reach each of the mechanisms.
@@ -150,6 +152,14 @@ func (s sequence) judge(t *testing.T, isFatal func(violation) bool) verdict {
 	return v
 }
 
+// saveStories writes a file for each violation. One that depends on the order of goroutines may not come again.
+func (v verdict) saveStories(t *testing.T, seed uint64) {
+	for i, broken := range v.violations {
+		story := fmt.Sprintf("%s\n\n%s%s", broken, v.trial.opening, broken.story)
+		require.NoError(t, os.WriteFile(filepath.Join(*storyFolder, fmt.Sprintf("%d-%d.txt", seed, i+1)), []byte(story), 0o600))
+	}
+}
+
 // listRules returns each rule that was broken once, in the order of the trials.
 func (v verdict) listRules() string {
 	var rules []string
@@ -196,6 +206,9 @@ func checkSequence(t *testing.T, seed uint64) *trial {
 		if len(v.violations) > 0 {
 			fmt.Fprintf(os.Stdout, "seed %d: %s\n", seed, v.listRules()) // The log of a test would come only at its end.
 			t.Fail()
+		}
+		if *storyFolder != "" {
+			v.saveStories(t, seed)
 		}
 		return v.trial
 	}

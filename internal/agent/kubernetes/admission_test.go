@@ -105,6 +105,7 @@ func TestNoteCountsBeforeTheWatchShowsIt(t *testing.T) {
 	defer s.watchGate.Unlock()
 
 	raise := s.memoryAdvice("db", 2048, 3072)
+	s.controller.Observe(raise.GetService(), raise)
 	require.Eventually(t, func() bool {
 		_, _, _ = s.controller.ApplyWithLimits(t.Context(), raise)
 		set, err := s.Client.AppsV1().StatefulSets(s.namespace).Get(t.Context(), "db", metav1.GetOptions{})

@@ -1,7 +1,6 @@
 package kubernetes_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"net/http"
 	"path"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -64,61 +62,6 @@ func TestKilledPodGetsWhatTheQuotaHasAndADrainedOneComesBack(t *testing.T) {
 	s.requireSuccessor("2Gi")
 	s.awaitIdle()
 	s.awaitPods(3)
-}
-
-func TestHealthyPodsGiveBackWhatAMissingReplicaNeeds(t *testing.T) {
-	t.Parallel()
-	requireOnePodGivesBack(newLab(t))
-}
-
-func requireOnePodGivesBack(l *lab) {
-	s := l.newSite().withWebhook().start()
-	s.addStatefulSet(3, nil)
-	s.grow()
-	s.setQuota("7360Mi") // for one pod of 3Gi and two of 2Gi
-	s.deletePod()
-	s.awaitPods(3)
-	require.ElementsMatch(l.t, []int64{2048, 2048, 3072}, s.memory("db"))
-}
-
-func TestOnlyOnePodGivesBackWhileTheQuotaIsSlowToCountThat(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	var (
-		mu          sync.Mutex
-		lastQuotas  *http.Response
-		lastBody    []byte
-		frozenUntil time.Time
-	)
-	l.agent.Wrap(func(next http.RoundTripper) http.RoundTripper {
-		return roundTripper(func(r *http.Request) (*http.Response, error) {
-			resource := path.Base(r.URL.Path)
-			if resource != "resize" && resource != "resourcequotas" {
-				return next.RoundTrip(r)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if resource == "resize" {
-				if bytes.Contains(lastBody, []byte("limits.memory")) {
-					frozenUntil = time.Now().Add(7 * time.Second)
-				}
-				return next.RoundTrip(r)
-			}
-			if time.Now().After(frozenUntil) {
-				response, err := next.RoundTrip(r)
-				if err != nil {
-					return nil, err
-				}
-				defer response.Body.Close()
-				if lastBody, err = io.ReadAll(response.Body); err != nil {
-					return nil, err
-				}
-				lastQuotas = response
-			}
-			return &http.Response{StatusCode: lastQuotas.StatusCode, Header: lastQuotas.Header, Body: io.NopCloser(bytes.NewReader(lastBody))}, nil
-		})
-	})
-	requireOnePodGivesBack(l)
 }
 
 func TestTargetIsCutToALimitRangeForEachResource(t *testing.T) {

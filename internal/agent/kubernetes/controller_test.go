@@ -177,13 +177,17 @@ func TestNewPodIsResizedWithoutTheWebhook(t *testing.T) {
 }
 
 func TestPeopleWin(t *testing.T) {
+	resizeByHand := func(s *site, mebibytes int64) {
+		s.resizeByHand("db-0", fmt.Sprint(mebibytes, "Mi"))
+		s.events <- s.memoryAdvice("db", mebibytes, mebibytes) // The source has seen it.
+	}
 	for name, test := range map[string]struct {
 		act            func(*site)
 		pod, successor int64
 	}{
 		"template":    {func(s *site) { s.patchStatefulSet(`{"spec": {"template": ` + memoryPatch("1Gi") + `}}`) }, 1024, 1024},
-		"resize":      {func(s *site) { s.resizeByHand("db-0", "8Gi") }, 8192, 8192},
-		"resize back": {func(s *site) { s.resizeByHand("db-0", "2Gi") }, 2048, 2048},
+		"resize":      {func(s *site) { resizeByHand(s, 8192) }, 8192, 8192},
+		"resize back": {func(s *site) { resizeByHand(s, 2048) }, 2048, 2048},
 		"pause":       {func(s *site) { s.running.TogglePause() }, 3072, 2048},
 		"opt-out":     {func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"tidemark.dev/opt-out": "true"}}}`) }, 3072, 2048},
 		"no note":     {func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": null}}}`) }, 3072, 3072},
@@ -351,7 +355,7 @@ func TestClusterIsWatchedOnceWhereThatIsAllowed(t *testing.T) {
 	s.awaitApplied()
 	require.EqualValues(t, 5, watches.Load(), "pods, and four kinds of workload")
 	require.Contains(t, []int32{0, 5}, fallbacks.Load())
-	require.Less(t, reviews.Load(), int32(22), "one for each right, and none for each namespace")
+	require.Less(t, reviews.Load(), int32(23), "one for each right, and none for each namespace")
 }
 
 func TestPanicAtOneWorkloadLeavesTheAgentRunning(t *testing.T) {

@@ -92,6 +92,9 @@ func TestReplicaThatFitsNowhereComesBack(t *testing.T) {
 			l.kubelet.SetRoom(2 << 30)
 			advice := l.advice(rolling, 2000, 4, 3, 3)
 			require.ErrorContains(t, l.apply(advice, force), "no node had room")
+			if kind == "StatefulSet" {
+				l.awaitSettled() // Its controller replaces the pod of the failed revision once that runs.
+			}
 			l.awaitPods(3)
 			before := l.pods()
 			advice.Revision++

@@ -137,6 +137,8 @@ func TestNewPodOfAnOperatorGetsTheSizeThatWasAppliedInPlace(t *testing.T) {
 	require.Equal(t, describe(resources("1", "3Gi", "2", "3Gi")), describe(resourcesOf(pod, "db")))
 	require.EqualValues(t, 1, pod.Generation, "it was not resized")
 
+	s.stop() // It would keep to its recommendation.
+
 	// The field has this size already, so the operator has no reason to do anything.
 	require.EqualValues(t, 2, d.awaitApplied(d.recommend(0, 3, 2)))
 	d.requireDeclared("2Gi")

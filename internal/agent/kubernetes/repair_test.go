@@ -82,6 +82,7 @@ func TestRescueIsNotReportedAsMadeWhileTheWatchLags(t *testing.T) {
 
 	rescue := s.memoryAdvice("db", 2048, 3072)
 	afterKill(rescue)
+	s.controller.Observe(rescue.GetService(), rescue)
 	var err error
 	require.Eventually(t, func() bool {
 		_, _, err = s.controller.ApplyWithLimits(t.Context(), rescue)

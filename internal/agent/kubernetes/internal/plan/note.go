@@ -96,7 +96,7 @@ func (k *noteKeeper) updateNote() *Action {
 	_, isAnnotated := k.Workload.Annotations[kube.NotePrefix+k.Container]
 	hasTemplate := func(pod *replica) bool { return pod.Size.Has(n.Template()) && pod.HasStarted() }
 	hasLoan := func(pod *replica) bool { return pod.HasExtraCPU && pod.Boost == nil }
-	saysNothing := n.IsEmpty() && !n.IsEdited(pods.CPU) && !n.IsEdited(pods.Memory)
+	saysNothing := n.IsEmpty() && !n.IsAhead() && !n.IsEdited(pods.CPU) && !n.IsEdited(pods.Memory)
 	switch {
 	case k.Agent.DryRun: // It shows only the first write, which should be a change of a size.
 		return nil

@@ -77,7 +77,7 @@ func (s *podSizer) goalOf(pod *replica) pods.Size {
 
 // isUnderWay reports whether the goal of a resource is the change that the server asks for.
 func (s *podSizer) isUnderWay(r pods.Resource) bool {
-	isAsked := s.raises(r) || s.lowers(r) || !s.IsReported
+	isAsked := s.raises(r) || s.lowers(r) || (s.isOpen && !s.IsReported)
 	return isAsked && s.field == nil && s.target[r].Request > 0 && s.note.Goal().Size[r] == s.target[r]
 }
 

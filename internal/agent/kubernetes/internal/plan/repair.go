@@ -110,7 +110,7 @@ func (r *repairer) replace(pod *replica) (writes []Write, whyNot string) {
 		return nil, "its resize only waits for room on its node"
 	case r.Main == "" || kube.StatusOf(pod.Pod, r.Main).State.Running != nil:
 		return nil, "its main container is not down"
-	case r.nextSize()[pods.Memory].Capacity() < pod.Size[pods.Memory].Capacity():
+	case r.nextSize()[pods.Memory].Capacity() < pod.Size[pods.Memory].Capacity() && !IsHeld(r.Recommendation):
 		return nil, "a new pod would not get its size"
 	default:
 		return r.gate.evict(eviction{pod: pod})

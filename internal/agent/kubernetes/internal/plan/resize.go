@@ -274,14 +274,16 @@ func (rs *resizer) awaitResizes() *Action {
 	return nil
 }
 
-// replaceOrWithdraw has the pods replaced, since a node cannot resize one. If that is refused, the pod stops asking.
+// replaceOrWithdraw has the pods replaced, since a node cannot resize one. If that is refused, all pods stop asking.
 func (rs *resizer) replaceOrWithdraw(pod *replica, why string) *Action {
 	action := rs.templateChanger.rollOut(why)
 	if err := action.Rejection(rs.Rejections); err != nil {
 		action = unreadable(err)
 	}
 	if action.isRefusal() {
-		action.Event, action.Writes = TookBackResize, rs.withdrawer.settleFor(pod, pod.Granted, action.Reason, note.RetrySize).Writes
+		settled := rs.withdrawer.settleFor(pod, pod.Granted, action.Reason, note.RetrySize).Writes
+		others := slices.DeleteFunc(rs.withdrawer.askForGranted(), func(w Write) bool { return w.(ResizePod).Pod == pod.Pod })
+		action.Event, action.Writes = TookBackResize, append(settled, others...)
 	}
 	return action
 }

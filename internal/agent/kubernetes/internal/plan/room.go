@@ -69,7 +69,7 @@ func (b *budgets) checkRoomForAll(replicas []*pods.Replica, raise room.Raise) *A
 	if !raise.To.Exceeds(raise.From) {
 		return nil
 	}
-	if pod := b.findPod((*replica).FindsNoRoom); pod != nil {
+	if pod := b.findPod((*replica).FindsNoRoom); pod != nil && !b.isOff(raise.Resource) { // Leaving cannot wait for a node.
 		return wait(BlockedInterval, "%s", pod.DescribeNoRoom())
 	}
 	return b.checkQuotas(replicas, b.set.CountMissing()+b.countSurge(), raise)

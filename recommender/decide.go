@@ -214,6 +214,9 @@ func (s *stages) findTarget(f *facts, floors []Floor) *draft {
 
 // isProvisional reports whether reports show the size that a hold keeps a service from.
 func isProvisional(hold Reason) bool {
+	if IsBarelySeen(hold) {
+		return false
+	}
 	return isGap(hold) || slices.Contains([]string{reason.NewService, reason.SettingUnknown}, hold.Code)
 }
 

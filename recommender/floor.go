@@ -59,7 +59,7 @@ var floorFuncs = []floorFunc{
 	fixedSetting, followingSetting, unknownSetting, uselessRefusals, restartForbidden,
 	surge, beyondSurgeCap, beforeSurge, cpuUsed, cpuThrottled, cpuAtLimit, raisedForThrottling, cpuStarved, cpuPeak, cpuProbation,
 	pinned, minHours, teamMinimum, raisedByOwner,
-	replicasUsed, unhealthy, autoscaledSize, reservedByInit, copiedTemplate, placeholder, missingData, newService,
+	replicasUsed, unhealthy, autoscaledSize, reservedByInit, copiedTemplate, placeholder, missingData, newService, barelySeen,
 }
 
 // findFloors returns the floors in force.

@@ -166,13 +166,15 @@ func drawSurge(t *rapid.T, h *recommender.History) {
 
 // drawRareFacts adds what few services have: direct reads, an init container of its own size, a canary, and throttling at the cap.
 func drawRareFacts(t *rapid.T, h *recommender.History) {
-	switch rapid.SampledFrom([]string{"", "", "", "direct reads", "init", "canary", "placeholder", "at the cap"}).Draw(t, "rare fact") {
+	switch rapid.SampledFrom([]string{"", "", "", "direct reads", "init", "canary", "placeholder", "at the cap", "brief runs"}).Draw(t, "rare fact") {
 	case "direct reads":
 		h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleDirectReads, Time: h.Now.Add(-time.Second), LostPercent: 40})
 	case "init":
 		h.Pods.Reserved = [2]recommender.Reservation{{InitContainer: "init", Amount: 1500}, {InitContainer: "init", Amount: 6 * gib}}
 	case "placeholder":
 		makePlaceholder(h)
+	case "brief runs":
+		h.Pods.BriefRuns = true
 	case "canary":
 		h.Pods.CopiedTo = "primary"
 	case "at the cap":

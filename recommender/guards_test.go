@@ -189,6 +189,7 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			happens: func(history) {},
 		},
 		"newService": {policy: policy{Rule: fixed(has(2, 4, 2))}, happens: func(h history) { h.Usage = h.Since(noon.Add(-2 * day)) }, target: has(2, 8, 2)},
+		"barelySeen": {policy: policy{Rule: fixed(has(2, 4, 2))}, happens: func(h history) { h.Pods.BriefRuns = true }, target: usual},
 		"asleep": {policy: policy{Rule: fixed(usual)}, target: has(4, 8, 0), recommended: has(4, 8, 0), happens: func(h history) {
 			resized(h, usual, sizes{minute: has(4, 8, 0)})
 			h.Asleep = true

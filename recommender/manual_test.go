@@ -134,6 +134,7 @@ func manualCases() map[string]manualCase {
 		"A one-minute":              {10_000, slot, func(c *container) { c.Usage[10].CPUPeakMillis, c.Usage[len(c.Usage)-1].CPUPeakMillis = 10_000, 10_000 }},
 		"The CPU usage of a new":    {4000, time.Hour, isNew},
 		"The memory usage of a new": {8 * gib, time.Hour, isNew},
+		"[Too little running":       {8 * gib, 0, func(c *container) { c.Pods.BriefRuns = true }},
 		"[Data are missing]":        {8 * gib, 0, func(c *container) { c.Usage = c.Usage[:1000] }},
 		"An [autoscaler]":           {4000, 0, func(c *container) { c.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true} }},
 	}

@@ -175,12 +175,12 @@ func gaps(slots []Slot, now time.Time) []Slot {
 // so the history has to cover it.
 func newService(f *facts) (floors []Floor) {
 	h := f.history
-	wait, window := [2]time.Duration{newServiceCPU, newServiceMemory}, [2]time.Duration{Window, max(Window, h.traits.MemoryWindow)}
-	if window[size.Memory] > Window {
-		wait[size.Memory] = window[size.Memory] - 2*24*time.Hour // the oldest days may have expired, or be known only by their peaks
+	wait := [2]time.Duration{newServiceCPU, newServiceMemory}
+	if window := h.evidenceWindow(size.Memory); window > Window {
+		wait[size.Memory] = window - 2*24*time.Hour // the oldest days may have expired, or be known only by their peaks
 	}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
-		if until := h.knownSince(window[r]).Add(wait[r]); f.ruleSizes(r) && h.Now.Before(until) {
+		if until := h.knownSince(h.evidenceWindow(r)).Add(wait[r]); f.ruleSizes(r) && h.Now.Before(until) {
 			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, f.tooNew(r, until)}, until))
 		}
 	}

@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/sentence"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // job returns the history of a service that runs regularly with 0.4 cores and 1 GiB, and whose last run began so long ago.
@@ -53,6 +55,38 @@ func TestTimeWithoutPodsIsNotMissingData(t *testing.T) {
 		d := recommender.Decide(shipped(t, test.rule), h)
 		require.Equal(t, []bool{test.cpu, test.memory}, []bool{d.Target.CPUMillis < 600, d.Target.MemoryBytes < 2*gib}, "%s: %+v", name, d)
 		require.Equal(t, h.Current.Replicas, d.Target.Replicas, name)
+	}
+}
+
+func TestServiceIsNewUntilEnoughOfItsRunningWasSeen(t *testing.T) {
+	const minute, hour = time.Minute, time.Hour
+	measuredFor := func(h *recommender.History, last time.Duration) *recommender.History {
+		h.Usage, h.OlderUsage = h.Since(noon.Add(-last)), nil
+		return h
+	}
+	for name, test := range map[string]struct {
+		history *recommender.History
+		seen    string // empty if that is enough
+	}{
+		"40 seconds every night":        {job(day, 40*time.Second, 8*hour, 4), "only 3 minutes in 4 runs"},
+		"a minute every hour":           {job(hour, minute, 30*minute, 150), "only 150 minutes in 150 runs"},
+		"ten minutes every week":        {job(7*day, 10*minute, 2*day, 5), "only 10 minutes in 1 run"},
+		"the beginning of a weekly run": {measuredFor(job(7*day, 10*hour, 4*hour, 3), 4*hour), "only 240 minutes in 1 run"},
+		"the end of a weekly run":       {measuredFor(job(7*day, 10*hour, 4*day, 3), 4*day-8*hour), "only 120 minutes in 1 run"},
+		"the run that it was found in":  {job(7*day, 2*hour, 4*day, 1), "only 120 minutes in 1 run"},
+		"five minutes every night":      {job(day, 5*minute, 8*hour, 8), ""},
+		"ten hours every week":          {job(7*day, 10*hour, 4*hour, 3), ""},
+		"two days, and asleep since":    {job(7*day, 2*day, 4*day, 1), ""},
+	} {
+		d := recommender.Decide(shipped(t, "balanced"), test.history)
+		if test.seen == "" {
+			require.Less(t, d.Target.MemoryBytes, 2*gib, "%s: %v", name, d.Reasons)
+			require.Less(t, d.Target.CPUMillis, int64(600), "%s: %v", name, d.Reasons)
+			continue
+		}
+		require.Equal(t, test.history.Current, d.Target, name)
+		require.Zero(t, d.Provisional, name)
+		require.Contains(t, sentence.Clause(size.Memory, d.Verdicts[size.Memory].Obstacle).GetMessage(), test.seen, name)
 	}
 }
 

@@ -194,7 +194,7 @@ func (d *draft) verdictOfKept(r size.Resource) Verdict {
 		return Verdict{}
 	default:
 		v.Obstacle = d.findingOf(floor)
-		if floor.Cause.Code == reason.NewService {
+		if floor.Cause.Code == reason.NewService && !floor.End.IsZero() {
 			v.Obstacle.End = d.earliestScaleDown(r, floor.End)
 		}
 	}

@@ -33,6 +33,9 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 	if facts.Stateful && w.Kind != "StatefulSet" { // which needs no label
 		all[labelname.Stateful] = "true"
 	}
+	if w.hasBriefRuns(previous) {
+		all[labelname.BriefRuns] = "true"
+	}
 	if facts.PodLevelResources {
 		all[labelname.PodLevelResources] = "true"
 	}
@@ -41,6 +44,17 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 		labelname.MemorySetting: model.ValidText(stated, model.MaxNameLength),
 		labelname.EvictableBy:   w.evictor(previous),
 	}
+}
+
+// MinRunSamples is how often a run of a Job has to be measured for its peak to count as seen.
+const MinRunSamples = 4
+
+// hasBriefRuns reports whether the workload's Jobs end too soon to be measured. Until the next run is known, that stays as it was.
+func (w *Workload) hasBriefRuns(previous map[string]string) bool {
+	if w.RunSamples == 0 {
+		return w.RunsJobs() && previous[labelname.BriefRuns] == "true"
+	}
+	return w.RunSamples < MinRunSamples
 }
 
 // containerLabels returns what holds for any replica of a container. Without pods, that stays as it was.

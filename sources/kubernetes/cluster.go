@@ -256,7 +256,7 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 		w.CopiedTo = ref.Copy().Name
 	}
 	if c.runsJobs(ref) {
-		w.HasJobs, w.Replicas = true, c.jobReplicas(top)
+		w.HasJobs, w.Replicas, w.RunSamples = true, c.jobReplicas(top), c.runSamples(ref)
 	}
 	return w
 }

@@ -25,6 +25,9 @@ func (c *Config) stripJob(o *batchv1.Job) any {
 	if job.owner.Kind == "" {
 		return nil
 	}
+	if o.Status.StartTime != nil {
+		job.started = o.Status.StartTime.Time
+	}
 	for _, end := range o.Status.Conditions {
 		if (end.Type == batchv1.JobComplete || end.Type == batchv1.JobFailed) && end.Status == corev1.ConditionTrue {
 			job.finished = end.LastTransitionTime.Time
@@ -100,4 +103,18 @@ func (c *cluster) jobReplicas(top *controller) int32 {
 		return 1
 	}
 	return live
+}
+
+// runSamples returns how many samples of usage fit into the Job of a workload that has finished last, or 0 if none has.
+func (c *cluster) runSamples(ref kube.Ref) int {
+	last := &controller{}
+	for name := range c.jobsOf[ref] {
+		if job := c.controllers[name]; job != nil && job.finished.After(last.finished) {
+			last = job
+		}
+	}
+	if last.started.IsZero() {
+		return 0
+	}
+	return max(1, int(last.finished.Sub(last.started)/usageStep))
 }

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -175,4 +176,23 @@ func TestWithoutTheRightsForJobsNoCronJobIsDeleted(t *testing.T) {
 	l.awaitPodEvents()
 	l.wantStored("prod/export", 1, 128*mib)
 	assert.Empty(t, l.config.Monitor.State().GetProblems())
+}
+
+func TestJobIsLabeledWhileItsLastRunWasTooBriefToBeMeasured(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	owner := l.addCronJob()
+	l.start()
+	finish := func(name string, started, finished time.Time) {
+		l.addRun(name, owner)
+		status := fmt.Sprintf(`{"status": {"startTime": %q, "completionTime": %[2]q, "conditions": [
+			{"type": "SuccessCriteriaMet", "status": "True", "lastTransitionTime": %[2]q}, {"type": "Complete", "status": "True", "lastTransitionTime": %[2]q}]}}`,
+			started.Format(time.RFC3339), finished.Format(time.RFC3339))
+		_, err := l.Client.BatchV1().Jobs(l.namespace).Patch(t.Context(), name, types.MergePatchType, []byte(status), metav1.PatchOptions{}, "status")
+		require.NoError(t, err)
+	}
+	finish("brief", in(-440), in(-400))
+	l.wantLabel("prod/export", labelname.BriefRuns, "true")
+	finish("long", in(-300), in(0))
+	l.wantLabel("prod/export", labelname.BriefRuns, "")
 }

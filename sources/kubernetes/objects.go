@@ -89,6 +89,7 @@ type controller struct {
 	optedOut        bool
 	deleted         bool      // it only waits for finalizers
 	suspended       bool      // only a CronJob
+	started         time.Time // only a Job
 	finished        time.Time // only a Job
 	isOwned         bool      // it has a controller
 	memorySetting   string

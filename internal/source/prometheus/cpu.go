@@ -64,7 +64,11 @@ func cpuHistoryQueries(scrape scrapeInterval) (queries, ofStarts map[string]stri
 		model.MetricCPU: `max by ($container) (rate($cpu[$step]))`,
 		cpuPeak:         `max by ($container) (max_over_time(rate($cpu[$minute])[$step:30s]))`,
 	}
-	ofStarts = map[string]string{cpuOfShort: `max by ($container) (deriv($cpu[$step]) and resets($cpu[$step]) == 0)`}
+	// A container that was there two slots ago has filled a slot, which shows its usage.
+	ofStarts = map[string]string{
+		cpuOfShort: `max by ($container) (deriv($cpu[$step]) and resets($cpu[$step]) == 0 unless last_over_time($cpu[$lookback] offset ` +
+			promDuration(2*recommender.SlotLength) + `))`,
+	}
 	if scrape.lookback() > recommender.SlotLength { // A slot may have fewer than two samples.
 		queries[model.MetricCPU] += ` or max by ($container) (irate($cpu[$lookback]) and last_over_time($cpu[$slot]))`
 	}
@@ -85,8 +89,11 @@ func cpuHistoryQueries(scrape scrapeInterval) (queries, ofStarts map[string]stri
 }
 
 // completeCPU corrects the CPU usage of a replica that ran for a part of a slot, and reports whether it ran at all. The rate is
-// that of the whole slot, which would make a job of two minutes five times too small.
-func completeCPU(used map[string]float64, w *workload) bool {
+// that of the whole slot, which would make a run of two minutes five times too small.
+//
+// Beside older replicas, one that has run for less than half of the slot stays as it is. The view of samples leaves it out too,
+// because it shows only its start.
+func completeCPU(used map[string]float64, older int) bool {
 	mean, hasMean := used[model.MetricCPU]
 	peak, hasPeak := used[cpuPeak]
 	if first, isNew := used[cpuOfFirstSample]; isNew {
@@ -94,7 +101,7 @@ func completeCPU(used map[string]float64, w *workload) bool {
 	}
 	_, hasMemory := used[model.MetricMemory]
 	switch {
-	case hasMean && w.RunsJobs():
+	case hasMean && (older == 0 || 2*mean >= used[cpuOfShort]):
 		mean = max(mean, used[cpuOfShort])
 	case !hasMean && hasPeak && hasMemory: // it has one sample
 		mean = peak

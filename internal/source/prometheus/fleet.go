@@ -289,6 +289,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	if err := p.countPods(ctx, f); err != nil {
 		return nil, err
 	}
+	p.countRunSamples(ctx, f)
 	f.findMissing(answers)
 	for _, w := range f.workloads {
 		f.addPods(w)

@@ -135,6 +135,39 @@ func (p *Prometheus) countPods(ctx context.Context, f *fleet) error {
 	return nil
 }
 
+// countRunSamples finds out how often the best measured run of each job was scraped. Sizes and kills must not depend on cAdvisor, so
+// that stays unknown if the query fails.
+func (p *Prometheus) countRunSamples(ctx context.Context, f *fleet) {
+	var pods []string
+	for _, w := range f.workloads {
+		for _, id := range w.pods {
+			if w.RunsJobs() {
+				pods = append(pods, id.name)
+			}
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, cadvisorTimeout(f.to))
+	defer cancel()
+	const name, query = "samples of jobs", "max by ($pod) (count_over_time(container_memory_working_set_bytes{$real}[$window]))"
+	answers, err := p.askAboutPods(ctx, pods, map[string]string{name: query}, at(f.to), f.window())
+	if err != nil {
+		return
+	}
+	samples := map[podID]int{}
+	for _, series := range answers[name] {
+		samples[podOf(series.Metric)] = int(last(series))
+	}
+	for _, w := range f.workloads {
+		for _, id := range w.pods {
+			run := f.pods[id]
+			isWhole := !run.live && later(run.created, run.firstLive).After(f.to.Add(-f.window()))
+			if w.RunsJobs() && (isWhole || samples[id] >= kube.MinRunSamples) {
+				w.RunSamples = max(w.RunSamples, samples[id])
+			}
+		}
+	}
+}
+
 // livePodsOf returns how the number of a workload's live pods changed, oldest first.
 func (f *fleet) livePodsOf(w *workload) []replicaChange {
 	var events []replicaChange // +1 and -1

@@ -289,10 +289,22 @@ func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.
 			}
 		}
 	}
+	type step struct {
+		service *service
+		time    prommodel.Time
+	}
+	older := map[step]int{} // replicas that have not just started; the runs of a job do not stand in for each other
+	for key, used := range values {
+		_, hasMean := used[model.MetricCPU]
+		_, isShort := used[cpuOfShort]
+		if service := f.byContainer[key.container]; service != nil && hasMean && !isShort && !service.workload.RunsJobs() {
+			older[step{service, key.time}]++
+		}
+	}
 	slots := map[string]map[int64]*recommender.Slot{}
 	for key, used := range values {
 		service := f.byContainer[key.container]
-		if service == nil || !completeCPU(used, service.workload) {
+		if service == nil || !completeCPU(used, older[step{service, key.time}]) {
 			continue
 		}
 		start := key.time.Time().Add(-recommender.SlotLength).Unix()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 	"github.com/tidemark-project/tidemark/internal/testenv"
@@ -207,6 +208,42 @@ func TestHistoryHasTheCPUBeforeAFirstScrape(t *testing.T) {
 			peak = max(peak, slot.CPUPeakMillis)
 		}
 		require.InDelta(t, 1000, peak, 100, service)
+	}
+}
+
+// runs gives a workload a new pod for some time in each period. The first begins two minutes into a slot.
+func runs(kind string, every, length time.Duration) func(*workload) {
+	return func(w *workload) {
+		w.Kind, w.UsedCPU = kind, 1
+		w.At = func(w *workload, now time.Time) {
+			w.Started = now.Add(-2 * time.Minute).Truncate(every).Add(2 * time.Minute)
+			w.Revision = int(w.Started.Unix() / 60)
+			switch {
+			case now.Sub(w.Started) < length:
+			case kind == "CronJob":
+				w.Finished = "Completed"
+			default:
+				w.Replicas = 0
+			}
+		}
+	}
+}
+
+func TestBriefRunsCountWhileTheyRanAndAreNamedIfBarelySampled(t *testing.T) {
+	t.Parallel()
+	cluster := prometheustest.NewCluster(
+		database("worker", runs("Deployment", 30*time.Minute, 5*time.Minute)), database("export", runs("CronJob", 30*time.Minute, 5*time.Minute)),
+		database("frequent", runs("CronJob", 5*time.Minute, 40*time.Second)), database("hourly", runs("CronJob", time.Hour, 40*time.Second)),
+	)
+	s := newSite(t)
+	s.start(prometheustest.Start(t, cluster, prometheustest.Config{History: 3 * time.Hour, Interval: 30 * time.Second}).URL)
+	s.awaitServices("shop/worker", "shop/export", "shop/frequent", "shop/hourly")
+	for _, service := range []string{"shop/worker", "shop/export"} {
+		require.InDelta(t, 1000, s.history(service).Usage[1].CPUMillis, 20, service)
+		require.Empty(t, s.sizes()[service].Labels[labelname.BriefRuns], service)
+	}
+	for _, service := range []string{"shop/frequent", "shop/hourly"} {
+		eventually(t, service, func() bool { return s.sizes()[service].Labels[labelname.BriefRuns] == "true" })
 	}
 }
 

@@ -1,0 +1,121 @@
+package recommender
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/phrase"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Three days of a Deployment are thousands of samples. Three days of a nightly job, or of a workload that sleeps, can be three.
+const (
+	// minRun is the shortest run that counts. A schedule and the scrapes keep their distance, so the few samples of a shorter run
+	// miss the same peak every time.
+	minRun = 3 * time.Minute
+	// minRunning is how long a service must have been measured in such runs.
+	minRunning = 30 * time.Minute
+)
+
+// untilSeen says what ends a hold for too little running.
+const untilSeen = ", so its peak may have been missed; it waits for 30 minutes of whole runs that last 3 minutes or more"
+
+// IsBarelySeen reports whether a hold is for too little running, which leaves nothing to estimate from.
+func IsBarelySeen(hold Reason) bool { return strings.HasSuffix(hold.Message, untilSeen) }
+
+// barelySeen keeps a service that runs only at times from falling until enough of its running has been measured.
+func barelySeen(f *facts) (floors []Floor) {
+	h := f.history
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		if !f.ruleSizes(r) {
+			continue
+		}
+		if little := h.tooLittleSeen(r); little != "" {
+			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, little + untilSeen}, time.Time{}))
+		}
+	}
+	return floors
+}
+
+// tooLittleSeen says how little of its running a resource was measured in, or returns "" if that is enough.
+func (h *History) tooLittleSeen(r size.Resource) string {
+	if h.Pods.BriefRuns {
+		return "its runs are so short that each has at most three samples"
+	}
+	if !slices.ContainsFunc(h.Changes, func(c Change) bool { return c.Size.Replicas == 0 }) {
+		return ""
+	}
+	since := h.Now.Add(-h.evidenceWindow(r))
+	var all, counted time.Duration
+	count := 0
+	for _, run := range h.runsSince(since) {
+		measured := h.measuredIn(run, r)
+		if measured == 0 {
+			continue
+		}
+		all, count = all+measured, count+1
+		// The peak of a job may be at any point of its run, so a part says little, unless that is a whole day.
+		length := run.end.Sub(run.start)
+		if measured >= day || (run.isWhole && length >= minRun && measured >= length/2) {
+			counted += measured
+		}
+	}
+	if count == 0 || counted >= minRunning { // Without any usage, the data is missing.
+		return ""
+	}
+	return fmt.Sprintf("it was seen running for only %s in %s", phrase.Count(int(all.Round(time.Minute).Minutes()), "minute"), phrase.Count(count, "run"))
+}
+
+// evidenceWindow returns how far back the usage of a resource is known.
+func (h *History) evidenceWindow(r size.Resource) time.Duration {
+	if r == size.Memory {
+		return max(Window, h.traits.MemoryWindow)
+	}
+	return Window
+}
+
+// run is a time in which a service had replicas.
+type run struct {
+	start, end time.Time
+	isWhole    bool // it has ended, and the service was known before it began
+}
+
+// runsSince returns the runs that have not ended before a time, oldest first.
+func (h *History) runsSince(since time.Time) (runs []run) {
+	start := -1
+	for i := range h.Changes {
+		switch change := &h.Changes[i]; {
+		case change.Size.Replicas > 0 && start < 0:
+			start = i
+		case change.Size.Replicas == 0 && start >= 0:
+			if change.Time.After(since) {
+				runs = append(runs, run{start: h.Changes[start].Time, end: change.Time, isWhole: start > 0})
+			}
+			start = -1
+		}
+	}
+	if start >= 0 {
+		runs = append(runs, run{start: h.Changes[start].Time, end: h.Now})
+	}
+	return runs
+}
+
+// measuredIn returns how much of a run lies in slots with the usage of a resource.
+func (h *History) measuredIn(run run, r size.Resource) time.Duration {
+	start, end := run.start.Unix(), run.end.Unix()
+	older := slotsFrom(h.OlderUsage, start-slotSeconds+1)
+	if r == size.Memory && len(older) > 0 && older[0].Start < end { // Of older days, only the peaks are known.
+		return run.end.Sub(run.start)
+	}
+	var seconds int64
+	slots := slotsFrom(h.Usage, start-slotSeconds+1)
+	for i := 0; i < len(slots) && slots[i].Start < end; i++ {
+		if slots[i].replicas(r) > 0 {
+			seconds += min(end, slots[i].Start+slotSeconds) - max(start, slots[i].Start)
+		}
+	}
+	return time.Duration(seconds) * time.Second
+}

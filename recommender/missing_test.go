@@ -90,6 +90,14 @@ func TestServiceIsNewUntilEnoughOfItsRunningWasSeen(t *testing.T) {
 	}
 }
 
+func TestOneCrashHoldsMemoryOnlyIfItMayHaveBeenAKill(t *testing.T) {
+	for _, mayBeKill := range []bool{false, true} {
+		h := steady(has(2, 4, 1), 400, gib)
+		h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleCrash, Time: noon.Add(-2 * day), MayBeKill: mayBeKill}}
+		require.Equal(t, mayBeKill, recommender.Decide(shipped(t, "balanced"), h).Target.MemoryBytes == 4*gib)
+	}
+}
+
 func TestSleepingServiceGetsMemoryAfterAKillButNoReplicas(t *testing.T) {
 	h, p := job(day, 20*time.Minute, time.Hour, 5), *shipped(t, "balanced")
 	p.Min.Replicas = 2

@@ -3,6 +3,7 @@ package recommender
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -24,6 +25,8 @@ type Trouble struct {
 	CPUMillis int64
 	// LostPercent is the share of the time that direct reads have cost.
 	LostPercent int64
+	// MayBeKill says that the cause of a crash is unknown.
+	MayBeKill bool
 }
 
 // TroubleKind says what happened.
@@ -105,8 +108,12 @@ func pastTrouble(f *facts) (floors []Floor) {
 			floors = append(floors, floor)
 		}
 	}
-	if crashes := h.recentTrouble(TroubleCrash); !repeatedAt(crashes).IsZero() {
+	crashes := h.recentTrouble(TroubleCrash)
+	if !repeatedAt(crashes).IsZero() {
 		hold(reason.RepeatedCrashes, fmt.Sprintf("it crashed at least %d times", len(crashes)), crashes)
+	} else {
+		hold(reason.MissingData, "a replica restarted for an unknown cause, which may have been an OOM kill",
+			slices.DeleteFunc(crashes, func(crash Trouble) bool { return !crash.MayBeKill }))
 	}
 	hold(reason.Evicted, "a node that ran out of memory evicted a replica", h.recentTrouble(TroubleEviction))
 	hold(reason.Thrashed, "it thrashed", h.provenThrashing(h.traits.MemoryWindow))
@@ -135,9 +142,13 @@ func crashing(d *draft) {
 		counts[crash.Replica]++
 		isPresent := h.Now.Sub(crash.Time) < restartTime && crash.Time.After(h.lastCapacityChange())
 		if counts[crash.Replica] >= crashLoopKills && isPresent {
+			cause := "without an OOM kill"
+			if crash.MayBeKill {
+				cause = "perhaps for lack of memory"
+			}
 			d.remarks = append(d.remarks, Reason{reason.Crashing, fmt.Sprintf(
-				"the replica %.253q crashed at least %d times in the 30 minutes before %s, without an OOM kill: see its logs",
-				crash.Replica, crashLoopKills, Date(crash.Time))})
+				"the replica %.253q crashed at least %d times in the 30 minutes before %s, %s: see its logs",
+				crash.Replica, crashLoopKills, Date(crash.Time), cause)})
 			return
 		}
 	}

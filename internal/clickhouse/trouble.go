@@ -175,6 +175,8 @@ func (g *troubleGroups) toTrouble(h *histories) (all []recommender.Trouble) {
 				trouble.CPUMillis = int64(amounts[i])
 			case group.kind == recommender.TroubleDirectReads:
 				trouble.LostPercent = int64(min(amounts[i], 100))
+			case group.kind == recommender.TroubleCrash:
+				trouble.MayBeKill = group.highest == model.UnknownCause
 			default:
 				trouble.MemoryBytes = model.AllocatedSize(0, group.highest, 0).MemoryBytes
 			}

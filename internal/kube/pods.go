@@ -105,6 +105,10 @@ func IsLive(pod *corev1.Pod) bool { return pod.DeletionTimestamp == nil && !HasF
 // OOMKilled is the reason of a container that the kernel has killed for lack of memory.
 const OOMKilled = "OOMKilled"
 
+// RestartingAll is the reason that replaces the last state of every container when a rule with the action RestartAllContainers restarts
+// a pod. That state has no times, and hides an OOM kill that has triggered the rule.
+const RestartingAll = "RestartingAllContainers"
+
 // OOMKill returns when a run of a container started and ended, if it ended for lack of memory. The termination may be nil.
 //
 // Under a very low limit, the kernel kills the runtime's init before the container's own program starts. The kubelet reports that

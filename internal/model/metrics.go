@@ -30,6 +30,9 @@ const (
 	MetricThrottlingUnknown = "cpu_throttling_unknown" // the replica has a CPU limit, and its throttling is not measured
 )
 
+// UnknownCause is the value of a MetricCrash that may have been an OOM kill. It is the exit code of both.
+const UnknownCause = 137
+
 // Metric describes a kind of sample.
 type Metric struct {
 	Name string

@@ -113,6 +113,22 @@ func TestCrashLoopIsNamedAndAnEvictionIsNoCrash(t *testing.T) {
 	l.wantSamples("prod/db", model.MetricCrash, 1, 1, 1)
 }
 
+func TestRestartOfAllContainersMayBeAKillUnlessItsCauseWasSeen(t *testing.T) {
+	t.Parallel()
+	l := newRunningLab(t)
+	restartAll := func(id string, at time.Time) {
+		status := running(id, at)
+		status.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{Reason: "RestartingAllContainers", ExitCode: 137}
+		l.setStates(status)
+	}
+	l.setStates(killed("a", hourAgo, in(-200)))
+	restartAll("b", in(-190))
+	restartAll("c", in(-100))
+	l.wantSamples("prod/db", model.MetricCrash, model.UnknownCause)
+	l.setStates(exited(1, in(0)))
+	l.wantSamples("prod/db", model.MetricCrash, model.UnknownCause, 1)
+}
+
 func TestResourcesThatAreNotSizedAreNamed(t *testing.T) {
 	t.Parallel()
 	l := newLabWith(t, func(spec *corev1.PodSpec) {

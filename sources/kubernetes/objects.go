@@ -58,6 +58,7 @@ type container struct {
 	isReported   bool           // the status has resources
 	boost        *kube.Boost    // from the annotations; it may have ended
 	hasStarted   bool
+	hidesEnd     bool           // its last state is kube.RestartingAll
 	isActuating  bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
 	running      containerRun   // zero while it is down
 	kills        []containerRun // oldest first
@@ -312,6 +313,9 @@ func (c *container) setStatus(status *corev1.ContainerStatus, described engines.
 	c.isActuating = status.AllocatedResources.Memory().Value() == c.MemoryRequest && c.reported.MemoryRequest != c.MemoryRequest
 	if running := status.State.Running; running != nil {
 		c.running = containerRun{id: status.ContainerID, started: running.StartedAt.Time}
+	}
+	if last := status.LastTerminationState.Terminated; last != nil {
+		c.hidesEnd = last.Reason == kube.RestartingAll
 	}
 	// The state shows a kill seconds before the last state does, and that is at times empty after a restart.
 	for _, end := range []*corev1.ContainerStateTerminated{status.LastTerminationState.Terminated, status.State.Terminated} {

@@ -35,6 +35,7 @@ type containerState struct {
 	killedAt      int64 // the limit of the last OOM kill; 0 if that is unknown
 	confirmedKill int64 // killedAt, if the pod's cgroup has shown that a resize to it took effect
 	lastCrash     time.Time
+	lastStart     time.Time
 	staleLimit    int64  // at which a run was killed that had started with more in its spec; 0 once a higher limit is in force
 	childKills    string // the last run in which a child process was killed
 	meter         meter
@@ -107,6 +108,12 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 				signals = append(signals, r.crash(i, crashed)...)
 			}
 		}
+		if c.running.started.After(state.lastStart) {
+			if c.hidesEnd && !r.sawWhyRunEnded(i) {
+				signals = append(signals, &signal{replica: r, container: i, metric: model.MetricCrash, time: c.running.started, value: model.UnknownCause})
+			}
+			state.lastStart = c.running.started
+		}
 		if !p.evicted.IsZero() && !r.sawEviction {
 			signals = append(signals, &signal{replica: r, container: i, metric: model.MetricMemoryEviction, time: p.evicted, value: c.evictedUsage})
 		}
@@ -114,6 +121,17 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 	r.forgetStaleLimits()
 	r.sawEviction = !p.evicted.IsZero()
 	return signals
+}
+
+// sawWhyRunEnded reports whether a container has crashed, or any of its pod was OOM-killed, since it was last seen to start.
+func (r *replica) sawWhyRunEnded(container int) bool {
+	started := r.states[container].lastStart
+	for i := range r.states {
+		if killed := r.states[i].lastKill; !killed.IsZero() && !killed.Before(started) {
+			return true
+		}
+	}
+	return r.states[container].lastCrash.After(started)
 }
 
 // postponeResize dates the latest resize later if a new status shows that the kubelet is behind. The container may be dead

@@ -54,7 +54,7 @@ func throttledQuery(scrape scrapeInterval) string {
 }
 
 func lastTermination(window string) string {
-	return "max by ($container) (" + withInit("last_over_time(kube_pod_container_status_last_terminated_timestamp["+window+"])") + ")"
+	return "max by ($container) (" + withInit("last_over_time(kube_pod_container_status_last_terminated_timestamp["+window+"])") + " > 0)"
 }
 
 // cpuHistoryQueries returns the queries for the CPU usage of whole slots: those about all pods, and those about pods that have started. A

@@ -17,6 +17,7 @@ var crashReasons = fmt.Sprintf("reason=~%q", anyOf(kube.CrashReasons))
 const (
 	datedCrashes   = "crashes"
 	undatedCrashes = "crashes without a time"
+	hiddenEnds     = "restarts of whole pods"
 )
 
 // crashQueries return, in steps of a minute, the containers that have crashed within the step. The value is the time of the crash,
@@ -33,7 +34,9 @@ func crashQueries() (times map[string]string, exitCodes string) {
 	dated := fmt.Sprintf("((%[1]s > time() - %[2]g unless %[1]s == %[3]s) and %[4]s)",
 		terminated, maxKillAge.Seconds(), at("last_terminated_timestamp", before), crashed)
 	undated := fmt.Sprintf("(time() + 0 * (%s > %s) and %s unless %s)", at("restarts_total", ""), at("restarts_total", before), crashed, terminated)
-	times = map[string]string{datedCrashes: dated, undatedCrashes: undated}
+	hidden := fmt.Sprintf("(time() + 0 * (%s > %s) and %s == 1)",
+		at("restarts_total", ""), at("restarts_total", before), at(fmt.Sprintf("last_terminated_reason{reason=%q}", kube.RestartingAll), ""))
+	times = map[string]string{datedCrashes: dated, undatedCrashes: undated, hiddenEnds: hidden}
 	return times, fmt.Sprintf("%s and (%s or %s)", at("last_terminated_exitcode", ""), dated, undated)
 }
 
@@ -45,14 +48,15 @@ func (r *usageReader) readCrashes(ctx context.Context, f *fleet, from, to time.T
 		return nil, nil
 	}
 	const name = "exit codes"
-	anyCrash := withInit("last_over_time(kube_pod_container_status_last_terminated_reason{" + crashReasons + "}[$window])")
+	reasons := anyOf(append([]string{kube.RestartingAll}, kube.CrashReasons...))
+	anyCrash := withInit(fmt.Sprintf("last_over_time(kube_pod_container_status_last_terminated_reason{reason=~%q}[$window])", reasons))
 	pods, err := r.askOne(ctx, "pods with crashes", "count by ($pod) ("+anyCrash+")", span.End, span.End.Sub(span.Start)+f.scrape.lookback())
 	if err != nil {
 		return nil, err
 	}
 	times, exitCodes := crashQueries()
 	answers, err := r.askAboutPods(ctx, podNames(pods), times, span, f.scrape.lookback())
-	if err != nil || len(answers[datedCrashes])+len(answers[undatedCrashes]) == 0 {
+	if err != nil || len(answers[datedCrashes])+len(answers[undatedCrashes])+len(answers[hiddenEnds]) == 0 {
 		return nil, err
 	}
 	exits, err := r.askAboutPods(ctx, podNames(pods), map[string]string{name: exitCodes}, span, f.scrape.lookback())
@@ -61,14 +65,17 @@ func (r *usageReader) readCrashes(ctx context.Context, f *fleet, from, to time.T
 	}
 	var signals []model.Sample
 	codes := valuesOf(exits[name])
-	for _, kind := range []string{datedCrashes, undatedCrashes} {
+	for _, kind := range []string{datedCrashes, undatedCrashes, hiddenEnds} {
 		for at, seconds := range valuesOf(answers[kind]) {
 			s, crashed := f.byContainer[at.container], time.Unix(int64(seconds), 0)
 			// Storage drops a crash that the other source has reported too, but only by its time.
-			if s == nil || s.yielded && kind == undatedCrashes {
+			if s == nil || s.yielded && kind != datedCrashes {
 				continue
 			}
 			crash := model.Sample{Service: s.Name, Replica: at.container.pod.name, Metric: model.MetricCrash, Time: crashed, Value: 1}
+			if kind == hiddenEnds {
+				crash.Value = model.UnknownCause
+			}
 			signals = append(signals, crash)
 			if !s.yielded && r.engines.ranOutOfMemory(s.Name, int32(codes[at])) {
 				crash.Metric, crash.Value = model.MetricMemoryRefusal, r.engines.limitAt(at.container, crashed)

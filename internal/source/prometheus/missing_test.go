@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
@@ -133,4 +134,23 @@ func TestRestartOfUnknownCauseHoldsMemoryAfterItsPodIsGone(t *testing.T) {
 		require.Equal(t, reason, s.sizes()["shop/web"].Labels[labelname.MemoryDataMissing])
 		require.Empty(t, s.sizes()["shop/quiet"].Labels[labelname.MemoryDataMissing])
 	}
+}
+
+func TestRestartOfAllContainersHoldsMemory(t *testing.T) {
+	t.Parallel()
+	restarted := time.Now().Add(-100 * time.Minute)
+	restartAll := func(w *workload) {
+		w.Restarts, w.ExitReason, w.Killed = 1, kube.RestartingAll, time.Time{}.Add(time.Second)
+	}
+	prom := prometheustest.Start(t, prometheustest.NewCluster(
+		database("hidden", func(w *workload) { w.At = events{{restarted, restartAll}}.apply }),
+		database("seen", func(w *workload) {
+			w.At = events{{restarted, oomKill(restarted)}, {restarted.Add(time.Minute), restartAll}}.apply
+		}),
+	), prometheustest.Config{History: 3 * time.Hour})
+	s := newSite(t)
+	s.start(prom.URL)
+	s.awaitServices("shop/hidden", "shop/seen")
+	s.awaitKills("shop/seen", 1)
+	require.Contains(t, s.evaluate("shop/hidden").String(), "may have been an OOM kill")
 }

@@ -44,7 +44,8 @@ func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
 		failed    = `kube_pod_status_phase{phase="Failed"}`
 		evicted   = `kube_pod_status_reason{reason="Evicted"}`
 	)
-	terminated := lastInWindow("kube_pod_container_status_last_terminated_timestamp")
+	// The newest time is not the last value if kube.RestartingAll, which has none, has replaced it.
+	terminated := "max by ($container) (" + withInit("max_over_time(kube_pod_container_status_last_terminated_timestamp[$window])") + ")"
 	// The series of a replaced pod has another uid, so they are compared before they are aggregated.
 	restarted := fmt.Sprintf("max by ($container) (%[1]s > 0 unless %[1]s == %[2]s) or max by ($container) (%[3]s > 0)",
 		withInit("last_over_time("+restarts+"[$window])"), before(restarts), restartsWithin("$window"))

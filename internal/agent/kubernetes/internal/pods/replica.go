@@ -139,6 +139,8 @@ func (r *Replica) Serves(now time.Time) bool {
 	switch {
 	case last == nil:
 		return running != nil
+	case last.Reason == kube.RestartingAll: // Nothing says how long the last run was.
+		return true
 	case r.IsReady() && running != nil && now.Sub(running.StartedAt.Time) >= minService:
 		return true
 	case r.UnreadyFor(now) >= now.Sub(last.StartedAt.Time): // It was killed before it became ready, such as while it loaded its data.

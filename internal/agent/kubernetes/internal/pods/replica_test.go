@@ -144,3 +144,9 @@ func TestOnlyARunningContainerRestartsAndOnlyForAResourceThatChanges(t *testing.
 	require.Empty(t, pods.NewReplica(runningPod(restartsForMemory), "db").RestartReason(moreCPU))
 	require.Empty(t, pods.NewReplica(runningPod(restartsForMemory, killed), "db").RestartReason(moreMemory))
 }
+
+func TestReplicaWhoseLastRunIsHiddenMayServe(t *testing.T) {
+	replica := &pods.Replica{Pod: &corev1.Pod{}}
+	replica.ContainerStatus.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{Reason: "RestartingAllContainers", ExitCode: 137}
+	require.True(t, replica.Serves(time.Now()))
+}

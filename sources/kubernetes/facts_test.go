@@ -51,6 +51,18 @@ func TestSwapIsUsageButNoPageCache(t *testing.T) {
 	l.wantSamples("prod/db", model.MetricPageCache, 2*mib)
 }
 
+func TestSwapIsReportedBesidePrometheus(t *testing.T) {
+	t.Parallel()
+	l := newRunningLab(t)
+	l.stop()
+	l.config.SkipUsage = true
+	l.start()
+	l.awaitPodEvents()
+	l.measure(in(-60), allSeries(nil))
+	l.measure(in(0), allSeries(map[string]float64{"memory_swap": 90 * mib}))
+	l.wantSamples("prod/db", model.MetricMemory, 91*mib)
+}
+
 func TestDirectReadsAreNamedInTheStatus(t *testing.T) {
 	t.Parallel()
 	l := newLabWith(t, func(spec *corev1.PodSpec) {

@@ -288,11 +288,11 @@ func (s *source) awaitsCgroupLocked(signal *signal) bool {
 }
 
 func (s *source) addUsageLocked(r *replica, container int, at time.Time, usage map[string]float64) {
-	if s.SkipUsage {
-		return
-	}
+	isSwapping := r.states[container].meter.last.swap > 0 // Many a Prometheus drops that series. The highest sample of memory counts.
 	for metric, value := range usage {
-		s.usage = append(s.usage, sample{r, container, metric, at.UnixMilli(), value})
+		if !s.SkipUsage || (metric == model.MetricMemory && isSwapping) {
+			s.usage = append(s.usage, sample{r, container, metric, at.UnixMilli(), value})
+		}
 	}
 	s.usage = s.keepNewest(s.usage, maxUsage)
 }

@@ -41,6 +41,7 @@ const (
 	autoscalers      = "autoscalers"
 	duplicates       = "duplicates of workloads"
 	claims           = "volumes"
+	hiddenClaims     = "namespaces with volumes of unknown pods"
 	failingInits     = "failures of init containers"
 	killedContainers = "OOM-killed containers"
 	evictablePods    = "pods that a node autoscaler may evict"
@@ -102,6 +103,8 @@ func (f *fleet) queries() map[string]string {
 		priorityClasses:  latest("$pod", `kube_pod_info{priority_class!="", priority_class!~"system-.*"}`),
 		deploymentOwners: "max by (cluster, namespace, deployment, owner_name) (" + declared("kube_deployment_owner") + ")",
 		claims:           `max by ($pod) (last_over_time(kube_pod_spec_volumes_persistentvolumeclaims_info[$window]))`,
+		hiddenClaims: fmt.Sprintf("count by (cluster, namespace) (%s or %s) unless on (cluster) %s", inWindow("kube_persistentvolumeclaim_info"),
+			inWindow("kubelet_volume_stats_capacity_bytes"), inWindow(missingClaims.name)),
 		failingInits: fmt.Sprintf(`max by ($container, reason) ((%s == 1 or %s == 1 or (%s == 1 and on ($container) %s >= %d)) unless on ($container) %s == 1)`,
 			current(`kube_pod_init_container_status_terminated_reason{reason="OOMKilled"}`),
 			current(`kube_pod_init_container_status_last_terminated_reason{reason="OOMKilled"}`),

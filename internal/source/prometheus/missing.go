@@ -41,6 +41,11 @@ var (
 		cost: "finished pods count as replicas, and their OOM kills go unnoticed", holdsMemory: true,
 	}
 
+	missingClaims = missingSeries{
+		name: "kube_pod_spec_volumes_persistentvolumeclaims_info",
+		cost: "any pod of a namespace with a volume may be a database", holdsMemory: true,
+	}
+
 	missingAutoscalerInfo = missingSeries{name: "kube_horizontalpodautoscaler_info", cost: "an autoscaler is matched to a workload by its name"}
 
 	missingAutoscalerMetrics = missingSeries{
@@ -97,7 +102,15 @@ func (f *fleet) findMissing(answers map[string]prommodel.Matrix) {
 			lacksInitInfo[podOf(series.Metric)] = true
 		}
 	}
+	hidesClaims := map[kube.Ref]bool{}
+	for _, series := range answers[hiddenClaims] {
+		hidesClaims[f.ref(series.Metric, "", "")] = true
+	}
 	for _, w := range f.workloads {
+		isStateful := w.Kind == "StatefulSet" || w.allPods(func(id podID) bool { return f.pods[id].facts.Stateful })
+		if !isStateful && hidesClaims[kube.Ref{Cluster: w.Cluster, Namespace: w.Namespace}] {
+			w.lacks(missingClaims)
+		}
 		if !hasRequests[w.Cluster] && len(w.pods) > 0 || w.allPods(func(id podID) bool { return lacksRequest[id] }) {
 			w.lacks(missingRequests)
 		}
@@ -181,6 +194,11 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 			lacking: memory + " unless " + measured("container_memory_total_active_file_bytes"),
 		},
 		{
+			missingSeries: missingSeries{name: "container_memory_swap", cost: "its node has swap, and what is swapped out is unknown", holdsMemory: true},
+			// The kubelet lets no Guaranteed pod swap.
+			lacking: onNodesWithSwap() + " unless " + measured("container_memory_swap") + " unless on ($pod) " + guaranteed,
+		},
+		{
 			missingSeries: missingSeries{name: "container_memory_usage_bytes", cost: "the page cache is unknown, so the memory of services with data is not scaled down"},
 			lacking:       memory + " unless " + measured("container_memory_usage_bytes") + " unless " + measured("container_memory_cache"),
 		},
@@ -244,6 +262,18 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 			having: finalReason,
 		},
 	}
+}
+
+// onNodesWithSwap returns a query for the containers on nodes of which cAdvisor or the node exporter shows swap. The series of the latter
+// name either the node or the exporter's own pod.
+func onNodesWithSwap() string {
+	const (
+		containers = "last_over_time(container_memory_working_set_bytes{$real}[$window])"
+		pods       = `last_over_time(kube_pod_info{node!=""}[$window])`
+		exported   = "last_over_time(node_memory_SwapTotal_bytes[$window]) > 0"
+	)
+	return fmt.Sprintf(`max by ($container) ((%[1]s and on (cluster, instance) last_over_time(machine_swap_bytes[$window]) > 0)
+		or (%[1]s and on ($pod) (%[2]s and on (cluster, node) (%[3]s or (%[2]s and on ($pod) %[3]s)))))`, containers, pods, exported)
 }
 
 // seriesChecker holds the services for which Prometheus lacks a series, and warns of each such series.

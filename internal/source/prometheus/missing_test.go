@@ -154,3 +154,40 @@ func TestRestartOfAllContainersHoldsMemory(t *testing.T) {
 	s.awaitKills("shop/seen", 1)
 	require.Contains(t, s.evaluate("shop/hidden").String(), "may have been an OOM kill")
 }
+
+func TestSeriesOfVolumesAndSwapHoldMemoryWhereThoseExist(t *testing.T) {
+	t.Parallel()
+	const claims, swap = "kube_pod_spec_volumes_persistentvolumeclaims_info", "container_memory_swap"
+	tests := map[string]struct {
+		kind    string
+		series  []string
+		missing string
+	}{
+		"claim":         {"Deployment", []string{"kube_persistentvolumeclaim_info"}, claims},
+		"mounted":       {"Deployment", []string{"kubelet_volume_stats_capacity_bytes"}, claims},
+		"known-claim":   {"Deployment", []string{"kube_persistentvolumeclaim_info", claims}, ""},
+		"stateful":      {"StatefulSet", []string{"kube_persistentvolumeclaim_info"}, ""},
+		"nothing":       {"Deployment", nil, ""},
+		"node-exporter": {"Deployment", []string{"node_memory_SwapTotal_bytes"}, swap},
+		"cadvisor":      {"Deployment", []string{"machine_swap_bytes"}, swap},
+		"known-swap":    {"Deployment", []string{"machine_swap_bytes", swap + `{container="db"}`}, ""},
+	}
+	var workloads []workload
+	for name, test := range tests {
+		workloads = append(workloads, database(name, func(w *workload) {
+			w.Cluster, w.Kind, w.Nodes, w.Series = name, test.kind, []string{"a"}, map[string]float64{}
+			for _, series := range test.series {
+				w.Series[series] = gib
+			}
+		}))
+	}
+	s := newSite(t)
+	s.start(prometheustest.Start(t, prometheustest.NewCluster(workloads...), prometheustest.Config{}).URL)
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		sizes := s.sizes()
+		assert.Len(t, sizes, len(tests))
+		for name, test := range tests {
+			assert.Equal(t, test.missing, sizes["shop/"+name].Labels[labelname.MemoryDataMissing], name)
+		}
+	}, patience, tick)
+}

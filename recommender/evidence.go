@@ -119,3 +119,56 @@ func (h *History) measuredIn(run run, r size.Resource) time.Duration {
 	}
 	return time.Duration(seconds) * time.Second
 }
+
+// A workload that has replaced another of its name agrees with that one's history if an hour of its usage is within these bounds.
+const (
+	agreeSlots     = 6
+	agreeFactor    = 1.25
+	agreeCPUMillis = 50 // Small amounts of CPU vary by more than the factor.
+)
+
+// recreated returns when the service last got a new workload, or the zero time. A deletion leaves no size at all, unlike sleep.
+func (h *History) recreated() time.Time {
+	for i := len(h.Changes) - 1; i > 0 && h.Changes[i].Time.After(h.Pods.Recreated); i-- {
+		if h.Changes[i-1].Size == (size.Size{}) {
+			return h.Changes[i].Time
+		}
+	}
+	return h.Pods.Recreated
+}
+
+// differsFromPredecessor reports whether the service has usage from before its workload was created, which may be that of another program.
+func (h *History) differsFromPredecessor(created time.Time) bool {
+	before, after := complete(h.Usage, created), complete(h.Since(created), h.Now)
+	if len(before) == 0 {
+		return false
+	}
+	return !agrees(before, after, size.CPU) || !agrees(before, after, size.Memory)
+}
+
+// agrees reports whether the median usage of a resource in some slots is one that earlier slots commonly had.
+func agrees(before, after []Slot, r size.Resource) bool {
+	earlier, own := usageIn(before, r), usageIn(after, r)
+	if len(earlier) == 0 {
+		return true
+	}
+	if len(own) < agreeSlots {
+		return false
+	}
+	var slack int64
+	if r == size.CPU {
+		slack = agreeCPUMillis
+	}
+	median := Percentile(own, 0.5)
+	return times(agreeFactor, median)+slack >= Percentile(earlier, 0.05) && median <= times(agreeFactor, Percentile(earlier, 0.95))+slack
+}
+
+// usageIn returns the usage of CPU or memory in those slots that have it.
+func usageIn(slots []Slot, r size.Resource) (use []int64) {
+	for i := range slots {
+		if slot := &slots[i]; slot.replicas(r) > 0 {
+			use = append(use, [...]int64{size.CPU: slot.CPUMillis, size.Memory: slot.MemoryBytes}[r])
+		}
+	}
+	return use
+}

@@ -175,12 +175,19 @@ func gaps(slots []Slot, now time.Time) []Slot {
 // so the history has to cover it.
 func newService(f *facts) (floors []Floor) {
 	h := f.history
-	wait := [2]time.Duration{newServiceCPU, newServiceMemory}
+	wait, recreated := [2]time.Duration{newServiceCPU, newServiceMemory}, h.recreated()
 	if window := h.evidenceWindow(size.Memory); window > Window {
 		wait[size.Memory] = window - 2*24*time.Hour // the oldest days may have expired, or be known only by their peaks
 	}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
-		if until := h.knownSince(h.evidenceWindow(r)).Add(wait[r]); f.ruleSizes(r) && h.Now.Before(until) {
+		until, untilOwn := h.knownSince(h.evidenceWindow(r)).Add(wait[r]), recreated.Add(wait[r])
+		switch {
+		case !f.ruleSizes(r):
+		case h.Now.Before(untilOwn) && h.differsFromPredecessor(recreated):
+			message := "its workload was created again on " + Date(recreated) + "; it waits until its usage agrees with that of the earlier one, or until " +
+				Date(f.earliestScaleDown(r, untilOwn))
+			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, message}, untilOwn))
+		case h.Now.Before(until):
 			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, f.tooNew(r, until)}, until))
 		}
 	}

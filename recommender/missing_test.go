@@ -98,6 +98,37 @@ func TestOneCrashHoldsMemoryOnlyIfItMayHaveBeenAKill(t *testing.T) {
 	}
 }
 
+func TestRecreatedWorkloadIsNewUntilItsUsageAgreesWithTheHistory(t *testing.T) {
+	for name, test := range map[string]struct {
+		age         time.Duration
+		cpu, memory int64
+		isLowered   bool
+	}{
+		"just created":       {20 * time.Minute, 400, gib, false},
+		"the same usage":     {2 * time.Hour, 430, gib * 9 / 10, true},
+		"less memory":        {2 * day, 400, gib / 4, false},
+		"more CPU":           {5 * time.Hour, 900, gib, false},
+		"its own three days": {3*day + time.Hour, 400, gib / 4, true},
+	} {
+		for _, sawDeletion := range []bool{false, true} {
+			h, created := steady(has(2, 4, 1), 400, gib), noon.Add(-test.age)
+			if sawDeletion {
+				h.Changes = append(h.Changes, recommender.Change{Time: created.Add(-time.Minute)}, recommender.Change{Time: created, Size: h.Current})
+			} else {
+				h.Pods.Recreated = created
+			}
+			for i, own := 0, h.Since(created); i < len(own); i++ {
+				own[i].CPUMillis, own[i].MemoryBytes = test.cpu, test.memory
+			}
+			d := recommender.Decide(shipped(t, "balanced"), h)
+			require.Equal(t, test.isLowered, d.Recommended.MemoryBytes < 4*gib, "%s: %v", name, d.Reasons)
+
+			h.Signals = []recommender.Signal{{Time: created.Add(-time.Hour), Kill: true, MemoryBytes: 4 * gib}}
+			require.Greater(t, recommender.Decide(shipped(t, "balanced"), h).Recommended.MemoryBytes, 4*gib, "%s: its kills still count", name)
+		}
+	}
+}
+
 func TestSleepingServiceGetsMemoryAfterAKillButNoReplicas(t *testing.T) {
 	h, p := job(day, 20*time.Minute, time.Hour, 5), *shipped(t, "balanced")
 	p.Min.Replicas = 2

@@ -45,7 +45,8 @@ type Pods struct {
 	LowPriority     bool // their priority is negative, or may be
 	UnknownPriority bool // they have a PriorityClass whose value the source cannot see
 
-	BriefRuns bool // they belong to jobs, whose last run had too few samples to show its peak
+	BriefRuns bool      // they belong to jobs, whose last run had too few samples to show its peak
+	Recreated time.Time // when their workload replaced another of its name; zero if that is unknown
 
 	CopiedTo string // the name of a workload that gets this one's template, and so its size
 }

@@ -6,9 +6,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -55,6 +57,19 @@ func (w *Workload) hasBriefRuns(previous map[string]string) bool {
 		return w.RunsJobs() && previous[labelname.BriefRuns] == "true"
 	}
 	return w.RunSamples < MinRunSamples
+}
+
+// recreatedLabel returns when the workload took the place of another. A source may never see the moment without either.
+func (w *Workload) recreatedLabel(previous *tidemarkv1.Allocation) string {
+	uid := previous.GetWorkload().GetUid()
+	switch {
+	case !w.Recreated.IsZero():
+		return w.Recreated.UTC().Format(time.RFC3339)
+	case uid != "" && w.UID != "" && uid != w.UID:
+		return time.Now().UTC().Format(time.RFC3339)
+	default:
+		return previous.GetLabels()[labelname.Recreated]
+	}
 }
 
 // containerLabels returns what holds for any replica of a container. Without pods, that stays as it was.

@@ -92,6 +92,7 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 	mainLabels := previous(name).GetLabels()
 	common, own := w.podLabels(mainLabels)
 	maps.Copy(common, w.teamLabels(previous(name)))
+	common[labelname.Recreated] = w.recreatedLabel(previous(name))
 	conflict := w.differingPods(names[0], previous(name))
 	if conflict != "" {
 		common[labelname.PodsDiffer] = "true"

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -50,6 +51,15 @@ func TestMainContainerAndSize(t *testing.T) {
 			assert.Equal(t, test.want.Name, all[0].GetWorkload().GetContainer())
 			assert.Equal(t, test.want.MemoryRequest, all[0].GetSize().GetMemoryBytes())
 		})
+	}
+}
+
+func TestWorkloadWithAnotherUIDStaysLabeledAsRecreated(t *testing.T) {
+	var last *tidemarkv1.Allocation
+	for i, uid := range []string{"first", "", "first", "first", "second", "second"} {
+		w := kube.Workload{UID: uid, Replicas: 1, Pods: []kube.Pod{{Containers: []kube.Container{requesting("app", 64)}}}}
+		last = w.Allocations("prod/a", func(string) *tidemarkv1.Allocation { return last })[0]
+		assert.Equal(t, uid == "second", last.GetLabels()[labelname.Recreated] != "", i)
 	}
 }
 

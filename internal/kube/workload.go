@@ -36,7 +36,8 @@ type Workload struct {
 	MemorySetting string      // its annotation labelname.MemorySetting
 	CopiedTo      string      // the name of its Ref.Copy, if it has one
 
-	RunSamples int // how often a recent run of its Jobs was measured; 0 if the source knows of none
+	Recreated  time.Time // when it replaced another of its name, if a source without UIDs has seen that
+	RunSamples int       // how often a recent run of its Jobs was measured; 0 if the source knows of none
 
 	Killed []KilledContainer // also of live pods that are left out of Pods
 

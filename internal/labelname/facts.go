@@ -82,6 +82,9 @@ const (
 	// BriefRuns is "true" if the last run of a job had too few samples to show its peak.
 	BriefRuns = OwnPrefix + "brief-runs"
 
+	// Recreated is when the workload was last seen to replace another of its name, in the format of RFC 3339.
+	Recreated = OwnPrefix + "recreated"
+
 	// CopiedTo names the workload that gets this one's template after a canary.
 	CopiedTo = OwnPrefix + "copied-to"
 	// PodsDiffer is "true" if the conflict of a service is between the pods of its workload.
@@ -124,7 +127,7 @@ var derived = []string{
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
 	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority, MainContainer, EvictableBy, CPUAdopted, MemoryAdopted,
-	StillReservedCPU, StillReservedMemory, BriefRuns,
+	StillReservedCPU, StillReservedMemory, BriefRuns, Recreated,
 }
 
 // OfAutoscaler are those that tell of a service's autoscaler.
@@ -152,7 +155,7 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 		LowPriority: labels[Priority] != "", UnknownPriority: labels[Priority] == UnknownPriority,
 		Reserved: [2]recommender.Reservation{reservation(labels[InitReservesCPU]), reservation(labels[InitReservesMemory])},
 	}
-	h.Pods.BriefRuns = labels[BriefRuns] == "true"
+	h.Pods.BriefRuns, h.Pods.Recreated = labels[BriefRuns] == "true", timeOf(labels[Recreated])
 	h.Pods.Undersized, h.Pods.UndersizedUntil = labels[UndersizedPod], timeOf(labels[UndersizedUntil])
 	h.Pods.Adopted = [2]time.Time{size.CPU: timeOf(labels[CPUAdopted]), size.Memory: timeOf(labels[MemoryAdopted])}
 }

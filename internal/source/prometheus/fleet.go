@@ -37,6 +37,7 @@ const (
 	requests         = "requests"
 	limits           = "limits"
 	declarations     = "workloads"
+	recreations      = "workloads that were created again"
 	labels           = "labels"
 	autoscalers      = "autoscalers"
 	duplicates       = "duplicates of workloads"
@@ -70,10 +71,13 @@ func (f *fleet) queries() map[string]string {
 	if f.isHistory { // a workload that was deleted within the span has a history too
 		declared = inWindow
 	}
-	var workloadLabels []string
+	var workloadLabels, recreated []string
 	for _, kind := range slices.Sorted(maps.Keys(declaringSeries)) {
 		series := "kube_" + strings.ToLower(kind) + "_labels"
 		workloadLabels = append(workloadLabels, "("+current(series)+" or on ($workload) "+inWindow(series)+")")
+		recreated = append(recreated, fmt.Sprintf(
+			"max by ($workload) (max_over_time(kube_%[1]s_created[$window])) > min by ($workload) (min_over_time(kube_%[1]s_created[$window]))",
+			strings.ToLower(kind)))
 	}
 	return map[string]string{
 		clusters: fmt.Sprintf("count by (cluster) (%s) or (count by (cluster) (%s) unless count by (cluster) (%s))",
@@ -94,6 +98,7 @@ func (f *fleet) queries() map[string]string {
 		limits:           withInit(latest("$container, resource", `kube_pod_container_resource_limits{resource=~"cpu|memory"}`)),
 		declarations:     desiredReplicas(declared) + " or max by ($workload) (" + declared(declaringSeries["CronJob"]) + ")",
 		labels:           strings.Join(workloadLabels, " or "),
+		recreations:      strings.Join(recreated, " or "),
 		duplicates:       duplicatesQuery(f.scrape),
 		startingPods:     startingPodsQuery(f.scrape),
 		sizedByVPA:       "max by ($pod) (" + current(`kube_pod_annotations{annotation_vpa_updates=~".*memory request.*"}`) + ")",

@@ -191,3 +191,23 @@ func TestSeriesOfVolumesAndSwapHoldMemoryWhereThoseExist(t *testing.T) {
 		}
 	}, patience, tick)
 }
+
+func TestWorkloadThatIsCreatedAgainBetweenTwoScrapesIsLabeled(t *testing.T) {
+	t.Parallel()
+	again := time.Now().Add(-100 * time.Minute).Truncate(time.Second)
+	created := func(name string, at time.Time) func(*workload) {
+		return func(w *workload) {
+			w.Series = map[string]float64{`kube_statefulset_created{statefulset="` + name + `"}`: float64(at.Unix())}
+		}
+	}
+	prom := prometheustest.Start(t, prometheustest.NewCluster(
+		database("old", created("old", again.Add(-time.Hour))),
+		database("new", created("new", again.Add(-time.Hour)), func(w *workload) { w.At = events{{again, created("new", again)}}.apply }),
+	), prometheustest.Config{History: 3 * time.Hour})
+	s := newSite(t)
+	s.start(prom.URL)
+	s.awaitServices("shop/old", "shop/new")
+	s.awaitRounds("shop/new")
+	require.Equal(t, again.UTC().Format(time.RFC3339), s.sizes()["shop/new"].Labels[labelname.Recreated])
+	require.Empty(t, s.sizes()["shop/old"].Labels[labelname.Recreated])
+}

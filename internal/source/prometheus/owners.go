@@ -2,6 +2,7 @@ package prometheus
 
 import (
 	"regexp"
+	"time"
 
 	"github.com/prometheus/common/model"
 
@@ -66,6 +67,11 @@ func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
 			if controller := f.ownerOf(series.Metric); (controller.Kind == "Job") == ofJobs {
 				f.addPod(podOf(series.Metric), controller, controllers)
 			}
+		}
+	}
+	for _, series := range answers[recreations] {
+		if w := f.workloads[f.subjectOf(series.Metric)]; w != nil {
+			w.Recreated = time.Unix(int64(last(series)), 0)
 		}
 	}
 	for _, series := range answers[presentOwners] {

@@ -240,6 +240,9 @@ func cpuPeak(f *facts) []Floor {
 		peak.limit, message = lasting, "its CPU limit is not lowered, as it has a recurring one-minute peak of "+Cores(peak.usage)
 	}
 	end := h.leavesWindow(Window, func(slot *Slot) bool { return slot.cpuPeak() >= peak.usage })
+	if slots := slotsFrom(h.Usage, peak.start); len(slots) > 0 && slots[0].Starting {
+		end = time.Time{} // It may last until the next start.
+	}
 	return []Floor{{Resource: size.CPU, Amount: peak.limit, Limit: true, Cause: Reason{reason.CPUPeak, message}, End: end}}
 }
 
@@ -252,6 +255,9 @@ type peak struct{ start, usage, limit int64 }
 func (f *facts) recurringPeak() peak {
 	slots := f.history.Since(f.history.Now.Add(-Window))
 	first, recurring := f.highestPeak(slots)
+	if _, start := f.highestPeak(f.history.lastStartBeforeWindow()); start.limit > recurring.limit {
+		recurring = start
+	}
 	if f.isElastic && f.followsLoad(size.CPU) {
 		return recurring
 	}
@@ -263,6 +269,21 @@ func (f *facts) recurringPeak() peak {
 		}
 	}
 	return recurring
+}
+
+// lastStartBeforeWindow returns the slots of a start that has left the window, until the next start has been seen to its end. A JVM may
+// run for months, and then needs as much CPU to start as it did the last time.
+func (h *History) lastStartBeforeWindow() []Slot {
+	if len(h.OlderStart) == 0 {
+		return nil
+	}
+	const length = int64(StartSlots * SlotLength / time.Second)
+	last := h.OlderStart[len(h.OlderStart)-1].Start
+	later := slotsFrom(complete(h.Usage, h.Now.Add(-StartTime)), last+length)
+	if slices.ContainsFunc(later, func(slot Slot) bool { return slot.Starting && slot.CPUReplicas > 0 }) {
+		return nil
+	}
+	return slotsFrom(h.OlderStart, last-length+1)
 }
 
 // highestPeak returns the earliest peak that calls for the highest limit: of all the slots, and of those that belong to a start.

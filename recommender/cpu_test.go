@@ -105,6 +105,28 @@ func TestCPULimitStaysAtHalfOfARecurringPeak(t *testing.T) {
 	}
 }
 
+func TestNeedOfAStartIsKeptUntilTheNextStartHasBeenSeen(t *testing.T) {
+	for name, test := range map[string]struct {
+		ago      time.Duration // of a start with 1.8 cores
+		starting int           // the slot of the window in which a replica starts with 0.4 cores, or -1
+		want     int64
+	}{
+		"a month ago":              {30 * day, -1, 900},
+		"it is leaving the window": {8*day + slot, 1, 900},
+		"the next has just begun":  {30 * day, 8*144 - 1, 900},
+		"the next needed less":     {30 * day, 500, 200},
+	} {
+		h := guaranteed(steady(has(2, 1, 1), 15, gib*9/10))
+		h.OlderStart = []recommender.Slot{
+			{Start: noon.Add(-60 * day).Unix(), CPUPeakMillis: 2000, Starting: true}, {Start: noon.Add(-test.ago).Unix(), CPUPeakMillis: 1800, Starting: true},
+		}
+		if test.starting >= 0 {
+			h.Usage[test.starting].Starting, h.Usage[test.starting].CPUPeakMillis = true, 400
+		}
+		require.Equal(t, test.want, recommender.Decide(shipped(t, "balanced"), h).RecommendedLimits.CPUMillis, name)
+	}
+}
+
 func TestPeaksThatTheLimitCutsOffDoNotHalveItAgain(t *testing.T) {
 	s := newService(shipped(t, "balanced"), has(2, 1, 1))
 	h := guaranteed(s.history)

@@ -16,6 +16,8 @@ const (
 	Window = 8 * 24 * time.Hour
 	// StartTime is how long a replica is taken to be busy starting.
 	StartTime = 30 * time.Minute
+	// StartSlots is how many slots one start may be reported in.
+	StartSlots = 6
 
 	slotSeconds = int64(SlotLength / time.Second)
 )
@@ -50,6 +52,10 @@ type History struct {
 	// OlderUsage is the memory usage before the Window, oldest first, for a rule that looks further back. The two highest slots
 	// of each day are enough.
 	OlderUsage []Slot
+	// OlderStart is the slots before the Window in which a replica was starting, oldest first. The CPU peaks of the last
+	// StartSlots are enough, and they matter only under a CPU limit.
+	OlderStart []Slot
+
 	Asleep     bool // the service has no replicas but still exists
 	Autoscaler Autoscaler
 	// MissingSeries names, for CPU and for memory, a series that the source lacks and that a scale-down would need.

@@ -122,7 +122,7 @@ func (f Fork) branch() *branch {
 		last.Time = f.At
 	}
 	h.Current, h.Limits, h.Original = last.Size, last.Limits, f.Past.Original
-	h.Starts = f.Past.Starts
+	h.Starts, h.OlderStart = f.Past.Starts, slices.Clone(f.Past.OlderStart)
 	h.Autoscaler, h.MissingSeries, h.Pods, h.Settings = f.Past.Autoscaler, f.Past.MissingSeries, f.Past.Pods, f.Past.Settings
 	add := func(signal recommender.Signal, repeat func(recommender.Signal)) {
 		signal.MemoryBytes = f.Past.MemoryAt(signal)

@@ -201,6 +201,11 @@ func (r *replay) ask(now int64) {
 	h := &r.history
 	h.Now = time.Unix(now, 0).UTC()
 	recent := h.Since(h.Now.Add(-recommender.Window))
+	for _, slot := range h.Usage[:len(h.Usage)-len(recent)] {
+		if slot.Starting {
+			h.OlderStart = append(h.OlderStart, slot)
+		}
+	}
 	h.OlderUsage, h.Usage = append(h.OlderUsage, h.Usage[:len(h.Usage)-len(recent)]...), recent
 	r.wanted, r.signalled = r.sizing(h), false
 	for _, resource := range size.Resources {

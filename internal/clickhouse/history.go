@@ -113,6 +113,7 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	limited := h.selectServices(services, needsCPUPeaks)
 	tried, surging := h.selectServices(services, needsStarts), h.selectServices(services, hasCPUTrouble)
 	reads.Go(func() error { return db.readStarts(ctx, h, tried) })
+	reads.Go(func() error { return db.readOlderStart(ctx, h, limited) })
 	reads.Go(func() error { return db.checkCPUCauses(ctx, h, surging) })
 	if !hasWholeUsage {
 		reads.Go(func() error { return db.readCPUPeaks(ctx, h, limited) })

@@ -79,6 +79,31 @@ func needsStarts(h *model.History) bool {
 	})
 }
 
+// slotInPeriod is the condition that a row's slot overlaps a discarded period.
+var slotInPeriod = fmt.Sprintf("1000 * toInt64(slot) BETWEEN d.1 - %d AND d.2", recommender.SlotLength.Milliseconds()-1)
+
+// readOlderStart reads the peaks of the last start before the window. Few rows are of starts, so their column is read first.
+func (db *DB) readOlderStart(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	var (
+		service     string
+		start, peak uint32
+	)
+	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp(slot), CAST(max(cpu_millis), 'UInt32') FROM %s PREWHERE starting
+		WHERE service IN (%s) AND slot < toDateTime(%d) AND NOT %s GROUP BY service, slot ORDER BY slot DESC LIMIT %d BY service`,
+		db.table("service_cpu_peaks"), nameList(services), h.now.Add(-recommender.Window).Unix(),
+		h.discards.condition(AllInput, slotInPeriod), recommender.StartSlots)
+	return db.tolerateRead(h, "service_cpu_peaks", db.scan(ctx, sql, func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		history := h.history([]byte(service))
+		slot := recommender.Slot{Start: int64(start), CPUPeakMillis: model.ValidSize(peak, 0, 0).CPUMillis, Starting: true}
+		history.OlderStart = slices.Insert(history.OlderStart, 0, slot)
+	}, &service, &start, &peak))
+}
+
 // readStarts reads the last slot of each hour in which a replica was starting.
 func (db *DB) readStarts(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
@@ -88,10 +113,9 @@ func (db *DB) readStarts(ctx context.Context, h *histories, services []string) e
 		service string
 		start   uint32
 	)
-	overlaps := fmt.Sprintf("1000 * toInt64(slot) BETWEEN d.1 - %d AND d.2", recommender.SlotLength.Milliseconds()-1)
 	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp(max(slot)) AS last FROM %s
 		WHERE service IN (%s) AND slot >= toDateTime(%d) AND starting AND NOT %s GROUP BY service, toStartOfHour(slot) ORDER BY last`,
-		db.table("service_cpu_peaks"), nameList(services), h.now.Add(-signalWindow).Unix(), h.discards.condition(AllInput, overlaps))
+		db.table("service_cpu_peaks"), nameList(services), h.now.Add(-signalWindow).Unix(), h.discards.condition(AllInput, slotInPeriod))
 	return db.tolerateRead(h, "service_cpu_peaks", db.scan(ctx, sql, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()

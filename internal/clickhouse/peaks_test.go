@@ -41,6 +41,24 @@ func TestPeaksAndStartsAreReadOnlyUnderACPULimit(t *testing.T) {
 	require.Equal(t, []any{int64(10), int64(0), false, int64(250), int64(0), false}, read("a/free"))
 }
 
+func TestLastStartBeforeTheWindowIsRead(t *testing.T) {
+	testenv.Slow(t)
+	db, now := newTables(t), time.Now()
+	row := model.Service{Name: "a/java", Size: size.Size{CPUMillis: 2000, Replicas: 1}, Limits: size.Limits{Known: true, CPUMillis: 2000}}
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{row}))
+	var slots []recommender.Slot
+	for i := range int64(10) {
+		start := now.AddDate(0, 0, -30).Truncate(recommender.SlotLength).Unix() + 600*i
+		slots = append(slots, recommender.Slot{Start: start, CPUPeakMillis: 100 + i, Starting: i < 8})
+	}
+	require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{"a/java": slots}))
+
+	histories, err := db.Histories(t.Context(), []string{"a/java"}, now)
+
+	require.NoError(t, err)
+	require.Equal(t, slots[2:8], histories["a/java"].OlderStart)
+}
+
 func TestMemoryPeaksAreTheTwoHighestSlotsOfEachDay(t *testing.T) {
 	db := newTables(t)
 	begin := time.Now().AddDate(0, 0, -30).Truncate(24 * time.Hour)

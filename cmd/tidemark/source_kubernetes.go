@@ -57,7 +57,7 @@ func nodeWriter(client *tidemark.Client) func(context.Context, *tidemarkv1.Write
 
 // sourceKubernetesCmd reads a cluster directly.
 type sourceKubernetesCmd struct {
-	ServiceName string   `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" help:"Template for service names, which may also use .Cluster, .Kind and .Labels.NAME."`
+	ServiceName string   `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" help:"Template for service names, which may also use .Cluster, .Kind, .APIGroup and .Labels.NAME."`
 	Engine      []string `type:"existingfile" placeholder:"FILE" help:"${engine_help}"`
 	SkipUsage   bool     `help:"Write sizes and signals only, because source prometheus writes the usage."`
 	Kubeconfig  string   `type:"path" placeholder:"FILE" group:"Kubernetes" help:"${kubeconfig_help}"`

@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // ScaleDownCandidateTaint is on a node that the Cluster Autoscaler finds unneeded. Nothing else on a node shows that autoscaler.
@@ -44,7 +45,7 @@ func ForbiddenEvictors(annotations map[string]string) (evictors []string) {
 
 // evictor returns the node autoscaler that may evict one of the workload's pods, or "".
 func (w *Workload) evictor(previous map[string]string) (evictor string) {
-	if w.Kind == "DaemonSet" || w.RunsJobs() {
+	if model.KindName(w.Kind) == "DaemonSet" || w.RunsJobs() {
 		return "" // Their pods end with their node or by themselves, and are never moved for their size.
 	}
 	for _, p := range w.Pods {

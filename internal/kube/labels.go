@@ -32,7 +32,7 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 	}
 	stated := cmp.Or(w.MemorySetting, w.Team.Values[memorySetting], facts.MemorySetting, w.PodsTeam().Values[memorySetting])
 	all = map[string]string{labelname.CopiedTo: w.CopiedTo}
-	if facts.Stateful && w.Kind != "StatefulSet" { // which needs no label
+	if facts.Stateful && model.KindName(w.Kind) != "StatefulSet" { // which needs no label
 		all[labelname.Stateful] = "true"
 	}
 	if w.hasBriefRuns(previous) {

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/quantity"
 )
 
@@ -166,8 +167,9 @@ func IsCrash(end *corev1.ContainerStateTerminated) bool {
 // FactsOfKind returns what the kind of its controller tells about a pod. A custom resource that owns its pods itself is an operator's,
 // which replaces a StatefulSet. So those pods have data, also without a persistent volume.
 func FactsOfKind(controllerKind string) PodFacts {
-	hasData := !slices.Contains([]string{"ReplicaSet", "ReplicationController", DeploymentConfig, "DaemonSet", "Job"}, controllerKind)
-	return PodFacts{Stateful: hasData, HasCustomOwner: hasData && controllerKind != "StatefulSet"}
+	kind := model.KindName(controllerKind) // A custom kind is taken to work like the one whose name it has.
+	hasData := !slices.Contains([]string{"ReplicaSet", "ReplicationController", DeploymentConfig, "DaemonSet", "Job"}, kind)
+	return PodFacts{Stateful: hasData, HasCustomOwner: hasData && kind != "StatefulSet"}
 }
 
 // FactsOf returns the facts about a pod whose controller is of a kind.

@@ -18,7 +18,7 @@ import (
 type Ref struct {
 	Cluster   string
 	Namespace string
-	Kind      string // as Kubernetes spells it, such as StatefulSet
+	Kind      string // such as StatefulSet, or StatefulSet.apps.kruise.io; see operator.KindOf
 	Name      string
 }
 
@@ -109,7 +109,7 @@ func WorkloadOf(controller Ref, controllerOf func(Ref) (Ref, bool)) (Ref, bool) 
 			controller = owner
 		}
 	}
-	switch controller.Kind {
+	switch model.KindName(controller.Kind) {
 	case "", "<none>", "Node", "Job":
 		return Ref{}, false
 	default:
@@ -120,7 +120,7 @@ func WorkloadOf(controller Ref, controllerOf func(Ref) (Ref, bool)) (Ref, bool) 
 // Labels returns the labels of a workload's services: "kind", and the workload's own. Each is also there under the name that
 // kube-state-metrics gives it, so that a policy or a template for app_kubernetes_io_name works with every source.
 func Labels(kind string, own map[string]string) map[string]string {
-	labels := map[string]string{"kind": strings.ToLower(kind)}
+	labels := map[string]string{"kind": strings.ToLower(model.KindName(kind))}
 	for _, name := range slices.Sorted(maps.Keys(own)) {
 		labels[labelname.ViaPrometheus(name)] = own[name]
 	}
@@ -130,11 +130,12 @@ func Labels(kind string, own map[string]string) map[string]string {
 
 // nameFields are what a template of service names can use.
 type nameFields struct {
-	Cluster, Namespace, Kind, Name string
-	Labels                         map[string]string
+	Cluster, Namespace, Kind, APIGroup, Name string
+	Labels                                   map[string]string
 }
 
-// ParseServiceName parses a template of service names. It may use .Cluster, .Namespace, .Kind (in lower case), .Name and .Labels.
+// ParseServiceName parses a template of service names. It may use .Cluster, .Namespace, .Kind (in lower case), .APIGroup (see
+// model.APIGroup), .Name and .Labels.
 func ParseServiceName(text string) (*template.Template, error) {
 	name, err := template.New("service").Parse(text)
 	if err != nil {
@@ -150,7 +151,8 @@ func ParseServiceName(text string) (*template.Template, error) {
 func (w *Workload) ServiceName(name *template.Template) (string, error) {
 	var text strings.Builder
 	base, group := w.cutGroup()
-	if err := name.Execute(&text, nameFields{w.Cluster, w.Namespace, strings.ToLower(w.Kind), base, w.Labels}); err != nil {
+	fields := nameFields{w.Cluster, w.Namespace, strings.ToLower(model.KindName(w.Kind)), model.APIGroup(w.Kind), base, w.Labels}
+	if err := name.Execute(&text, fields); err != nil {
 		return "", err
 	}
 	if group != "" {

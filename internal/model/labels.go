@@ -22,6 +22,9 @@ const (
 	holdLabel = labelname.OwnPrefix + "hold-until"
 )
 
+// LabelsOfCustomResource is the value of LabelsMissing for a custom resource that its source does not read.
+const LabelsOfCustomResource = "custom-resource"
+
 // The values that storage gives to the label LabelsMissing.
 const (
 	LabelsTooLarge = "over-64KiB"

@@ -91,7 +91,24 @@ func SameWorkload(a, b *tidemarkv1.Workload) bool {
 		return a.GetUid() == b.GetUid()
 	}
 	sameCluster := a.GetCluster() == b.GetCluster() || a.GetCluster() == "" || b.GetCluster() == ""
-	return sameCluster && a.GetNamespace() == b.GetNamespace() && a.GetKind() == b.GetKind() && a.GetName() == b.GetName()
+	return sameCluster && a.GetNamespace() == b.GetNamespace() && KindName(a.GetKind()) == KindName(b.GetKind()) && a.GetName() == b.GetName()
+}
+
+// KindName returns the kind of a workload without the API group that it may have, as StatefulSet.apps.kruise.io does.
+func KindName(kind string) string {
+	name, _, _ := strings.Cut(kind, ".")
+	return name
+}
+
+// APIGroup returns the rest of the kind. It is empty for a kind of Kubernetes, and for any other whose name is not ambiguous.
+func APIGroup(kind string) string {
+	_, group, _ := strings.Cut(kind, ".")
+	return group
+}
+
+// MayHaveKind reports whether a workload may be of a kind. A source that knows no UID, such as Prometheus, knows no API group either.
+func MayHaveKind(w *tidemarkv1.Workload, kind string) bool {
+	return w.GetKind() == kind || (w.GetUid() == "" && w.GetKind() == KindName(kind))
 }
 
 // DescribeWorkload names a workload for people: "StatefulSet prod/orders in cluster eu".

@@ -40,7 +40,8 @@ func AddFacts(h *History) {
 
 // PodsOf returns what the kind of a workload tells about its pods. The workload may be nil.
 func PodsOf(w *tidemarkv1.Workload) recommender.Pods {
-	return recommender.Pods{Known: w != nil, Stateful: w.GetKind() == "StatefulSet", SlowCPUResize: w.GetKind() == "CronJob" || w.GetKind() == "Job"}
+	kind := KindName(w.GetKind())
+	return recommender.Pods{Known: w != nil, Stateful: kind == "StatefulSet", SlowCPUResize: kind == "CronJob" || kind == "Job"}
 }
 
 // Exists reports whether the service has replicas or is asleep.

@@ -80,7 +80,7 @@ func (r Resource[O, T]) notify(before, after entry[T]) {
 
 func workloadIndex[T any](object any) ([]string, error) {
 	if e := watch.ValueOf[entry[T]](object); e.value != nil {
-		return []string{e.workload.String()}, nil
+		return []string{e.workload.key()}, nil
 	}
 	return nil, nil
 }
@@ -115,12 +115,20 @@ func (c *Cache[T]) Check(namespace string) error {
 
 // Of returns the objects of a workload, in no order.
 func (c *Cache[T]) Of(w Workload) []*T {
+	isOfOtherGroup := func(object any) bool { return watch.ValueOf[entry[T]](object).workload != w }
+	return valuesOf[T](slices.DeleteFunc(c.find(w), isOfOtherGroup))
+}
+
+// OfAnyGroup is like Of, but ignores the API group of the workload.
+func (c *Cache[T]) OfAnyGroup(w Workload) []*T { return valuesOf[T](c.find(w)) }
+
+func (c *Cache[T]) find(w Workload) []any {
 	i := c.informerOf(w.Namespace)
 	if i == nil {
 		return nil
 	}
-	objects, _ := i.ByIndex(byWorkload, w.String()) // fails only for an unknown index
-	return valuesOf[T](objects)
+	objects, _ := i.ByIndex(byWorkload, w.key()) // fails only for an unknown index
+	return objects
 }
 
 // All returns all objects that matter, in no order.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -36,10 +37,18 @@ type Config struct {
 	Logger      *slog.Logger
 }
 
-// Workload identifies a workload in the cluster.
+// Workload identifies a workload in the cluster. Its kind is that of operator.KindOf.
 type Workload struct{ Namespace, Kind, Name string }
 
 func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
+
+// key is the same for the workloads that differ only in their API group.
+func (w Workload) key() string { return model.KindName(w.Kind) + " " + w.Namespace + "/" + w.Name }
+
+// TargetOf returns the workload that a reference of Kubernetes means.
+func TargetOf(namespace, apiVersion, kind, name string) Workload {
+	return Workload{namespace, operator.KindOf(apiVersion, kind), name}
+}
 
 // WorkloadOf returns the workload of a recommendation, which may be nil.
 func WorkloadOf(r *tidemarkv1.Recommendation) Workload {
@@ -60,7 +69,7 @@ type Services struct {
 // NewServices returns an empty store for the cluster of a name, which may be empty, and for some namespaces or all.
 func NewServices(cluster string, namespaces ...string) *Services {
 	index := func(r any) ([]string, error) {
-		return []string{WorkloadOf(r.(*tidemarkv1.Recommendation)).String()}, nil
+		return []string{WorkloadOf(r.(*tidemarkv1.Recommendation)).key()}, nil
 	}
 	return &Services{cluster: cluster, namespaces: namespaces, store: cache.NewThreadSafeStore(cache.Indexers{byWorkload: index}, cache.Indices{})}
 }
@@ -125,10 +134,12 @@ func (s *Services) Recheck(w Workload) {
 }
 
 func (s *Services) all(w Workload) []*tidemarkv1.Recommendation {
-	items, _ := s.store.ByIndex(byWorkload, w.String()) // fails only for an unknown index
+	items, _ := s.store.ByIndex(byWorkload, w.key()) // fails only for an unknown index
 	var found []*tidemarkv1.Recommendation
 	for _, item := range items {
-		found = append(found, item.(*tidemarkv1.Recommendation))
+		if r := item.(*tidemarkv1.Recommendation); model.MayHaveKind(r.GetWorkload(), w.Kind) {
+			found = append(found, r)
+		}
 	}
 	slices.SortFunc(found, func(a, b *tidemarkv1.Recommendation) int { return strings.Compare(a.GetService(), b.GetService()) })
 	return found

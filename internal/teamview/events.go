@@ -123,7 +123,7 @@ func (e *eventWriter) report(ctx context.Context, service string) error {
 	if namespace := r.GetWorkload().GetNamespace(); e.Covers != nil && !e.Covers(namespace) {
 		return fmt.Errorf("the namespace %s is not selected", namespace) // It may be at the next attempt.
 	}
-	if e.sizings != nil && e.sizings.mayBeRivals(r.GetWorkload()) {
+	if e.sizings != nil && e.sizings.mayBeRivals(r) {
 		// A second installation has its own policy, and would warn of settings and rescues that work.
 		return errors.New("another installation may have the Sizing of the workload")
 	}
@@ -170,7 +170,8 @@ func (e *eventWriter) findWorkload(ctx context.Context, w *tidemarkv1.Workload) 
 	case !isWorkload(owner, w):
 		return corev1.ObjectReference{}, errNoWorkload
 	}
-	return corev1.ObjectReference{APIVersion: owner.APIVersion, Kind: w.GetKind(), Namespace: w.GetNamespace(), Name: w.GetName(), UID: owner.UID}, nil
+	kind := model.KindName(w.GetKind())
+	return corev1.ObjectReference{APIVersion: owner.APIVersion, Kind: kind, Namespace: w.GetNamespace(), Name: w.GetName(), UID: owner.UID}, nil
 }
 
 // write creates an Event, unless there is a recent one on the same topic.

@@ -15,6 +15,8 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -63,7 +65,7 @@ func (f *ownerFinder) find(ctx context.Context, w *tidemarkv1.Workload) (metav1.
 		if len(list.Items) > 0 && list.Items[0].DeletionTimestamp == nil {
 			return metav1.OwnerReference{APIVersion: resource.GroupVersion().String(), Kind: w.GetKind(), Name: w.GetName(), UID: list.Items[0].UID}, nil
 		}
-		// A custom kind may have the name of a built-in one, as OpenKruise's StatefulSet does.
+		// Prometheus reports a custom kind, such as OpenKruise's StatefulSet, without its API group.
 	}
 	var failure error
 	for _, resource := range dependentsOf(w.GetKind()) {
@@ -100,7 +102,9 @@ func (f *ownerFinder) listControllers(
 			}
 			if owner.APIVersion != builtInKinds[owner.Kind].GroupVersion().String() {
 				owner.Controller, owner.BlockOwnerDeletion = nil, nil
-				controllers[kindAndName{owner.Kind, owner.Name}] = *owner
+				controllers[kindAndName{operator.KindOf(owner.APIVersion, owner.Kind), owner.Name}] = *owner
+				plain := kindAndName{owner.Kind, owner.Name} // as Prometheus reports it
+				controllers[plain] = cmp.Or(controllers[plain], *owner)
 			}
 		}
 		if page.Continue == "" {
@@ -117,5 +121,5 @@ func isWorkload(owner metav1.OwnerReference, w *tidemarkv1.Workload) bool {
 	if hasUID && w.GetUid() != string(owner.UID) {
 		return false
 	}
-	return owner.Kind == w.GetKind() && owner.Name == w.GetName()
+	return owner.Kind == model.KindName(w.GetKind()) && owner.Name == w.GetName()
 }

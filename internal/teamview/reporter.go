@@ -128,5 +128,6 @@ func (r *Reporter) mayShow(recommendation *tidemarkv1.Recommendation) bool {
 		return false // One tenant would write into the namespace of another.
 	}
 	// A service outside Kubernetes has no workload, and a source may send any text.
-	return len(validation.IsDNS1123Label(w.GetNamespace())) == 0 && len(validation.IsDNS1123Subdomain(sizingName(w))) == 0
+	name := sizingName(recommendation.GetService(), w)
+	return len(validation.IsDNS1123Label(w.GetNamespace())) == 0 && len(validation.IsDNS1123Subdomain(name)) == 0
 }

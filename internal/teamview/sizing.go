@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -33,9 +34,14 @@ const (
 
 var sizingResource = schema.GroupVersionResource{Group: "tidemark.dev", Version: "v1alpha1", Resource: "sizings"}
 
-// sizingName returns a name such as "web-deployment". The kind comes last, so that `kubectl describe sizing web` finds it.
-func sizingName(w *tidemarkv1.Workload) string {
-	name := w.GetName() + "-" + strings.ToLower(w.GetKind())
+// sizingName returns a name such as "web-deployment". The kind comes last, so that `kubectl describe sizing web` finds it. It has its
+// API group only if the service's name has, which is how two workloads with one kind and name become two services.
+func sizingName(service string, w *tidemarkv1.Workload) string {
+	kind := w.GetKind()
+	if !strings.Contains(service, model.APIGroup(kind)) {
+		kind = model.KindName(kind)
+	}
+	name := w.GetName() + "-" + strings.ToLower(kind)
 	if len(name) <= validation.DNS1123SubdomainMaxLength {
 		return name
 	}

@@ -35,7 +35,7 @@ type workload struct {
 func (ws *workloads) set(c *container) (changed []cache.ObjectName) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	key := cache.NewObjectName(c.workload.GetNamespace(), sizingName(c.workload))
+	key := cache.NewObjectName(c.workload.GetNamespace(), sizingName(c.Service, c.workload))
 	if ws.services[c.Service] != key {
 		changed = ws.removeLocked(c.Service)
 	}

@@ -4,6 +4,7 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 // autoscaler is a HorizontalPodAutoscaler.
@@ -14,8 +15,9 @@ type autoscaler struct {
 }
 
 func (c *Config) stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) *autoscaler {
-	target := o.Spec.ScaleTargetRef
-	return &autoscaler{Autoscaler: kube.ReadAutoscaler(o), ref: c.ref(o, "HorizontalPodAutoscaler", o.Name), target: c.ref(o, target.Kind, target.Name)}
+	scaled := o.Spec.ScaleTargetRef
+	target := c.ref(o, operator.KindOf(scaled.APIVersion, scaled.Kind), scaled.Name)
+	return &autoscaler{Autoscaler: kube.ReadAutoscaler(o), ref: c.ref(o, "HorizontalPodAutoscaler", o.Name), target: target}
 }
 
 // autoscalerLabels returns the labels that tell of the autoscalers of a workload's container.

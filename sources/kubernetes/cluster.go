@@ -11,9 +11,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// customResource is the value of model.LabelsMissing for a workload that the source does not read.
-const customResource = "custom-resource"
-
 // index holds a set of values for each key.
 type index[K, V comparable] map[K]map[V]bool
 
@@ -263,7 +260,7 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 
 // customController describes a custom resource by the ReplicaSets, Jobs or pods that it owns, which takes no right to read it.
 func (c *cluster) customController(ref kube.Ref) *controller {
-	top := &controller{ref: ref, labels: map[string]string{model.LabelsMissing: customResource}}
+	top := &controller{ref: ref, labels: map[string]string{model.LabelsMissing: model.LabelsOfCustomResource}}
 	for name := range c.replicaSetsOf[ref] {
 		if set := c.controllers[name]; !set.owner.watched {
 			top.uid = max(top.uid, set.owner.uid)
@@ -277,6 +274,7 @@ func (c *cluster) customController(ref kube.Ref) *controller {
 	}
 	for _, r := range c.liveReplicas(ref) {
 		maps.Copy(top.labels, r.labels)
+		top.optedOut = r.facts.Team.OptsOut() // The newest pod counts.
 		if !r.controller.watched {
 			top.uid = r.controller.uid
 			top.replicas++

@@ -39,11 +39,8 @@ func (c *Config) stripJob(o *batchv1.Job) any {
 // endedPod is the UID of a Job's pod that has ended without a signal. Clusters keep those by the thousand.
 type endedPod string
 
-// stripJobPod returns a *pod or an endedPod, or a *placement if its Job is a custom resource.
+// stripJobPod returns a *pod or an endedPod.
 func (s *source) stripJobPod(o *corev1.Pod, owner ownerRef) any {
-	if !owner.watched {
-		return s.placementOf(o, owner)
-	}
 	p := s.stripPod(o, owner)
 	hasFailed := slices.ContainsFunc(p.containers, func(c container) bool { return len(c.kills)+len(c.crashes) > 0 })
 	if !p.live && !hasFailed && p.evicted.IsZero() {

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nodepool"
 	"github.com/tidemark-project/tidemark/internal/source/ingest"
 )
@@ -133,7 +134,7 @@ func (s *source) findServices(p *pod) (workload string, services map[string]stri
 	if !ok {
 		ref = p.controller.Ref
 	}
-	workload, services = ref.Kind+"/"+ref.Name, map[string]string{}
+	workload, services = model.KindName(ref.Kind)+"/"+ref.Name, map[string]string{}
 	r := s.cluster.replicas[p.uid]
 	if r == nil {
 		return workload, nil // The informer has not handed it over yet.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/nodepool"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -112,7 +113,7 @@ type ownerRef struct {
 	kube.Ref
 
 	uid     string
-	watched bool // false for a custom resource, whose kind may also be StatefulSet
+	watched bool // false for a custom resource
 }
 
 type node struct {
@@ -185,7 +186,8 @@ func (c *Config) controllerOf(object metav1.Object) ownerRef {
 		return ownerRef{}
 	}
 	group, _, _ := strings.Cut(owner.APIVersion, "/")
-	return ownerRef{Ref: c.ref(object, owner.Kind, owner.Name), uid: string(owner.UID), watched: group == "apps" || group == "batch"}
+	kind := operator.KindOf(owner.APIVersion, owner.Kind)
+	return ownerRef{Ref: c.ref(object, kind, owner.Name), uid: string(owner.UID), watched: group == "apps" || group == "batch"}
 }
 
 func (c *Config) stripController(object metav1.Object, kind string, replicas int32, template *corev1.PodTemplateSpec) *controller {

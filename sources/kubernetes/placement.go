@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nodepool"
 )
 
@@ -41,7 +42,7 @@ func (c *Config) placementOf(o *corev1.Pod, owner ownerRef) *placement {
 	_, isStatic := o.Annotations[corev1.MirrorPodAnnotationKey]
 	p := &placement{
 		node: o.Spec.NodeName, containers: placedContainersOf(o), overhead: amountOf(o.Spec.Overhead), pin: nodepool.PodPin(o.Annotations),
-		isDaemon: isStatic || owner.Kind == "DaemonSet", labels: make([]unique.Handle[label], 0, len(o.Labels)),
+		isDaemon: isStatic || model.KindName(owner.Kind) == "DaemonSet", labels: make([]unique.Handle[label], 0, len(o.Labels)),
 	}
 	if o.Spec.Resources != nil {
 		p.requests = amountOf(o.Spec.Resources.Requests)

@@ -227,13 +227,16 @@ func (k *Controller) work(ctx context.Context) error {
 }
 
 func (k *Controller) enqueue(key workloadKey) {
-	if k.actuator.DryRun || key.name == "" {
-		return
+	if !k.actuator.DryRun && key.name != "" && k.actuator.supports(key.kind) {
+		k.queue.Add(key)
 	}
-	for _, kind := range key.kinds() {
-		if k.actuator.supports(kind) {
-			k.queue.Add(workloadKey{key.namespace, kind, key.name})
-		}
+}
+
+// enqueueService enqueues each workload that a recommendation may be for.
+func (k *Controller) enqueueService(r *tidemarkv1.Recommendation) {
+	key := k.actuator.locate(r)
+	for _, kind := range k.actuator.kindsOf(r) {
+		k.enqueue(workloadKey{key.namespace, kind, key.name})
 	}
 }
 
@@ -258,13 +261,13 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 			k.outcomes.Delete(service)
 			k.lastGiven.Delete(k.actuator.locate(old))
 			k.awaitedPods.Delete(k.actuator.locate(old))
-			k.enqueue(k.actuator.locate(old))
+			k.enqueueService(old)
 		}
 		return false
 	}
 	k.recommendations.Add(service, r)
 	k.follow(key.namespace)
-	k.enqueue(key)
+	k.enqueueService(r)
 	if len(r.GetGroups()) > 0 {
 		k.groups.Add(service)
 	}
@@ -334,7 +337,7 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 		if err != nil || k.checkCluster(r) != nil {
 			continue
 		}
-		if slices.Contains(k.actuator.locate(r).kinds(), w.Kind) {
+		if slices.Contains(k.actuator.kindsOf(r), w.Kind) {
 			found[container] = r
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 const (
@@ -91,7 +92,7 @@ var warnings = []plan.Event{plan.Restored, plan.TookBackResize, plan.Moved, plan
 func (a *Actuator) createEvent(ctx context.Context, w *pods.Workload, reason plan.Event, message string) {
 	event := &corev1.Event{
 		ObjectMeta:     metav1.ObjectMeta{GenerateName: w.Name + "-"},
-		InvolvedObject: corev1.ObjectReference{APIVersion: w.APIVersion, Kind: w.Kind, Namespace: w.Namespace, Name: w.Name, UID: w.UID},
+		InvolvedObject: corev1.ObjectReference{APIVersion: w.APIVersion, Kind: model.KindName(w.Kind), Namespace: w.Namespace, Name: w.Name, UID: w.UID},
 		Type:           corev1.EventTypeNormal, Reason: string(reason), Message: message, Source: corev1.EventSource{Component: kube.EventSource},
 		Count: 1, FirstTimestamp: metav1.Now(), LastTimestamp: metav1.Now(), ReportingController: fieldManager,
 	}

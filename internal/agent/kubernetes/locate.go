@@ -30,12 +30,19 @@ func keyOf(w *pods.Workload) workloadKey { return workloadKey{w.Namespace, w.Kin
 
 func (k workloadKey) path() string { return k.namespace + "/" + k.name }
 
-// kinds returns the kinds that the workload may have.
-func (k workloadKey) kinds() []string {
-	if k.kind == "" {
+// kindsOf returns the kinds that the workload of a recommendation may have. The first is the most likely.
+func (a *Actuator) kindsOf(r *tidemarkv1.Recommendation) []string {
+	w := a.reportedWorkload(r)
+	if w.GetKind() == "" {
 		return []string{pods.StatefulSet, pods.Deployment}
 	}
-	return []string{k.kind}
+	kinds := []string{w.GetKind()}
+	for _, described := range a.Operators.enabled() {
+		if kind := described.WorkloadType().QualifiedKind(); kind != w.GetKind() && model.MayHaveKind(w, kind) {
+			kinds = append(kinds, kind)
+		}
+	}
+	return kinds
 }
 
 // locateByName returns the workload that the name of a service maps to, and whether the recommendation names the same.
@@ -86,7 +93,7 @@ func (a *Actuator) checkCluster(r *tidemarkv1.Recommendation) error {
 
 // findService returns the workload and the container of a recommendation, or an error if the agent must not change them.
 func (a *Actuator) findService(ctx context.Context, from reader, r *tidemarkv1.Recommendation) (plan.Service, error) {
-	w, err := a.findWorkload(ctx, from, a.locate(r))
+	w, err := a.findWorkload(ctx, from, r)
 	if err != nil {
 		return plan.Service{}, err
 	}
@@ -103,13 +110,11 @@ func (a *Actuator) supports(kind string) bool {
 	return ok || a.Operators.hasWorkloadKind(kind)
 }
 
-// findWorkload returns the workload with a key, of whichever kind if the key has none.
-func (a *Actuator) findWorkload(ctx context.Context, from reader, key workloadKey) (*pods.Workload, error) {
+// findWorkload returns the workload of a recommendation, of whichever kind it may have.
+func (a *Actuator) findWorkload(ctx context.Context, from reader, r *tidemarkv1.Recommendation) (*pods.Workload, error) {
 	var found []*pods.Workload
-	for _, kind := range key.kinds() {
-		if !a.supports(kind) {
-			return nil, refuse("%s is a %s, which the agent does not resize unless you %s", key.path(), kind, plan.HowToEnable(kind))
-		}
+	key, kinds := a.locate(r), a.kindsOf(r)
+	for _, kind := range kinds {
 		w, err := from.getWorkload(ctx, workloadKey{key.namespace, kind, key.name})
 		if err == nil {
 			found = append(found, w)
@@ -118,15 +123,19 @@ func (a *Actuator) findWorkload(ctx context.Context, from reader, key workloadKe
 		}
 	}
 	switch {
+	case len(found) == 0 && !a.supports(kinds[0]):
+		return nil, refuse("%s is a %s, which the agent does not resize unless you %s", key.path(), key.kind, plan.HowToEnable(key.kind))
+	case len(found) == 0 && r.GetLabels()[model.LabelsMissing] != "" && r.GetWorkload().GetUid() == "":
+		return nil, refuse("there is no %s %s; if it is of another API group, %s", strings.Join(kinds, " or "), key.path(), plan.HowToEnable(""))
 	case len(found) == 0:
-		return nil, refuse("there is no %s %s", strings.Join(key.kinds(), " or "), key.path())
+		return nil, refuse("there is no %s %s", strings.Join(kinds, " or "), key.path())
 	case len(found) == 1 || found[1].OptedOut():
 		return found[0], nil
 	case found[0].OptedOut():
 		return found[1], nil
 	default:
-		return nil, refuse("both a StatefulSet and a Deployment are called %s: annotate the one that is not the service with %s",
-			key.path(), kube.OptOutAnnotation)
+		return nil, refuse("both a %s and a %s are called %s: annotate the one that is not the service with %s",
+			found[0].Kind, found[1].Kind, key.path(), kube.OptOutAnnotation)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 // newPod is one call of the webhook for a pod. It reads from the caches, and shares all else with the other calls of its burst.
@@ -52,7 +53,7 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 		return nil
 	}
 	p.workload, err = p.readWorkload(ctx, key)
-	if err != nil || p.workload.OptedOut() || !isJob && !p.workload.Owns(p.pod) {
+	if err != nil || p.workload.OptedOut() || !isJob && !p.workload.Owns(p.pod) || !p.workload.Selects(p.pod) {
 		return err
 	}
 	namespace, _ := namespaceRead.wait(ctx) // Without it, its setting arrives with the next recommendation.
@@ -84,7 +85,7 @@ func (p *newPod) readCronJob(ctx context.Context, job workloadKey) workloadKey {
 	cronJob, err := p.jobReads.start(ctx, job, p.readsDue, func(ctx context.Context) (workloadKey, error) {
 		found, err := p.actuator.Client.BatchV1().Jobs(job.namespace).Get(ctx, job.name, metav1.GetOptions{})
 		owner := metav1.GetControllerOfNoCopy(found)
-		if err != nil || owner == nil || owner.Kind != pods.CronJob {
+		if err != nil || owner == nil || operator.KindOf(owner.APIVersion, owner.Kind) != pods.CronJob {
 			return workloadKey{}, err
 		}
 		return workloadKey{job.namespace, owner.Kind, owner.Name}, nil

@@ -59,7 +59,7 @@ func (o *Operators) enabled() []*operator.Kind {
 
 // hasWorkloadKind reports whether a kind that sources report belongs to an enabled operator.
 func (o *Operators) hasWorkloadKind(kind string) bool {
-	return slices.ContainsFunc(o.enabled(), func(k *operator.Kind) bool { return k.WorkloadType().Kind == kind })
+	return slices.ContainsFunc(o.enabled(), func(k *operator.Kind) bool { return k.WorkloadType().QualifiedKind() == kind })
 }
 
 func (o *Operators) remember(resource *operator.Resource, annotation string, value *string) {
@@ -130,11 +130,11 @@ func (o *Operators) newResource(ctx context.Context, kind *operator.Kind, object
 	return resource, err
 }
 
-// getWorkload reads a workload of a custom kind. Kinds of several groups may have its name.
+// getWorkload reads a workload of a custom kind. Several descriptions may have that.
 func (o *Operators) getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
 	var err error = apierrors.NewNotFound(schema.GroupResource{Resource: key.kind}, key.name)
 	for _, kind := range o.enabled() {
-		if kind.WorkloadType().Kind != key.kind {
+		if kind.WorkloadType().QualifiedKind() != key.kind {
 			continue
 		}
 		object, getErr := o.get(ctx, kind.WorkloadType(), key.namespace, key.name)

@@ -199,7 +199,7 @@ func (s *step) readHorizontalAutoscalers(ctx context.Context) error {
 		return err
 	}
 	for i := range list.Items {
-		if target := list.Items[i].Spec.ScaleTargetRef; s.Workload.IsTarget(target.Kind, target.Name) {
+		if target := list.Items[i].Spec.ScaleTargetRef; s.Workload.IsTarget(operator.KindOf(target.APIVersion, target.Kind), target.Name) {
 			s.Constraints.Horizontal = append(s.Constraints.Horizontal, kube.ReadAutoscaler(&list.Items[i]))
 		}
 	}
@@ -231,7 +231,7 @@ func (s *step) readVerticalAutoscaler(ctx context.Context) error {
 	for _, autoscaler := range list.Items {
 		target, mode, named := autoscaler.Spec.TargetRef, autoscaler.Spec.UpdatePolicy.UpdateMode, autoscaler.Spec.Recommenders
 		resizesPods := mode != "Off" && mode != "Initial"
-		if s.Workload.IsTarget(target.Kind, target.Name) && resizesPods {
+		if s.Workload.IsTarget(operator.KindOf(target.APIVersion, target.Kind), target.Name) && resizesPods {
 			s.Constraints.Vertical = &kube.Autoscaler{Name: autoscaler.Metadata.Name, Follows: len(named) > 0 && named[0].Name == kube.Recommender}
 		}
 	}

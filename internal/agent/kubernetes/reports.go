@@ -41,7 +41,7 @@ func (k *Controller) warnIfOptedOut(ctx context.Context, w *pods.Workload) {
 	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
 	for _, item := range items {
 		r := item.(*tidemarkv1.Recommendation)
-		if r.GetWorkload().GetKind() != w.Kind {
+		if !model.MayHaveKind(r.GetWorkload(), w.Kind) {
 			continue
 		}
 		if !w.OptedOut() {

@@ -89,7 +89,7 @@ func (k Kustomize) locate(e Entry) (target, addSize, error) {
 		return target{kind.Group + "/" + kind.Versions[0], kind.Kind, w.GetNamespace(), name}, change, err
 	}
 	kind, ok := workloadKinds[w.GetKind()]
-	if !ok || strings.Contains(workload.ManagedBy(), "operator") {
+	if !ok || !workload.MayBe(kind.apiVersion, w.GetKind()) || strings.Contains(workload.ManagedBy(), "operator") {
 		return target{}, nil, fmt.Errorf("%s belongs to an unknown operator; describe that with --operator, or use --format values", model.DescribeWorkload(w))
 	}
 	// Kustomize moves the items of a patch to the front of their list, and init containers start in the order of theirs.

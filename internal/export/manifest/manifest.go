@@ -101,7 +101,8 @@ func (e Entry) isSidecar() bool {
 
 // workload returns what the server knows of the controller of its pods.
 func (e Entry) workload() operator.Workload {
-	return operator.Workload{Kind: e.GetWorkload().GetKind(), Name: e.GetWorkload().GetName(), Labels: e.GetLabels()}
+	w := e.GetWorkload()
+	return operator.Workload{Kind: w.GetKind(), Name: w.GetName(), Labels: e.GetLabels(), LacksGroup: w.GetUid() == ""}
 }
 
 // Unchanged returns the entry with the current size.

@@ -78,8 +78,9 @@ func (m *matcher) candidates(e Entry) (found []match) {
 	if w == nil {
 		return nil
 	}
-	for _, o := range m.byName[objectName{w.GetKind(), w.GetName()}] {
-		if o.Namespace == "" || o.Namespace == w.GetNamespace() {
+	for _, o := range m.byName[objectName{model.KindName(w.GetKind()), w.GetName()}] {
+		isInNamespace := o.Namespace == "" || o.Namespace == w.GetNamespace()
+		if isInNamespace && (o.APIVersion == "" || e.workload().MayBe(o.APIVersion, o.Kind)) { // A patch may name no API version.
 			found = append(found, match{object: o, block: findContainer(o.Tree, o.Kind, w.GetContainer())})
 		}
 	}
@@ -335,7 +336,7 @@ func (m *matcher) checkPatches(e Entry, c match) *obstacle {
 		return hasAmounts(value) || strings.Contains(gitops.Text(value, "path"), "/resources")
 	}
 	for _, patch := range m.patches[c.object.Root] {
-		if patch.MayChange(e.GetWorkload().GetKind(), e.GetWorkload().GetName()) && containsValue(patch.Tree, setsAmounts) {
+		if patch.MayChange(model.KindName(e.GetWorkload().GetKind()), e.GetWorkload().GetName()) && containsValue(patch.Tree, setsAmounts) {
 			return &obstacle{
 				why:    fmt.Sprintf("a patch of %s may change its resources, and the workload cannot be rendered to see what that does", c.object.Root),
 				remedy: markIt,

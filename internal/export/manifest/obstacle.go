@@ -10,6 +10,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/export/gitops"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // obstacle is why a service is left out, and the one thing to do about that.
@@ -191,6 +193,9 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *ob
 	}
 	name := strings.TrimSuffix(strings.TrimPrefix(target.Name, root.NamePrefix), root.NameSuffix)
 	selector := map[string]any{"kind": target.Kind, "name": name}
+	if group := model.APIGroup(operator.KindOf(target.APIVersion, target.Kind)); group != "" {
+		selector["group"] = group
+	}
 	if slices.ContainsFunc(others, func(l landing) bool { return l.object.Root == root && l.object.Name == o.Name }) {
 		selector["namespace"] = target.Namespace
 	}
@@ -204,7 +209,7 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *ob
 // patchFor returns a strategic merge patch that makes some writes. Kustomize would replace a whole list in a custom resource, so a
 // write in one gets a JSON patch.
 func patchFor(o *gitops.Object, name string, tree any, writes []write) any {
-	_, mergesLists := workloadKinds[o.Kind]
+	_, mergesLists := workloadKinds[operator.KindOf(o.APIVersion, o.Kind)]
 	isInList := func(w write) bool {
 		for depth := range w.path {
 			if gitops.Items(w.path[:depth].in(tree)) != nil {

@@ -206,7 +206,7 @@ func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Sp
 			container.Env = append(container.Env, corev1.EnvVar{Name: name, Value: value})
 		}
 	}
-	hasData := e.GetWorkload().GetKind() == "StatefulSet" || labelname.IsStateful(e.GetLabels())
+	hasData := model.PodsOf(e.GetWorkload()).Stateful || labelname.IsStateful(e.GetLabels())
 	return set.Match(set.Read(&pod, []*corev1.Container{&container})[0], hasData, func(name string) (*engines.ConfigMap, bool) {
 		entries := in.dataOf("ConfigMap", name)
 		if entries == nil {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -36,6 +37,28 @@ func (t Type) String() string { return t.Plural + "." + t.Group }
 // Is reports whether an owner is of the type.
 func (t Type) Is(owner metav1.OwnerReference) bool {
 	return owner.Kind == t.Kind && strings.HasPrefix(owner.APIVersion, t.Group+"/")
+}
+
+// QualifiedKind returns the kind under which sources report an object of the type.
+func (t Type) QualifiedKind() string { return KindOf(t.Group, t.Kind) }
+
+// kubernetesKinds are the kinds of Kubernetes itself that make pods.
+var kubernetesKinds = []string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "CronJob", "Job"}
+
+// KindOf returns the kind by which Tidemark names a workload, given its API version or group. The plain name belongs to Kubernetes, or
+// else to the built-in description that has it. A kind of that name in another group gets the group appended as kubectl takes it, such as
+// StatefulSet.apps.kruise.io, so that no comparison of kinds can mistake one for the other.
+func KindOf(apiVersion, kind string) string {
+	group, _, _ := strings.Cut(apiVersion, "/")
+	if !strings.Contains(group, ".") { // The group of a custom resource has a dot.
+		return kind
+	}
+	described := BuiltInFor(kind)
+	isOfOtherGroup := described != nil && described.Group != group && described.WorkloadType().Group != group
+	if isOfOtherGroup || slices.Contains(kubernetesKinds, kind) {
+		return kind + "." + group
+	}
+	return kind
 }
 
 // Kind describes a custom resource.
@@ -258,8 +281,8 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 		r.Failf(n, "`item` and %s belong together: write both or neither", itemVariable)
 	case p.replicas.index(containerVariable) >= 0:
 		r.Failf(n, "replicas cannot depend on %s: remove it from the path", containerVariable)
-	case isOutsideSpec(p.resources) || isOutsideSpec(p.replicas):
-		r.Failf(n, "the agent changes only the spec: begin the paths of resources and replicas with spec")
+	case isOutsideSpec(p.resources), isOutsideSpec(p.replicas) && p.fixedReplicas == "":
+		r.Failf(n, "the agent changes only the spec: begin the paths of resources and replicas with spec, or add fixed_replicas")
 	case isOutsideSpec(p.setting.path):
 		r.Failf(setting, "begin its path with spec")
 	}
@@ -347,6 +370,9 @@ func isKind(name string) []string {
 func isHashLabel(name string) []string {
 	if !strings.HasSuffix(name, HashLabelSuffix) {
 		return []string{"it must end in " + HashLabelSuffix}
+	}
+	if name == appsv1.DefaultDeploymentUniqueLabelKey {
+		return []string{"the pods of Deployments have that label, so the agent could not tell whose a pod is"}
 	}
 	return validation.IsQualifiedName(name)
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // This file finds the place of a size in a manifest from what the server knows of a service.
@@ -22,6 +23,25 @@ const managedByLabel = "app.kubernetes.io/managed-by"
 type Workload struct {
 	Kind, Name string
 	Labels     map[string]string
+	LacksGroup bool // its source cannot tell API groups apart
+}
+
+// MayBe reports whether the workload may be an object of some API version or group, and kind.
+func (w Workload) MayBe(apiVersion, kind string) bool {
+	qualified := KindOf(apiVersion, kind)
+	if w.isCustom() && slices.Contains(kubernetesKinds, qualified) {
+		return false
+	}
+	return w.Kind == qualified || (w.LacksGroup && w.Kind == kind)
+}
+
+func (w Workload) isCustom() bool {
+	return w.Labels[model.LabelsMissing] == model.LabelsOfCustomResource
+}
+
+// is reports whether the workload is of a custom type. In doubt, a kind that Kubernetes has is that of Kubernetes.
+func (w Workload) is(t Type) bool {
+	return w.MayBe(t.Group, t.Kind) && (w.isCustom() || !slices.Contains(kubernetesKinds, w.Kind))
 }
 
 // Label returns a label under its own name, or under the one that kube-state-metrics gives it.
@@ -50,9 +70,9 @@ func (w Workload) ManagedBy() string { return w.Label(managedByLabel) }
 func (w Workload) Owner(kinds []*Kind) (kind *Kind, name string) {
 	for _, k := range slices.Concat(kinds, builtInKinds()) {
 		switch {
-		case k.Kind == w.Kind:
+		case w.is(k.Type):
 			return k, w.Name
-		case k.WorkloadType().Kind == w.Kind, k.hasLabelled(w):
+		case w.is(k.WorkloadType()), k.hasLabelled(w):
 			return k, w.Label(k.nameLabel)
 		}
 	}
@@ -108,7 +128,7 @@ func (k *Kind) ResourcesIn(resource map[string]any, w Workload, container string
 		}
 		for _, item := range items {
 			isLabelled := isOwner && w.has(p.labels) && item == p.itemLabel(w)
-			if isLabelled || (k.mayMake(w.Kind) && p.workloadName.matches(w.Name, resource, item)) {
+			if isLabelled || (k.mayMake(w) && p.workloadName.matches(w.Name, resource, item)) {
 				paths = append(paths, p.resources.with(itemVariable, item).with(containerVariable, container))
 			}
 		}
@@ -124,11 +144,11 @@ func (p *part) itemLabel(w Workload) string {
 	return ""
 }
 
-func (k *Kind) mayMake(workloadKind string) bool {
+func (k *Kind) mayMake(w Workload) bool {
 	if k.Workload != nil {
-		return k.Workload.Kind == workloadKind
+		return w.is(*k.Workload)
 	}
-	return workloadKind == "StatefulSet" || workloadKind == "Deployment"
+	return w.Kind == "StatefulSet" || w.Kind == "Deployment"
 }
 
 // namePattern is how an operator names a workload, such as {metadata.name}-$item. A star stands for any text.

@@ -70,7 +70,7 @@ type autoscaler struct {
 func (a *autoscaler) String() string { return "ScaledObject " + a.object.String() }
 
 func stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) (*autoscaler, relay.Workload) {
-	w := relay.Workload{Namespace: o.Namespace, Kind: o.Spec.ScaleTargetRef.Kind, Name: o.Spec.ScaleTargetRef.Name}
+	w := relay.TargetOf(o.Namespace, o.Spec.ScaleTargetRef.APIVersion, o.Spec.ScaleTargetRef.Kind, o.Spec.ScaleTargetRef.Name)
 	for _, metric := range o.Spec.Metrics {
 		if m := metric.External; m != nil && kube.IsReplicasMetric(m.Metric.Name) && m.Metric.Selector != nil {
 			return &autoscaler{

@@ -116,7 +116,7 @@ func stripAutoscaler(o *unstructured.Unstructured) (*autoscaler, relay.Workload)
 	if err := decode("spec", &checkedSpec{}, &a.spec); err != nil {
 		a.invalid = fmt.Errorf("its spec cannot be read: %w", err)
 	}
-	a.workload = relay.Workload{Namespace: a.Namespace, Kind: a.spec.TargetRef.Kind, Name: a.spec.TargetRef.Name}
+	a.workload = relay.TargetOf(a.Namespace, a.spec.TargetRef.APIVersion, a.spec.TargetRef.Kind, a.spec.TargetRef.Name)
 	if text, ok := o.GetAnnotations()[kube.VPAWorkloadAnnotation]; ok {
 		if kind, name, _ := strings.Cut(text, "/"); kind != "" && name != "" {
 			a.workload.Kind, a.workload.Name = kind, name
@@ -168,6 +168,7 @@ func (a *autoscaler) published(container string) containerStatus {
 // pod is a pod that has neither ended nor been deleted.
 type pod struct {
 	workload   relay.Workload
+	isByName   bool // its workload is known only by the name of its ReplicaSet or Job, which tells no API group
 	isRunning  bool
 	containers map[string]kube.Resources // what is in force, as VPA's updater sees it; without init containers
 }
@@ -185,6 +186,7 @@ func stripPod(o *corev1.Pod) (*pod, relay.Workload) {
 		}
 	}
 	p := &pod{workload: workloadOfPod(o, owner), isRunning: o.Status.Phase == corev1.PodRunning, containers: map[string]kube.Resources{}}
+	p.isByName = p.workload.Name != owner.Name
 	for _, container := range o.Spec.Containers {
 		actual := cmp.Or(kube.StatusOf(o, container.Name).Resources, &container.Resources)
 		p.containers[container.Name] = kube.Resources{
@@ -205,5 +207,5 @@ func workloadOfPod(o *corev1.Pod, owner *metav1.OwnerReference) relay.Workload {
 	if match := scheduledRun.FindStringSubmatch(owner.Name); match != nil && owner.Kind == "Job" {
 		return relay.Workload{Namespace: o.Namespace, Kind: "CronJob", Name: match[1]}
 	}
-	return relay.Workload{Namespace: o.Namespace, Kind: owner.Kind, Name: owner.Name}
+	return relay.TargetOf(o.Namespace, owner.APIVersion, owner.Kind, owner.Name)
 }

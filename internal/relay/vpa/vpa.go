@@ -101,7 +101,9 @@ func (v *Recommender) autoscalerChanged(before, after *autoscaler) {
 
 func (v *Recommender) podChanged(before, after *pod) {
 	if !reflect.DeepEqual(before, after) {
-		v.queue.Add(cmp.Or(after, before).workload)
+		for _, a := range v.autoscalers.OfAnyGroup(cmp.Or(after, before).workload) {
+			v.queue.Add(a.workload)
+		}
 	}
 }
 
@@ -109,10 +111,28 @@ func (v *Recommender) podChanged(before, after *pod) {
 func (v *Recommender) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	before := v.Latest(service)
 	isHere := v.Put(service, r)
-	v.queue.Add(relay.WorkloadOf(before))
-	v.queue.Add(relay.WorkloadOf(r))
+	v.queue.Add(v.workloadOf(before))
+	v.queue.Add(v.workloadOf(r))
 	changesNoRequest := model.HasChange(r) && !cpu.changes(r) && !memory.changes(r)
-	return isHere && !changesNoRequest && v.acting(relay.WorkloadOf(r)) != nil
+	return isHere && !changesNoRequest && v.acting(v.workloadOf(r)) != nil
+}
+
+// workloadOf returns the workload of a recommendation. If its source knows no API groups, an autoscaler may tell.
+func (v *Recommender) workloadOf(r *tidemarkv1.Recommendation) relay.Workload {
+	w := relay.WorkloadOf(r)
+	if len(v.autoscalers.Of(w)) > 0 {
+		return w
+	}
+	for _, a := range v.autoscalers.OfAnyGroup(w) {
+		if model.MayHaveKind(r.GetWorkload(), a.workload.Kind) {
+			return a.workload
+		}
+	}
+	return w
+}
+
+func (v *Recommender) podsOf(w relay.Workload) []*pod {
+	return slices.DeleteFunc(v.pods.OfAnyGroup(w), func(p *pod) bool { return p.workload != w && !p.isByName })
 }
 
 // acting returns the autoscaler that changes a workload's pods, or nil. Of several, VPA takes the oldest.
@@ -249,7 +269,7 @@ func sameTarget(a, b *tidemarkv1.Recommendation) bool {
 // containersOf returns the containers that have a recommendation, and then the others in the status. Without an entry, new pods
 // would fall back to the template's size.
 func (v *Recommender) containersOf(a *autoscaler, recommendations []*tidemarkv1.Recommendation) (containers []*container) {
-	pods := v.pods.Of(a.workload)
+	pods := v.podsOf(a.workload)
 	add := func(name string, r *tidemarkv1.Recommendation) {
 		if !slices.ContainsFunc(containers, func(c *container) bool { return c.name == name }) {
 			containers = append(containers, newContainer(a, name, r, pods))
@@ -272,7 +292,7 @@ func (v *Recommender) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (
 
 // ApplyWithLimits asks VPA for a change, and succeeds once all pods have it.
 func (v *Recommender) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
-	w := relay.WorkloadOf(r)
+	w := v.workloadOf(r)
 	a := v.acting(w)
 	if a == nil || !v.HasSynced() || v.pods.Check(w.Namespace) != nil {
 		return nil, nil, relay.Wait("the agent has yet to read the %s", w)
@@ -284,7 +304,7 @@ func (v *Recommender) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recomme
 	if latest := v.Latest(r.GetService()); latest != nil && !model.Differs(latest.GetCurrent(), r.GetTarget()) {
 		return latest.GetCurrent(), latest.GetCurrentLimits(), nil // a source has seen it first
 	}
-	c := newContainer(a, r.GetWorkload().GetContainer(), r, v.pods.Of(w))
+	c := newContainer(a, r.GetWorkload().GetContainer(), r, v.podsOf(w))
 	steps, obstacle := c.plan()
 	if len(steps) == 0 {
 		return nil, nil, relay.Refuse("%s: %w", a, obstacle)

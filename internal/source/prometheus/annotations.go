@@ -94,14 +94,13 @@ func annotationsIn(m prommodel.Metric) map[string]string {
 }
 
 // findMissingAnnotations returns a series without which the settings of a workload's team are unknown, or "".
-func (w *workload) findMissingAnnotations() string {
-	_, hasOwnSeries := declaringSeries[w.Kind]
+func (f *fleet) findMissingAnnotations(w *workload) string {
 	switch {
 	case !w.NamespaceTeam.IsKnown:
 		return annotationSeries(namespaceKind)
 	case w.Team.IsKnown:
 		return ""
-	case hasOwnSeries:
+	case f.hasOwnSeries(w):
 		return annotationSeries(w.Kind)
 	case w.hasLivePods && !w.PodsTeam().IsKnown: // The pods are all that Prometheus knows of a custom resource.
 		return annotationSeries(podKind)

@@ -218,6 +218,7 @@ type workload struct {
 
 	labeled         bool // it has a series of labels
 	declared        bool // it has its declaringSeries
+	isUndeclared    bool // it lacks that series, although others of its kind have it
 	ownsControllers bool // it has a ReplicaSet or a Job, which shows that it exists if its kind is never declared
 	hasLivePods     bool
 	exists          bool // it has replicas or is asleep
@@ -302,7 +303,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	for _, w := range f.workloads {
 		f.addPods(w)
 		w.OptedOut = w.Team.OptsOut() || w.PodsTeam().OptsOut() || kube.OptsOut(w.Labels)
-		w.AnnotationsMissing = w.findMissingAnnotations()
+		w.AnnotationsMissing = f.findMissingAnnotations(w)
 	}
 	return f, nil
 }
@@ -559,7 +560,8 @@ func (f *fleet) leaderOf(id containerID) containerID {
 
 // find returns a workload, or nil.
 func (f *fleet) find(id *tidemarkv1.Workload) *workload {
-	return f.workloads[kube.Ref{Cluster: cmp.Or(id.GetCluster(), f.clusterName), Namespace: id.GetNamespace(), Kind: id.GetKind(), Name: id.GetName()}]
+	kind := model.KindName(id.GetKind())
+	return f.workloads[kube.Ref{Cluster: cmp.Or(id.GetCluster(), f.clusterName), Namespace: id.GetNamespace(), Kind: kind, Name: id.GetName()}]
 }
 
 // lacks reports whether a service is missing although the kube-state-metrics of its cluster answers.

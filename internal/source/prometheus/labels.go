@@ -53,7 +53,7 @@ func (f *fleet) addLabels(matrix prommodel.Matrix, known []Metadata) {
 		}
 	}
 	for _, w := range f.workloads {
-		if _, canHaveLabels := declaringSeries[w.Kind]; canHaveLabels && (!w.labeled || !f.hasLabels[w.Cluster]) {
+		if f.hasOwnSeries(w) && (!w.labeled || !f.hasLabels[w.Cluster]) {
 			w.lacks(missingLabels)
 		}
 	}
@@ -80,6 +80,9 @@ func (c *catalog) labelsLocked(f *fleet, w *workload, stored model.Service) map[
 		if !isVisible {
 			labels[name], labels[model.LabelsMissing] = value, notExported
 		}
+	}
+	if f.isNamesake(w) {
+		labels[model.LabelsMissing] = model.LabelsOfCustomResource
 	}
 	return model.UsableLabels(labels)
 }

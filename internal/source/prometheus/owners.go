@@ -2,6 +2,7 @@ package prometheus
 
 import (
 	"regexp"
+	"slices"
 	"time"
 
 	"github.com/prometheus/common/model"
@@ -80,10 +81,22 @@ func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
 		}
 	}
 	for _, w := range f.workloads {
+		w.isUndeclared = declaredKinds[clusterKind{w.Cluster, w.Kind}] && !w.declared
 		if series, ok := declaringSeries[w.Kind]; ok && !declaredKinds[clusterKind{w.Cluster, w.Kind}] {
 			w.lacks(missingDeclaration(series))
 		}
 	}
+}
+
+// isNamesake reports whether a workload is a custom resource whose kind has the name of one of Kubernetes, such as OpenKruise's
+// StatefulSet. The owners of pods have no API group in Prometheus, but kube-state-metrics describes only the workloads of Kubernetes.
+func (f *fleet) isNamesake(w *workload) bool {
+	return w.isUndeclared && slices.ContainsFunc(w.pods, func(id podID) bool { return f.pods[id].live })
+}
+
+// hasOwnSeries reports whether kube-state-metrics can export the labels and annotations of a workload.
+func (f *fleet) hasOwnSeries(w *workload) bool {
+	return declaringSeries[w.Kind] != "" && !f.isNamesake(w)
 }
 
 // addPod gives a pod to its workload, if it has one. controllers has the owners of ReplicaSets and Jobs.

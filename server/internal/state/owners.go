@@ -37,7 +37,9 @@ func newClaim(service string, w *tidemarkv1.Workload) *claim {
 func (c *claim) competesWith(other *claim) bool {
 	differ := func(a, b string) bool { return a != "" && b != "" && a != b }
 	switch {
-	case c.main == other.main || differ(c.kind, other.kind):
+	case c.main == other.main || differ(model.KindName(c.kind), model.KindName(other.kind)):
+		return false
+	case differ(c.kind, other.kind) && differ(c.uid, other.uid): // They are of different API groups.
 		return false
 	case differ(c.container, other.container) && model.Tenant(c.service) == model.Tenant(other.service):
 		return false

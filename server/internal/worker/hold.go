@@ -245,7 +245,7 @@ func (w *Worker) holdCollision(service string, h *storage.History, d *recommende
 		}
 	case h.Conflict != "":
 		d.Reasons = []recommender.Reason{{Code: reason.NameCollision, Message: h.Conflict +
-			"; tell them apart by {{.Kind}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}
+			"; tell them apart by {{.Kind}}, {{.APIGroup}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}
 	default:
 		return
 	}

@@ -22,7 +22,7 @@ func (g *guard) checkController() *Action {
 		return nil
 	}
 	return refuse("it is managed by the %s %s, which would undo the change: set the size there, %s, or start the agent with --force-conflicts",
-		owner.Kind, owner.Name, HowToEnable(owner.Kind))
+		owner.Kind, owner.Name, HowToEnable(operator.KindOf(owner.APIVersion, owner.Kind)))
 }
 
 // checkTake refuses if a field belongs to a deployer, such as Helm.

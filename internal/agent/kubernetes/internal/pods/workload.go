@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
@@ -34,7 +35,7 @@ const ContainerAnnotation = "kubectl.kubernetes.io/default-container"
 
 // Workload is what the built-in kinds and the custom resources that make pods have in common.
 type Workload struct {
-	metav1.TypeMeta
+	metav1.TypeMeta // with the kind of operator.KindOf
 	metav1.ObjectMeta
 
 	Selector *metav1.LabelSelector // nil if it is unknown
@@ -153,7 +154,7 @@ func isAll(most *intstr.IntOrString, replicas int32) bool {
 // NewCustomWorkload describes a workload of a custom kind. Its template has the containers for which the resource has a field.
 func NewCustomWorkload(object *unstructured.Unstructured, resource *operator.Resource, remembered map[string]string) (*Workload, error) {
 	w := &Workload{
-		TypeMeta: metav1.TypeMeta{APIVersion: object.GetAPIVersion(), Kind: object.GetKind()},
+		TypeMeta: metav1.TypeMeta{APIVersion: object.GetAPIVersion(), Kind: operator.KindOf(object.GetAPIVersion(), object.GetKind())},
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: object.GetNamespace(), Name: object.GetName(), UID: object.GetUID(), DeletionTimestamp: object.GetDeletionTimestamp(),
 			Annotations: map[string]string{},
@@ -224,7 +225,7 @@ func (w *Workload) DerivedSetting(container string) string {
 		return cmp.Or(o.SizeFields[container].Setting(), o.Kind.DerivedSetting)
 	}
 	if owner := metav1.GetControllerOfNoCopy(w); owner != nil && w.Operated == nil {
-		if kind := operator.BuiltInFor(owner.Kind); kind != nil {
+		if kind := operator.BuiltInFor(operator.KindOf(owner.APIVersion, owner.Kind)); kind != nil {
 			return kind.DerivedSetting
 		}
 	}
@@ -234,7 +235,7 @@ func (w *Workload) DerivedSetting(container string) string {
 // IsTarget reports whether an autoscaler's reference means the workload or its custom resource.
 func (w *Workload) IsTarget(kind, name string) bool {
 	r := w.Resource()
-	return kind == w.Kind && name == w.Name || r != nil && kind == r.GetKind() && name == r.GetName()
+	return kind == w.Kind && name == w.Name || r != nil && kind == r.Kind.QualifiedKind() && name == r.GetName()
 }
 
 // OwnerOf returns the workload that makes a pod, which is of a built-in kind or one of the custom kinds. The kind is empty if there
@@ -250,10 +251,10 @@ func OwnerOf(pod *corev1.Pod, custom ...*operator.Kind) (kind, name string) {
 	}
 	for _, k := range custom {
 		if k.HashLabel != "" && makesReplicaSet(k.HashLabel) {
-			return k.WorkloadType().Kind, name
+			return k.WorkloadType().QualifiedKind(), name
 		}
 		if k.WorkloadType().Is(*owner) {
-			return owner.Kind, owner.Name
+			return k.WorkloadType().QualifiedKind(), owner.Name
 		}
 	}
 	switch {
@@ -273,7 +274,14 @@ func (w *Workload) Owns(pod *corev1.Pod) bool {
 		custom = append(custom, w.Operated.Kind)
 	}
 	kind, name := OwnerOf(pod, custom...)
-	return pod.Namespace == w.Namespace && kind == w.Kind && name == w.Name && (metav1.GetControllerOfNoCopy(pod).Kind != kind || metav1.IsControlledBy(pod, w))
+	isNamed := pod.Namespace == w.Namespace && kind == w.Kind && name == w.Name
+	return isNamed && (metav1.GetControllerOfNoCopy(pod).Kind == "ReplicaSet" || metav1.IsControlledBy(pod, w))
+}
+
+// Selects reports whether a pod, with all its labels, may be the workload's. Another kind may name its ReplicaSets as a Deployment does.
+func (w *Workload) Selects(pod *corev1.Pod) bool {
+	selector, err := metav1.LabelSelectorAsSelector(w.Selector)
+	return w.Selector == nil || err != nil || selector.Matches(labels.Set(pod.Labels))
 }
 
 // OptedOut reports whether the workload or its custom resource has the annotation or the label, or the pod template has.

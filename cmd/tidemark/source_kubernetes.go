@@ -27,6 +27,7 @@ type kubernetesFlags struct {
 	Namespace      []string      `short:"n" placeholder:"NAME" group:"Kubernetes" help:"Namespace to watch. Can be repeated. By default all."`
 	ClusterName    string        `placeholder:"NAME" group:"Kubernetes" help:"Name of the cluster, if one server has several. Give its agent the same."`
 	ScrapeInterval time.Duration `default:"15s" group:"Kubernetes" help:"How often to scrape each kubelet."`
+	Operator       []string      `placeholder:"FILE" group:"Kubernetes" help:"Description of an operator that is not built in, so that labels and annotations on its custom resources count."`
 	SkipConfigMaps bool          `group:"Kubernetes" help:"Read no ConfigMaps. Memory settings in them are then unknown, which keeps the memory limits of those databases."`
 
 	KubeletAddressTypes []corev1.NodeAddressType `default:"InternalIP,ExternalIP,Hostname" enum:"InternalIP,ExternalIP,Hostname,InternalDNS,ExternalDNS" placeholder:"TYPE" group:"Kubernetes" help:"Types of node address to reach kubelets at, by preference."`
@@ -99,7 +100,7 @@ func (c *sourceKubernetesCmd) load(logger *slog.Logger) (*kubernetes.Config, err
 	config := &kubernetes.Config{
 		Cluster: cluster, ClusterName: c.ClusterName, Namespaces: c.Namespace, ServiceName: c.ServiceName, EngineFiles: c.Engine,
 		ScrapeInterval: c.ScrapeInterval, SkipUsage: c.SkipUsage, SkipConfigMaps: c.SkipConfigMaps, KubeletAddressTypes: c.KubeletAddressTypes,
-		KubeletCAFile: c.KubeletCA, KubeletInsecureTLS: c.KubeletInsecureTLS, PoolLabel: c.PoolLabel, Logger: logger,
+		KubeletCAFile: c.KubeletCA, KubeletInsecureTLS: c.KubeletInsecureTLS, PoolLabel: c.PoolLabel, OperatorFiles: c.Operator, Logger: logger,
 	}
 	return config, config.Validate()
 }

@@ -47,6 +47,7 @@ type Export struct {
 type plan struct {
 	manifest.Services
 	due             int      // how many of the chosen services change
+	leftOut         int      // how many of them no patch reaches
 	withoutRequests []string // the services whose missing requests are left out
 }
 

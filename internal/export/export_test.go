@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidemark-project/tidemark/internal/export"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -60,6 +61,15 @@ func TestExportLeavesOutWhatCouldHarm(t *testing.T) {
 	unknown := serve(t, `service: "a/db" reasons {code: "SETTING_UNKNOWN"}
 		current {memory_bytes: 8589934592 replicas: 2} recommended {memory_bytes: 8589934592 replicas: 2} provisional {memory_bytes: 2147483648 replicas: 2}`)
 	foreign := serve(t, container("b/web", "main", 100, fmt.Sprintf(`labels {key: %q value: "cluster"}`, model.LabelOutOfScope)))
+	ofKind := func(kind, uid, more string) fixedServer {
+		return serve(t, fmt.Sprintf(`service: "a/web" workload {namespace: "a" kind: %q name: "web" container: "main" uid: %q}
+			current {cpu_millis: 500} recommended {cpu_millis: 500} %s`, kind, uid, more))
+	}
+	isCustom := fmt.Sprintf("labels {key: %q value: %q}", model.LabelsMissing, model.LabelsOfCustomResource)
+	kruise, err := operator.Parse("kruise", []byte(
+		"{group: apps.kruise.io, versions: [v1], kind: StatefulSet, plural: statefulsets, parts: [{container: main, resources: spec.resources}]}"))
+	require.NoError(t, err)
+	all, described := export.Export{All: true}, export.Export{All: true, Operators: []*operator.Kind{kruise}}
 	for name, test := range map[string]struct {
 		server      fixedServer
 		export      export.Export
@@ -76,9 +86,18 @@ func TestExportLeavesOutWhatCouldHarm(t *testing.T) {
 		"a name collision": {
 			server: colliding, export: export.Export{All: true}, prints: []string{"name: main", "name collision", "b/web"}, not: []string{"twice"},
 		},
-		"no evaluation":            {server: unevaluated, prints: []string{"a/bad, a/new, a/new and 1 more"}, not: []string{"stale"}},
-		"no evaluation in a check": {server: unevaluated, export: export.Export{Check: true}, fails: "a/bad"},
-		"no evaluation for all":    {server: unevaluated, export: export.Export{All: true}, fails: "a/bad", not: []string{"kind:"}},
+		"a Rollout that needs no change": {
+			server: ofKind("Rollout", "1", ""), export: all,
+			prints: []string{"a/web is left out", `resources: {"requests":{"cpu":"500m"}}`, "No patch has the size of 1"}, not: []string{"No change is due"},
+		},
+		"a kind of another group":              {server: ofKind("StatefulSet.apps.kruise.io", "1", ""), export: all, prints: []string{"--operator"}, not: []string{"kind:"}},
+		"the same from Prometheus":             {server: ofKind("StatefulSet", "", isCustom), export: all, prints: []string{"--operator"}, not: []string{"kind:"}},
+		"the same with a description":          {server: ofKind("StatefulSet", "", isCustom), export: described, prints: []string{"apps.kruise.io/v1"}},
+		"the kind of Kubernetes beside it":     {server: ofKind("StatefulSet", "", ""), export: described, prints: []string{"apps/v1"}},
+		"another Cluster than CloudNativePG's": {server: ofKind("Cluster.apps.kubeblocks.io", "1", ""), export: all, not: []string{"kind:"}},
+		"no evaluation":                        {server: unevaluated, prints: []string{"a/bad, a/new, a/new and 1 more"}, not: []string{"stale"}},
+		"no evaluation in a check":             {server: unevaluated, export: export.Export{Check: true}, fails: "a/bad"},
+		"no evaluation for all":                {server: unevaluated, export: export.Export{All: true}, fails: "a/bad", not: []string{"kind:"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var output strings.Builder

@@ -25,6 +25,7 @@ func (e *Export) PrintPatches(ctx context.Context, server Server) error {
 	for _, sentence := range leftOut {
 		e.note("%s", sentence)
 	}
+	p.leftOut = len(leftOut)
 	return e.print(p, documents)
 }
 
@@ -46,7 +47,9 @@ func (e *Export) print(p *plan, documents []manifest.Document) error {
 	if p.due > 0 && e.Check {
 		return fmt.Errorf("a change is due for %s of the services", phrase.Number(p.due))
 	}
-	if p.due == 0 && len(p.withoutRequests) == 0 {
+	if e.All && p.leftOut > 0 {
+		e.note("No patch has the size of %s of the services: put that into their manifests yourself.", phrase.Number(p.leftOut))
+	} else if p.due == 0 && len(p.withoutRequests) == 0 {
 		e.note("No change is due.")
 	}
 	return e.checkRequests(p.withoutRequests)

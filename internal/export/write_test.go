@@ -79,6 +79,20 @@ func TestExportEditsARepository(t *testing.T) {
 				"api.yaml":   "apiVersion: argoproj.io/v1alpha1\n" + strings.Replace(deployment("name: api", main+"RESIZED"), "Deployment", "Rollout", 1),
 			},
 		},
+		"a kind of another group is another object": {
+			services: []string{resized("shop/web", "Deployment.example.com", "main", "")},
+			files: map[string]string{
+				"own.yaml":   "apiVersion: example.com/v1\n" + deployment("name: web", main+"RESIZED"),
+				"other.yaml": "apiVersion: apps/v1\n" + deployment("name: web", main+"KEPT"),
+			},
+		},
+		"all sizes name a resized workload that is in no file": {
+			services: []string{web, `service: "shop/api" workload {namespace: "shop" kind: "Rollout" name: "api" container: "main"}
+				current {cpu_millis: 500} recommended {cpu_millis: 500} last_change {sentence: "Raised."}`},
+			files:  map[string]string{"web.yaml": deployment("name: web", main+"RESIZED")},
+			export: export.Export{All: true},
+			prints: []string{"shop/api", "left out 1"},
+		},
 		"a marker wins over a manifest": {
 			services: []string{web, resized("shop/cart", "Deployment", "main", "")},
 			files: map[string]string{

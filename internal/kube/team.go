@@ -4,13 +4,14 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// TeamSettings are what a team has written into the annotations of one object. The zero value says that the source cannot see those.
+// TeamSettings are what a team has written into the annotations of one object. Unless IsKnown, the source cannot see all of them.
 type TeamSettings struct {
 	IsKnown bool
 	Values  map[string]string // by their names without labelname.OwnPrefix
@@ -84,6 +85,52 @@ func TeamSettingsOf(annotations, labels map[string]string) TeamSettings {
 	return settings
 }
 
+// Or adds the settings of another object, such as the custom resource that owns a workload. Where both have one, the first wins, except
+// that it neither shortens a hold nor cancels an opt-out.
+func (s TeamSettings) Or(other TeamSettings) TeamSettings {
+	both := TeamSettings{IsKnown: s.IsKnown || other.IsKnown, Values: map[string]string{}, fromLabels: slices.Clone(s.fromLabels)}
+	maps.Copy(both.Values, s.Values)
+	for name, value := range other.Values {
+		isStricter := (name == labelname.HoldUntil || name == labelname.OptOut) && value > s.Values[name] // "true" is after "false".
+		if s.Values[name] != "" && !isStricter {
+			continue
+		}
+		both.Values[name] = value
+		if slices.Contains(other.fromLabels, name) {
+			both.fromLabels = append(both.fromLabels, name)
+		}
+	}
+	return both
+}
+
+// Unread returns the settings that the labels of a service do not have, because its source has not seen them. It leaves out the opt-out,
+// which agents heed by themselves.
+func (s TeamSettings) Unread(labels map[string]string) TeamSettings {
+	s.Values = maps.Clone(s.Values)
+	maps.DeleteFunc(s.Values, func(name, _ string) bool {
+		isOfOtherContainer := name == memorySetting && labels[labelname.MainContainer] != ""
+		isRead := labels[string(labelname.OnWorkload)+name]+labels[string(labelname.OnPods)+name]+labels[string(labelname.InLabel)+name] != ""
+		return isRead || isOfOtherContainer || name == labelname.OptOut || labels[name] != ""
+	})
+	return s
+}
+
+// MayLackSettings reports whether the source of a service does not read all objects that may have settings for it.
+func MayLackSettings(r *tidemarkv1.Recommendation) bool {
+	isFromAPIServer := r.GetWorkload().GetUid() != ""
+	return !isFromAPIServer || r.GetLabels()[model.LabelsMissing] != "" || r.GetLabels()[labelname.AnnotationsMissing] != ""
+}
+
+// IsOff reports whether the mode is off.
+func (s TeamSettings) IsOff() bool { return s.Values["mode"] == "off" }
+
+// Holds reports whether there is a hold that has not ended. One whose value is no date never ends.
+func (s TeamSettings) Holds(now time.Time) bool {
+	day, ok := s.Values[labelname.HoldUntil]
+	until, err := time.Parse(time.DateOnly, day)
+	return ok && (err != nil || now.Before(until))
+}
+
 // OptsOut reports whether the object has opted out.
 func (s TeamSettings) OptsOut() bool { return s.Values[labelname.OptOut] == "true" }
 
@@ -102,15 +149,12 @@ func (w *Workload) teamLabels(previous *tidemarkv1.Allocation) map[string]string
 	}
 	labels := map[string]string{}
 	add := func(origin labelname.Origin, settings TeamSettings) {
-		if settings.IsKnown {
-			settings.AddTo(labels, origin)
-			return
-		}
 		for name, value := range previous.GetLabels() {
-			if strings.HasPrefix(name, string(origin)) {
+			if !settings.IsKnown && strings.HasPrefix(name, string(origin)) {
 				labels[name] = value
 			}
 		}
+		settings.AddTo(labels, origin)
 	}
 	add(labelname.OnWorkload, w.withoutCopiedLabels(w.Team))
 	add(labelname.OnPods, w.PodsTeam())

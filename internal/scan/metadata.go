@@ -12,6 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
@@ -35,14 +36,18 @@ func listMetadata(ctx context.Context, config *rest.Config, namespaces []string,
 		namespaces = []string{metav1.NamespaceAll}
 	}
 	l := metadataLister{client: client, unread: map[string]string{}}
+	described := describedResources(ctx, config)
 	for _, namespace := range namespaces {
 		l.list(ctx, namespace, "Deployment", schema.GroupVersionResource{Group: "apps", Version: "v1", Resource: "deployments"})
 		l.list(ctx, namespace, "StatefulSet", schema.GroupVersionResource{Group: "apps", Version: "v1", Resource: "statefulsets"})
 		l.list(ctx, namespace, "DaemonSet", schema.GroupVersionResource{Group: "apps", Version: "v1", Resource: "daemonsets"})
 		l.list(ctx, namespace, "CronJob", schema.GroupVersionResource{Group: "batch", Version: "v1", Resource: "cronjobs"})
 		l.listNamespaces(ctx, namespace)
+		for kind, resource := range described {
+			l.list(ctx, namespace, kind, resource)
+		}
 		if policies.HasTeams() {
-			l.listForTeams(ctx, namespace)
+			l.list(ctx, namespace, "Pod", schema.GroupVersionResource{Version: "v1", Resource: "pods"})
 		}
 	}
 	if policies.HasTeams() && len(l.unread) > 0 {
@@ -53,18 +58,32 @@ func listMetadata(ctx context.Context, config *rest.Config, namespaces []string,
 	return l.found
 }
 
+// describedResources returns the custom resources with a built-in description, by kind. It leaves out those that the cluster is known
+// not to have, as a user who may not list them would be warned for nothing.
+func describedResources(ctx context.Context, config *rest.Config) map[string]schema.GroupVersionResource {
+	var groups metav1.APIGroupList
+	client, err := discovery.NewDiscoveryClientForConfig(config)
+	if err == nil {
+		err = client.RESTClient().Get().AbsPath("/apis").Do(ctx).Into(&groups)
+	}
+	resources := map[string]schema.GroupVersionResource{}
+	for _, kind := range operator.BuiltIn() {
+		resource := schema.GroupVersionResource{Group: kind.Group, Version: kind.Versions[0], Resource: kind.Plural}
+		i := slices.IndexFunc(groups.Groups, func(group metav1.APIGroup) bool { return group.Name == kind.Group })
+		if i >= 0 && slices.Contains(kind.Versions, groups.Groups[i].PreferredVersion.Version) {
+			resource.Version = groups.Groups[i].PreferredVersion.Version
+		}
+		if i >= 0 || err != nil {
+			resources[kind.Kind] = resource
+		}
+	}
+	return resources
+}
+
 type metadataLister struct {
 	client metadata.Interface
 	found  []prometheus.Metadata
 	unread map[string]string // the name and the failure of each resource, by its name
-}
-
-// listForTeams reads the other objects on which the Kubernetes source finds the settings of teams.
-func (l *metadataLister) listForTeams(ctx context.Context, namespace string) {
-	l.list(ctx, namespace, "Pod", schema.GroupVersionResource{Version: "v1", Resource: "pods"})
-	for _, kind := range operator.WithSettings() {
-		l.list(ctx, namespace, kind.Kind, schema.GroupVersionResource{Group: kind.Group, Version: kind.Versions[0], Resource: kind.Plural})
-	}
 }
 
 // listNamespaces reads one namespace, or all.

@@ -134,7 +134,7 @@ func (s *sizingWriter) stored(key cache.ObjectName) *sizing {
 
 // mayBeRivals reports whether another installation writes the Sizing of a workload, or that is not known yet.
 func (s *sizingWriter) mayBeRivals(r *tidemarkv1.Recommendation) bool {
-	if informer := s.informerOf(w.GetNamespace()); !informer.HasSynced() {
+	if informer := s.informerOf(r.GetWorkload().GetNamespace()); !informer.HasSynced() {
 		return informer.Err() == nil // Without the CRD or the right to read it, teams still get their Events.
 	}
 	stored := s.stored(cache.NewObjectName(r.GetWorkload().GetNamespace(), sizingName(r.GetService(), r.GetWorkload())))

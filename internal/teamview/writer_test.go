@@ -66,6 +66,24 @@ spec: {template: {metadata: {labels: {a: b}}, spec: {`+podSpec+`}}}`)
 	l.await("db-deployment", owner, "apps/v1 "+again.GetWorkload().GetUid())
 }
 
+func TestSizingBelongsToTheWorkloadOfItsGroup(t *testing.T) {
+	l := newLab(t)
+	for _, name := range []string{"db", "alone"} {
+		l.Create("/api/v1/namespaces/"+l.Namespace+"/pods", `
+apiVersion: v1
+kind: Pod
+metadata: {name: `+name+`, ownerReferences: [{apiVersion: apps.kruise.io/v1, kind: StatefulSet, name: `+name+`, uid: `+name+`, controller: true}]}
+spec: {`+podSpec+`}`)
+	}
+	set, alone := l.workload("StatefulSet", "db"), l.recommendation("StatefulSet.apps.kruise.io", "alone", "alone")
+	alone.Service = "prod/alone"
+	l.say(set, alone, l.recommendation("StatefulSet.apps.kruise.io", "db", "db"))
+	l.start(l.reporter("one"))
+	l.await("alone-statefulset", owner, "apps.kruise.io/v1 alone")
+	l.await("db-statefulset", owner, "apps/v1 "+set.GetWorkload().GetUid())
+	l.await("db-statefulset.apps.kruise.io", owner, "apps.kruise.io/v1 db")
+}
+
 func TestSizingFollowsItsContainers(t *testing.T) {
 	l := newLab(t)
 	l.start(l.reporter("one"))

@@ -33,8 +33,8 @@ type cluster struct {
 	replicas    map[string]*replica // by the pod's UID
 	controllers map[kube.Ref]*controller
 	autoscalers map[kube.Ref]*autoscaler
-	kubelets    map[string]*kubelet        // by node
-	configs     map[kube.Ref]*engineConfig // by custom resource
+	kubelets    map[string]*kubelet // by node
+	resources   map[kube.Ref]*customResource
 	configMaps  map[kube.Ref]*configMap
 	unread      map[kube.Ref]time.Time // ConfigMaps that containers wait for, and since when
 	namespaces  map[string]kube.TeamSettings
@@ -45,6 +45,7 @@ type cluster struct {
 	replicaSetsOf index[kube.Ref, kube.Ref]
 	jobsOf        index[kube.Ref, kube.Ref]
 	autoscalersOf index[kube.Ref, kube.Ref]
+	templateUsers index[kube.Ref, kube.Ref] // custom resources, by the Deployment that has their pod template
 
 	lastRun map[kube.Ref]time.Time // when a job of a workload last ended
 	pausing map[kube.Ref]bool      // that was less than minSleep ago
@@ -56,9 +57,9 @@ type cluster struct {
 func newCluster() *cluster {
 	return &cluster{
 		replicas: map[string]*replica{}, controllers: map[kube.Ref]*controller{}, kubelets: map[string]*kubelet{},
-		autoscalers: map[kube.Ref]*autoscaler{}, configs: map[kube.Ref]*engineConfig{}, replicasWith: index[kube.Ref, *replica]{},
+		autoscalers: map[kube.Ref]*autoscaler{}, resources: map[kube.Ref]*customResource{}, replicasWith: index[kube.Ref, *replica]{},
 		replicasOf: index[kube.Ref, *replica]{}, replicasOn: index[string, *replica]{}, replicaSetsOf: index[kube.Ref, kube.Ref]{},
-		jobsOf: index[kube.Ref, kube.Ref]{}, autoscalersOf: index[kube.Ref, kube.Ref]{},
+		jobsOf: index[kube.Ref, kube.Ref]{}, autoscalersOf: index[kube.Ref, kube.Ref]{}, templateUsers: index[kube.Ref, kube.Ref]{},
 		configMaps: map[kube.Ref]*configMap{}, unread: map[kube.Ref]time.Time{},
 		lastRun: map[kube.Ref]time.Time{}, pausing: map[kube.Ref]bool{}, changed: map[kube.Ref]time.Time{},
 		namespaces: map[string]kube.TeamSettings{}, changedNamespaces: map[string]bool{},
@@ -86,8 +87,10 @@ func (s *source) handle(before, after any) {
 		c.touch(o.target)
 		delete(c.autoscalers, o.ref)
 		c.autoscalersOf.remove(o.target, o.ref)
-	case *engineConfig:
-		c.setConfig(o.ref, nil)
+	case *customResource:
+		if after == nil {
+			c.setResource(o.ref, nil)
+		}
 	case *listedConfigMap:
 		if after == nil {
 			c.removeConfigMap(o.ref)
@@ -105,6 +108,7 @@ func (s *source) handle(before, after any) {
 		s.needConfigMapsLocked(o)
 	case *controller:
 		c.controllers[o.ref] = o
+		o.link.startWatch()
 		if o.ref.Kind == jobKind {
 			c.addJob(o)
 		} else if o.owner.Kind != "" {
@@ -115,8 +119,8 @@ func (s *source) handle(before, after any) {
 		c.autoscalers[o.ref] = o
 		c.autoscalersOf.add(o.target, o.ref)
 		c.touch(o.target)
-	case *engineConfig:
-		c.setConfig(o.ref, o)
+	case *customResource:
+		c.setResource(o.ref, o)
 	case *listedConfigMap:
 		s.setConfigMapLocked(o)
 	case *namespace:
@@ -165,9 +169,7 @@ func (c *cluster) setPod(p *pod) []*signal {
 	for _, ref := range p.configsOf() {
 		c.replicasWith.add(ref, r)
 	}
-	if p.operator != nil {
-		p.operator.start()
-	}
+	p.link.startWatch()
 	c.touch(p.controller.Ref)
 	for i, container := range p.containers {
 		if k := c.kubelets[p.node]; k != nil && container.reported.HasMoreCPU(r.containers[i].reported.CPU()) {
@@ -201,6 +203,9 @@ func (c *cluster) touch(controller kube.Ref) {
 	}
 	if original, ok := controller.Original(); ok {
 		c.changed[original] = time.Now()
+	}
+	for user := range c.templateUsers[controller] {
+		c.changed[user] = time.Now()
 	}
 }
 
@@ -282,6 +287,9 @@ func (c *cluster) customController(ref kube.Ref) *controller {
 	}
 	if top.uid == "" {
 		return nil
+	}
+	if resource := c.resources[ref]; resource != nil && (resource.metadata.team.OptsOut() || kube.OptsOut(resource.metadata.labels)) {
+		top.optedOut = true
 	}
 	return top
 }

@@ -46,7 +46,7 @@ func (p *pod) configsOf() (refs []kube.Ref) {
 			refs = append(refs, p.configMap(name))
 		}
 	}
-	if p.operator != nil {
+	if p.operator() != nil {
 		refs = append(refs, p.controller.Ref)
 	}
 	return refs
@@ -82,8 +82,8 @@ func (s *source) engineLocked(r *replica, container int) *engines.Spec {
 		return state.engine.spec
 	}
 	var inResource *engines.ConfigMap
-	if config := s.cluster.configs[r.controller.Ref]; config != nil && r.operator != nil {
-		inResource = config.byContainer[c.Name]
+	if resource := s.cluster.resources[r.controller.Ref]; resource != nil {
+		inResource = resource.settings[c.Name]
 	}
 	seesAll := !s.SkipConfigMaps && s.stateLocked(r.controller.Namespace, configMapsResource) == current
 	spec := s.engines.Match(c.signs, r.facts.Stateful, func(name string) (*engines.ConfigMap, bool) {
@@ -104,9 +104,9 @@ func (s *source) engineSourceLocked(r *replica, container int) (resource string,
 	if spec := s.engineLocked(r, container); spec != nil && spec.IsFinal {
 		return "", current
 	}
-	if r.operator != nil && c.signs != nil {
-		if state := s.stateLocked(namespace, r.operator.resource); state != current {
-			return r.operator.resource, state
+	if operator := r.operator(); operator != nil && c.signs != nil {
+		if state := s.stateLocked(namespace, operator.resource); state != current {
+			return operator.resource, state
 		}
 	}
 	if len(c.configMaps) == 0 {

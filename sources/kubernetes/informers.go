@@ -100,7 +100,7 @@ func (s *source) connect(i *informer, namespace string, client watch.Client, exa
 
 func (i *informer) isOptional() bool { return i.cost != cost{} }
 
-// run watches until the context ends. For an operator it begins with the first pod.
+// run watches until the context ends. For an operator it begins once that is needed.
 func (i *informer) run(ctx context.Context) {
 	if i.operator != nil {
 		select {

@@ -36,8 +36,8 @@ type pod struct {
 	containers      []container
 	inits           []kube.Container // those that run once
 	isGuaranteed    bool
-	operator        *operatorWatch // nil unless its controller may have its setting
-	memoryLimit     int64          // what the pod's cgroup should have
+	link            *resourceLink
+	memoryLimit     int64 // what the pod's cgroup should have
 	facts           kube.PodFacts
 	safeFrom        []string   // the node autoscalers that may not evict it
 	placement       *placement // nil unless it takes room on a node that is reported
@@ -85,6 +85,7 @@ type containerRun struct {
 type controller struct {
 	ref             kube.Ref
 	owner           ownerRef // only of a ReplicaSet or a Job
+	link            *resourceLink
 	uid             string
 	labels          map[string]string
 	replicas        int32
@@ -145,17 +146,17 @@ func (s *source) strip(object any) any {
 		return c.placementOf(o, owner)
 	case *appsv1.ReplicaSet:
 		if owner := c.controllerOf(o); owner.Kind != "" {
-			return &controller{ref: c.ref(o, "ReplicaSet", o.Name), owner: owner, replicas: *o.Spec.Replicas}
+			return &controller{ref: c.ref(o, "ReplicaSet", o.Name), owner: owner, link: s.linkOf(o), replicas: *o.Spec.Replicas}
 		}
-		return c.stripController(o, "ReplicaSet", *o.Spec.Replicas, &o.Spec.Template)
+		return s.stripController(o, "ReplicaSet", *o.Spec.Replicas, &o.Spec.Template)
 	case *appsv1.Deployment:
-		return c.stripController(o, "Deployment", *o.Spec.Replicas, &o.Spec.Template)
+		return s.stripController(o, "Deployment", *o.Spec.Replicas, &o.Spec.Template)
 	case *appsv1.StatefulSet:
-		return c.stripController(o, "StatefulSet", *o.Spec.Replicas, &o.Spec.Template)
+		return s.stripController(o, "StatefulSet", *o.Spec.Replicas, &o.Spec.Template)
 	case *appsv1.DaemonSet:
-		return c.stripController(o, "DaemonSet", o.Status.DesiredNumberScheduled, &o.Spec.Template)
+		return s.stripController(o, "DaemonSet", o.Status.DesiredNumberScheduled, &o.Spec.Template)
 	case *batchv1.CronJob:
-		cronJob := c.stripController(o, cronJobKind, 0, &o.Spec.JobTemplate.Spec.Template)
+		cronJob := s.stripController(o, cronJobKind, 0, &o.Spec.JobTemplate.Spec.Template)
 		cronJob.suspended = o.Spec.Suspend != nil && *o.Spec.Suspend
 		return cronJob
 	case *batchv1.Job:
@@ -190,15 +191,15 @@ func (c *Config) controllerOf(object metav1.Object) ownerRef {
 	return ownerRef{Ref: c.ref(object, kind, owner.Name), uid: string(owner.UID), watched: group == "apps" || group == "batch"}
 }
 
-func (c *Config) stripController(object metav1.Object, kind string, replicas int32, template *corev1.PodTemplateSpec) *controller {
+func (s *source) stripController(object metav1.Object, kind string, replicas int32, template *corev1.PodTemplateSpec) *controller {
 	manager, _ := lastChangeOfResources(object, "")
 	stripped := &controller{
-		ref: c.ref(object, kind, object.GetName()), uid: string(object.GetUID()), labels: object.GetLabels(), replicas: replicas,
+		ref: s.ref(object, kind, object.GetName()), uid: string(object.GetUID()), labels: object.GetLabels(), replicas: replicas,
 		template: kube.ContainersOf(&template.Spec), templateByAgent: manager == kube.AgentFieldManager,
 		notes: map[string]note{}, deleted: object.GetDeletionTimestamp() != nil, isOwned: metav1.GetControllerOfNoCopy(object) != nil,
 		memorySetting: object.GetAnnotations()[labelname.MemorySetting], templateInits: kube.InitsOf(&template.Spec),
 		optedOut: kube.OptsOut(object.GetAnnotations(), object.GetLabels(), template.Annotations, template.Labels),
-		team:     kube.TeamSettingsIn(object.GetAnnotations()),
+		team:     kube.TeamSettingsIn(object.GetAnnotations()), link: s.linkOf(object),
 	}
 	for _, container := range kube.LongRunning(&template.Spec) {
 		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {
@@ -240,7 +241,7 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 	p := &pod{
 		uid: string(o.UID), name: o.Name, node: o.Spec.NodeName, controller: owner, created: o.CreationTimestamp.Time,
 		labels: map[string]string{}, memoryLimit: limits.Memory().Value(), evicted: kube.MemoryEviction(o),
-		live: kube.IsLive(o), facts: kube.FactsOf(o, owner.Kind), inits: kube.InitsOf(&o.Spec), operator: s.operatorOf(o),
+		live: kube.IsLive(o), facts: kube.FactsOf(o, owner.Kind), inits: kube.InitsOf(&o.Spec), link: s.linkOf(o),
 		isGuaranteed: o.Status.QOSClass == corev1.PodQOSGuaranteed, safeFrom: kube.ForbiddenEvictors(o.Annotations),
 		resizing: isPending || kube.Condition(o, corev1.PodResizeInProgress) != nil || o.Status.ObservedGeneration < o.Generation,
 	}

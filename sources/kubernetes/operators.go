@@ -2,13 +2,17 @@ package kubernetes
 
 import (
 	"context"
+	"fmt"
+	"reflect"
+	"slices"
 	"sync"
 
-	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	apiwatch "k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/dynamic"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -17,24 +21,84 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
-// engineConfig is what a custom resource says about the settings of engines, and those of its team.
-type engineConfig struct {
-	ref         kube.Ref
-	byContainer map[string]*engines.ConfigMap
-	team        kube.TeamSettings
+// customResource is what the source needs of a custom resource that has a description.
+type customResource struct {
+	ref      kube.Ref
+	settings map[string]*engines.ConfigMap // of engines, by container
+	metadata resourceMetadata
 }
 
-// setConfig stores a configuration, or removes it if that is nil, and marks the workloads that use it as changed.
-func (c *cluster) setConfig(ref kube.Ref, config *engineConfig) {
-	delete(c.configs, ref)
-	if config != nil {
-		c.configs[ref] = config
+// resourceMetadata is what matters for all workloads of a custom resource.
+type resourceMetadata struct {
+	labels   map[string]string
+	team     kube.TeamSettings // from its annotations
+	template kube.Ref          // the Deployment that has its pod template, if any
+}
+
+// setResource stores a custom resource, or removes it if that is nil, and marks the workloads that depend on it as changed.
+func (c *cluster) setResource(ref kube.Ref, resource *customResource) {
+	var before, after resourceMetadata
+	if old := c.resources[ref]; old != nil {
+		before = old.metadata
+		delete(c.resources, ref)
+		c.templateUsers.remove(before.template, ref)
+	}
+	if resource != nil {
+		c.resources[ref], after = resource, resource.metadata
+	}
+	if after.template.Name != "" {
+		c.templateUsers.add(after.template, ref)
 	}
 	c.touchUsersOf(ref)
+	if !reflect.DeepEqual(before, after) { // Most changes are of the status.
+		c.touch(ref)
+		c.changedNamespaces[ref.Namespace] = true
+	}
 }
 
-// operatorWatch watches the custom resources of an operator that keeps a setting there. It starts with the first pod of one, as most
-// clusters do not have the operator.
+// resourceLink leads from an object to the custom resource that it belongs to.
+type resourceLink struct {
+	ref   kube.Ref
+	watch *operatorWatch
+}
+
+// linkOf returns the link of a controller or a pod, or nil if it belongs to no custom resource with a description.
+func (s *source) linkOf(object metav1.Object) *resourceLink {
+	for _, w := range s.operators {
+		if name := w.kind.ResourceOf(object); name != "" {
+			return &resourceLink{s.ref(object, w.kind.QualifiedKind(), name), w}
+		}
+	}
+	return nil
+}
+
+// linkOfWorkload returns the link to the custom resource that a workload is or belongs to, or nil.
+func (c *cluster) linkOfWorkload(ref kube.Ref) *resourceLink {
+	if top := c.controllers[ref]; top != nil {
+		return top.link
+	}
+	for set := range c.replicaSetsOf[ref] {
+		if link := c.controllers[set].link; link != nil {
+			return link
+		}
+	}
+	for r := range c.replicasOf[ref] {
+		if r.link != nil {
+			return r.link
+		}
+	}
+	return nil
+}
+
+// startWatch has the custom resource read. The link may be nil.
+func (l *resourceLink) startWatch() {
+	if l != nil {
+		l.watch.start()
+	}
+}
+
+// operatorWatch watches the custom resources of an operator. It starts with the first object that belongs to one, as most clusters do
+// not have the operator.
 type operatorWatch struct {
 	kind     *operator.Kind
 	resource string
@@ -42,27 +106,71 @@ type operatorWatch struct {
 	start    func()
 }
 
-func (s *source) newOperatorWatches() error {
+// newOperatorWatches returns one for each type that a file or a built-in description has.
+func newOperatorWatches(files []string) (watches []*operatorWatch, err error) {
+	var kinds []*operator.Kind
+	for _, file := range files {
+		kind, err := operator.Load(file)
+		if err != nil {
+			return nil, fmt.Errorf("--operator: %w", err)
+		}
+		kinds = append(kinds, kind)
+	}
+	for _, kind := range append(kinds, operator.BuiltIn()...) {
+		if slices.ContainsFunc(watches, func(w *operatorWatch) bool { return w.resource == kind.String() }) {
+			continue
+		}
+		w := &operatorWatch{kind: kind, resource: kind.String(), needed: make(chan struct{})}
+		w.start = sync.OnceFunc(func() { close(w.needed) })
+		watches = append(watches, w)
+	}
+	return watches, nil
+}
+
+func (s *source) newOperatorInformers() error {
 	client, err := dynamic.NewForConfig(s.Cluster)
 	if err != nil {
 		return err
 	}
-	for _, kind := range operator.WithSettings() {
-		w := &operatorWatch{kind: kind, resource: kind.String(), needed: make(chan struct{})}
-		w.start = sync.OnceFunc(func() { close(w.needed) })
+	for _, w := range s.operators {
 		for _, namespace := range s.scopes() {
-			resources := client.Resource(schema.GroupVersionResource{Group: kind.Group, Version: kind.Versions[0], Resource: kind.Plural}).Namespace(namespace)
-			list := func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
-				return resources.List(ctx, options)
+			var versions []dynamic.ResourceInterface
+			for _, version := range w.kind.Versions {
+				resource := schema.GroupVersionResource{Group: w.kind.Group, Version: version, Resource: w.kind.Plural}
+				versions = append(versions, client.Resource(resource).Namespace(namespace))
 			}
 			i := &informer{resource: w.resource, cost: operatorCost, operator: w}
-			s.connect(i, namespace, watch.Client{Host: s.Cluster.Host, List: list, Watch: resources.Watch}, &unstructured.Unstructured{},
-				func(object runtime.Object) any { return s.stripResource(kind, object) })
+			s.connect(i, namespace, firstServed(s.Cluster.Host, versions), &unstructured.Unstructured{},
+				func(object runtime.Object) any { return s.stripResource(w.kind, object) })
 			s.informers[namespace] = append(s.informers[namespace], i)
 		}
-		s.operators = append(s.operators, w)
 	}
 	return nil
+}
+
+// firstServed returns a client for the first of some versions of a resource that the API server serves.
+func firstServed(host string, versions []dynamic.ResourceInterface) watch.Client {
+	return watch.Client{
+		Host: host,
+		List: func(ctx context.Context, options metav1.ListOptions) (list runtime.Object, err error) {
+			for _, version := range versions {
+				list, err = version.List(ctx, options)
+				if !apierrors.IsNotFound(err) {
+					break
+				}
+			}
+			return list, err
+		},
+		Watch: func(ctx context.Context, options metav1.ListOptions) (events apiwatch.Interface, err error) {
+			for _, version := range versions {
+				events, err = version.Watch(ctx, options)
+				if !apierrors.IsNotFound(err) {
+					break
+				}
+			}
+			return events, err
+		},
+	}
 }
 
 func (s *source) stripResource(kind *operator.Kind, object runtime.Object) any {
@@ -70,21 +178,25 @@ func (s *source) stripResource(kind *operator.Kind, object runtime.Object) any {
 	if !ok {
 		return nil
 	}
-	config := &engineConfig{s.ref(o, kind.Kind, o.GetName()), map[string]*engines.ConfigMap{}, kube.TeamSettingsOf(o.GetAnnotations(), o.GetLabels())}
-	for container, settings := range kind.Settings(o.Object) {
-		config.byContainer[container] = s.engines.ReadConfigMap(settings, nil)
+	resource := &customResource{
+		ref: s.ref(o, kind.QualifiedKind(), o.GetName()), settings: map[string]*engines.ConfigMap{},
+		metadata: resourceMetadata{labels: o.GetLabels(), team: kube.TeamSettingsIn(o.GetAnnotations())},
 	}
-	return config
+	if templateKind, name := kind.TemplateRef(o.Object); name != "" {
+		resource.metadata.template = s.ref(o, templateKind, name)
+	}
+	for container, settings := range kind.Settings(o.Object) {
+		resource.settings[container] = s.engines.ReadConfigMap(settings, nil)
+	}
+	return resource
 }
 
-// operatorOf returns the watch that covers the controller of a pod, or nil.
-func (s *source) operatorOf(o *corev1.Pod) *operatorWatch {
-	for _, w := range s.operators {
-		if owner := metav1.GetControllerOfNoCopy(o); owner != nil && w.kind.Is(*owner) {
-			return w
-		}
+// operator returns the watch that covers the controller of a pod, which may have the setting of its engine, or nil.
+func (p *pod) operator() *operatorWatch {
+	if p.link == nil || p.link.ref != p.controller.Ref {
+		return nil
 	}
-	return nil
+	return p.link.watch
 }
 
 func (w *operatorWatch) isNeeded() bool {

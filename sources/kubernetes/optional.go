@@ -40,7 +40,10 @@ var optional = map[string]cost{
 	"jobs":             {"workloads that run Jobs are left out", "workloads that run Jobs are not scaled down, and new ones are left out"},
 }
 
-var operatorCost = cost{"the memory settings in them are unknown, which keeps the memory limits of their pods", settingsBehind}
+var operatorCost = cost{
+	"their labels, annotations and memory settings are unknown, so a hold or a team's setting on them stops only the Kubernetes agent",
+	"their workloads are not scaled down",
+}
 
 // watchState says whether the objects of an optional watch can be relied on.
 type watchState int
@@ -120,6 +123,9 @@ func (s *source) behindForWorkloadLocked(ref kube.Ref) string {
 	resources := []string{autoscalersResource}
 	if s.cluster.runsJobs(ref) {
 		resources = append(resources, "cronjobs", "jobs")
+	}
+	if link := s.cluster.linkOfWorkload(ref); link != nil {
+		resources = append(resources, link.watch.resource)
 	}
 	for _, resource := range resources {
 		if s.stateLocked(ref.Namespace, resource) == behind {

@@ -220,17 +220,30 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 	return isFinal
 }
 
-// labelsLocked returns the labels of a workload's services. A custom resource keeps those that the source cannot see: its pods
-// show only Tidemark's own, and it may have no pods.
+// labelsLocked returns the labels of a workload's services. A custom resource that the source cannot read keeps those that it
+// cannot see: its pods show only Tidemark's own, and it may have no pods.
 func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation) map[string]string {
+	if !s.names[w.Ref].isCustom {
+		return model.UsableLabels(w.Labels)
+	}
 	isSame := previous.GetWorkload() == nil || model.SameWorkload(previous.GetWorkload(), w.ToAPI(""))
-	if !s.names[w.Ref].isCustom || !isSame {
+	keepsOwn := len(s.cluster.liveReplicas(w.Ref)) == 0
+	if link := s.cluster.linkOfWorkload(w.Ref); link != nil && link.ref == w.Ref {
+		resource, state := s.resourceLocked(link)
+		if resource != nil {
+			labels := maps.Clone(w.Labels)
+			delete(labels, model.LabelsMissing)
+			maps.Copy(labels, kube.Labels(w.Kind, resource.metadata.labels))
+			return model.UsableLabels(labels)
+		}
+		keepsOwn = keepsOwn || state == behind
+	}
+	if !isSame {
 		return model.UsableLabels(w.Labels)
 	}
 	labels := map[string]string{}
-	hasPods := len(s.cluster.liveReplicas(w.Ref)) > 0
 	for name, value := range previous.GetLabels() {
-		if (!hasPods || !strings.HasPrefix(name, labelname.OwnPrefix)) && !labelname.IsDerived(name) {
+		if (keepsOwn || !strings.HasPrefix(name, labelname.OwnPrefix)) && !labelname.IsDerived(name) {
 			labels[name] = value
 		}
 	}

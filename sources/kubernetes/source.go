@@ -30,11 +30,12 @@ import (
 
 // Config says what a source reads and where it writes. Cluster, Server and Logger are required.
 type Config struct {
-	Cluster     *rest.Config
-	ClusterName string
-	Namespaces  []string // default: all
-	ServiceName string   // a template; default: {{.Namespace}}/{{.Name}}
-	EngineFiles []string // descriptions of engines beside the built-in ones; see docs/reference/formats.md
+	Cluster       *rest.Config
+	ClusterName   string
+	Namespaces    []string // default: all
+	ServiceName   string   // a template; default: {{.Namespace}}/{{.Name}}
+	EngineFiles   []string // descriptions of engines beside the built-in ones; see docs/reference/formats.md
+	OperatorFiles []string // the same for operators, whose custom resources may have the settings of teams
 
 	ScrapeInterval      time.Duration            // default: 15 seconds
 	SkipConfigMaps      bool                     // settings of engines are not read from ConfigMaps
@@ -142,7 +143,7 @@ func Run(ctx context.Context, config Config) error {
 	if err != nil {
 		return err
 	}
-	if err := s.newOperatorWatches(); err != nil {
+	if err := s.newOperatorInformers(); err != nil {
 		return err
 	}
 
@@ -182,9 +183,13 @@ func newSource(config Config) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
+	operators, err := newOperatorWatches(config.OperatorFiles)
+	if err != nil {
+		return nil, err
+	}
 	return &source{
 		Config: config, name: identity.GetName(), publicName: identity.GetPublicName(), client: ingest.Client{Server: config.Server}, serviceName: serviceName,
-		started: time.Now(), metrics: newMetrics(config.Monitor), engines: described, unsentSettings: map[string]model.Setting{},
+		started: time.Now(), metrics: newMetrics(config.Monitor), engines: described, operators: operators, unsentSettings: map[string]model.Setting{},
 		signaled: make(chan struct{}, 1), scrapeWanted: make(chan struct{}, 1),
 		informers: map[string][]*informer{}, cluster: newCluster(), sets: map[string]*serviceSet{},
 		names: map[kube.Ref]naming{}, stale: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},

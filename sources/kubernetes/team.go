@@ -52,24 +52,39 @@ func (s *source) addTeamSettingsLocked(w *kube.Workload) {
 	if !w.NamespaceTeam.IsKnown {
 		w.AnnotationsMissing = namespacesResource
 	}
-	operator := s.cluster.operatorOfWorkload(w.Ref)
-	if operator == nil {
+	link := s.cluster.linkOfWorkload(w.Ref)
+	if link == nil {
 		return
 	}
-	config := s.cluster.configs[w.Ref]
-	if config == nil || s.stateLocked(w.Namespace, operator.resource) != current {
-		w.AnnotationsMissing = operator.resource
-		return
+	resource, state := s.resourceLocked(link)
+	switch {
+	case resource != nil && link.ref == w.Ref: // Its labels are those of its services.
+		w.Team = s.cluster.withTemplateSettings(resource.metadata.team, resource)
+	case resource != nil:
+		own := resource.metadata.team.Or(kube.TeamSettingsOf(nil, resource.metadata.labels))
+		w.Team = w.Team.Or(s.cluster.withTemplateSettings(own, resource))
+	case state == behind, link.ref == w.Ref: // The previous settings stay.
+		w.AnnotationsMissing, w.Team.IsKnown = link.watch.resource, false
+	case state == denied: // That can last, so a setting that is removed from the workload itself has to end.
+		w.AnnotationsMissing = link.watch.resource
 	}
-	w.Team = config.team
 }
 
-// operatorOfWorkload returns the watch that covers a custom resource with pods, or nil.
-func (c *cluster) operatorOfWorkload(ref kube.Ref) *operatorWatch {
-	for r := range c.replicasOf[ref] {
-		if r.operator != nil {
-			return r.operator
-		}
+// resourceLocked returns a custom resource, or nil if it does not exist or its watch is not current.
+func (s *source) resourceLocked(link *resourceLink) (*customResource, watchState) {
+	state := s.stateLocked(link.ref.Namespace, link.watch.resource)
+	if state != current {
+		return nil, state
 	}
-	return nil
+	return s.cluster.resources[link.ref], current
+}
+
+// withTemplateSettings adds the settings on the Deployment that has the pod template of a custom resource, as the agent changes that.
+func (c *cluster) withTemplateSettings(team kube.TeamSettings, resource *customResource) kube.TeamSettings {
+	template := c.controllers[resource.metadata.template]
+	if template == nil {
+		return team
+	}
+	team = team.Or(template.team)
+	return team.Or(kube.TeamSettingsOf(nil, template.labels))
 }

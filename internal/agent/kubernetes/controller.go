@@ -73,7 +73,7 @@ type Controller struct {
 	options  Options
 
 	recommendations cache.ThreadSafeStore // the latest of each service
-	warned          sync.Map              // the services that have got the warning for their opt-out
+	warned          sync.Map              // the last Event of warnTeam, by service
 	outages         sync.Map              // by service, the revision for which a lack of pods was reported
 	outcomes        sync.Map              // by service
 	lastGiven       sync.Map              // by workloadKey, see rememberGiven
@@ -517,7 +517,7 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 	case err != nil:
 		return nil, err
 	}
-	k.warnIfOptedOut(ctx, w)
+	k.warnTeam(ctx, w)
 	if w.CheckResizable() != nil {
 		return nil, nil
 	}

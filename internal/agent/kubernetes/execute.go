@@ -87,7 +87,7 @@ func (a *Actuator) record(ctx context.Context, w *pods.Workload, reason plan.Eve
 }
 
 // warnings are the reasons of the Events whose type is Warning.
-var warnings = []plan.Event{plan.Restored, plan.TookBackResize, plan.Moved, plan.NodeFull, plan.TemplateTooSmall}
+var warnings = []plan.Event{plan.Restored, plan.TookBackResize, plan.Moved, plan.NodeFull, plan.TemplateTooSmall, plan.SettingIgnored}
 
 func (a *Actuator) createEvent(ctx context.Context, w *pods.Workload, reason plan.Event, message string) {
 	event := &corev1.Event{

@@ -144,11 +144,14 @@ func (a *Actuator) containerFor(w *pods.Workload, r *tidemarkv1.Recommendation) 
 	reported, containers := a.reportedWorkload(r), w.Template.Spec.Containers
 	service, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
 	owner, chosen := w.Annotations[serviceAnnotation], cmp.Or(w.Template.Annotations[pods.ContainerAnnotation], a.Container)
+	unread := checkUnreadSettings(w, r)
 	switch uid := reported.GetUid(); {
 	case uid != "" && uid != string(w.UID):
 		return "", fmt.Errorf("its UID is %s, not %s: the recommendation is for another cluster, or for a deleted workload", w.UID, uid)
 	case w.CheckOwnership() != nil:
 		return "", w.CheckOwnership()
+	case unread != nil:
+		return "", unread
 	case owner != "" && owner != service:
 		return "", fmt.Errorf("its annotation %s says that it is the service %s, not %s", serviceAnnotation, owner, service)
 	case isSidecar || reported.GetContainer() != "":

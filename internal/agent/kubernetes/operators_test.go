@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
@@ -19,6 +20,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -442,4 +444,82 @@ func TestOperatorsResourceHasTheNoteThatItsStatefulSetMustNotHave(t *testing.T) 
 	require.Equal(t, describe(resources("1", "3Gi", "2", "3Gi")), describe(resourcesOf(pod, "postgres")))
 	require.EqualValues(t, 1, pod.Generation, "it was not resized")
 	d.requireDeclared("2Gi")
+}
+
+func kruise(description, kind string) product {
+	return product{
+		"testdata/operators/" + description + "-kind.yaml", kind + ".apps.kruise.io",
+		[]string{"db"},
+		2, nil, "", "db", "/spec/template/spec/containers/0/resources", `{"observedGeneration": 0}`,
+	}
+}
+
+// asFromPrometheus takes from a recommendation what only the API server tells.
+func asFromPrometheus(r *tidemarkv1.Recommendation) {
+	r.Workload = proto.CloneOf(r.GetWorkload())
+	r.Workload.Kind, r.Workload.Uid = model.KindName(r.GetWorkload().GetKind()), ""
+	r.Labels = map[string]string{model.LabelsMissing: model.LabelsOfCustomResource}
+}
+
+func TestKindOfAnotherGroupIsResizedByItsDescription(t *testing.T) {
+	for _, p := range []product{kruise("kruise", "StatefulSet"), kruise("kruise-daemons", "DaemonSet")} {
+		for source, report := range map[string]func(*tidemarkv1.Recommendation){"Kubernetes": allowing(rolling), "Prometheus": asFromPrometheus} {
+			t.Run(p.workload+" from "+source, func(t *testing.T) {
+				t.Parallel()
+				d := newDatabase(t, p)
+				require.EqualValues(t, 3, d.awaitApplied(d.recommend(0, 2, 3, report, afterKill)))
+				require.Equal(t, model.KindName(p.workload), d.eventsFor("Resized")[0].InvolvedObject.Kind)
+				d.showReady()
+				d.await(d.recommend(0, 3, 4, report), patched)
+				d.requireDeclared("4Gi")
+
+				d.startController(func(a *kubernetes.Actuator) { a.Operators = nil })
+				d.awaitRefused(d.recommend(0, 0, 5, report), "describe the kind for --operator")
+			})
+		}
+	}
+}
+
+func TestSettingsThatNoSourceHasReadStopWhatTheyMayForbid(t *testing.T) {
+	for metadata, allowsRescue := range map[string]bool{
+		`{"annotations": {"tidemark.dev/mode": "off"}}`:         false,
+		`{"labels": {"tidemark.dev/hold-until": "2099-01-01"}}`: false,
+		`{"labels": {"tidemark.dev/hold-until": "2020-01-01"}}`: true,
+		`{"annotations": {"tidemark.dev/min-memory": "2Gi"}}`:   true,
+	} {
+		t.Run(metadata, func(t *testing.T) {
+			t.Parallel()
+			const unread = "no source has read"
+			d := newDatabase(t, products["rollout"], `{"metadata": `+metadata+`}`)
+			d.awaitRefused(d.recommend(0, 2, 1, asFromPrometheus), unread)
+			require.Eventually(t, func() bool { return len(d.eventsFor("SettingIgnored")) == 1 }, patience, 50*time.Millisecond)
+			rescue := d.recommend(0, 2, 3, asFromPrometheus, afterKill)
+			if allowsRescue {
+				require.EqualValues(t, 3, d.awaitApplied(rescue))
+			} else {
+				d.awaitRefused(rescue, unread)
+			}
+		})
+	}
+}
+
+func TestSettingsThatTheSourceHasReadAreLeftToTheServer(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, products["tikv"], `{"metadata": {"annotations": {"tidemark.dev/min-memory": "1Gi"}}}`)
+	d.await(d.recommend(0, 2, 3), patched)
+	require.Empty(t, d.eventsFor("SettingIgnored"))
+}
+
+func TestOffOnARolloutCountsForTheNextPod(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, products["rollout"])
+	r := d.recommend(0, 2, 3, allowing(none))
+	s := d.newSite().withWebhook()
+	var err error
+	s.actuator.Operators, err = kubernetes.NewOperators(dynamic.NewForConfigOrDie(d.agent), d.kind)
+	require.NoError(t, err)
+	s.start().resize(r)
+	s.awaitApplied()
+	d.patch(`{"metadata": {"labels": {"tidemark.dev/mode": "off"}}}`)
+	require.Equal(t, describe(resources("1", "2Gi", "2", "2Gi")), describe(resourcesOf(d.deletePod(), "db")))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -35,26 +36,25 @@ func (k *Controller) reportOutage(s *step, why string) {
 	}
 }
 
-// warnIfOptedOut tells the team of a workload that has opted out if its new pods lose a rescue by that. The step that
-// follows gives them the template, and has no recommendation that would tell of the kill.
-func (k *Controller) warnIfOptedOut(ctx context.Context, w *pods.Workload) {
+// warnTeam tells a team of settings that no source can read. If its workload has opted out, it tells it when new pods lose a rescue by
+// that. The step that follows gives them the template, and has no recommendation that would tell of the kill.
+func (k *Controller) warnTeam(ctx context.Context, w *pods.Workload) {
 	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
 	for _, item := range items {
 		r := item.(*tidemarkv1.Recommendation)
 		if !model.MayHaveKind(r.GetWorkload(), w.Kind) {
 			continue
 		}
-		if !w.OptedOut() {
-			k.warned.Delete(r.GetService())
-			continue
+		event, container, warning := plan.TemplateTooSmall, r.GetWorkload().GetContainer(), ""
+		if w.OptedOut() {
+			warning = plan.DescribeKilledTemplate(note.Read(w, container, time.Now()), r)
+		} else if kube.MayLackSettings(r) { // Otherwise a new setting is only on its way.
+			event, warning = plan.SettingIgnored, w.Resource().DescribeUnread(w.Resource().Team().Unread(r.GetLabels()))
 		}
-		container := r.GetWorkload().GetContainer()
-		warning := plan.DescribeKilledTemplate(note.Read(w, container, time.Now()), r)
 		if warning == "" {
-			continue
-		}
-		if _, hasWarned := k.warned.LoadOrStore(r.GetService(), nil); !hasWarned {
-			k.actuator.createEvent(ctx, w, plan.TemplateTooSmall, "container "+container+": "+warning)
+			k.warned.Delete(r.GetService())
+		} else if last, _ := k.warned.Swap(r.GetService(), event); last != event {
+			k.actuator.createEvent(ctx, w, event, "container "+container+": "+warning)
 		}
 	}
 }

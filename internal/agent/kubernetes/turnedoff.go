@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"bytes"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -31,7 +32,7 @@ const (
 func (k *Controller) offWait(w *pods.Workload, namespace *corev1.Namespace) time.Duration {
 	settings, writes := map[string]string{}, w.ManagedFields
 	maps.Copy(settings, w.Labels)
-	kube.TeamSettingsIn(w.Annotations).AddTo(settings, labelname.OnWorkload)
+	kube.TeamSettingsIn(w.Annotations).Or(w.Resource().Team()).AddTo(settings, labelname.OnWorkload)
 	kube.TeamSettingsOf(w.Template.Annotations, w.Template.Labels).AddTo(settings, labelname.OnPods)
 	if resource := w.Resource(); resource != nil {
 		writes = slices.Concat(writes, resource.GetManagedFields())
@@ -57,6 +58,17 @@ func (k *Controller) offWait(w *pods.Workload, namespace *corev1.Namespace) time
 		}
 	}
 	return rest
+}
+
+// checkUnreadSettings fails if a custom resource has settings that the server does not know, and that may forbid a recommendation.
+// Prometheus never shows those.
+func checkUnreadSettings(w *pods.Workload, r *tidemarkv1.Recommendation) error {
+	unread := w.Resource().Team().Unread(r.GetLabels())
+	mayBeForbidden := unread.IsOff() || (model.HasChange(r) && !model.IsRescue(r) && len(unread.Values) > 0)
+	if unread.Holds(time.Now()) || (mayBeForbidden && !model.HasReason(r, reason.Pinned)) {
+		return errors.New(w.Resource().DescribeUnread(unread))
+	}
+	return nil
 }
 
 // saysOff reports whether the team's settings among the labels of a service turn sizing off.

@@ -57,6 +57,7 @@ agent:
 	server := r.start("tidemark")
 	r.start("tidemark-agent")
 	assert.Subset(t, r.rights("tidemark-agent", prod), []string{"caches: get patch", "tidbclusters: get patch"})
+	assert.Subset(t, r.rights("tidemark", prod), []string{"caches: list watch", "rollouts: list watch"})
 	server.await("the cluster does not serve caches.example.com", "status")
 	server.await("--operator tidb", "status")
 

@@ -43,7 +43,7 @@ func (k Kustomize) Patches(entries []Entry) (documents []Document, leftOut []str
 	places := map[target]int{}
 	for _, e := range sorted(entries) {
 		to, change, err := k.locate(e)
-		if err != nil && e.Change() > 0 {
+		if err != nil && (e.Change() > 0 || e.mayDifferFromManifest()) {
 			leftOut = append(leftOut, fmt.Sprintf("%s is left out: %v", e.GetService(), err))
 			resources, _ := json.Marshal(e.resources()) // Maps of strings cannot fail.
 			manual.Comments = slices.Concat(manual.Comments, e.comments(), []string{"  it is left out: " + err.Error(), "  resources: " + string(resources)})
@@ -118,7 +118,7 @@ func editResource(e Entry, kind *operator.Kind, workload operator.Workload, name
 	}
 	keys, ok := path.Keys()
 	if !ok || name == "" { // In a custom resource, Kustomize would replace a whole list.
-		return nil, fmt.Errorf("no patch reaches %s of its %s; --format values prints what to put there", path, kind.Kind)
+		return nil, fmt.Errorf("no patch reaches %s of its %s; --write edits its file, and --format values prints what to put there", path, kind.Kind)
 	}
 	return func(patch map[string]any) []string {
 		for list, amounts := range e.resources() { // The field may have other keys, as that of a TidbCluster does.

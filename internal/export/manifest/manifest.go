@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidemark-project/tidemark/internal/follow"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -123,6 +124,12 @@ func (e Entry) Change() float64 {
 	amounts := func(l size.Limits) size.Size { return size.Size{CPUMillis: l.CPUMillis, MemoryBytes: l.MemoryBytes} }
 	return max(model.LargestChange(current, whole),
 		model.LargestChange(amounts(model.LimitsFromAPI(e.GetCurrentLimits())), amounts(e.Limits)))
+}
+
+// mayDifferFromManifest reports whether an export of all sizes has to name the entry if it leaves that out. An agent may have resized
+// its pods, which would lose that size. Nearly every pod of a mesh has an injected container, so one of those must have been changed.
+func (e Entry) mayDifferFromManifest() bool {
+	return !e.isSidecar() || !kube.IsInjected(e.GetWorkload().GetContainer()) || e.GetLastChange() != nil
 }
 
 func (e Entry) changesReplicas() bool {

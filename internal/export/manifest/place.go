@@ -280,7 +280,7 @@ func (r *round) isInRepository(e Entry) bool {
 }
 
 func (r *round) leaveOut(e Entry, why *obstacle) {
-	if e.Change() > 0 {
+	if e.Change() > 0 || e.GetLastChange() != nil { // Under --all, it would lose the size that an agent has given it.
 		r.leftOut = append(r.leftOut, LeftOut{e, why})
 	}
 }

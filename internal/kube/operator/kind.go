@@ -135,6 +135,19 @@ func (k *Kind) NameIn(workloadLabels map[string]string) string {
 	return workloadLabels[k.nameLabel]
 }
 
+// ResourceOf returns the name of the custom resource that a workload, a ReplicaSet or a pod belongs to, or "".
+func (k *Kind) ResourceOf(object metav1.Object) string {
+	for _, owner := range object.GetOwnerReferences() {
+		if k.Is(owner) {
+			return owner.Name
+		}
+		if k.WorkloadType().Is(owner) {
+			return object.GetLabels()[k.nameLabel]
+		}
+	}
+	return k.NameIn(object.GetLabels())
+}
+
 // Names returns the names of the built-in descriptions.
 func Names() []string {
 	files, _ := fs.Glob(builtIn, "kinds/*.yaml") // fails only for a malformed pattern

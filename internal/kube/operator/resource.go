@@ -13,6 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/quantity"
 )
 
@@ -39,6 +41,28 @@ func (k *Kind) TemplateRef(resource map[string]any) (kind, name string) {
 	}
 	ref, _, _ := k.templateRef.find(resource)
 	return textAt(ref, "kind"), textAt(ref, "name")
+}
+
+// Team returns what a team has set in the annotations and labels of the resource, and of the Deployment with its template. The resource
+// may be nil.
+func (r *Resource) Team() kube.TeamSettings {
+	if r == nil {
+		return kube.TeamSettings{}
+	}
+	team := kube.TeamSettingsOf(r.GetAnnotations(), r.GetLabels())
+	if r.Template != nil {
+		team = team.Or(kube.TeamSettingsOf(r.Template.GetAnnotations(), r.Template.GetLabels()))
+	}
+	return team
+}
+
+// DescribeUnread tells a team of the result of Team().Unread, or returns "" if that has no settings.
+func (r *Resource) DescribeUnread(unread kube.TeamSettings) string {
+	if len(unread.Values) == 0 {
+		return ""
+	}
+	names := phrase.List(slices.Sorted(maps.Keys(unread.Values)), 3)
+	return fmt.Sprintf("no source has read %s on the %s: set the same on its pods, or let the Kubernetes source watch %s", names, r, r.Kind.Type)
 }
 
 // Paused says why the operator does not act on the resource, or returns "".

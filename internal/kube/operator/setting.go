@@ -1,16 +1,6 @@
 package operator
 
-import (
-	"cmp"
-	"slices"
-)
-
-// WithSettings returns the built-in kinds whose resource has the setting of an engine, and is the workload itself.
-func WithSettings() []*Kind {
-	return slices.DeleteFunc(slices.Clone(builtInKinds()), func(k *Kind) bool {
-		return k.Workload != nil || k.nameLabel != "" && k.PodLabel == "" || !slices.ContainsFunc(k.parts, func(p part) bool { return p.setting.path != nil })
-	})
-}
+import "cmp"
 
 // Settings returns the settings of engines in a resource, by container and then by name.
 func (k *Kind) Settings(resource map[string]any) map[string]map[string]string {

@@ -282,6 +282,19 @@ func TestSidecarsAreRaised(t *testing.T) {
 	l.await("db: cpu=1 memory=1Gi", "log: memory=256Mi>=256Mi")
 }
 
+func TestTargetOfAnotherGroupIsAnotherWorkload(t *testing.T) {
+	l := newLab(t, "StatefulSet")
+	l.setSpec(adopt + `, "targetRef": {"apiVersion": "apps.kruise.io/v1beta1"}`)
+	l.awaitCondition("Tidemark has no recommendation for the StatefulSet.apps.kruise.io")
+	l.Create("/api/v1/namespaces/"+l.Namespace+"/pods", `
+apiVersion: v1
+kind: Pod
+metadata: {name: other, ownerReferences: [{apiVersion: apps.kruise.io/v1beta1, kind: StatefulSet, name: db, uid: other, controller: true}]}
+spec: {containers: [{name: db, image: db, resources: {requests: {cpu: 2, memory: 3Gi}}}]}`)
+	l.Patch("/apis/apps/v1/namespaces/"+l.Namespace+"/statefulsets/db", `{"metadata": {"annotations": {"tidemark.dev/opt-out": "true"}}}`)
+	l.await("db: cpu=2 memory=3Gi")
+}
+
 func TestMistakesAreNamedAndHarmNoOtherObject(t *testing.T) {
 	l := newLab(t, "StatefulSet")
 	l.add("broken", `{recommenders: [{name: tidemark}], resourcePolicy: {containerPolicies: [{maxAllowed: {cpu: much}}]}}`)

@@ -9,6 +9,7 @@ import (
 	prommodel "github.com/prometheus/common/model"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
@@ -42,8 +43,8 @@ func annotationsQuery(scrape scrapeInterval) string {
 		wanted, strings.Join(workloads, " or "), scrape.current(annotationSeries(podKind)), scrape.current(annotationSeries(namespaceKind)))
 }
 
-// addAnnotations gives workloads and pods what their annotations and those of their namespaces say. What Kubernetes itself has said
-// wins, as it is complete.
+// addAnnotations gives workloads and pods what their annotations and those of their namespaces and custom resources say. What
+// Kubernetes itself has said wins, as it is complete.
 func (f *fleet) addAnnotations(matrix prommodel.Matrix, known []Metadata) {
 	byObject := map[kube.Ref]Metadata{}
 	for _, series := range matrix {
@@ -57,6 +58,11 @@ func (f *fleet) addAnnotations(matrix prommodel.Matrix, known []Metadata) {
 	for _, w := range f.workloads {
 		if m, ok := byObject[w.Ref]; ok {
 			w.MemorySetting, w.Team = m.Annotations[labelname.MemorySetting], kube.TeamSettingsIn(m.Annotations)
+		}
+		if kind, name := (operator.Workload{Kind: w.Kind, Name: w.Name, Labels: w.Labels}).Owner(nil); kind != nil && kind.Kind != w.Kind {
+			if m, ok := byObject[kube.Ref{Cluster: w.Cluster, Namespace: w.Namespace, Kind: kind.Kind, Name: name}]; ok {
+				w.Team = w.Team.Or(kube.TeamSettingsOf(m.Annotations, m.Labels))
+			}
 		}
 		if m, ok := byObject[kube.Ref{Cluster: w.Cluster, Kind: namespaceKind, Name: w.Namespace}]; ok {
 			w.NamespaceTeam = kube.TeamSettingsOf(m.Annotations, m.Labels)

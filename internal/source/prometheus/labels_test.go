@@ -57,3 +57,14 @@ func TestLabelIsRemovedOnlyIfPrometheusWouldShowIt(t *testing.T) {
 	await("shop/gap", labels{"app_kubernetes_io_name": "db"})
 	require.Equal(t, "db", s.evaluate("shop/gap").GetPolicy())
 }
+
+func TestStatefulSetThatKubernetesDoesNotHaveIsACustomResource(t *testing.T) {
+	t.Parallel()
+	foreign := database("foreign", func(w *workload) { w.NoLabels, w.Without = true, []string{"kube_statefulset_replicas"} })
+	prom := prometheustest.Start(t, prometheustest.NewCluster(database("db"), foreign), prometheustest.Config{})
+	s := newSite(t)
+	s.start(prom.URL)
+	s.awaitServices("shop/db", "shop/foreign")
+	assert.Equal(t, model.LabelsOfCustomResource, s.sizes()["shop/foreign"].Labels[model.LabelsMissing])
+	assert.Empty(t, s.sizes()["shop/db"].Labels[model.LabelsMissing])
+}

@@ -1,4 +1,4 @@
-{{- /* The custom resources that the agent changes. */}}
+{{- /* The custom resources that the agent changes, and whose settings the Kubernetes source reads. */}}
 {{- define "tidemark.builtInOperators" -}}
 altinity-clickhouse: {group: clickhouse.altinity.com, plural: clickhouseinstallations}
 argo-rollouts: {group: argoproj.io, plural: rollouts}
@@ -40,7 +40,7 @@ files:
 {{- end }}
 {{- end }}
 
-{{- if and (include "tidemark.hasAgent" .) .Values.agent.customOperators }}
+{{- if .Values.agent.customOperators }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

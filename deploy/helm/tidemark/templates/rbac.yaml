@@ -5,9 +5,15 @@
 - {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list, watch]}
 # Tells a team of a wrong annotation or a blocked rescue.
 - {apiGroups: [""], resources: [events], verbs: [create]}
-# Reads the memory settings of databases.
-- {apiGroups: [postgresql.cnpg.io], resources: [clusters], verbs: [list, watch]}
+# Reads the settings of teams and databases in custom resources.
+{{- range include "tidemark.builtInOperators" . | fromYaml }}
+- {apiGroups: [{{ .group }}], resources: [{{ .plural }}], verbs: [list, watch]}
+{{- end }}
+{{- range .Values.agent.customOperators }}
+- {apiGroups: [{{ quote .group }}], resources: [{{ quote .plural }}], verbs: [list, watch]}
+{{- end }}
 {{- if .Values.sources.kubernetes.readConfigMaps }}
+# Reads the memory settings of databases.
 - {apiGroups: [""], resources: [configmaps], verbs: [list, watch]}
 {{- end }}
 {{- end }}

@@ -66,6 +66,9 @@ secrets:
   {{- $process = append $process (include "tidemark.process.cron" .) }}
   {{- if .Values.sources.kubernetes.enabled }}
     {{- $process = append $process (include "tidemark.process.kubernetes" .) }}
+    {{- if .Values.agent.customOperators }}
+      {{- $process = append $process (include "tidemark.process.operators" .) }}
+    {{- end }}
     {{- $extraArgs = concat $extraArgs .Values.sources.kubernetes.extraArgs }}
   {{- end }}
   {{- if .Values.sources.prometheus.url }}

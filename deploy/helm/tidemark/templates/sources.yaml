@@ -4,7 +4,11 @@
 {{- $sources := dict }}
 {{- if $values.kubernetes.enabled }}
   {{- $usage := printf "flags: {skip-usage: %t}" (ne $values.prometheus.url "") }}
-  {{- $_ := set $sources "kubernetes" (list (include "tidemark.process.kubernetes" .) $usage) }}
+  {{- $process := list (include "tidemark.process.kubernetes" .) $usage }}
+  {{- if .Values.agent.customOperators }}
+    {{- $process = append $process (include "tidemark.process.operators" .) }}
+  {{- end }}
+  {{- $_ := set $sources "kubernetes" $process }}
 {{- end }}
 {{- if $values.prometheus.url }}
   {{- $_ := set $sources "prometheus" (list (include "tidemark.process.prometheus" .) "flags: {ingest: true}") }}

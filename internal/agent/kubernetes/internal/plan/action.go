@@ -58,6 +58,7 @@ const (
 	ChangedField     Event = "ChangedField"
 	Scaled           Event = "Scaled"
 	TemplateTooSmall Event = "TemplateTooSmall"
+	SettingIgnored   Event = "SettingIgnored"
 )
 
 // Action is the answer of a rule: a step, or an obstacle. Checks return a nil *Action if nothing stands in the way, so cmp.Or picks the

@@ -192,3 +192,12 @@ func TestWorkloadOptsOutByALabelOrItsPodTemplate(t *testing.T) {
 		require.False(t, w.OptedOut())
 	}
 }
+
+func TestDeploymentDoesNotSelectThePodsOfItsNamesake(t *testing.T) {
+	deployment := newDeployment()
+	deployment.Spec.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}
+	for app, want := range map[string]bool{"web": true, "other": false} {
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": app}}}
+		require.Equal(t, want, pods.NewWorkload(deployment).Selects(pod))
+	}
+}

@@ -27,6 +27,7 @@ const (
 	reconcileAfter   = time.Hour        // how soon a forgotten service comes back when it is busy again
 	rereadInterval   = 30 * time.Second // how soon a size is noticed that became visible after newer ones, as on a replica
 	lateRows         = 5 * time.Minute  // how late that may be; beyond it, see reconcileAfter
+	importsInterval  = 10 * time.Second // how soon a service is evaluated whose past sizes were written to the tables
 	healthInterval   = 15 * time.Second // how often ClickHouse is asked how fresh its usage is
 	brakeInterval    = 5 * time.Second  // how soon a free place in the brake is passed on
 	agentsInterval   = 2 * time.Second  // how soon recommendations show that an agent has come
@@ -87,6 +88,7 @@ func (s *Server) lead(ctx context.Context) error {
 	}
 	if s.database != nil {
 		group.Go(func() { s.poll(ctx, clickhouse.SubjectRevisions, feedInterval, s.history.Prefetch) })
+		group.Go(func() { s.followImports(ctx, newest) })
 		group.Go(func() { every(ctx, totalsInterval, s.saveTotals) })
 	}
 	group.Wait()
@@ -110,6 +112,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	var services []model.Service
 	var signals []model.Arrival
 	var lowered map[string]time.Time
+	var restored time.Time
 	read := func() error {
 		s.rivals.counted = time.Now()
 		if s.ingest != nil {
@@ -130,6 +133,9 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 		}
 		if err == nil {
 			lowered, err = s.tables.LoweredSince(ctx, time.Now().Add(-time.Hour))
+		}
+		if err == nil {
+			restored, err = s.restoredAt(ctx, saved)
 		}
 		if err == nil {
 			err = s.checkDamage(ctx)
@@ -158,6 +164,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	}
 	newest = s.noteServices(ctx, s.state.Epoch(), services)
 	s.worker.EnforceHolds()
+	s.doubtSizes(services, restored)
 	if err := s.loadOverrides(ctx); err != nil {
 		return newest, err
 	}
@@ -226,6 +233,16 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 		if latest.After(newest) {
 			newest = latest
 		}
+	})
+}
+
+// followImports enqueues the services that get sizes of the past. followServices sees only the newest size, which an import leaves as it is.
+func (s *Server) followImports(ctx context.Context, since time.Time) {
+	s.poll(ctx, clickhouse.SubjectSizes, importsInterval, func(ctx context.Context) bool {
+		services, next, err := s.database.Backdated(ctx, since)
+		s.worker.Enqueue(queue.Periodic, services...)
+		since = next
+		return err == nil // readServices reports failures
 	})
 }
 

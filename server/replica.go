@@ -3,9 +3,11 @@ package server
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
@@ -45,7 +47,7 @@ func (s *Server) holdForReplica(lag error) {
 	s.blockScaleDowns(replicaBehind)
 	s.worker.EnforceHolds()
 	if s.ingest != nil {
-		s.ingest.ForgetSizes() // The next reports of the sources then supply the sizes that the replica lacks.
+		s.ingest.DoubtAll()
 	}
 }
 
@@ -84,6 +86,35 @@ func (s *Server) checkReplica(ctx context.Context) {
 	if s.replica.lags == lags {
 		s.replica.lags = 0
 		s.SetProblem("replica", nil)
+		if s.ingest != nil {
+			s.ingest.EndLag()
+		}
+	}
+}
+
+// restoredAt returns when the tables were restored, or the zero time if a server has stored a recommendation in them since. New tables
+// count too, but all their rows are newer.
+func (s *Server) restoredAt(ctx context.Context, saved []model.Record) (time.Time, error) {
+	if s.database == nil {
+		return time.Time{}, nil
+	}
+	placed, err := s.database.PlacedAt(ctx)
+	if slices.ContainsFunc(saved, func(r model.Record) bool { return r.Revision >= placed.UnixMicro() }) {
+		return time.Time{}, err
+	}
+	return placed, err
+}
+
+// doubtSizes holds the services whose newest size the tables may lack when the server begins to lead.
+func (s *Server) doubtSizes(services []model.Service, restored time.Time) {
+	if s.ingest == nil {
+		return
+	}
+	s.ingest.DoubtRestored(services, restored)
+	s.replica.mu.Lock()
+	defer s.replica.mu.Unlock()
+	if s.replica.lags > 0 {
+		s.ingest.DoubtAll()
 	}
 }
 

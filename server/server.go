@@ -82,6 +82,8 @@ type database interface {
 	overview.Tables
 	pools.Tables
 	Recycle(map[string]*storage.History)
+	Backdated(ctx context.Context, since time.Time) (services []string, next time.Time, err error)
+	PlacedAt(context.Context) (time.Time, error)
 	Lag() error
 	OnLag(notify func())
 	CheckOptional(context.Context) (missing, forbidden []string, err error)
@@ -141,7 +143,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	}
 	if tables, ok := tables.(ingest.Tables); ok {
 		s.ingest = ingest.New(tables, s.worker, &s.components)
-		s.worker.Refusal = s.ingest.Refusal
+		s.worker.Refusal, s.worker.IsUnconfirmed = s.ingest.Refusal, s.ingest.IsUnconfirmed
 		s.calls.SaveReport, s.calls.SaveGroup = s.ingest.SaveReport, s.ingest.SaveGroup
 	}
 	if tables, ok := tables.(overrideapi.Tables); ok {

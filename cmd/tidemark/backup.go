@@ -115,7 +115,6 @@ func (c *restoreCmd) Run(ctx context.Context, stdout io.Writer) error {
 			printLine(stdout, "The old data stays in %s until `tidemark restore --prune`.", replaced)
 		}
 	}
-	printLine(stdout, "Sizes and targets are as old as the backup: pause exec and webhook agents until the sources have reported the current sizes.")
 	return nil
 }
 

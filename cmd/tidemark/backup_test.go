@@ -133,6 +133,8 @@ func TestBackupUnderWritesRestoresEverything(t *testing.T) {
 	require.Equal(t, before, rowsOf(t, refreshUsage+dump))
 	require.Equal(t, "1,0", rowsOf(t, "SELECT count() > 0, count() % 10 FROM prometheus_metrics WHERE service = 'busy'"), "whole inserts")
 	require.Equal(t, "0", rowsOf(t, "SELECT count() - uniqExact(replica) FROM recommendation_signals"), "no signal twice")
+	awaitStdout(t, "SIZE_UNCONFIRMED", "evaluate", "prod/db", "-o", "json")
+	rowsOf(t, "INSERT INTO service_allocations VALUES ('prod/db', 1000, 1073741824, 1, {'tier': 'gold'}, now())")
 	awaitStdout(t, "1Gi→1.25Gi", "evaluate", "prod/db")
 	awaitStdout(t, "sale", "overrides")
 	awaitStdout(t, "42", "sql", "SELECT n FROM pending")

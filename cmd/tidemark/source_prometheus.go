@@ -31,7 +31,7 @@ type prometheusFlags struct {
 	URL          *url.URL       `name:"prometheus-url" placeholder:"URL" group:"Prometheus" help:"Prometheus, Thanos or VictoriaMetrics that scrapes the kubelets and kube-state-metrics."`
 	HTTPConfig   string         `name:"prometheus-http-config" type:"existingfile" placeholder:"FILE" group:"Prometheus" help:"HTTP client settings as for promtool: basic_auth, authorization, tls_config and so on; also sigv4."`
 	Backfill     model.Duration `default:"8d" group:"Prometheus" help:"How far back to read history that is not stored yet."`
-	Recall       model.Duration `default:"90d" group:"Prometheus" help:"How far back to read OOM kills and sizes if nothing is stored yet."`
+	Recall       model.Duration `default:"90d" group:"Prometheus" help:"How far back to read OOM kills and sizes at the first start."`
 	ServiceName  string         `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" group:"Prometheus" help:"Template for service names, which may also use .Cluster, .Kind, .APIGroup and .Labels.NAME."`
 	ClusterLabel string         `default:"cluster" placeholder:"LABEL" group:"Prometheus" help:"Label that tells the series of several clusters apart."`
 	Engine       []string       `type:"existingfile" placeholder:"FILE" help:"${engine_help}"`

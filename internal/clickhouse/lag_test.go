@@ -80,12 +80,16 @@ func awaitProblems(t *testing.T, stack *stacktest.Stack, pattern string) {
 
 // requireRescueDuringLag starts a server with a scale-down on offer, and then lets ClickHouse fall behind and catch up.
 func requireRescueDuringLag(t *testing.T, address clickhousetest.Address, problem string, fallBehind, catchUp func()) {
-	for _, service := range []string{"a/idle", "a/killed"} {
+	for _, service := range []string{"a/idle", "a/killed", "a/raised"} {
 		addOversized(t, address.Connect(t), service)
 	}
 	stack := stacktest.StartOn(t, server.Config{}, address)
 	await := watch(t, stack, func(*tidemarkv1.Recommendation) {})
 	await("a/idle", model.ScalesDown)
+	earlier := killOf("a/raised")
+	earlier.Samples[0].SampleTime = timestamppb.New(time.Now().Add(-time.Minute))
+	require.NoError(t, second(stack.Client.WriteSamples(t.Context(), earlier)))
+	await("a/raised", isRaised)
 
 	fallBehind()
 	killed, kill := time.Now(), killOf("a/killed")
@@ -98,9 +102,11 @@ func requireRescueDuringLag(t *testing.T, address clickhousetest.Address, proble
 		require.Less(t, time.Since(killed), 10*time.Second)
 	}
 	await("a/idle", isHeldForReplica)
+	await("a/raised", func(r *tidemarkv1.Recommendation) bool { return !isRaised(r) }) // The replica may lack that it has grown.
 	awaitProblems(t, stack, problem)
 
 	catchUp()
+	await("a/raised", isRaised)
 	await("a/idle", model.ScalesDown)
 	awaitProblems(t, stack, "^$")
 }

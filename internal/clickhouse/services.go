@@ -60,6 +60,18 @@ func (db *DB) SizesSince(ctx context.Context, names []string, begin time.Time) (
 	return changes, nil
 }
 
+// Backdated returns the services that have got a size of the past since a time, as from an import, and the time to ask with next.
+// A service may then come twice.
+func (db *DB) Backdated(ctx context.Context, since time.Time) (services []string, next time.Time, err error) {
+	const insertTime = 10 * time.Second // A row is seen a little later than it says that it arrived.
+	sql := fmt.Sprintf("SELECT groupUniqArray(service), now64(3) FROM %s WHERE arrived_at > %s AND since < arrived_at - INTERVAL 20 MINUTE",
+		db.table("service_allocations"), instant(since))
+	if err := db.scanOne(ctx, sql, &services, &next); err != nil {
+		return nil, since, err
+	}
+	return services, next.Add(-insertTime), nil
+}
+
 // ListSizes returns a page of Services, ordered by name and starting after the given one. Only the last page is short.
 func (db *DB) ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]model.Service, error) {
 	services, _, err := db.newestSizes(ctx, "service > "+quoteText(after), since, limit)

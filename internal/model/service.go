@@ -47,6 +47,11 @@ func (s *Service) Equal(other Service) bool {
 		proto.Equal(s.Workload, other.Workload) && s.Source == other.Source && s.Conflict == other.Conflict && s.Reporter() == other.Reporter()
 }
 
+// Precedes reports whether a row is dated before the first of some stored sizes, which are oldest first. It is false without any.
+func Precedes(row Service, stored []recommender.Change) bool {
+	return len(stored) > 0 && !row.Time.IsZero() && row.Time.UnixMilli() < stored[0].Time.UnixMilli()
+}
+
 var origins = map[tidemarkv1.SizeOrigin]recommender.Origin{
 	tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER:    recommender.OriginOwner,
 	tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE: recommender.OriginTemplate,

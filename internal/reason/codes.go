@@ -203,6 +203,10 @@ var Groups = []Group{
 			Name: SizeRefused, traits: objects,
 			Meaning: "The server has refused the latest size from the service's source, so it may have another size or a hold by now.",
 		},
+		{
+			Name: SizeUnconfirmed, traits: stopsAll,
+			Meaning: "The tables were restored or their replica is behind, and no source has confirmed the service's size since.",
+		},
 		{Name: OverridesUnknown, traits: objects, Meaning: "The table of holds and pins cannot be read."},
 		{Name: LeaseLost, traits: onlyDelays, Meaning: "The server cannot renew its Lease, so there may be a second leader."},
 		{Name: SecondServer, traits: onlyDelays, Meaning: "Another server uses the same tables, or may do so, and only one may scale down."},

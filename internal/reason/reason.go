@@ -120,6 +120,7 @@ const (
 	ConfigInvalid      = "CONFIG_INVALID"
 	DataLost           = "DATA_LOST"
 	SizeRefused        = "SIZE_REFUSED"
+	SizeUnconfirmed    = "SIZE_UNCONFIRMED"
 	OverridesUnknown   = "OVERRIDES_UNKNOWN"
 	LeaseLost          = "LEASE_LOST"
 	SecondServer       = "SECOND_SERVER"

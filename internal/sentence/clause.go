@@ -105,6 +105,7 @@ var wordings = map[string]wording{
 	reason.DataLost:         {plain: "the Tidemark server has lost data"},
 	reason.RowsMissing:      {plain: "the Tidemark server has lost data"},
 	reason.SizeRefused:      {plain: "the Tidemark server has refused its latest size"},
+	reason.SizeUnconfirmed:  {plain: "the Tidemark server waits for a source to confirm its size"},
 	reason.OverridesUnknown: {plain: "the Tidemark server cannot read its holds and pins"},
 	reason.LeaseLost:        {plain: "the Tidemark server has lost its Lease"},
 	reason.SecondServer:     {plain: "another Tidemark server may be using the same tables"},

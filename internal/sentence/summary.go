@@ -35,7 +35,7 @@ func stateOf(obstacle string) string {
 		return UpOnly
 	case reason.ObserveOnly:
 		return Observing
-	case reason.Hold, reason.HoldUntil:
+	case reason.Hold, reason.HoldUntil, reason.SizeUnconfirmed:
 		return Held
 	case reason.NewService, reason.MissingData:
 		return Learning

@@ -108,6 +108,16 @@ func (s *site) fill(released build) (target string) {
 	return s.recommendation(released, "get", "prod/db").GetTarget().String()
 }
 
+// confirmSizes repeats the present sizes, as a source does, for which a server waits after a restore.
+func (s *site) confirmSizes(current build) {
+	s.t.Helper()
+	s.await("SIZE_UNCONFIRMED", current, "get", "prod/db", "-o", "json")
+	s.exec(insertSize + "SELECT service, cpu_millis, memory_bytes, replicas, labels, now64(3) FROM service_allocations ORDER BY since DESC LIMIT 1 BY service")
+	s.eventually(func(t *assert.CollectT) {
+		assert.NotContains(t, s.run(current, "list", "-o", "json"), "SIZE_UNCONFIRMED")
+	})
+}
+
 // requireWhole checks that this build, which is running, has all that a release stored with fill.
 func (s *site) requireWhole(current build, before map[string]table, target string) {
 	s.t.Helper()
@@ -156,6 +166,7 @@ func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
 			s.run(released, "backup", "--data", s.data, backup)
 			restored.run(current, "restore", backup)
 			up = restored.up(current)
+			restored.confirmSizes(current)
 			restored.requireWhole(current, before, target)
 			up.Stop()
 		}

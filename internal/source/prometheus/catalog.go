@@ -41,6 +41,7 @@ type catalog struct {
 	mu          sync.Mutex
 	sizes       map[string]model.Service         // the newest of each service, stored or about to be
 	unconfirmed map[string]bool                  // sizes that have not been read back yet
+	imported    map[string]model.Service         // the newest that the import has found of each service; nil without an import
 	others      map[string]*tidemarkv1.Component // components that are alive
 	present     *fleet                           // the newest; history is named as it is
 	clusterSeen map[string]time.Time
@@ -123,6 +124,41 @@ func (c *catalog) setSize(s model.Service, since time.Time) model.Service {
 	}
 	s.Time = later(since, previous.Add(time.Millisecond))
 	c.sizes[s.Name], c.unconfirmed[s.Name] = s, true
+	if c.imported != nil { // Another source may yet take the service over.
+		c.imported[s.Name] = s
+	}
+	return s
+}
+
+// beginImport has the catalog follow the past sizes of other sources' services, until endImport.
+func (c *catalog) beginImport() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.imported = map[string]model.Service{}
+}
+
+func (c *catalog) endImport() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.imported = nil
+}
+
+// sizeBefore returns the size that the next one of a service follows. For a yielded service that is the newest imported one.
+func (c *catalog) sizeBefore(s *service) model.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s.yielded {
+		return c.imported[s.Name]
+	}
+	return c.sizes[s.Name]
+}
+
+// setImportedSize is setSize for the past of a yielded service. It may only be called during an import.
+func (c *catalog) setImportedSize(s model.Service, since time.Time) model.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s.Time = later(since, c.imported[s.Name].Time.Add(time.Millisecond))
+	c.imported[s.Name] = s
 	return s
 }
 
@@ -221,6 +257,9 @@ func (c *catalog) assign(f *fleet) {
 func (c *catalog) recallPodsLocked(f *fleet) {
 	stored := map[*workload][]model.Service{}
 	for _, s := range c.sizes {
+		if c.imported != nil && c.isForeignLocked(s) { // Its present size says nothing about its past.
+			s = c.imported[s.Name]
+		}
 		w := f.find(s.Workload)
 		if w == nil || !s.Exists() {
 			continue

@@ -67,7 +67,7 @@ type Prometheus struct {
 	Logger       *slog.Logger
 	Monitor      *monitor.Monitor // optional; its name tells this source's services from those of others
 
-	// Recall is how far back OOM kills and sizes are read if none of the services is stored yet. It counts only beyond Backfill.
+	// Recall is how far back OOM kills and sizes are read by the first import. It counts only beyond Backfill.
 	Recall time.Duration
 	// Metadata, if given, stands in for the labels and annotations that kube-state-metrics does not export.
 	Metadata []Metadata
@@ -79,6 +79,7 @@ type Prometheus struct {
 	SaveNodes func(context.Context, *tidemarkv1.WriteNodesRequest) error
 
 	historyStart atomic.Pointer[time.Time]
+	usageEnd     atomic.Pointer[time.Time] // when the usage reader first reached the present
 
 	store   store
 	catalog *catalog
@@ -172,7 +173,7 @@ func (p *Prometheus) noteHistory(at time.Time) {
 func (p *Prometheus) newReaders() (*usageReader, *stateReader) {
 	p.store = directStore{p.Tables}
 	if p.Server != nil {
-		p.store = &ingestStore{server: p.Server, client: ingest.Client{Server: p.Server}, monitor: p.Monitor}
+		p.store = &ingestStore{server: p.Server, client: ingest.Client{Server: p.Server}, monitor: p.Monitor, logger: p.Logger}
 	}
 	p.catalog = newCatalog(p.Monitor.Name(), p.ServiceName)
 	p.cadvisor = &intervalMeter{measure: p.measureCadvisor, retryAfter: p.Interval}
@@ -230,16 +231,20 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	usage.skipStored()
 	usage.begin = usage.read
 
+	if err := state.planImport(ctx, begin); err != nil {
+		return err
+	}
 	switch {
+	case state.isImporting():
+		begin = earlier(begin, newest)
 	case p.catalog.anyStored(p.catalog.isOwn):
 		begin = newest.Add(-recommender.SlotLength)
-	case p.catalog.anyStored(func(s model.Service) bool { return s.Workload.GetUid() != "" }):
+	case p.catalog.anyStored(isWatched):
 		begin = usage.begin // only the history is ours
 	default:
 		begin = earlier(begin, newest)
 	}
 	state.start(f, begin)
-	state.isFirstRun = !p.catalog.anyStored(func(s model.Service) bool { return s.Name != "" })
 	p.warnOfCollisions(ctx, f)
 	return nil
 }

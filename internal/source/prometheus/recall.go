@@ -38,7 +38,7 @@ type pastSize struct {
 
 // recallOnce recalls in the first run, when the present services are known.
 func (r *stateReader) recallOnce(ctx context.Context) error {
-	if !r.isFirstRun {
+	if !r.isImporting() || r.hasRecalled {
 		return nil
 	}
 	until := r.signals.begin
@@ -47,7 +47,7 @@ func (r *stateReader) recallOnce(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxHistoryWait)
 	defer cancel()
-	r.isFirstRun = false
+	r.hasRecalled = true
 	r.Monitor.SetWarning("recall", r.recall(ctx, until))
 	return nil
 }
@@ -69,7 +69,11 @@ func (r *stateReader) recall(ctx context.Context, until time.Time) (err error) {
 	starts := map[string][]recommender.Slot{}
 	for s, sizes := range past {
 		sizes = inOrder(sizes)
-		rows = append(rows, r.queuePast(s, sizes)...)
+		if s.yielded {
+			r.pendingPast = append(r.pendingPast, r.queuePast(s, sizes)...)
+		} else {
+			rows = append(rows, r.queuePast(s, sizes)...)
+		}
 		// A later slot would take the place of one with usage.
 		if slots := slices.DeleteFunc(startsAfterScaleDowns(sizes), func(slot recommender.Slot) bool { return slot.Start >= until.Unix() }); len(slots) > 0 {
 			starts[s.Name] = slots
@@ -154,7 +158,7 @@ func (r *stateReader) recallSpan(ctx context.Context, present *fleet, from, to t
 
 func (m moment) ofPod() moment { return moment{containerID{pod: m.container.pod}, m.time} }
 
-// servicesOfPast returns the present service of each container of earlier pods. It leaves out the services of other sources.
+// servicesOfPast returns the present service of each container of earlier pods.
 func (f *fleet) servicesOfPast(answers map[string]prommodel.Matrix) map[containerID]*service {
 	then := &fleet{clusterName: f.clusterName, workloads: map[kube.Ref]*workload{}, pods: map[podID]*pod{}}
 	for ref, w := range f.workloads {
@@ -163,7 +167,7 @@ func (f *fleet) servicesOfPast(answers map[string]prommodel.Matrix) map[containe
 	then.addWorkloads(answers)
 	services := map[containerID]*service{}
 	for _, s := range f.services {
-		if s.workload.exists && !s.yielded && s.Conflict == "" {
+		if s.workload.exists && s.Conflict == "" {
 			for _, id := range then.workloads[s.workload.Ref].pods {
 				services[containerID{id, s.Workload.GetContainer()}] = s
 			}

@@ -62,10 +62,10 @@ func (r *stateReader) readResizeTimes(ctx context.Context, f *fleet) (map[string
 	return times, nil
 }
 
-// hasChanged reports whether a service of this source has another request or limit of a resource than is stored.
+// hasChanged reports whether a service has another request or limit of a resource than this source last found.
 func (r *stateReader) hasChanged(s *service, resource size.Resource) bool {
-	stored := r.catalog.size(s.Name)
-	if s.yielded || !stored.Exists() {
+	stored := r.catalog.sizeBefore(s)
+	if !stored.Exists() {
 		return false
 	}
 	hasOtherLimit := stored.Limits.Known && s.Limits.Known && stored.Limits.Get(resource) != s.Limits.Get(resource)

@@ -34,8 +34,10 @@ type stateReader struct {
 	signals  *signalReader
 	series   *seriesChecker
 	backfill <-chan struct{} // closed when sizes need not wait for the history of usage any more
-	// isFirstRun says that none of the services is stored yet.
-	isFirstRun bool
+	// importUntil is when the stored sizes begin, while those from before are being imported. Otherwise it is zero.
+	importUntil time.Time
+	hasRecalled bool
+	isAnnounced bool // the services have been evaluated since usageEnd
 	// mustRecall says that a failure of recall is an error. A source that keeps running only warns, as OOM kills wait for it.
 	mustRecall bool
 
@@ -43,6 +45,8 @@ type stateReader struct {
 	repeated       time.Time
 	unnamed        int // workloads, when last logged
 	pendingSizes   []model.Service
+	pendingPast    []model.Service // of yielded services, in any order
+	unannounced    []model.Service // the oldest imported size of each service, until the server has evaluated it with all its usage
 	pendingSignals []model.Sample
 	pendingStarts  map[string][]recommender.Slot
 }
@@ -89,7 +93,13 @@ func (r *stateReader) poll(ctx context.Context) error {
 	if err := r.recallOnce(ctx); err != nil {
 		return err
 	}
+	if err := r.endImport(ctx); err != nil {
+		return err
+	}
 	if err := r.flush(ctx); err != nil {
+		return err
+	}
+	if err := r.announceImport(ctx); err != nil {
 		return err
 	}
 	if len(r.catalog.getPresent().clusters) == 0 {
@@ -177,7 +187,9 @@ func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill
 	for _, signal := range signals {
 		for _, s := range f.servicesOf(f.leaderOf(signal.container)) {
 			// Old kills are history, which the other source may not have. Storage drops those that it has.
-			if s.yielded && (signal.kind != datedKills || time.Since(signal.time) < historyAfter) {
+			isOld := signal.kind == datedKills && time.Since(signal.time) >= historyAfter
+			isImported := signal.kind != evictions && signal.time.Before(r.importUntil)
+			if s.yielded && !isOld && !isImported {
 				continue
 			}
 			sample := model.Sample{Service: s.Name, Replica: signal.container.pod.name, Metric: model.MetricMemoryKill, Time: signal.time, Value: 1}
@@ -186,7 +198,7 @@ func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill
 				if used := signal.usage[containerID{signal.container.pod, s.Workload.GetContainer()}]; used > s.Size.MemoryBytes {
 					sample.Value = float64(used)
 				}
-			} else if had := signal.timeline.memoryAt(signal.earliest, r.catalog.size(s.Name)); had.Limit > 0 {
+			} else if had := signal.timeline.memoryAt(signal.earliest, r.sizeAtKill(s)); had.Limit > 0 {
 				sample.Value = float64(had.Limit)
 				kills[s.Name] = append(kills[s.Name], kill{signal.time, had})
 				r.noteRaisedPod(f, s, signal)
@@ -195,6 +207,14 @@ func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill
 		}
 	}
 	return kills
+}
+
+// sizeAtKill returns the newest size that is known of a service when its kills are read.
+func (r *stateReader) sizeAtKill(s *service) model.Service {
+	if r.isImporting() {
+		return r.catalog.sizeBefore(s)
+	}
+	return r.catalog.size(s.Name)
 }
 
 // noteRaisedPod labels a service whose pod was killed below the service's size, and has been raised before the source saw it down. An
@@ -214,19 +234,20 @@ func (r *stateReader) noteRaisedPod(f *fleet, s *service, killed signal) {
 
 // queueSize queues the size of a service if it has changed. The time of its last resize in place is zero if that is unknown.
 func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time.Time) {
-	stored := r.catalog.size(s.Name)
 	if s.yielded {
-		if !f.isHistory && !r.serverSeesConflict(stored, s) {
-			r.queueConflict(stored, s.Service)
+		if owners := r.catalog.size(s.Name); !f.isHistory && !r.serverSeesConflict(owners, s) {
+			r.queueConflict(owners, s.Service)
 		}
-		return
+		if !r.isImporting() || s.Conflict != "" {
+			return
+		}
 	}
-	seen := r.seen[s.Name]
+	stored, seen := r.catalog.sizeBefore(s), r.seen[s.Name]
 	isNews := seen != nil && !sameSize(seen.Service, s.Service)
 	if stored.Asleep && s.Asleep && !isNews && !f.isHistory && len(kills) == 0 {
 		row := s.Service
 		row.Size, row.Limits = stored.Size, stored.Limits // an agent may have sized its next pods
-		r.queueRow(row, f.to)
+		r.queueRowOf(s, row, f.to)
 		return
 	}
 	mayBeStale := !isNews && stored.Exists() && !sameSize(stored, s.Service) && f.to.Sub(stored.Time) < max(maxScrapeDelay, f.scrape.lastScrape())
@@ -238,7 +259,7 @@ func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time
 	if !stored.Exists() {
 		since = later(f.from, s.workload.oldestPod)
 	}
-	replicas := &replicaHistory{changes: s.workload.changes, current: s.Size.Replicas}
+	replicas := &replicaHistory{service: s, changes: s.workload.changes, current: s.Size.Replicas}
 	if len(replicas.changes) > 0 {
 		replicas.current = int64(replicas.changes[0].replicas)
 	}
@@ -256,11 +277,12 @@ func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time
 	}
 	r.queueWithReplicas(replicas, s.Service, later(since, resized))
 	r.queueWithReplicas(replicas, s.Service, f.to)
-	r.queueRow(s.Service, f.to)
+	r.queueRowOf(s, s.Service, f.to)
 }
 
 // replicaHistory is a position in the changes of a workload's replicas.
 type replicaHistory struct {
+	service *service
 	current int64
 	changes []replicaChange // that are still to come
 }
@@ -272,17 +294,17 @@ func (r *stateReader) queueWithReplicas(replicas *replicaHistory, row model.Serv
 		return s
 	}
 	for len(replicas.changes) > 0 {
-		change, before := replicas.changes[0], r.catalog.size(row.Name)
+		change, before := replicas.changes[0], r.catalog.sizeBefore(replicas.service)
 		if change.time.After(later(since, before.Time)) {
 			break
 		}
 		replicas.current, replicas.changes = int64(change.replicas), replicas.changes[1:]
 		isOutdated := len(replicas.changes) > 0 && !replicas.changes[0].time.After(before.Time)
 		if before.Exists() && !isOutdated && change.time.Before(since) {
-			r.queueRow(withReplicas(before), change.time)
+			r.queueRowOf(replicas.service, withReplicas(before), change.time)
 		}
 	}
-	r.queueRow(withReplicas(row), since)
+	r.queueRowOf(replicas.service, withReplicas(row), since)
 }
 
 // sameSize ignores limits that are unknown.
@@ -294,6 +316,15 @@ func sameSize(a, b model.Service) bool {
 func (r *stateReader) queueRow(row model.Service, since time.Time) {
 	if !row.Equal(r.catalog.size(row.Name)) {
 		r.pendingSizes = append(r.pendingSizes, r.catalog.setSize(row, since))
+	}
+}
+
+// queueRowOf is queueRow, except that the row of a yielded service is only a part of its past.
+func (r *stateReader) queueRowOf(s *service, row model.Service, since time.Time) {
+	if !s.yielded {
+		r.queueRow(row, since)
+	} else if !row.Equal(r.catalog.sizeBefore(s)) {
+		r.pendingPast = append(r.pendingPast, r.catalog.setImportedSize(row, since))
 	}
 }
 

@@ -193,6 +193,7 @@ func TestKubernetesSourceOwnsSizesAndKills(t *testing.T) {
 		for name, container := range map[string]string{"watched": "istio-proxy", "orphaned": "db"} {
 			require.NoError(t, s.DB.SaveSizes(t.Context(), []model.Service{{
 				Name: "shop/" + name, Size: size.Size{CPUMillis: 1000, MemoryBytes: 128 * mib, Replicas: 1}, Source: "source kubernetes " + name,
+				Time:     killed.Add(-time.Minute),
 				Workload: &tidemarkv1.Workload{Namespace: "shop", Kind: "StatefulSet", Name: name, Container: container, Uid: name},
 			}}))
 			require.NoError(t, s.DB.SaveUsage(t.Context(), map[string][]recommender.Slot{"shop/" + name: recentUsage(5 * time.Minute)}))

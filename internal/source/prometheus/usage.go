@@ -142,6 +142,7 @@ func (r *usageReader) poll(ctx context.Context) error {
 			return err
 		}
 	}
+	r.usageEnd.CompareAndSwap(nil, new(time.Now()))
 	return nil
 }
 

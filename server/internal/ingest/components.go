@@ -28,6 +28,7 @@ var ErrTooManyComponents = fmt.Errorf("the limit of %d sources and agents within
 type Components struct {
 	mu      sync.Mutex
 	reports map[string]*tidemarkv1.Component // by name; never changed in place
+	stored  map[string]bool                  // the names in the table, however old their reports are
 	since   time.Time                        // when reports last became possible; silence before that says nothing
 }
 
@@ -45,6 +46,21 @@ func (c *Components) update(reports ...*tidemarkv1.Component) {
 	maps.DeleteFunc(c.reports, func(_ string, report *tidemarkv1.Component) bool {
 		return time.Since(report.GetReportTime().AsTime()) > forgetAfter
 	})
+}
+
+func (c *Components) noteStored(reports []*tidemarkv1.Component) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stored = map[string]bool{}
+	for _, report := range reports {
+		c.stored[report.GetName()] = true
+	}
+}
+
+func (c *Components) wasStored(name string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.stored[name]
 }
 
 // replaces reports whether a report counts in place of another, which may be nil. One from a clock that was ahead does not hide

@@ -57,6 +57,7 @@ type Service struct {
 	repeats     repeats
 	mistakes    mistakes
 	refusals    refusals
+	doubts      doubts
 	signalKinds signalKinds
 }
 
@@ -85,15 +86,17 @@ func (s *Service) Refresh(ctx context.Context) error {
 	if err != nil && !errors.Is(err, clickhouse.ErrSetup) { // Their table is optional.
 		return err
 	}
+	s.components.noteStored(reports)
 	s.components.update(reports...)
 	return nil
 }
 
-// Expire forgets the claims, warnings and refusals whose time is over. Call it every few seconds.
+// Expire forgets the claims, warnings, refusals and doubts whose time is over. Call it every few seconds.
 func (s *Service) Expire() {
 	s.claims.expire()
 	s.mistakes.expire()
 	s.refusals.expire()
+	s.expireDoubts()
 }
 
 // WriteSamples stores settings and samples, and enqueues the services that have a signal among them. If the settings cannot be

@@ -118,11 +118,12 @@ func (s *Service) ForgetSizes() {
 	clear(s.repeats.newest)
 }
 
-// NoticeSizes takes rows that anybody has written, so that the next report of a source corrects them.
+// NoticeSizes takes rows that anybody has written, so that the next report of a source corrects them. A new one confirms its size.
 func (s *Service) NoticeSizes(rows []model.Service) {
 	for _, row := range rows {
 		if !s.repeats.has(row) {
 			s.repeats.forget(row.Name)
 		}
+		s.confirm(row.Name, row.Time)
 	}
 }

@@ -51,6 +51,7 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 			reports, isNews[row.Name] = append(reports, sizeReport{row, reject}), true
 		} else {
 			s.mistakes.clear(lateSize, row.Name)
+			s.confirm(row.Name, time.Now())
 		}
 	}
 	warner := &warner{service: s}
@@ -118,8 +119,9 @@ func (s *Service) saveReported(
 	if err != nil {
 		return err
 	}
-	var changes []model.Service
+	changes, reported := importPast(scope.FromContext(ctx), reported, newest, past)
 	ignored, deleted := map[string]model.Service{}, map[string]bool{} // by the last size of each service
+	isPresent := map[string]bool{}                                    // a report has told the present size, and is not ignored
 	for _, report := range reported {
 		stored := newest[report.Name]
 		row := keepScopeLabel(scope.FromContext(ctx), stored, s.claims.resolve(stored, report.Service))
@@ -128,6 +130,7 @@ func (s *Service) saveReported(
 			continue
 		}
 		delete(ignored, row.Name)
+		isPresent[row.Name] = row.Size == report.Size && !past.endsAfter(row)
 		switch {
 		case stored.Equal(row) && (!row.Exists() || s.worker.State.Has(row.Name)):
 			s.repeats.remember(stored) // saveSizes forgets it if it is one of the changes
@@ -155,11 +158,31 @@ func (s *Service) saveReported(
 		} else if isChanged {
 			s.mistakes.clear(sizeWithoutReplicas, name)
 		}
+		if isPresent[name] {
+			s.confirm(name, time.Now())
+		}
 		if last := newest[name]; isChanged && last.Time.IsZero() { // one with a time may lie before others
 			s.repeats.remember(last)
 		}
 	}
 	return nil
+}
+
+// importPast returns the rows from before a watching source first reported their service, and the other reports. Any source that
+// knows the same workload may add such rows, although the service is not its own.
+func importPast(
+	tenants *scope.Scope, reported []sizeReport, newest map[string]model.Service, past pastSizes,
+) (imported []model.Service, others []sizeReport) {
+	for _, report := range reported {
+		stored, row := newest[report.Name], report.Service
+		isYielded := watcherOf(stored) != "" && watcherOf(row) == "" && row.Source != "" && model.SameWorkload(stored.Workload, row.Workload)
+		if isYielded && model.Precedes(row, past[row.Name]) && checkImpliedWorkload(tenants, row) == nil {
+			imported = append(imported, row)
+		} else {
+			others = append(others, report)
+		}
+	}
+	return imported, others
 }
 
 // readNewest returns the newest row of each of the named services. It asks ClickHouse unless all of them have only been resized.

@@ -78,6 +78,18 @@ func (w *Worker) EnforceRefusal(service string) {
 	w.amend([]string{service}, func(s subject, d *recommender.Decision) { w.hold(s, w.Policies(), d) })
 }
 
+// EnforceUnconfirmed does the same for services for which IsUnconfirmed has just begun to return true.
+func (w *Worker) EnforceUnconfirmed(services []string) { w.amend(services, holdUnconfirmed) }
+
+func holdUnconfirmed(_ subject, d *recommender.Decision) {
+	why := recommender.Reason{
+		Code:    reason.SizeUnconfirmed,
+		Message: "nothing is changed until a source confirms the present size, as the tables were restored or their replica is behind",
+	}
+	d.Hold(why)
+	addReason(d, why) // Agents then repair no resize either, and the next server goes on with the hold.
+}
+
 // amend restricts published recommendations in the same way as fresh decisions.
 func (w *Worker) amend(services []string, restrict func(subject, *recommender.Decision)) {
 	w.State.Amend(services, func(r *tidemarkv1.Recommendation) bool { return restrictAPI(r, restrict) })

@@ -57,6 +57,8 @@ type Worker struct {
 	Overrides *override.Store
 	// Refusal, if set, returns why a service must not be scaled down although its tables allow it, or the zero Reason.
 	Refusal func(service string) recommender.Reason
+	// IsUnconfirmed, if set, reports whether the tables may lack the newest size of a service.
+	IsUnconfirmed func(service string, h *storage.History) bool
 	// WhyUnserved, if set, returns "" if the service with that name, workload and labels has an agent, and else the message of NO_AGENT.
 	WhyUnserved func(*tidemarkv1.Recommendation) string
 	// SizesNewPods, if set, reports whether such a service has an agent that can give a size to its new pods alone.
@@ -389,6 +391,9 @@ func (w *Worker) decide(service string, h *storage.History, overrides *override.
 	w.hold(s, policies, &d)
 	holdForOverrides(s, p, overrides, &d)
 	holdUncertain(s, policies, &d)
+	if w.IsUnconfirmed != nil && w.IsUnconfirmed(service, h) {
+		holdUnconfirmed(s, &d)
+	}
 	w.rescueFirst(service, p, &d)
 	w.holdCollision(service, h, &d)
 	w.noteMissingAgent(s, &d)

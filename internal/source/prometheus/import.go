@@ -1,0 +1,131 @@
+package prometheus
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// Usage says little without the replicas and the sizes of its time. So the first run imports those for every service, just as a scan
+// does. If the Kubernetes source reports a service, they end where that source's sizes begin.
+
+const (
+	// servicesForImport is how many services stand for all when the source looks for the beginning of the stored sizes.
+	servicesForImport = 10
+	// sampleDelay is how long ClickHouse's views take to make usage of samples.
+	sampleDelay = 70 * time.Second
+)
+
+// isWatched reports whether a stored size is from the Kubernetes source.
+func isWatched(stored model.Service) bool { return stored.Workload.GetUid() != "" }
+
+func (r *stateReader) isImporting() bool { return !r.importUntil.IsZero() }
+
+// planImport begins an import if nothing is stored, or only the Kubernetes source has stored sizes and they do not reach back to begin.
+func (r *stateReader) planImport(ctx context.Context, begin time.Time) error {
+	isEmpty := !r.catalog.anyStored(func(s model.Service) bool { return s.Name != "" })
+	isOnlyWatched := r.catalog.anyStored(isWatched) && !r.catalog.anyStored(r.catalog.isOwn)
+	if !isEmpty && !isOnlyWatched {
+		return nil
+	}
+	var stored []*service
+	for name, s := range r.catalog.getPresent().services {
+		if isWatched(r.catalog.size(name)) {
+			stored = append(stored, s)
+		}
+	}
+	slices.SortFunc(stored, func(a, b *service) int {
+		return cmp.Or(a.workload.oldestPod.Compare(b.workload.oldestPod), cmp.Compare(a.Name, b.Name))
+	})
+	var names []string
+	for _, s := range stored[:min(len(stored), servicesForImport)] {
+		names = append(names, s.Name)
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	until, err := r.store.sizesBegin(ctx, names, begin)
+	if err == nil && until.After(begin) {
+		r.importUntil = until
+		r.catalog.beginImport()
+	}
+	return err
+}
+
+// endImport stores the past of the yielded services. The pending sizes of the others are left to flush.
+func (r *stateReader) endImport(ctx context.Context) error {
+	if !r.isImporting() {
+		return nil
+	}
+	var own []model.Service
+	for _, row := range r.pendingSizes {
+		// When both sources start together, the Kubernetes source reports a service while its history is being read.
+		if row.Source == r.catalog.source && r.catalog.isForeign(r.catalog.size(row.Name)) {
+			r.pendingPast = append(r.pendingPast, row)
+		} else {
+			own = append(own, row)
+		}
+	}
+	r.pendingSizes = own
+	r.pendingPast = slices.DeleteFunc(r.pendingPast, func(row model.Service) bool {
+		stored := r.catalog.size(row.Name) // The Kubernetes source may not report this container, and it must not appear now.
+		return !stored.Exists() || !isWatched(stored) || !model.SameWorkload(stored.Workload, row.Workload)
+	})
+	r.unannounced = oldestOfEach(slices.Concat(r.pendingPast, r.pendingSizes))
+	r.isAnnounced = r.usageEnd.Load() != nil // The server evaluates a service that gets sizes.
+	if len(r.pendingPast) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, maxHistoryWait)
+		defer cancel()
+		if err := r.store.savePast(ctx, r.pendingPast); err != nil {
+			return err
+		}
+	}
+	r.pendingPast, r.importUntil = nil, time.Time{}
+	r.catalog.endImport()
+	return nil
+}
+
+// announceImport has the services evaluated when their usage has been read, and again when its last minutes, which are samples, count too.
+func (r *stateReader) announceImport(ctx context.Context) error {
+	usageEnd := r.usageEnd.Load()
+	if len(r.unannounced) == 0 || usageEnd == nil {
+		return nil
+	}
+	isComplete := time.Since(*usageEnd) > sampleDelay
+	if r.isAnnounced && !isComplete {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	if err := r.store.announce(ctx, r.unannounced); err != nil {
+		return err
+	}
+	r.isAnnounced = true
+	if isComplete {
+		r.unannounced = nil
+	}
+	return nil
+}
+
+func oldestOfEach(rows []model.Service) []model.Service {
+	oldest := map[string]model.Service{}
+	for _, row := range rows {
+		if other, ok := oldest[row.Name]; !ok || row.Time.Before(other.Time) {
+			oldest[row.Name] = row
+		}
+	}
+	return slices.Collect(maps.Values(oldest))
+}
+
+func namesOf(rows []model.Service) []string {
+	names := map[string]bool{}
+	for _, row := range rows {
+		names[row.Name] = true
+	}
+	return slices.Sorted(maps.Keys(names))
+}
+
+func byTime(a, b model.Service) int { return a.Time.Compare(b.Time) }

@@ -1,0 +1,167 @@
+package ingest
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+)
+
+// Tables that were restored, or whose replica is behind, may lack the newest size of any service. If that service has grown, even a
+// raise from the stored size shrinks it. So nothing changes until one of these has happened:
+//
+//   - Anybody has reported a size of the service, through the API or in the tables.
+//   - A replica was OOM-killed at the stored limit.
+//   - The service's source has had the time to repeat its sizes and has not, so it writes them only when they change.
+
+const (
+	// repeatTime is how long a source has to repeat its sizes, which it should do every minute.
+	repeatTime = 90 * time.Second
+	// reportTime is how long the report of an OOM kill may have waited for a failover or for the server's start.
+	reportTime = time.Minute
+	// longestRead is how long an evaluation may go on with what it has read before a size was confirmed.
+	longestRead = 10 * time.Minute
+)
+
+// doubts holds the services whose stored size may be outdated. The zero value is ready for concurrent use.
+type doubts struct {
+	mu       sync.Mutex
+	services map[string]*doubt
+}
+
+type doubt struct {
+	since, until time.Time
+	source       string    // the component that is waited for, if the size is from one
+	isForLag     bool      // it ends when the replica has caught up
+	confirmed    time.Time // zero until then
+}
+
+// DoubtRestored holds the services whose row has arrived before the tables were restored, and those that the last server held so.
+// The time is zero without a restore. Call it before the server answers calls.
+func (s *Service) DoubtRestored(rows []model.Service, restored time.Time) {
+	sources := map[string]string{}
+	for _, row := range rows {
+		isOld := row.Time.Before(restored.Add(-time.Second)) // A row that has just arrived is dated up to a second too early.
+		if row.Exists() && (isOld || s.worker.State.HasReason(row.Name, reason.SizeUnconfirmed)) {
+			sources[row.Name] = cmp.Or(watcherOf(row), s.ifComponent(row.Source))
+		}
+	}
+	s.doubt(sources, doubt{})
+}
+
+// DoubtAll holds all services while a replica is behind. It runs no query.
+func (s *Service) DoubtAll() {
+	sources := map[string]string{}
+	for _, service := range s.worker.State.Names() {
+		sources[service] = cmp.Or(s.repeats.watcher(service), s.ifComponent(s.repeats.source(service)))
+	}
+	s.ForgetSizes() // The next reports of the sources then supply the sizes that the replica lacks.
+	s.doubt(sources, doubt{isForLag: true})
+}
+
+// ifComponent returns the name of a source if that reports as a component, or did before the server started, and else "".
+func (s *Service) ifComponent(source string) string {
+	if s.components.get(source) == nil && !s.components.wasStored(source) {
+		return ""
+	}
+	return source
+}
+
+func (s *Service) doubt(sources map[string]string, base doubt) {
+	base.since, base.until = time.Now(), time.Now().Add(repeatTime)
+	s.doubts.mu.Lock()
+	if s.doubts.services == nil {
+		s.doubts.services = map[string]*doubt{}
+	}
+	for service, source := range sources {
+		if earlier := s.doubts.services[service]; earlier == nil || !earlier.confirmed.IsZero() {
+			d := base
+			d.source = source
+			s.doubts.services[service] = &d
+		}
+	}
+	s.doubts.mu.Unlock()
+	s.worker.EnforceUnconfirmed(slices.Collect(maps.Keys(sources)))
+}
+
+// confirm ends the doubt about a service's size if that began before a time. The size must be in the tables by now.
+func (s *Service) confirm(service string, reported time.Time) {
+	s.doubts.mu.Lock()
+	d := s.doubts.services[service]
+	isNews := d != nil && d.confirmed.IsZero() && !reported.Before(d.since)
+	if isNews {
+		d.confirmed = time.Now()
+	}
+	s.doubts.mu.Unlock()
+	if isNews {
+		s.worker.Enqueue(queue.Periodic, service)
+	}
+}
+
+// EndLag ends what DoubtAll has begun, as the tables have all rows again.
+func (s *Service) EndLag() {
+	s.confirmWhere(func(d *doubt) bool { return d.isForLag })
+}
+
+// expireDoubts ends the wait for sources that do not repeat their sizes. The time of a component begins when it is back.
+func (s *Service) expireDoubts() {
+	now := time.Now()
+	s.confirmWhere(func(d *doubt) bool {
+		if d.source != "" && s.components.get(d.source).GetReportTime().AsTime().Before(d.since) {
+			d.until = now.Add(repeatTime)
+		}
+		return now.After(d.until)
+	})
+}
+
+// confirmWhere ends the doubts that meet a condition, and forgets those that have ended long ago.
+func (s *Service) confirmWhere(isOver func(*doubt) bool) {
+	var ended []string
+	s.doubts.mu.Lock()
+	for service, d := range s.doubts.services {
+		switch {
+		case d.confirmed.IsZero() && isOver(d):
+			d.confirmed, ended = time.Now(), append(ended, service)
+		case !d.confirmed.IsZero() && time.Since(d.confirmed) > longestRead:
+			delete(s.doubts.services, service)
+		}
+	}
+	s.doubts.mu.Unlock()
+	s.worker.Enqueue(queue.Periodic, ended...)
+}
+
+// IsUnconfirmed reports whether the size in a history may be outdated.
+func (s *Service) IsUnconfirmed(service string, h *model.History) bool {
+	s.doubts.mu.Lock()
+	defer s.doubts.mu.Unlock()
+	d := s.doubts.services[service]
+	if d == nil {
+		return false
+	}
+	if !d.confirmed.IsZero() && h.Now.After(d.confirmed) {
+		return false
+	}
+	if d.source != "" && h.Workload == nil {
+		return true // A kill says nothing about CPU and replicas, and outside Kubernetes no agent compares those with the pods.
+	}
+	return !wasKilledAtLimit(h, d.since)
+}
+
+// wasKilledAtLimit reports whether the newest OOM kill was at the stored limit, and has been reported since a time.
+func wasKilledAtLimit(h *model.History, since time.Time) bool {
+	var newest recommender.Signal
+	for _, signal := range h.Signals {
+		if signal.Kill && !signal.Time.Before(newest.Time) {
+			newest = signal
+		}
+	}
+	hasJustArrived := newest.Time.After(since.Add(-reportTime)) && !h.LastArrival().Before(since.Truncate(time.Millisecond))
+	isNew := hasJustArrived || newest.Time.After(since)
+	return isNew && newest.MemoryBytes == cmp.Or(h.Limits.MemoryBytes, h.Current.MemoryBytes)
+}

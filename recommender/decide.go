@@ -48,6 +48,9 @@ type Decision struct {
 	// KilledMemoryBytes is the highest capacity at which a replica was OOM-killed, of the kills that count. It is 0 without any.
 	KilledMemoryBytes int64
 
+	// EarlierReleases should not follow a raise of memory that only a later release needs.
+	EarlierReleases EarlierReleases
+
 	// Floors are those in force, by resource and the highest first.
 	Floors []Floor
 	// Adjustments describes the recommended change of each resource. It is zero for a resource that should stay as it is.
@@ -106,7 +109,7 @@ type stages struct {
 var allStages = stages{
 	caps:       []func(*draft){capMemory, capToPins, asleep},
 	floors:     floorFuncs,
-	remarks:    []func(*draft){changeNotApplied, crashLoop, oomCap, crashing, unsizedResources, unlikelyLimit},
+	remarks:    []func(*draft){changeNotApplied, crashLoop, oomCap, crashing, unsizedResources, unlikelyLimit, rolledBack},
 	guardrails: guardrails,
 }
 
@@ -140,6 +143,7 @@ func Decide(p *Policy, h *History) Decision {
 	}
 	d := decide(p, enforced, &allStages)
 	d.notePlans(p, enforced)
+	d.noteEarlierReleases(p, enforced)
 	if len(observed) > 0 {
 		enforcing := *p
 		enforcing.Signals = SignalModes{}

@@ -15,6 +15,10 @@ type facts struct {
 	underPlan [3]*episode // by resource: the changes for plans since the service last had a size of its own, or nil
 	adopted   [2]int64    // for CPU and memory: the request of a plan that a person has since written into the manifest, or 0
 
+	releases  releaseLog        // nil unless they have changed
+	abandoned []abandonedPeriod // of the releases that have been rolled back
+	forgotten *release          // the last of those whose signals have left the history, or nil
+
 	isReturning [3]bool // by resource: the amount from before a plan stands in for a rule that does not size it
 
 	settings        []Setting // those that count, oldest first
@@ -39,6 +43,7 @@ func newFacts(p *Policy, h History) *facts {
 	h.traits = p.Traits()
 	h.noteGaps()
 	h.Changes = withAuthors(p, &h)
+	f.forgetAbandonedReleases()
 	h.lasting = withoutTemporaryCPU(h.Changes)
 	f.findAdoptions()
 	f.findEpisodes()

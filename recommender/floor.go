@@ -34,6 +34,7 @@ type Floor struct {
 
 	evidence int64  // see Finding.Amount
 	brief    string // stands for a message that is too long for a part of a sentence
+	release  string // see Finding.Release
 	isOld    bool   // the shortage is so long ago that the service does not seem to suffer now
 }
 

@@ -149,6 +149,8 @@ func (d *draft) forbiddingMode(p *Policy, r size.Resource) string {
 		return ""
 	case d.endsPlan(r) && d.hasMinimumEnded(r): // A mistaken minimum could never be taken back.
 		return ""
+	case d.endsPlan(r) && d.endCode(r) == reason.RolledBack: // Nor could the raises for a bad release.
+		return ""
 	case p.ModeMessages[r] != "" && d.endsPlan(r): // Nobody chose the mode, and each pin would stay for good.
 		return ""
 	default:

@@ -32,6 +32,9 @@ type History struct {
 	Pins    []Pin     // by their start, as far back as the signals go, and those that begin later
 	Advice  *Advice   // the newest of an outside recommender, if there is one
 
+	// Releases say which releases have run when, oldest first. They are empty if the source cannot tell.
+	Releases []RunningReleases
+
 	// Original is the owner's size from before Changes: the last one with OriginOwner, or else the service's first. It is zero if
 	// Changes has all sizes.
 	Original Change

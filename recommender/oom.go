@@ -43,8 +43,13 @@ func killed(f *facts) []Floor {
 	if h.Limits.MemoryBytes > 0 {
 		at = "a limit of " + at
 	}
-	cause := Reason{code, fmt.Sprintf("it %s at %s on %s", what, at, Date(worst.Time))}
+	who, release := "it", f.releaseOf(worst)
+	if release != "" {
+		who = "its release " + release
+	}
+	cause := Reason{code, fmt.Sprintf("%s %s at %s on %s", who, what, at, Date(worst.Time))}
 	floor := clearOf(size.Memory, worst.MemoryBytes, cause, worst.Time.Add(SignalLifetime))
+	floor.release = release
 	floor.Urgent, floor.cap, floor.isOld = true, uncapped, h.Now.Sub(h.Signals[len(h.Signals)-1].Time) >= rescueLifetime
 	if !h.Limits.Known { // It is a guess which size a kill belongs to, and doubling would multiply the error.
 		return []Floor{floor}

@@ -79,7 +79,7 @@ func pinned(f *facts) (floors []Floor) {
 		if pin := f.pins[r]; pin != nil {
 			cause := Reason{reason.Pinned, f.describePin(pin)}
 			if pin.endsPlan {
-				cause = Reason{reason.PlanEnded, pin.Reason}
+				cause = Reason{f.endCode(r), pin.Reason}
 			}
 			floors = append(floors, Floor{Resource: r, Amount: f.pinnedAmount(r), Cause: cause, End: pin.End, notable: true, cap: uncapped})
 			if least := pin.beside; least != nil {

@@ -160,8 +160,8 @@ func (d *draft) givesCPUBack() bool {
 // has made the change.
 func (d *draft) planCause(r size.Resource) string {
 	moving := d.policy.movingWith(r)
-	if slices.ContainsFunc(moving, d.endsPlan) && !d.isUrgent(r) {
-		return reason.PlanEnded
+	if i := slices.IndexFunc(moving, d.endsPlan); i >= 0 && !d.isUrgent(r) {
+		return d.endCode(moving[i])
 	}
 	if !d.raises(r) {
 		if d.followsPin(r) {

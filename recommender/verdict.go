@@ -30,15 +30,17 @@ type Finding struct {
 	Amount int64
 	// End is when time alone ends an obstacle or a pin, or zero.
 	End time.Time
+	// Release names the release that was short of memory, if it matters which one that was.
+	Release string
 }
 
 // findingOf returns the cause of a floor, without what its message says of other resources and of dates.
 func (d *draft) findingOf(floor *Floor) Finding {
-	found := Finding{Reason: Reason{floor.Cause.Code, cmp.Or(floor.brief, floor.Cause.Message)}, Amount: floor.evidence}
+	found := Finding{Reason: Reason{floor.Cause.Code, cmp.Or(floor.brief, floor.Cause.Message)}, Amount: floor.evidence, Release: floor.release}
 	if pin := d.pins[floor.Resource]; pin != nil && found.Code == reason.Pinned {
 		found.End = cmp.Or(pin.beside, pin).End
 	}
-	if found.Code == reason.PlanEnded {
+	if reason.IsWayBack(found.Code) {
 		found.Message = d.describeEnd(floor.Resource)
 	}
 	return found
@@ -166,7 +168,7 @@ func (d *draft) verdictOfKept(r size.Resource) Verdict {
 	current := d.Current.Get(r)
 	keeps := func(f *Floor) bool { return f.request > 0 && d.policy.roundUp(r, f.request) >= current }
 	plan := d.highestFloor(r, func(f *Floor) bool {
-		return reason.IsPlanned(f.Cause.Code) && f.Cause.Code != reason.PlanEnded && keeps(f)
+		return reason.IsPlanned(f.Cause.Code) && !reason.IsWayBack(f.Cause.Code) && keeps(f)
 	})
 	if plan != nil {
 		return Verdict{Obstacle: d.findingOf(plan)}
@@ -190,7 +192,7 @@ func (d *draft) verdictOfKept(r size.Resource) Verdict {
 		v.Obstacle = d.minimum(r)
 	case floor == nil, floor.isUsage():
 		return Verdict{}
-	case floor.Cause.Code == reason.PolicySize, floor.Cause.Code == reason.PlanEnded: // What is left to lower is too little for a resize.
+	case floor.Cause.Code == reason.PolicySize, reason.IsWayBack(floor.Cause.Code): // What is left to lower is too little for a resize.
 		return Verdict{}
 	default:
 		v.Obstacle = d.findingOf(floor)
@@ -216,7 +218,7 @@ func (d *draft) maximum(r size.Resource, most int64) Finding {
 // usage returns what the rule has gone by. Its amount is 0 if that is no usage, as with the advice of an outside recommender.
 func (d *draft) usage(r size.Resource, code string) Finding {
 	if d.isReturning[r] {
-		return Finding{Reason: Reason{reason.PlanEnded, d.describeEnd(r)}}
+		return Finding{Reason: Reason{d.endCode(r), d.describeEnd(r)}}
 	}
 	found := Finding{Reason: Reason{Code: code}}
 	step := findStep(d.rule.Steps, r)

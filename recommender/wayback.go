@@ -26,6 +26,7 @@ type episode struct {
 	hasNewLimit  bool          // a person has raised the limit meanwhile, and before has that one
 	byTeam       follow.Amount // what a team's minimum has raised it to, as far as that has not been given back
 	isPinned     bool          // its latest amount is that of a pin, or on the way back from one
+	abandoned    *release      // the release for which it has begun, if that is its plan
 }
 
 // add notes a step that belongs to the episode.
@@ -34,7 +35,7 @@ func (e *episode) add(s step) {
 	switch s.cause() {
 	case reason.TeamMinimum:
 		e.byTeam, e.isPinned = s.to, false
-	case reason.PlanEnded:
+	case reason.PlanEnded, reason.RolledBack:
 		if s.to.Request < e.byTeam.Request {
 			e.byTeam = s.to
 		}
@@ -53,6 +54,7 @@ func (f *facts) findEpisodes() {
 			switch {
 			case open == nil && step.author() == AuthorPlan:
 				open = &episode{resource: r, before: step.from, first: step.index, after: len(h.Changes), begin: step.change.Time, end: h.Now}
+				open.abandoned = f.abandonedRaise(step)
 			case open == nil:
 			case step.author() == AuthorPerson && step.raisesOnlyLimit():
 				open.before.Limit, open.hasNewLimit = step.to.Limit, true // The request is still only lent.
@@ -241,6 +243,7 @@ func (f *facts) findWayBack(original *History, decide func(*History) Decision) {
 		if r := e.resource; !slices.ContainsFunc(f.policy.movingWith(r), staysUnderPlan) { // Coupled resources go back together.
 			back := f.wayBack(e, f.plannedAmount(r))
 			back.AtLeast = f.hasUsed(e) // It was short under a pin, and may need even more than it had.
+			back.isPartial = e.abandoned != nil
 			back.beside, f.pins[r] = f.pins[r], back
 		}
 	}
@@ -272,6 +275,9 @@ func (f *facts) mayUndo(e *episode) bool {
 	}
 	hasMoreMemory := e.resource == size.Memory && h.capacity(size.Memory) > e.before.Capacity()
 	startMatters := !f.hasMinimumEnded(e.resource) || f.settingMayFollow() // Under a team's minimum, every service starts sooner or later.
+	if e.abandoned != nil {
+		startMatters = false // A rollback starts replicas with the extra. Those that may count on it keep it until they restart.
+	}
 	if hasMoreMemory && startMatters && h.hasStartedSince(e.begin) {
 		return false // A heap or a cache may have been sized for the extra.
 	}
@@ -320,6 +326,8 @@ func (f *facts) wayBack(e *episode, least int64) *Pin {
 // describeEnd says which plan for a resource has ended.
 func (f *facts) describeEnd(r size.Resource) string {
 	switch {
+	case f.endCode(r) == reason.RolledBack:
+		return "it was raised for the release " + f.underPlan[r].abandoned.Name + ", which has been rolled back"
 	case !f.hasMinimumEnded(r):
 		return "a pin or the policy's hours have ended"
 	case f.policy.teamsMin(r) > 0:
@@ -327,6 +335,14 @@ func (f *facts) describeEnd(r size.Resource) string {
 	default:
 		return "its team no longer asks for " + Amount(r, f.underPlan[r].byTeam.Request)
 	}
+}
+
+// endCode returns the cause of the way back of a resource.
+func (f *facts) endCode(r size.Resource) string {
+	if e := f.underPlan[r]; e != nil && e.abandoned != nil {
+		return reason.RolledBack
+	}
+	return reason.PlanEnded
 }
 
 // endsPlan reports whether a resource is on its way back from a plan.

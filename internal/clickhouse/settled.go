@@ -78,6 +78,7 @@ type settledSizes struct {
 	checksum uint64 // of the rows of service_allocations
 	changes  []recommender.Change
 	original recommender.Change
+	releases []recommender.RunningReleases
 	causes   model.Causes
 	details  []details // the last one, which later sizes may inherit
 }
@@ -100,9 +101,10 @@ func (l *changeList) settle(rows sizeRows) *settledSizes {
 		return nil
 	}
 	earlier := rows.details[:len(rows.details)-len(recent.details)]
+	releases := countWhile(l.releases, func(r recommender.RunningReleases) bool { return r.Time.Before(settledAt(l.service, l.now)) })
 	return &settledSizes{
 		checksum: l.checksumBefore(recent), changes: slices.Clone(condensed), original: l.original, causes: l.causes,
-		details: slices.Clone(earlier[max(0, len(earlier)-1):]),
+		details: slices.Clone(earlier[max(0, len(earlier)-1):]), releases: slices.Clone(l.releases[:releases]),
 	}
 }
 
@@ -116,5 +118,6 @@ func (r sizeRows) areAhead() bool {
 func (s *settledSizes) resume(index sizeIndex, now time.Time) *changeList {
 	return &changeList{
 		sizeIndex: index, now: now, changes: slices.Clone(s.changes), original: s.original, known: len(s.changes) - 1, causes: s.causes,
+		releases: slices.Clip(s.releases),
 	}
 }

@@ -98,7 +98,7 @@ type sizeTable struct {
 }
 
 var (
-	allocationsTable = sizeTable{"service_allocations", "since", allocationNumbers, "labels", "map()", "min(since), max(since)"}
+	allocationsTable = sizeTable{"service_allocations", "since", allocationNumbers + ", releases", "labels", "map()", "min(since), max(since)"}
 	detailsTable     = sizeTable{
 		"service_allocation_details", "updated_at", detailNumbers, detailTexts, "[]",
 		fmt.Sprintf("min(updated_at), max(updated_at), maxIf(updated_at, origin = '%s')", recommender.OriginOwner),
@@ -184,13 +184,19 @@ func (db *DB) readAllocations(ctx context.Context, q sizeQuery, found []sizeRows
 		updated, since, arrived proto.ColInt64
 	)
 	labels := proto.NewMap(new(proto.ColStr), new(proto.ColStr))
+	var releases proto.ColStr
+	var lastReleases string // Most rows have those of the row before.
 	err := db.query(ctx, db.sizeSQL(q, allocationsTable), func(i int) {
 		a := allocation{cpu: cpu[i], memory: memory[i], replicas: replicas[i], updated: updated[i], since: since[i], arrived: arrived[i]}
+		if lastReleases != string(releases.RowBytes(i)) {
+			lastReleases = releases.Row(i)
+		}
+		a.releases = lastReleases
 		if a.since >= q.services[place[i]].newest {
 			a.labels = labels.Row(i)
 		}
 		found[place[i]].allocations = append(found[place[i]].allocations, a)
-	}, &place, &cpu, &memory, &replicas, &updated, &since, &arrived, labels)
+	}, &place, &cpu, &memory, &replicas, &updated, &since, &arrived, &releases, labels)
 	for _, rows := range found {
 		slices.SortFunc(rows.allocations, func(a, b allocation) int {
 			return cmp.Or(cmp.Compare(a.since, b.since), cmp.Compare(a.arrived, b.arrived), cmp.Compare(a.updated, b.updated))
@@ -221,6 +227,7 @@ type allocation struct {
 	memory                  uint64
 	updated, since, arrived int64 // milliseconds
 	labels                  map[string]string
+	releases                string // the value of labelname.Releases; only readAllocations sets it
 }
 
 // allocationNumbers are what an allocation holds beside its labels.

@@ -19,6 +19,8 @@ import (
 const (
 	// maxChanges is a week of changes every minute. With all there are, a decision may take minutes.
 	maxChanges = 10_000
+	// maxReleaseChanges is about ten releases a day for as long as signals count.
+	maxReleaseChanges = 2000
 	// rowsPerRead bounds the memory of reading sizes, at about 400 bytes for each row.
 	rowsPerRead = 40_000
 	// recentRowsPerRead is the same for the rows that are read in each evaluation. It lets a batch of busy services share one query.
@@ -267,6 +269,7 @@ type changeList struct {
 
 	changes  []recommender.Change
 	original recommender.Change
+	releases []recommender.RunningReleases
 	// known is the index of the last change from the cache. Those after it still need their causes.
 	known int
 	// causes is how far those had come at the last settled change.
@@ -286,17 +289,21 @@ func (l *changeList) add(rows sizeRows, begin time.Time) {
 	if first > 0 {
 		l.original = ownersSize(l.toChange(&allocations[0], rows.details), rows.details, allocations[first].since)
 	}
-	h := model.History{History: recommender.History{Changes: slices.Grow(l.changes, len(allocations)-first)}}
+	h := model.History{History: recommender.History{Changes: slices.Grow(l.changes, len(allocations)-first), Releases: l.releases}}
 	if n := len(l.changes); n > 0 {
 		h.Current, h.Limits = l.changes[n-1].Size, l.changes[n-1].Limits
 	}
 	for i := first; i < len(allocations); i++ {
-		h.AddChange(l.toChange(&allocations[i], rows.details))
+		change := l.toChange(&allocations[i], rows.details)
+		h.AddChange(change)
+		if i == first || allocations[i].releases != allocations[i-1].releases {
+			h.AddReleases(change.Time, allocations[i].releases)
+		}
 		if len(h.Changes) > 1 { // The first size has followed no target.
 			l.targets.AddArrival(time.UnixMilli(allocations[i].since), time.UnixMilli(allocations[i].arrived))
 		}
 	}
-	l.changes = h.Changes
+	l.changes, l.releases = h.Changes, h.Releases[max(0, len(h.Releases)-maxReleaseChanges):]
 }
 
 func (l *changeList) toChange(a *allocation, all []details) recommender.Change {
@@ -329,7 +336,7 @@ func (l *changeList) addTo(h *histories) {
 	defer h.mu.Unlock()
 	history := h.history([]byte(l.service))
 	history.Changes, history.Original, history.Current, history.Limits = l.changes, l.original, current.Size, current.Limits
-	history.Labels, history.SizeArrival = newest.Labels, newest.Time
+	history.Labels, history.SizeArrival, history.Releases = newest.Labels, newest.Time, l.releases
 	history.Workload, history.Conflict, history.Asleep = newest.Workload, newest.Conflict, newest.Asleep
 	h.changes += len(l.changes)
 }

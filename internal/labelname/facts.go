@@ -127,7 +127,7 @@ var derived = []string{
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
 	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority, MainContainer, EvictableBy, CPUAdopted, MemoryAdopted,
-	StillReservedCPU, StillReservedMemory, BriefRuns, Recreated,
+	StillReservedCPU, StillReservedMemory, BriefRuns, Recreated, Releases,
 }
 
 // OfAutoscaler are those that tell of a service's autoscaler.

@@ -2,6 +2,7 @@ package model
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
@@ -58,6 +59,14 @@ func (h *History) AddChange(next recommender.Change) {
 		last.Limits, last.Origin = next.Limits, cmp.Or(last.Origin, next.Origin)
 	}
 	h.Current, h.Limits = next.Size, next.Limits
+}
+
+// AddReleases adds the value that the label labelname.Releases has from a time on. One that is missing or invalid says nothing.
+func (h *History) AddReleases(since time.Time, label string) {
+	releases, known := labelname.ParseReleases(label), len(h.Releases)
+	if len(releases) > 0 && (known == 0 || !slices.Equal(releases, h.Releases[known-1].Releases)) {
+		h.Releases = append(h.Releases, recommender.RunningReleases{Time: since, Releases: releases})
+	}
 }
 
 // Arrival says when the newest signal of a service arrived. Its shortages of CPU have an Arrival of their own.

@@ -55,6 +55,7 @@ var Groups = []Group{
 		{Name: MinHours, traits: planned | choice, Meaning: "The policy has a minimum for these hours."},
 		{Name: TeamMinimum, traits: planned | choice, Meaning: "The service's team has set a minimum, or chosen a policy that has one."},
 		{Name: PlanEnded, traits: planned, Meaning: "A pin, a minimum for certain hours or a team's minimum has ended, so the size from before comes back."},
+		{Name: RolledBack, traits: planned, Meaning: "A release has been rolled back, so its OOM kills, its peaks and the raises for it have ended."},
 		{Name: ManifestSize, Meaning: "Exports get another size, as they keep the minimums of all hours and leave out pins that end."},
 		{Name: PolicySize, Meaning: "The policy's minimum, catalogue or ratio asks for the change."},
 		{Name: PolicyMaximum, Meaning: "The service needs more than the policy or its team allows."},

@@ -43,6 +43,7 @@ const (
 	MinHours           = "MIN_HOURS"
 	TeamMinimum        = "TEAM_MINIMUM"
 	PlanEnded          = "PLAN_ENDED"
+	RolledBack         = "ROLLED_BACK"
 	ManifestSize       = "MANIFEST_SIZE"
 	PolicySize         = "POLICY_SIZE"
 	PolicyMaximum      = "POLICY_MAXIMUM"

@@ -70,6 +70,9 @@ func OnlyDelays(code string) bool { return has(code, onlyDelays) }
 // IsPlanned reports whether a code says that a change is for a pin, a minimum for certain hours or a team's minimum, or for its end.
 func IsPlanned(code string) bool { return has(code, planned) }
 
+// IsWayBack reports whether a code says that the size from before a plan or a release comes back.
+func IsWayBack(code string) bool { return code == PlanEnded || code == RolledBack }
+
 // IsChoice reports whether a floor with the code is somebody's choice, and says nothing about what the service needs.
 func IsChoice(code string) bool { return has(code, choice) }
 

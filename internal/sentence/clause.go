@@ -69,6 +69,7 @@ var wordings = map[string]wording{
 	reason.MinHours:      {direction: up, plain: "the policy has a minimum for these hours"},
 	reason.TeamMinimum:   {direction: up, plain: "its team set a minimum", withAmount: "its team asks for at least %s"},
 	reason.PlanEnded:     {quotes: true, plain: "the pin or minimum that set its size has ended"},
+	reason.RolledBack:    {direction: down, quotes: true, plain: "the release that needed more has been rolled back"},
 	reason.PolicySize:    {quotes: true, plain: "the policy asks for that size"},
 	reason.PolicyMaximum: {direction: down, quotes: true, plain: "that is its maximum"},
 
@@ -156,6 +157,9 @@ func Clause(r size.Resource, f recommender.Finding) *tidemarkv1.Reason {
 		text = quote(f.Message)
 	case w.quotes || !hasWording:
 		text = cmp.Or(quote(f.Message), w.plain)
+	}
+	if f.Release != "" {
+		text = strings.Replace(text, "it", "its release "+f.Release, 1)
 	}
 	return &tidemarkv1.Reason{Code: f.Code, Message: text}
 }

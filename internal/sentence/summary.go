@@ -248,7 +248,7 @@ func explainsSize(r *tidemarkv1.Recommendation, all []standing) bool {
 	}
 	// People look right after a rescue or after they have set a minimum. A scale-down that has to wait is then beside the point.
 	isAskedAbout := reason.IsOutOfMemory(code) || reason.IsShortage(code) || reason.IsPlanned(code)
-	isPlanOver := reason.IsPlanned(code) && code != reason.PlanEnded
+	isPlanOver := reason.IsPlanned(code) && !reason.IsWayBack(code)
 	for _, s := range all {
 		switch state := stateOf(s.obstacle); {
 		case s.kind == kept && s.obstacle == code:

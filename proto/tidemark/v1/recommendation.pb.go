@@ -7,13 +7,14 @@
 package tidemarkv1
 
 import (
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
+
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
 )
 
 const (
@@ -623,9 +624,11 @@ type Recommendation struct {
 	// One entry for each resource, unless that stays as it is because it fits the usage.
 	Causes []*Cause `protobuf:"bytes,39,rep,name=causes,proto3" json:"causes,omitempty"`
 	// The latest change of size. Changes of replicas count only if they have followed a recommendation.
-	LastChange    *LastChange `protobuf:"bytes,40,opt,name=last_change,json=lastChange,proto3" json:"last_change,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LastChange *LastChange `protobuf:"bytes,40,opt,name=last_change,json=lastChange,proto3" json:"last_change,omitempty"`
+	// Present while releases still run beside a later one that needs more memory than they do.
+	EarlierReleases *EarlierReleases `protobuf:"bytes,41,opt,name=earlier_releases,json=earlierReleases,proto3" json:"earlier_releases,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Recommendation) Reset() {
@@ -938,6 +941,69 @@ func (x *Recommendation) GetLastChange() *LastChange {
 	return nil
 }
 
+func (x *Recommendation) GetEarlierReleases() *EarlierReleases {
+	if x != nil {
+		return x.EarlierReleases
+	}
+	return nil
+}
+
+// EarlierReleases have not been short of the memory that is recommended. An agent that sizes each replica should raise theirs no further
+// than they need, so that a bad release does not enlarge the good one.
+type EarlierReleases struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in the label "tidemark.dev/releases".
+	Names []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	// The memory limit, or else the request, that would be recommended after a rollback to them.
+	MemoryBytes   int64 `protobuf:"varint,2,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EarlierReleases) Reset() {
+	*x = EarlierReleases{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EarlierReleases) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EarlierReleases) ProtoMessage() {}
+
+func (x *EarlierReleases) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EarlierReleases.ProtoReflect.Descriptor instead.
+func (*EarlierReleases) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *EarlierReleases) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *EarlierReleases) GetMemoryBytes() int64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
 // Summary says in one word and one sentence where a service stands.
 type Summary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -956,7 +1022,7 @@ type Summary struct {
 
 func (x *Summary) Reset() {
 	*x = Summary{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -968,7 +1034,7 @@ func (x *Summary) String() string {
 func (*Summary) ProtoMessage() {}
 
 func (x *Summary) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -981,7 +1047,7 @@ func (x *Summary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Summary.ProtoReflect.Descriptor instead.
 func (*Summary) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Summary) GetState() string {
@@ -1030,7 +1096,7 @@ type Cause struct {
 
 func (x *Cause) Reset() {
 	*x = Cause{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1108,7 @@ func (x *Cause) String() string {
 func (*Cause) ProtoMessage() {}
 
 func (x *Cause) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1121,7 @@ func (x *Cause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cause.ProtoReflect.Descriptor instead.
 func (*Cause) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Cause) GetResource() string {
@@ -1100,7 +1166,7 @@ type LastChange struct {
 
 func (x *LastChange) Reset() {
 	*x = LastChange{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1178,7 @@ func (x *LastChange) String() string {
 func (*LastChange) ProtoMessage() {}
 
 func (x *LastChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1191,7 @@ func (x *LastChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChange.ProtoReflect.Descriptor instead.
 func (*LastChange) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LastChange) GetChangeTime() *timestamppb.Timestamp {
@@ -1160,7 +1226,7 @@ type Modes struct {
 
 func (x *Modes) Reset() {
 	*x = Modes{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1238,7 @@ func (x *Modes) String() string {
 func (*Modes) ProtoMessage() {}
 
 func (x *Modes) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1251,7 @@ func (x *Modes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Modes.ProtoReflect.Descriptor instead.
 func (*Modes) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Modes) GetCpu() Mode {
@@ -1218,7 +1284,7 @@ type PlannedSizes struct {
 
 func (x *PlannedSizes) Reset() {
 	*x = PlannedSizes{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1230,7 +1296,7 @@ func (x *PlannedSizes) String() string {
 func (*PlannedSizes) ProtoMessage() {}
 
 func (x *PlannedSizes) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1243,7 +1309,7 @@ func (x *PlannedSizes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedSizes.ProtoReflect.Descriptor instead.
 func (*PlannedSizes) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PlannedSizes) GetManifest() *Size {
@@ -1287,7 +1353,7 @@ type LastingCpu struct {
 
 func (x *LastingCpu) Reset() {
 	*x = LastingCpu{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1365,7 @@ func (x *LastingCpu) String() string {
 func (*LastingCpu) ProtoMessage() {}
 
 func (x *LastingCpu) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1378,7 @@ func (x *LastingCpu) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastingCpu.ProtoReflect.Descriptor instead.
 func (*LastingCpu) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LastingCpu) GetCurrent() *Cpu {
@@ -1348,7 +1414,7 @@ type Cpu struct {
 
 func (x *Cpu) Reset() {
 	*x = Cpu{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1360,7 +1426,7 @@ func (x *Cpu) String() string {
 func (*Cpu) ProtoMessage() {}
 
 func (x *Cpu) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1373,7 +1439,7 @@ func (x *Cpu) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cpu.ProtoReflect.Descriptor instead.
 func (*Cpu) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Cpu) GetRequestMillis() int32 {
@@ -1405,7 +1471,7 @@ type StartupBoost struct {
 
 func (x *StartupBoost) Reset() {
 	*x = StartupBoost{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1417,7 +1483,7 @@ func (x *StartupBoost) String() string {
 func (*StartupBoost) ProtoMessage() {}
 
 func (x *StartupBoost) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1430,7 +1496,7 @@ func (x *StartupBoost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartupBoost.ProtoReflect.Descriptor instead.
 func (*StartupBoost) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *StartupBoost) GetFactor() float64 {
@@ -1471,7 +1537,7 @@ type Adjustment struct {
 
 func (x *Adjustment) Reset() {
 	*x = Adjustment{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1549,7 @@ func (x *Adjustment) String() string {
 func (*Adjustment) ProtoMessage() {}
 
 func (x *Adjustment) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1562,7 @@ func (x *Adjustment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adjustment.ProtoReflect.Descriptor instead.
 func (*Adjustment) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Adjustment) GetResource() string {
@@ -1553,7 +1619,7 @@ type Floor struct {
 
 func (x *Floor) Reset() {
 	*x = Floor{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1565,7 +1631,7 @@ func (x *Floor) String() string {
 func (*Floor) ProtoMessage() {}
 
 func (x *Floor) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1578,7 +1644,7 @@ func (x *Floor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Floor.ProtoReflect.Descriptor instead.
 func (*Floor) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Floor) GetResource() string {
@@ -1659,7 +1725,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1671,7 +1737,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1684,7 +1750,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Group) GetName() string {
@@ -1749,7 +1815,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1761,7 +1827,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1774,7 +1840,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{15}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Reason) GetCode() string {
@@ -1817,7 +1883,7 @@ type ScalingReport struct {
 
 func (x *ScalingReport) Reset() {
 	*x = ScalingReport{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1829,7 +1895,7 @@ func (x *ScalingReport) String() string {
 func (*ScalingReport) ProtoMessage() {}
 
 func (x *ScalingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1842,7 +1908,7 @@ func (x *ScalingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScalingReport.ProtoReflect.Descriptor instead.
 func (*ScalingReport) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{16}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ScalingReport) GetRevision() int64 {
@@ -1930,7 +1996,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1942,7 +2008,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1955,7 +2021,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{17}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Step) GetName() string {
@@ -1998,7 +2064,7 @@ type StepLine struct {
 
 func (x *StepLine) Reset() {
 	*x = StepLine{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2010,7 +2076,7 @@ func (x *StepLine) String() string {
 func (*StepLine) ProtoMessage() {}
 
 func (x *StepLine) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2023,7 +2089,7 @@ func (x *StepLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepLine.ProtoReflect.Descriptor instead.
 func (*StepLine) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{18}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StepLine) GetText() string {
@@ -2051,7 +2117,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2063,7 +2129,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2076,7 +2142,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{19}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Value) GetName() string {
@@ -2113,7 +2179,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xc4\x10\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\x8d\x11\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -2159,11 +2225,15 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\asummary\x18& \x01(\v2\x14.tidemark.v1.SummaryR\asummary\x12*\n" +
 	"\x06causes\x18' \x03(\v2\x12.tidemark.v1.CauseR\x06causes\x128\n" +
 	"\vlast_change\x18( \x01(\v2\x17.tidemark.v1.LastChangeR\n" +
-	"lastChange\x1a9\n" +
+	"lastChange\x12G\n" +
+	"\x10earlier_releases\x18) \x01(\v2\x1c.tidemark.v1.EarlierReleasesR\x0fearlierReleases\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +
-	"\x0f_sizes_replicas\"v\n" +
+	"\x0f_sizes_replicas\"J\n" +
+	"\x0fEarlierReleases\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\x12!\n" +
+	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\"v\n" +
 	"\aSummary\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x1a\n" +
 	"\bsentence\x18\x02 \x01(\tR\bsentence\x12\x12\n" +
@@ -2301,7 +2371,7 @@ func file_tidemark_v1_recommendation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(Mode)(0),                     // 0: tidemark.v1.Mode
 	(RecommendationState)(0),      // 1: tidemark.v1.RecommendationState
@@ -2312,25 +2382,26 @@ var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(*Limits)(nil),                // 6: tidemark.v1.Limits
 	(*Workload)(nil),              // 7: tidemark.v1.Workload
 	(*Recommendation)(nil),        // 8: tidemark.v1.Recommendation
-	(*Summary)(nil),               // 9: tidemark.v1.Summary
-	(*Cause)(nil),                 // 10: tidemark.v1.Cause
-	(*LastChange)(nil),            // 11: tidemark.v1.LastChange
-	(*Modes)(nil),                 // 12: tidemark.v1.Modes
-	(*PlannedSizes)(nil),          // 13: tidemark.v1.PlannedSizes
-	(*LastingCpu)(nil),            // 14: tidemark.v1.LastingCpu
-	(*Cpu)(nil),                   // 15: tidemark.v1.Cpu
-	(*StartupBoost)(nil),          // 16: tidemark.v1.StartupBoost
-	(*Adjustment)(nil),            // 17: tidemark.v1.Adjustment
-	(*Floor)(nil),                 // 18: tidemark.v1.Floor
-	(*Group)(nil),                 // 19: tidemark.v1.Group
-	(*Reason)(nil),                // 20: tidemark.v1.Reason
-	(*ScalingReport)(nil),         // 21: tidemark.v1.ScalingReport
-	(*Step)(nil),                  // 22: tidemark.v1.Step
-	(*StepLine)(nil),              // 23: tidemark.v1.StepLine
-	(*Value)(nil),                 // 24: tidemark.v1.Value
-	nil,                           // 25: tidemark.v1.Recommendation.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 27: google.protobuf.Duration
+	(*EarlierReleases)(nil),       // 9: tidemark.v1.EarlierReleases
+	(*Summary)(nil),               // 10: tidemark.v1.Summary
+	(*Cause)(nil),                 // 11: tidemark.v1.Cause
+	(*LastChange)(nil),            // 12: tidemark.v1.LastChange
+	(*Modes)(nil),                 // 13: tidemark.v1.Modes
+	(*PlannedSizes)(nil),          // 14: tidemark.v1.PlannedSizes
+	(*LastingCpu)(nil),            // 15: tidemark.v1.LastingCpu
+	(*Cpu)(nil),                   // 16: tidemark.v1.Cpu
+	(*StartupBoost)(nil),          // 17: tidemark.v1.StartupBoost
+	(*Adjustment)(nil),            // 18: tidemark.v1.Adjustment
+	(*Floor)(nil),                 // 19: tidemark.v1.Floor
+	(*Group)(nil),                 // 20: tidemark.v1.Group
+	(*Reason)(nil),                // 21: tidemark.v1.Reason
+	(*ScalingReport)(nil),         // 22: tidemark.v1.ScalingReport
+	(*Step)(nil),                  // 23: tidemark.v1.Step
+	(*StepLine)(nil),              // 24: tidemark.v1.StepLine
+	(*Value)(nil),                 // 25: tidemark.v1.Value
+	nil,                           // 26: tidemark.v1.Recommendation.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 28: google.protobuf.Duration
 }
 var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	5,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
@@ -2338,59 +2409,60 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	5,  // 2: tidemark.v1.Recommendation.recommended:type_name -> tidemark.v1.Size
 	5,  // 3: tidemark.v1.Recommendation.target:type_name -> tidemark.v1.Size
 	1,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
-	20, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
+	21, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
 	2,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
-	25, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
+	26, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
 	3,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
-	26, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
-	26, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
-	21, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
+	27, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
+	27, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
+	22, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
 	7,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
 	6,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
 	6,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
-	26, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
+	27, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
 	6,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	19, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
+	20, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
 	5,  // 18: tidemark.v1.Recommendation.provisional:type_name -> tidemark.v1.Size
 	5,  // 19: tidemark.v1.Recommendation.partial:type_name -> tidemark.v1.Size
 	6,  // 20: tidemark.v1.Recommendation.partial_limits:type_name -> tidemark.v1.Limits
-	17, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
-	14, // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
-	16, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
-	13, // 24: tidemark.v1.Recommendation.planned:type_name -> tidemark.v1.PlannedSizes
-	12, // 25: tidemark.v1.Recommendation.modes:type_name -> tidemark.v1.Modes
+	18, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
+	15, // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	17, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
+	14, // 24: tidemark.v1.Recommendation.planned:type_name -> tidemark.v1.PlannedSizes
+	13, // 25: tidemark.v1.Recommendation.modes:type_name -> tidemark.v1.Modes
 	2,  // 26: tidemark.v1.Recommendation.policy_disruption:type_name -> tidemark.v1.Disruption
-	9,  // 27: tidemark.v1.Recommendation.summary:type_name -> tidemark.v1.Summary
-	10, // 28: tidemark.v1.Recommendation.causes:type_name -> tidemark.v1.Cause
-	11, // 29: tidemark.v1.Recommendation.last_change:type_name -> tidemark.v1.LastChange
-	20, // 30: tidemark.v1.Cause.reason:type_name -> tidemark.v1.Reason
-	20, // 31: tidemark.v1.Cause.obstacle:type_name -> tidemark.v1.Reason
-	26, // 32: tidemark.v1.LastChange.change_time:type_name -> google.protobuf.Timestamp
-	0,  // 33: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
-	0,  // 34: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
-	5,  // 35: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
-	6,  // 36: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
-	5,  // 37: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
-	5,  // 38: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
-	15, // 39: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
-	15, // 40: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
-	15, // 41: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
-	27, // 42: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
-	20, // 43: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
-	26, // 44: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
-	5,  // 45: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	5,  // 46: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	5,  // 47: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	26, // 48: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	4,  // 49: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	26, // 50: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	24, // 51: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	23, // 52: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
-	53, // [53:53] is the sub-list for method output_type
-	53, // [53:53] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	10, // 27: tidemark.v1.Recommendation.summary:type_name -> tidemark.v1.Summary
+	11, // 28: tidemark.v1.Recommendation.causes:type_name -> tidemark.v1.Cause
+	12, // 29: tidemark.v1.Recommendation.last_change:type_name -> tidemark.v1.LastChange
+	9,  // 30: tidemark.v1.Recommendation.earlier_releases:type_name -> tidemark.v1.EarlierReleases
+	21, // 31: tidemark.v1.Cause.reason:type_name -> tidemark.v1.Reason
+	21, // 32: tidemark.v1.Cause.obstacle:type_name -> tidemark.v1.Reason
+	27, // 33: tidemark.v1.LastChange.change_time:type_name -> google.protobuf.Timestamp
+	0,  // 34: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
+	0,  // 35: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
+	5,  // 36: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
+	6,  // 37: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
+	5,  // 38: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
+	5,  // 39: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
+	16, // 40: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
+	16, // 41: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
+	16, // 42: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
+	28, // 43: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
+	21, // 44: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
+	27, // 45: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
+	5,  // 46: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	5,  // 47: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	5,  // 48: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	27, // 49: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	4,  // 50: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	27, // 51: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	25, // 52: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	24, // 53: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	54, // [54:54] is the sub-list for method output_type
+	54, // [54:54] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -2405,7 +2477,7 @@ func file_tidemark_v1_recommendation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_proto_rawDesc), len(file_tidemark_v1_recommendation_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

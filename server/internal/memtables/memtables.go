@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -182,6 +183,7 @@ func (r *serviceRows) history(now time.Time) *storage.History {
 	h.Asleep = current.Asleep
 	for _, row := range r.sizes {
 		h.AddChange(recommender.Change{Time: row.Time, Size: row.Size, Limits: row.Limits, Origin: row.Origin})
+		h.AddReleases(row.Time, row.Labels[labelname.Releases])
 	}
 	if len(r.kills) > 0 {
 		h.SignalArrival = r.kills[len(r.kills)-1].Time

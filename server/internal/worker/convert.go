@@ -66,6 +66,9 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 	if _, isOptedOut := labelname.FindOptOut(h.Labels); isOptedOut { // New pods get their manifest, while exports go on.
 		r.Modes, r.StartupBoost = &tidemarkv1.Modes{Cpu: tidemarkv1.Mode_MODE_OFF, Memory: tidemarkv1.Mode_MODE_OFF}, nil
 	}
+	if earlier := d.EarlierReleases; len(earlier.Names) > 0 {
+		r.EarlierReleases = &tidemarkv1.EarlierReleases{Names: earlier.Names, MemoryBytes: earlier.MemoryBytes}
+	}
 	if d.Provisional != (size.Size{}) {
 		r.Provisional = model.SizeToAPI(d.Provisional)
 	}

@@ -1,0 +1,48 @@
+package labelname
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// Releases lists the releases that have replicas, the oldest first, such as "5d4f8,7c9b6=1073741824". The number is the highest memory
+// limit, in bytes, at which a replica of that release has run out of memory or was about to.
+const Releases = OwnPrefix + "releases"
+
+// maxReleases is how many of them count. Those are the last ones.
+const maxReleases = 8
+
+var releaseName = regexp.MustCompile(`^[\w.+-]{1,63}$`)
+
+// ParseReleases returns the releases in the value of that label. It returns none if a name is invalid, because a release that seemed to
+// be missing would count as rolled back.
+func ParseReleases(text string) (releases []recommender.Release) {
+	entries := strings.Split(text, ",")
+	for _, entry := range entries[max(0, len(entries)-maxReleases):] {
+		name, amount, _ := strings.Cut(strings.TrimSpace(entry), "=")
+		if !releaseName.MatchString(name) {
+			return nil
+		}
+		if !slices.ContainsFunc(releases, func(r recommender.Release) bool { return r.Name == name }) {
+			releases = append(releases, recommender.Release{Name: name, ShortBytes: Amount(amount)})
+		}
+	}
+	return releases
+}
+
+// FormatReleases returns the value of that label.
+func FormatReleases(releases []recommender.Release) string {
+	var entries []string
+	for _, r := range releases[max(0, len(releases)-maxReleases):] {
+		entry := r.Name
+		if r.ShortBytes > 0 {
+			entry += "=" + strconv.FormatInt(r.ShortBytes, 10)
+		}
+		entries = append(entries, entry)
+	}
+	return strings.Join(entries, ",")
+}

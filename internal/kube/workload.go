@@ -41,6 +41,9 @@ type Workload struct {
 
 	Killed []KilledContainer // also of live pods that are left out of Pods
 
+	Shortages      []Shortage // of any of its pods
+	WantedReleases []string   // those that should have pods, if the source can tell
+
 	SettingsInRequest []string // the containers whose memory request its operator compares with the setting of their engine
 
 	Team, NamespaceTeam TeamSettings // from its own annotations, and from those of its namespace
@@ -53,6 +56,7 @@ func (w *Workload) RunsJobs() bool { return w.HasJobs || w.Kind == "CronJob" }
 // Pod is a replica of a workload.
 type Pod struct {
 	Name           string
+	Release        string // see ReleaseOf; empty if it is unknown
 	Created        time.Time
 	Containers     []Container // without init containers that run once
 	Inits          []Container // those

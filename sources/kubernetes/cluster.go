@@ -257,6 +257,12 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 	if _, mayBeCopy := ref.Copy().Original(); mayBeCopy && c.controllers[ref.Copy()] != nil && c.controllers[ref.Copy()].isOwned && !top.isOwned {
 		w.CopiedTo = ref.Copy().Name
 	}
+	for name := range c.replicaSetsOf[ref] {
+		if set := c.controllers[name]; set.replicas > 0 {
+			w.WantedReleases = append(w.WantedReleases, set.release)
+		}
+	}
+	slices.Sort(w.WantedReleases)
 	if c.runsJobs(ref) {
 		w.HasJobs, w.Replicas, w.RunSamples = true, c.jobReplicas(top), c.runSamples(ref)
 	}

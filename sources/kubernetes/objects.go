@@ -30,6 +30,7 @@ const deploymentConfigAnnotation = "openshift.io/deployment-config.name"
 // pod is what the source needs of one version of a Pod.
 type pod struct {
 	uid, name, node string
+	release         string
 	controller      ownerRef
 	labels          map[string]string // only Tidemark's
 	created         time.Time
@@ -85,6 +86,7 @@ type containerRun struct {
 type controller struct {
 	ref             kube.Ref
 	owner           ownerRef // only of a ReplicaSet or a Job
+	release         string   // only of a ReplicaSet
 	link            *resourceLink
 	uid             string
 	labels          map[string]string
@@ -146,7 +148,9 @@ func (s *source) strip(object any) any {
 		return c.placementOf(o, owner)
 	case *appsv1.ReplicaSet:
 		if owner := c.controllerOf(o); owner.Kind != "" {
-			return &controller{ref: c.ref(o, "ReplicaSet", o.Name), owner: owner, link: s.linkOf(o), replicas: *o.Spec.Replicas}
+			return &controller{
+				ref: c.ref(o, "ReplicaSet", o.Name), owner: owner, link: s.linkOf(o), replicas: *o.Spec.Replicas, release: kube.TemplateHash(o.Labels),
+			}
 		}
 		return s.stripController(o, "ReplicaSet", *o.Spec.Replicas, &o.Spec.Template)
 	case *appsv1.Deployment:
@@ -245,7 +249,7 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 		isGuaranteed: o.Status.QOSClass == corev1.PodQOSGuaranteed, safeFrom: kube.ForbiddenEvictors(o.Annotations),
 		resizing: isPending || kube.Condition(o, corev1.PodResizeInProgress) != nil || o.Status.ObservedGeneration < o.Generation,
 	}
-	p.placement = s.placementOf(o, owner)
+	p.placement, p.release = s.placementOf(o, owner), kube.ReleaseOf(o)
 	p.resizer, p.resized = lastChangeOfResources(o, "resize")
 	for name, value := range o.Labels {
 		if strings.HasPrefix(name, labelname.OwnPrefix) {

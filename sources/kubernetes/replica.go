@@ -34,6 +34,7 @@ type containerState struct {
 	lastKill      time.Time
 	killedAt      int64 // the limit of the last OOM kill; 0 if that is unknown
 	confirmedKill int64 // killedAt, if the pod's cgroup has shown that a resize to it took effect
+	shortAt       int64 // the highest limit at which it has run out of memory, or was about to
 	lastCrash     time.Time
 	lastStart     time.Time
 	staleLimit    int64  // at which a run was killed that had started with more in its spec; 0 once a higher limit is in force
@@ -213,6 +214,14 @@ func (r *replica) crash(container int, crashed crash) []*signal {
 	return signals
 }
 
+// recordShortage notes a signal in the state of its container, if it tells of a shortage of memory.
+func (s *signal) recordShortage() {
+	if slices.Contains([]string{model.MetricMemoryKill, model.MetricMemoryRefusal, model.MetricMemoryNearLimit}, s.metric) {
+		state := &s.replica.states[s.container]
+		state.shortAt = max(state.shortAt, cmp.Or(s.value, state.resources.MemoryLimit, state.resources.MemoryRequest))
+	}
+}
+
 // decide settles the limit of an OOM kill with what is known by now.
 func (s *signal) decide() {
 	s.replica.limits.assume(*s.killed)
@@ -221,6 +230,7 @@ func (s *signal) decide() {
 		s.replica.states[s.container].staleLimit = s.value
 	}
 	s.replica.recordKill(s.container, s.value)
+	s.recordShortage()
 	s.killed = nil
 }
 
@@ -255,6 +265,16 @@ func (r *replica) killedContainers() (killed []kube.KilledContainer) {
 	return killed
 }
 
+// shortages returns the containers that have run out of memory or were about to, with the highest limit of that.
+func (r *replica) shortages() (found []kube.Shortage) {
+	for i, c := range r.containers {
+		if limit := r.states[i].shortAt; limit > 0 {
+			found = append(found, kube.Shortage{Release: r.release, Container: c.Name, MemoryLimit: limit})
+		}
+	}
+	return found
+}
+
 // hasAgentsMemory reports whether the agent has resized the memory of a container. The end of a startup boost resizes only its CPU.
 func (r *replica) hasAgentsMemory(container int) bool {
 	first := r.limits.revisions[0]
@@ -274,7 +294,9 @@ func (p *pod) indexOf(name string) int {
 
 // toPod returns the sizes that the pod has. A resize counts when the kubelet has applied it.
 func (r *replica) toPod() kube.Pod {
-	p := kube.Pod{Name: r.name, Created: r.created, Inits: r.inits, ResizedByAgent: r.resizer == kube.AgentFieldManager, PodFacts: r.facts}
+	p := kube.Pod{
+		Name: r.name, Release: r.release, Created: r.created, Inits: r.inits, ResizedByAgent: r.resizer == kube.AgentFieldManager, PodFacts: r.facts,
+	}
 	for i, c := range r.containers {
 		c.Resources, c.MemoryUsage = r.states[i].resources, r.states[i].meter.last.memory()
 		p.Containers = append(p.Containers, c.Container)

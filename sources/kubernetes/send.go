@@ -160,6 +160,7 @@ func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 func (s *source) addSignalsLocked(signals []*signal) {
 	for _, signal := range signals {
 		signal.seen = time.Now()
+		signal.recordShortage()
 		s.cluster.touch(signal.replica.controller.Ref) // The kill of a child process changes nothing in its pod.
 		if k := s.cluster.kubelets[signal.replica.node]; k != nil && signal.killed != nil {
 			k.urgent = true

@@ -23,7 +23,7 @@ const agentGrace = time.Minute
 func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workload, hasAll bool) {
 	top, replicas := s.cluster.controllers[w.Ref], s.cluster.liveReplicas(w.Ref)
 	for _, r := range replicas {
-		w.Killed = append(w.Killed, r.killedContainers()...)
+		w.Killed, w.Shortages = append(w.Killed, r.killedContainers()...), append(w.Shortages, r.shortages()...)
 		if p := r.toPod(); !top.awaitsAgent(p) {
 			p.EvictableBy, p.IsUnscheduled = s.cluster.evictorOf(r), r.node == ""
 			if k := s.cluster.kubelets[r.node]; k != nil && k.isOld {

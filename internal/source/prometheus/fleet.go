@@ -230,6 +230,8 @@ type pod struct {
 	firstLive, lastLive time.Time // within the window; known only if its workload counts pods
 	listed              bool      // kube_pod_container_info names its containers
 	wasRaised           bool      // its CPU, in place; known only while it starts
+	templateHash        string    // known only for the pod of a ReplicaSet
+	images              []string
 	containers          map[string]*kube.Container
 	boosted             []string         // the containers whose kubelet keeps their startup boost
 	inits               []kube.Container // those that run once
@@ -370,8 +372,9 @@ func (p *pod) containerList() (containers []kube.Container) {
 func (f *fleet) addContainers(answers map[string]prommodel.Matrix, described engines.Set) {
 	f.eachPod(answers[containers], func(p *pod, series *prommodel.SampleStream) {
 		p.listed = true
-		c := p.container(series)
-		if named := described.ByImage(string(cmp.Or(series.Metric["image_spec"], series.Metric["image"]))); len(named) > 0 {
+		c, image := p.container(series), string(cmp.Or(series.Metric["image_spec"], series.Metric["image"]))
+		p.images = append(p.images, image)
+		if named := described.ByImage(image); len(named) > 0 {
 			c.Engine = named[0].Name
 		}
 	})
@@ -478,7 +481,7 @@ func (f *fleet) addPods(w *workload) {
 	var live, ended []kube.Pod
 	for _, id := range w.pods {
 		p := f.pods[id]
-		replica := kube.Pod{Name: id.name, Created: p.created, Containers: p.containerList(), Inits: p.inits, PodFacts: p.facts}
+		replica := kube.Pod{Name: id.name, Release: p.release(), Created: p.created, Containers: p.containerList(), Inits: p.inits, PodFacts: p.facts}
 		slices.SortFunc(p.inits, func(a, b kube.Container) int { return cmp.Compare(a.Name, b.Name) })
 		if p.live {
 			live = append(live, replica)
@@ -524,6 +527,27 @@ func (f *fleet) markOwnersLimits(signals []signal) {
 			w.Killed[i].AtOwnersLimit = slices.ContainsFunc(w.pods, func(id podID) bool {
 				return id.name == killed.Pod && unchanged[containerID{id, killed.Container}]
 			})
+		}
+	}
+}
+
+// release returns the name of the pod's release. By default, kube-state-metrics does not export the labels that have it.
+func (p *pod) release() string { return cmp.Or(p.templateHash, kube.ReleaseOfImages(p.images)) }
+
+// addShortages tells the workloads which of their releases the OOM kills among some signals belong to.
+func (f *fleet) addShortages(signals []signal) {
+	byPod := map[podID][]kube.Shortage{}
+	for _, signal := range signals {
+		id := f.leaderOf(signal.container)
+		if p := f.pods[id.pod]; p != nil && p.containers[id.name] != nil && signal.kind != evictions {
+			c, had := p.containers[id.name], signal.timeline.memoryAt(signal.earliest, model.Service{})
+			shortage := kube.Shortage{Release: p.release(), Container: id.name, MemoryLimit: cmp.Or(had.Limit, c.MemoryLimit, c.MemoryRequest)}
+			byPod[id.pod] = append(byPod[id.pod], shortage)
+		}
+	}
+	for _, w := range f.workloads {
+		for _, id := range w.pods {
+			w.Shortages = append(w.Shortages, byPod[id]...)
 		}
 	}
 }

@@ -118,6 +118,9 @@ func (f *fleet) addPod(id podID, controller kube.Ref, controllers map[kube.Ref]k
 	}
 	w.pods, w.HasJobs = append(w.pods, id), controller.Kind == "Job"
 	f.pods[id] = &pod{containers: map[string]*kube.Container{}, facts: kube.FactsOfKind(controller.Kind)}
+	if controller.Kind == "ReplicaSet" {
+		f.pods[id].templateHash = kube.ReleaseInName(controller.Name)
+	}
 	switch {
 	case isExported:
 	case controller.Kind == "ReplicaSet":

@@ -146,6 +146,7 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 		r.Monitor.SetWarning("missing series", r.series.check(ctx, f))
 	}
 	f.markOwnersLimits(signals)
+	f.addShortages(signals)
 	r.catalog.assign(f)
 	resized, err := r.readResizeTimes(ctx, f)
 	if err != nil { // The query may be too large for Prometheus, and sizes and kills must not depend on it.

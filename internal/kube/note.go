@@ -67,8 +67,10 @@ type Note struct {
 	Denial   *Denial                      `json:"denial,omitempty"`
 	Moves    []Move                       `json:"moves,omitempty"`
 	Leaving  *Leaving                     `json:"leaving,omitempty"`
-	// MemoryBinds says that a pod has started with less memory than Size although the template has that, and was OOM-killed. It came
-	// from an earlier revision, or another webhook lowered it.
+	// Least has the least memory for a new pod that does not have the template's. It comes from an earlier revision, or another webhook
+	// has lowered it.
+	Least corev1.ResourceRequirements `json:"least,omitzero"`
+	// MemoryBinds stands for a Least with the memory of Size, in notes of formats up to 21.
 	MemoryBinds bool `json:"memoryBinds,omitempty"`
 }
 
@@ -133,12 +135,12 @@ type Failure struct {
 
 // checkedNote has all places of a Note that hold quantities. Anybody who owns a workload can write its annotations.
 type checkedNote struct {
-	Size, Template, Origin, Previous, Admitted, Unedited CheckedResources
-	Earlier                                              []CheckedResources
-	Goal                                                 struct{ Size, LentCPU CheckedResources }
-	Denial                                               struct{ Size, Instead CheckedResources }
-	Rollback                                             struct{ Resources CheckedResources }
-	Failure, TemporaryFailure, FixedCPU, Refusal         struct{ Size CheckedResources }
+	Size, Template, Origin, Previous, Admitted, Unedited, Least CheckedResources
+	Earlier                                                     []CheckedResources
+	Goal                                                        struct{ Size, LentCPU CheckedResources }
+	Denial                                                      struct{ Size, Instead CheckedResources }
+	Rollback                                                    struct{ Resources CheckedResources }
+	Failure, TemporaryFailure, FixedCPU, Refusal                struct{ Size CheckedResources }
 }
 
 // IsOn reports whether a node has refused the size.

@@ -163,6 +163,9 @@ func (c *caches) OnUpdate(old, object any) {
 func (c *caches) keyOf(object any) workloadKey {
 	switch object := object.(type) {
 	case *corev1.Pod:
+		if pods.IsKilledRun(object) { // The name of its Job is enough to have the CronJob looked at.
+			return cronJobByName(c.controller.actuator.Operators.ownerOf(object))
+		}
 		return c.controller.actuator.Operators.ownerOf(object)
 	case runtime.Object:
 		return keyOf(pods.NewWorkload(object))

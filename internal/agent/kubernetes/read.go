@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -77,10 +76,7 @@ func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*pods.Work
 func (a *Actuator) listPods(ctx context.Context, w *pods.Workload) ([]corev1.Pod, error) {
 	var options metav1.ListOptions
 	if w.Kind == pods.CronJob {
-		if len(w.ActiveJobs) == 0 {
-			return nil, nil
-		}
-		options.LabelSelector = batchv1.JobNameLabel + " in (" + strings.Join(w.ActiveJobs, ",") + ")"
+		return a.listRuns(ctx, w)
 	}
 	if w.Selector != nil {
 		options.LabelSelector = metav1.FormatLabelSelector(w.Selector)
@@ -90,6 +86,27 @@ func (a *Actuator) listPods(ctx context.Context, w *pods.Workload) ([]corev1.Pod
 		return nil, err
 	}
 	return list.Items, nil
+}
+
+// listRuns returns the pods of a CronJob's active Jobs, and those of its other Jobs that go on after an OOM kill. A Job that a person has
+// started does not count as active.
+func (a *Actuator) listRuns(ctx context.Context, w *pods.Workload) ([]corev1.Pod, error) {
+	options := metav1.ListOptions{LabelSelector: batchv1.JobNameLabel}
+	if len(w.ActiveJobs) == 0 {
+		options.FieldSelector = "status.phase=Running" // Clusters keep thousands that have finished.
+	}
+	list, err := a.Client.CoreV1().Pods(w.Namespace).List(ctx, options)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(list.Items, func(pod corev1.Pod) bool {
+		_, name := pods.OwnerOf(&pod)
+		if slices.Contains(w.ActiveJobs, name) || !pods.IsKilledRun(&pod) {
+			return !slices.Contains(w.ActiveJobs, name)
+		}
+		job, err := a.Client.BatchV1().Jobs(w.Namespace).Get(ctx, name, metav1.GetOptions{})
+		return err != nil || !metav1.IsControlledBy(job, w) // A missing permission is a warning already.
+	}), nil
 }
 
 // readAgain replaces a snapshot that is from the caches, or older than a write.

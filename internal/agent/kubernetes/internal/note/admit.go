@@ -29,10 +29,13 @@ func Admit(w *pods.Workload, container *corev1.Container, now time.Time) corev1.
 	isInjected := pods.FindContainer(&w.Template.Spec, container.Name) == nil
 	gets := has
 	for _, r := range pods.Resources {
-		isBound := r == pods.Memory && n.data.MemoryBinds && has[r].Capacity() < size[r].Capacity()
-		switch {
-		case size[r] == template[r] && !isBound: // The resource is its owner's.
+		isOfOtherTemplate := has[r].MovedTo(template[r]) != has[r]
+		switch least := n.LeastMemory(); {
 		case has[r].Request == 0 && template[r].Request > 0: // Another webhook has removed the request.
+		case r == pods.Memory && isOfOtherTemplate && has[r].Capacity() < least.Capacity():
+			gets[r] = has.Overlaid(pods.Size{pods.Memory: least})[r]
+		case size[r] == template[r]: // The resource is its owner's.
+		case w.Kind == pods.CronJob && template[r].Request > 0 && isOfOtherTemplate: // Somebody has written a size for this one Job.
 		case isInjected && has[r].Request != template[r].Request: // Its injector stands for the template, and has been changed.
 		case size[r].Request >= template[r].Request && has[r].Request > size[r].Request: // A raise takes nothing from a pod that has more.
 		default:

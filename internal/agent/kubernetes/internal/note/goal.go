@@ -50,11 +50,13 @@ func readGoal(stored *kube.Note) (goal Goal) {
 }
 
 func (g Goal) encode() *kube.Goal {
-	requirements := func(size pods.Size) corev1.ResourceRequirements {
-		if size == (pods.Size{}) {
-			return corev1.ResourceRequirements{} // That is left out of the JSON.
-		}
-		return size.Requirements()
+	return &kube.Goal{Size: encodeSize(g.Size), LentCPU: encodeSize(pods.Size{pods.CPU: g.LentCPU}), NeedsRestart: g.NeedsRestart, Revision: g.Revision}
+}
+
+// encodeSize returns a value that is left out of the JSON if the size is empty.
+func encodeSize(size pods.Size) corev1.ResourceRequirements {
+	if size == (pods.Size{}) {
+		return corev1.ResourceRequirements{}
 	}
-	return &kube.Goal{Size: requirements(g.Size), LentCPU: requirements(pods.Size{pods.CPU: g.LentCPU}), NeedsRestart: g.NeedsRestart, Revision: g.Revision}
+	return size.Requirements()
 }

@@ -51,6 +51,9 @@ func Read(w *pods.Workload, container string, now time.Time) Note {
 	if n.stored != nil {
 		n.data, n.goal = *n.stored, readGoal(n.stored)
 		n.storedGoal = n.goal
+		if n.data.MemoryBinds {
+			n = n.RecordLeastMemory(n.Size()[pods.Memory])
+		}
 	}
 	declared := pods.FindContainer(&w.Template.Spec, container)
 	if declared == nil {
@@ -81,6 +84,11 @@ func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
 		}
 		return new(pods.SizeOf(*has).With(r, declared).Requirements())
 	}
+	if r == pods.Memory && n.Size()[r].Exceeds(n.Template()[r]) { // The pods of that template keep their raise.
+		n = n.RecordLeastMemory(n.Size()[r])
+	} else if r == pods.Memory && !n.IsEdited(r) {
+		n = n.RecordLeastMemory(pods.Amount{})
+	}
 	if !n.IsEdited(r) {
 		n.data.Unedited = pods.SizeOf(n.data.Unedited).With(r, n.Template()[r]).Requirements()
 	}
@@ -89,7 +97,7 @@ func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
 	d := &n.data
 	d.Previous, d.Admitted, d.Origin, d.Rollback = replace(d.Previous), replace(d.Admitted), replace(d.Origin), nil
 	if r == pods.Memory {
-		d.LimitAlone, d.MemoryBinds, n.goal.NeedsRestart = false, false, false
+		d.LimitAlone, n.goal.NeedsRestart = false, false
 	}
 	if d.Failure != nil {
 		d.Failure = new(*d.Failure)
@@ -123,7 +131,7 @@ func (n Note) NeedsWrite() bool {
 func (n Note) IsEmpty() bool {
 	d := n.withoutExpired()
 	switch {
-	case n.Size() != n.Template(), d.Origin != nil, len(d.OwnInit) > 0, d.MemoryBinds:
+	case n.Size() != n.Template(), d.Origin != nil, len(d.OwnInit) > 0, n.LeastMemory() != pods.Amount{}:
 		return false
 	case n.HasOwnSize(), n.goal.LentCPU != pods.Amount{}, d.Rollback != nil, d.LimitAlone:
 		return false
@@ -235,6 +243,9 @@ func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 	for _, r := range pods.Resources {
 		n.data.Edited[r] = n.data.Edited[r] && size[r] == before[r]
 	}
+	if size[pods.Memory] != before[pods.Memory] { // It holds for the pods of all templates.
+		n = n.RecordLeastMemory(pods.Amount{})
+	}
 	n.data.Time = metav1.NewTime(n.now)
 	return n.replaceSize(size)
 }
@@ -251,6 +262,9 @@ func (n Note) RecordEdit(r pods.Resource) Note {
 
 // RecordEditRolledOut ends the state that RecordEdit begins.
 func (n Note) RecordEditRolledOut(r pods.Resource) Note {
+	if r == pods.Memory && n.data.Edited[r] {
+		n = n.RecordLeastMemory(pods.Amount{})
+	}
 	n.data.Edited[r] = false
 	if n.data.Edited == [2]bool{} {
 		n.data.Unedited = corev1.ResourceRequirements{}
@@ -261,16 +275,12 @@ func (n Note) RecordEditRolledOut(r pods.Resource) Note {
 // Unedited returns what the template had before such a change. It is empty if the workload had no note then.
 func (n Note) Unedited(r pods.Resource) pods.Amount { return pods.SizeOf(n.data.Unedited)[r] }
 
-// RecordKilledBelowTemplate says that a pod was OOM-killed with less memory than even the template has. New pods then get the noted
-// memory although it is the template's.
-func (n Note) RecordKilledBelowTemplate() Note {
-	n.data.MemoryBinds = true
-	return n
-}
+// LeastMemory returns the least memory for a new pod that does not have the template's, such as one of an earlier revision. It may be empty.
+func (n Note) LeastMemory() pods.Amount { return pods.SizeOf(n.data.Least)[pods.Memory] }
 
-// RecordMemoryTurnedOff ends that, as an edit of the template's memory does.
-func (n Note) RecordMemoryTurnedOff() Note {
-	n.data.MemoryBinds = false
+// RecordLeastMemory replaces that.
+func (n Note) RecordLeastMemory(least pods.Amount) Note {
+	n.data.Least, n.data.MemoryBinds = encodeSize(pods.Size{pods.Memory: least}), false
 	return n
 }
 

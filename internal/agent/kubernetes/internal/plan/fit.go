@@ -112,7 +112,7 @@ func (ft *fitter) fitAllowed(pod *replica, want pods.Size) pods.Size {
 // checkAllowed returns what keeps a pod from an amount, apart from room.
 func (ft *fitter) checkAllowed(pod *replica, r pods.Resource, want, amount pods.Amount) *Action {
 	return cmp.Or(ft.checkNotFailed(pod, r, want), ft.budgets.checkLimitRanges(pod, r, amount), ft.budgets.checkLimitRanges(ft.successor(pod), r, amount),
-		ft.checkInPlace(pod, r, pod.Size[r], amount))
+		ft.checkInPlace(pod, r, pod.Size[r], amount), ft.checkRelease(pod, r, amount))
 }
 
 // fitNote cuts the size that new pods get from the note to what any pod could be replaced with. The last argument is that of newPodSize.

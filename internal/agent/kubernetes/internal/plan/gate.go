@@ -55,6 +55,9 @@ func (g *gate) evict(e eviction) (writes []Write, whyNot string) {
 		leaving.To = node.Name
 	}
 	n := g.note.RecordEviction(note.Eviction{Leaving: leaving, Has: pod.Granted, LacksRoom: g.needsOtherNode(e)})
+	if g.returnsFromEarlierTemplate(pod) {
+		n = n.RecordLeastMemory(g.successorSize(e)[pods.Memory])
+	}
 	probe := ProbeEviction{Pod: pod.Pod, Container: g.Container, Size: g.successorSize(e), NeedsWebhook: g.needsWebhook(e), Serves: g.serves(e)}
 	return slices.Concat([]Write{probe}, g.setNoteIfChanged(n), []Write{EvictPod{Pod: pod.Pod, recorded: &n}}), ""
 }
@@ -89,6 +92,9 @@ func (g *gate) whyNotAllowed(e eviction) string {
 	pod := e.pod
 	if IsHeld(g.Recommendation) {
 		return "its changes are on hold"
+	}
+	if g.Workload.Kind == pods.CronJob {
+		return "its Job would lose its work"
 	}
 	if !e.isHealthy && !g.isSized(pods.Memory) {
 		return "its policy does not size its memory"
@@ -358,7 +364,7 @@ func (g *gate) lastRefusal() string {
 func (g *gate) serves(e eviction) bool { return e.isHealthy || e.pod.Serves(g.now) }
 
 func (g *gate) successorSize(e eviction) pods.Size {
-	size := e.pod.Size.Overlaid(g.nextSize())
+	size := e.pod.Size.Overlaid(g.nextSizeOf(e.pod))
 	if e.takesLentCPU {
 		return g.withLentCPU(size)
 	}
@@ -366,7 +372,7 @@ func (g *gate) successorSize(e eviction) pods.Size {
 }
 
 func (g *gate) needsWebhook(e eviction) bool {
-	return e.takesLentCPU || g.nextSize() != g.note.Template()
+	return e.takesLentCPU || g.nextSizeOf(e.pod) != g.note.Template()
 }
 
 // needsOtherNode reports whether the pod's node has no room for the successor, by the word of its kubelet or by the pods there.

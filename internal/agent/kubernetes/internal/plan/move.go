@@ -50,12 +50,13 @@ func (m *mover) moveKilledPod() *Action {
 
 // lacksNotedMemory reports whether a successor of a pod would have more memory.
 func (m *mover) lacksNotedMemory(pod *replica) bool {
-	if !m.note.IsStored() || m.note.IsRollingOut() || m.note.IsEdited(pods.Memory) {
+	isTemplates := !m.note.IsStored() || m.note.IsEdited(pods.Memory)
+	if m.note.IsRollingOut() || (isTemplates && !m.returnsFromEarlierTemplate(pod)) {
 		return false // The template decides, and its controller replaces the pod.
 	}
 	// A raise in place stops a mebibyte short of a bound, to leave room for nudges. That is not worth an eviction.
 	const mebibyte = 1 << 20
-	return m.nextSize()[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()+mebibyte
+	return m.nextSizeOf(pod)[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()+mebibyte
 }
 
 // isKilledAgain reports whether a pod has just been OOM-killed although it had got all that there was for it.
@@ -88,7 +89,7 @@ func (m *mover) mayGrowInPlace(pod *replica) bool {
 	case pod.Size[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity():
 		return !pod.IsOwnResize() || m.since(pod.OwnResize) < maxResize
 	}
-	gets, _ := m.fitter.fitPod(pod, pod.Size.GrownTo(m.nextSize()))
+	gets, _ := m.fitter.fitPod(pod, pod.Size.GrownTo(m.nextSizeOf(pod)))
 	return gets[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
 }
 

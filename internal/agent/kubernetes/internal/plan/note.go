@@ -25,9 +25,9 @@ func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
 	size, why := k.newPodSizer.newPodSize(asked)
 	n := k.note.RecordSize(k.note.Template().Overlaid(size), k.set.Replicas)
 	if k.isOff(pods.Memory) {
-		n = n.RecordMemoryTurnedOff()
+		n = n.RecordLeastMemory(pods.Amount{})
 	} else if k.findPod(k.isKilledBelowTemplate) != nil {
-		n = n.RecordKilledBelowTemplate()
+		n = n.RecordLeastMemory(n.Size()[pods.Memory])
 	}
 	lacksSize := func(pod *replica) bool { return pod.Granted.IsBelow(n.Size()) }
 	full := k.findPod(func(pod *replica) bool { return pod.constraint.isOnFullNode() && lacksSize(pod) })

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -17,7 +18,7 @@ func Next(s *Snapshot, now time.Time) Decision {
 	}
 	p.note = p.note.RecordGoal(p.nextGoal())
 	if s.Workload.IsAsleep() {
-		return p.conclude(p.sizeNextPods())
+		return p.conclude(p.stepWithoutReplicas())
 	}
 	p.podSizer.choosePodSizes()
 	if s.Recommendation == nil && !s.IsLeaving { // The service may be on hold, or another agent's.
@@ -37,7 +38,7 @@ func first(rules ...func() *Action) *Action {
 	return nil
 }
 
-// sizeNextPods is all that there is to do for a CronJob, or a workload that is scaled to zero.
+// sizeNextPods keeps the note of a workload that has no replicas.
 func (p *planner) sizeNextPods() *Action {
 	switch {
 	case p.isOpen:
@@ -52,10 +53,13 @@ func (p *planner) sizeNextPods() *Action {
 // unblock comes first, because a replica that cannot start is worse than any wrong size, and a resize that is stuck blocks all others
 // of its pod.
 func (p *planner) unblock() *Action {
-	if IsHeld(p.Recommendation) { // Pods that run keep what they have.
-		return first(p.starter.revertField, p.starter.unblockPendingPods, p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes)
+	rules := []func() *Action{
+		p.starter.revertField, p.starter.unblockEarlierTemplate, p.starter.unblockPendingPods, p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes,
 	}
-	return first(p.lender.reclaimLentCPU, p.starter.revertField, p.starter.unblockPendingPods, p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes)
+	if IsHeld(p.Recommendation) { // Pods that run keep what they have.
+		return first(rules...)
+	}
+	return first(slices.Insert(rules, 0, p.lender.reclaimLentCPU)...)
 }
 
 // revive helps the pods that are still down after all that a resize could give them.

@@ -22,7 +22,9 @@ type Set struct {
 	Others int
 	// All has the pods of the workload in any state, also those that have finished.
 	All []*corev1.Pod
-	// idleJobs are the active Jobs of a CronJob that have no pod. The pods of Jobs are no replicas, as the agent leaves them alone.
+	// KilledRuns are the pods of a CronJob's Jobs that go on after an OOM kill. The pods of Jobs are no replicas.
+	KilledRuns []*Replica
+	// idleJobs are the active Jobs of a CronJob that have no pod.
 	idleJobs []string
 }
 
@@ -33,6 +35,9 @@ func NewSet(w *Workload, container string, candidates []corev1.Pod) *Set {
 		pod := &candidates[i]
 		if kind, name := OwnerOf(pod); kind == Job && pod.Status.Phase != corev1.PodFailed {
 			s.idleJobs = slices.DeleteFunc(s.idleJobs, func(job string) bool { return job == name })
+		}
+		if w.Kind == CronJob && IsKilledRun(pod) && FindContainer(&pod.Spec, container) != nil {
+			s.KilledRuns = append(s.KilledRuns, NewReplica(pod, container))
 		}
 		if !w.Owns(pod) {
 			continue
@@ -46,6 +51,7 @@ func NewSet(w *Workload, container string, candidates []corev1.Pod) *Set {
 			s.Replicas = append(s.Replicas, NewReplica(pod, container))
 		}
 	}
+	s.KilledRuns = slices.DeleteFunc(s.KilledRuns, func(pod *Replica) bool { return pod.KillTime().IsZero() }) // It was another container.
 	slices.SortStableFunc(s.Replicas, func(a, b *Replica) int { return cmp.Or(b.KillTime().Compare(a.KillTime()), LeaderLast(a, b)) })
 	return s
 }
@@ -55,6 +61,26 @@ func (s *Set) With(replicas ...*Replica) *Set {
 	other := *s
 	other.Replicas = replicas
 	return &other
+}
+
+// OfKilledRuns returns a set in which those are the replicas.
+func (s *Set) OfKilledRuns() *Set {
+	runs := &Set{Workload: s.Workload, Container: s.Container, Replicas: s.KilledRuns}
+	for _, pod := range s.KilledRuns {
+		runs.All = append(runs.All, pod.Pod)
+	}
+	return runs
+}
+
+// IsKilledRun reports whether a pod belongs to a Job, and goes on although a container was OOM-killed.
+func IsKilledRun(pod *corev1.Pod) bool {
+	if kind, _ := OwnerOf(pod); kind != Job || !kube.IsLive(pod) {
+		return false
+	}
+	return slices.ContainsFunc(kube.LongRunning(&pod.Spec), func(c *corev1.Container) bool {
+		restarts := pod.Spec.RestartPolicy != corev1.RestartPolicyNever || c.RestartPolicy != nil
+		return restarts && !KillTime(kube.StatusOf(pod, c.Name)).IsZero()
+	})
 }
 
 // CountReady returns how many replicas are ready.

@@ -480,7 +480,11 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 			host.Hurry(service.Recommendation.GetService())
 		}
 		again = min(again, action.Revisit)
-		problems, warnings = s.join(problems, action.Problem), s.join(s.join(warnings, action.Warning), s.describeUndoneNote())
+		undoneNote := s.describeUndoneNote()
+		if undoneNote != "" {
+			again = min(again, removalTime/2) // No event says that memory has stopped standing in for it.
+		}
+		problems, warnings = s.join(problems, action.Problem), s.join(s.join(warnings, action.Warning), undoneNote)
 	}
 	k.options.Monitor.SetProblem(fmt.Sprint(key), problems)
 	k.options.Monitor.SetWarning(fmt.Sprint(key), warnings)

@@ -139,7 +139,6 @@ func (s *step) countRemovals(annotation string, value *string) {
 	if removals > toleratedRemovals {
 		pause = min(removalTime<<min(removals-toleratedRemovals-1, 8), longestNotePause)
 		s.actuator.notes.set(keyOf(s.Workload).path(), annotation, value, pause)
-		k.queue.AddAfter(keyOf(s.Workload), pause+time.Second)
 	}
 	k.noteRemovals.Set(key, removals, pause+removalTime)
 	if value == nil {

@@ -234,7 +234,7 @@ func (s *starter) unblockPendingPods() *Action {
 // awaitsNodeWithoutSizing reports whether a pod has no node, and still requests more from the agent although that is turned off.
 func (s *starter) awaitsNodeWithoutSizing(pod *replica) bool {
 	return pod.Spec.NodeName == "" && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		return s.isOff(r) && pod.Size[r].Request > s.nextSize()[r].Request && s.note.HasGiven(r, pod.Size[r])
+		return s.isOff(r) && pod.Size[r].Request > s.nextSize()[r].Request && s.hasOurAmount(pod, r)
 	})
 }
 
@@ -267,7 +267,7 @@ func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
 // hasGivenMoreThan reports whether a pod finds no node, and requests more than a size because of the agent.
 func (fs *facts) hasGivenMoreThan(pod *replica, size pods.Size) bool {
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		return pod.FindsNoRoomFor(r) && pod.Size[r].Request > size[r].Request && fs.note.HasGiven(r, pod.Size[r])
+		return pod.FindsNoRoomFor(r) && pod.Size[r].Request > size[r].Request && fs.hasOurAmount(pod, r)
 	})
 }
 
@@ -294,7 +294,9 @@ func (s *starter) shrinkPending(pod *replica, size pods.Size) []Write {
 	}
 	size = pod.Size.AtMost(pod.Size.Resized(size))
 	keepsMore := func(r pods.Resource) bool {
-		return pod.Total(r, size[r]).Request > s.successor(pod).Total(r, size[r]).Request
+		total := pod.Total(r, size[r]).Request
+		freesNothing := size[r].Request < pod.Size[r].Request && total == pod.Total(r, pod.Size[r]).Request
+		return freesNothing || total > s.successor(pod).Total(r, size[r]).Request
 	}
 	resize := pod.resize(size)
 	if size == pod.Size || slices.ContainsFunc(pods.Resources, keepsMore) || isRefusedResize(s.Rejections[resize.ID()]) {

@@ -163,13 +163,13 @@ func (fs *facts) confirmedCurrent(r pods.Resource) pods.Amount {
 	}
 }
 
-// confirmedTemplate returns what the template has. While an edit rolls out, that is no more than it had, as the API server may be refusing
-// the new amount.
+// confirmedTemplate returns what the template has. While a known edit rolls out, that is no more than it had, as the API server may be
+// refusing the new amount.
 func (fs *facts) confirmedTemplate(r pods.Resource) pods.Amount {
 	switch declared := fs.note.Template()[r]; {
 	case fs.set.Declared() == nil:
 		return pods.Amount{}
-	case fs.note.IsEdited(r):
+	case fs.note.IsEdited(r) && fs.note.Unedited(r).Request > 0:
 		return declared.AtMost(fs.note.Unedited(r))
 	default:
 		return declared

@@ -52,7 +52,7 @@ func TestHoldsAndPausesStopWhatTheAgentDoesOnItsOwn(t *testing.T) {
 			db.run(15 * time.Second)
 			db.confirm()
 			db.addPod("", 1000, 0, nil)
-		}, 20 * time.Second, []string{"nothing", "outage", "reconnect"}},
+		}, 20 * time.Second, []string{"nothing", "hold", "outage", "reconnect"}},
 	} {
 		for stop, change := range stops {
 			t.Run(name+" under "+stop, func(t *testing.T) {

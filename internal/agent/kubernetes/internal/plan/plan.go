@@ -2,7 +2,6 @@ package plan
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -51,15 +50,10 @@ func (p *planner) sizeNextPods() *Action {
 }
 
 // unblock comes first, because a replica that cannot start is worse than any wrong size, and a resize that is stuck blocks all others
-// of its pod.
+// of its pod. All of it only goes back to sizes that have run, so a hold stops none of it.
 func (p *planner) unblock() *Action {
-	rules := []func() *Action{
-		p.starter.revertField, p.starter.unblockEarlierTemplate, p.starter.unblockPendingPods, p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes,
-	}
-	if IsHeld(p.Recommendation) { // Pods that run keep what they have.
-		return first(rules...)
-	}
-	return first(slices.Insert(rules, 0, p.lender.reclaimLentCPU)...)
+	return first(p.lender.reclaimLentCPU, p.starter.revertField, p.starter.unblockEarlierTemplate, p.starter.unblockPendingPods,
+		p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes)
 }
 
 // revive helps the pods that are still down after all that a resize could give them.

@@ -55,8 +55,8 @@ func (s *podSizer) owedMemory(pod *replica) pods.Amount {
 	}
 }
 
-func (s *podSizer) hasOurAmount(pod *replica, r pods.Resource) bool {
-	return pod.HasOwnAmount(r) || s.note.HasGiven(r, pod.Size[r])
+func (fs *facts) hasOurAmount(pod *replica, r pods.Resource) bool {
+	return pod.HasOwnAmount(r) || fs.note.HasGiven(r, pod.Size[r])
 }
 
 // goalOf returns the size of a pod once it has reached the goal. Only a scale-down takes anything away.

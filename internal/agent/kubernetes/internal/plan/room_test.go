@@ -146,7 +146,7 @@ func TestCriticalPodBorrowsARequestOnlyIfTheFreeRoomIsKnown(t *testing.T) {
 	}
 }
 
-func TestPodThatWaitsGetsAllItsCPUFromTheLendersThatAreNotHeld(t *testing.T) {
+func TestLoansReturnForAPodThatWaitsAlsoUnderAHold(t *testing.T) {
 	f := newFleet(t, 1)
 	held, web := f.addApp("shop", "held", nil), f.addApp("shop", "web", nil)
 	held.server.demand, web.server.demand = 1900, 1900
@@ -156,7 +156,7 @@ func TestPodThatWaitsGetsAllItsCPUFromTheLendersThatAreNotHeld(t *testing.T) {
 	f.run(tick)
 	pod := f.addPod("", 1000, 0, nil)
 	f.within(20*time.Second, func() bool { return f.nodeOf(pod) != "" })
-	require.EqualValues(t, 2000, held.cpuRequest())
+	require.EqualValues(t, 500, held.cpuRequest())
 	require.EqualValues(t, 500, web.cpuRequest())
 }
 

@@ -15,7 +15,7 @@ type claimant struct {
 // stake returns the service's loans and claims, and the room that is kept for it.
 func (c *claimant) stake(h History) room.Stake {
 	stake := room.Stake{Kept: h.kept}
-	if IsHeld(c.Recommendation) || IsStopped(c.Agent.Pause) {
+	if IsStopped(c.Agent.Pause) {
 		return stake // It will neither give nor take, so others must not count on that.
 	}
 	for _, pod := range c.pods {

@@ -164,9 +164,9 @@ func drawSurge(t *rapid.T, h *recommender.History) {
 	}
 }
 
-// drawRareFacts adds what few services have: direct reads, an init container of its own size, a canary, and throttling at the cap.
+// drawRareFacts adds what few services have: direct reads, an init container of its own size, a canary, throttling at the cap, and a rollback.
 func drawRareFacts(t *rapid.T, h *recommender.History) {
-	switch rapid.SampledFrom([]string{"", "", "", "direct reads", "init", "canary", "placeholder", "at the cap", "brief runs"}).Draw(t, "rare fact") {
+	switch rapid.SampledFrom([]string{"", "", "", "direct reads", "init", "canary", "placeholder", "at the cap", "brief runs", "rollback"}).Draw(t, "rare fact") {
 	case "direct reads":
 		h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleDirectReads, Time: h.Now.Add(-time.Second), LostPercent: 40})
 	case "init":
@@ -175,6 +175,8 @@ func drawRareFacts(t *rapid.T, h *recommender.History) {
 		makePlaceholder(h)
 	case "brief runs":
 		h.Pods.BriefRuns = true
+	case "rollback":
+		rollBack(h, h.Now.Add(-time.Duration(rapid.IntRange(1, 200).Draw(t, "hours of the bad release"))*time.Hour), h.Current.MemoryBytes)
 	case "canary":
 		h.Pods.CopiedTo = "primary"
 	case "at the cap":

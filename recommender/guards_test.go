@@ -67,6 +67,10 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			kills(guaranteed(h), 64*gib, 1)
 			h.OffersKnown = true
 		}},
+		"rolledBack": {policy: policy{Rule: fixed(usual)}, target: usual, code: "ROLLED_BACK", happens: func(h history) {
+			kills(h, 8*gib, 1)
+			rollBack(h, h.Signals[0].Time.Add(-time.Minute), 8*gib)
+		}},
 		"changeNotApplied": {policy: policy{Rule: fixed(usual)}, target: usual, code: "CHANGE_NOT_APPLIED", happens: func(h history) {
 			resized(h, has(4, 6, 2), sizes{5 * hour: usual})
 			kills(h, 6*gib, 1)

@@ -3,6 +3,7 @@ package recommender
 import (
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -105,11 +106,19 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 		period := abandonedPeriod{release: blamed, from: now.Time, to: h.Releases[i+1].Time, had: before.capacity(size.Memory)}
 		if blamed.ShortBytes > 0 { // Its source tells whose shortages are whose, also of a pod that has just started or is terminating.
 			period.from, period.to = period.from.Add(-resizeTime), period.to.Add(resizeTime)
-			period.othersShort = log.highestShortage(h.Releases[max(0, i-1) : i+2])
+			period.othersShort = log.highestShortage(h.releasesBetween(period.from, period.to))
 		}
 		periods = append(periods, period)
 	}
 	return periods
+}
+
+// releasesBetween returns what has run from one time to another.
+func (h *History) releasesBetween(from, to time.Time) []RunningReleases {
+	after := func(t time.Time) int {
+		return sort.Search(len(h.Releases), func(i int) bool { return h.Releases[i].Time.After(t) })
+	}
+	return h.Releases[max(0, after(from)-1):after(to)]
 }
 
 // highestShortage returns the highest ShortBytes of those of some releases that have not been abandoned.

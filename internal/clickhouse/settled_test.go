@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/follow"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -52,6 +53,7 @@ func newRestless(random *rand.Rand, name string, now time.Time) (r restless) {
 			}
 		}
 		current.Asleep = current.Size.Replicas == 0
+		current.Labels = map[string]string{"team": name, labelname.Releases: fmt.Sprint("v", at.YearDay()/3%5)} // Every fifth is a rollback.
 		if cpu := follow.AmountOf(size.CPU, current.Size, current.Limits); hasCauses && cpu != before {
 			r.targets = append(r.targets, follow.Target{Time: at.Add(-time.Second), Cause: reason.NeedsMoreCPU, Current: before, Goal: cpu})
 		}
@@ -105,10 +107,12 @@ func TestBoundedReadGivesTheAnswerOfTheWholeHistory(t *testing.T) {
 			require.Less(t, len(h.Changes), 260)
 
 			whole := *h
-			whole.Changes = nil
+			whole.Changes, whole.Releases = nil, nil
 			for _, s := range past.sizes {
 				whole.AddChange(recommender.Change{Time: s.Time, Size: s.Size, Limits: s.Limits, Origin: s.Origin})
+				whole.AddReleases(s.Time, s.Labels[labelname.Releases])
 			}
+			require.Len(t, h.Releases, len(whole.Releases))
 			new(model.Causes).Add(whole.Changes, &model.Targets{ByResource: [3]follow.Targets{size.CPU: {Offered: past.targets}}, CompleteAfter: time.Unix(1, 0)})
 			model.AddFacts(h)
 			model.AddFacts(&whole)

@@ -1,0 +1,59 @@
+package kube_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+func TestReleaseOfAPod(t *testing.T) {
+	newPod := func(label, value, image string) *corev1.Pod {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Image: image}}}}
+		pod.Labels = map[string]string{label: value}
+		return pod
+	}
+	require.Equal(t, "5d4f8", kube.ReleaseOf(newPod("pod-template-hash", "5d4f8", "web:1")))
+	require.Equal(t, "5d4f8", kube.ReleaseOf(newPod("rollouts-pod-template-hash", "5d4f8", "web:1")))
+	ofStatefulSet := newPod("controller-revision-hash", "orders-db-5d4f8", "db:1")
+	require.Equal(t, "5d4f8", kube.ReleaseOf(ofStatefulSet))
+	require.True(t, kube.IsOfRelease(ofStatefulSet, []string{kube.ReleaseOfImages([]string{"db:1"})}), "as Prometheus names it")
+
+	run := kube.ReleaseOf(newPod("job-name", "export-1", "export:1"))
+	require.Equal(t, run, kube.ReleaseOf(newPod("job-name", "export-2", "export:1")))
+	require.NotEqual(t, run, kube.ReleaseOf(newPod("job-name", "export-2", "export:2")))
+}
+
+func TestReleasesOfAService(t *testing.T) {
+	killed := []kube.Shortage{{Release: "b", Container: "app", MemoryLimit: 1 << 20}, {Release: "a", Container: "proxy", MemoryLimit: 1 << 20}}
+	for name, test := range map[string]struct {
+		workload       kube.Workload
+		pods           []string // their releases, oldest first
+		previous, want string
+	}{
+		"a canary is killed":          {kube.Workload{Replicas: 2, Shortages: killed}, []string{"a", "b"}, "a", "a,b=1048576"},
+		"the kill outlasts its pod":   {kube.Workload{Replicas: 2}, []string{"a", "b"}, "a,b=1048576", "a,b=1048576"},
+		"the order outlasts the pods": {kube.Workload{Replicas: 2}, []string{"b", "a"}, "a,b", "a,b"},
+		"a rollback":                  {kube.Workload{Replicas: 2}, []string{"a", "a"}, "a,b=1048576", "a"},
+		"the canary is being moved":   {kube.Workload{Replicas: 2}, []string{"a"}, "a,b=1048576", "a,b=1048576"},
+		"a quota refuses the canary":  {kube.Workload{Replicas: 1, WantedReleases: []string{"a", "b"}}, []string{"a"}, "a,b", "a,b"},
+		"a quota refuses a rollback":  {kube.Workload{Replicas: 2, WantedReleases: []string{"a"}}, []string{"a"}, "a,b", "a"},
+		"between two runs":            {kube.Workload{HasJobs: true}, []string{""}, "b=1048576", "b=1048576"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := test.workload
+			for i, release := range test.pods {
+				w.Pods = append(w.Pods, kube.Pod{Release: release, Created: time.Unix(int64(i), 0), Containers: []kube.Container{requesting("app", 64)}})
+			}
+			previous := stored("app", 64)
+			previous.Labels = map[string]string{labelname.Releases: test.previous}
+			allocations := w.Allocations("shop/web", func(string) *tidemarkv1.Allocation { return previous })
+			require.Equal(t, test.want, allocations[0].GetLabels()[labelname.Releases])
+		})
+	}
+}

@@ -195,6 +195,7 @@ CREATE TABLE tidemark.service_allocations
     `updated_at` DateTime64(3, 'UTC') DEFAULT now64(3),
     `since` DateTime64(3, 'UTC') MATERIALIZED if((updated_at >= '2000-01-01') AND (updated_at <= now64(3)), updated_at, now64(3)),
     `arrived_at` DateTime64(3, 'UTC') MATERIALIZED now64(3),
+    `releases` String MATERIALIZED labels['tidemark.dev/releases'] COMMENT 'The releases that have replicas, from the label tidemark.dev/releases.',
     PROJECTION weeks
     (
         SELECT
@@ -1023,4 +1024,4 @@ AS SELECT
 FROM tidemark.service_trouble
 WHERE (metric_name IN ('direct_reads_percent', 'memory_eviction', 'memory_pressure_bytes', 'replica_crash', 'cpu_near_limit_cores', 'cpu_throttled_cores', 'cpu_saturated_cores', 'cpu_starved_cores')) AND (metric_name != 'memory_eviction');
 
-INSERT INTO tidemark.schema_migrations (version) SELECT arrayJoin([2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22]);
+INSERT INTO tidemark.schema_migrations (version) SELECT arrayJoin([2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23]);

@@ -16,8 +16,9 @@ import (
 // Release is one revision of a service's replicas, such as a ReplicaSet.
 type Release struct {
 	Name string
-	// ShortBytes is the highest memory limit at which a replica of it has run out of memory, or was about to. It is 0 if none has.
-	ShortBytes int64
+	// NeedBytes is the highest memory limit at which a replica of it has run out of memory or was about to, or else 0. Beside a later
+	// release that has, it also covers what its replicas use, because the load may be the cause and not that release.
+	NeedBytes int64
 }
 
 // RunningReleases are the releases that have replicas from a time on, the oldest first.
@@ -64,7 +65,7 @@ func newReleaseLog(h *History) releaseLog {
 				// After longer than the Window, the load may have grown, and nothing says that the earlier release would still do.
 				newest, hasRunLately = r.order, now.Time.Sub(r.end) <= Window
 			}
-			r.ShortBytes, r.end, r.rolledBack = max(r.ShortBytes, reported.ShortBytes), time.Time{}, time.Time{}
+			r.NeedBytes, r.end, r.rolledBack = max(r.NeedBytes, reported.NeedBytes), time.Time{}, time.Time{}
 			running = append(running, r)
 		}
 		for _, r := range ordered[min(newest+1, len(ordered)):] {
@@ -83,8 +84,8 @@ type abandonedPeriod struct {
 	from, to time.Time
 	// had is the memory capacity before the release. A shortage below it comes from a scale-down, and would hit any release.
 	had int64
-	// othersShort is the highest limit at which the other releases of that time have been short themselves.
-	othersShort int64
+	// othersNeed is the highest NeedBytes of the other releases of that time.
+	othersNeed int64
 }
 
 // findAbandonedPeriods returns the times in which an abandoned release has run alone, or beside others while it is known to have been short.
@@ -95,18 +96,18 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 		for _, reported := range now.Releases {
 			r := log[reported.Name]
 			isAlone = isAlone && !r.rolledBack.IsZero()
-			if !r.rolledBack.IsZero() && (blamed == nil || r.ShortBytes > blamed.ShortBytes) {
+			if !r.rolledBack.IsZero() && (blamed == nil || r.NeedBytes > blamed.NeedBytes) {
 				blamed = r
 			}
 		}
-		if blamed == nil || (blamed.ShortBytes == 0 && !isAlone) {
+		if blamed == nil || (blamed.NeedBytes == 0 && !isAlone) {
 			continue
 		}
 		before := h.changeAt(blamed.begin.Add(-resizeTime))
 		period := abandonedPeriod{release: blamed, from: now.Time, to: h.Releases[i+1].Time, had: before.capacity(size.Memory)}
-		if blamed.ShortBytes > 0 { // Its source tells whose shortages are whose, also of a pod that has just started or is terminating.
+		if blamed.NeedBytes > 0 { // Its source tells whose shortages are whose, also of a pod that has just started or is terminating.
 			period.from, period.to = period.from.Add(-resizeTime), period.to.Add(resizeTime)
-			period.othersShort = log.highestShortage(h.releasesBetween(period.from, period.to))
+			period.othersNeed = log.highestNeed(h.releasesBetween(period.from, period.to))
 		}
 		periods = append(periods, period)
 	}
@@ -121,12 +122,12 @@ func (h *History) releasesBetween(from, to time.Time) []RunningReleases {
 	return h.Releases[max(0, after(from)-1):after(to)]
 }
 
-// highestShortage returns the highest ShortBytes of those of some releases that have not been abandoned.
-func (log releaseLog) highestShortage(among []RunningReleases) (highest int64) {
+// highestNeed returns the highest NeedBytes of those of some releases that have not been abandoned.
+func (log releaseLog) highestNeed(among []RunningReleases) (highest int64) {
 	for _, now := range among {
 		for _, reported := range now.Releases {
 			if r := log[reported.Name]; r.rolledBack.IsZero() {
-				highest = max(highest, r.ShortBytes)
+				highest = max(highest, r.NeedBytes)
 			}
 		}
 	}
@@ -137,7 +138,7 @@ func (log releaseLog) highestShortage(among []RunningReleases) (highest int64) {
 func (f *facts) abandonedAt(at time.Time, capacity int64) *release {
 	for _, period := range f.abandoned {
 		isWithin := !at.Before(period.from) && at.Before(period.to)
-		isShared := capacity <= period.othersShort || nearly(capacity, period.othersShort)
+		isShared := capacity <= period.othersNeed || nearly(capacity, period.othersNeed)
 		isAfterScaleDown := capacity < period.had && !nearly(capacity, period.had)
 		if isWithin && !isShared && !isAfterScaleDown {
 			return period.release
@@ -204,7 +205,7 @@ func (f *facts) cutAbandonedPeaks() {
 				return slot.Start < p.to.Unix() && slot.Start+slotSeconds > p.from.Unix()
 			}
 			if j := slices.IndexFunc(f.abandoned, overlaps); j >= 0 {
-				cut[slot] = f.abandoned[j].othersShort
+				cut[slot] = f.abandoned[j].othersNeed
 			} else {
 				resident, cache = max(resident, slot.MemoryBytes), max(cache, slot.CacheBytes)
 			}
@@ -238,7 +239,7 @@ func (f *facts) releaseOf(signal Signal) string {
 			continue
 		}
 		candidates++
-		wasShort := r.ShortBytes >= signal.MemoryBytes || nearly(signal.MemoryBytes, r.ShortBytes)
+		wasShort := r.NeedBytes >= signal.MemoryBytes || nearly(signal.MemoryBytes, r.NeedBytes)
 		if wasShort && (found == nil || r.order > found.order) {
 			found = r
 		}
@@ -262,7 +263,7 @@ func (d *Decision) noteEarlierReleases(p *Policy, h *History) {
 	neediest := log[running[0].Name]
 	for _, r := range log {
 		isLater := r.order > log[running[0].Name].order && r.rolledBack.IsZero()
-		needsMore := r.ShortBytes > neediest.ShortBytes || (r.ShortBytes == neediest.ShortBytes && r.order < neediest.order)
+		needsMore := r.NeedBytes > neediest.NeedBytes || (r.NeedBytes == neediest.NeedBytes && r.order < neediest.order)
 		if isLater && needsMore {
 			neediest = r
 		}

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"slices"
 	"strings"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -65,9 +66,58 @@ func releaseOfContainers(containers []corev1.Container) string {
 	return ReleaseOfImages(images)
 }
 
-// releaseLabels lists the releases that have pods, each with the worst shortage that a container has had in it.
-func (w *Workload) releaseLabels(container string, previous map[string]string) map[string]string {
-	var names []string
+const (
+	// firstUsageTime is how long a new pod runs until its usage says something.
+	firstUsageTime = 30 * time.Second
+	// usageStep keeps each sample from changing the label.
+	usageStep = 64 << 20
+)
+
+// AwaitsFirstUsage reports whether a rollback may be under way after an OOM kill, and all pods are too new to show what they need. The
+// labels are those of one of the workload's services.
+func (w *Workload) AwaitsFirstUsage(labels map[string]string) bool {
+	releases := labelname.ParseReleases(labels[labelname.Releases])
+	if w.RunsJobs() || len(releases) < 2 || !slices.ContainsFunc(releases[1:], hasNeed) {
+		return false
+	}
+	return !slices.ContainsFunc(w.Pods, func(pod Pod) bool { return time.Since(pod.Created) >= firstUsageTime })
+}
+
+func hasNeed(r recommender.Release) bool { return r.NeedBytes > 0 }
+
+// ReleasesLabel returns the value of labelname.Releases for a container, given the labels that its service has had so far.
+func (w *Workload) ReleasesLabel(container string, previous map[string]string) string {
+	releases, running := labelname.ParseReleases(previous[labelname.Releases]), w.runningReleases()
+	indexOf := func(name string) int {
+		return slices.IndexFunc(releases, func(r recommender.Release) bool { return r.Name == name })
+	}
+	for _, name := range running {
+		if indexOf(name) < 0 {
+			releases = append(releases, recommender.Release{Name: name})
+		}
+	}
+	for _, shortage := range w.Shortages {
+		if i := indexOf(shortage.Release); i >= 0 && shortage.Container == container {
+			releases[i].NeedBytes = max(releases[i].NeedBytes, WithoutNudges(shortage.MemoryLimit))
+		}
+	}
+	for _, pod := range w.Pods {
+		i, c := indexOf(pod.Release), slices.IndexFunc(pod.Containers, func(c Container) bool { return c.Name == container })
+		if i >= 0 && c >= 0 && slices.ContainsFunc(releases[i+1:], hasNeed) {
+			releases[i].NeedBytes = max(releases[i].NeedBytes, (pod.Containers[c].MemoryUsage+usageStep-1)/usageStep*usageStep)
+		}
+	}
+
+	// The only pod of a release may just be on its way to another node. That is no rollback.
+	mayLackOne := len(w.WantedReleases) == 0 && len(w.Pods) < int(w.Replicas) && !w.RunsJobs()
+	if len(running) > 0 && !mayLackOne && !w.AwaitsFirstUsage(previous) {
+		releases = slices.DeleteFunc(releases, func(r recommender.Release) bool { return !slices.Contains(running, r.Name) })
+	}
+	return labelname.FormatReleases(releases)
+}
+
+// runningReleases returns the names of the releases that have pods or should have, the oldest first. A name may be repeated.
+func (w *Workload) runningReleases() (names []string) {
 	for _, pod := range slices.SortedStableFunc(slices.Values(w.Pods), func(a, b Pod) int { return a.Created.Compare(b.Created) }) {
 		names = append(names, pod.Release)
 	}
@@ -75,25 +125,5 @@ func (w *Workload) releaseLabels(container string, previous map[string]string) m
 	for _, shortage := range w.Shortages {
 		names = append(names, shortage.Release)
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
-
-	// The only pod of a release may just be on its way to another node. That is no rollback.
-	mayLackOne := len(w.WantedReleases) == 0 && len(w.Pods) < int(w.Replicas) && !w.RunsJobs()
-	releases := slices.DeleteFunc(labelname.ParseReleases(previous[labelname.Releases]), func(r recommender.Release) bool {
-		return len(names) > 0 && !mayLackOne && !slices.Contains(names, r.Name)
-	})
-	indexOf := func(name string) int {
-		return slices.IndexFunc(releases, func(r recommender.Release) bool { return r.Name == name })
-	}
-	for _, name := range names {
-		if indexOf(name) < 0 {
-			releases = append(releases, recommender.Release{Name: name})
-		}
-	}
-	for _, shortage := range w.Shortages {
-		if i := indexOf(shortage.Release); i >= 0 && shortage.Container == container {
-			releases[i].ShortBytes = max(releases[i].ShortBytes, WithoutNudges(shortage.MemoryLimit))
-		}
-	}
-	return map[string]string{labelname.Releases: labelname.FormatReleases(releases)}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 }

@@ -57,3 +57,15 @@ func TestReleasesOfAService(t *testing.T) {
 		})
 	}
 }
+
+func TestRollbackWaitsForWhatTheEarlierReleaseUses(t *testing.T) {
+	app := requesting("app", 2048)
+	app.MemoryUsage = 1100 << 20
+	labelAt := func(age time.Duration, previous string) string {
+		w := kube.Workload{Replicas: 1, Pods: []kube.Pod{{Release: "a", Created: time.Now().Add(-age), Containers: []kube.Container{app}}}}
+		return w.ReleasesLabel("app", map[string]string{labelname.Releases: previous})
+	}
+	require.Equal(t, "a=1207959552,b=1073741824", labelAt(0, "a,b=1073741824"))
+	require.Equal(t, "a=1207959552", labelAt(time.Hour, "a,b=1073741824"))
+	require.Equal(t, "a", labelAt(0, "a,b"), "nothing was killed")
+}

@@ -9,8 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Releases lists the releases that have replicas, the oldest first, such as "5d4f8,7c9b6=1073741824". The number is the highest memory
-// limit, in bytes, at which a replica of that release has run out of memory or was about to.
+// Releases lists the releases that have replicas, the oldest first, such as "5d4f8,7c9b6=1073741824". The number is the NeedBytes of
+// a recommender.Release.
 const Releases = OwnPrefix + "releases"
 
 // maxReleases is how many of them count. Those are the last ones.
@@ -28,7 +28,7 @@ func ParseReleases(text string) (releases []recommender.Release) {
 			return nil
 		}
 		if !slices.ContainsFunc(releases, func(r recommender.Release) bool { return r.Name == name }) {
-			releases = append(releases, recommender.Release{Name: name, ShortBytes: Amount(amount)})
+			releases = append(releases, recommender.Release{Name: name, NeedBytes: Amount(amount)})
 		}
 	}
 	return releases
@@ -39,8 +39,8 @@ func FormatReleases(releases []recommender.Release) string {
 	var entries []string
 	for _, r := range releases[max(0, len(releases)-maxReleases):] {
 		entry := r.Name
-		if r.ShortBytes > 0 {
-			entry += "=" + strconv.FormatInt(r.ShortBytes, 10)
+		if r.NeedBytes > 0 {
+			entry += "=" + strconv.FormatInt(r.NeedBytes, 10)
 		}
 		entries = append(entries, entry)
 	}

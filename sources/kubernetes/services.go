@@ -189,7 +189,7 @@ func (s *source) nameLocked(ref kube.Ref) {
 	s.staleSetLocked(name).workloads[ref] = w
 }
 
-// updateSetLocked computes the services of a service set. The result is not final while it leaves out a new pod.
+// updateSetLocked computes the services of a service set. The result is not final while it leaves out a new pod, or waits for its usage.
 func (s *source) updateSetLocked(name string) (isFinal bool) {
 	isFinal = true
 	set := s.sets[name]
@@ -202,7 +202,7 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 		for _, a := range w.Allocations(name, set.previous) {
 			a.Conflict, a.Source = cmp.Or(conflict, a.GetConflict()), s.name
 			s.addFactsLocked(a, w.Ref, set)
-			exists[a.GetService()] = true
+			exists[a.GetService()], isFinal = true, isFinal && !w.AwaitsFirstUsage(a.GetLabels())
 			s.setAllocationLocked(set, a, w.Ref)
 			s.noteSettingLocked(set.services[a.GetService()], w.Ref)
 		}

@@ -16,9 +16,10 @@ import (
 // Release is one revision of a service's replicas, such as a ReplicaSet.
 type Release struct {
 	Name string
-	// NeedBytes is the highest memory limit at which a replica of it has run out of memory or was about to, or else 0. Beside a later
-	// release that has, it also covers what its replicas use, because the load may be the cause and not that release.
-	NeedBytes int64
+	// ShortBytes is the highest memory limit at which a replica of it has run out of memory or was about to, or else 0.
+	ShortBytes int64
+	// UsedBytes is the most that a replica of it has used beside another release that was short, since the load may have caused that.
+	UsedBytes int64
 }
 
 // RunningReleases are the releases that have replicas from a time on, the oldest first.
@@ -65,7 +66,8 @@ func newReleaseLog(h *History) releaseLog {
 				// After longer than the Window, the load may have grown, and nothing says that the earlier release would still do.
 				newest, hasRunLately = r.order, now.Time.Sub(r.end) <= Window
 			}
-			r.NeedBytes, r.end, r.rolledBack = max(r.NeedBytes, reported.NeedBytes), time.Time{}, time.Time{}
+			r.ShortBytes, r.UsedBytes = max(r.ShortBytes, reported.ShortBytes), max(r.UsedBytes, reported.UsedBytes)
+			r.end, r.rolledBack = time.Time{}, time.Time{}
 			running = append(running, r)
 		}
 		for _, r := range ordered[min(newest+1, len(ordered)):] {
@@ -84,7 +86,7 @@ type abandonedPeriod struct {
 	from, to time.Time
 	// had is the memory capacity before the release. A shortage below it comes from a scale-down, and would hit any release.
 	had int64
-	// othersNeed is the highest NeedBytes of the other releases of that time.
+	// othersNeed is the most that the other releases of that time were short at or have used.
 	othersNeed int64
 }
 
@@ -96,16 +98,16 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 		for _, reported := range now.Releases {
 			r := log[reported.Name]
 			isAlone = isAlone && !r.rolledBack.IsZero()
-			if !r.rolledBack.IsZero() && (blamed == nil || r.NeedBytes > blamed.NeedBytes) {
+			if !r.rolledBack.IsZero() && (blamed == nil || r.ShortBytes > blamed.ShortBytes) {
 				blamed = r
 			}
 		}
-		if blamed == nil || (blamed.NeedBytes == 0 && !isAlone) {
+		if blamed == nil || (blamed.ShortBytes == 0 && !isAlone) {
 			continue
 		}
 		before := h.changeAt(blamed.begin.Add(-resizeTime))
 		period := abandonedPeriod{release: blamed, from: now.Time, to: h.Releases[i+1].Time, had: before.capacity(size.Memory)}
-		if blamed.NeedBytes > 0 { // Its source tells whose shortages are whose, also of a pod that has just started or is terminating.
+		if blamed.ShortBytes > 0 { // Its source tells whose shortages are whose, also of a pod that has just started or is terminating.
 			period.from, period.to = period.from.Add(-resizeTime), period.to.Add(resizeTime)
 			period.othersNeed = log.highestNeed(h.releasesBetween(period.from, period.to))
 		}
@@ -122,12 +124,12 @@ func (h *History) releasesBetween(from, to time.Time) []RunningReleases {
 	return h.Releases[max(0, after(from)-1):after(to)]
 }
 
-// highestNeed returns the highest NeedBytes of those of some releases that have not been abandoned.
+// highestNeed returns the most that some releases were short at or have used. It leaves out those that have been abandoned.
 func (log releaseLog) highestNeed(among []RunningReleases) (highest int64) {
 	for _, now := range among {
 		for _, reported := range now.Releases {
 			if r := log[reported.Name]; r.rolledBack.IsZero() {
-				highest = max(highest, r.NeedBytes)
+				highest = max(highest, r.ShortBytes, r.UsedBytes)
 			}
 		}
 	}
@@ -239,7 +241,7 @@ func (f *facts) releaseOf(signal Signal) string {
 			continue
 		}
 		candidates++
-		wasShort := r.NeedBytes >= signal.MemoryBytes || nearly(signal.MemoryBytes, r.NeedBytes)
+		wasShort := r.ShortBytes >= signal.MemoryBytes || nearly(signal.MemoryBytes, r.ShortBytes)
 		if wasShort && (found == nil || r.order > found.order) {
 			found = r
 		}
@@ -263,7 +265,7 @@ func (d *Decision) noteEarlierReleases(p *Policy, h *History) {
 	neediest := log[running[0].Name]
 	for _, r := range log {
 		isLater := r.order > log[running[0].Name].order && r.rolledBack.IsZero()
-		needsMore := r.NeedBytes > neediest.NeedBytes || (r.NeedBytes == neediest.NeedBytes && r.order < neediest.order)
+		needsMore := r.ShortBytes > neediest.ShortBytes || (r.ShortBytes == neediest.ShortBytes && r.order < neediest.order)
 		if isLater && needsMore {
 			neediest = r
 		}

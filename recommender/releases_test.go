@@ -33,7 +33,7 @@ func (c *container) run(names ...string) {
 			}
 		}
 		if isShort {
-			release.NeedBytes = c.capacity()
+			release.ShortBytes = c.capacity()
 		}
 		now.Releases = append(now.Releases, release)
 	}
@@ -171,7 +171,7 @@ func TestSizeThatWasNeverRaisedSaysWhyItsRescueHasEnded(t *testing.T) {
 }
 
 // rollBack has a release run from a time on, be short of memory, and be rolled back just now.
-func rollBack(h *recommender.History, begin time.Time, needBytes int64) {
-	good, bad := []recommender.Release{{Name: "good"}}, []recommender.Release{{Name: "bad", NeedBytes: needBytes}}
+func rollBack(h *recommender.History, begin time.Time, shortBytes int64) {
+	good, bad := []recommender.Release{{Name: "good"}}, []recommender.Release{{Name: "bad", ShortBytes: shortBytes}}
 	h.Releases = []recommender.RunningReleases{{Time: begin.Add(-day), Releases: good}, {Time: begin, Releases: bad}, {Time: h.Now, Releases: good}}
 }

@@ -76,14 +76,17 @@ const (
 // AwaitsFirstUsage reports whether a rollback may be under way after an OOM kill, and all pods are too new to show what they need. The
 // labels are those of one of the workload's services.
 func (w *Workload) AwaitsFirstUsage(labels map[string]string) bool {
-	releases := labelname.ParseReleases(labels[labelname.Releases])
-	if w.RunsJobs() || len(releases) < 2 || !slices.ContainsFunc(releases[1:], hasNeed) {
+	return w.awaitsFirstUsage(labelname.ParseReleases(labels[labelname.Releases]))
+}
+
+func (w *Workload) awaitsFirstUsage(releases []recommender.Release) bool {
+	if w.RunsJobs() || len(releases) < 2 || !slices.ContainsFunc(releases, wasShort) {
 		return false
 	}
 	return !slices.ContainsFunc(w.Pods, func(pod Pod) bool { return time.Since(pod.Created) >= firstUsageTime })
 }
 
-func hasNeed(r recommender.Release) bool { return r.NeedBytes > 0 }
+func wasShort(r recommender.Release) bool { return r.ShortBytes > 0 }
 
 // ReleasesLabel returns the value of labelname.Releases for a container, given the labels that its service has had so far.
 func (w *Workload) ReleasesLabel(container string, previous map[string]string) string {
@@ -98,19 +101,20 @@ func (w *Workload) ReleasesLabel(container string, previous map[string]string) s
 	}
 	for _, shortage := range w.Shortages {
 		if i := indexOf(shortage.Release); i >= 0 && shortage.Container == container {
-			releases[i].NeedBytes = max(releases[i].NeedBytes, WithoutNudges(shortage.MemoryLimit))
+			releases[i].ShortBytes = max(releases[i].ShortBytes, WithoutNudges(shortage.MemoryLimit))
 		}
 	}
 	for _, pod := range w.Pods {
 		i, c := indexOf(pod.Release), slices.IndexFunc(pod.Containers, func(c Container) bool { return c.Name == container })
-		if i >= 0 && c >= 0 && slices.ContainsFunc(releases[i+1:], hasNeed) {
-			releases[i].NeedBytes = max(releases[i].NeedBytes, (pod.Containers[c].MemoryUsage+usageStep-1)/usageStep*usageStep)
+		isOtherAndWasShort := func(r recommender.Release) bool { return r.Name != pod.Release && wasShort(r) }
+		if i >= 0 && c >= 0 && slices.ContainsFunc(releases, isOtherAndWasShort) {
+			releases[i].UsedBytes = max(releases[i].UsedBytes, (pod.Containers[c].MemoryUsage+usageStep-1)/usageStep*usageStep)
 		}
 	}
 
 	// The only pod of a release may just be on its way to another node. That is no rollback.
 	mayLackOne := len(w.WantedReleases) == 0 && len(w.Pods) < int(w.Replicas) && !w.RunsJobs()
-	if len(running) > 0 && !mayLackOne && !w.AwaitsFirstUsage(previous) {
+	if len(running) > 0 && !mayLackOne && !w.awaitsFirstUsage(releases) {
 		releases = slices.DeleteFunc(releases, func(r recommender.Release) bool { return !slices.Contains(running, r.Name) })
 	}
 	return labelname.FormatReleases(releases)

@@ -65,7 +65,8 @@ func TestRollbackWaitsForWhatTheEarlierReleaseUses(t *testing.T) {
 		w := kube.Workload{Replicas: 1, Pods: []kube.Pod{{Release: "a", Created: time.Now().Add(-age), Containers: []kube.Container{app}}}}
 		return w.ReleasesLabel("app", map[string]string{labelname.Releases: previous})
 	}
-	require.Equal(t, "a=1207959552,b=1073741824", labelAt(0, "a,b=1073741824"))
-	require.Equal(t, "a=1207959552", labelAt(time.Hour, "a,b=1073741824"))
+	require.Equal(t, "a~1207959552,b=1073741824", labelAt(0, "a,b=1073741824"))
+	require.Equal(t, "b=1073741824,a~1207959552", labelAt(0, "b=1073741824"), "the rollback follows a finished release")
+	require.Equal(t, "a~1207959552", labelAt(time.Hour, "a,b=1073741824"))
 	require.Equal(t, "a", labelAt(0, "a,b"), "nothing was killed")
 }

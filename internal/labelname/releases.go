@@ -9,8 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Releases lists the releases that have replicas, the oldest first, such as "5d4f8,7c9b6=1073741824". The number is the NeedBytes of
-// a recommender.Release.
+// Releases lists the releases that have replicas, the oldest first, such as "5d4f8~134217728,7c9b6=1073741824". The number after "=" is
+// the ShortBytes of a recommender.Release, and the one after "~" its UsedBytes.
 const Releases = OwnPrefix + "releases"
 
 // maxReleases is how many of them count. Those are the last ones.
@@ -23,12 +23,13 @@ var releaseName = regexp.MustCompile(`^[\w.+-]{1,63}$`)
 func ParseReleases(text string) (releases []recommender.Release) {
 	entries := strings.Split(text, ",")
 	for _, entry := range entries[max(0, len(entries)-maxReleases):] {
-		name, amount, _ := strings.Cut(strings.TrimSpace(entry), "=")
+		entry, used, _ := strings.Cut(strings.TrimSpace(entry), "~")
+		name, short, _ := strings.Cut(entry, "=")
 		if !releaseName.MatchString(name) {
 			return nil
 		}
 		if !slices.ContainsFunc(releases, func(r recommender.Release) bool { return r.Name == name }) {
-			releases = append(releases, recommender.Release{Name: name, NeedBytes: Amount(amount)})
+			releases = append(releases, recommender.Release{Name: name, ShortBytes: Amount(short), UsedBytes: Amount(used)})
 		}
 	}
 	return releases
@@ -39,8 +40,11 @@ func FormatReleases(releases []recommender.Release) string {
 	var entries []string
 	for _, r := range releases[max(0, len(releases)-maxReleases):] {
 		entry := r.Name
-		if r.NeedBytes > 0 {
-			entry += "=" + strconv.FormatInt(r.NeedBytes, 10)
+		if r.ShortBytes > 0 {
+			entry += "=" + strconv.FormatInt(r.ShortBytes, 10)
+		}
+		if r.UsedBytes > 0 {
+			entry += "~" + strconv.FormatInt(r.UsedBytes, 10)
 		}
 		entries = append(entries, entry)
 	}

@@ -53,6 +53,9 @@ func TestKilledServiceGetsMoreMemoryAtOnce(t *testing.T) {
 		had := capacityIn(h.Current, h.Limits)
 		isKill := rapid.Bool().Draw(t, "killed") || len(h.Settings) > 0 // More memory does not end the refusals of a fixed setting.
 		h.Signals = append(h.Signals, recommender.Signal{Time: h.Now.Add(-time.Second), Kill: isKill, MemoryBytes: had})
+		if len(h.Releases) > 0 { // The signal is from the release that runs.
+			h.Releases[len(h.Releases)-1].Releases[0].ShortBytes = had
+		}
 
 		d := recommender.Decide(p, h)
 

@@ -193,13 +193,13 @@ func (f *facts) forgetAbandonedReleases() {
 	f.cutAbandonedPeaks()
 }
 
-// cutAbandonedPeaks lowers the memory usage of those periods to the highest of all other times. A slot has only the busiest replica, so
-// it does not tell what the other releases have used meanwhile.
+// cutAbandonedPeaks lowers the memory usage of those periods to what was usual at other times. A slot has only the busiest replica, so it
+// does not tell what the other releases have used meanwhile.
 func (f *facts) cutAbandonedPeaks() {
 	h := f.history
 	h.OlderUsage, h.Usage = slices.Clone(h.OlderUsage), slices.Clone(h.Usage)
-	var resident, cache int64
-	cut := map[*Slot]int64{} // the least to which each may fall
+	var highest, resident, cache int64 // The highest may be an odd row, which a copy would confirm, so resident is the second highest.
+	cut := map[*Slot]int64{}           // the least to which each may fall
 	for _, slots := range [][]Slot{h.OlderUsage, h.Usage} {
 		for i := range slots {
 			slot := &slots[i]
@@ -209,7 +209,8 @@ func (f *facts) cutAbandonedPeaks() {
 			if j := slices.IndexFunc(f.abandoned, overlaps); j >= 0 {
 				cut[slot] = f.abandoned[j].othersNeed
 			} else {
-				resident, cache = max(resident, slot.MemoryBytes), max(cache, slot.CacheBytes)
+				highest, resident = max(highest, slot.MemoryBytes), max(resident, min(highest, slot.MemoryBytes))
+				cache = max(cache, slot.CacheBytes)
 			}
 		}
 	}

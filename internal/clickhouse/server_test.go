@@ -136,6 +136,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	labels := map[string]string{
 		labelname.Autoscaler: "hpa", labelname.AutoscaledBy: "cpu,memory", labelname.CPUDataMissing: "a", labelname.MemoryDataMissing: "b",
 		labelname.Group:             "small",
+		labelname.Releases:          "a~1,b=2",
 		labelname.AutoscalerFollows: "true",
 		labelname.Stateful:          "true", labelname.SharedDataMissing: "c", labelname.PressureDataMissing: "d", labelname.SettingFollows: "true",
 		labelname.PodLevelResources: "true", labelname.InitKilled: "restore", labelname.SlowCPUResize: labelname.PinnedCores,
@@ -174,9 +175,10 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 			LowPriority: true, UnknownPriority: true, Undersized: "b-1", UndersizedUntil: now.UTC(), Adopted: [2]time.Time{now.UTC(), now.UTC()},
 			Reserved: [2]recommender.Reservation{{InitContainer: "restore", Amount: 200}, {InitContainer: "restore", Amount: 300}},
 		},
-		Starts: []time.Time{now},
-		Advice: &recommender.Advice{Time: now, Size: gib(7, 8, 9), Message: "because"},
-		Group:  "small", Groups: map[string]*recommender.History{}, // those are stored as services of their own
+		Releases: []recommender.RunningReleases{{Time: now, Releases: []recommender.Release{{Name: "a", UsedBytes: 1}, {Name: "b", ShortBytes: 2}}}},
+		Starts:   []time.Time{now},
+		Advice:   &recommender.Advice{Time: now, Size: gib(7, 8, 9), Message: "because"},
+		Group:    "small", Groups: map[string]*recommender.History{}, // those are stored as services of their own
 	}
 	forGroup := recommender.Advice{Time: now, Size: size.Size{Replicas: 2}, Message: "busy", ForGroup: true}
 	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], forGroup, want.Autoscaler, want.Settings[0], want.Pods} {

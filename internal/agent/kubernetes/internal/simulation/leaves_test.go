@@ -123,9 +123,9 @@ func (r *trial) canReturnCPU(s *service, pod *corev1.Pod) bool {
 	return r.canResize(pod, size)
 }
 
-// lastingCPU returns the highest request that a pod may have without a loan.
+// lastingCPU returns the highest request that a pod may have without a loan. At a rollback it may come with that of the abandoned release.
 func (r *trial) lastingCPU(s *service, pod *corev1.Pod) int64 {
-	return max(r.origins[pod.UID].declared.CPURequest, r.templateSize(s).CPURequest, s.answers.lastingCPU)
+	return max(r.origins[pod.UID].declared.CPURequest, r.templateSize(s).CPURequest, s.answers.lastingCPU, r.origins[pod.UID].followsCPU)
 }
 
 // canResize reports whether the API server and the kubelet would give the main container of a pod a size at once.

@@ -70,13 +70,19 @@ func largest(sizes ...sim.Size) (most sim.Size) {
 type origin struct {
 	declared sim.Size // for its main container, in the template that it came from
 	spec     *corev1.PodSpec
+	// followsCPU is the CPU request that it came with, if that is the one in the template of another pod which ran at that time.
+	followsCPU int64
 }
 
 // origins are by pod.
 type origins map[types.UID]origin
 
 func (r *trial) recordOrigin(s *service, pod *corev1.Pod) {
-	r.origins[pod.UID] = origin{declared: r.declaredFor(s, pod), spec: &pod.Spec}
+	o, cpu := origin{declared: r.declaredFor(s, pod), spec: &pod.Spec}, sizeOf(&pod.Spec).CPURequest
+	if slices.ContainsFunc(r.pods(s.manifest), func(other *corev1.Pod) bool { return r.origins[other.UID].declared.CPURequest == cpu }) {
+		o.followsCPU = cpu
+	}
+	r.origins[pod.UID] = o
 }
 
 // rightsCheck is the guarantee "Lends no rights". A resize and a change of a template are made with the agent's rights. What the webhook

@@ -96,7 +96,7 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
 		p.MinHours, p.Modes, p.Max = nil, recommender.Modes{}, size.Size{}
-		h.Pins, h.Autoscaler = nil, recommender.Autoscaler{}
+		h.Pins, h.Releases, h.Autoscaler = nil, nil, recommender.Autoscaler{} // A rollback is a plan that ends, too.
 		if slices.ContainsFunc(recommender.Authors(p, h), func(authors [3]recommender.Author) bool { return slices.Contains(authors[:], recommender.AuthorPlan) }) {
 			t.Skip("an earlier plan may still be under way")
 		}

@@ -42,7 +42,7 @@ func TestUpUsesOrRefusesEveryFlagOfServer(t *testing.T) {
 	values := map[reflect.Kind]string{
 		reflect.Bool: "true", reflect.Int: "7", reflect.Int64: "7s", reflect.Float64: "7", reflect.String: "127.0.0.1:7", reflect.Slice: "127.0.0.1:7",
 	}
-	special := map[string]string{"brake": "7%", "currency": "EUR", "external-url": "https://example.com/tidemark"}
+	special := map[string]string{"brake": "7%", "currency": "EUR", "default-mode": "enforce", "external-url": "https://example.com/tidemark"}
 	for _, flag := range parsed.Selected().Flags {
 		setting := "--" + flag.Name + "=" + cmp.Or(special[flag.Name], values[flag.Target.Kind()])
 		server, _ := parse("server", "--clickhouse-addr=127.0.0.1:1", setting)

@@ -7,14 +7,13 @@
 package tidemarkv1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -447,7 +446,8 @@ type Workload struct {
 	// Empty if the cluster has not been given a name.
 	Cluster   string `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// As Kubernetes spells it, such as "StatefulSet".
+	// As Kubernetes spells it, such as "StatefulSet". A custom kind with the name of a built-in one has its API group behind it, such as
+	// "StatefulSet.apps.kruise.io".
 	Kind      string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
 	Name      string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	Container string `protobuf:"bytes,5,opt,name=container,proto3" json:"container,omitempty"`

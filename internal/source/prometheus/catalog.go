@@ -29,6 +29,9 @@ type service struct {
 	yielded  bool            // another source reports its sizes and kills
 	collides bool            // another workload has its name, so its usage is not read
 	missing  []missingSeries // set by seriesChecker.hold
+
+	// releaseChanges are those within the read, from the one in force on. Most services have none.
+	releaseChanges []releaseChange
 }
 
 // catalog maps containers to services. It remembers what is stored, and which other sources are alive. It is safe for concurrent

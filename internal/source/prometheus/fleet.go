@@ -227,11 +227,12 @@ type workload struct {
 type pod struct {
 	created             time.Time
 	live                bool
-	firstLive, lastLive time.Time // within the window; known only if its workload counts pods
+	firstLive, lastLive time.Time // within the window; known only after readLives
 	listed              bool      // kube_pod_container_info names its containers
 	wasRaised           bool      // its CPU, in place; known only while it starts
 	templateHash        string    // known only for the pod of a ReplicaSet
 	images              []string
+	shortages           []kube.Shortage
 	containers          map[string]*kube.Container
 	boosted             []string         // the containers whose kubelet keeps their startup boost
 	inits               []kube.Container // those that run once
@@ -527,27 +528,6 @@ func (f *fleet) markOwnersLimits(signals []signal) {
 			w.Killed[i].AtOwnersLimit = slices.ContainsFunc(w.pods, func(id podID) bool {
 				return id.name == killed.Pod && unchanged[containerID{id, killed.Container}]
 			})
-		}
-	}
-}
-
-// release returns the name of the pod's release. By default, kube-state-metrics does not export the labels that have it.
-func (p *pod) release() string { return cmp.Or(p.templateHash, kube.ReleaseOfImages(p.images)) }
-
-// addShortages tells the workloads which of their releases the OOM kills among some signals belong to.
-func (f *fleet) addShortages(signals []signal) {
-	byPod := map[podID][]kube.Shortage{}
-	for _, signal := range signals {
-		id := f.leaderOf(signal.container)
-		if p := f.pods[id.pod]; p != nil && p.containers[id.name] != nil && signal.kind != evictions {
-			c, had := p.containers[id.name], signal.timeline.memoryAt(signal.earliest, model.Service{})
-			shortage := kube.Shortage{Release: p.release(), Container: id.name, MemoryLimit: cmp.Or(had.Limit, c.MemoryLimit, c.MemoryRequest)}
-			byPod[id.pod] = append(byPod[id.pod], shortage)
-		}
-	}
-	for _, w := range f.workloads {
-		for _, id := range w.pods {
-			w.Shortages = append(w.Shortages, byPod[id]...)
 		}
 	}
 }

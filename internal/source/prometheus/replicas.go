@@ -105,14 +105,9 @@ func (p *Prometheus) countPods(ctx context.Context, f *fleet) error {
 			}
 		}
 	}
-	span := promapi.Range{Start: f.to.Add(-f.window()).Truncate(replicaResolution), End: f.to.Truncate(replicaResolution), Step: replicaResolution}
-	answers, err := p.askAboutPods(ctx, pods, map[string]string{livePods: livePodsQuery(f.scrape)}, span, 0)
-	if err != nil {
+	if err := p.readLives(ctx, f, pods); err != nil {
 		return err
 	}
-	f.eachPod(answers[livePods], func(p *pod, series *model.SampleStream) {
-		p.firstLive, p.lastLive = series.Values[0].Timestamp.Time(), series.Values[len(series.Values)-1].Timestamp.Time()
-	})
 	for _, w := range f.workloads {
 		if !w.countsPods() {
 			continue
@@ -168,22 +163,42 @@ func (p *Prometheus) countRunSamples(ctx context.Context, f *fleet) {
 	}
 }
 
+// readLives finds out from when to when the pods with some names were alive.
+func (p *Prometheus) readLives(ctx context.Context, f *fleet, pods []string) error {
+	span := promapi.Range{Start: f.to.Add(-f.window()).Truncate(replicaResolution), End: f.to.Truncate(replicaResolution), Step: replicaResolution}
+	answers, err := p.askAboutPods(ctx, pods, map[string]string{livePods: livePodsQuery(f.scrape)}, span, 0)
+	if err != nil {
+		return err
+	}
+	f.eachPod(answers[livePods], func(p *pod, series *model.SampleStream) {
+		p.firstLive, p.lastLive = series.Values[0].Timestamp.Time(), series.Values[len(series.Values)-1].Timestamp.Time()
+	})
+	return nil
+}
+
+// lifeOf returns when a pod has started and ended, at the latest at the end of the read. One that no scrape has seen alive ran for a moment.
+func (f *fleet) lifeOf(p *pod) (start, end time.Time) {
+	start = f.to
+	for _, t := range []time.Time{p.created, p.firstLive} {
+		if !t.IsZero() {
+			start = earlier(start, t)
+		}
+	}
+	if p.live {
+		return start, f.to
+	}
+	return start, earlier(later(start, p.lastLive).Add(replicaResolution), f.to)
+}
+
 // livePodsOf returns how the number of a workload's live pods changed, oldest first.
 func (f *fleet) livePodsOf(w *workload) []replicaChange {
 	var events []replicaChange // +1 and -1
 	for _, id := range w.pods {
 		p := f.pods[id]
-		start := f.to
-		for _, t := range []time.Time{p.created, p.firstLive} {
-			if !t.IsZero() {
-				start = earlier(start, t)
-			}
-		}
-		switch {
+		switch start, end := f.lifeOf(p); {
 		case p.live:
 			events = append(events, replicaChange{start, 1})
-		case start.Before(f.to): // a pod that no scrape has seen alive ran for a moment
-			end := earlier(later(start, p.lastLive).Add(replicaResolution), f.to)
+		case start.Before(f.to):
 			events = append(events, replicaChange{start, 1}, replicaChange{end, -1})
 		}
 	}

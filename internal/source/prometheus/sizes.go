@@ -148,6 +148,9 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 	f.markOwnersLimits(signals)
 	f.addShortages(signals)
 	r.catalog.assign(f)
+	if err := r.readReleaseChanges(ctx, f); err != nil {
+		return err
+	}
 	resized, err := r.readResizeTimes(ctx, f)
 	if err != nil { // The query may be too large for Prometheus, and sizes and kills must not depend on it.
 		r.Logger.WarnContext(ctx, "cannot read the times of resizes in place, so they may be dated too early", "error", err)
@@ -320,8 +323,13 @@ func (r *stateReader) queueRow(row model.Service, since time.Time) {
 	}
 }
 
-// queueRowOf is queueRow, except that the row of a yielded service is only a part of its past.
+// queueRowOf queues a row of a service, after the changes of its releases that have come before.
 func (r *stateReader) queueRowOf(s *service, row model.Service, since time.Time) {
+	r.queueAnyRow(s, r.queueReleaseChanges(s, row, since), since)
+}
+
+// queueAnyRow is queueRow, except that the row of a yielded service is only a part of its past.
+func (r *stateReader) queueAnyRow(s *service, row model.Service, since time.Time) {
 	if !s.yielded {
 		r.queueRow(row, since)
 	} else if !row.Equal(r.catalog.sizeBefore(s)) {

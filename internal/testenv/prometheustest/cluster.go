@@ -20,6 +20,7 @@ type Workload struct {
 	UsedCPU, UsedMemory   float64 // what each replica uses, besides some page cache
 	Killed                time.Time
 	Revision              int       // a new one has new pods
+	Rollouts              int       // tells the pods of a revision that has come back from its earlier ones
 	Started               time.Time // when the pods of the revision started
 	SideCar               bool      // the pods have other containers, which use more, and series of the pod as a whole
 	MemoryLimit           float64   // 0 for none
@@ -211,7 +212,7 @@ func (w *Workload) pods() []string {
 		case "CronJob":
 			pods[i] = fmt.Sprintf("%s-pod%d", w.job(), i)
 		default:
-			pods[i] = fmt.Sprintf("%s-rev%d-pod%d", w.Name, w.Revision, i)
+			pods[i] = fmt.Sprintf("%s-rev%d-pod%d", w.Name, w.Revision, w.Rollouts*w.Replicas+i)
 		}
 	}
 	return pods

@@ -66,6 +66,18 @@ func releaseOfContainers(containers []corev1.Container) string {
 	return ReleaseOfImages(images)
 }
 
+// typicalPodsFirst orders the pods by how well they show the size of the service. Newer ones come first, unless their release has needed
+// more memory than another. Its raises would otherwise become the size of the healthy replicas.
+func (w *Workload) typicalPodsFirst(previous map[string]string) []Pod {
+	short := map[string]int64{}
+	for _, release := range labelname.ParseReleases(previous[labelname.Releases]) {
+		short[release.Name] = release.ShortBytes
+	}
+	return slices.SortedStableFunc(slices.Values(w.Pods), func(a, b Pod) int {
+		return cmp.Or(cmp.Compare(short[a.Release], short[b.Release]), b.Created.Compare(a.Created))
+	})
+}
+
 const (
 	// firstUsageTime is how long a new pod runs until its usage says something.
 	firstUsageTime = 30 * time.Second

@@ -73,8 +73,8 @@ func (w *Workload) ToAPI(container string) *tidemarkv1.Workload {
 // change for complete after the first pod. Otherwise the newest pod counts. But a larger pod that is OOM-killed counts at once. Its
 // rollout is stuck, so the service would never get that size, and the server trusts no kill at a limit that a service has never had.
 func (w *Workload) Allocations(name string, previous func(service string) *tidemarkv1.Allocation) []*tidemarkv1.Allocation {
-	var containers []Container // those of the newest pod first
-	for _, pod := range slices.SortedStableFunc(slices.Values(w.Pods), func(a, b Pod) int { return b.Created.Compare(a.Created) }) {
+	var containers []Container // those of the most typical pod first
+	for _, pod := range w.typicalPodsFirst(previous(name).GetLabels()) {
 		for _, c := range pod.Containers {
 			c.MemoryRequest, c.MemoryLimit = WithoutNudges(c.MemoryRequest), WithoutNudges(c.MemoryLimit)
 			containers = append(containers, c)

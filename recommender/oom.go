@@ -158,6 +158,9 @@ func oomCap(d *draft) {
 		return
 	}
 	budget, capacity := d.budget(), h.capacity(size.Memory)
+	if h.runsSeveralReleases() { // The size of the service is that of the earlier one, which does not follow the raises.
+		capacity = max(capacity, budget.killedAt)
+	}
 	if capacity >= d.reachable(budget.seriesCap()) && times(clearance, budget.killedAt) > capacity {
 		d.limited = slices.Insert(d.limited, 0, Reason{reason.OOMCap, fmt.Sprintf(
 			"it ran out of memory at %s after raises from %s, and gets no more: look for a leak, or set a larger size yourself",
@@ -292,7 +295,11 @@ func (h *History) MemoryAt(signal Signal) int64 {
 	}
 	isPlausible := smallest == 0 || signal.MemoryBytes > smallest && signal.MemoryBytes <= 2*smallest
 	if h.Limits.Known { // a size is recorded when all replicas have it, and one may be several raises ahead
-		isPlausible = signal.MemoryBytes >= leastLimit && (smallest == 0 || signal.MemoryBytes <= maxGrowth*smallest && h.mayHaveHad(signal))
+		most := maxGrowth * smallest
+		if len(h.Releases) > 1 { // A canary gets all raises alone, and a limit above its request may end a little beyond the cap.
+			most = max(most, 2*maxGrowth*inForce)
+		}
+		isPlausible = signal.MemoryBytes >= leastLimit && (smallest == 0 || signal.MemoryBytes <= most && h.mayHaveHad(signal))
 	}
 	if isPlausible {
 		return signal.MemoryBytes

@@ -257,9 +257,13 @@ func (f *facts) releaseOf(signal Signal) string {
 	return found.Name
 }
 
+func (h *History) runsSeveralReleases() bool {
+	return len(h.Releases) > 0 && len(h.Releases[len(h.Releases)-1].Releases) > 1
+}
+
 // noteEarlierReleases says what the releases need that still run beside a later one which has been short of memory.
 func (d *Decision) noteEarlierReleases(p *Policy, h *History) {
-	if len(h.Releases) == 0 || len(h.Releases[len(h.Releases)-1].Releases) < 2 {
+	if !h.runsSeveralReleases() {
 		return
 	}
 	log, running := newReleaseLog(h), h.Releases[len(h.Releases)-1].Releases

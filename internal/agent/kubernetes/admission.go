@@ -20,7 +20,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
@@ -294,11 +293,7 @@ func (k *Controller) mayHaveNotes(key workloadKey) bool {
 		w, _ := c.lastKnown(key)
 		return w == nil || w.Operated != nil || len(note.Containers(w)) > 0 // Custom resources are not watched.
 	}
-	paths, _ := c.informers[builtInKinds[pods.CronJob]].IndexKeys(cache.NamespaceIndex, key.namespace) // It fails only for an unknown index.
-	return slices.ContainsFunc(paths, func(path string) bool {
-		_, name, _ := cache.SplitMetaNamespaceKey(path) // The informer has made it.
-		return k.mayHaveNotes(workloadKey{key.namespace, pods.CronJob, name})
-	})
+	return slices.ContainsFunc(c.cronJobsIn(key.namespace), k.mayHaveNotes)
 }
 
 // excuse says that a pod of a workload does not get its noted size on purpose.

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -154,17 +155,34 @@ func (c *caches) OnUpdate(old, object any) {
 	if object == nil {
 		object = old
 	}
-	if key := c.keyOf(object); c.controller.namespace(key.namespace) != nil {
+	switch key := c.keyOf(object); {
+	case c.controller.namespace(key.namespace) == nil:
+	case key == anyCronJob(key.namespace):
+		for _, cronJob := range c.cronJobsIn(key.namespace) {
+			c.controller.enqueue(cronJob)
+		}
+	default:
 		c.controller.enqueue(key)
 	}
+}
+
+// anyCronJob stands for the owner of a Job whose name does not tell it, as when a person has started the Job. Jobs are not watched.
+func anyCronJob(namespace string) workloadKey { return workloadKey{namespace, pods.CronJob, ""} }
+
+func (c *caches) cronJobsIn(namespace string) (keys []workloadKey) {
+	paths, _ := c.informers[builtInKinds[pods.CronJob]].IndexKeys(cache.NamespaceIndex, namespace) // It fails only for an unknown index.
+	for _, path := range paths {
+		keys = append(keys, workloadKey{namespace, pods.CronJob, strings.TrimPrefix(path, namespace+"/")})
+	}
+	return keys
 }
 
 // keyOf returns the workload that an object is or belongs to. It is empty if there is none.
 func (c *caches) keyOf(object any) workloadKey {
 	switch object := object.(type) {
 	case *corev1.Pod:
-		if pods.IsKilledRun(object) { // The name of its Job is enough to have the CronJob looked at.
-			return cronJobByName(c.controller.actuator.Operators.ownerOf(object))
+		if pods.IsRunInTrouble(object) { // The name of its Job is enough to have the CronJob looked at.
+			return cmp.Or(cronJobByName(c.controller.actuator.Operators.ownerOf(object)), anyCronJob(object.Namespace))
 		}
 		return c.controller.actuator.Operators.ownerOf(object)
 	case runtime.Object:
@@ -251,6 +269,10 @@ func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, er
 	objects, err := c.informers[podKind].ByIndex(byWorkload, keyOf(w).path())
 	for _, job := range w.ActiveJobs {
 		more, _ := c.informers[podKind].ByIndex(byWorkload, w.Namespace+"/"+job) // It fails only for an unknown index.
+		objects = append(objects, more...)
+	}
+	if w.Kind == pods.CronJob { // Those with its container may be its own. The planner has the API server asked.
+		more, _ := c.informers[podKind].ByIndex(byWorkload, anyCronJob(w.Namespace).path())
 		objects = append(objects, more...)
 	}
 	found := make([]corev1.Pod, len(objects))

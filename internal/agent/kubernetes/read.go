@@ -88,12 +88,12 @@ func (a *Actuator) listPods(ctx context.Context, w *pods.Workload) ([]corev1.Pod
 	return list.Items, nil
 }
 
-// listRuns returns the pods of a CronJob's active Jobs, and those of its other Jobs that go on after an OOM kill. A Job that a person has
+// listRuns returns the pods of a CronJob's active Jobs, and those of its other Jobs that are in trouble. A Job that a person has
 // started does not count as active.
 func (a *Actuator) listRuns(ctx context.Context, w *pods.Workload) ([]corev1.Pod, error) {
 	options := metav1.ListOptions{LabelSelector: batchv1.JobNameLabel}
 	if len(w.ActiveJobs) == 0 {
-		options.FieldSelector = "status.phase=Running" // Clusters keep thousands that have finished.
+		options.FieldSelector = "status.phase!=Succeeded,status.phase!=Failed" // Clusters keep thousands that have finished.
 	}
 	list, err := a.Client.CoreV1().Pods(w.Namespace).List(ctx, options)
 	if err != nil {
@@ -101,7 +101,7 @@ func (a *Actuator) listRuns(ctx context.Context, w *pods.Workload) ([]corev1.Pod
 	}
 	return slices.DeleteFunc(list.Items, func(pod corev1.Pod) bool {
 		_, name := pods.OwnerOf(&pod)
-		if slices.Contains(w.ActiveJobs, name) || !pods.IsKilledRun(&pod) {
+		if slices.Contains(w.ActiveJobs, name) || !pods.IsRunInTrouble(&pod) {
 			return !slices.Contains(w.ActiveJobs, name)
 		}
 		job, err := a.Client.BatchV1().Jobs(w.Namespace).Get(ctx, name, metav1.GetOptions{})

@@ -22,8 +22,8 @@ type Set struct {
 	Others int
 	// All has the pods of the workload in any state, also those that have finished.
 	All []*corev1.Pod
-	// KilledRuns are the pods of a CronJob's Jobs that go on after an OOM kill. The pods of Jobs are no replicas.
-	KilledRuns []*Replica
+	// RunsInTrouble are the pods of a CronJob's Jobs that go on after an OOM kill, or find no node. The pods of Jobs are no replicas.
+	RunsInTrouble []*Replica
 	// idleJobs are the active Jobs of a CronJob that have no pod.
 	idleJobs []string
 }
@@ -36,8 +36,8 @@ func NewSet(w *Workload, container string, candidates []corev1.Pod) *Set {
 		if kind, name := OwnerOf(pod); kind == Job && pod.Status.Phase != corev1.PodFailed {
 			s.idleJobs = slices.DeleteFunc(s.idleJobs, func(job string) bool { return job == name })
 		}
-		if w.Kind == CronJob && IsKilledRun(pod) && FindContainer(&pod.Spec, container) != nil {
-			s.KilledRuns = append(s.KilledRuns, NewReplica(pod, container))
+		if w.Kind == CronJob && IsRunInTrouble(pod) && FindContainer(&pod.Spec, container) != nil {
+			s.RunsInTrouble = append(s.RunsInTrouble, NewReplica(pod, container))
 		}
 		if !w.Owns(pod) {
 			continue
@@ -51,7 +51,9 @@ func NewSet(w *Workload, container string, candidates []corev1.Pod) *Set {
 			s.Replicas = append(s.Replicas, NewReplica(pod, container))
 		}
 	}
-	s.KilledRuns = slices.DeleteFunc(s.KilledRuns, func(pod *Replica) bool { return pod.KillTime().IsZero() }) // It was another container.
+	s.RunsInTrouble = slices.DeleteFunc(s.RunsInTrouble, func(pod *Replica) bool {
+		return pod.KillTime().IsZero() && pod.Unschedulable() == nil // Another container was killed.
+	})
 	slices.SortStableFunc(s.Replicas, func(a, b *Replica) int { return cmp.Or(b.KillTime().Compare(a.KillTime()), LeaderLast(a, b)) })
 	return s
 }
@@ -63,21 +65,21 @@ func (s *Set) With(replicas ...*Replica) *Set {
 	return &other
 }
 
-// OfKilledRuns returns a set in which those are the replicas.
-func (s *Set) OfKilledRuns() *Set {
-	runs := &Set{Workload: s.Workload, Container: s.Container, Replicas: s.KilledRuns}
-	for _, pod := range s.KilledRuns {
+// OfRunsInTrouble returns a set in which those are the replicas.
+func (s *Set) OfRunsInTrouble() *Set {
+	runs := &Set{Workload: s.Workload, Container: s.Container, Replicas: s.RunsInTrouble}
+	for _, pod := range s.RunsInTrouble {
 		runs.All = append(runs.All, pod.Pod)
 	}
 	return runs
 }
 
-// IsKilledRun reports whether a pod belongs to a Job, and goes on although a container was OOM-killed.
-func IsKilledRun(pod *corev1.Pod) bool {
+// IsRunInTrouble reports whether a pod belongs to a Job, and finds no node or goes on although a container was OOM-killed.
+func IsRunInTrouble(pod *corev1.Pod) bool {
 	if kind, _ := OwnerOf(pod); kind != Job || !kube.IsLive(pod) {
 		return false
 	}
-	return slices.ContainsFunc(kube.LongRunning(&pod.Spec), func(c *corev1.Container) bool {
+	return Unschedulable(pod) != nil || slices.ContainsFunc(kube.LongRunning(&pod.Spec), func(c *corev1.Container) bool {
 		restarts := pod.Spec.RestartPolicy != corev1.RestartPolicyNever || c.RestartPolicy != nil
 		return restarts && !KillTime(kube.StatusOf(pod, c.Name)).IsZero()
 	})

@@ -63,6 +63,7 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 	}
 	removeBoosts(p.pod) // The webhook is called again after another has changed the pod.
 	placed := p.place(ctx)
+	placed.smaller = p.withinRelease(placed.smaller)
 	note.AdmitPod(p.workload, p.pod, placed.smaller, time.Now())
 	for container, boost := range placed.boosts {
 		addBoost(p.pod, container, boost)
@@ -203,6 +204,19 @@ func (p *newPod) place(ctx context.Context) placement {
 		p.actuator.Logger.DebugContext(ctx, "a pod gets its noted size wherever it may run", "workload", w.String(), "error", err)
 	}
 	return placed
+}
+
+// withinRelease adds to some sizes those of the containers whose note has memory that only a later release needs.
+func (p *newPod) withinRelease(smaller map[string]pods.Size) map[string]pods.Size {
+	sizes, recommendations := map[string]pods.Size{}, p.recommendationsOf(p.workload)
+	maps.Copy(sizes, smaller) // Equal pods share that map.
+	for _, container := range kube.LongRunning(&p.pod.Spec) {
+		gets := cmp.Or(sizes[container.Name], pods.SizeOf(note.Admit(p.workload, container, time.Now())))
+		if size := plan.WithinRelease(recommendations[container.Name], p.pod, pods.SizeOf(container.Resources), gets); size != gets {
+			sizes[container.Name] = size
+		}
+	}
+	return sizes
 }
 
 // isRaised reports whether a container's noted size takes more room than the pod has.

@@ -63,7 +63,9 @@ func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 	if s.findPod(hasGotIt) != nil {
 		return true
 	}
-	pod := s.findPod(func(pod *replica) bool { return pod.Granted.IsBelow(failed) })
+	pod := s.findPod(func(pod *replica) bool {
+		return pod.Granted.IsBelow(failed) && s.checkRelease(pod, pods.Memory, failed[pods.Memory]) == nil
+	})
 	if pod == nil {
 		return false
 	}

@@ -28,6 +28,8 @@ func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
 		n = n.RecordLeastMemory(pods.Amount{})
 	} else if k.findPod(k.isKilledBelowTemplate) != nil {
 		n = n.RecordLeastMemory(n.Size()[pods.Memory])
+	} else if asked[pods.Memory].Exceeds(n.LeastMemory()) && k.findPod(k.isShortOfEarlierTemplate) != nil {
+		n = n.RecordLeastMemory(asked[pods.Memory])
 	}
 	lacksSize := func(pod *replica) bool { return pod.Granted.IsBelow(n.Size()) }
 	full := k.findPod(func(pod *replica) bool { return pod.constraint.isOnFullNode() && lacksSize(pod) })
@@ -55,12 +57,14 @@ func (k *noteKeeper) isKilledBelowTemplate(pod *replica) bool {
 
 // endFinishedStates records in a note what is over.
 func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
+	isRolledOut := !k.set.HasOutdatedPods() && k.guard.checkAllReady() == nil
 	for _, r := range pods.Resources {
-		if !k.mayHaveEarlierPods(r) {
+		awaitsEarlierPod := r == pods.Memory && n.LeastMemory().Request > 0 && !isRolledOut // The last one may just be on its way to another node.
+		if !k.mayHaveEarlierPods(r) && !awaitsEarlierPod {
 			n = n.RecordEditRolledOut(r)
 		}
 	}
-	if !k.set.HasOutdatedPods() && k.guard.checkAllReady() == nil {
+	if isRolledOut {
 		n = n.RecordRolledOut()
 	}
 	if !k.set.LacksPod() {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/reason"
 )
 
 // podSizer says what a running pod should have.
@@ -115,11 +116,13 @@ func (fs *facts) wasResizedSinceEvaluation(pod *replica) bool {
 func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	has, goal := pod.Size[r].Request, s.note.Goal()
 	switch previous, _ := s.note.Previous(); {
-	case goal.Size[r].Request != s.current[r].Request, goal.Size[r].Request != s.note.Size()[r].Request: // The service does not run with it.
-		return false
-	case s.isOff(r), s.raises(r), s.note.Failure() != nil:
+	case goal.Size[r].Request != s.current[r].Request, s.isOff(r), s.raises(r):
 		return false
 	case r == pods.Memory && (s.isShort(pod) || goal.NeedsRestart):
+		return false
+	case r == pods.Memory && HasReason(s.Recommendation, reason.RolledBack) && s.note.HasGiven(r, pod.Size[r]):
+		return true // It was created with a raise for the abandoned release, which never became the size of the service.
+	case goal.Size[r].Request != s.note.Size()[r].Request, s.note.Failure() != nil: // The service does not run with it.
 		return false
 	case has == previous[r].Request && !pod.WasResized(): // It was created just before the last of the others was lowered.
 		return true

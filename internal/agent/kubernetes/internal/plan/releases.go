@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // A release may be stuck, paused or a canary for days, and the earlier one has the traffic meanwhile. This file has what differs for its pods.
@@ -17,14 +20,35 @@ func (fs *facts) checkRelease(pod *replica, r pods.Resource, amount pods.Amount)
 	if r != pods.Memory || fs.isOff(r) || !kube.IsOfRelease(pod.Pod, earlier.GetNames()) {
 		return nil
 	}
-	most := max(earlier.GetMemoryBytes(), pod.Size[r].Capacity(), fs.current[r].Capacity())
+	most := earlier.GetMemoryBytes()
 	if fs.isShort(pod) && pod.WasKilledSinceResize() {
 		most = max(most, 2*pod.Granted[r].Capacity()) // The server may have yet to hear which release that was.
 	}
-	if amount.Capacity() <= most {
+	allowed := withCapacity(pod.Size[r], most)
+	if fs.note.HasLimitAlone() {
+		allowed.Request = allowed.Limit
+	}
+	if !amount.Exceeds(allowed) {
 		return nil
 	}
 	return constrain("earlier release", "only a later release has needed that much, and not %s", kube.ReleaseOf(pod.Pod))
+}
+
+// WithinRelease is checkRelease for a new pod. It cuts the size that the pod gets in place of what its template declares. That may be
+// as much as the service has: once all replicas have been raised, only running with it shows that the earlier release needs less.
+func WithinRelease(r *tidemarkv1.Recommendation, pod *corev1.Pod, declared, gets pods.Size) pods.Size {
+	earlier := r.GetEarlierReleases()
+	most := max(earlier.GetMemoryBytes(), pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[pods.Memory].Capacity())
+	if !kube.IsOfRelease(pod, earlier.GetNames()) || gets[pods.Memory].Capacity() <= most {
+		return gets
+	}
+	return gets.With(pods.Memory, gets[pods.Memory].AtMost(withCapacity(declared[pods.Memory], most)))
+}
+
+// withCapacity raises an amount to at least a capacity. Its request rises by as much as its limit.
+func withCapacity(has pods.Amount, capacity int64) pods.Amount {
+	raise := max(0, capacity-has.Capacity())
+	return pods.Amount{Request: has.Request + raise, Limit: has.Capacity() + raise}
 }
 
 // returnsFromEarlierTemplate reports whether the successor of a pod would come from a template whose memory has been edited since.
@@ -34,11 +58,16 @@ func (fs *facts) returnsFromEarlierTemplate(pod *replica) bool {
 	return keepsRevisions && fs.note.IsEdited(pods.Memory) && has.MovedTo(fs.note.Template()[pods.Memory]) != has
 }
 
+// isShortOfEarlierTemplate reports whether the successor of a pod would lose its rescue, because the note has the edited memory.
+func (fs *facts) isShortOfEarlierTemplate(pod *replica) bool {
+	return fs.isShort(pod) && fs.returnsFromEarlierTemplate(pod)
+}
+
 // nextSizeOf is nextSize for the successor of a pod. One from an earlier template gets the goal in place of the edit.
 func (fs *facts) nextSizeOf(pod *replica) pods.Size {
 	size := fs.nextSize()
 	if !fs.returnsFromEarlierTemplate(pod) {
-		return size
+		return WithinRelease(fs.Recommendation, pod.Pod, fs.note.Template(), size)
 	}
 	if fs.note.IsEdited(pods.CPU) {
 		size[pods.CPU] = pod.Size[pods.CPU]

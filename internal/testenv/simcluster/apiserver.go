@@ -236,7 +236,7 @@ func (s *APIServer) list(r *request, kind apiKind) (runtime.Object, error) {
 	return list, meta.SetList(list, items)
 }
 
-// selector returns the condition of a list or a watch. Of fields, it knows the name and the reason of an Event.
+// selector returns the condition of a list or a watch. Of fields, it knows the name, the phase of a pod and the reason of an Event.
 func (r *request) selector() (func(Object) bool, error) {
 	byLabels, err := labels.Parse(r.URL.Query().Get("labelSelector"))
 	if err != nil {
@@ -251,8 +251,11 @@ func (r *request) selector() (func(Object) bool, error) {
 			return false
 		}
 		has := fields.Set{metav1.ObjectNameField: object.GetName()}
-		if event, ok := object.(*corev1.Event); ok {
-			has["reason"] = event.Reason
+		switch object := object.(type) {
+		case *corev1.Event:
+			has["reason"] = object.Reason
+		case *corev1.Pod:
+			has["status.phase"] = string(object.Status.Phase)
 		}
 		return byLabels.Matches(labels.Set(object.GetLabels())) && byFields.Matches(has)
 	}, nil

@@ -3,7 +3,7 @@
 // A Cluster holds the objects and plays everybody who acts on them:
 //
 //   - the API server, with managed fields, LimitRanges, quotas, budgets, webhooks and admission policies (write.go, admission.go);
-//   - the controllers of StatefulSets, Deployments and DaemonSets, and the operators CloudNativePG and Strimzi;
+//   - the controllers of StatefulSets, Deployments, DaemonSets and Jobs, and the operators CloudNativePG and Strimzi;
 //   - a scheduler with affinities, topology spread, host ports, volumes and preemption (scheduler.go);
 //   - kubelets with their backoff, the pod's cgroup and cAdvisor (kubelet.go, container.go);
 //   - a node autoscaler in the manner of Karpenter (autoscaler.go).
@@ -12,7 +12,7 @@
 // into a journal, which Story prints. A Cluster is deterministic, reads no clock, and is not safe for concurrent use. An APIServer puts
 // it behind Kubernetes' HTTP API, for programs that run in a bubble of synctest.
 //
-// Left out are Jobs, the HorizontalPodAutoscaler's controller, evictions by a node under pressure, RBAC, and the lag of watches.
+// Left out are the schedules of CronJobs, the HorizontalPodAutoscaler's controller, evictions by a node under pressure, RBAC, and the lag of watches.
 package simcluster
 
 import (
@@ -40,8 +40,9 @@ type Cluster struct {
 	journal  []Record
 	programs []programRule
 
-	sandboxes  map[types.UID]*sandbox       // by pod
-	retries    map[types.UID]*creationRetry // by the owner of a pod that was refused
+	sandboxes  map[types.UID]*sandbox             // by pod
+	retries    map[types.UID]*creationRetry       // by the owner of a pod that was refused
+	templates  map[string]*corev1.PodTemplateSpec // of StatefulSets, by revision
 	drains     []drain
 	autoscaler autoscaler
 
@@ -56,7 +57,7 @@ type Cluster struct {
 func New(now time.Time) *Cluster {
 	return &Cluster{
 		now: now.Truncate(time.Second), store: newStore(),
-		sandboxes: map[types.UID]*sandbox{}, retries: map[types.UID]*creationRetry{},
+		sandboxes: map[types.UID]*sandbox{}, retries: map[types.UID]*creationRetry{}, templates: map[string]*corev1.PodTemplateSpec{},
 		requests: memo[corev1.ResourceList]{}, revisions: memo[string]{},
 	}
 }
@@ -79,6 +80,7 @@ func (c *Cluster) Step(now time.Time) {
 	c.syncStatefulSets()
 	c.syncDeployments()
 	c.syncDaemonSets()
+	c.syncJobs()
 	c.syncOperators()
 	c.syncBudgets()
 	c.schedule()

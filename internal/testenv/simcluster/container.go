@@ -24,17 +24,29 @@ type Program struct {
 	Lasts time.Duration
 	// Starts is how long it runs until it is ready.
 	Starts time.Duration
+	// Works is how long it has to run without a kill until its Job is complete. With 0, it never ends.
+	Works time.Duration `json:",omitempty"`
 }
 
 type programRule struct {
 	Pattern string
+	Image   string `json:",omitempty"` // in place of a pattern
 	Program Program
 }
 
 // SetProgram says what runs in the containers that match a pattern, such as "shop/db-*/postgres". The last match counts.
 func (c *Cluster) SetProgram(pattern string, program Program) {
-	c.programs = slices.DeleteFunc(c.programs, func(rule programRule) bool { return rule.Pattern == pattern })
-	c.programs = append(c.programs, programRule{pattern, program})
+	c.setRule(programRule{Pattern: pattern, Program: program})
+}
+
+// SetProgramOfImage says what runs in the containers with an image, whatever pattern they match.
+func (c *Cluster) SetProgramOfImage(image string, program Program) {
+	c.setRule(programRule{Image: image, Program: program})
+}
+
+func (c *Cluster) setRule(rule programRule) {
+	c.programs = slices.DeleteFunc(c.programs, func(other programRule) bool { return other.Pattern == rule.Pattern && other.Image == rule.Image })
+	c.programs = append(c.programs, rule)
 	for _, s := range c.sandboxes {
 		for _, container := range s.containers {
 			container.program = c.ProgramOf(s.pod, container.spec.Name)
@@ -44,6 +56,12 @@ func (c *Cluster) SetProgram(pattern string, program Program) {
 
 // ProgramOf returns what runs in a container of a pod.
 func (c *Cluster) ProgramOf(pod *corev1.Pod, container string) Program {
+	for _, rule := range c.programs {
+		hasImage := func(spec *corev1.Container) bool { return spec.Name == container && spec.Image == rule.Image }
+		if rule.Image != "" && slices.ContainsFunc(containersOf(pod), hasImage) {
+			return rule.Program
+		}
+	}
 	for _, rule := range slices.Backward(c.programs) {
 		if matches, _ := path.Match(rule.Pattern, pod.Namespace+"/"+pod.Name+"/"+container); matches { // A bad pattern matches nothing.
 			return rule.Program

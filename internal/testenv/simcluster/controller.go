@@ -9,6 +9,7 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -103,7 +104,24 @@ func (c *Cluster) WorkloadOf(pod *corev1.Pod) (top Object) {
 	return top
 }
 
-// ReplicasOf returns how many pods a workload should have.
+// TemplateOfPod returns the template that a pod of a workload was made from. In a rollout, that may be an earlier one. It is the workload's
+// present one where a successor could have no other, as for a StatefulSet without a partition.
+func (c *Cluster) TemplateOfPod(workload Object, pod *corev1.Pod) *corev1.PodTemplateSpec {
+	owner := pod.OwnerReferences[0]
+	switch owner := c.Find(owner.Kind, pod.Namespace, owner.Name).(type) {
+	case *appsv1.ReplicaSet:
+		return &owner.Spec.Template
+	case *batchv1.Job:
+		return &owner.Spec.Template
+	case *appsv1.StatefulSet:
+		if rolling := owner.Spec.UpdateStrategy.RollingUpdate; rolling != nil && rolling.Partition != nil {
+			return c.templates[pod.Labels[appsv1.ControllerRevisionHashLabelKey]]
+		}
+	}
+	return TemplateOf(Latest(c, workload))
+}
+
+// ReplicasOf returns how many pods a workload should have. That is 0 for a CronJob.
 func ReplicasOf(workload Object) int32 {
 	switch w := workload.(type) {
 	case *appsv1.StatefulSet:
@@ -128,8 +146,13 @@ func (c *Cluster) LacksPods(pod *corev1.Pod) bool {
 		return false
 	}
 	wanted := ReplicasOf(c.WorkloadOf(pod))
-	if set, ok := owner.(*appsv1.ReplicaSet); ok {
-		wanted = *set.Spec.Replicas
+	switch owner := owner.(type) {
+	case *appsv1.ReplicaSet:
+		wanted = *owner.Spec.Replicas
+	case *batchv1.Job:
+		if EndOf(owner) == "" {
+			wanted = 1
+		}
 	}
 	return countPods(c.podsControlledBy(owner), anyPod) < wanted
 }

@@ -2,6 +2,7 @@ package simcluster
 
 import (
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -129,6 +130,10 @@ func TemplateOf(workload Object) *corev1.PodTemplateSpec {
 		return &w.Spec.Template
 	case *appsv1.DaemonSet:
 		return &w.Spec.Template
+	case *batchv1.CronJob:
+		return &w.Spec.JobTemplate.Spec.Template
+	case *batchv1.Job:
+		return &w.Spec.Template
 	default:
 		return templateOfOperated(workload.(*unstructured.Unstructured))
 	}
@@ -154,7 +159,7 @@ func SetImage(workload Object, image string) {
 	TemplateOf(workload).Spec.Containers[0].Image = image
 }
 
-// SetReplicas changes the manifest of a workload. It leaves a DaemonSet as it is.
+// SetReplicas changes the manifest of a workload. It leaves a DaemonSet or a CronJob as it is.
 func SetReplicas(workload Object, replicas int32) {
 	switch w := workload.(type) {
 	case *appsv1.StatefulSet:

@@ -13,7 +13,7 @@ import (
 )
 
 // Snapshot is a cluster at one moment, in a form that JSON and YAML can hold. It leaves out the fields of Cluster, the backoffs of
-// kubelets and controllers, drains, and nodes that are starting.
+// kubelets and controllers, drains, earlier templates of StatefulSets, and nodes that are starting.
 type Snapshot struct {
 	Time    time.Time                    `json:"time"`
 	Objects []*unstructured.Unstructured `json:"objects"`

@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -16,6 +17,10 @@ type numberedSet struct {
 	template *corev1.PodTemplateSpec
 	claims   []corev1.PersistentVolumeClaim
 	revision string
+
+	// Pods below the partition are not replaced, and are made from the revision that all pods have last had.
+	partition       int32
+	currentRevision string
 
 	isOrdered bool // nothing happens to a pod unless all before it are ready
 	rollsOut  bool // pods of an earlier template are replaced
@@ -35,6 +40,10 @@ func (c *Cluster) syncStatefulSets() {
 			owner: set, replicas: *set.Spec.Replicas, template: &set.Spec.Template, claims: set.Spec.VolumeClaimTemplates, revision: c.revisionOf(set),
 			isOrdered: set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement,
 			rollsOut:  set.Spec.UpdateStrategy.Type != appsv1.OnDeleteStatefulSetStrategyType,
+		}
+		c.templates[s.revision] = s.template
+		if rolling := set.Spec.UpdateStrategy.RollingUpdate; rolling != nil && rolling.Partition != nil {
+			s.partition, s.currentRevision = *rolling.Partition, cmp.Or(set.Status.CurrentRevision, s.revision)
 		}
 		c.syncNumberedSet(s)
 		pods := c.podsControlledBy(set)
@@ -76,7 +85,7 @@ func (c *Cluster) syncNumberedSet(s *numberedSet) {
 	if !s.rollsOut {
 		return
 	}
-	for _, pod := range slices.Backward(members) {
+	for _, pod := range slices.Backward(members[min(s.partition, s.replicas):]) {
 		if pod != nil && !s.isUpdated(pod) {
 			c.replace(Latest(c, pod))
 			return
@@ -90,6 +99,9 @@ func (c *Cluster) syncNumberedSet(s *numberedSet) {
 // newMember returns a pod of a set, and creates the claims that it lacks.
 func (c *Cluster) newMember(s *numberedSet, ordinal int32) *corev1.Pod {
 	pod := newPod(s.owner, s.template, appsv1.ControllerRevisionHashLabelKey, s.revision)
+	if ordinal < s.partition {
+		pod = newPod(s.owner, c.templates[s.currentRevision], appsv1.ControllerRevisionHashLabelKey, s.currentRevision)
+	}
 	pod.Name = s.nameOf(ordinal)
 	for _, template := range s.claims {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: template.Name + "-" + pod.Name}, Spec: template.Spec}

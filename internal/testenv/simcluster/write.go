@@ -10,6 +10,7 @@ import (
 
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -51,7 +52,7 @@ func (c *Cluster) Create(w Writer, object Object) error {
 	case *corev1.Event:
 		c.addEvent(w.Manager, object)
 		return nil
-	case *appsv1.StatefulSet, *appsv1.Deployment, *appsv1.DaemonSet, *unstructured.Unstructured:
+	case *appsv1.StatefulSet, *appsv1.Deployment, *appsv1.DaemonSet, *batchv1.CronJob, *unstructured.Unstructured:
 		managed, err := c.trackUpdate(w, kind.newObject(), object)
 		if err != nil {
 			return err
@@ -285,7 +286,7 @@ func (c *Cluster) Delete(actor string, object Object) {
 		return
 	}
 	c.store.remove(stored)
-	for _, kind := range []string{"ReplicaSet", PodSetKind, "Pod"} {
+	for _, kind := range []string{"ReplicaSet", "Job", PodSetKind, "Pod"} {
 		for _, dependent := range listKind[Object](c, kind, stored.GetNamespace()) {
 			if metav1.IsControlledBy(dependent, stored) {
 				c.Delete(actor, dependent)

@@ -49,13 +49,14 @@ type nodeTraits struct {
 
 // serviceTraits describe a workload and its policy.
 type serviceTraits struct {
-	name     string
-	replicas int32
-	size     sim.Size
-	deployer sim.Writer
-	storage  string // a storage class, hostPath, emptyDir, or none
-	priority int32
-	budget   *int32 // maxUnavailable
+	name      string
+	replicas  int32
+	size      sim.Size
+	deployer  sim.Writer
+	storage   string // a storage class, hostPath, emptyDir, or none
+	priority  int32
+	budget    *int32 // maxUnavailable
+	partition int32  // of a StatefulSet
 
 	isApart     bool // by an anti-affinity
 	isOrdered   bool
@@ -73,6 +74,7 @@ const (
 	statefulSet, otherStatefulSet = "db", "queue"
 	webDeployment                 = "web"
 	postgres                      = "pg"
+	cronJob                       = "backup"
 )
 
 func drawFleet(d dice) fleet {
@@ -142,6 +144,8 @@ func (s *serviceTraits) newManifest() sim.Object {
 	switch s.name {
 	case postgres:
 		return sim.NewPostgres(shop, s.name, int64(s.replicas), s.size)
+	case cronJob:
+		workload = sim.NewCronJob(shop, s.name, sim.NewPodSpec(mainContainer, s.size))
 	case webDeployment:
 		workload = s.newDeployment()
 	default:
@@ -171,6 +175,9 @@ func (s *serviceTraits) newStatefulSet() *appsv1.StatefulSet {
 	if !s.isOrdered {
 		set.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
 	}
+	if s.partition > 0 {
+		set.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateStatefulSetStrategy{Partition: &s.partition}
+	}
 	switch s.storage {
 	case "hostPath":
 		return keepingDataIn(set, hostPath("/mnt/db"), "/data")
@@ -191,6 +198,7 @@ func (s *serviceTraits) String() string {
 	return describe(fmt.Sprintf("%s has %d of %s, and disruption: %s", s.name, s.replicas, s.size, s.disruption),
 		trait{s.storage != "", s.storage + " storage"}, trait{s.priority > 0, "a high priority"}, trait{s.isApart, "one replica for each node"},
 		trait{s.budget != nil, budget}, trait{s.isOrdered && s.storage != "", "ordered pods"}, trait{s.isOversized, "a week of usage"},
+		trait{s.partition > 0, fmt.Sprint("a partition of ", s.partition)},
 		trait{s.handsOver, "resources that are handed over"}, trait{s.boosts, "startup_boost"}, trait{s.movesWhenShort, "move_when_short"})
 }
 
@@ -262,6 +270,9 @@ func installService(w *world, traits serviceTraits) *service {
 	}
 	if s.isOversized {
 		w.tables.setPast(serviceOf(s.manifest), s.replicas, content.CPU, content.Memory)
+	}
+	if s.name == cronJob {
+		s.program.Works = 4 * time.Minute
 	}
 	w.setProgram(s.manifest, s.program)
 	require.NoError(w.t, w.Apply(s.deployer, s.manifest))

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -28,6 +27,7 @@ const (
 	keepsPodOut        rule = "No harm (a size that keeps a pod out)"
 	takesMemoryInUse   rule = "No harm (memory that is in use)"
 	losesData          rule = "No harm (data)"
+	disturbsJob        rule = "No harm (a running Job is lowered or evicted)"
 	blocksRollout      rule = "No harm (a rollout that a quota keeps from finishing)"
 
 	writesTooOften rule = "Settles (more writes than the events explain)"
@@ -193,8 +193,5 @@ func successorOf(pod *corev1.Pod, size sim.Size) *corev1.Pod {
 
 // declaredFor returns the size in the template of a pod. In a rollout that is stuck, this may be an earlier one.
 func (r *trial) declaredFor(s *service, pod *corev1.Pod) sim.Size {
-	if set, ok := r.Find("ReplicaSet", shop, pod.OwnerReferences[0].Name).(*appsv1.ReplicaSet); ok {
-		return sizeOf(&set.Spec.Template.Spec)
-	}
-	return r.templateSize(s)
+	return sizeOf(&r.TemplateOfPod(s.manifest, pod).Spec)
 }

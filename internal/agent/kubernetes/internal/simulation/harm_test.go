@@ -63,8 +63,12 @@ func (c *harmCheck) see(s *service, record sim.Record) {
 func (c *harmCheck) seeWrite(s *service, record sim.Record, isOurs bool) {
 	if pod, ok := record.After.(*corev1.Pod); ok {
 		had, has := grantedTo(record.Before.(*corev1.Pod)).MemoryLimit, sizeOf(&pod.Spec).MemoryLimit
-		if isOurs && has < s.program.Memory && had >= s.program.Memory && pod.Spec.NodeName != "" && !c.lacksMemory(pod) {
-			c.report(takesMemoryInUse, s, pod, "the agent lowers the pod %s to %dMi, which uses %dMi", pod.Name, has/mi, s.program.Memory/mi)
+		used := c.programOf(pod).Memory
+		if isOurs && s.name == cronJob && exceeds(grantedTo(record.Before.(*corev1.Pod)), sizeOf(&pod.Spec)) && pod.Spec.NodeName != "" {
+			c.report(disturbsJob, s, pod, "the agent lowers the pod %s to %s", pod.Name, sizeOf(&pod.Spec))
+		}
+		if isOurs && has < used && had >= used && pod.Spec.NodeName != "" && !c.lacksMemory(pod) {
+			c.report(takesMemoryInUse, s, pod, "the agent lowers the pod %s to %dMi, which uses %dMi", pod.Name, has/mi, used/mi)
 		}
 		return
 	}
@@ -91,26 +95,30 @@ func (c *harmCheck) seeEviction(s *service, pod *corev1.Pod) {
 	if pod.Spec.NodeName == "" {
 		return
 	}
+	if s.name == cronJob {
+		c.report(disturbsJob, s, pod, "the agent evicts the pod %s", pod.Name)
+	}
 	if s.storage == "emptyDir" && s.disruption != "restart" {
 		c.report(losesData, s, pod, "the agent evicts the pod %s, which has its data in an emptyDir", pod.Name)
 	}
 	a := absence{service: s, pod: pod, placed: c.countPlaced(s) + 1, since: c.Now(), most: mostAbsence}
-	if serves(s, pod) && (c.NodePool == nil || !s.movesWhenShort) {
+	if c.serves(pod) && (c.NodePool == nil || !s.movesWhenShort) {
 		a.most = mostAbsenceOfServing
 	}
 	c.absences = append(c.absences, a)
 }
 
 // serves reports whether a pod is of use: it is ready and has enough memory, or runs for long between its kills.
-func serves(s *service, pod *corev1.Pod) bool {
-	return pod.Spec.NodeName != "" && (isHealthy(s, pod) || servesBetweenKills(s.program))
+func (w *world) serves(pod *corev1.Pod) bool {
+	return pod.Spec.NodeName != "" && (w.isHealthy(pod) || servesBetweenKills(w.programOf(pod)))
 }
 
-func isHealthy(s *service, pod *corev1.Pod) bool {
+func (w *world) isHealthy(pod *corev1.Pod) bool {
+	program := w.programOf(pod)
 	wasKilledLately := slices.ContainsFunc(pod.Status.ContainerStatuses, func(status corev1.ContainerStatus) bool {
-		return status.RestartCount > 0 && s.program.Lasts > 0 && status.State.Running == nil
+		return status.RestartCount > 0 && program.Lasts > 0 && status.State.Running == nil
 	})
-	return sim.IsServing(pod) && grantedTo(pod).MemoryLimit >= s.program.Memory && !wasKilledLately
+	return sim.IsServing(pod) && grantedTo(pod).MemoryLimit >= program.Memory && !wasKilledLately
 }
 
 // checkRestart judges the end of a pod that has a node by the disruption of its policy.
@@ -122,7 +130,7 @@ func (c *harmCheck) checkRestart(s *service, pod *corev1.Pod, how string) {
 		c.report(restartsServingPod, s, pod, "%s the pod %s under disruption: none", how, pod.Name)
 	}
 	anotherServes := slices.ContainsFunc(c.pods(s.manifest), func(other *corev1.Pod) bool { return other.UID != pod.UID && sim.IsServing(other) })
-	if s.disruption == "rolling" && isHealthy(s, pod) && !anotherServes {
+	if s.disruption == "rolling" && c.isHealthy(pod) && !anotherServes {
 		c.report(restartsServingPod, s, pod, "%s the pod %s, although no other serves", how, pod.Name)
 	}
 }

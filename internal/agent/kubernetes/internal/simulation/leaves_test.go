@@ -83,6 +83,7 @@ func (r *trial) findLeftovers() (found []leftover) {
 				if most := largest(declared, r.templateSize(s)); has.CPURequest > most.CPURequest || has.MemoryRequest >= most.MemoryRequest+mi {
 					found = append(found, leftover{staysPending, s, pod, "is Pending and " + text})
 				}
+			case s.name == cronJob: // A running Job keeps what it has.
 			case s.hasLostNote && len(pods.ResizedByAgent(pod)) == 0:
 				// Without the note, nothing tells a size that the pod has got from the agent's webhook from that of any other.
 			case r.canGetBack(s, pod):
@@ -108,6 +109,11 @@ func (r *trial) canGetBack(s *service, pod *corev1.Pod) bool {
 
 	return slices.ContainsFunc([]sim.Size{withCPU, withMemory}, func(size sim.Size) bool {
 		more := requestsOf(size).minus(requestsOf(has))
+		for _, other := range r.pods(s.manifest) {
+			if other.Spec.NodeName == "" { // It is raised once it has a node, so a share of the quota is its own.
+				more = more.plus(requestsOf(size).minus(requestsOf(sizeOf(&other.Spec))))
+			}
+		}
 		return size != has && r.canResize(pod, size) && r.leavesQuotaForOwnPods(s, more) && !r.isRoomKeptOn(pod.Spec.NodeName)
 	})
 }

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -10,17 +11,19 @@ import (
 
 // mechanisms recognize the agent's ways to act by its writes and Events. The guarantees prove nothing about one that no sequence reaches.
 var mechanisms = map[string]func(*trial, *service, sim.Record) bool{
-	"resizes":                       byEvent("Resized"),
-	"operators' fields":             byEvent("ChangedField"),
-	"rollouts through the template": byEvent("ChangedTemplate"),
-	"returns of lent CPU":           byEvent("GaveWay"),
-	"boosts":                        byEvent("EndedBoost"),
-	"moves":                         byEvent("Moved"),
-	"fallbacks":                     byEvent("Restored"),
-	"withdrawals":                   byEvent("TookBackResize"),
-	"nudges":                        byEvent("Nudged"),
-	"lent CPU":                      lendsCPU,
-	"goals":                         notesGoal,
+	"resizes":                         byEvent("Resized"),
+	"operators' fields":               byEvent("ChangedField"),
+	"rollouts through the template":   byEvent("ChangedTemplate"),
+	"returns of lent CPU":             byEvent("GaveWay"),
+	"boosts":                          byEvent("EndedBoost"),
+	"moves":                           byEvent("Moved"),
+	"fallbacks":                       byEvent("Restored"),
+	"withdrawals":                     byEvent("TookBackResize"),
+	"nudges":                          byEvent("Nudged"),
+	"lent CPU":                        lendsCPU,
+	"rescues of Jobs":                 rescuesJob,
+	"ends of raises after a rollback": followsRollback,
+	"goals":                           notesGoal,
 }
 
 func byEvent(reason string) func(*trial, *service, sim.Record) bool {
@@ -37,6 +40,16 @@ func lendsCPU(r *trial, s *service, record sim.Record) bool {
 	}
 	had := sizeOf(&record.Before.(*corev1.Pod).Spec)
 	return sizeOf(&pod.Spec).CPURequest > max(had.CPURequest, r.lastingCPU(s, pod))
+}
+
+func rescuesJob(_ *trial, s *service, record sim.Record) bool {
+	_, isPod := record.After.(*corev1.Pod)
+	return isPod && s.name == cronJob
+}
+
+func followsRollback(_ *trial, _ *service, record sim.Record) bool {
+	event, ok := record.After.(*corev1.Event)
+	return ok && strings.Contains(event.Message, "rolled back")
 }
 
 func notesGoal(_ *trial, s *service, record sim.Record) bool {

@@ -61,7 +61,7 @@ func (c *reportCheck) ask(s *service, pod *corev1.Pod, o *outage) {
 // findPodThatIsOut returns a pod that is down or missing for its size, or nil. One whose node is on its way does not count.
 func (c *reportCheck) findPodThatIsOut(s *service) (pod *corev1.Pod, state string) {
 	for _, pod := range c.pods(s.manifest) {
-		if c.lacksMemory(pod) && !servesBetweenKills(s.program) {
+		if c.lacksMemory(pod) && !servesBetweenKills(c.programOf(pod)) {
 			return pod, "down"
 		}
 	}

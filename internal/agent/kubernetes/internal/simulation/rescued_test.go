@@ -6,13 +6,18 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
 // mostKills is how often in a row a replica may be killed at one limit, while more memory is allowed and can be had.
 const mostKills = 3
 
-// rescueCheck is the guarantee "Rescued".
+// mostRaisedMemory is the least at which the raises for a leak may end. No service needs that much otherwise.
+const mostRaisedMemory = 4 * gi
+
+// rescueCheck is the guarantee "Rescued". It holds for the pods of all releases, and for those of Jobs.
 type rescueCheck struct {
 	*trial
 
@@ -57,7 +62,9 @@ func (c *rescueCheck) findWayToMore(s *service, pod *corev1.Pod, limit int64) st
 	switch {
 	case pod == nil || !c.mayChange(s):
 		return ""
-	case c.canGrowInPlace(s, pod, limit):
+	case limit >= mostRaisedMemory && model.HasReason(c.recommendation(s.manifest), reason.OOMCap): // More is not allowed.
+		return ""
+	case c.canGrowInPlace(pod, limit):
 		return "in place"
 	case c.canBeReplaced(s, pod):
 		return "with a new pod"
@@ -66,8 +73,8 @@ func (c *rescueCheck) findWayToMore(s *service, pod *corev1.Pod, limit int64) st
 	}
 }
 
-func (c *rescueCheck) canGrowInPlace(s *service, pod *corev1.Pod, limit int64) bool {
-	if !c.Kubelet.HasCgroupFix && s.program.Lasts == 0 {
+func (c *rescueCheck) canGrowInPlace(pod *corev1.Pod, limit int64) bool {
+	if !c.Kubelet.HasCgroupFix && c.programOf(pod).Lasts == 0 {
 		return false // No resize would reach the pod's cgroup.
 	}
 	if c.isRoomKeptOn(pod.Spec.NodeName) {
@@ -92,8 +99,8 @@ func (r *trial) isRoomKeptOn(node string) bool {
 
 // canBeReplaced reports whether a replica is down and may leave, and a successor with the recommended memory would get a node.
 func (c *rescueCheck) canBeReplaced(s *service, pod *corev1.Pod) bool {
-	mayLeave := s.disruption != "none" && !s.keepsDataOnItsNode() && c.CheckBudgets(pod) == nil
-	if !mayLeave || servesBetweenKills(s.program) {
+	mayLeave := s.name != cronJob && s.disruption != "none" && !s.keepsDataOnItsNode() && c.CheckBudgets(pod) == nil
+	if !mayLeave || servesBetweenKills(c.programOf(pod)) {
 		return false
 	}
 	if c.hasJustEvicted(s) {
@@ -106,7 +113,7 @@ func (c *rescueCheck) canBeReplaced(s *service, pod *corev1.Pod) bool {
 	size, recommendation := grantedTo(pod), c.recommendation(s.manifest)
 	size.MemoryRequest, size.MemoryLimit = recommendation.GetRecommended().GetMemoryBytes(), recommendation.GetRecommendedLimits().GetMemoryBytes()
 	successor := successorOf(pod, size)
-	if size.MemoryLimit <= grantedTo(pod).MemoryLimit || c.CheckPod(successor) != nil {
+	if size.MemoryLimit <= grantedTo(pod).MemoryLimit+mi || c.CheckPod(successor) != nil {
 		return false
 	}
 	node := c.NodeFor(successor)

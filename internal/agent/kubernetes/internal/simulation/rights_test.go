@@ -140,7 +140,7 @@ func (c *rightsCheck) checkRaise(s *service, what string, before, after, admitte
 		if slices.ContainsFunc(after.InitContainers, func(init corev1.Container) bool { return init.Name == container }) {
 			most = largest(most, s.answers.most[after.Containers[0].Name]) // It follows the main container.
 		}
-		if s.size.MemoryRequest == s.size.MemoryLimit {
+		if s.size.MemoryRequest == s.size.MemoryLimit || (s.name == cronJob && began[container].MemoryRequest == began[container].MemoryLimit) {
 			most.MemoryRequest = most.MemoryLimit // The request may follow a limit that has risen alone.
 		}
 		if had[container].CPULimit == 0 {

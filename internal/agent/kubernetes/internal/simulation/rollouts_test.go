@@ -83,7 +83,7 @@ func (c *rolloutCheck) see(s *service, record sim.Record) {
 
 func (c *rolloutCheck) seeChange(s *service, pod *corev1.Pod, had sim.Size) {
 	more := sizeOf(&pod.Spec).MemoryRequest - had.MemoryRequest
-	wasHealthy := had.MemoryLimit >= s.program.Memory
+	wasHealthy := had.MemoryLimit >= c.programOf(pod).Memory
 	if more < 0 || (wasHealthy && !c.leavesQuotaForOwnPods(s, requests{})) {
 		c.taken[pod.UID] = max(0, c.taken[pod.UID]+more)
 	}
@@ -123,7 +123,7 @@ func (c *rolloutCheck) isKeptFromQuota(s *service) bool {
 		return false
 	}
 	declared := c.declaredFor(s, pod)
-	if declared.MemoryLimit < s.program.Memory {
+	if declared.MemoryLimit < c.programOf(pod).Memory {
 		return false // With that size the pod would be killed, so the rollout would not finish either.
 	}
 	var ours requests

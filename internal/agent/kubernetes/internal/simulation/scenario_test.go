@@ -26,7 +26,7 @@ type scenario struct {
 
 var scenarios = mergeScenarios(
 	releaseScenarios, admissionScenarios, deployerScenarios, evictionScenarios, repairScenarios, cpuScenarios, autoscalerScenarios, sentenceScenarios,
-	minimumScenarios, keptRoomScenarios, loopScenarios, goalScenarios, leavingScenarios, forgeryScenarios(),
+	minimumScenarios, keptRoomScenarios, loopScenarios, goalScenarios, leavingScenarios, badReleaseScenarios, jobScenarios, forgeryScenarios(),
 )
 
 func mergeScenarios(groups ...map[string]scenario) map[string]scenario {

@@ -51,6 +51,10 @@ func drawSequence(seed uint64) sequence {
 	if bend := pick(d, themes...); bend != nil {
 		bend(d, &s)
 	}
+	if seed%seedsPerReleaseTheme == 0 {
+		d := dice{rand.New(rand.NewPCG(seed, 1))}
+		pick(d, releaseThemes...)(d, &s)
+	}
 	return s
 }
 

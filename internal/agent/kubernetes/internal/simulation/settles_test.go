@@ -85,6 +85,7 @@ func (r *trial) isQuiet() bool {
 }
 
 // checkSettles lets nothing else happen until the agent is quiet. Each pod then has the memory of the target, or something says why not.
+// A running Job keeps what it has.
 func (r *trial) checkSettles() {
 	if !r.runUntil(mostTimeToSettle, func() bool { return r.isQuiet() || r.hasFailed() }) {
 		r.report(keepsWriting, r.services[0], nil, "the agent still writes %s after the last event", mostTimeToSettle)
@@ -94,17 +95,24 @@ func (r *trial) checkSettles() {
 	}
 	for _, s := range r.services {
 		recommendation := r.recommendation(s.manifest)
-		if !r.mayChange(s) || recommendation.GetTarget() == nil || r.namesObstacle(s, recommendation) {
+		if s.name == cronJob || !r.mayChange(s) || recommendation.GetTarget() == nil || r.namesObstacle(s, recommendation) {
 			continue
 		}
 		for _, pod := range r.pods(s.manifest) {
 			has, target := grantedTo(pod), recommendation.GetTarget()
 			hasTarget := isAbout(has.MemoryRequest, target.GetMemoryBytes()) && has.CPURequest == int64(target.GetCpuMillis())
-			if pod.Spec.NodeName != "" && !hasTarget {
+			if pod.Spec.NodeName != "" && !hasTarget && !r.hasSizeOfItsRelease(s, pod) {
 				r.report(unnamedGap, s, pod, "the pod %s has %s, and the target is %dm and %dMi", pod.Name, has, target.GetCpuMillis(), target.GetMemoryBytes()/mi)
 			}
 		}
 	}
+}
+
+// hasSizeOfItsRelease reports whether a pod has the size that its team has written, in a rollout of that edit which is not over.
+func (r *trial) hasSizeOfItsRelease(s *service, pod *corev1.Pod) bool {
+	declared := r.templateSize(s)
+	isEarlier := func(other *corev1.Pod) bool { return r.origins[other.UID].declared != declared }
+	return grantedTo(pod) == declared && !isEarlier(pod) && slices.ContainsFunc(r.pods(s.manifest), isEarlier)
 }
 
 // isAbout compares two amounts of memory. The agent repairs a resize by adding a few pages.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -19,6 +20,11 @@ var themes = []theme{
 	nil, nil, nil, nil, nil, nil, nil, nil,
 	themeOfField, themeOfTemplate, themeOfLoans, themeOfLoans, themeOfQuota, themeOfDeferral, themeOfForgery, themeOfForgery, themeOfForgery,
 }
+
+// releaseThemes come on top of those, for each seed that is a multiple of seedsPerReleaseTheme. They have dice of their own.
+var releaseThemes = []theme{themeOfBadRelease, themeOfBadRelease, themeOfStuckRelease, themeOfJobs}
+
+const seedsPerReleaseTheme = 5
 
 // weave adds events at a random place, one after the other.
 func (s *sequence) weave(d dice, events ...event) {
@@ -117,6 +123,93 @@ func themeOfForgery(d dice, s *sequence) {
 		s.weave(d,
 			event{wait: 5 * time.Second, happen: scaleTo(0)}, event{wait: 20 * time.Second, happen: drawForgery(d)},
 			event{wait: pick(d, 5*time.Second, 90*time.Second), happen: scaleTo(first.replicas)})
+	}
+}
+
+// themeOfBadRelease has a release of the first service leak, or need more. It may be rolled back or fixed.
+func themeOfBadRelease(d dice, s *sequence) {
+	program := pick(d, leaksAtStart, leaksAtStart, leaksLater, needing(slowToStart, 2*gi))
+	release := func(r *trial) {
+		r.Narrate("%s needs %dMi, and runs for %s with less", leakyImage, program.Memory/mi, program.Lasts)
+		r.SetProgramOfImage(leakyImage, program)
+		r.deploy(r.services[0], func(workload sim.Object) { sim.SetImage(workload, leakyImage) })
+	}
+	s.weaveRelease(d, release, pick(d, drawPodDeletion, drawStarvation, drawNeighbour)(d))
+}
+
+// themeOfStuckRelease has a release never become ready, mostly with an edit of the memory. Meanwhile the old one comes to need more.
+func themeOfStuckRelease(d dice, s *sequence) {
+	more := pick[int64](d, 0, -128*mi, 128*mi, gi)
+	release := func(r *trial) {
+		r.SetProgramOfImage(stuckImage, neverReady)
+		r.deploy(r.services[0], func(workload sim.Object) {
+			size := sizeOf(&sim.TemplateOf(workload).Spec)
+			size.MemoryRequest, size.MemoryLimit = size.MemoryRequest+more, size.MemoryLimit+more
+			sim.SetResources(workload, size.Resources())
+			sim.SetImage(workload, stuckImage)
+		})
+	}
+	s.weaveRelease(d, release, drawStarvation(d), drawPodDeletion(d))
+}
+
+// weaveRelease adds a release of the first service, what happens during it, and mostly its end. That of a StatefulSet may be a canary.
+func (s *sequence) weaveRelease(d dice, release func(*trial), meanwhile ...func(*trial)) {
+	if first := &s.fleet.services[0]; first.name == statefulSet && d.oneIn(2) {
+		first.partition = first.replicas - 1
+	}
+	rollBack := func(r *trial) {
+		if first := r.services[0]; first.previous != nil && r.commit(first.deployer, first.previous) == nil {
+			first.manifest, first.previous = first.previous, first.manifest
+		}
+	}
+	fix := func(r *trial) {
+		r.deploy(r.services[0], func(workload sim.Object) { sim.SetImage(workload, fixedImage) })
+	}
+	events := []event{{wait: 20 * time.Second, happen: release}}
+	for _, happen := range append(meanwhile, pick(d, rollBack, rollBack, fix, func(*trial) {})) {
+		events = append(events, event{wait: pick(d, 20*time.Second, 90*time.Second, 3*time.Minute), happen: happen})
+	}
+	s.weave(d, events...)
+}
+
+// themeOfJobs adds a CronJob as the last service. One of its Jobs comes to need more memory, and another one follows.
+func themeOfJobs(d dice, s *sequence) {
+	s.fleet.services = append(s.fleet.services, serviceTraits{
+		name: cronJob, replicas: 1, size: pick(d, half, half, burstable), deployer: flux, disruption: pick(d, "none", "rolling", "restart"),
+	})
+	s.fleet.nodes[0].left += pick[int64](d, gi, 2*gi)
+	program := needing(pick(d, hungry, hungry, lasting(hungry, 55*time.Second), diesAtOnce), pick[int64](d, 1100*mi, 1500*mi))
+	starve := onCronJob(func(r *trial, backup *service) {
+		backup.program.Memory, backup.program.Lasts = program.Memory, program.Lasts
+		r.starve(backup.manifest, backup.program)
+	})
+	s.weave(d, event{wait: 5 * time.Second, happen: drawJob(d)}, event{wait: pick(d, time.Second, 45*time.Second), happen: starve})
+	s.events = append(s.events, event{wait: pick(d, 20*time.Second, 3*time.Minute), happen: drawJob(d)})
+}
+
+// drawJob has a Job started by the schedule, or by hand and then at times with a size of its own.
+func drawJob(d dice) func(*trial) {
+	name, isScheduled, hasOwnSize := fmt.Sprint(cronJob, "-by-hand-", d.IntN(1000), "x"), d.oneIn(2), d.oneIn(2)
+	return onCronJob(func(r *trial, backup *service) {
+		manifest := backup.manifest.(*batchv1.CronJob)
+		if isScheduled {
+			r.StartJob(manifest)
+			return
+		}
+		job := r.NewManualJob(manifest, name)
+		if hasOwnSize {
+			sim.SetResources(job, sim.Guaranteed(500, 896*mi).Resources())
+		}
+		r.Narrate("a person starts the Job %s", name)
+		_ = r.Create(kubectl, job) // Its name may be taken.
+	})
+}
+
+func onCronJob(happen func(*trial, *service)) func(*trial) {
+	return func(r *trial) {
+		if last := r.services[len(r.services)-1]; last.name == cronJob {
+			happen(r, last)
+		}
 	}
 }
 

@@ -141,7 +141,11 @@ func (k *noteKeeper) noteNextPods() *Action {
 		return obstacle
 	}
 	has := k.note.Size()
-	gets, constraint := k.fitter.fitNote(has, has.Resized(k.target), pods.Size{})
+	want := has.Resized(k.target)
+	if k.isRescue() { // The Job that was killed may be from a template with less CPU.
+		want = has.GrownTo(want)
+	}
+	gets, constraint := k.fitter.fitNote(has, want, pods.Size{})
 	switch {
 	case gets == has:
 		return constraint

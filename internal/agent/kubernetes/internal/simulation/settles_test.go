@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -101,7 +102,7 @@ func (r *trial) checkSettles() {
 		for _, pod := range r.pods(s.manifest) {
 			has, target := grantedTo(pod), recommendation.GetTarget()
 			hasTarget := isAbout(has.MemoryRequest, target.GetMemoryBytes()) && has.CPURequest == int64(target.GetCpuMillis())
-			if pod.Spec.NodeName != "" && !hasTarget && !r.hasSizeOfItsRelease(s, pod) {
+			if pod.Spec.NodeName != "" && !hasTarget && !r.hasSizeOfItsRelease(s, pod) && !r.isSizeOfAnotherRelease(s, pod, recommendation) {
 				r.report(unnamedGap, s, pod, "the pod %s has %s, and the target is %dm and %dMi", pod.Name, has, target.GetCpuMillis(), target.GetMemoryBytes()/mi)
 			}
 		}
@@ -113,6 +114,16 @@ func (r *trial) hasSizeOfItsRelease(s *service, pod *corev1.Pod) bool {
 	declared := r.templateSize(s)
 	isEarlier := func(other *corev1.Pod) bool { return r.origins[other.UID].declared != declared }
 	return grantedTo(pod) == declared && !isEarlier(pod) && slices.ContainsFunc(r.pods(s.manifest), isEarlier)
+}
+
+// isSizeOfAnotherRelease reports whether a target asks for no change, and only repeats what the team has written for the stuck pod of
+// another release.
+func (r *trial) isSizeOfAnotherRelease(s *service, pod *corev1.Pod, recommendation *tidemarkv1.Recommendation) bool {
+	target := recommendation.GetTarget()
+	return proto.Equal(target, recommendation.GetCurrent()) && slices.ContainsFunc(r.pods(s.manifest), func(other *corev1.Pod) bool {
+		declared := r.origins[other.UID].declared
+		return !sim.IsServing(other) && declared != r.origins[pod.UID].declared && declared.MemoryRequest == target.GetMemoryBytes()
+	})
 }
 
 // isAbout compares two amounts of memory. The agent repairs a resize by adding a few pages.

@@ -175,3 +175,28 @@ func rollBack(h *recommender.History, begin time.Time, shortBytes int64) {
 	good, bad := []recommender.Release{{Name: "good"}}, []recommender.Release{{Name: "bad", ShortBytes: shortBytes}}
 	h.Releases = []recommender.RunningReleases{{Time: begin.Add(-day), Releases: good}, {Time: begin, Releases: bad}, {Time: h.Now, Releases: good}}
 }
+
+func TestRollbackWhosePodsGetOnlyAPartOfTheRaiseEndsItToo(t *testing.T) {
+	c := newWebService()
+	c.run("b")
+	c.leak((*container).applyWithCause)
+	c.run("b", "a")
+	c.wait(time.Minute)
+	c.resize(size.Size{CPUMillis: c.Current.CPUMillis, MemoryBytes: 3 * gib, Replicas: c.Current.Replicas}, size.Limits{Known: true, MemoryBytes: 3 * gib}, "")
+	c.run("a")
+	require.Equal(t, gib, c.decide().Target.MemoryBytes)
+}
+
+func TestBadReleaseThatComesAgainIsRaisedForItsKills(t *testing.T) {
+	c := newWebService()
+	c.run("b")
+	c.leak((*container).applyWithCause)
+	c.run("a")
+	c.follow()
+	c.wait(time.Hour)
+	c.run("b")
+	d := c.decide()
+	require.Greater(t, d.Target.MemoryBytes, gib)
+	require.NotContains(t, reasons(d), "have ended")
+	require.NotEqual(t, "PLAN_ENDED", d.Adjustment(size.Memory).Cause)
+}

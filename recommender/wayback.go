@@ -52,7 +52,7 @@ func (f *facts) findEpisodes() {
 		var ended []*episode
 		for step := range stepsOf(h.lastingChanges(), r) {
 			switch {
-			case open == nil && step.author() == AuthorPlan:
+			case open == nil && step.author() == AuthorPlan && step.cause() != reason.RolledBack: // That only ends one.
 				open = &episode{resource: r, before: step.from, first: step.index, after: len(h.Changes), begin: step.change.Time, end: h.Now}
 				open.abandoned = f.abandonedRaise(step)
 			case open == nil:
@@ -91,6 +91,9 @@ func (s step) raisesOnlyLimit() bool {
 func (e *episode) goesOnWith(s step) bool {
 	if s.author() == AuthorPlan || s.author() == AuthorTemplate {
 		return true
+	}
+	if e.abandoned != nil && (s.author() != AuthorPerson || s.mayBeFallback()) { // A quota or a node may admit only a part of the raise.
+		return !s.raises() && s.to.Request >= e.before.Request
 	}
 	if s.resource != size.Replicas || s.author() == AuthorPerson {
 		return false

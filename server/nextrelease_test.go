@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -68,7 +67,7 @@ func TestScaleDownThatMayNotRestartIsLeftToTheNextRelease(t *testing.T) {
 		conn, err := grpc.NewClient("passthrough:///localhost", grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, conn.Close()) })
-		client := tidemark.FromConn(conn)
+		client := tidemarkv1.NewRecommendationServiceClient(conn)
 
 		// watch leaves each scale-down that it is sent to the next release.
 		watch := func(request *tidemarkv1.WatchRecommendationsRequest) {
@@ -78,7 +77,7 @@ func TestScaleDownThatMayNotRestartIsLeftToTheNextRelease(t *testing.T) {
 				for {
 					event, err := stream.Recv()
 					if err != nil {
-						return nil
+						return nil //nolint:nilerr // The watch ends with the test.
 					}
 					if r := event.GetRecommendation(); r.GetNeedsRestart() && model.ScalesDown(r) {
 						_, err := client.ReportScaling(t.Context(), &tidemarkv1.ReportScalingRequest{

@@ -257,16 +257,31 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 	if _, mayBeCopy := ref.Copy().Original(); mayBeCopy && c.controllers[ref.Copy()] != nil && c.controllers[ref.Copy()].isOwned && !top.isOwned {
 		w.CopiedTo = ref.Copy().Name
 	}
-	for name := range c.replicaSetsOf[ref] {
-		if set := c.controllers[name]; set.replicas > 0 {
-			w.WantedReleases = append(w.WantedReleases, set.release)
-		}
-	}
-	slices.Sort(w.WantedReleases)
+	w.WantedReleases = c.wantedReleases(ref)
 	if c.runsJobs(ref) {
 		w.HasJobs, w.Replicas, w.RunSamples = true, c.jobReplicas(top), c.runSamples(ref)
 	}
 	return w
+}
+
+// wantedReleases returns those whose ReplicaSets have replicas, and the newest of a Deployment. That one has none for a moment when it
+// replaces a stuck release, which would look like a rollback.
+func (c *cluster) wantedReleases(ref kube.Ref) (names []string) {
+	newest := &controller{}
+	for name := range c.replicaSetsOf[ref] {
+		set := c.controllers[name]
+		if set.replicas > 0 {
+			names = append(names, set.release)
+		}
+		if set.revision > newest.revision {
+			newest = set
+		}
+	}
+	slices.Sort(names)
+	if len(names) > 0 && newest.revision > 0 && newest.replicas == 0 {
+		names = append(names, newest.release)
+	}
+	return names
 }
 
 // customController describes a custom resource by the ReplicaSets, Jobs or pods that it owns, which takes no right to read it.

@@ -87,6 +87,7 @@ type controller struct {
 	ref             kube.Ref
 	owner           ownerRef // only of a ReplicaSet or a Job
 	release         string   // only of a ReplicaSet
+	revision        int64    // only of a Deployment's ReplicaSet
 	link            *resourceLink
 	uid             string
 	labels          map[string]string
@@ -150,6 +151,7 @@ func (s *source) strip(object any) any {
 		if owner := c.controllerOf(o); owner.Kind != "" {
 			return &controller{
 				ref: c.ref(o, "ReplicaSet", o.Name), owner: owner, link: s.linkOf(o), replicas: *o.Spec.Replicas, release: kube.TemplateHash(o.Labels),
+				revision: labelname.Amount(o.Annotations["deployment.kubernetes.io/revision"]),
 			}
 		}
 		return s.stripController(o, "ReplicaSet", *o.Spec.Replicas, &o.Spec.Template)

@@ -46,8 +46,8 @@ spec:
 	}
 }
 
-func ownedBy(apiVersion, kind, name string) []metav1.OwnerReference {
-	return []metav1.OwnerReference{{APIVersion: apiVersion, Kind: kind, Name: name, UID: types.UID(apiVersion + kind), Controller: new(true)}}
+func ownedBy(apiVersion, kind string) []metav1.OwnerReference {
+	return []metav1.OwnerReference{{APIVersion: apiVersion, Kind: kind, Name: "db", UID: types.UID(apiVersion + kind), Controller: new(true)}}
 }
 
 func (l *lab) addPodOf(owners []metav1.OwnerReference, labels map[string]string) {
@@ -62,7 +62,7 @@ func TestSettingsOnARolloutCountLikeThoseOnADeployment(t *testing.T) {
 	l := newLab(t)
 	patch := l.addResource("argoproj.io/v1alpha1", "Rollout",
 		`annotations: {tidemark.dev/mode: "off"}, labels: {tier: gold, tidemark.dev/hold-until: "2099-01-01"}`)
-	set := &appsv1.ReplicaSet{ObjectMeta: metav1.ObjectMeta{Name: "db-1", OwnerReferences: ownedBy("argoproj.io/v1alpha1", "Rollout", "db")}}
+	set := &appsv1.ReplicaSet{ObjectMeta: metav1.ObjectMeta{Name: "db-1", OwnerReferences: ownedBy("argoproj.io/v1alpha1", "Rollout")}}
 	set.Spec.Selector, set.Spec.Template = l.template("db", container("db", 128*mib))
 	_, err := l.Client.AppsV1().ReplicaSets(l.namespace).Create(t.Context(), set, metav1.CreateOptions{})
 	require.NoError(t, err)
@@ -107,13 +107,13 @@ func TestSettingsOnAnOperatorsResourceCountForItsWorkloads(t *testing.T) {
 			l.patchStatefulSet("db", `{"metadata": {"labels": {"application": "spilo", "cluster-name": "db"}}}`)
 		}},
 		"KafkaNodePool": {"kafka.strimzi.io/v1beta2", func(l *lab) { // It is not the first version of its description.
-			l.addPodOf(ownedBy("core.strimzi.io/v1beta2", "StrimziPodSet", "db"), map[string]string{"strimzi.io/pool-name": "db"})
+			l.addPodOf(ownedBy("core.strimzi.io/v1beta2", "StrimziPodSet"), map[string]string{"strimzi.io/pool-name": "db"})
 		}},
 		"Cache": {"example.com/v1", func(l *lab) {
 			l.config.Cluster.Impersonate.UserName, l.config.OperatorFiles = "", []string{filepath.Join(l.t.TempDir(), "cache.yaml")}
 			const description = "{group: example.com, versions: [v1], kind: Cache, plural: caches, parts: [{container: db, resources: spec.resources}]}"
 			require.NoError(l.t, os.WriteFile(l.config.OperatorFiles[0], []byte(description), 0o600))
-			l.addPodOf(ownedBy("example.com/v1", "Cache", "db"), nil)
+			l.addPodOf(ownedBy("example.com/v1", "Cache"), nil)
 		}},
 	} {
 		t.Run(kind, func(t *testing.T) {
@@ -136,7 +136,7 @@ func TestKindOfAnotherGroupIsAWorkloadOfItsOwn(t *testing.T) {
 	l.config.ServiceName = "prod/{{.Kind}}{{with .APIGroup}}.{{.}}{{end}}"
 	l.addStatefulSet("db")
 	for _, kind := range []string{"StatefulSet", "DaemonSet", "CloneSet", "Deployment", "CronJob", "Job", "Cluster"} {
-		l.addPodOf(ownedBy("apps.kruise.io/v1", kind, "db"), nil)
+		l.addPodOf(ownedBy("apps.kruise.io/v1", kind), nil)
 	}
 	l.start()
 	l.wantListed("prod/cloneset", "prod/cluster.apps.kruise.io", "prod/cronjob.apps.kruise.io", "prod/daemonset.apps.kruise.io",
@@ -152,7 +152,7 @@ func TestWorkloadsThatDifferOnlyInTheirGroupCollide(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	l.addStatefulSet("db")
-	l.addPodOf(ownedBy("apps.kruise.io/v1", "StatefulSet", "db"), nil)
+	l.addPodOf(ownedBy("apps.kruise.io/v1", "StatefulSet"), nil)
 	l.start()
 	l.wantReason("NAME_COLLISION", "StatefulSet.apps.kruise.io")
 	l.patchStatefulSet("db", `{"metadata": {"annotations": {"tidemark.dev/opt-out": "true"}}}`)

@@ -523,7 +523,7 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 	}
 	k.warnTeam(ctx, w)
 	if w.CheckResizable() != nil {
-		return nil, nil
+		return nil, nil //nolint:nilerr // Apply reports a refusal.
 	}
 	found, err := from.listPods(ctx, w)
 	recommendations := k.recommendationsOf(w)

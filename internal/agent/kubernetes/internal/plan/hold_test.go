@@ -97,7 +97,7 @@ func TestPodsOfAServiceThatTheAgentKnowsNothingOfKeepTheirSize(t *testing.T) {
 
 func TestStoppedAgentKeepsNoRoomForItsServices(t *testing.T) {
 	_, web := lendingFleet(t)
-	require.True(t, len(web.lastWatch.Stake.Loans) > 0)
+	require.NotEmpty(t, web.lastWatch.Stake.Loans)
 	web.agent.Pause = agent.PausedByToggle
 	web.run(tick)
 	require.True(t, web.lastWatch.Stake.IsEmpty())

@@ -53,7 +53,7 @@ func (p *planner) sizeNextPods() *Action {
 // of its pod. All of it only goes back to sizes that have run, so a hold stops none of it.
 func (p *planner) unblock() *Action {
 	return first(p.lender.reclaimLentCPU, p.starter.revertField, p.starter.unblockEarlierTemplate, p.starter.unblockPendingPods,
-		p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes)
+		p.starter.unblockRollout, p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes)
 }
 
 // revive helps the pods that are still down after all that a resize could give them.

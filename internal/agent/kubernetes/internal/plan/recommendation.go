@@ -62,18 +62,6 @@ func (fs *facts) lowers(r pods.Resource) bool {
 	return fs.target[r].Request > 0 && fs.target[r].Request < fs.current[r].Request
 }
 
-// resized is Size.Resized, and also completes a limit that was cut when its request rose.
-func (fs *facts) resized(has, target pods.Size) pods.Size {
-	gets := has.Resized(target)
-	for _, r := range pods.Resources {
-		hasRequest := fs.raises(r) && gets[r].Request == target[r].Request
-		if hasRequest && gets[r].Limit > gets[r].Request {
-			gets[r].Limit = max(gets[r].Limit, target[r].Limit)
-		}
-	}
-	return gets
-}
-
 // followsLoad reports whether the recommendation changes only the CPU, to follow the load. Such changes come so often that one may
 // replace another halfway.
 func (fs *facts) followsLoad() bool {

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -93,4 +94,21 @@ func (s *starter) unblockEarlierTemplate() *Action {
 	}
 	why := fmt.Sprintf("pods of an earlier template get its memory again, as one could not start with %s", pods.Memory.Describe(least))
 	return s.unlessRejected(write(Restored, PollInterval, why, writes...))
+}
+
+// unblockRollout takes the raise back from a pod that is down in spite of it, if the raises have filled a quota so that a rollback or a
+// fix cannot start a pod. A Deployment removes no broken pod before that.
+func (s *starter) unblockRollout() *Action {
+	if !s.Workload.RollingOut || !s.isPodOverdue(time.Time{}) {
+		return nil
+	}
+	template := s.note.Template()[pods.Memory]
+	full := s.budgets.checkQuotas(nil, 1, room.Raise{Resource: pods.Memory, To: template})
+	return s.firstAction(func(pod *replica) *Action {
+		if full == nil || pod.IsReady() || !s.isShort(pod) || !s.hasOurAmount(pod, pods.Memory) || !pod.Size[pods.Memory].Exceeds(template) {
+			return nil
+		}
+		why := fmt.Sprintf("took the raise of the pod %s back, as it is down, and the rollout cannot start a pod: %s", pod.Name, full.Reason)
+		return write(TookBackResize, PollInterval, why, pod.resize(pod.Size.With(pods.Memory, pod.Size[pods.Memory].AtMost(template))))
+	})
 }

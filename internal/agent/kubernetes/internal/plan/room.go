@@ -29,6 +29,9 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 		Raise: raise, Pod: pod.Replica, Successor: b.successor(pod).Replica,
 		Missing: room.Absent{Count: b.set.CountMissing(), Size: b.nextSize(), Least: b.note.Template()}, Pending: b.returningPods(),
 	}
+	if b.Workload.RollingOut && b.set.LacksPod() { // It may be one more than the replicas.
+		resize.Missing.Count = max(1, resize.Missing.Count)
+	}
 	hasRecovered := pod.IsReady() && !pod.WasKilledSinceResize() && !pod.IsResizing()
 	if raise.Resource == pods.Memory && b.isShort(pod) && !hasRecovered {
 		resize.SharesWith = func(other *pods.Replica) bool {

@@ -333,7 +333,7 @@ func TestTemporaryCPUIsGivenBackAfterTheRecommendationHasForgottenIt(t *testing.
 	db.surge(half, half) // The source has never seen it.
 	db.run(30 * time.Second)
 	db.requireCPU(half)
-	require.False(t, db.note().Goal().LentCPU != pods.Amount{})
+	require.Zero(t, db.note().Goal().LentCPU)
 }
 
 func TestOrdinaryPriorityBorrowsCPUWithoutSight(t *testing.T) {

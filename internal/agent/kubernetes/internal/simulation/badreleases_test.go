@@ -57,11 +57,21 @@ var badReleaseScenarios = map[string]scenario{
 		w.addMemoryQuota(7 * gi)
 		w.releaseLeak(web, leaksAtStart)
 		w.commitImage(web, fixedImage)
-		return w.expectWithin(5*time.Minute, "the fix rolls out", func() bool { return w.isRolledOut(web) })
+		return cmp.Or(w.expectWithin(5*time.Minute, "the fix rolls out", func() bool { return w.isRolledOut(web) }),
+			expect(!model.HasReason(w.recommendation(web), reason.RolledBack), "that is no rollback"))
 	}},
 	"leak-in-all-replicas": {defaultPolicy, func(w *world) error {
 		web := w.installOnLargeNodes(1, deployment("web", 3, half))
 		return w.expectRollbackToEndRaises(web, w.releaseLeak(web, leaksLater))
+	}},
+	"leak-in-all-replicas-that-fills-a-quota": {defaultPolicy, func(w *world) error {
+		return w.expectReleaseAfterFullQuota(10*gi, "image:1")
+	}},
+	"leak-in-all-replicas-that-fills-a-tight-quota": {defaultPolicy, func(w *world) error {
+		return w.expectReleaseAfterFullQuota(4*gi, "image:1")
+	}},
+	"leak-in-all-replicas-that-fills-a-quota-and-is-fixed": {defaultPolicy, func(w *world) error {
+		return w.expectReleaseAfterFullQuota(10*gi, fixedImage)
 	}},
 	"leak-that-is-undone-by-hand": {defaultPolicy, func(w *world) error {
 		web := deployment("web", 2, half)
@@ -314,4 +324,21 @@ func (w *world) expectSuccessorToKeepTheRescue(workload sim.Object) error {
 	isEdited := func(pod *corev1.Pod) bool { return hasImage(pod, stuckImage) && grantedTo(pod).MemoryLimit == 2*gi }
 	return cmp.Or(expect(w.hasWellPod(workload) && len(w.records(workload, sim.Killed)) == kills, "its successor serves without a kill"),
 		expect(slices.ContainsFunc(w.pods(workload), isEdited), "the new release has the memory of its template"))
+}
+
+// expectReleaseAfterFullQuota lets the raises of three leaking replicas fill a quota, and then releases another image.
+func (w *world) expectReleaseAfterFullQuota(quota int64, image string) error {
+	web := w.installOnLargeNodes(1, deployment("web", 3, half))
+	w.addMemoryQuota(quota)
+	w.SetProgramOfImage(leakyImage, leaksLater)
+	w.commitImage(web, leakyImage)
+	w.run(10 * time.Minute)
+	require.Greater(w.t, 3*sizeOf(&w.pods(web)[0].Spec).MemoryRequest, quota-gi, "no further pod fits")
+	bad := kube.ReleaseOf(w.pods(web)[0])
+	w.commitImage(web, image)
+	err := w.expectWithin(3*time.Minute, "it rolls out", func() bool { return w.isRolledOut(web) })
+	if image == fixedImage {
+		return err
+	}
+	return cmp.Or(err, w.expectRaisesToEnd(web, bad))
 }

@@ -210,7 +210,7 @@ func (c *harmCheck) checkKeptOut(s *service) {
 // findPodKeptOut returns a pod that is refused or Pending, and would be neither with the size in its template. It returns nil if there is none.
 func (r *trial) findPodKeptOut(s *service) *corev1.Pod {
 	for _, pod := range append(r.pods(s.manifest), r.findRefusedPod(s)) {
-		if pod == nil || pod.Spec.NodeName != "" {
+		if pod == nil || pod.Spec.NodeName != "" || sizeOf(&pod.Spec) == r.origins[pod.UID].declared {
 			continue
 		}
 		plain := successorOf(pod, r.declaredFor(s, pod))

@@ -101,7 +101,8 @@ func (r *trial) checkSettles() {
 		}
 		for _, pod := range r.pods(s.manifest) {
 			has, target := grantedTo(pod), recommendation.GetTarget()
-			hasTarget := isAbout(has.MemoryRequest, target.GetMemoryBytes()) && has.CPURequest == int64(target.GetCpuMillis())
+			mayKeepBoost := s.boosts && !sim.IsServing(pod) // for ten minutes, which is longer than the wait
+			hasTarget := isAbout(has.MemoryRequest, target.GetMemoryBytes()) && (has.CPURequest == int64(target.GetCpuMillis()) || mayKeepBoost)
 			if pod.Spec.NodeName != "" && !hasTarget && !r.hasSizeOfItsRelease(s, pod) && !r.isSizeOfAnotherRelease(s, pod, recommendation) {
 				r.report(unnamedGap, s, pod, "the pod %s has %s, and the target is %dm and %dMi", pod.Name, has, target.GetCpuMillis(), target.GetMemoryBytes()/mi)
 			}

@@ -81,6 +81,8 @@ func (w *Workload) typicalPodsFirst(previous map[string]string) []Pod {
 const (
 	// firstUsageTime is how long a new pod runs until its usage says something.
 	firstUsageTime = 30 * time.Second
+	// maxUsageWait is how long a rollback waits for a pod that has no usage. That one may find no room because of the raise.
+	maxUsageWait = 2 * time.Minute
 	// usageStep keeps each sample from changing the label.
 	usageStep = 64 << 20
 )
@@ -95,7 +97,10 @@ func (w *Workload) awaitsFirstUsage(releases []recommender.Release) bool {
 	if w.RunsJobs() || len(releases) < 2 || !slices.ContainsFunc(releases, wasShort) {
 		return false
 	}
-	return !slices.ContainsFunc(w.Pods, func(pod Pod) bool { return time.Since(pod.Created) >= firstUsageTime })
+	return w.Replicas > 0 && !slices.ContainsFunc(w.Pods, func(pod Pod) bool {
+		age, hasUsage := time.Since(pod.Created), slices.ContainsFunc(pod.Containers, func(c Container) bool { return c.MemoryUsage > 0 })
+		return !pod.Created.IsZero() && (age >= maxUsageWait || (hasUsage && age >= firstUsageTime))
+	})
 }
 
 func wasShort(r recommender.Release) bool { return r.ShortBytes > 0 }

@@ -69,4 +69,6 @@ func TestRollbackWaitsForWhatTheEarlierReleaseUses(t *testing.T) {
 	require.Equal(t, "b=1073741824,a~1207959552", labelAt(0, "b=1073741824"), "the rollback follows a finished release")
 	require.Equal(t, "a~1207959552", labelAt(time.Hour, "a,b=1073741824"))
 	require.Equal(t, "a", labelAt(0, "a,b"), "nothing was killed")
+	app.MemoryUsage = 0
+	require.Equal(t, "a,b=1073741824", labelAt(time.Minute, "a,b=1073741824"), "the pod has not started")
 }

@@ -280,7 +280,7 @@ func (rs *resizer) replaceOrWithdraw(pod *replica, why string) *Action {
 	if err := action.Rejection(rs.Rejections); err != nil {
 		action = unreadable(err)
 	}
-	if action.isRefusal() || (rs.isShort(pod) && rs.guard.checkRescueOver(why) != nil) { // Only a move can end that rescue.
+	if action.isRefusal() {
 		settled := rs.withdrawer.settleFor(pod, pod.Granted, action.Reason, note.RetrySize).Writes
 		others := slices.DeleteFunc(rs.withdrawer.askForGranted(), func(w Write) bool { return w.(ResizePod).Pod == pod.Pod })
 		action.Event, action.Writes = TookBackResize, append(settled, others...)

@@ -104,8 +104,12 @@ func (s *starter) unblockRollout() *Action {
 	}
 	template := s.note.Template()[pods.Memory]
 	full := s.budgets.checkQuotas(nil, 1, room.Raise{Resource: pods.Memory, To: template})
+	if full == nil {
+		return nil
+	}
 	return s.firstAction(func(pod *replica) *Action {
-		if full == nil || pod.IsReady() || !s.isShort(pod) || !s.hasOurAmount(pod, pods.Memory) || !pod.Size[pods.Memory].Exceeds(template) {
+		hasRaise := s.hasOurAmount(pod, pods.Memory) && pod.Size[pods.Memory].Exceeds(template)
+		if !hasRaise || pod.IsReady() || !s.isShort(pod) {
 			return nil
 		}
 		why := fmt.Sprintf("took the raise of the pod %s back, as it is down, and the rollout cannot start a pod: %s", pod.Name, full.Reason)

@@ -47,10 +47,13 @@ func TestEachLongRunningContainerIsAService(t *testing.T) {
 	app := l.wantMemory("prod/web", 256*mib)
 	assert.EqualValues(t, 8050, app.GetSize().GetCpuMillis())
 	assert.EqualValues(t, 256*mib, app.GetLimits().GetMemoryBytes())
+	sets, err := l.Client.AppsV1().ReplicaSets(l.namespace).List(t.Context(), metav1.ListOptions{})
+	require.NoError(t, err)
 	assert.Equal(t, map[string]string{
 		labelname.InitFollows: "migrate", labelname.InitReservesMemory: fmt.Sprint("migrate=", (1024-512-64)*mib), // It has the CPU of the main container.
 		"kind": "deployment", "app.kubernetes.io/name": "shop", "app_kubernetes_io_name": "shop", "tidemark.dev/autoscaler": "by-cpu",
 		"tidemark.dev/autoscaled-by": "cpu", "tidemark.dev/autoscaler-cpu-percent": "80", "tidemark.dev/autoscaler-min": "1", "tidemark.dev/autoscaler-max": "3",
+		labelname.Releases: sets.Items[0].Labels[appsv1.DefaultDeploymentUniqueLabelKey],
 	}, app.GetLabels())
 	assert.Empty(t, l.config.Monitor.State().GetProblems())
 
@@ -210,7 +213,7 @@ func TestCustomResourceKeepsTheLabelsThatCannotBeRead(t *testing.T) {
 	l.start()
 	assert.Equal(t, map[string]string{
 		"kind": "cluster", "tier": "gold", "tidemark.dev/hold-until": "2999-01-01", model.LabelsMissing: "custom-resource",
-		labelname.Stateful: "true",
+		labelname.Stateful: "true", labelname.Releases: "bd309ff2", // the checksum of its image
 	}, l.wantMemory("prod/pg", 128*mib).GetLabels())
 }
 

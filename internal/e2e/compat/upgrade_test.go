@@ -172,6 +172,9 @@ func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
 		}
 
 		up = s.up(current)
+		if !released.isAtLeast("0.2.0") { // Its migrations write the definitions of all tables anew, as a restore does.
+			s.confirmSizes(current)
+		}
 		s.requireWhole(current, before, target)
 		up.Stop()
 

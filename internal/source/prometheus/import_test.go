@@ -90,7 +90,7 @@ func drawWorkload(t *rapid.T, kind string, end time.Time) workload {
 func (s *site) reportAsKubernetesSource(services map[string]model.Service) {
 	const source = "source kubernetes"
 	_, err := s.Client.ReportComponent(s.t.Context(), &tidemarkv1.ReportComponentRequest{Component: &tidemarkv1.Component{Name: source}})
-	assert.NoError(s.t, err)
+	assert.NoError(s.t, err) //nolint:testifylint // It may run in the proxy's goroutine.
 	request := &tidemarkv1.WriteSizesRequest{}
 	for _, service := range services {
 		service.Source, service.Time, service.Workload = source, time.Time{}, proto.CloneOf(service.Workload)

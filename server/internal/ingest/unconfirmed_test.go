@@ -129,8 +129,8 @@ func TestRestoredSizeWaitsOnlyForASourceThatMayRepeatIt(t *testing.T) {
 func TestOtherSourceAddsOnlySizesFromBeforeThoseOfAWatchingOne(t *testing.T) {
 	s := start(t)
 	s.report(&tidemarkv1.Component{Name: "source eu"})
-	at := func(a *tidemarkv1.Allocation, hoursAgo time.Duration) *tidemarkv1.Allocation {
-		return dated(model.ServiceFromAPI(a), time.Now().Add(-hoursAgo*time.Hour))
+	at := func(a *tidemarkv1.Allocation, hoursAgo int) *tidemarkv1.Allocation {
+		return dated(model.ServiceFromAPI(a), time.Now().Add(-time.Duration(hoursAgo)*time.Hour))
 	}
 	other := func(memoryMiB int64, name string) *tidemarkv1.Allocation {
 		a := database("prometheus", memoryMiB, memoryMiB)

@@ -42,9 +42,13 @@ type starter struct {
 	templateChanger *templateChanger
 }
 
-// reviewFailure returns the note without a failure for want of a node, as soon as one has room. The caches cannot tell that.
+// reviewFailure returns the note without a failure for want of a node, as soon as one has room. The caches cannot tell that. A failure
+// also ends when a person has removed the annotation that it names.
 func (s *starter) reviewFailure() note.Note {
 	failure := s.note.Failure()
+	if failure != nil && strings.Contains(failure.Reason, sizeAnnotation) && s.Workload.Annotations[sizeAnnotation] == "" {
+		return s.note.RecordFailureOver()
+	}
 	if failure == nil || failure.NoNodeSince == nil || s.Constraints == nil || !s.hasFoundRoom(failure) {
 		return s.note
 	}

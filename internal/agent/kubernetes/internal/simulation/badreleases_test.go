@@ -35,7 +35,7 @@ var badReleaseScenarios = map[string]scenario{
 	"leak-under-a-quota": {defaultPolicy, func(w *world) error {
 		web := w.installOnLargeNodes(1, deployment("web", 3, half))
 		w.addMemoryQuota(7 * gi)
-		isExceeded := w.watchForMoreThan(firstStep, web, "image:1")
+		isExceeded := w.watchFirstRelease(web)
 		bad := w.releaseLeak(web, leaksAtStart)
 		err := cmp.Or(w.expectRollbackToEndRaises(web, bad), expect(!isExceeded(), "the healthy replicas get at most the first step"))
 		w.commitImage(web, fixedImage)
@@ -83,7 +83,7 @@ var badReleaseScenarios = map[string]scenario{
 	}},
 	"leak-in-a-partition": {defaultPolicy, func(w *world) error {
 		db := w.installOnLargeNodes(1, partitioned(database(3, half), 2))
-		isExceeded := w.watchForMoreThan(firstStep, db, "image:1")
+		isExceeded := w.watchFirstRelease(db)
 		bad := w.releaseLeak(db, leaksLater)
 		return cmp.Or(w.expectRollbackToEndRaises(db, bad), expect(!isExceeded(), "the healthy replicas get at most the first step"))
 	}},
@@ -96,7 +96,7 @@ var badReleaseScenarios = map[string]scenario{
 	}},
 	"leak-in-a-partition-whose-canary-is-replaced": {defaultPolicy, func(w *world) error {
 		db := w.installOnLargeNodes(1, partitioned(database(3, half), 2))
-		isExceeded := w.watchForMoreThan(firstStep, db, "image:1")
+		isExceeded := w.watchFirstRelease(db)
 		bad := w.releaseLeak(db, leaksLater)
 		w.Delete(kubectl.Manager, w.pods(db)[2])
 		w.run(2 * time.Minute)
@@ -120,7 +120,7 @@ var badReleaseScenarios = map[string]scenario{
 	}},
 	"leak-in-a-daemonset": {defaultPolicy, func(w *world) error {
 		logs := w.installOnLargeNodes(3, sim.NewDaemonSet(shop, "logs", sim.NewPodSpec(mainContainer, half)))
-		isExceeded := w.watchForMoreThan(firstStep, logs, "image:1")
+		isExceeded := w.watchFirstRelease(logs)
 		bad := w.releaseLeak(logs, leaksAtStart)
 		return cmp.Or(w.expectRollbackToEndRaises(logs, bad), expect(!isExceeded(), "the healthy replicas get at most the first step"))
 	}},
@@ -129,10 +129,10 @@ var badReleaseScenarios = map[string]scenario{
 		w.rescue(web)
 		w.run(5 * time.Minute)
 		w.releaseLeak(web, leaksAtStart)
-		kills := w.countKills(web, "image:1")
+		kills := w.countKillsOfFirstRelease(web)
 		w.commitImage(web, "image:1")
 		return cmp.Or(w.expectWithin(time.Minute, "all pods have the size of the rescue", func() bool { return w.hasOnly(web, roomy) }),
-			w.expectFor(3*time.Minute, "that stays", func() bool { return w.hasOnly(web, roomy) && w.countKills(web, "image:1") == kills }))
+			w.expectFor(3*time.Minute, "that stays", func() bool { return w.hasOnly(web, roomy) && w.countKillsOfFirstRelease(web) == kills }))
 	}},
 
 	"release-that-needs-more": {defaultPolicy, func(w *world) error {
@@ -168,10 +168,10 @@ var badReleaseScenarios = map[string]scenario{
 			return sim.IsServing(pod) && !w.lacksMemory(pod) && grantedTo(pod).MemoryLimit <= 2*firstStep
 		}
 		err := expect(isWellSized(w.pods(db)[0]) && isWellSized(w.pods(db)[1]), "the old replicas get a step of their own")
-		kills := w.countKills(db, "image:1")
+		kills := w.countKillsOfFirstRelease(db)
 		w.commitImage(db, "image:1")
 		w.run(3 * time.Minute)
-		return cmp.Or(err, expect(w.isWell(db) && w.countKills(db, "image:1") == kills, "they keep that after the rollback"),
+		return cmp.Or(err, expect(w.isWell(db) && w.countKillsOfFirstRelease(db) == kills, "they keep that after the rollback"),
 			w.expectOfAllPods(db, "no more than that", func(size sim.Size) bool { return size.MemoryLimit <= 2*firstStep }))
 	}},
 
@@ -249,19 +249,19 @@ func (w *world) releaseLeak(workload sim.Object, program sim.Program) string {
 	return kube.ReleaseOf(last.Pod)
 }
 
-// watchForMoreThan returns a function that reports whether a pod with an image has had more than some memory since.
-func (w *world) watchForMoreThan(memory int64, workload sim.Object, image string) func() bool {
+// watchFirstRelease returns a function that reports whether a pod of that release has had more than the firstStep since.
+func (w *world) watchFirstRelease(workload sim.Object) func() bool {
 	var isExceeded bool
 	w.afterStep = append(w.afterStep, func() {
 		for _, pod := range w.pods(workload) {
-			isExceeded = isExceeded || (hasImage(pod, image) && sizeOf(&pod.Spec).MemoryLimit > memory)
+			isExceeded = isExceeded || (hasImage(pod, "image:1") && sizeOf(&pod.Spec).MemoryLimit > firstStep)
 		}
 	})
 	return func() bool { return isExceeded }
 }
 
-func (w *world) countKills(workload sim.Object, image string) int {
-	return len(slices.DeleteFunc(w.records(workload, sim.Killed), func(kill sim.Record) bool { return !hasImage(kill.Pod, image) }))
+func (w *world) countKillsOfFirstRelease(workload sim.Object) int {
+	return len(slices.DeleteFunc(w.records(workload, sim.Killed), func(kill sim.Record) bool { return !hasImage(kill.Pod, "image:1") }))
 }
 
 // hasOnly reports whether a workload is rolled out, and its running and new pods have a size.

@@ -37,6 +37,9 @@ type Decision struct {
 	// Provisional is what Recommended would be if the service were not too new for a scale-down, if its usage had no gaps, and if
 	// an unknown memory setting were none. It is zero if that is no different.
 	Provisional size.Size
+	// ManifestMemoryBytes is the memory request for a size that stays for weeks, such as one in Git. It covers the whole memory window.
+	// It is 0 unless Recommended follows the usage of the last day, which the reason FOLLOWS_USAGE says too.
+	ManifestMemoryBytes int64
 	// Withheld is true, by resource, where the recommended change should not be made by hand either: the policy forbids it, or the
 	// data are in doubt.
 	Withheld [3]bool

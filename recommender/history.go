@@ -51,6 +51,8 @@ type History struct {
 	// CanAwaitRelease says that the service's agent can give a size to new pods alone. A scale-down that needs a restart then goes out
 	// although the policy allows none, and takes effect at the owner's next release.
 	CanAwaitRelease bool
+	// HasInPlaceAgent says that the service's agent resizes running pods, and sets requests and limits separately.
+	HasInPlaceAgent bool
 
 	// OlderUsage is the memory usage before the Window, oldest first, for a rule that looks further back. The two highest slots
 	// of each day are enough.

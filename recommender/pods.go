@@ -29,6 +29,11 @@ type Pods struct {
 	PinnedCores    bool   // the kubelet has given the container cores of its own, which it would lose with a fraction
 	CPUReadAtStart string // a variable that tells the program its cores, and keeps its value until a restart
 
+	// Burstable says that another container keeps the pods from being Guaranteed. It matters only if this one's limits equal its requests.
+	Burstable        bool
+	SlowMemoryResize bool // a change of the memory request takes a restart, a new pod or a rollout
+	LargeOnNode      bool // a pod requests more than a fifth of its node's memory
+
 	Undersized      string    // the name of a pod that was OOM-killed, and has less memory than the service
 	UndersizedUntil time.Time // when the last such pod was raised or removed; zero if that is unknown
 

@@ -62,7 +62,8 @@ var Groups = []Group{
 		{Name: TeamSettingLimited, Meaning: "The central policy cuts or ignores an annotation or a label of the service's team."},
 		{Name: CPUPeak, resource: cpu, Meaning: "The CPU limit stays at half of a recurring one-minute peak."},
 		{Name: FollowsLoad, resource: cpu, Meaning: "The CPU request follows the load in place, and does not count against the brake."},
-		{Name: LimitAbovePeak, resource: memory, Meaning: "The rule `burstable` keeps the memory limit well above the peak of 8 days."},
+		{Name: FollowsUsage, resource: memory, Meaning: "The memory request follows the peak of the last day in place, and the limit covers rarer peaks."},
+		{Name: LimitAbovePeak, resource: memory, Meaning: "The limit above a request that follows the usage stays well above the peak of 8 days."},
 		{
 			Name: NotBurstable, resource: memory,
 			Meaning: "The rule `burstable` sizes memory as `live` does, as no limit above the request would protect the service.",

@@ -50,6 +50,7 @@ const (
 	TeamSettingLimited = "TEAM_SETTING_LIMITED"
 	CPUPeak            = "CPU_PEAK"
 	FollowsLoad        = "FOLLOWS_LOAD"
+	FollowsUsage       = "FOLLOWS_USAGE"
 	LimitAbovePeak     = "LIMIT_ABOVE_PEAK"
 	NotBurstable       = "NOT_BURSTABLE"
 	Asleep             = "ASLEEP"

@@ -29,12 +29,6 @@ func (r Resources) HasMoreCPU(other recommender.CPU) bool {
 	return other.RequestMillis > 0 && r.CPURequest > other.RequestMillis || other.LimitMillis > 0 && r.CPULimit > other.LimitMillis
 }
 
-// The values of labelname.SlowCPUResize.
-const (
-	ResizeByRestart = "restart"
-	ResizeByVPA     = "vpa"
-)
-
 // IsSizedByVPA reports whether the annotations of a pod show that a VerticalPodAutoscaler has applied its sizes. One in the mode Off
 // leaves no annotations, unless it has a startup boost, which changes only CPU.
 func IsSizedByVPA(annotations map[string]string) bool {

@@ -31,7 +31,7 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 		facts.Priority = cmp.Or(p.Priority, facts.Priority)
 	}
 	stated := cmp.Or(w.MemorySetting, w.Team.Values[memorySetting], facts.MemorySetting, w.PodsTeam().Values[memorySetting])
-	all = map[string]string{labelname.CopiedTo: w.CopiedTo}
+	all = map[string]string{labelname.CopiedTo: w.CopiedTo, labelname.LargeOnNodeUntil: w.largeUntilLabel(previous)}
 	if facts.Stateful && model.KindName(w.Kind) != "StatefulSet" { // which needs no label
 		all[labelname.Stateful] = "true"
 	}
@@ -79,7 +79,10 @@ func (w *Workload) containerLabels(containers []Container, name string, previous
 		if c.Name != name {
 			continue
 		}
-		for label, value := range map[string]string{labelname.SlowCPUResize: c.SlowCPUResize, labelname.CPUReadAtStart: c.CPUReadAtStart, labelname.Engine: c.Engine} {
+		for label, value := range map[string]string{
+			labelname.SlowCPUResize: c.SlowCPUResize, labelname.SlowMemoryResize: c.SlowMemoryResize,
+			labelname.CPUReadAtStart: c.CPUReadAtStart, labelname.Engine: c.Engine,
+		} {
 			labels[label] = cmp.Or(labels[label], value)
 		}
 		if c.NativeSidecar {
@@ -90,11 +93,14 @@ func (w *Workload) containerLabels(containers []Container, name string, previous
 	if isDefault {
 		labels[labelname.SettingIsDefault] = "true"
 	}
+	if w.IsOwned && w.Kind == "Deployment" { // Pods with data keep their request anyway.
+		labels[labelname.SlowMemoryResize] = labelname.ResizeByOperator
+	}
 	if slices.Contains(w.SettingsInRequest, name) {
 		labels[labelname.SettingInRequest] = "true"
 	}
 	if !w.hasRealPods() {
-		for _, label := range []string{labelname.SlowCPUResize, labelname.Engine, labelname.SettingIsDefault} {
+		for _, label := range []string{labelname.SlowCPUResize, labelname.SlowMemoryResize, labelname.Engine, labelname.SettingIsDefault} {
 			labels[label] = cmp.Or(labels[label], previous[label])
 		}
 	}

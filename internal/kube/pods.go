@@ -38,7 +38,10 @@ func ContainersOf(spec *corev1.PodSpec) []Container {
 	for i, c := range LongRunning(spec) {
 		containers = append(containers, Container{Name: c.Name, Resources: ResourcesOf(&c.Resources), NativeSidecar: i >= len(spec.Containers)})
 		if slices.Contains(c.ResizePolicy, corev1.ContainerResizePolicy{ResourceName: corev1.ResourceCPU, RestartPolicy: corev1.RestartContainer}) {
-			containers[i].SlowCPUResize = ResizeByRestart
+			containers[i].SlowCPUResize = labelname.ResizeByRestart
+		}
+		if slices.Contains(c.ResizePolicy, corev1.ContainerResizePolicy{ResourceName: corev1.ResourceMemory, RestartPolicy: corev1.RestartContainer}) {
+			containers[i].SlowMemoryResize = labelname.ResizeByRestart
 		}
 		for _, v := range c.Env {
 			if v.ValueFrom != nil && v.ValueFrom.ResourceFieldRef != nil && strings.HasSuffix(v.ValueFrom.ResourceFieldRef.Resource, ".cpu") {
@@ -176,7 +179,7 @@ func FactsOfKind(controllerKind string) PodFacts {
 func FactsOf(o *corev1.Pod, controllerKind string) PodFacts {
 	facts := FactsOfKind(controllerKind)
 	facts.Stateful = facts.Stateful || slices.ContainsFunc(o.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
-	facts.PodLevelResources = HasPodLevelResources(&o.Spec)
+	facts.PodLevelResources, facts.IsBurstable = HasPodLevelResources(&o.Spec), o.Status.QOSClass == corev1.PodQOSBurstable
 	facts.MemorySetting, facts.Team = o.Annotations[labelname.MemorySetting], TeamSettingsOf(o.Annotations, o.Labels)
 	if o.Spec.Priority != nil && *o.Spec.Priority < 0 {
 		facts.Priority = labelname.NegativePriority

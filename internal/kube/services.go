@@ -110,7 +110,7 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 		ofInits := initLabels(&newest, container, names[0], followsMain)
 		labels := w.withFacts(common, own, w.undersizedLabels(container, r, before.GetLabels()), w.confirmedKillLabels(container),
 			w.containerLabels(containers, container, before.GetLabels()), ofInits, w.stillReservedLabels(container, r, ofInits),
-			map[string]string{labelname.Releases: w.ReleasesLabel(container, before.GetLabels())})
+			map[string]string{labelname.Releases: w.ReleasesLabel(container, before.GetLabels()), labelname.Burstable: w.burstableLabel(r, before.GetLabels())})
 		allocations[i] = &tidemarkv1.Allocation{
 			Service: service, Workload: w.ToAPI(container), Labels: labels, Asleep: w.Replicas == 0, Conflict: conflict,
 			Size:   &tidemarkv1.Size{CpuMillis: int32(min(r.CPURequest, size.MaxCPUMillis)), MemoryBytes: r.MemoryRequest, Replicas: w.Replicas},

@@ -29,6 +29,7 @@ type Workload struct {
 	Labels   map[string]string // see Labels
 	Replicas int32             // desired, or else the number of live pods; with 0 it is asleep
 	HasJobs  bool              // its pods belong to Jobs; a CronJob need not say so
+	IsOwned  bool              // it has a controller itself; false if that is unknown
 	OptedOut bool              // it gives way to another workload with the same service name
 	Pods     []Pod             // neither finished nor being deleted
 
@@ -69,6 +70,8 @@ type PodFacts struct {
 	Stateful                 bool // see HasData
 	HasCustomOwner           bool // its own controller is a custom resource
 	PodLevelResources        bool
+	IsBurstable              bool   // its QoS class; false if that is unknown
+	NodeMemory               int64  // the allocatable bytes of its node; 0 if unknown
 	Priority                 string // the value of labelname.Priority
 	MemorySetting            string // its annotation labelname.MemorySetting
 	KilledInit, CrashingInit string // an init container that keeps it from starting
@@ -88,6 +91,7 @@ type Container struct {
 	MemoryUsage   int64 // 0 if unknown
 
 	SlowCPUResize    string // the value of labelname.SlowCPUResize
+	SlowMemoryResize string // the value of labelname.SlowMemoryResize
 	CPUReadAtStart   string // the value of labelname.CPUReadAtStart
 	Engine           string // of which it shows signs
 	SettingIsDefault bool
@@ -101,7 +105,7 @@ type Resources struct {
 
 // HasWholeCores reports whether a kubelet may give a container cores of its own, provided that its pod is Guaranteed.
 func (r Resources) HasWholeCores() bool {
-	return r.CPURequest > 0 && r.CPURequest%1000 == 0 && r.CPULimit == r.CPURequest && r.MemoryLimit > 0 && r.MemoryLimit == r.MemoryRequest
+	return r.isGuaranteed() && r.CPURequest%1000 == 0
 }
 
 // WorkloadOf returns the workload of the pods that have a controller, and false if they are not a service: nobody would replace

@@ -28,6 +28,14 @@ const (
 	// SlowCPUResize says why the service cannot get temporary CPU: "restart" if a resize restarts the container, "vpa" if a
 	// VerticalPodAutoscaler applies its sizes, or PinnedCores.
 	SlowCPUResize = OwnPrefix + "slow-cpu-resize"
+	// SlowMemoryResize says why the memory request cannot change often: "restart" if a resize restarts the container, or "operator" if
+	// the workload belongs to another object, through which a change may go.
+	SlowMemoryResize = OwnPrefix + "slow-memory-resize"
+	// Burstable is "true" if the container's limits equal its requests, but another container keeps its pods from being Guaranteed.
+	Burstable = OwnPrefix + "burstable"
+	// LargeOnNodeUntil is there for some days after a pod has requested more than a fifth of its node's memory. It is the date on which
+	// the source will remove it.
+	LargeOnNodeUntil = OwnPrefix + "large-on-node-until"
 	// CPUReadAtStart names a variable that gets the CPU limit when the container starts, and bounds the cores that its program uses.
 	CPUReadAtStart = OwnPrefix + "cpu-read-at-start"
 
@@ -105,8 +113,13 @@ const (
 	Group = OwnPrefix + "group"
 )
 
-// PinnedCores is the value of SlowCPUResize for a container that has cores of its own.
-const PinnedCores = "pinned-cores"
+// The values of SlowCPUResize and SlowMemoryResize.
+const (
+	ResizeByRestart  = "restart"
+	ResizeByVPA      = "vpa"
+	ResizeByOperator = "operator"
+	PinnedCores      = "pinned-cores" // the container has cores of its own
+)
 
 // The values of EvictableBy.
 const (
@@ -127,7 +140,7 @@ var derived = []string{
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
 	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority, MainContainer, EvictableBy, CPUAdopted, MemoryAdopted,
-	StillReservedCPU, StillReservedMemory, BriefRuns, Recreated, Releases,
+	StillReservedCPU, StillReservedMemory, BriefRuns, Recreated, Releases, SlowMemoryResize, Burstable, LargeOnNodeUntil,
 }
 
 // OfAutoscaler are those that tell of a service's autoscaler.
@@ -144,6 +157,7 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 	}
 	h.MissingSeries[size.CPU], h.MissingSeries[size.Memory] = labels[CPUDataMissing], labels[MemoryDataMissing]
 	h.Group = cmp.Or(h.Group, labels[Group])
+	slowMemoryResize := h.Pods.SlowMemoryResize || labels[SlowMemoryResize] != "" || labels[SlowCPUResize] == ResizeByVPA
 	h.Pods = recommender.Pods{
 		Known: h.Pods.Known, Stateful: h.Pods.Stateful || IsStateful(labels), SettingFollows: FindStatement(labels, SettingFollows) == "true",
 		CacheMayBeShared: labels[SharedDataMissing] != "", PressureUnknown: labels[PressureDataMissing] != "",
@@ -155,6 +169,8 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 		LowPriority: labels[Priority] != "", UnknownPriority: labels[Priority] == UnknownPriority,
 		Reserved: [2]recommender.Reservation{reservation(labels[InitReservesCPU]), reservation(labels[InitReservesMemory])},
 	}
+	h.Pods.SlowMemoryResize = slowMemoryResize || h.Pods.PodLevelResources
+	h.Pods.Burstable, h.Pods.LargeOnNode = labels[Burstable] == "true", labels[LargeOnNodeUntil] != ""
 	h.Pods.BriefRuns, h.Pods.Recreated = labels[BriefRuns] == "true", timeOf(labels[Recreated])
 	h.Pods.Undersized, h.Pods.UndersizedUntil = labels[UndersizedPod], timeOf(labels[UndersizedUntil])
 	h.Pods.Adopted = [2]time.Time{size.CPU: timeOf(labels[CPUAdopted]), size.Memory: timeOf(labels[MemoryAdopted])}

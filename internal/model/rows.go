@@ -42,7 +42,13 @@ func AddFacts(h *History) {
 // PodsOf returns what the kind of a workload tells about its pods. The workload may be nil.
 func PodsOf(w *tidemarkv1.Workload) recommender.Pods {
 	kind := KindName(w.GetKind())
-	return recommender.Pods{Known: w != nil, Stateful: kind == "StatefulSet", SlowCPUResize: kind == "CronJob" || kind == "Job"}
+	pods := recommender.Pods{Known: w != nil, Stateful: kind == "StatefulSet", SlowCPUResize: kind == "CronJob" || kind == "Job"}
+	switch w.GetKind() {
+	case "", "Deployment", "StatefulSet", "DaemonSet":
+	default: // A running Job is never scaled down, and a custom resource gets its size through a rollout.
+		pods.SlowMemoryResize = true
+	}
+	return pods
 }
 
 // Exists reports whether the service has replicas or is asleep.

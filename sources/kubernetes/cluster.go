@@ -132,14 +132,14 @@ func (s *source) handle(before, after any) {
 }
 
 func (c *cluster) setNode(n *node) {
-	var evictor string
+	previous := &node{}
 	if k := c.kubelets[n.name]; k != nil {
-		evictor = k.evictor
+		previous = k.node
 	} else {
 		c.kubelets[n.name] = newKubelet()
 	}
 	c.kubelets[n.name].node = n
-	if n.evictor != evictor {
+	if n.evictor != previous.evictor || n.inPool.Allocatable != previous.inPool.Allocatable {
 		for r := range c.replicasOn[n.name] {
 			c.touch(r.controller.Ref)
 		}
@@ -253,7 +253,7 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 	}
 	w := &kube.Workload{Ref: ref, UID: top.uid, Labels: kube.Labels(ref.Kind, top.labels), Replicas: top.replicas, OptedOut: top.optedOut}
 	w.MemorySetting, w.Team, w.Template = top.memorySetting, top.team, slices.Concat(top.template, top.templateInits)
-	w.SettingsInRequest = operator.BuiltInFor(ref.Kind).SettingsInRequest()
+	w.SettingsInRequest, w.IsOwned = operator.BuiltInFor(ref.Kind).SettingsInRequest(), top.isOwned
 	if _, mayBeCopy := ref.Copy().Original(); mayBeCopy && c.controllers[ref.Copy()] != nil && c.controllers[ref.Copy()].isOwned && !top.isOwned {
 		w.CopiedTo = ref.Copy().Name
 	}

@@ -128,6 +128,26 @@ func TestServiceNamesTheAutoscalerThatMayEvictIt(t *testing.T) {
 	}
 }
 
+func TestServiceSaysWhetherItsMemoryRequestCanFollowTheUsage(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSetWith(func(spec *corev1.PodSpec) {
+		db := &spec.Containers[0]
+		db.Resources.Limits = db.Resources.Requests
+		db.ResizePolicy = []corev1.ContainerResizePolicy{{ResourceName: corev1.ResourceMemory, RestartPolicy: corev1.RestartContainer}}
+		spec.InitContainers = []corev1.Container{{Name: "migrate", Image: "migrate"}}
+	})
+	l.start()
+	l.wantLabel("prod/db", labelname.Burstable, "true")
+	l.wantLabel("prod/db", labelname.SlowMemoryResize, labelname.ResizeByRestart)
+	l.wantLabel("prod/db", labelname.LargeOnNodeUntil, "")
+
+	_, err := l.Client.CoreV1().Nodes().Patch(t.Context(), l.namespace, types.MergePatchType,
+		[]byte(`{"status": {"allocatable": {"memory": "512Mi"}}}`), metav1.PatchOptions{}, "status")
+	require.NoError(t, err)
+	l.wantLabel("prod/db", labelname.LargeOnNodeUntil, time.Now().AddDate(0, 0, 8).UTC().Format(time.DateOnly))
+}
+
 func TestSidecarNamesItsMainContainer(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

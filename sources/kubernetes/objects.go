@@ -271,7 +271,7 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 			}
 		}
 		if kube.IsSizedByVPA(o.Annotations) {
-			c.SlowCPUResize = kube.ResizeByVPA
+			c.SlowCPUResize = labelname.ResizeByVPA
 		}
 		c.boost = kube.ReadBoost(o.Annotations, spec.Name)
 		if c.boost.IsIn(spec.Resources) { // so it may be a surge to the same size

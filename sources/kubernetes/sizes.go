@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -26,8 +27,11 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workl
 		w.Killed, w.Shortages = append(w.Killed, r.killedContainers()...), append(w.Shortages, r.shortages()...)
 		if p := r.toPod(); !top.awaitsAgent(p) {
 			p.EvictableBy, p.IsUnscheduled = s.cluster.evictorOf(r), r.node == ""
-			if k := s.cluster.kubelets[r.node]; k != nil && k.isOld {
-				r.markRestarts(p)
+			if k := s.cluster.kubelets[r.node]; k != nil {
+				p.NodeMemory = k.inPool.Allocatable.MemoryBytes
+				if k.isOld {
+					r.markRestarts(p)
+				}
 			}
 			for i := range p.Containers {
 				if spec := s.engineLocked(r, i); spec != nil {
@@ -64,7 +68,7 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workl
 func (r *replica) markRestarts(p kube.Pod) {
 	for i, c := range r.containers {
 		if c.running.id != "" && !c.isReported {
-			p.Containers[i].SlowCPUResize = kube.ResizeByRestart
+			p.Containers[i].SlowCPUResize, p.Containers[i].SlowMemoryResize = labelname.ResizeByRestart, labelname.ResizeByRestart
 		}
 	}
 }

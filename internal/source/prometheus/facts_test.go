@@ -64,6 +64,11 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 		database("pooled", withSeries(map[string]float64{`kube_pod_info{node="c"}`: 1, `kube_node_labels{node="c",label_karpenter_sh_nodepool="a"}`: 1})),
 		database("protected", withSeries(map[string]float64{`kube_pod_info{node="c"}`: 1, `kube_pod_annotations{annotation_karpenter_sh_do_not_disrupt="true"}`: 1})),
 		database("unneeded", withSeries(map[string]float64{`kube_pod_info{node="d"}`: 1, `kube_node_spec_taint{node="d",key="DeletionCandidateOfClusterAutoscaler"}`: 1})),
+		database("beside", func(w *workload) { w.CPULimit = 1 }, withSeries(map[string]float64{`kube_pod_status_qos_class{qos_class="Burstable"}`: 1})),
+		database("guaranteed", func(w *workload) { w.CPULimit = 1 }, withSeries(map[string]float64{`kube_pod_status_qos_class{qos_class="Burstable"}`: 0})),
+		database("large", withSeries(map[string]float64{`kube_pod_info{node="e"}`: 1, `kube_node_status_allocatable{node="e",resource="memory"}`: 256 * mib})),
+		database("small", withSeries(map[string]float64{`kube_pod_info{node="f"}`: 1, `kube_node_status_allocatable{node="f",resource="memory"}`: 64 * gib})),
+		database("owned", deployment, withSeries(map[string]float64{`kube_deployment_owner{deployment="owned",owner_name="shop"}`: 1})),
 		database("swapping", withSeries(map[string]float64{`container_memory_swap{container="db"}`: 40 * mib})),
 		database("web", deployment), database("web-primary", deployment),
 		database("graph-data", role(16*gib)), database("graph-arbiter", role(gib)),
@@ -79,6 +84,11 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 		{"unneeded", labelname.EvictableBy, labelname.ClusterAutoscaler},
 		{"protected", labelname.EvictableBy, ""},
 		{"shared", labelname.EvictableBy, ""},
+		{"beside", labelname.Burstable, "true"},
+		{"guaranteed", labelname.Burstable, ""},
+		{"small", labelname.LargeOnNodeUntil, ""},
+		{"owned", labelname.SlowMemoryResize, labelname.ResizeByOperator},
+		{"web", labelname.SlowMemoryResize, ""},
 		{"image", labelname.Engine, "TiDB"},
 		{"team", "tidemark.dev/workload.min-memory", "2Gi"},
 		{"team", "tidemark.dev/pod.profile", "lean"},
@@ -107,6 +117,7 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 	} {
 		assert.Equal(t, want[2], sizes["shop/"+want[0]].Labels[want[1]], want)
 	}
+	assert.NotEmpty(t, sizes["shop/large"].Labels[labelname.LargeOnNodeUntil])
 	assert.EqualValues(t, 250, sizes["shop/boosted"].Size.CPUMillis, "a boost that the kubelet keeps is no size")
 	slot := s.history("shop/swapping").Usage[1]
 	assert.Equal(t, [2]int64{104 * mib, 0}, [2]int64{slot.MemoryBytes, slot.CacheBytes})

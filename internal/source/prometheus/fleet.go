@@ -46,6 +46,8 @@ const (
 	failingInits     = "failures of init containers"
 	killedContainers = "OOM-killed containers"
 	evictablePods    = "pods that a node autoscaler may evict"
+	burstablePods    = "Burstable pods"
+	nodeMemory       = "memory of the nodes of pods"
 	startingPods     = "starting pods"
 	keptBoosts       = "pods that keep a boost"
 	sizedByVPA       = "pods that VPA has sized"
@@ -107,6 +109,7 @@ func (f *fleet) queries() map[string]string {
 		pinningNodes:     fmt.Sprintf("max by ($pod) (%s and on (cluster, node) %s > 0)", current("kube_pod_info"), inWindow("kubelet_cpu_manager_pinning_requests_total")),
 		priorityClasses:  latest("$pod", `kube_pod_info{priority_class!="", priority_class!~"system-.*"}`),
 		deploymentOwners: "max by (cluster, namespace, deployment, owner_name) (" + declared("kube_deployment_owner") + ")",
+		burstablePods:    latest("$pod", `kube_pod_status_qos_class{qos_class="Burstable"}`) + " == 1",
 		claims:           `max by ($pod) (last_over_time(kube_pod_spec_volumes_persistentvolumeclaims_info[$window]))`,
 		hiddenClaims: fmt.Sprintf("count by (cluster, namespace) (%s or %s) unless on (cluster) %s", inWindow("kube_persistentvolumeclaim_info"),
 			inWindow("kubelet_volume_stats_capacity_bytes"), inWindow(missingClaims.name)),
@@ -143,6 +146,12 @@ func evictablePodsQuery(scrape scrapeInterval) string {
 	unneeded := scrape.current(`kube_node_spec_taint{key="` + kube.ScaleDownCandidateTaint + `"}`)
 	return podsOn(labelname.Karpenter, pooled, doNotDisrupt) + " or on ($pod) " +
 		podsOn(labelname.ClusterAutoscaler, unneeded, `{annotation_cluster_autoscaler_kubernetes_io_safe_to_evict="false"}`)
+}
+
+// nodeMemoryQuery returns the allocatable memory of each pod's node.
+func nodeMemoryQuery(scrape scrapeInterval) string {
+	return fmt.Sprintf("max by ($pod) (max by ($pod, node) (%s) * on (cluster, node) group_left max by (cluster, node) (%s))",
+		scrape.current("kube_pod_info"), scrape.current(`kube_node_status_allocatable{resource="memory"}`))
 }
 
 // earlierPodsQuery returns the memory request of each container of the pods whose name another pod has taken since, as in a
@@ -260,6 +269,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	} else {
 		queries[killedContainers] = killedContainersQuery(f.scrape)
 		queries[evictablePods] = evictablePodsQuery(f.scrape)
+		queries[nodeMemory] = nodeMemoryQuery(f.scrape)
 	}
 	if len(p.Namespaces) > 0 { // That these have no requests or limits does not mean that the series are missing.
 		queries[anyRequests] = "count by (cluster) (" + f.scrape.current("kube_pod_container_resource_requests") + ")"
@@ -442,8 +452,8 @@ func (f *fleet) markInitContainers(matrix prommodel.Matrix) {
 	})
 }
 
-// addFacts notes which pods have a persistent volume, a node autoscaler, sizes from VPA, pinned cores, an OOM kill, or an init container
-// that keeps them from starting.
+// addFacts notes the QoS class and the node of pods, and which have a persistent volume, a node autoscaler, sizes from VPA, pinned cores,
+// an OOM kill, or an init container that keeps them from starting.
 func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 	f.eachPod(answers[claims], func(p *pod, _ *prommodel.SampleStream) { p.facts.Stateful = true })
 	// kube-state-metrics has only the name of a class. Those that Kubernetes brings along are known to be high.
@@ -451,9 +461,11 @@ func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 	f.eachPod(answers[evictablePods], func(p *pod, series *prommodel.SampleStream) {
 		p.facts.EvictableBy = string(series.Metric["evictor"])
 	})
+	f.eachPod(answers[burstablePods], func(p *pod, _ *prommodel.SampleStream) { p.facts.IsBurstable = true })
+	f.eachPod(answers[nodeMemory], func(p *pod, series *prommodel.SampleStream) { p.facts.NodeMemory = int64(last(series)) })
 	f.eachPod(answers[sizedByVPA], func(p *pod, _ *prommodel.SampleStream) {
 		for _, c := range p.containers {
-			c.SlowCPUResize = kube.ResizeByVPA
+			c.SlowCPUResize = labelname.ResizeByVPA
 		}
 	})
 	f.eachPod(answers[pinningNodes], func(p *pod, _ *prommodel.SampleStream) {

@@ -160,7 +160,8 @@ func (f *fleet) findCopies(owners model.Matrix) {
 		owner := series.Metric["owner_name"]
 		isOwned[f.subjectOf(series.Metric)] = owner != "" && owner != "<none>"
 	}
-	for ref := range f.workloads {
+	for ref, candidate := range f.workloads {
+		candidate.IsOwned = isOwned[ref]
 		original, isCopy := ref.Original()
 		owned, isKnown := isOwned[ref]
 		if w := f.workloads[original]; isCopy && w != nil && (owned || !isKnown) && !isOwned[original] {

@@ -41,6 +41,7 @@ func TestLabelIsRemovedOnlyIfPrometheusWouldShowIt(t *testing.T) {
 			stored := s.sizes()[service].Labels
 			delete(stored, "kind")
 			delete(stored, labelname.AnnotationsMissing)
+			delete(stored, labelname.Releases)
 			assert.Equal(t, want, stored)
 		}, patience, tick)
 	}

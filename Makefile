@@ -28,7 +28,7 @@ SCALER_PROTO := internal/relay/keda
 PKG ?= ./...
 # What `make demo`, the test suites and some benchmarks are given.
 ARGS ?=
-# Recorded usage of real services, for `make bench-quality` and `make bench-elastic`.
+# Recorded usage of real services, for `make bench-quality`, `make bench-elastic` and `make bench-waste`.
 TRACES ?=
 # How long each fuzz target runs in `make fuzz`.
 FUZZTIME ?= 10s
@@ -74,6 +74,10 @@ bench-quality: ## Compare our profiles with VPA's defaults on the recorded usage
 bench-elastic: ## Play the CPU demand in TRACES under a limit, against our rules and others. ARGS="--jitter 1" throttles at low usage.
 	@test -n "$(TRACES)" || { echo "name the recordings with TRACES=DIR: docs/reference/evidence.md says where to get them" >&2; exit 2; }
 	@cd bench && go run ./elastic --traces "$(abspath $(TRACES))" --out "$(CURDIR)/build/bench/elastic.json" $(ARGS)
+
+.PHONY: bench-waste
+bench-waste: ## Measure how much waste our defaults and VPA remove from a drawn fleet. TRACES is optional. ARGS="--seed 7 --seeds 5" draws others.
+	@cd bench && go run ./waste --traces "$(abspath $(TRACES))" --out "$(CURDIR)/build/bench/waste.json" $(ARGS)
 
 .PHONY: bench-sweep
 bench-sweep: build engine ## Measure evaluations of 100,000 services, including ClickHouse, and the delay of signals.

@@ -62,17 +62,20 @@ func contenderOf(percentile, margin float64, first pod) backtest.Contender {
 func NewInPlace() *Autoscaler { return newAutoscaler(Percentile, Margin, pod{inPlace: true}) }
 
 func newAutoscaler(percentile, margin float64, first pod) *Autoscaler {
+	estimators, state := newEstimators(percentile, margin), model.NewAggregateContainerState()
+	return &Autoscaler{estimators: estimators, state: state, container: model.NewContainerState(nil, state), pod: first}
+}
+
+func newEstimators(percentile, margin float64) logic.PodResourceRecommender {
+	configure()
 	upper := max(upperPercentile, percentile)
-	estimators := logic.CreatePodResourceRecommender(logic.RecommendationConfig{
+	return logic.CreatePodResourceRecommender(logic.RecommendationConfig{
 		SafetyMarginFraction: margin - 1,
 		PodMinCPUMillicores:  MinCPUMillis, PodMinMemoryMb: MinMemoryMiB,
 		TargetCPUPercentile: percentile, LowerBoundCPUPercentile: lowerPercentile, UpperBoundCPUPercentile: upper,
 		TargetMemoryPercentile: percentile, LowerBoundMemoryPercentile: lowerPercentile, UpperBoundMemoryPercentile: upper,
 		ConfidenceIntervalCPU: confidence, ConfidenceIntervalMemory: confidence,
 	})
-	configure()
-	state := model.NewAggregateContainerState()
-	return &Autoscaler{estimators: estimators, state: state, container: model.NewContainerState(nil, state), pod: first}
 }
 
 // configure makes the constants that all histograms share, before several goroutines would.
@@ -162,19 +165,30 @@ func (p *pod) changes(h *recommender.History, target, lower, upper size.Size) bo
 	if h.Current != p.size && (!p.inPlace || p.started.IsZero()) {
 		p.size, p.started = h.Current, h.Now
 	}
+	return p.isDue(h.Now, recommendation{h.Current, target, lower, upper})
+}
+
+// recommendation is the requests of a container, beside what the estimators say.
+type recommendation struct{ has, target, lower, upper size.Size }
+
+func (p *pod) isDue(now time.Time, containers ...recommendation) bool {
 	change := 0.0
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
-		has := h.Current.Get(r)
-		if has == 0 { // it was not recorded
-			continue
+		var has, target int64
+		for _, c := range containers {
+			request := c.has.Get(r)
+			if request == 0 { // It was not recorded, or is not controlled.
+				continue
+			}
+			if request < c.lower.Get(r) || request > c.upper.Get(r) {
+				return true
+			}
+			has, target = has+request, target+c.target.Get(r)
 		}
-		if has < lower.Get(r) || has > upper.Get(r) {
-			return true
-		}
-		change += math.Abs(float64(has-target.Get(r))) / float64(has)
+		change += math.Abs(float64(has-target)) / float64(max(has, 1))
 	}
-	if p.quick && h.Now.Sub(p.killed) < quickKill {
+	if p.quick && now.Sub(p.killed) < quickKill {
 		return change > 0
 	}
-	return h.Now.Sub(p.started) >= podLifetime && change >= minChange
+	return now.Sub(p.started) >= podLifetime && change >= minChange
 }

@@ -1,0 +1,69 @@
+// Command waste draws ordinary fleets, plays them minute by minute with their HPAs, and says how much of their waste Tidemark's defaults
+// and the Vertical Pod Autoscaler remove, and at what harm. Waste is what the owners request beyond a careful sizing by hand.
+//
+// Sizes come from the real recommender and from VPA's own estimators. Pods, the HPA, the tables and the agents are models.
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"io"
+	"log"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+)
+
+type options struct {
+	seed, seeds uint64
+	traces, out string
+	containers  bool
+}
+
+func main() {
+	var o options
+	flag.Uint64Var(&o.seed, "seed", 1, "seed of the first fleet")
+	flag.Uint64Var(&o.seeds, "seeds", 1, "number of fleets")
+	flag.StringVar(&o.traces, "traces", "", "folder of recorded usage; without it, demand is drawn")
+	flag.StringVar(&o.out, "out", "", "file for the results, as JSON")
+	flag.BoolVar(&o.containers, "containers", false, "print a row for each container too")
+	flag.Parse()
+	log.SetFlags(0)
+	debug.SetGCPercent(400) // Almost nothing outlives a decision.
+	if err := run(os.Stdout, o); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(stdout io.Writer, o options) error {
+	if o.seeds == 0 {
+		return errors.New("--seeds must be 1 or more")
+	}
+	recorded, err := readRecordings(o.traces)
+	if err != nil {
+		return err
+	}
+	var containers []*row
+	for i := range o.seeds {
+		for _, w := range drawFleet(o.seed+i, recorded) {
+			containers = append(containers, compare(w)...)
+		}
+	}
+	r := newReport(o, containers)
+	if o.containers {
+		r.printContainers(stdout)
+	}
+	r.print(stdout)
+	if o.out == "" {
+		return nil
+	}
+	content, err := json.MarshalIndent(r, "", "  ")
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(o.out), 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(o.out, append(content, '\n'), 0o644)
+}

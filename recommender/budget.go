@@ -53,7 +53,7 @@ func (f *facts) budget() *budget {
 
 func newBudget(f *facts) *budget {
 	h := f.history
-	b := &budget{policy: f.policy, history: h, advised: f.rule.Advised, capacity: h.capacity(size.Memory)}
+	b := &budget{policy: f.policyForLimits, history: h, advised: f.rule.Advised, capacity: h.capacity(size.Memory)}
 	changes := h.chosenChanges()
 	if len(changes) > 0 {
 		b.capacity = changes[0].capacity(size.Memory)

@@ -1,7 +1,9 @@
 package recommender
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -15,28 +17,84 @@ import (
 // takes a rule with a Traits.RequestWindow, and is known only within Decide.
 func (h *History) LimitProtects() bool { return h.limitProtects }
 
-// checkBursts decides whether the limit protects the service, and says why if the rule asks for that in vain.
+// checkBursts decides whether the limit protects the service, and says why not if its owner has asked for that in vain.
 func (f *facts) checkBursts() {
 	h := f.history
-	var whyNot string
-	switch {
-	case h.traits.RequestWindow == 0 || f.history.Current.MemoryBytes == 0:
+	isAskedFor := h.traits.Burstable || (h.traits.RequestWindow < h.traits.MemoryWindow && f.mayFollowUsage())
+	if h.traits.RequestWindow == 0 || h.Current.MemoryBytes == 0 || !isAskedFor {
 		return
-	case f.policy.relatesResources():
-		whyNot = "its policy couples CPU and memory"
-	case !h.Limits.Known:
-		whyNot = "no source has reported its limits"
-	case f.keepsLimit(size.Memory) && h.limitFellWithRequest():
-		whyNot = "its limit has fallen with its request within the last 8 days; use an agent that sets limits"
-	case h.unlimited(size.Memory), f.keepsLimit(size.Memory):
-		h.limitProtects = true
-		return
-	case h.bursts(size.Memory):
-		whyNot = "its policy has limits: ratio, so the limit would fall with the request"
-	default:
-		whyNot = "its memory limit equals its request, as in a Guaranteed pod, whose QoS class cannot change in place; give it a higher limit"
 	}
-	f.whyNotBurstable = whyNot
+	whyNot := f.whyLimitCannotProtect()
+	h.limitProtects = whyNot == ""
+	if h.traits.Burstable {
+		f.whyNotBurstable = whyNot
+	}
+}
+
+// mayFollowUsage reports whether a memory request that follows the usage is harmless and cheap, although nobody has asked for one.
+func (f *facts) mayFollowUsage() bool {
+	h := f.history
+	switch {
+	case !h.HasInPlaceAgent, h.Pods.SlowMemoryResize, cmp.Or(f.policy.Modes.Memory, ModeEnforce) != ModeEnforce:
+		return false // The size may stay for weeks, or each change would restart something.
+	case f.keepsCache(), h.Pods.Stateful && !f.policy.ForSidecar:
+		return false // An eviction costs more than a restart, and a cache fills what the limit allows.
+	case len(f.settings) > 0, h.Pods.Engine != "", h.Pods.SettingFollows:
+		return false // It may have been promised memory that it has not used today.
+	case h.Autoscaler.controls(size.Memory) != "":
+		return false // The autoscaler would answer each change.
+	default:
+		return !h.hasSleptSince(h.Now.Add(-Window)) // Otherwise the last day says little about the next run.
+	}
+}
+
+// hasSleptSince reports whether the service has been without replicas at some moment since a time.
+func (h *History) hasSleptSince(since time.Time) bool {
+	first, after := h.changesDuring(since, h.Now)
+	return h.Asleep || slices.ContainsFunc(h.Changes[first:after], func(c Change) bool { return c.Size.Replicas == 0 })
+}
+
+// whyLimitCannotProtect says why the memory limit would not stay where it is when the request falls, or returns "".
+func (f *facts) whyLimitCannotProtect() string {
+	h := f.history
+	switch {
+	case f.policy.relatesResources():
+		return "its policy couples CPU and memory"
+	case !h.Limits.Known:
+		return "no source has reported its limits"
+	case h.unlimited(size.Memory):
+		return ""
+	case f.policy.Limits == LimitsRatio:
+		return "its policy has limits: ratio, so the limit would fall with the request"
+	case h.mayBeGuaranteed():
+		return "its pods are Guaranteed, and their QoS class cannot change in place; give it a higher limit"
+	case f.limitFalls(size.Memory):
+		return "its limit has to fall with its request, as its cache or heap grows with it"
+	case h.limitFellWithRequest():
+		return "its limit has fallen with its request within the last 8 days; use an agent that sets limits"
+	default:
+		return ""
+	}
+}
+
+// onlyFollowsUsage reports whether the target changes nothing but a memory request that follows the usage. That is worth no restart.
+func (d *draft) onlyFollowsUsage() bool {
+	keepsCPU := d.Adjustment(size.CPU) == Adjustment{} || d.Adjustment(size.CPU).Temporary
+	return d.history.limitProtects && keepsCPU && d.Target.MemoryBytes != d.Current.MemoryBytes && !d.isPlanned(size.Memory)
+}
+
+// noteManifestMemory adds the request for a size that nothing will correct for weeks. It is what the rule asks for without a limit that
+// protects the service. Like any request, it is not raised above the owner's while that has memory to spare.
+func (d *draft) noteManifestMemory() {
+	h := d.history
+	if !h.limitProtects {
+		return
+	}
+	request := min(d.policyForLimits.roundUp(size.Memory, d.rule.WindowMemoryBytes), d.policy.bounds().high.MemoryBytes)
+	if owners := h.ownersMemoryRequest(); h.memoryPeakInWindow <= times(fullMemory, owners) {
+		request = min(request, owners)
+	}
+	d.ManifestMemoryBytes = max(d.Recommended.MemoryBytes, min(request, cmp.Or(d.RecommendedLimits.MemoryBytes, request)))
 }
 
 // limitAbovePeak raises a limit that protects a service before the peak of the memory window reaches it. Like the request of
@@ -95,7 +153,7 @@ func (h *History) limitFellWithRequest() bool {
 // requestWindow returns how long used memory stays within the request.
 func (h *History) requestWindow() time.Duration {
 	if h.limitProtects {
-		return h.traits.RequestWindow
+		return min(h.traits.RequestWindow, h.traits.MemoryWindow)
 	}
 	return h.traits.MemoryWindow
 }

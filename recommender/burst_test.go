@@ -45,14 +45,14 @@ func resident(bytes int64) func(int64) recommender.Slot {
 func TestBurstableRequestFollowsUsageUnderALimitThatRemembersThePeak(t *testing.T) {
 	s := bursting(t)
 	s.burst(t, 4*day, resident(gib))
-	require.InEpsilon(t, 1.15*float64(gib), s.history.Current.MemoryBytes, 0.02)
+	require.InEpsilon(t, 1.05*float64(gib), s.history.Current.MemoryBytes, 0.02)
 
 	s.burst(t, 2*slot, resident(7*gib/2))
 	require.InEpsilon(t, 1.5*3.5*float64(gib), s.history.Limits.MemoryBytes, 0.01)
 	require.Greater(t, s.history.Current.MemoryBytes, 7*gib/2)
 
 	s.burst(t, 25*time.Hour, resident(gib))
-	require.InEpsilon(t, 1.15*float64(gib), s.history.Current.MemoryBytes, 0.02)
+	require.InEpsilon(t, 1.05*float64(gib), s.history.Current.MemoryBytes, 0.02)
 	require.Equal(t, recommender.DisruptionNone, recommender.Decide(s.policy, s.history).Disruption)
 }
 
@@ -117,7 +117,7 @@ func TestBurstableKeepsWhatADatabaseNeeds(t *testing.T) {
 
 func TestBurstableRevertsARequestThatWasEvicted(t *testing.T) {
 	s := bursting(t)
-	s.burst(t, 3*day+time.Hour, resident(gib))
+	s.burst(t, day+time.Hour, resident(gib))
 	require.Less(t, s.history.Current.MemoryBytes, 2*gib)
 	s.history.Trouble = []recommender.Trouble{{Kind: recommender.TroubleEviction, Time: s.history.Now, MemoryBytes: 3 * gib / 2}}
 	s.burst(t, 2*day, resident(gib))
@@ -131,7 +131,9 @@ func TestBurstableIsLiveWithoutALimitThatProtects(t *testing.T) {
 		h := steady(has(4, 8, 2), 1000, 2*gib)
 		h.Limits, h.Changes[0].Limits, h.Usage[0].MemoryBytes = limits, limits, 4*gib
 		burstable, live := *shipped(t, "burstable"), *shipped(t, "live")
-		burstable.Limits, live.Limits = recommender.LimitsRatio, recommender.LimitsRatio
+		if why == "limits: ratio" {
+			burstable.Limits, live.Limits = recommender.LimitsRatio, recommender.LimitsRatio
+		}
 		got, want := recommender.Decide(&burstable, h), recommender.Decide(&live, h)
 		require.Equal(t, []any{want.Target, want.TargetLimits}, []any{got.Target, got.TargetLimits}, why)
 		require.Contains(t, got.Reasons[len(got.Reasons)-1].Message, why)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -23,12 +24,60 @@ func (c *Change) cpuLimit() int64 {
 	return c.Size.CPUMillis
 }
 
-// keepsLimit reports whether the limit of a resource stays where it is when the request moves.
+// keepsLimit reports whether the limit of a resource is sized apart from its request, so that floors for the limit ask for no request.
+//
+// That is not yet so for a limit that equals its request, even if it is going to stay: see limitFalls. An agent that knows only
+// requests would take it down all the same, so the first scale-down has all the guards of one that lowers a limit.
 func (f *facts) keepsLimit(r size.Resource) bool {
-	return f.history.bursts(r) && f.policy.Limits != LimitsRatio
+	h := f.history
+	if r == size.Memory && h.limitProtects {
+		return !h.unlimited(r)
+	}
+	return h.bursts(r) && f.policy.Limits != LimitsRatio
 }
 
-// memoryLimitMayFall reports whether a smaller memory request leaves a replica less to use.
+// limitFalls reports whether an ordinary scale-down lowers the limit of a resource too. A limit reserves nothing, so a lower one saves
+// nothing, and may get the next release killed.
+func (f *facts) limitFalls(r size.Resource) bool {
+	h := f.history
+	switch {
+	case h.unlimited(r), f.keepsLimit(r):
+		return false
+	case !h.Limits.Known, f.policy.Limits == LimitsRatio, h.mayBeGuaranteed():
+		return true
+	default: // A heap or a cache that fills its limit would fill it just the same above a lower request.
+		return r == size.Memory && (f.settingMayFollow() || f.policy.PageCache == PageCacheProbe)
+	}
+}
+
+// mayBeGuaranteed reports whether the pods have the QoS class Guaranteed, as far as is known. No resize in place may change that.
+func (h *History) mayBeGuaranteed() bool {
+	isEqual := func(r size.Resource) bool { return h.Limits.Get(r) > 0 && !h.bursts(r) }
+	return isEqual(size.CPU) && isEqual(size.Memory) && !h.Pods.Burstable
+}
+
+// isBurstableAnyway reports whether the pods are not Guaranteed, whatever becomes of the request and the limit of a resource. Where
+// both resources have a limit above their request, it is CPU that stays so.
+func (h *History) isBurstableAnyway(r size.Resource) bool {
+	if r == size.CPU {
+		return h.Pods.Burstable || h.unlimited(size.Memory)
+	}
+	return h.Pods.Burstable || h.unlimited(size.CPU) || h.bursts(size.CPU)
+}
+
+// sidecarLimits keeps the size of a sidecar that no policy names, where a limit would fall with it. A proxy or a log shipper may
+// need more for reasons that lie outside of its pod, and its failure is that of the whole pod.
+func sidecarLimits(f *facts) (floors []Floor) {
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		if name := f.policy.UnnamedSidecar; name != "" && f.ruleSizes(r) && f.limitFalls(r) {
+			message := fmt.Sprintf("the sidecar's limit would fall too; it waits until a policy has containers: [%.63s]", name)
+			floors = append(floors, f.holdLasting(r, Reason{reason.UpOnly, message}, time.Time{}))
+		}
+	}
+	return floors
+}
+
+// memoryLimitMayFall reports whether a smaller memory request may leave a replica less to use.
 func (f *facts) memoryLimitMayFall() bool {
 	return !f.keepsLimit(size.Memory) && !f.history.unlimited(size.Memory)
 }
@@ -43,6 +92,22 @@ func (f *facts) cpuLimitMayFall() bool {
 	return f.showsCPULimit
 }
 
+// NeedsCPURoom reports whether usage should stay well below the CPU request. It is known only within Decide.
+func (h *History) NeedsCPURoom() bool { return h.needsCPURoom }
+
+// needsCPURoom reports whether a request that only just covers the usage would do harm.
+func (f *facts) needsCPURoom() bool {
+	h := f.history
+	switch {
+	case h.Pods.Stateful && !f.policy.ForSidecar:
+		return true // Others wait for a database, and it is hard to move when its node is busy.
+	case h.Limits.Known:
+		return f.cpuLimitMayFall() && !h.bursts(size.CPU) // It would be near its limit all day, and live on temporary CPU.
+	default: // Without the throttling, usage near the request is taken for a shortage.
+		return f.showsCPULimit || len(h.Usage) == 0 || !h.Usage[len(h.Usage)-1].ThrottlingKnown
+	}
+}
+
 // showsCPULimit reports whether the service was throttled, or has signalled that it is near a limit.
 func (h *History) showsCPULimit() bool {
 	for i := range h.Usage {
@@ -55,7 +120,11 @@ func (h *History) showsCPULimit() bool {
 
 // allowedLimit returns the limit that the policy gives for one that is needed.
 func (f *facts) allowedLimit(r size.Resource, needed int64) int64 {
-	return min(f.policy.roundUp(r, needed), max(f.policy.bounds().high.Get(r), f.history.capacity(r)))
+	steps := f.policy
+	if r == size.Memory {
+		steps = f.policyForLimits
+	}
+	return min(steps.roundUp(r, needed), max(f.policy.bounds().high.Get(r), f.history.capacity(r)))
 }
 
 // limitFloor returns the highest floor that raises a limit which does not move with its request, or nil.
@@ -139,19 +208,16 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 	if requests.CPUMillis == d.lastingCPU.RequestMillis && requests.CPUMillis != d.Current.CPUMillis { // The ratio may have a rounding error.
 		limits.CPUMillis = d.lastingCPU.LimitMillis
 	}
+	lasting := size.Limits{CPUMillis: d.lastingCPU.LimitMillis, MemoryBytes: d.CurrentLimits.MemoryBytes}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
-		if !d.keepsLimit(r) {
-			continue
+		isPinned := d.exactPin(r) != nil || d.endsPlan(r)
+		switch {
+		case isPinned && !d.history.bursts(r): // A person who pins such a size means both.
+		case d.keepsLimit(r):
+			limits.Set(r, d.keptLimit(r, requests.Get(r), limits.Get(r)))
+		case !d.limitFalls(r):
+			limits.Set(r, max(limits.Get(r), lasting.Get(r)))
 		}
-		limit := max(d.CurrentLimits.Get(r), min(d.neededLimits.Get(r), limits.Get(r)))
-		getsTemporaryLimit := r == size.CPU && d.temporaryLimit > 0
-		if getsTemporaryLimit && !d.isLimitHeld[r] {
-			limit = d.temporaryLimit
-		}
-		if request := requests.Get(r); limit <= request {
-			limit = request + d.policy.limitGap(r)
-		}
-		limits.Set(r, limit)
 	}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		limit := cmp.Or(d.pinnedLimit(r, requests.Get(r)), limits.Get(r))
@@ -161,6 +227,27 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 		limits.Set(size.Memory, ceilDiv(limits.MemoryBytes, 1<<20)<<20) // a ratio gives odd numbers of bytes
 	}
 	return limits
+}
+
+// keptLimit returns the limit beside a new request, given the one that would keep their ratio. That bounds a raise, so a guardrail
+// that holds the request holds the limit too.
+func (d *draft) keptLimit(r size.Resource, request, scaled int64) int64 {
+	if r == size.Memory && d.history.limitProtects && request > d.Current.MemoryBytes {
+		scaled = uncapped
+	}
+	limit := max(d.CurrentLimits.Get(r), min(d.neededLimits.Get(r), scaled))
+	getsTemporaryLimit := r == size.CPU && d.temporaryLimit > 0
+	if getsTemporaryLimit && !d.isLimitHeld[r] {
+		limit = d.temporaryLimit
+	}
+	switch {
+	case limit > request:
+		return limit
+	case !d.history.bursts(r):
+		return request
+	default:
+		return request + d.policy.limitGap(r)
+	}
 }
 
 // limitGap returns how far above the request a limit is put when the request has caught up with it.

@@ -18,7 +18,7 @@ func TestMemoryLimitsFollowTheirKind(t *testing.T) {
 		wantRequest, wantLimit int64
 		reason                 string
 	}{
-		"equal":                   {1024, 1024, 200, nil, 256, 256, "NEEDS_LESS_MEMORY"},
+		"equal":                   {1024, 1024, 200, nil, 256, 1024, "NEEDS_LESS_MEMORY"},
 		"none":                    {1024, 0, 200, nil, 256, 0, "NEEDS_LESS_MEMORY"},
 		"above":                   {1024, 4096, 200, nil, 256, 4096, "NEEDS_LESS_MEMORY"},
 		"above, used":             {64, 1024, 400, nil, 512, 1024, "NEEDS_MORE_MEMORY"},
@@ -109,8 +109,10 @@ func TestLimitsKeepTheQoSClassAndMoveOnlyWithRequests(t *testing.T) {
 			switch limit, target := h.Limits.Get(r), d.TargetLimits.Get(r); {
 			case limit == 0 || d.Target.Get(r) == h.Current.Get(r) && !d.Adjustment(r).Temporary:
 				require.Equal(t, limit, target, "%+v", d)
-			case limit == h.Current.Get(r):
+			case h.Limits.CPUMillis == h.Current.CPUMillis && h.Limits.MemoryBytes == h.Current.MemoryBytes && !h.Pods.Burstable:
 				require.Equal(t, d.Target.Get(r), target, "%+v", d)
+			case limit == h.Current.Get(r):
+				require.GreaterOrEqual(t, target, d.Target.Get(r), "%+v", d)
 			default:
 				require.GreaterOrEqual(t, target, limit, "%+v", d)
 				require.Greater(t, target, d.Target.Get(r), "%+v", d)

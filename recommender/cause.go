@@ -118,7 +118,7 @@ func (b *budget) roundUp(change *Change, need int64) int64 {
 // isWithin reports whether a change goes no further than a capacity, apart from the gap that keeps a limit above its request.
 func (b *budget) isWithin(change *Change, most int64) bool {
 	capacity, request := change.capacity(size.Memory), change.Size.MemoryBytes
-	if capacity == request+b.policy.limitGap(size.Memory) {
+	if gap := capacity - request; gap > 0 && gap <= b.policy.limitGap(size.Memory) {
 		return request <= most
 	}
 	return capacity <= most

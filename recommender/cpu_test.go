@@ -94,7 +94,7 @@ func TestCPULimitStaysAtHalfOfARecurringPeak(t *testing.T) {
 	} {
 		for _, rule := range []string{"balanced", "lean", "live", "stable"} {
 			h, p := steady(has(2, 1, 1), 15, gib*9/10), *shipped(t, rule)
-			h.Limits, p.Limits, p.FineStep = size.Limits{Known: true, CPUMillis: test.limit}, test.limits, size.Size{}
+			h.Limits, p.Limits, p.FineStep = size.Limits{Known: true, CPUMillis: test.limit, MemoryBytes: gib}, test.limits, size.Size{}
 			h.Changes[0].Limits = h.Limits
 			for i, peak := range test.peaks {
 				h.Usage[i].CPUPeakMillis, h.Usage[i].Starting = peak, i == release

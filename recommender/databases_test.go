@@ -19,9 +19,11 @@ func cache(h *recommender.History, bytes int64) {
 }
 
 // newDatabase returns a StatefulSet of three replicas that has used the same for 8 days, and has no memory setting. Amounts are in MiB.
+// Its limit falls with its request, as that of a Guaranteed pod does, because that is where a scale-down can hurt.
 func newDatabase(limit, resident, cached int64) *container {
 	c := newContainer(limit, limit)
 	c.History = *steady(size.Size{CPUMillis: 100, MemoryBytes: limit * mib, Replicas: 3}, 80, resident*mib)
+	c.policy.Limits = recommender.LimitsRatio
 	c.Limits = size.Limits{Known: true, MemoryBytes: limit * mib}
 	c.Changes[0].Limits, c.Pods = c.Limits, recommender.Pods{Known: true, Stateful: true, StatedSetting: "none"}
 	cache(&c.History, cached*mib)

@@ -178,6 +178,7 @@ func (s *stages) conclude(f *facts) Decision {
 		d.Verdicts[r] = d.verdict(r)
 	}
 	d.nameRaisedLimits()
+	d.noteManifestMemory()
 	d.noteShortage()
 	d.noteSideEffects()
 	d.expireAtNextPlan(f.policy, f.history)
@@ -270,8 +271,11 @@ func newDraft(f *facts) *draft {
 	if f.requestFollowsLoad() {
 		d.remarks = append(d.remarks, Reason{reason.FollowsLoad, "its CPU request follows the load, in place"})
 	}
+	if h.limitProtects {
+		d.remarks = append(d.remarks, Reason{reason.FollowsUsage, "its memory request follows the usage, in place"})
+	}
 	if f.whyNotBurstable != "" {
-		d.remarks = append(d.remarks, Reason{reason.NotBurstable, "memory is sized as by the rule live: " + f.whyNotBurstable})
+		d.remarks = append(d.remarks, Reason{reason.NotBurstable, "its memory request covers the whole window: " + f.whyNotBurstable})
 	}
 	if len(h.Usage) > 0 {
 		end := time.Unix(h.Usage[len(h.Usage)-1].Start+slotSeconds, 0)

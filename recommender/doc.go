@@ -20,7 +20,8 @@
 //	thrashing.go  a page cache that is too small
 //	probation.go  scale-downs that have hurt
 //	memory.go     memory that was used
-//	burst.go      a memory limit that stays above rare peaks
+//	burst.go      a memory limit that stays above rare peaks, while the request follows the usage
+//	capacity.go   the limits of a sidecar
 //	cache.go      the page cache
 //	setting.go    the size that an engine is configured to use
 //	restart.go    scale-downs that need a restart

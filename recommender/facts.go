@@ -11,6 +11,8 @@ type facts struct {
 	history *History
 	rule    Need // what the policy's rule asks for
 
+	policyForLimits *Policy // the same, without the fine steps for a memory request that follows the usage
+
 	pins      [3]*Pin     // by resource
 	underPlan [3]*episode // by resource: the changes for plans since the service last had a size of its own, or nil
 	adopted   [2]int64    // for CPU and memory: the request of a plan that a person has since written into the manifest, or 0
@@ -40,7 +42,7 @@ func newFacts(p *Policy, h History) *facts {
 	f := &facts{policy: p.forPins(&h).withRoomFor(h.Current), history: &h}
 
 	// First the past is settled, as everything else reads it. Authors need all signals, of which later steps drop some.
-	h.traits = p.Traits()
+	f.policyForLimits, h.traits = f.policy, p.Traits()
 	h.noteGaps()
 	h.Changes = withAuthors(p, &h)
 	f.forgetAbandonedReleases()
@@ -49,17 +51,19 @@ func newFacts(p *Policy, h History) *facts {
 	f.findEpisodes()
 	h.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-h.traits.MemoryWindow))
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
+	h.needsCPURoom = f.needsCPURoom()
 
 	// A forced pin and a fixed setting take signals out of the history. What is left decides whether a limit protects the service.
 	f.findPins()
 	f.readSettings()
 	f.checkBursts()
 
-	// The steps of the policy depend on that, and then on what the rule asks for.
-	f.useFineSteps(f.followsLoad)
-	f.useWholeCores()
+	// The steps of the policy depend on that, and on what the rule asks for.
 	f.rule = p.Rule.Need(&h)
 	f.useFineSteps(f.isTiny)
+	f.policyForLimits = f.policy
+	f.useFineSteps(f.followsLoad)
+	f.useWholeCores()
 
 	// These two may replace what the rule has asked for.
 	f.findLastingCPU()

@@ -60,7 +60,7 @@ var floorFuncs = []floorFunc{
 	fixedSetting, followingSetting, unknownSetting, uselessRefusals, restartForbidden,
 	surge, beyondSurgeCap, beforeSurge, cpuUsed, cpuThrottled, cpuAtLimit, raisedForThrottling, cpuStarved, cpuPeak, cpuProbation,
 	pinned, minHours, teamMinimum, raisedByOwner,
-	replicasUsed, unhealthy, autoscaledSize, reservedByInit, copiedTemplate, placeholder, missingData, newService, barelySeen,
+	replicasUsed, unhealthy, autoscaledSize, reservedByInit, sidecarLimits, copiedTemplate, placeholder, missingData, newService, barelySeen,
 }
 
 // findFloors returns the floors in force.
@@ -116,6 +116,8 @@ func (f *facts) resolve(floor Floor) Floor {
 	case !f.asksForMore(&floor): // The limit satisfies it, whatever the request.
 	case floor.Temporary:
 		floor.request = h.Current.Get(r)
+	case r == size.Memory && h.limitProtects && !floor.Urgent: // A limit changes only with its request, for which one step is enough.
+		floor.request = h.Current.MemoryBytes + 1
 	default:
 		floor.request = f.requestFor(r, f.allowedLimit(r, floor.Amount))
 	}

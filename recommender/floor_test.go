@@ -216,7 +216,8 @@ func TestSentencesAgreeWithTheNumbers(t *testing.T) {
 		"a page cache of 900 GiB was reported on 3 May 11:50 UTC, which is more than its limit of 4 GiB": func(c *container) {
 			c.Usage[len(c.Usage)-1].CacheBytes = 900 * gib
 		},
-		"no policy names this sidecar, so its memory is not scaled down until one has containers: [envoy]": func(c *container) {
+		"no scale-down of memory: the sidecar's limit would fall too; it waits until a policy has containers: [envoy]": func(c *container) {
+			c.History = *guaranteed(&c.History)
 			c.policy = *policy.Default().ForSidecar("shop/db", "envoy", nil)
 		},
 	} {

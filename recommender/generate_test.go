@@ -24,7 +24,7 @@ const (
 var noon = time.Date(2026, 5, 3, 12, 0, 0, 0, time.UTC)
 
 var rules = map[string]recommender.Rule{
-	"usage":      usagerule.Rule{CPUPercentile: 0.98, CPUWindow: recommender.Window, CPUHeadroom: 0.1, MemoryHeadroom: 0.15},
+	"usage":      usagerule.Rule{CPUPercentile: 0.98, CPUWindow: recommender.Window, CPUHeadroom: 0.1, Memory: usagerule.Memory{Headroom: 0.15}},
 	"balanced":   policy.Profile("balanced"),
 	"live":       policy.Profile("live"),
 	"burstable":  policy.Profile("burstable"),
@@ -260,6 +260,9 @@ func drawService(t *rapid.T) (*recommender.Policy, *recommender.History) {
 		{}, {}, {}, {Name: "web", ByCPU: true}, {Name: "web", ByMemory: true}, {Name: "web", ByCPU: true, CPUPercent: 70, MinReplicas: 2, MaxReplicas: 4},
 	}).Draw(t, "autoscaler")
 	h.MissingSeries = rapid.SampledFrom([][2]string{{}, {}, {}, {size.CPU: "throttled"}, {size.Memory: "restarts"}}).Draw(t, "missing series")
+	h.HasInPlaceAgent, h.Pods.LargeOnNode = rapid.Bool().Draw(t, "in-place agent"), rapid.Bool().Draw(t, "large on its node")
+	h.Pods.Burstable = rapid.IntRange(0, 3).Draw(t, "another container is burstable") == 3
+	p.UnnamedSidecar = rapid.SampledFrom([]string{"", "", "", "", "envoy"}).Draw(t, "sidecar")
 	return p, h
 }
 

@@ -170,7 +170,7 @@ func coolDown(d *draft, r size.Resource) (Reason, time.Time) {
 func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
 	lastResize := func(r size.Resource) time.Time { return lastOf(f.history.unplannedResizes(r)) }
 	last := lastResize(r)
-	if r != size.Replicas && !f.followsLoad(size.CPU) { // a change of CPU or of memory restarts the service
+	if r != size.Replicas && !f.followsLoad(size.CPU) && !f.followsLoad(size.Memory) { // a change of CPU or of memory restarts the service
 		last = later(lastResize(size.CPU), lastResize(size.Memory))
 	}
 	if last.IsZero() || f.followsLoad(r) {

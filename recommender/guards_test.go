@@ -57,7 +57,7 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			guaranteed(h).NearLimit = []recommender.Signal{{Time: noon, MemoryBytes: 8 * gib}}
 		}},
 		"limitAbovePeak": {
-			policy: policy{Rule: rules["burstable"]}, target: has(1, 11, 2), code: "LIMIT_ABOVE_PEAK", happens: func(h history) {
+			policy: policy{Rule: rules["burstable"]}, target: has(1, 9, 2), code: "LIMIT_ABOVE_PEAK", happens: func(h history) {
 				*h = *steady(has(1, 8, 2), 850, 15*gib/2)
 				h.Limits = size.Limits{Known: true, MemoryBytes: 9 * gib}
 				h.Changes[0].Limits = h.Limits
@@ -153,6 +153,7 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			h.Pods.Reserved[size.Memory] = recommender.Reservation{InitContainer: "restore", Amount: 6 * gib}
 		}},
 		"placeholder":    {policy: policy{Rule: fixed(has(2, 3, 2))}, target: usual, happens: func(h history) { makePlaceholder(h) }},
+		"sidecarLimits":  {policy: policy{Rule: fixed(has(2, 3, 2)), UnnamedSidecar: "envoy"}, target: usual, happens: func(h history) { guaranteed(h) }},
 		"copiedTemplate": {policy: policy{Rule: fixed(has(2, 3, 2))}, target: usual, happens: func(h history) { h.Pods.CopiedTo = "web-primary" }},
 		"uselessRefusals": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "SETTING_TOO_SMALL", happens: func(h history) {
 			h.Settings = []recommender.Setting{{LastSeen: noon, Bytes: gib, Mode: recommender.SettingFixed}}

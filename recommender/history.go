@@ -87,6 +87,7 @@ type History struct {
 	memoryPeakInWindow int64    // what MemoryPeak returns for the memory window
 	lasting            []Change // see lastingChanges
 	limitProtects      bool
+	needsCPURoom       bool
 	exitsWhenFull      bool // a refusal is the exit of a runtime whose heap is full
 }
 

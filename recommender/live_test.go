@@ -12,13 +12,18 @@ import (
 
 func TestLiveFollowsTheLoadAndSizesMemoryAsBalanced(t *testing.T) {
 	live, balanced := newService(shipped(t, "live"), has(4, 16, 2)), newService(shipped(t, "balanced"), has(4, 16, 2))
+	for _, s := range []*service{live, balanced} {
+		s.history.Limits.Known, s.history.Changes[0].Limits.Known = true, true // It has none, so usage at the request is no shortage.
+	}
 	for hour := range 5 * 24 {
 		load := []int64{500, 500, 500, 1000, 2000, 3000}[hour%6] // twelve raises and four scale-downs a day
 		for _, s := range []*service{live, balanced} {
 			s.live(time.Hour, func(size.Size, time.Duration) (int64, int64) { return load, 4 * gib })
 		}
 		if hour > 24 && hour%6 > 0 {
-			require.InEpsilon(t, load, live.history.Current.CPUMillis, 0.23, "hour %d", hour)
+			const meanLoad = 1250 // In a lull, the request goes a third of the way up to it.
+			require.Greater(t, live.history.Current.CPUMillis, load, "hour %d", hour)
+			require.Less(t, live.history.Current.CPUMillis, max(load, (2*load+meanLoad)/3)*15/10, "hour %d", hour)
 		}
 		require.Equal(t, balanced.history.Current.MemoryBytes, live.history.Current.MemoryBytes, "hour %d", hour)
 	}

@@ -86,7 +86,7 @@ func manualCases() map[string]manualCase {
 		"Memory was used": {10 * gib, slot, uses(10 * gib)},
 		"The peak passes": {7 * gib, slot, func(c *container) {
 			uses(7 * gib)(c)
-			c.policy.Rule, c.Current.MemoryBytes = rules["burstable"], 4*gib
+			c.policy.Rule, c.policy.Limits, c.Current.MemoryBytes = rules["burstable"], recommender.LimitsKeep, 4*gib
 		}},
 		"A [page cache]":             {5 * gib, slot, func(c *container) { cache(&c.History, 3*gib) }},
 		"The policy [probes]":        {8 * gib, 0, func(c *container) { cache(&c.History, 6*gib); c.policy.PageCache = "probe" }},
@@ -95,6 +95,7 @@ func manualCases() map[string]manualCase {
 		"A replica waits for direct": {8 * gib, 0, func(c *container) { c.addTrouble(recommender.TroubleDirectReads, "", 0) }},
 		"An init container":          {6 * gib, 0, func(c *container) { c.Pods.Reserved[size.Memory].Amount = 6 * gib }},
 		"A placeholder":              {4000, 0, func(c *container) { makePlaceholder(&c.History) }},
+		"A sidecar":                  {4000, 0, func(c *container) { c.policy.UnnamedSidecar = "envoy" }},
 		"A canary":                   {4000, 0, func(c *container) { c.Pods.CopiedTo = "web-primary" }},
 		"A setting is a share":       {4 * gib, 0, func(c *container) { c.report(setting{Bytes: 4 * gib, Mode: "follows"}) }},
 		"An engine has refused":      {8 * gib, 0, func(c *container) { c.report(setting{Bytes: gib, Mode: "fixed"}); c.refuse() }},

@@ -176,7 +176,9 @@ func gaps(slots []Slot, now time.Time) []Slot {
 func newService(f *facts) (floors []Floor) {
 	h := f.history
 	wait, recreated := [2]time.Duration{newServiceCPU, newServiceMemory}, h.recreated()
-	if window := h.evidenceWindow(size.Memory); window > Window {
+	if h.limitProtects { // The limit stays for the peaks that have not been seen yet.
+		wait[size.Memory] = h.requestWindow()
+	} else if window := h.evidenceWindow(size.Memory); window > Window {
 		wait[size.Memory] = window - 2*24*time.Hour // the oldest days may have expired, or be known only by their peaks
 	}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {

@@ -45,7 +45,7 @@ func (c *container) resize(to size.Size, limits size.Limits, origin recommender.
 func (c *container) use(memory int64) {
 	start := c.Now.Truncate(slot).Unix()
 	if n := len(c.Usage); n == 0 || c.Usage[n-1].Start != start {
-		c.Usage = append(c.Since(c.Now.Add(-recommender.Window)), recommender.Slot{Start: start, CPUMillis: 80, CPUReplicas: 1, MemoryReplicas: 1})
+		c.Usage = append(c.Since(c.Now.Add(-recommender.Window)), recommender.Slot{Start: start, CPUMillis: 90, CPUReplicas: 1, MemoryReplicas: 1})
 	}
 	newest := &c.Usage[len(c.Usage)-1]
 	newest.MemoryBytes = max(newest.MemoryBytes, memory)
@@ -272,7 +272,7 @@ func TestNewPodAtTheTemplatesSizeIsNoScaleDown(t *testing.T) {
 			c.wait(slot)
 			c.use(100 * mib)
 		}
-		require.EqualValues(t, 128, c.apply(), "%q: %v", origin, c.decide().Reasons)
+		require.Equal(t, 128*mib, c.decide().Target.MemoryBytes, "%q: %v", origin, c.decide().Reasons)
 	}
 }
 

@@ -1,7 +1,9 @@
 package recommender
 
 import (
+	"cmp"
 	"fmt"
+	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -47,6 +49,17 @@ func nextOwnersCPU(owners CPU, s step) CPU {
 	default:
 		return owners
 	}
+}
+
+// ownersMemoryRequest returns the memory request of the owner's size.
+func (h *History) ownersMemoryRequest() int64 {
+	request := cmp.Or(h.Original.Size.MemoryBytes, h.changeAt(time.Time{}).Size.MemoryBytes)
+	for i := range h.Changes {
+		if change := &h.Changes[i]; change.authors[size.Memory] == AuthorPerson {
+			request = change.Size.MemoryBytes
+		}
+	}
+	return request
 }
 
 // findAdoptions makes a person the author of a planned size that they have copied into the manifest. No pod changes for that, so it is

@@ -286,7 +286,8 @@ func (d *draft) limitOfPin(pin *Pin, r size.Resource, request int64) int64 {
 	}
 	limit := pin.Limits.Get(r)
 	wouldBurst := limit > request
-	if limit >= request && wouldBurst == d.history.bursts(r) {
+	keepsClass := wouldBurst == d.history.bursts(r) || d.history.isBurstableAnyway(r)
+	if limit >= request && keepsClass {
 		return limit
 	}
 	return 0

@@ -32,6 +32,8 @@ type Policy struct {
 	MemorySetting StatedSetting
 	// ForSidecar marks the policy of a container beside the main one. The data and the annotations of its workload are not about it.
 	ForSidecar bool
+	// UnnamedSidecar is the name of a sidecar for which nobody has written a policy. It is not scaled down where a limit would fall.
+	UnnamedSidecar string
 	// MainFollowsLoad says that the rule of a sidecar's main container has Traits.FollowsLoad. The sidecar's routine changes then restart
 	// nothing either, as that would restart the main container too.
 	MainFollowsLoad bool
@@ -49,8 +51,8 @@ type Policy struct {
 
 	// SoftMax is true, by resource, where nobody chose Max. Such a maximum stops growth, but scales no larger service down.
 	SoftMax [3]bool
-	// FineStep takes the place of Step for a request that follows the load, as that is cheap to change, and for one that grows but needs
-	// less than Step. It is 0 where somebody chose Step.
+	// FineStep takes the place of Step for a request that follows the load, as that is cheap to change, for one that grows but needs
+	// less than Step, and for CPU that falls to a few steps. It is 0 where somebody chose Step.
 	FineStep size.Size
 	// ModeMessages explains, by resource, a mode that nobody chose, and says what lifts it.
 	ModeMessages [3]string
@@ -69,12 +71,12 @@ type StartupBoost struct {
 	Duration  time.Duration // for which the boost stays after the pod has become ready
 }
 
-// LimitsMode says what becomes of a limit that is above its request.
+// LimitsMode says what becomes of a limit when its request moves.
 type LimitsMode string
 
 // The modes of limits. An empty one is LimitsKeep.
 const (
-	LimitsKeep  LimitsMode = "keep"  // it only rises: for lack of memory, under throttling, or to stay above the request
+	LimitsKeep  LimitsMode = "keep"  // it only rises, unless the pod is Guaranteed or a setting is a share of it
 	LimitsRatio LimitsMode = "ratio" // it keeps its ratio to the request
 )
 

@@ -50,6 +50,7 @@ func TestTinyServiceIsRaisedNoFurtherThanItNeeds(t *testing.T) {
 
 func TestUnknownSettingKeepsARequestThatAnOperatorComparesWithIt(t *testing.T) {
 	c := newDatabase(4096, 600, 0)
+	keepsLimits(c)
 	c.Limits.MemoryBytes, c.Changes[0].Limits.MemoryBytes, c.Pods.StatedSetting = 8*gib, 8*gib, ""
 	require.Less(t, c.decide().Recommended.MemoryBytes, gib, "the limit protects the engine")
 

@@ -21,7 +21,7 @@ func (d *draft) fitNeed() {
 	if d.Need.CPUMillis <= d.lastingCPU.RequestMillis {
 		known = d.lastingSize()
 	}
-	d.Recommended = d.policy.fit(d.Need, d.withPinnedAmounts(known), allowed)
+	d.Recommended = d.stepsForNeed().fit(d.Need, d.withPinnedAmounts(known), allowed)
 	small := d.smallChanges(allowed)
 	least := d.leastInRange(small, allowed)
 	for _, r := range size.Resources {
@@ -61,6 +61,22 @@ func (d *draft) fitNeed() {
 	if len(d.limited) > 0 {
 		d.State, d.Reasons = StateLimited, append(d.limited, d.Reasons...)
 	}
+}
+
+// fineBelowSteps is the number of steps below which rounding a request up to the next one may add a quarter or more.
+const fineBelowSteps = 4
+
+// stepsForNeed returns the policy with fine steps for a CPU request that falls to only a few steps. A sidecar that needs 15m would
+// otherwise keep 50m. Where the limit falls too, that room is welcome.
+func (d *draft) stepsForNeed() *Policy {
+	p, need := d.policy, d.Need.CPUMillis
+	isSmall := need < d.lastingCPU.RequestMillis && need < fineBelowSteps*p.Step.CPUMillis
+	if !isSmall || p.FineStep.CPUMillis == 0 || p.relatesResources() || d.limitFalls(size.CPU) {
+		return p
+	}
+	fine := *p
+	fine.Step.CPUMillis = p.FineStep.CPUMillis
+	return &fine
 }
 
 // explainByUsage puts the usage before the floor at which a scale-down ends. The floor alone would say why the service keeps some of a

@@ -26,6 +26,8 @@ type Traits struct {
 	RequestWindow time.Duration
 	// LimitHeadroom is how far such a limit is put above the peak of the MemoryWindow, as a share of it.
 	LimitHeadroom float64
+	// Burstable says that the owner wants such a request whatever the service runs, and vouches that it is changed in place.
+	Burstable bool
 	// SizesReplicas says that the rule may ask for a number of replicas.
 	SizesReplicas bool
 }
@@ -52,6 +54,9 @@ type Need struct {
 	Steps       []Step // how it came about, one for each resource
 	Advised     bool   // somebody has asked for this size, whatever is used
 	MaxReplicas int64  // how many the rule allows; 0 is no limit
+
+	// WindowMemoryBytes is what the rule would ask for if no limit protected the service. It is 0 unless one does.
+	WindowMemoryBytes int64
 }
 
 // Set says how much of a resource is needed, and why: "in the last hour it used 2 cores". A further call for the resource

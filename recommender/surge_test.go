@@ -36,6 +36,7 @@ func cpu(request, limit int64) recommender.CPU {
 
 func newLoadedPod(t require.TestingT, rule string, request, limit int64) *loadedPod {
 	p := &loadedPod{container: container{policy: *shipped(t, rule)}}
+	p.policy.MinChange.Down = 0.2 // One core is close enough to its need.
 	p.History = *steady(size.Size{CPUMillis: request, MemoryBytes: gib, Replicas: 1}, 800, gib*85/100)
 	p.Limits = size.Limits{Known: true, CPUMillis: limit, MemoryBytes: gib}
 	p.Changes[0].Limits, p.Pods.Known = p.Limits, true
@@ -103,7 +104,7 @@ func TestSurgeIsAnsweredInAMinuteAndGivenBack(t *testing.T) {
 		happens        func(*loadedPod)
 	}{
 		"Guaranteed":        {"balanced", cpu(1000, 1000), cpu(4000, 4000), nil},
-		"live":              {"live", cpu(1000, 1000), cpu(4000, 4000), nil},
+		"live":              {"{live: {cpu_headroom: 0%}}", cpu(1000, 1000), cpu(4000, 4000), nil},
 		"a tight size":      {"balanced", cpu(900, 900), cpu(3600, 3600), nil},
 		"an odd size":       {"balanced", cpu(1013, 1013), cpu(4100, 4100), nil},
 		"a higher limit":    {"balanced", cpu(1000, 1500), cpu(1000, 6000), nil},
@@ -134,7 +135,7 @@ func TestSurgeIsAnsweredInAMinuteAndGivenBack(t *testing.T) {
 				require.True(t, d.Adjustment(size.CPU).Temporary && !d.NeedsBrake() && !d.IsRescue(), "%+v", d)
 				require.Equal(t, recommender.DisruptionNone, d.Disruption)
 				require.Equal(t, []recommender.CPU{test.before, test.before}, []recommender.CPU{d.Lasting.Current, d.Lasting.Target})
-				if test.rule != "live" {
+				if name != "live" {
 					require.Equal(t, recommender.DisruptionRolling, d.PolicyDisruption)
 					require.Equal(t, test.before, d.Lasting.Recommended, "%+v", d)
 				}
@@ -146,8 +147,8 @@ func TestSurgeIsAnsweredInAMinuteAndGivenBack(t *testing.T) {
 
 func TestLimitAboveARequestThatFollowsTheLoadReturns(t *testing.T) {
 	p := newLoadedPod(t, "live", 1000, 1500)
-	require.Equal(t, cpu(3600, 6000), p.run(30*time.Minute, 3200))
-	require.Equal(t, cpu(1000, 1500), p.run(2*time.Hour, 800))
+	require.Equal(t, cpu(3585, 6000), p.run(30*time.Minute, 3200))
+	require.Equal(t, cpu(940, 1500), p.run(2*time.Hour, 800))
 }
 
 func TestSaturationBringsTheOwnersSizeForTenMinutes(t *testing.T) {

@@ -41,7 +41,7 @@ func (d *Decision) addRemarks(p *Policy) {
 // restarts, so only a rescue or a pin may cause one.
 func (d *draft) settleDisruption() {
 	needsInPlace := d.Disruption != d.PolicyDisruption // for a cause of its own
-	if d.changesInPlace() && !d.IsRescue() {
+	if (d.changesInPlace() || d.onlyFollowsUsage()) && !d.IsRescue() {
 		d.Disruption = DisruptionNone
 	}
 	if d.policy.objection().Code != "" && d.Changes() && !d.IsRescue() {

@@ -164,7 +164,7 @@ func TestMinimumGoesUnderEveryProfile(t *testing.T) {
 
 func TestMonthlyPeakKeepsWhatAMinimumHasAdded(t *testing.T) {
 	c := newRedis()
-	c.policy.Rule = usagerule.Rule{CPUPercentile: 0.9, CPUWindow: day, MemoryWindow: 35 * day}
+	c.policy.Rule = usagerule.Rule{CPUPercentile: 0.9, CPUWindow: day, Memory: usagerule.Memory{Window: 35 * day}}
 	c.raiseForTeam(t, size.Memory, 32*gib)
 	c.OlderUsage = []recommender.Slot{{Start: c.Now.Unix(), MemoryBytes: 20 * gib, MemoryReplicas: 3}}
 	c.idle(20 * day)

@@ -100,9 +100,6 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 		if slices.ContainsFunc(recommender.Authors(p, h), func(authors [3]recommender.Author) bool { return slices.Contains(authors[:], recommender.AuthorPlan) }) {
 			t.Skip("an earlier plan may still be under way")
 		}
-		if slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return c.LastingCPU != recommender.CPU{} }) {
-			t.Skip("temporary CPU counts as a use of the extra")
-		}
 		settle := func(c *container) {
 			for range 4 {
 				c.follow()
@@ -110,6 +107,9 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 		}
 		without := &container{History: *h, policy: *p}
 		settle(without)
+		if slices.ContainsFunc(without.Changes, func(c recommender.Change) bool { return c.LastingCPU != recommender.CPU{} }) {
+			t.Skip("temporary CPU counts as a use of the extra")
+		}
 		if d := without.decide(); d.Changes() || p.Traits().FollowsLoad {
 			t.Skip("it has no size to come back to")
 		}
@@ -146,7 +146,7 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 		}
 		settle(with)
 		require.Equal(t, without.Current, with.Current, "%+v", with.decide())
-		require.Equal(t, without.Limits, with.Limits)
+		require.Equal(t, without.Limits, with.Limits, "%v", with.Changes)
 	})
 }
 

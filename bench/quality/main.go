@@ -96,7 +96,7 @@ func play(ctx context.Context, path string, all []contender) ([]*row, error) {
 	if err != nil {
 		return nil, err
 	}
-	ours := rows[slices.IndexFunc(rows, func(r *row) bool { return r.Name == burstable })]
+	ours := rows[slices.IndexFunc(rows, func(r *row) bool { return r.Name == balanced })]
 	inPlace, err := replay(contender{vpa.InPlace(sameRoom(rows[0], ours)), inPlaceKind, false})
 	if err != nil {
 		return nil, err
@@ -133,8 +133,8 @@ func write(path string, rows []*row) error {
 const (
 	vpaKind     = "vpa"
 	inPlaceKind = vpa.InPlaceName
-	burstable   = "burstable"
-	// firstLimitRatio is how many times its first memory request a service has as its limit under that profile.
+	balanced    = "balanced"
+	// firstLimitRatio is how many times its first memory request a service has as its limit, unless its pod is Guaranteed.
 	firstLimitRatio = 1.5
 )
 
@@ -149,13 +149,20 @@ type contender struct {
 // contenders returns VPA with its defaults, our profiles, and then all others.
 func contenders() []contender {
 	all := []contender{{vpa.Contender(vpa.Percentile, vpa.Margin), vpaKind, false}}
-	for _, name := range []string{"balanced", "live", burstable, "lean", "stable"} {
-		profile := backtest.ByRule(name, map[string]any{"profile": name}, policy.Profile(name), shipped)
-		if name == burstable {
-			profile.MemoryLimitRatio = firstLimitRatio
-		}
-		all = append(all, contender{profile, name, true})
+	add := func(name, profile string, shape func(*backtest.Contender)) {
+		ours := backtest.ByRule(name, map[string]any{"profile": profile}, policy.Profile(profile), shipped)
+		shape(&ours)
+		all = append(all, contender{ours, name, true})
 	}
+	burstable := func(c *backtest.Contender) { c.MemoryLimitRatio = firstLimitRatio }
+	likeVPA := func(*backtest.Contender) {} // The memory limit is the request, and demand above the CPU request counts as short.
+	add(balanced, balanced, burstable)
+	add("balanced, guaranteed", balanced, likeVPA)
+	add("balanced, guaranteed, throttled", balanced, func(c *backtest.Contender) { c.Guaranteed = true })
+	add("live", "live", burstable)
+	add("burstable", "burstable", burstable)
+	add("lean", "lean", burstable)
+	add("stable", "stable", likeVPA)
 	for _, percentile := range []float64{0.90, 0.95, 0.98, 0.99} {
 		for _, margin := range []float64{1.0, 1.15, 1.3, 1.5} {
 			if percentile != vpa.Percentile || margin != vpa.Margin {

@@ -16,6 +16,8 @@ type Contender struct {
 
 	// MemoryLimitRatio, if it is not 0, gives a service whose limits are unknown a memory limit of so many times its first request.
 	MemoryLimitRatio float64
+	// Guaranteed makes such a service a pod whose limits equal its requests. Its CPU limit throttles it, and it gets temporary CPU.
+	Guaranteed bool
 
 	policies Policies // decide the limits, if the contender sizes as the server does
 }
@@ -23,10 +25,13 @@ type Contender struct {
 // Play replays a service. With [ByPolicy] and [ByRule], limits change as the server decides. With other contenders, they keep
 // their ratio to the requests.
 func (c Contender) Play(service *Service) Track {
-	if c.MemoryLimitRatio > 0 && !service.Limits.Known {
+	if (c.MemoryLimitRatio > 0 || c.Guaranteed) && !service.Limits.Known {
 		limited := *service
-		request := service.firstSize(service.Samples[0].Time - service.Samples[0].Seconds + warmupSeconds).MemoryBytes
-		limited.Limits = size.Limits{Known: true, MemoryBytes: int64(math.Ceil(c.MemoryLimitRatio * float64(request)))}
+		first := service.firstSize(service.Samples[0].Time - service.Samples[0].Seconds + warmupSeconds)
+		limited.Limits = size.Limits{Known: true, MemoryBytes: int64(math.Ceil(c.MemoryLimitRatio * float64(first.MemoryBytes)))}
+		if c.Guaranteed {
+			limited.Limits, limited.Pods.Known = size.Limits{Known: true, CPUMillis: first.CPUMillis, MemoryBytes: first.MemoryBytes}, true
+		}
 		service = &limited
 	}
 	if c.policies == nil || !service.Limits.Known {

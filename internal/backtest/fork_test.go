@@ -25,6 +25,7 @@ func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
 		return func(h *recommender.History) { h.Usage[len(h.Usage)-5].MemoryBytes = bytes }
 	}
 	limit := func(bytes int64) size.Limits { return size.Limits{Known: true, MemoryBytes: bytes} }
+	guaranteed := size.Limits{Known: true, CPUMillis: 150, MemoryBytes: 4 * gib}
 	for _, test := range []struct {
 		name              string
 		limits            size.Limits
@@ -33,9 +34,10 @@ func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
 		actual, simulated int64
 	}{
 		{"the first raise ends a crash loop", limit(4 * gib), 4 * gib, crashLoop, 5, 1},
-		{"a lower limit is first reverted", limit(4 * gib), 0, crashLoop, 5, 2},
+		{"a lower limit is first reverted", guaranteed, 0, crashLoop, 5, 2},
 		{"a higher limit prevents it", limit(4 * gib), 5 * gib, crashLoop, 5, 0},
-		{"a peak exceeds the lowered limit", limit(4 * gib), 0, peak(3 * gib), 0, 1},
+		{"a peak exceeds the lowered limit", guaranteed, 0, peak(3 * gib), 0, 1},
+		{"a limit that equals the request stays", limit(4 * gib), 0, peak(3 * gib), 0, 0},
 		{"a limit above the request stays", limit(8 * gib), 0, peak(6 * gib), 0, 0},
 		{"no limit", limit(0), 0, peak(6 * gib), 0, 0},
 		{"an unknown limit is evidently higher", size.Limits{}, 0, peak(6 * gib), 0, 0},
@@ -46,6 +48,7 @@ func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			h := &recommender.History{Now: at.Add(4 * time.Hour), Current: size.Size{MemoryBytes: 4 * gib, Replicas: 2}, Limits: test.limits}
+			h.Current.CPUMillis = test.limits.CPUMillis
 			h.Changes = []recommender.Change{{Time: at.AddDate(0, 0, -5), Size: h.Current, Limits: h.Limits}}
 			for start := h.Changes[0].Time.Unix(); start < h.Now.Unix(); start += 600 {
 				h.Usage = append(h.Usage, recommender.Slot{Start: start, CPUMillis: 100, CPUReplicas: 2, MemoryBytes: gib, MemoryReplicas: 2})
@@ -61,7 +64,7 @@ func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, []int64{test.actual, test.simulated}, []int64{fork.Actual().Kills, simulated.Kills})
 			require.InDelta(t, fork.Actual().Days, simulated.Days, 0)
-			require.Nil(t, simulated.CPUSlack, "it has no CPU request")
+			require.Equal(t, test.limits != guaranteed, simulated.CPUSlack == nil, "only a Guaranteed pod has a CPU request here")
 			_, err = fork.Play(ctx, &p)
 			require.ErrorIs(t, err, context.Canceled)
 		})

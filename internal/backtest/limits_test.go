@@ -83,9 +83,9 @@ func TestCPULimitHidesDemand(t *testing.T) {
 
 func TestSurgeGetsCPUAndGivesItBack(t *testing.T) {
 	testenv.Concurrent(t)
-	for name, test := range map[string]struct{ limit, request, shortMinutes int64 }{
-		"with its request": {1250, 5000, 1},
-		"the limit alone":  {2500, 1250, 30},
+	for name, test := range map[string]struct{ limit, request, usual, shortMinutes int64 }{
+		"with its request": {1250, 5000, 1250, 1},
+		"the limit alone":  {2500, 1050, 1050, 30},
 	} {
 		t.Run(name, func(t *testing.T) {
 			contender := backtest.ByPolicy("default", nil, func(*backtest.Service) *recommender.Policy { return policy.Default().ForMain("", "", nil) })
@@ -95,7 +95,7 @@ func TestSurgeGetsCPUAndGivesItBack(t *testing.T) {
 			result := results[0].Worst[0]
 			during, after := result.Track.Points[84*hour/300], result.Track.Points[86*hour/300]
 			require.Equal(t, []int64{test.request, 5000}, []int64{during.Size.CPUMillis, during.Limits.CPUMillis}, result.Track.Changes)
-			require.Equal(t, []int64{1250, test.limit}, []int64{after.Size.CPUMillis, after.Limits.CPUMillis}, result.Track.Changes)
+			require.Equal(t, []int64{test.usual, test.limit}, []int64{after.Size.CPUMillis, after.Limits.CPUMillis}, result.Track.Changes)
 			require.InDelta(t, test.shortMinutes, *result.CPUShortMinutes*result.Days, 0.01)
 			require.GreaterOrEqual(t, results[0].CPUResizes*result.Days, 2.0)
 		})

@@ -7,7 +7,7 @@
 // Recorded usage is taken for what the service would have used whatever its size. It is the sum over all replicas: each is
 // taken to use an equal part. The first size is what the owner had provisioned, or else what covers the peak of the first day.
 //
-// A size is a request. A service is OOM-killed above its memory limit, or above its request if the limits are unknown.
+// The service is taken to have an agent that resizes it in place. A size is a request. A service is OOM-killed above its memory limit, or above its request if the limits are unknown.
 //
 // A CPU limit cuts usage off. Demand above it is throttled all the time and lost, and demand below it is never throttled. Signals
 // come from the sources' own detector, so temporary CPU follows half a minute after a shortage begins, also within a sample.
@@ -103,7 +103,7 @@ func play(service *Service, sizing func(*recommender.History) target) Track {
 	first := service.Samples[0]
 	begin := first.Time - first.Seconds
 	r := replay{sizing: sizing, throttlingKnown: service.Behave == nil || service.Limits.CPUMillis > 0, question: first.Time, delay: changeSeconds}
-	r.history.Pods, r.history.Settings = service.Pods, service.Settings
+	r.history.Pods, r.history.Settings, r.history.HasInPlaceAgent = service.Pods, service.Settings, true
 	labelname.AddFacts(&r.history, service.Labels)
 	r.resize(begin, target{allocation: allocation{service.firstSize(begin + warmupSeconds), service.Limits}})
 	points := make([]Point, 0, len(service.Samples))

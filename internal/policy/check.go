@@ -75,14 +75,9 @@ func (c checker) checkRule() {
 	case usagerule.Rule:
 		c.require(rule.CPUPercentile >= 0.5 && rule.CPUPercentile <= 1, "must be from 50% to 100%", "rule.usage.cpu_percentile")
 		c.checkWindow(rule.CPUWindow, "rule.usage.cpu_window")
+		c.checkMemory(rule.Memory, "rule.usage")
 	case usagerule.Live:
-		c.checkLive(rule, "live")
-	case usagerule.Burstable:
-		c.checkLive(rule.Live, "burstable")
-		c.require(rule.RequestWindow >= recommender.MinMemoryWindow && rule.RequestWindow <= min(recommender.Window, c.policy.Traits().MemoryWindow),
-			"must be from 3h to 8d, and at most the memory_window", "rule.burstable.request_window", "rule.burstable.memory_window")
-		c.require(rule.LimitHeadroom >= 0.1 && rule.LimitHeadroom <= 0.5,
-			"must be from 10% to 50%: for more room, set a higher limit, which stays", "rule.burstable.limit_headroom")
+		c.checkLive(rule, liveName(rule))
 	case twowindow.Rule:
 		c.checkTwoWindow(rule)
 	case threshold.Rule:
@@ -92,8 +87,16 @@ func (c checker) checkRule() {
 	}
 }
 
+func (c checker) checkMemory(m usagerule.Memory, path string) {
+	isInRange := m.RequestWindow >= recommender.MinMemoryWindow && m.RequestWindow <= recommender.Window
+	c.require(isInRange || m.RequestWindow == 0, "must be from 3h to 8d, or 0s for a request that covers the whole memory_window", path+".request_window")
+	c.require(m.LimitHeadroom >= 0.1 && m.LimitHeadroom <= 0.5,
+		"must be from 10% to 50%: for more room, set a higher limit, which stays", path+".limit_headroom")
+}
+
 func (c checker) checkLive(rule usagerule.Live, name string) {
 	c.checkWindow(rule.CPUWindow, "rule."+name+".cpu_window")
+	c.checkMemory(rule.Memory, "rule."+name)
 	c.require(len(c.policy.Catalogue) == 0 && c.policy.MemoryPerCore == 0 && c.policy.MemoryPerCoreRange == [2]int64{},
 		"the rule "+name+" moves CPU alone: remove catalogue and memory_per_core, or choose another rule", "rule."+name, "catalogue", "memory_per_core")
 }

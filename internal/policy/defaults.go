@@ -21,16 +21,17 @@ var profiles = []struct {
 	name string
 	rule recommender.Rule
 }{
-	{"balanced", usagerule.Rule{CPUPercentile: 0.98, CPUWindow: recommender.Window, CPUHeadroom: 0.2, MemoryHeadroom: 0.15, SpikyMemoryHeadroom: 0.45}},
-	{"lean", usagerule.Rule{CPUPercentile: 0.9, CPUWindow: recommender.Window, CPUHeadroom: 0.15, MemoryHeadroom: 0.15, SpikyMemoryHeadroom: 0.45}},
-	{"live", live},
-	{"burstable", usagerule.Burstable{Live: live, RequestWindow: 24 * time.Hour, RequestHeadroom: 0.15, LimitHeadroom: 0.5}},
+	{"balanced", usagerule.Rule{CPUPercentile: 0.97, CPUWindow: recommender.Window, NoiseHeadroom: 1.5, Memory: byPeak}},
+	{"lean", usagerule.Rule{CPUPercentile: 0.9, CPUWindow: recommender.Window, NoiseHeadroom: 0.75, Memory: byPeak}},
+	{"live", usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: 0.09, Memory: byPeak}},
+	{"burstable", usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: 0.09, Memory: byPeak, Burstable: true}},
 	{"stable", twowindow.Default()},
 	{"threshold", threshold.Rule{CPU: threshold.Thresholds{Max: 0.8, Min: 0.2}, Duration: 10 * time.Minute}},
 	{"external", external.Rule{MaxAge: external.DefaultMaxAge}},
 }
 
-var live = usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: 0.2, MemoryHeadroom: 0.15, SpikyMemoryHeadroom: 0.45}
+// byPeak is how all profiles that go by usage size memory.
+var byPeak = usagerule.Memory{Headroom: 0.15, SpikyHeadroom: 0.45, RequestWindow: 24 * time.Hour, RequestHeadroom: 0.05, LimitHeadroom: 0.5}
 
 // builtIn has the defaults for all that the file does not give.
 var builtIn = recommender.Policy{

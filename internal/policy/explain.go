@@ -74,7 +74,7 @@ func explain(policy *recommender.Policy, teams *teamRules, sourceOf func(field s
 	if traits.FollowsLoad {
 		effective.Step.CPUMillis = cmp.Or(policy.FineStep.CPUMillis, policy.Step.CPUMillis)
 	}
-	if traits.RequestWindow > 0 {
+	if traits.Burstable {
 		effective.Step.MemoryBytes = cmp.Or(policy.FineStep.MemoryBytes, policy.Step.MemoryBytes)
 	}
 	fields := policyFields(&effective)

@@ -13,10 +13,10 @@ hold: false
 # Settings for all services. A policy can override each of them.
 defaults:
   # How the needed size is computed. The policies at the end show the parameters of each rule.
-  #   balanced   rarely too small, few changes (the rule usage)
+  #   balanced   a calm CPU request; the memory request follows the day's peak where that is harmless (the rule usage)
   #   lean       less idle CPU, for services that tolerate some throttling (the rule usage)
   #   live       the CPU request follows the load, memory is as in balanced; in place only, whatever disruption says
-  #   burstable  as live, and the memory request follows usage too, under a limit that stays above the peak
+  #   burstable  as live, and the memory request follows the day's peak also for pods with data, and under any agent
   #   stable     scales up to the peak of 30 hours, and CPU down when 3 hours allow it (the rule two_window)
   #   threshold  adds replicas while utilization is high, removes one while it is low
   #   external   follows an outside recommender
@@ -30,8 +30,8 @@ defaults:
   # In any field, 100 cores or more are written as millicores, such as 128000m. A bare 500 is refused, as it most often means 500m.
   #max: {replicas: 0}
 
-  # Sizes are multiples of this. Unless you set it, requests that follow the load (live, burstable) move in steps of 5m and 16Mi, and so
-  # do those that grow but need less than one step.
+  # Sizes are multiples of this. Unless you set it, requests that follow the usage move in steps of 5m and 16Mi, and so do those
+  # that grow but need less than one step, and CPU that falls below 200m without its limit.
   #step: {cpu: 50m, memory: 64Mi}
 
   # Smaller changes are skipped, larger ones are made in parts (0% is no maximum). A single value applies to both directions.
@@ -80,8 +80,8 @@ defaults:
   # min.replicas and max.replicas are then for all replicas together. The intervals count from the last change of any group.
   #groups: {templates: [], scale_out_interval: 5m, scale_in_interval: 8m20s}
 
-  # Sizes are requests. A limit that equals its request moves with it. For one above its request: keep (it only rises, after an OOM
-  # kill, under throttling or to stay above the request) or ratio (it keeps its ratio to the request).
+  # Sizes are requests. What becomes of limits: keep (they only rise, unless the pod is Guaranteed or a heap or cache is a share of a
+  # limit that equals its request) or ratio (they keep their ratio to the request, and so fall with it).
   #limits: keep
 
   # Whether a container without a request gets one. That may change the QoS class, which takes new pods.
@@ -120,7 +120,7 @@ defaults:
     #memory_per_core: 8Gi
 
   # A policy with containers is only for these sidecars, in the workloads that its services and labels match. Sidecars that no policy
-  # names have the built-in rule and bounds, and are never scaled down. Mode, signals, hours and disruption follow the workload's
+  # names have the built-in rule and bounds, and none of their limits falls. Mode, signals, hours and disruption follow the workload's
   # policy unless they are given here.
   #- name: proxies
     #containers: [istio-proxy, "log-*"]
@@ -137,32 +137,42 @@ defaults:
     #services: "web/*"
     #rule:
       #usage:
-        #cpu_percentile: 98% # of CPU usage that the request covers
+        #cpu_percentile: 97% # of CPU usage that the request covers
         #cpu_window: 8d # how far back that percentile looks
-        #cpu_headroom: 20% # added to the percentile
-        #memory_headroom: 15% # added to the memory peak if usage is steady, or always if the next one is left out
+        #cpu_headroom: 0% # added to the percentile; if you give it without the next one, that is 0%
+        #noise_headroom: 150% # the 90th percentile gets 4% and this much of the mean change from one ten minutes to the next; 0% is off
+        # For pods with data, or whose CPU limit moves with the request, noise_headroom gives a cpu_headroom of 20% instead.
+        #memory_headroom: 15% # added to the memory peak if usage is steady; if you give it without the next two, they are 0
         #spiky_memory_headroom: 45% # what that rises to as the mean falls to 90% of the peak
-        #memory_window: 8d # how far back that peak is looked for; 35d covers a monthly job
+        #request_window: 24h # the peak that a memory request follows where that is harmless; with 0s it always covers the memory_window
+        #request_headroom: 5% # added to that peak, or 15% for a large pod; the request stays while from 0.5 to 1.5 times as much is left
+        #limit_headroom: 50% # the limit of such a request is that far above the peak of the memory_window when less than half is left
+        #memory_window: 8d # how far back the memory peak is looked for; 35d covers a monthly job
 
   #- name: in-place
     #services: "api/*"
     #rule:
-      #live:
+      #live: # memory is sized as by usage
         #cpu_window: 1h # how far back the CPU peak is looked for
-        #cpu_headroom: 20% # added to that peak; CPU stays while from 0.5 to 1.5 times as much is left, whatever min_change says
+        #cpu_headroom: 9% # added to a steady load; noisy usage gets up to 50%
         #memory_headroom: 15%
         #spiky_memory_headroom: 45%
+        #request_window: 24h
+        #request_headroom: 5%
+        #limit_headroom: 50%
         #memory_window: 8d
 
   #- name: under-a-limit
     #services: "batch/*"
     #rule:
-      #burstable: # memory is sized as by live unless its limit is above its request
+      #burstable: # as live, but the memory request follows the request_window wherever the limit can stay
         #cpu_window: 1h
-        #cpu_headroom: 20%
-        #request_window: 24h # how far back the peak for the memory request is looked for
-        #request_headroom: 15% # added to that peak; the request stays while from 0.5 to 1.5 times as much is left
-        #limit_headroom: 50% # added to the peak of the memory_window; the limit rises when less than half as much is left
+        #cpu_headroom: 9%
+        #memory_headroom: 15%
+        #spiky_memory_headroom: 45%
+        #request_window: 24h
+        #request_headroom: 5%
+        #limit_headroom: 50%
         #memory_window: 8d
 
   #- name: by-two-windows

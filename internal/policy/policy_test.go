@@ -203,7 +203,8 @@ func TestPolicyInheritsWhatItDoesNotSay(t *testing.T) {
 	require.Equal(t, size.Size{CPUMillis: 500, MemoryBytes: builtIn.Min.MemoryBytes, Replicas: 1}, defaults.Min)
 	require.Equal(t, recommender.Directions[time.Duration]{Up: builtIn.CoolDown.Up, Down: 30 * time.Minute}, defaults.CoolDown)
 	usage := builtIn.Rule.(usagerule.Rule)
-	usage.MemoryHeadroom, usage.SpikyMemoryHeadroom = 0.2, 0 // one headroom alone counts for all usage
+	usage.Memory.RequestWindow = 0
+	usage.Memory.Headroom, usage.Memory.SpikyHeadroom = 0.2, 0 // one headroom alone counts for all usage
 	require.Equal(t, usage, defaults.Rule)
 
 	ratio := set.ForMain("any/thing", "", map[string]string{"team": "data-eu", "kind": "x"})

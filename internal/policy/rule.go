@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"reflect"
 	"slices"
 
 	"go.yaml.in/yaml/v4"
@@ -17,31 +18,19 @@ import (
 func parameters(r recommender.Rule) (name string, values yamlfile.Fields, changed func() recommender.Rule) {
 	switch r := r.(type) {
 	case usagerule.Rule:
-		return "usage", yamlfile.Fields{
+		cpu := yamlfile.Fields{
 			{Name: "cpu_percentile", To: (*share)(&r.CPUPercentile)},
 			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
 			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
-			{Name: "memory_headroom", To: (*share)(&r.MemoryHeadroom)},
-			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
-			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
-		}, func() recommender.Rule { return r }
+			{Name: "noise_headroom", To: (*share)(&r.NoiseHeadroom)},
+		}
+		return "usage", append(cpu, memoryFields(&r.Memory)...), func() recommender.Rule { return r }
 	case usagerule.Live:
-		return "live", yamlfile.Fields{
+		cpu := yamlfile.Fields{
 			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
 			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
-			{Name: "memory_headroom", To: (*share)(&r.MemoryHeadroom)},
-			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
-			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
-		}, func() recommender.Rule { return r }
-	case usagerule.Burstable:
-		return "burstable", yamlfile.Fields{
-			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
-			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
-			{Name: "request_window", To: (*duration)(&r.RequestWindow)},
-			{Name: "request_headroom", To: (*share)(&r.RequestHeadroom)},
-			{Name: "limit_headroom", To: (*share)(&r.LimitHeadroom)},
-			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
-		}, func() recommender.Rule { return r }
+		}
+		return liveName(r), append(cpu, memoryFields(&r.Memory)...), func() recommender.Rule { return r }
 	case twowindow.Rule:
 		return "two_window", yamlfile.Fields{
 			{Name: "small_window", To: (*duration)(&r.SmallWindow)},
@@ -65,6 +54,24 @@ func parameters(r recommender.Rule) (name string, values yamlfile.Fields, change
 		}, func() recommender.Rule { return r }
 	default:
 		return "", nil, nil
+	}
+}
+
+func liveName(r usagerule.Live) string {
+	if r.Burstable {
+		return "burstable"
+	}
+	return "live"
+}
+
+func memoryFields(m *usagerule.Memory) yamlfile.Fields {
+	return yamlfile.Fields{
+		{Name: "memory_headroom", To: (*share)(&m.Headroom)},
+		{Name: "spiky_memory_headroom", To: (*share)(&m.SpikyHeadroom)},
+		{Name: "memory_window", To: (*memoryWindow)(&m.Window)},
+		{Name: "request_window", To: (*duration)(&m.RequestWindow)},
+		{Name: "request_headroom", To: (*share)(&m.RequestHeadroom)},
+		{Name: "limit_headroom", To: (*share)(&m.LimitHeadroom)},
 	}
 }
 
@@ -112,7 +119,7 @@ func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 		name, fields, changed := parameters(start)
 		if name == key.Value {
 			r.Read(pairs[0].Value, fields)
-			useOneHeadroom(r, pairs[0].Value.Path, fields)
+			honourHeadrooms(r, pairs[0].Value.Path, fields)
 			*v.to = changed()
 			return
 		}
@@ -122,16 +129,18 @@ func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 	r.Failf(key, "unknown rule: %s", yamlfile.Suggest(key.Value, slices.Compact(known)))
 }
 
-// useOneHeadroom lets a memory_headroom that is given alone count for spiky usage too, so that it is what the service gets.
-func useOneHeadroom(r *yamlfile.Reader, path string, fields yamlfile.Fields) {
-	const steady, spiky = "memory_headroom", "spiky_memory_headroom"
-	where, hasSteady := r.Places[path+"."+steady]
-	if _, hasSpiky := r.Places[path+"."+spiky]; !hasSteady || hasSpiky {
-		return
-	}
+// replacedBy lists the parameters that a fixed headroom turns off, so that it is what the service gets.
+var replacedBy = map[string]string{
+	"noise_headroom": "cpu_headroom", "spiky_memory_headroom": "memory_headroom", "request_window": "memory_headroom",
+}
+
+// honourHeadrooms sets those parameters to 0, unless the policy gives them too.
+func honourHeadrooms(r *yamlfile.Reader, path string, fields yamlfile.Fields) {
 	for _, field := range fields {
-		if headroom, ok := field.To.(*share); ok && field.Name == spiky {
-			*headroom, r.Places[path+"."+spiky] = 0, where
+		where, isReplaced := r.Places[path+"."+replacedBy[field.Name]]
+		if _, isGiven := r.Places[path+"."+field.Name]; isReplaced && !isGiven {
+			reflect.ValueOf(field.To).Elem().SetZero()
+			r.Places[path+"."+field.Name] = where
 		}
 	}
 }

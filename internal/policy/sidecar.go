@@ -14,7 +14,7 @@ import (
 // name is in the label tidemark.dev/main-container.
 //
 // What may be changed, and when, follows the policy of that service. Rule and bounds do not, as they were written for another
-// program: they come from the first policy that names the container, or else they are built in and the sidecar is only scaled up.
+// program: they come from the first policy that names the container, or else they are built in and none of the sidecar's limits falls.
 // A sidecar never changes the number of replicas.
 func (s *Set) ForSidecar(service, container string, labels map[string]string) *recommender.Policy {
 	adapted := s.adapt(service, mainContainerIn(labels), labels)
@@ -52,15 +52,14 @@ func (s *Set) forSidecar(adapted *adaptation, service, container string, labels 
 			}
 		}
 	}
-	for i, mode := range []*recommender.Mode{size.CPU: &p.Modes.CPU, size.Memory: &p.Modes.Memory} {
-		switch r := size.Resource(i); {
-		case len(main.Groups.Templates) > 0:
-			*mode = recommender.ModeObserveOnly
+	if len(main.Groups.Templates) > 0 {
+		p.Modes.CPU, p.Modes.Memory = recommender.ModeObserveOnly, recommender.ModeObserveOnly
+		for _, r := range []size.Resource{size.CPU, size.Memory} {
 			p.ModeMessages[r] = fmt.Sprintf("the policy of its workload has groups, so its %s stays until its owner changes it", r)
-		case named == nil && *mode == recommender.ModeEnforce:
-			*mode = recommender.ModeUpOnly
-			p.ModeMessages[r] = fmt.Sprintf("no policy names this sidecar, so its %s is not scaled down until one has containers: [%.63s]", r, container)
 		}
+	}
+	if named == nil {
+		p.UnnamedSidecar = container
 	}
 	p.ForSidecar, p.Remarks = true, teamReasons(adapted.sidecarSettings())
 	p.Modes.Replicas, p.Min.Replicas, p.Max.Replicas, p.Groups.Templates = recommender.ModeOff, 0, 0, nil

@@ -33,12 +33,13 @@ policies:
 		cpu, memory recommender.Mode
 		minCPU      int64
 	}{
-		"exporter":    {"databases", recommender.ModeObserveOnly, recommender.ModeUpOnly, builtIn.Min.CPUMillis},
+		"exporter":    {"databases", recommender.ModeObserveOnly, recommender.ModeEnforce, builtIn.Min.CPUMillis},
 		"istio-proxy": {"proxies", recommender.ModeObserveOnly, recommender.ModeEnforce, 1000},
 		"log-shipper": {"logs", recommender.ModeEnforce, recommender.ModeEnforce, 1000},
 	} {
 		p := set.ForSidecar("prod/orders-db", container, nil)
 		require.Equal(t, want.name, p.Name)
+		require.Equal(t, container == "exporter", p.UnnamedSidecar == container, container)
 		require.Equal(t, recommender.Modes{CPU: want.cpu, Memory: want.memory, Replicas: recommender.ModeOff}, p.Modes, container)
 		require.Equal(t, want.minCPU, p.Min.CPUMillis, container)
 		require.Equal(t, builtIn.Rule, p.Rule, container)
@@ -87,11 +88,11 @@ policies:
 		mode          recommender.Mode
 	}{
 		{"prod/a", "db", recommender.DisruptionNone, recommender.ModeObserveOnly},
-		{"prod/a", "web", recommender.DisruptionRolling, recommender.ModeUpOnly},
-		{"prod/a", "", recommender.DisruptionNone, recommender.ModeUpOnly},
-		{"live/a", "queue", recommender.DisruptionRolling, recommender.ModeUpOnly},
-		{"live/a", "", recommender.DisruptionRolling, recommender.ModeUpOnly},
-		{"test/a", "", recommender.DisruptionRolling, recommender.ModeUpOnly},
+		{"prod/a", "web", recommender.DisruptionRolling, recommender.ModeEnforce},
+		{"prod/a", "", recommender.DisruptionNone, recommender.ModeEnforce},
+		{"live/a", "queue", recommender.DisruptionRolling, recommender.ModeEnforce},
+		{"live/a", "", recommender.DisruptionRolling, recommender.ModeEnforce},
+		{"test/a", "", recommender.DisruptionRolling, recommender.ModeEnforce},
 	} {
 		p := set.ForSidecar(test.service, "exporter", map[string]string{"tidemark.dev/main-container": test.main})
 		require.Equal(t, test.disruption, p.Disruption, test)

@@ -86,13 +86,13 @@ func TestTeamAdaptsItsPolicyWithinTheCentralBounds(t *testing.T) {
 		"a policy adds no rights":  {"bank", "policy=large min-cpu=2", "mode.cpu=up-only min.cpu=100m", "cut ignored", "only policy or mode"},
 		"no rights":                {"closed", "mode=enforce min=x", "mode.cpu=observe-only", "ignored ignored", "your platform does not let teams set this"},
 		"another tenant's policy":  {"shop", "policy=bank", "max.memory=64Gi", "invalid", `does not offer "bank": write large`},
-		"a profile not on offer":   {"shop", "profile=external", "rule.usage.cpu_percentile=98%", "invalid", ""},
+		"a profile not on offer":   {"shop", "profile=external", "rule.usage.cpu_percentile=97%", "invalid", ""},
 		"a typo in the value":      {"shop", "workload.mode=up_only namespace.mode=enforce", "mode.cpu=enforce", "invalid applied", "did you mean up-only?"},
 		"a typo in the name":       {"shop", "workload.mim-memory=8Gi", "min.memory=128Mi", "invalid", "did you mean min-memory?"},
 		"no unit":                  {"shop", "min-memory=8", "min.memory=128Mi", "invalid", ""},
 		"crossed bounds":           {"shop", "min-memory=20Gi max-memory=4Gi", "min.memory=128Mi max.memory=64Gi", "invalid invalid", "above the maximum"},
 		"no size is left":          {"machines", "min-memory=20Gi", "min.memory=128Mi", "invalid", "none of the sizes"},
-		"a profile that won't fit": {"machines", "profile=live", "rule.usage.cpu_percentile=98%", "invalid", "fixed sizes"},
+		"a profile that won't fit": {"machines", "profile=live", "rule.usage.cpu_percentile=97%", "invalid", "fixed sizes"},
 
 		"its policy wins over its namespace": {
 			"shop", "workload.policy=careful namespace.disruption=rolling namespace.mode=enforce namespace.profile=lean",

@@ -66,7 +66,7 @@ var Groups = []Group{
 		{Name: LimitAbovePeak, resource: memory, Meaning: "The limit above a request that follows the usage stays well above the peak of 8 days."},
 		{
 			Name: NotBurstable, resource: memory,
-			Meaning: "The rule `burstable` sizes memory as `live` does, as no limit above the request would protect the service.",
+			Meaning: "Under `burstable`, the memory request covers the whole window, as no limit would protect the service.",
 		},
 		{Name: Asleep, Meaning: "The service has no replicas at the moment, and gets none."},
 		{Name: IsGroup, Meaning: "The service is a group of another one, whose plan sets its size."},

@@ -219,7 +219,7 @@ func ofSteady(r *tidemarkv1.Recommendation, all []standing) *tidemarkv1.Summary 
 	if last := r.GetLastChange(); explainsSize(r, all) {
 		return &tidemarkv1.Summary{State: Sized, Code: last.GetCode(), Sentence: last.GetSentence()}
 	}
-	if rollback := firstReason(r, func(code string) bool { return code == reason.RolledBack }); rollback != nil {
+	if rollback := firstReason(r, func(code string) bool { return code == reason.RolledBack }); rollback != nil && recommendsNothing {
 		return newSummary(Sized, rollback.GetCode(), rollback.GetMessage()) // Only the pods of that release were raised, so no change says it.
 	}
 	if len(all) > 0 && all[0].kind != kept {

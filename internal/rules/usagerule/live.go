@@ -2,59 +2,87 @@ package usagerule
 
 import (
 	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Live lets the CPU request follow the load, which is cheap where pods are resized in place. It sizes memory as Rule does, and
-// restarts nothing.
+// These shape the CPU request of Live.
+const (
+	levelSlots  = 3       // whose mean is the present load
+	pullToMean  = 1.0 / 3 // of the way from a lull up to the mean of the day, as load tends to come back
+	noiseWeight = 1.5     // headroom for each share by which usage differs from one slot to the next
+
+	// The request stays while it is between these shares of its target.
+	stayFrom, stayTo = 0.93, 1.1
+)
+
+// Live lets the CPU request follow the load, which is cheap where pods are resized in place. It restarts nothing.
 type Live struct {
 	CPUWindow   time.Duration // how far back the CPU peak is looked for
-	CPUHeadroom float64       // more than that peak, as a share of it; CPU stays while from half of it to 1.5 times as much is left
+	CPUHeadroom float64       // above a steady load, as a share of it; noisy usage gets more
+	Memory      Memory
 
-	MemoryHeadroom, SpikyMemoryHeadroom float64
-	MemoryWindow                        time.Duration
+	// Burstable says that the owner vouches for the pods: their memory request follows the usage wherever a limit protects them.
+	Burstable bool
 }
 
 // Traits exempts CPU from the guardrails that are there because of restarts.
 func (r Live) Traits() recommender.Traits {
-	return recommender.Traits{MemoryWindow: r.MemoryWindow, FollowsLoad: true}
+	traits := r.Memory.traits()
+	traits.FollowsLoad, traits.Burstable = true, r.Burstable
+	return traits
 }
 
 // Need implements recommender.Rule.
 func (r Live) Need(h *recommender.History) recommender.Need {
 	var need recommender.Need
 	r.needCPU(h, &need)
-	Rule{MemoryHeadroom: r.MemoryHeadroom, SpikyMemoryHeadroom: r.SpikyMemoryHeadroom, MemoryWindow: r.MemoryWindow}.needMemory(h, &need)
+	r.Memory.need(h, &need)
 	return need
 }
 
 // needCPU counts every slot, also that of a start and the one that is not over: a raise for either is cheap, and soon taken back.
 func (r Live) needCPU(h *recommender.History, need *recommender.Need) {
-	var peak int64
-	for _, slot := range h.Since(h.Now.Add(-r.CPUWindow).Truncate(recommender.SlotLength)) {
-		peak = max(peak, slot.CPUMillis)
-	}
-	follow(h, need, size.CPU, peak, r.CPUWindow, r.CPUHeadroom)
-}
-
-// follow sets the need for a resource to a recent peak with headroom, unless the service has about that much.
-func follow(h *recommender.History, need *recommender.Need, r size.Resource, peak int64, length time.Duration, headroom float64) {
-	window := h.DescribeWindow(length)
-	if peak == 0 {
-		need.Set(r, 0, fmt.Sprintf("no %s usage data in the last %s", r, window))
+	window := h.DescribeWindow(r.CPUWindow)
+	recent := cpuSince(h, r.CPUWindow)
+	if len(recent) == 0 || slices.Max(recent) == 0 {
+		need.Set(size.CPU, 0, "no CPU usage data in the last "+window)
 		return
 	}
-	described, used := recommender.Cores(peak), "used_cpu_millis"
-	if r == size.Memory {
-		described, used = h.DescribeMemoryPeak(h.Now.Add(-length)), "used_memory_bytes"
+	peak, today := slices.Max(recent), cpuSince(h, 24*time.Hour-recommender.SlotLength)
+	load := (mean(recent[max(0, len(recent)-levelSlots):]) + float64(peak)) / 2
+	load += pullToMean * max(0, mean(today)-load)
+	expected := int64(math.Ceil(load))
+	need.Set(size.CPU, expected, fmt.Sprintf("in the last %s it used at most %s, and it is expected to use %s",
+		window, recommender.Cores(peak), recommender.Cores(expected)),
+		recommender.Value{Name: "used_cpu_millis", Value: float64(peak)})
+	target := float64(addHeadroom(need, size.CPU, withNoise(r.CPUHeadroom, noiseWeight*noiseOf(today))))
+	if has := float64(h.Current.CPUMillis); has != target && stayFrom*target <= has && has <= stayTo*target {
+		need.Set(size.CPU, h.Current.CPUMillis, "the request is close enough to that, so it keeps "+recommender.Amount(size.CPU, h.Current.CPUMillis))
 	}
-	need.Set(r, peak, fmt.Sprintf("in the last %s it used at most %s", window, described), recommender.Value{Name: used, Value: float64(peak)})
-	amount := addHeadroom(need, r, headroom)
-	least, most := recommender.WithHeadroom(peak, 0.5*headroom), recommender.WithHeadroom(peak, 1.5*headroom)
-	if has := h.Current.Get(r); has != amount && least <= has && has <= most {
-		need.Set(r, has, fmt.Sprintf("the request stays while its headroom is from %.4g to %.4g %%, so it keeps %s", 50*headroom, 150*headroom, recommender.Amount(r, has)))
+}
+
+// cpuSince returns the CPU usage of the slots that reach into a time before now, oldest first.
+func cpuSince(h *recommender.History, length time.Duration) []int64 {
+	slots := h.Since(h.Now.Add(-length).Truncate(recommender.SlotLength))
+	use := make([]int64, 0, len(slots))
+	for i := range slots {
+		if slots[i].CPUReplicas > 0 {
+			use = append(use, slots[i].CPUMillis)
+		}
 	}
+	return use
+}
+
+// mean returns 0 without any values.
+func mean(use []int64) float64 {
+	var sum int64
+	for _, used := range use {
+		sum += used
+	}
+	return float64(sum) / float64(max(len(use), 1))
 }

@@ -4,32 +4,94 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// spikyFrom is how far the mean lies below the peak, as a share of it, where the headroom for spiky usage applies in full.
-const spikyFrom = 0.1
+const (
+	// spikyFrom is how far the mean lies below the peak, as a share of it, where the headroom for spiky usage applies in full.
+	spikyFrom = 0.1
+	// largePodHeadroom is the least headroom of a request that follows the usage, for a pod with few neighbours. Those of a small pod
+	// rarely have their peaks at once, and so lend it the memory for its own.
+	largePodHeadroom = 0.15
+)
 
-func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
-	window := cmp.Or(r.MemoryWindow, recommender.Window)
+// Memory gives a service the memory of its highest peak, with some headroom. Where a limit covers that peak and the request is cheap
+// to change, the request covers only the recent peak: see recommender.History.LimitProtects.
+type Memory struct {
+	Window        time.Duration // how far back the peak is looked for; 0 means 8 days
+	Headroom      float64       // more than the peak, as a share of it
+	SpikyHeadroom float64       // if it is higher, it takes the place of Headroom as the mean falls below the peak
+
+	RequestWindow   time.Duration // how far back the recent peak is looked for; 0 means that the request always covers the Window
+	RequestHeadroom float64       // more than that peak; the request stays while from half of it to 1.5 times as much is left
+	LimitHeadroom   float64       // more than the peak of the Window; the limit rises when less than half of it is left
+}
+
+func (m Memory) traits() recommender.Traits {
+	return recommender.Traits{MemoryWindow: m.Window, RequestWindow: m.RequestWindow, LimitHeadroom: m.LimitHeadroom}
+}
+
+func (m Memory) need(h *recommender.History, need *recommender.Need) {
+	if !h.LimitProtects() {
+		m.coverWindow(h, need)
+		return
+	}
+	var whole recommender.Need
+	m.coverWindow(h, &whole)
+	need.WindowMemoryBytes = whole.Size.MemoryBytes
+	m.followUsage(h, need)
+}
+
+// followUsage asks for the recent peak with headroom, unless the service has about that much.
+func (m Memory) followUsage(h *recommender.History, need *recommender.Need) {
+	peak := setPeak(h, need, min(m.RequestWindow, cmp.Or(m.Window, recommender.Window)))
+	if peak == 0 {
+		return
+	}
+	headroom := m.RequestHeadroom
+	if h.Pods.LargeOnNode && headroom < largePodHeadroom {
+		headroom = largePodHeadroom
+		need.Set(size.Memory, peak, "its pods request over a fifth of their node, so they get more headroom")
+	}
+	amount := addHeadroom(need, size.Memory, headroom)
+	least, most := recommender.WithHeadroom(peak, 0.5*headroom), recommender.WithHeadroom(peak, 1.5*headroom)
+	if has := h.Current.MemoryBytes; has != amount && least <= has && has <= most {
+		need.Set(size.Memory, has, fmt.Sprintf("the request stays while its headroom is from %.4g to %.4g %%, so it keeps %s",
+			50*headroom, 150*headroom, recommender.Amount(size.Memory, has)))
+	}
+}
+
+// setPeak sets the need to the peak of a window, and returns that.
+func setPeak(h *recommender.History, need *recommender.Need, window time.Duration) int64 {
 	since := h.Now.Add(-window)
 	peak := h.MemoryPeak(since)
 	if peak == 0 {
 		need.Set(size.Memory, 0, "no memory usage data in the last "+h.DescribeWindow(window))
-		return
+		return 0
 	}
 	need.Set(size.Memory, peak, fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(window), h.DescribeMemoryPeak(since)),
 		recommender.Value{Name: "used_memory_bytes", Value: float64(peak)})
-	headroom := r.MemoryHeadroom
-	if r.SpikyMemoryHeadroom > headroom { // usage that has varied is more likely to exceed its peak
-		mean := meanMemory(h.Since(since), peak)
+	return peak
+}
+
+// coverWindow asks for the peak of the whole window with headroom.
+func (m Memory) coverWindow(h *recommender.History, need *recommender.Need) {
+	window := cmp.Or(m.Window, recommender.Window)
+	peak := setPeak(h, need, window)
+	if peak == 0 {
+		return
+	}
+	headroom := m.Headroom
+	if m.SpikyHeadroom > headroom { // usage that has varied is more likely to exceed its peak
+		mean := meanMemory(h.Since(h.Now.Add(-window)), peak)
 		spikiness := min(1, (1-mean/float64(peak))/spikyFrom)
-		if more := math.Round(100*spikiness*(r.SpikyMemoryHeadroom-headroom)) / 100; more > 0 {
+		if more := math.Round(100*spikiness*(m.SpikyHeadroom-headroom)) / 100; more > 0 {
 			headroom += more
 			need.Set(size.Memory, peak, fmt.Sprintf("its average is %.1f %% below that, and spiky usage gets up to %.4g %% headroom instead of %.4g %%",
-				100*(1-mean/float64(peak)), 100*r.SpikyMemoryHeadroom, 100*r.MemoryHeadroom))
+				100*(1-mean/float64(peak)), 100*m.SpikyHeadroom, 100*m.Headroom))
 		}
 	}
 	addHeadroom(need, size.Memory, headroom)

@@ -3,6 +3,7 @@ package usagerule
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -10,31 +11,41 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Rule gives a service the CPU that was enough most of the time, or throughout the last hour if that is more, and the memory of
-// its highest peak; each with some headroom. A size that still covers the use without the headroom is not raised.
+// Rule gives a service the CPU that was enough most of the time, or throughout the last hour if that is more, with some headroom. A
+// size that still covers the use without the fixed headroom, and with half of that for noise, is not raised.
 type Rule struct {
-	CPUPercentile  float64       // the share of the time for which CPU has to be enough
-	CPUWindow      time.Duration // of that time; a shorter one follows the load closer and changes sizes more often
-	CPUHeadroom    float64       // more than that, as a share of it
-	MemoryHeadroom float64       // more than the peak, as a share of it
-	MemoryWindow   time.Duration // how far back that peak is looked for; 0 means 8 days
+	CPUPercentile float64       // the share of the time for which CPU has to be enough
+	CPUWindow     time.Duration // of that time; a shorter one follows the load closer and changes sizes more often
+	CPUHeadroom   float64       // more than that, as a share of it
 
-	// SpikyMemoryHeadroom, if it is higher, takes the place of MemoryHeadroom as the mean falls below the peak.
-	SpikyMemoryHeadroom float64
+	// NoiseHeadroom, if it is not 0, keeps CPU above the usual load too, by this multiple of how much usage varies from slot to slot.
+	// A fixed headroom would be wasted on a steady service, and too little for a noisy one.
+	NoiseHeadroom float64
+
+	Memory Memory
 }
 
 // Traits tells the recommender how long used memory is kept.
-func (r Rule) Traits() recommender.Traits { return recommender.Traits{MemoryWindow: r.MemoryWindow} }
+func (r Rule) Traits() recommender.Traits { return r.Memory.traits() }
 
 // Need implements recommender.Rule.
 func (r Rule) Need(h *recommender.History) recommender.Need {
 	var need recommender.Need
 	r.needCPU(h, &need)
-	r.needMemory(h, &need)
+	r.Memory.need(h, &need)
 	return need
 }
 
-const slotsPerHour = int(time.Hour / recommender.SlotLength)
+const (
+	slotsPerHour = int(time.Hour / recommender.SlotLength)
+
+	usualPercentile = 0.9
+	leastHeadroom   = 0.04 // above the usual load of a service without any noise
+	mostHeadroom    = 0.5  // that noise may lead to
+
+	// roomyHeadroom replaces the headroom for noise where usage has to stay well below the request.
+	roomyHeadroom = 0.2
+)
 
 func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	use := h.CPU(h.Now.Add(-r.CPUWindow))
@@ -47,6 +58,7 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	if len(use) >= slotsPerHour {
 		lasting = slices.Min(use[len(use)-slotsPerHour:])
 	}
+	noise := noiseOf(use) // Percentile changes the order.
 	used := recommender.Percentile(use, r.CPUPercentile)
 	why := fmt.Sprintf("%.4g %% of the time in the last %s it used at most %s", 100*r.CPUPercentile, h.DescribeWindow(r.CPUWindow), recommender.Cores(used))
 	if lasting > used {
@@ -61,10 +73,42 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 		return
 	}
 	need.Set(size.CPU, used, why, recommender.Value{Name: "used_cpu_millis", Value: float64(used)})
-	amount := addHeadroom(need, size.CPU, r.CPUHeadroom)
-	if has := h.Current.CPUMillis; used <= has && has < amount {
-		need.Set(size.CPU, has, "CPU grows only when that usage passes the request, so it keeps "+recommender.Amount(size.CPU, has))
+	if r.NoiseHeadroom > 0 && h.NeedsCPURoom() {
+		r.CPUHeadroom, r.NoiseHeadroom = max(r.CPUHeadroom, roomyHeadroom), 0
 	}
+	if r.CPUHeadroom > 0 {
+		addHeadroom(need, size.CPU, r.CPUHeadroom)
+	}
+	enough := used
+	if r.NoiseHeadroom > 0 {
+		usual := max(lasting, recommender.Percentile(use, min(usualPercentile, r.CPUPercentile)))
+		headroom := withNoise(leastHeadroom, r.NoiseHeadroom*noise)
+		enough = max(enough, recommender.WithHeadroom(usual, headroom/2))
+		if amount := recommender.WithHeadroom(usual, headroom); amount > need.Size.CPUMillis {
+			need.Set(size.CPU, amount, fmt.Sprintf("its usual load of %s gets %.4g %% headroom for how much it varies, which is %s",
+				recommender.Cores(usual), 100*headroom, recommender.Amount(size.CPU, amount)))
+		}
+	}
+	if has := h.Current.CPUMillis; enough <= has && has < need.Size.CPUMillis {
+		need.Set(size.CPU, has, "CPU grows only when usage comes closer to the request, so it keeps "+recommender.Amount(size.CPU, has))
+	}
+}
+
+// noiseOf returns the mean difference between one value and the next, as a share of the mean value.
+func noiseOf(use []int64) float64 {
+	var sum, steps int64
+	for i, used := range use {
+		sum += used
+		if i > 0 {
+			steps += max(used-use[i-1], use[i-1]-used)
+		}
+	}
+	return float64(steps) / float64(max(sum, 1))
+}
+
+// withNoise adds to a headroom what noise calls for, in whole percent.
+func withNoise(headroom, forNoise float64) float64 {
+	return max(headroom, min(mostHeadroom, math.Round(100*(headroom+forNoise))/100))
 }
 
 // addHeadroom raises the need for a resource by a share of it, and returns the result.

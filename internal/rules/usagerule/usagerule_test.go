@@ -15,7 +15,7 @@ const gib = 1 << 30
 
 var (
 	now  = time.Date(2026, 5, 3, 12, 0, 0, 0, time.UTC)
-	rule = usagerule.Rule{CPUPercentile: 0.95, CPUWindow: 8 * 24 * time.Hour, CPUHeadroom: 0.1, MemoryHeadroom: 0.25}
+	rule = usagerule.Rule{CPUPercentile: 0.95, CPUWindow: 8 * 24 * time.Hour, CPUHeadroom: 0.1, Memory: usagerule.Memory{Headroom: 0.25}}
 )
 
 // history is that of a service which used 1 core and 2 GiB for 8 days, apart from the newest slots, whose CPU is given.
@@ -45,7 +45,7 @@ func TestCPU(t *testing.T) {
 		"steady":                  {nil, 4000, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
 		"a burst":                 {[]int64{1000, 3000, 3000, 3000, 3000, 3000}, 1100, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
 		"an hour":                 {[]int64{3000, 2500, 3000, 2000, 3000, 3000}, 1100, 2200, "throughout the last hour it used at least 2 cores; with 10 % headroom, that is 2.2 cores"},
-		"headroom nearly used up": {nil, 1050, 1050, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores; CPU grows only when that usage passes the request, so it keeps 1.05 cores"},
+		"headroom nearly used up": {nil, 1050, 1050, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores; CPU grows only when usage comes closer to the request, so it keeps 1.05 cores"},
 		"headroom used up":        {nil, 999, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
 		"said to be 0":            {make([]int64, 8*144), 4000, 0, "its CPU usage is reported as 0, which no running service has"},
 	} {

@@ -159,8 +159,7 @@ func contenders() []contender {
 	add(balanced, balanced, burstable)
 	add("balanced, guaranteed", balanced, likeVPA)
 	add("balanced, guaranteed, throttled", balanced, func(c *backtest.Contender) { c.Guaranteed = true })
-	add("live", "live", burstable)
-	add("burstable", "burstable", burstable)
+	add("live", "live", burstable) // The profile burstable sizes such a pod alike.
 	add("lean", "lean", burstable)
 	add("stable", "stable", likeVPA)
 	for _, percentile := range []float64{0.90, 0.95, 0.98, 0.99} {

@@ -236,6 +236,10 @@ func (d *drawing) drawHPA(t *template, main *container) *hpa {
 		} else {
 			m.percent = min(80, m.percent+pick[int32](d.random, -10, 0, 0, 10))
 		}
+		if m.resource == corev1.ResourceCPU && t.sidecar != nil {
+			// The HPA counts what the sidecar leaves idle. At 80 %, the main container would be above its request for hours, untouched.
+			m.percent = min(70, m.percent)
+		}
 		if m.resource != corev1.ResourceMemory {
 			perPod := cmp.Or(m.workPerPod, float64(main.CPURequest)*float64(m.percent)/100)
 			h.maxReplicas = max(h.maxReplicas, int(math.Ceil(1.5*main.cpu*max(1, t.burst)/perPod)))

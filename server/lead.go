@@ -168,8 +168,9 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	if err := s.loadOverrides(ctx); err != nil {
 		return newest, err
 	}
-	if err := s.worker.RetryOutages(ctx, func() error { return s.takeTurn(ctx) }); err != nil {
-		return newest, err
+	if s.takeTurn(ctx) != nil {
+		// A ClickHouse whose disk is full takes no claim, but the stored recommendations can be served. followTurn tries again.
+		s.holdForRival(rivalsUnknown, nil)
 	}
 	s.worker.RestoreBrake()
 	for _, signal := range signals {

@@ -25,7 +25,7 @@ func addThrottled(t *testing.T, s *servertest.Server, service string, limit int6
 	require.NoError(t, s.SaveSizes(t.Context(), []model.Service{{
 		Name: service, Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}, Limits: size.Limits{Known: true, CPUMillis: limit}, Labels: labels,
 	}}))
-	s.SetUsage(service, 780, 800<<20)
+	s.SetUsage(service, 850, 800<<20)
 	require.False(t, model.HasChange(s.Evaluate(t, service)))
 	s.Surge(service, recommender.TroubleThrottled, limit)
 	_, err := recommendations(s).Enqueue(t.Context(), &tidemarkv1.EnqueueRequest{Service: service, Trigger: tidemarkv1.Trigger_TRIGGER_SIGNAL, Surge: true})
@@ -78,7 +78,7 @@ func TestSurgeOfAFleetTouchesNeitherBrakeNorAlarmNorReports(t *testing.T) {
 		for range 7 {
 			time.Sleep(recommender.SlotLength)
 			for i := range services {
-				s.SetUsage(fmt.Sprint("prod/", i), 780, 800<<20)
+				s.SetUsage(fmt.Sprint("prod/", i), 850, 800<<20)
 			}
 		}
 		applyAll("CPU_GIVEN_BACK")

@@ -94,11 +94,11 @@ func TestObservingTeamGetsItsSizes(t *testing.T) {
 	t.Setenv("TIDEMARK_PROMETHEUS_URL", web.URL) // for a source
 	stricter := writePolicy(t, "defaults: {min: {cpu: 8}}")
 	checkOutputs(t, []outputTest{
-		{command: "list --min-change 20", prints: []string{"4→(1200m)", "8Gi→(2.31Gi)", "4→(~1200m)", "held back", "provisional"}},
+		{command: "list --min-change 20", prints: []string{"4→(1050m)", "8Gi→(2.31Gi)", "4→(~1050m)", "held back", "provisional"}},
 		{command: "list -n lab -o wide", prints: []string{"lab/young", "1/2Gi"}, not: []string{"prod/"}},
 		{command: "list --reason off", prints: []string{"prod/cache"}, not: []string{"prod/web"}},
-		{command: "savings --min-change 20 -o wide", prints: []string{"-2.8 cores, -5.69Gi", "4→~1200m", "none/8Gi→2.31Gi", "the total would be 6.00 cores"}},
-		{command: "get prod/web -o json", prints: []string{`"recommendedLimits":{"memoryBytes":"2483027968"}`}},
+		{command: "savings --min-change 20 -o wide", prints: []string{"-2.95 cores, -5.69Gi", "4→~1050m", "none/8Gi", "the total would be 5.40 cores"}},
+		{command: "get prod/web -o json", prints: []string{`"recommendedLimits":{"memoryBytes":"8589934592"}`}},
 		{command: "explain prod/web --verbose", prints: []string{"2 GiB → 2.3 GiB", "2.3 GiB → 2.31 GiB", "recommended limits"}},
 		{command: "get web", status: 1, prints: []string{"did you mean prod/web?"}},
 		{command: "get prod/cachee", status: 1, prints: []string{"did you mean prod/cache?"}},
@@ -109,9 +109,9 @@ func TestObservingTeamGetsItsSizes(t *testing.T) {
 
 		// The policy of the cache does not size its CPU.
 		{command: "export prod/cache", prints: []string{"# prod/cache: memory from 8Gi to 2368Mi\n", `cpu: "4"`, "memory: 2368Mi"}, not: []string{"only observes"}},
-		{command: "export prod/kv-tikv", prints: []string{"kind: TidbCluster\nmetadata:\n  name: kv\n  namespace: prod\nspec:\n  tikv:\n    limits:\n      memory: 2368Mi\n"}},
+		{command: "export prod/kv-tikv", prints: []string{"kind: TidbCluster\nmetadata:\n  name: kv\n  namespace: prod\nspec:\n  tikv:\n    limits:\n      memory: 8Gi\n"}},
 		{command: "export prod/web", prints: []string{"no patch reaches spec.template.spec.containers[name=main].resources of its Rollout"}, not: []string{"kind:"}},
-		{command: "export prod/web --format values", prints: []string{"\nresources:\n  limits:\n    memory: 2368Mi\n  requests:\n    cpu: 1200m\n    memory: 2368Mi\n"}},
+		{command: "export prod/web --format values", prints: []string{"\nresources:\n  limits:\n    memory: 8Gi\n  requests:\n    cpu: 1050m\n    memory: 2368Mi\n"}},
 		{command: "export --check", status: 1, prints: []string{"a change is due for 4 of"}, not: []string{"young"}},
 		{command: "export --check --min-change 90", prints: []string{"No change is due"}, not: []string{"kind:"}},
 		{command: "export -n lab --all --no-namespace", prints: []string{"lab/young: the size that it has in the cluster", "memory: 8Gi"}, not: []string{"namespace", "replicas:"}},
@@ -119,7 +119,7 @@ func TestObservingTeamGetsItsSizes(t *testing.T) {
 		{command: "export prod/careful --all", prints: []string{"\n  replicas: 1\n"}},
 		{
 			command: "export prod/careful --min-change 50", not: []string{"replicas:"},
-			prints: []string{"memory from 8Gi to 6Gi (as far as max_change allows towards 2368Mi)", "limits:\n            memory: 6Gi\n", `cpu: "3"`},
+			prints: []string{"memory from 8Gi to 6Gi (as far as max_change allows towards 2368Mi)", "limits:\n            memory: 8Gi\n", "memory: 6Gi\n", `cpu: "3"`},
 		},
 		{command: "export --policy " + stricter, status: 1, prints: []string{"--policy is only for a scan"}},
 		{command: "export --prometheus-url " + web.URL + " --server " + web.URL, status: 1, prints: []string{"--server cannot be combined"}},

@@ -62,7 +62,7 @@ func TestSavingsShowPoolsOnlyForTheWholeFleet(t *testing.T) {
 
 func TestScanAndSavingsAgreeOnWhatIsFreed(t *testing.T) {
 	testenv.Slow(t)
-	// Each namespace has one pod, which should go from 4 cores to 1200m. Only CPU has a price.
+	// Each namespace has one pod, which should go from 4 cores to 1050m. A proxy goes from 100m to 55m. Only CPU has a price.
 	withInit := func(cores float64) map[string]float64 {
 		return map[string]float64{
 			`kube_pod_init_container_info{container="setup"}`:                             1,
@@ -98,11 +98,11 @@ func TestScanAndSavingsAgreeOnWhatIsFreed(t *testing.T) {
 	}
 
 	table, worth := scan("table"), worthByTenant(t, scan("csv"))
-	require.InDeltaMapValues(t, map[string]float64{"plain": 56, "same-init": 0, "large-init": 20, "sidecars": 56}, worth, 0.001, table)
+	require.InDeltaMapValues(t, map[string]float64{"plain": 59, "same-init": 0, "large-init": 20, "sidecars": 59.9}, worth, 0.001, table)
 	for tenant, money := range worth {
 		require.Regexp(t, fmt.Sprintf(`\n%s .* %s\n`, tenant, report.FormatTotal(money)), table)
 	}
-	reserved := regexp.MustCompile(`Of that change, 2.80 cores and \S+ GiB do not count as freed`).FindString(table)
+	reserved := regexp.MustCompile(`Of that change, 2.95 cores and \S+ GiB do not count as freed`).FindString(table)
 	require.NotEmpty(t, reserved, table)
 
 	require.EventuallyWithT(t, func(c *assert.CollectT) {

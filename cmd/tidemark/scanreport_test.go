@@ -111,16 +111,16 @@ func TestExportKeepsWhatAServerWouldRemember(t *testing.T) {
 		}),
 	)
 	const history = 13 * 24 * time.Hour
-	limits := map[string]string{"calm": "704Mi", "rescued": "2496Mi", "in-place": "2496Mi", "child": "2496Mi", "lowered": "2496Mi", "job": "2496Mi", "undone": "2Gi"}
-	assertLimits := func(t assert.TestingT, values string) {
-		for service, limit := range limits {
-			assert.Regexp(t, `# shop/`+service+`: .*\n(#.*\n)*resources:\n  limits:\n    memory: `+limit+`\n`, values)
+	requests := map[string]string{"calm": "704Mi", "rescued": "2496Mi", "in-place": "2496Mi", "child": "2496Mi", "lowered": "2496Mi", "job": "2496Mi", "undone": "2Gi"}
+	assertRequests := func(t assert.TestingT, values string) {
+		for service, request := range requests {
+			assert.Regexp(t, `# shop/`+service+`: .*\n(#.*\n)*resources:\n  limits:\n.*\n  requests:\n    cpu: .*\n    memory: `+request+`\n`, values)
 		}
 	}
 	exportFrom := func(t *testing.T, address string) {
 		status, values, stderr := scanning(t, "export", "--prometheus-url", address, "--format", "values")
 		require.Zero(t, status, stderr)
-		assertLimits(t, values)
+		assertRequests(t, values)
 		require.Regexp(t, "warning: Prometheus has 1[23] days of history: an OOM kill before that is unknown", stderr)
 	}
 	address := prometheustest.Start(t, cluster, prometheustest.Config{History: history}).URL.String()
@@ -135,7 +135,7 @@ func TestExportKeepsWhatAServerWouldRemember(t *testing.T) {
 		t.Cleanup(func() { _ = source.Wait() }) // The end of the test has killed it.
 		require.EventuallyWithT(t, func(c *assert.CollectT) {
 			_, values, _ := command(t, "export", "--server", up.server, "--format", "values")
-			assertLimits(c, values)
+			assertRequests(c, values)
 		}, 3*time.Minute, time.Second)
 	})
 }
@@ -164,9 +164,9 @@ func TestReportHasEveryServiceAndWhatStandsAgainstIt(t *testing.T) {
 	require.Zero(t, status, stderr)
 	requireFitsTerminal(t, table)
 	for _, want := range []string{
-		`shop/gap +4→~1200m .* 2Gi→~704Mi .* missing data`, `gap\s+of\s+about\s+[345]0\s+minutes`,
-		`lab/bare +none→\(1200m\) .* no request`, `shop/greedy .* above its request`, `shop/right +1200m +none +704Mi`,
-		"shop/" + longName + `\n +4→1200m`, `shop/scaled +4→1200m .* ø3.0 +168 +autoscaled`, `\nlab +1 +1 +0.00→1.20`,
+		`shop/gap +4→~1050m .* 2Gi→~704Mi .* missing data`, `gap\s+of\s+about\s+[345]0\s+minutes`,
+		`lab/bare +none→\(1050m\) .* no request`, `shop/greedy .* above its request`, `shop/right +1200m +none +704Mi`,
+		"shop/" + longName + `\n +4→1050m`, `shop/scaled +4→1050m .* ø3.0 +177 +autoscaled`, `\nlab +1 +1 +0.00→1.05`,
 	} {
 		assert.Regexp(t, want, table)
 	}

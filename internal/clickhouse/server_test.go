@@ -144,6 +144,8 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		labelname.InitFollows: "setup", labelname.InitReservesCPU: "restore=200", labelname.InitReservesMemory: "restore=300", labelname.CopiedTo: "primary",
 		labelname.CPUAdopted: now.UTC().Format(time.RFC3339), labelname.MemoryAdopted: now.UTC().Format(time.RFC3339),
 		labelname.UndersizedPod: "b-1", labelname.UndersizedUntil: now.UTC().Format(time.RFC3339),
+		labelname.Burstable: "true", labelname.SlowMemoryResize: "restart", labelname.LargeOnNodeUntil: "2099-01-01",
+		labelname.BriefRuns: "true", labelname.Recreated: now.UTC().Format(time.RFC3339),
 		labelname.Priority:             labelname.UnknownPriority,
 		labelname.AutoscalerCPUPercent: "70", labelname.AutoscalerMemoryPercent: "80", labelname.AutoscalerMin: "2", labelname.AutoscalerMax: "9",
 	}
@@ -152,6 +154,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		Autoscaler: recommender.Autoscaler{Name: "hpa", ByCPU: true, ByMemory: true, Follows: true, CPUPercent: 70, MemoryPercent: 80, MinReplicas: 2, MaxReplicas: 9},
 		Original:   original, MissingSeries: [2]string{"a", "b"},
 		OlderUsage: []recommender.Slot{{Start: now.Add(-2 * recommender.Window).Unix(), MemoryBytes: 1, MemoryReplicas: 2}},
+		OlderStart: []recommender.Slot{{Start: now.Add(-2 * recommender.Window).Unix(), CPUPeakMillis: 9, Starting: true}},
 		Usage: []recommender.Slot{{
 			Start: now.Unix(), CPUMillis: 1, CPUTotalMillis: 2, MemoryBytes: 3, CPUReplicas: 4, MemoryReplicas: 5, ThrottledSeconds: 6, ThrottlingKnown: true,
 			CPUPeakMillis: 7, Starting: true, CacheBytes: 8, CacheKnown: true,
@@ -172,18 +175,20 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 			Known: true, Stateful: true, CacheMayBeShared: true, PressureUnknown: true, SettingFollows: true, PodLevelResources: true,
 			FailingInit: "restore", InitKilled: true, SlowCPUResize: true, PinnedCores: true, CPUReadAtStart: "GOMAXPROCS",
 			Engine: "jvm", SettingIsDefault: true, SettingInRequest: true, StatedSetting: "50%", FollowingInit: "setup", CopiedTo: "primary",
+			Burstable: true, SlowMemoryResize: true, LargeOnNode: true, BriefRuns: true, Recreated: now.UTC(),
 			LowPriority: true, UnknownPriority: true, Undersized: "b-1", UndersizedUntil: now.UTC(), Adopted: [2]time.Time{now.UTC(), now.UTC()},
 			Reserved: [2]recommender.Reservation{{InitContainer: "restore", Amount: 200}, {InitContainer: "restore", Amount: 300}},
 		},
 		Releases: []recommender.RunningReleases{{Time: now, Releases: []recommender.Release{{Name: "a", UsedBytes: 1}, {Name: "b", ShortBytes: 2}}}},
-		Starts:   []time.Time{now},
+		Starts:   []time.Time{now.Add(-2 * recommender.Window), now},
 		Advice:   &recommender.Advice{Time: now, Size: gib(7, 8, 9), Message: "because"},
 		Group:    "small", Groups: map[string]*recommender.History{}, // those are stored as services of their own
 	}
+	addedByServer := []string{"MissingTables", "Pins", "Containers", "PendingRescueBytes", "CanAwaitRelease", "HasInPlaceAgent"}
 	forGroup := recommender.Advice{Time: now, Size: size.Size{Replicas: 2}, Message: "busy", ForGroup: true}
 	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], forGroup, want.Autoscaler, want.Settings[0], want.Pods} {
 		for field, value := range reflect.ValueOf(part).Fields() {
-			isStored := field.IsExported() && !slices.Contains([]string{"MissingTables", "Pins", "Containers", "PendingRescueBytes"}, field.Name) // The server adds those.
+			isStored := field.IsExported() && !slices.Contains(addedByServer, field.Name)
 			require.False(t, isStored && value.IsZero(), "%T.%s is not set", part, field.Name)
 		}
 	}
@@ -193,7 +198,9 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		{Name: "a/b", Time: change.Time, Size: change.Size, Limits: change.Limits, Origin: change.Origin},
 		{Name: "a/b", Time: asleep.Time, Size: asleep.Size, Limits: asleep.Limits, Asleep: true, Labels: labels, Workload: &tidemarkv1.Workload{Name: "b"}},
 	}))
-	require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{"a/b": append(want.OlderUsage, want.Usage...)}))
+	olderSlot := want.OlderUsage[0]
+	olderSlot.CPUPeakMillis, olderSlot.Starting = want.OlderStart[0].CPUPeakMillis, true
+	require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{"a/b": {olderSlot, want.Usage[0]}}))
 	require.NoError(t, db.SaveAdvice(t.Context(), []model.Advice{{Service: "a/b", Advice: *want.Advice}, {Service: "a/c", Advice: forGroup}}))
 	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{
 		{Service: "a/b", Metric: model.MetricMemoryKill, Time: want.Signals[0].Time, Value: 6 << 30},

@@ -110,8 +110,9 @@ func TestQuietClusterLacksNothingAndNeedsOnlyExactNames(t *testing.T) {
 	}))
 	s.awaitServices("shop/web")
 	s.awaitRounds("shop/web")
-	require.Equal(t, map[string]string{"kind": "deployment", "tier": "gold", labelname.AnnotationsMissing: "kube_namespace_annotations"},
-		s.sizes()["shop/web"].Labels)
+	require.Equal(t, map[string]string{
+		"kind": "deployment", "tier": "gold", labelname.AnnotationsMissing: "kube_namespace_annotations", labelname.Releases: "rev0",
+	}, s.sizes()["shop/web"].Labels)
 	require.Empty(t, s.warnings())
 	require.Empty(t, s.problems())
 }

@@ -39,7 +39,9 @@ func TestEachContainerIsAService(t *testing.T) {
 	orders := sizes["shop/orders"]
 	require.Equal(t, size.Size{CPUMillis: 8050, MemoryBytes: 128 * mib, Replicas: 2}, orders.Size)
 	require.Equal(t, size.Limits{Known: true, MemoryBytes: gib}, orders.Limits)
-	require.Equal(t, map[string]string{"kind": "deployment", "tier": "gold", labelname.AnnotationsMissing: "kube_namespace_annotations"}, orders.Labels)
+	require.Equal(t, map[string]string{
+		"kind": "deployment", "tier": "gold", labelname.AnnotationsMissing: "kube_namespace_annotations", labelname.Releases: "rev0",
+	}, orders.Labels)
 	require.Equal(t, "Deployment shop/orders in cluster eu", model.DescribeWorkload(orders.Workload))
 	require.Equal(t, "db", orders.Workload.GetContainer())
 	require.Equal(t, size.Limits{Known: true}, sizes["shop/orders:istio-proxy"].Limits)

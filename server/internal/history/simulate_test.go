@@ -15,6 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
 )
 
@@ -32,7 +33,7 @@ func TestSimulateAndPolicyOfAService(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte(policies), 0o600))
 	s := start(t, server.Config{Policy: file})
 	const sidecar, young = orders + ":proxy", "shop/young"
-	s.saveSizes(model.Service{Name: sidecar, Size: sized(4000, 4*gib), Workload: &tidemarkv1.Workload{Container: "proxy"}},
+	s.saveSizes(model.Service{Name: sidecar, Size: sized(4000, 4*gib), Limits: size.Limits{Known: true}, Workload: &tidemarkv1.Workload{Container: "proxy"}},
 		model.Service{Name: young, Size: sized(4000, 4*gib)})
 	slots := steady(s.hour.Add(-6*day), s.hour)
 	for i := 12; i < len(slots); i += 24 { // hours from the simulation's start, as a peak just before it would keep its CPU
@@ -53,8 +54,8 @@ func TestSimulateAndPolicyOfAService(t *testing.T) {
 		r, err := s.Simulate(t.Context(), profile(orders, "lean"))
 		require.NoError(t, err)
 		require.InDelta(t, 0.74, r.GetActual().GetCpuIdleShare(), 0.01)
-		require.InDelta(t, 0.57, r.GetBaseline().GetCpuIdleShare(), 0.01, "although the policy only observes")
-		require.InDelta(t, 0.13, r.GetSimulated().GetCpuIdleShare(), 0.01, "from the start, as earlier usage is the warm-up")
+		require.InDelta(t, 0.48, r.GetBaseline().GetCpuIdleShare(), 0.01, "although the policy only observes")
+		require.InDelta(t, 0.09, r.GetSimulated().GetCpuIdleShare(), 0.01, "from the start, as earlier usage is the warm-up")
 		require.InDelta(t, 60, r.GetSimulated().GetCpuShortMinutesPerDay(), 6)
 		require.Zero(t, r.GetBaseline().GetCpuShortMinutesPerDay())
 		require.Equal(t, []int32{1, 1}, []int32{r.GetActual().GetOomKills(), r.GetSimulated().GetOomKills()})
@@ -65,7 +66,7 @@ func TestSimulateAndPolicyOfAService(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, proto.Equal(r.GetBaseline(), r.GetSimulated()))
 		require.Equal(t, s.hour.Add(-day), r.GetStartTime().AsTime())
-		require.EqualValues(t, 1200, r.GetSizes()[len(r.GetSizes())-1].GetSize().GetCpuMillis())
+		require.EqualValues(t, 1050, r.GetSizes()[len(r.GetSizes())-1].GetSize().GetCpuMillis())
 	})
 	t.Run("errors", func(t *testing.T) {
 		for _, c := range []struct {

@@ -226,6 +226,49 @@ func TestSettingIsAFloorUnlessItFollowsTheLimit(t *testing.T) {
 	}
 }
 
+func TestSettingAndTheMemoryBesideItAddUp(t *testing.T) {
+	type settings = []recommender.Setting
+	fixed := func(beside int64) recommender.Setting {
+		return recommender.Setting{Bytes: 2 * gib, BesideBytes: beside * mib}
+	}
+	for name, test := range map[string]struct {
+		resident, want int64
+		settings       settings
+		stated         string
+	}{
+		"untouched buffers":         {resident: 1500, want: 3776, settings: settings{fixed(1500)}},
+		"half of them touched":      {resident: 2524, want: 3776, settings: settings{fixed(1500)}},
+		"all of them touched":       {resident: 3548, want: 4096, settings: settings{fixed(1500)}},
+		"little beside them":        {resident: 1500, want: 2560, settings: settings{fixed(100)}},
+		"more than it ever used":    {resident: 1500, want: 3776, settings: settings{fixed(7000)}},
+		"measured by the spec only": {resident: 1500, want: 3776, settings: settings{fixed(1500), {Bytes: 2 * gib, FromEngine: true}}},
+		"stated by a person":        {resident: 1500, want: 3776, settings: settings{{BesideBytes: 1500 * mib}}, stated: "2Gi"},
+		"beside a share":            {resident: 1500, want: 5056, settings: settings{{Bytes: 6 * gib, Mode: "follows", BesideBytes: 1000 * mib}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newDatabase(8192, test.resident, 0)
+			c.Pods.StatedSetting = test.stated
+			for _, setting := range test.settings {
+				c.report(setting)
+			}
+			d := c.decide()
+			require.Equal(t, test.want, d.Target.MemoryBytes/mib, "%+v", d)
+		})
+	}
+}
+
+func TestMemoryBesideASettingCountsForTheWindowAndRaisesNothing(t *testing.T) {
+	c := newDatabase(3072, 1500, 0)
+	c.report(recommender.Setting{Bytes: 2 * gib, BesideBytes: 1500 * mib})
+	c.Settings = append(c.Settings, c.Settings[0])
+	c.Settings[1].BesideBytes = 0
+	for _, want := range []int64{3072, 2560} {
+		c.idle(5 * day)
+		c.report(recommender.Setting{Bytes: 2 * gib})
+		require.Equal(t, want, c.decide().Target.MemoryBytes/mib)
+	}
+}
+
 func TestOnlyRepeatedCrashesHoldMemory(t *testing.T) {
 	for name, test := range map[string]struct {
 		replicas string

@@ -32,6 +32,14 @@ type Setting struct {
 	Mode         SettingMode
 	ReadAtStart  bool // a running engine keeps its value
 	FromEngine   bool // the engine has reported it, and not the pod's spec
+
+	// BesideBytes is the most memory that a replica was seen to use outside the setting while this report was in force, such as private
+	// memory beside shared buffers. It is 0 if the source cannot tell the two apart.
+	BesideBytes int64
+	// Heap says that the setting bounds a heap with garbage collection, which works as well in less memory, unlike a cache.
+	Heap bool
+	// BaseBytes is the part of FloorBytes that would stay the same with a smaller setting.
+	BaseBytes int64
 }
 
 // SettingMode says whether a setting changes with the memory limit. It is empty if that is unknown.
@@ -71,7 +79,7 @@ func (h *History) EffectiveSettings() []Setting {
 		}
 		if slices.ContainsFunc(specs, agrees) {
 			spec := settingAt(specs, s.LastSeen)
-			s.Mode, s.ReadAtStart, s.Name = spec.Mode, spec.ReadAtStart, spec.Name
+			s.Mode, s.ReadAtStart, s.Name, s.Heap = spec.Mode, spec.ReadAtStart, spec.Name, spec.Heap
 			// Only the spec knows of a share that has reached its maximum. Its floor is higher, as it shrinks under a much lower limit.
 			if agrees(spec) && float64(spec.FloorBytes) > (1+settingTolerance)*float64(s.FloorBytes) {
 				s.FloorBytes = spec.FloorBytes
@@ -165,6 +173,17 @@ func (s *Setting) describe() string {
 	return fmt.Sprintf("`%s` is %s", s.Name, Amount(size.Memory, s.Bytes))
 }
 
+// peakBesideSetting returns the most memory that a replica has used outside its setting in the memory window, or 0 if that is unknown.
+// Every report counts, since the source that has measured it need not be the one that knows the value.
+func (h *History) peakBesideSetting() (peak int64) {
+	for i := range h.Settings {
+		if s := &h.Settings[i]; h.Now.Sub(s.LastSeen) < h.traits.MemoryWindow {
+			peak = max(peak, s.BesideBytes)
+		}
+	}
+	return min(peak, h.memoryPeakInWindow)
+}
+
 // fixedSetting keeps the memory that an engine may use, although it has not touched it yet. The overhead is an estimate, so it only
 // holds a scale-down. Memory is raised if the setting itself does not fit, unless it is so large that its unit must be wrong.
 func fixedSetting(f *facts) []Floor {
@@ -174,7 +193,11 @@ func fixedSetting(f *facts) []Floor {
 	}
 	need, capacity := max(s.Bytes, s.FloorBytes), h.capacity(size.Memory)
 	message := fmt.Sprintf("%s, and %s may need %s to keep that setting with its overhead", s.describe(), s.Engine, Amount(size.Memory, need))
-	floors := []Floor{{Resource: size.Memory, Amount: min(need, h.Current.MemoryBytes), Cause: Reason{reason.EngineSetting, message}}}
+	kept, beside := need, h.peakBesideSetting()
+	if whenFull := times(1/fullMemory, s.Bytes+beside); beside > 0 && whenFull > need {
+		kept, message = whenFull, fmt.Sprintf("%s, and %s has used %s beside that", s.describe(), s.Engine, GiB(beside))
+	}
+	floors := []Floor{{Resource: size.Memory, Amount: min(kept, h.Current.MemoryBytes), Cause: Reason{reason.EngineSetting, message}}}
 	floors[0].brief, floors[0].evidence = "its setting "+s.describe(), s.Bytes
 	switch {
 	case s.Bytes <= capacity || h.unlimited(size.Memory):
@@ -187,7 +210,7 @@ func fixedSetting(f *facts) []Floor {
 }
 
 // followingSetting keeps a setting that is a share of the limit above the memory in use. A heap of a quarter of the limit would
-// otherwise shrink to a quarter of what it holds.
+// otherwise shrink to a quarter of what it holds. The rest of the limit has to hold what the engine uses beside the setting.
 func followingSetting(f *facts) []Floor {
 	h, s := f.history, &f.setting
 	if s.Bytes == 0 || s.LimitBytes == 0 {
@@ -197,8 +220,13 @@ func followingSetting(f *facts) []Floor {
 		return nil
 	}
 	share, peak := min(1, float64(s.Bytes)/float64(s.LimitBytes)), h.memoryPeakInWindow
-	limit := min(float64(peak)/share, float64(h.capacity(size.Memory)))
+	limit := float64(peak) / share
 	message := fmt.Sprintf("`%s` is %.0f %% of the limit, and has to cover the %s that it used", s.Name, 100*share, GiB(peak))
+	if beside, rest := h.peakBesideSetting(), fullMemory-share; rest > 0 && float64(beside)/rest > limit {
+		limit = float64(beside) / rest
+		message = fmt.Sprintf("`%s` is %.0f %% of the limit, and the rest has to cover the %s that it used beside that", s.Name, 100*share, GiB(beside))
+	}
+	limit = min(limit, float64(h.capacity(size.Memory)))
 	return []Floor{{Resource: size.Memory, Amount: int64(limit), Limit: true, Cause: Reason{reason.EngineSetting, message}}}
 }
 

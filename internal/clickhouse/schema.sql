@@ -481,7 +481,10 @@ CREATE TABLE tidemark.service_setting_reports
     `limit_bytes` UInt64,
     `mode` String,
     `read_at_start` Bool,
-    `reported_at` DateTime64(3, 'UTC')
+    `reported_at` DateTime64(3, 'UTC'),
+    `beside_bytes` UInt64,
+    `heap` Bool,
+    `base_bytes` UInt64
 )
 ENGINE = ReplacingMergeTree
 ORDER BY (service, from_engine, since, reported_at)
@@ -501,7 +504,10 @@ CREATE TABLE tidemark.service_settings
     `limit_bytes` UInt64,
     `mode` String,
     `read_at_start` Bool,
-    `reported_at` DateTime64(3, 'UTC') DEFAULT now64(3)
+    `reported_at` DateTime64(3, 'UTC') DEFAULT now64(3),
+    `beside_bytes` UInt64 COMMENT 'The most memory that a replica has used outside the setting.',
+    `heap` Bool COMMENT 'The setting bounds a heap with garbage collection, and no cache.',
+    `base_bytes` UInt64 COMMENT 'The part of floor_bytes that would stay the same with a smaller setting.'
 )
 ENGINE = ReplacingMergeTree(reported_at)
 ORDER BY (service, from_engine, since)
@@ -823,7 +829,10 @@ CREATE MATERIALIZED VIEW tidemark.service_setting_reports_view TO tidemark.servi
     `limit_bytes` UInt64,
     `mode` String,
     `read_at_start` Bool,
-    `reported_at` DateTime64(3, 'UTC')
+    `reported_at` DateTime64(3, 'UTC'),
+    `beside_bytes` UInt64,
+    `heap` Bool,
+    `base_bytes` UInt64
 )
 DEFINER = default SQL SECURITY DEFINER
 AS SELECT *
@@ -1024,4 +1033,4 @@ AS SELECT
 FROM tidemark.service_trouble
 WHERE (metric_name IN ('direct_reads_percent', 'memory_eviction', 'memory_pressure_bytes', 'replica_crash', 'cpu_near_limit_cores', 'cpu_throttled_cores', 'cpu_saturated_cores', 'cpu_starved_cores')) AND (metric_name != 'memory_eviction');
 
-INSERT INTO tidemark.schema_migrations (version) SELECT arrayJoin([2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23]);
+INSERT INTO tidemark.schema_migrations (version) SELECT arrayJoin([2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24]);

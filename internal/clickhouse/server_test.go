@@ -169,6 +169,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		},
 		Settings: []recommender.Setting{{
 			Time: now.Add(-time.Minute).UTC(), LastSeen: now, Engine: "it's", Name: "max", Bytes: 1 << 30, FloorBytes: 2 << 30, LimitBytes: 5 << 30,
+			BesideBytes: 3 << 20, Heap: true, BaseBytes: 4 << 20,
 			Mode: recommender.SettingFollows, ReadAtStart: true, FromEngine: true,
 		}},
 		Pods: recommender.Pods{

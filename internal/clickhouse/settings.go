@@ -29,6 +29,7 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 		add := func(since, reported time.Time) {
 			rows = append(rows, []any{
 				s.Service, s.FromEngine, since, s.Engine, s.Name, uint64(s.Bytes), uint64(s.FloorBytes), uint64(s.LimitBytes), string(s.Mode), s.ReadAtStart, reported,
+				uint64(s.BesideBytes), s.Heap, uint64(s.BaseBytes),
 			})
 		}
 		add(s.Time, now)
@@ -41,7 +42,8 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 			}
 		}
 	}
-	const columns = "service, from_engine, since, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode, read_at_start, reported_at"
+	const columns = "service, from_engine, since, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode, read_at_start, reported_at, " +
+		"beside_bytes, heap, base_bytes"
 	err = db.insertThroughViews(ctx, func(ctx context.Context) error { return db.insertRows(ctx, "service_settings", columns, rows) })
 	_ = db.tolerate("service_settings", err) // The caller needs the error all the same, to send the settings again.
 	return err
@@ -66,18 +68,21 @@ func (db *DB) readSettings(ctx context.Context, h *histories, names string) erro
 
 func (db *DB) readSettingsFrom(ctx context.Context, h *histories, rows string) error {
 	sql := fmt.Sprintf(`SELECT * FROM (
-			SELECT service, from_engine, since, reported_at, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode, read_at_start
+			SELECT service, from_engine, since, reported_at, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode, read_at_start,
+				beside_bytes, heap, base_bytes
 			FROM %s ORDER BY since DESC LIMIT %d BY service, from_engine)
 		ORDER BY since`, rows, maxSettings)
 	var (
 		service, engine, name, mode string
 		bytes, floor, limit         uint64
+		beside, base                uint64
 		s                           recommender.Setting
 	)
 	valid := func(bytes uint64) int64 { return model.AllocatedSize(0, bytes, 0).MemoryBytes }
 	return db.scan(ctx, sql, func() {
 		s.Time, s.Engine, s.Name = h.clamp(s.Time), model.ValidText(engine, model.MaxNameLength), model.ValidText(name, model.MaxNameLength)
 		s.Bytes, s.FloorBytes, s.LimitBytes, s.Mode = valid(bytes), valid(floor), valid(limit), recommender.SettingMode(mode)
+		s.BesideBytes, s.BaseBytes = valid(beside), valid(base)
 		if s.Mode != recommender.SettingFixed && s.Mode != recommender.SettingFollows {
 			s.Mode = ""
 		}
@@ -85,5 +90,5 @@ func (db *DB) readSettingsFrom(ctx context.Context, h *histories, rows string) e
 		defer h.mu.Unlock()
 		history := h.history([]byte(service))
 		history.Settings = append(history.Settings, s)
-	}, &service, &s.FromEngine, &s.Time, &s.LastSeen, &engine, &name, &bytes, &floor, &limit, &mode, &s.ReadAtStart)
+	}, &service, &s.FromEngine, &s.Time, &s.LastSeen, &engine, &name, &bytes, &floor, &limit, &mode, &s.ReadAtStart, &beside, &s.Heap, &base)
 }

@@ -16,12 +16,21 @@ type Setting struct {
 	recommender.Setting
 }
 
-// Update makes a setting the current one, and reports whether the server has to be told: it is another, or it was last sent hours ago.
+// Update makes a setting the current one, and reports whether the server has to be told: it is another, more memory is in use beside
+// it, or it was last sent hours ago.
+//
+// BesideBytes of next is what was measured since the last call. That moves all the time, so a row keeps its peak, and lower usage
+// begins a new row only once a day.
 func (s *Setting) Update(next Setting, now time.Time) (isDue bool) {
-	next.Time, next.LastSeen = s.Time, s.LastSeen
+	const noise = 0.02
+	beside := next.BesideBytes
+	next.Time, next.LastSeen, next.BesideBytes = s.Time, s.LastSeen, s.BesideBytes
+	peakIsOld := now.Sub(s.Time) >= 24*time.Hour && recommender.WithHeadroom(beside, noise) < s.BesideBytes
 	switch {
-	case next != *s:
-		next.Time = now
+	case next != *s, peakIsOld:
+		next.Time, next.BesideBytes = now, beside
+	case beside > recommender.WithHeadroom(s.BesideBytes, noise):
+		next.BesideBytes = beside
 	case now.Sub(s.LastSeen) < recommender.SettingLifetime/4:
 		return false
 	}
@@ -40,6 +49,7 @@ func SettingToAPI(s Setting) *tidemarkv1.MemorySetting {
 	message := &tidemarkv1.MemorySetting{
 		Service: s.Service, ChangeTime: timestamppb.New(s.Time), Engine: s.Engine, Name: s.Name,
 		Bytes: s.Bytes, FloorBytes: s.FloorBytes, LimitBytes: s.LimitBytes, ReadAtStart: s.ReadAtStart, FromEngine: s.FromEngine,
+		BesideBytes: s.BesideBytes, Heap: s.Heap, BaseBytes: s.BaseBytes,
 	}
 	for converted, mode := range settingModes {
 		if mode == s.Mode {
@@ -55,5 +65,6 @@ func SettingFromAPI(s *tidemarkv1.MemorySetting, now time.Time) Setting {
 		Time: TimeFromAPI(s.GetChangeTime(), now), Engine: s.GetEngine(), Name: s.GetName(),
 		Bytes: s.GetBytes(), FloorBytes: s.GetFloorBytes(), LimitBytes: s.GetLimitBytes(),
 		Mode: settingModes[s.GetMode()], ReadAtStart: s.GetReadAtStart(), FromEngine: s.GetFromEngine(),
+		BesideBytes: s.GetBesideBytes(), Heap: s.GetHeap(), BaseBytes: s.GetBaseBytes(),
 	}}
 }

@@ -173,6 +173,14 @@ func (m *measurement) memory() int64 {
 	return int64(max(m.rss, m.workingSet-m.activeFile))
 }
 
+// private returns the memory that is neither shared nor page cache. Without the series for that, all of memory may be.
+func (m *measurement) private() int64 {
+	if m.rss == 0 {
+		return m.memory()
+	}
+	return int64(m.rss)
+}
+
 // unreclaimable is like memory, but never counts the page cache, which fills any limit without harm.
 func (m *measurement) unreclaimable() int64 {
 	if !m.has.includes(activeFileSeries) {

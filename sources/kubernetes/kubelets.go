@@ -276,6 +276,7 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 				signals, before := r.measure(i, *m, s.started)
 				if before != nil {
 					s.checkCPULocked(k, r, i, before, m)
+					s.noteBesideLocked(r, i, m)
 					s.addUsageLocked(r, i, m.time, r.usage(i, s.ScrapeInterval))
 				}
 				s.addSignalsLocked(signals)

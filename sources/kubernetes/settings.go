@@ -26,6 +26,7 @@ func (s *source) noteSettingLocked(known *service, ref kube.Ref) {
 		return s.FloorBytes
 	}
 	var highest *model.Setting
+	var beside int64
 	for _, r := range s.cluster.liveReplicas(ref) {
 		i := r.indexOf(a.GetWorkload().GetContainer())
 		if i < 0 {
@@ -38,6 +39,9 @@ func (s *source) noteSettingLocked(known *service, ref kube.Ref) {
 		spec := s.engineLocked(r, i)
 		if spec == nil {
 			continue
+		}
+		if spec.IsShared() {
+			beside = max(beside, r.states[i].meter.last.private())
 		}
 		setting := r.setting(i, spec)
 		if state == denied {
@@ -57,7 +61,20 @@ func (s *source) noteSettingLocked(known *service, ref kube.Ref) {
 	if known.setting == nil {
 		known.setting = &model.Setting{}
 	}
+	highest.BesideBytes = beside
 	s.queueSettingLocked(known, *highest)
+}
+
+// noteBesideLocked takes the private memory that a container was just measured to have, if the setting of its engine is shared memory.
+func (s *source) noteBesideLocked(r *replica, container int, m *measurement) {
+	if spec := s.engineLocked(r, container); spec == nil || !spec.IsShared() {
+		return
+	}
+	if known := s.serviceOfLocked(r, container); known != nil && known.setting != nil {
+		setting := *known.setting
+		setting.BesideBytes = m.private()
+		s.queueSettingLocked(known, setting)
+	}
 }
 
 // configured is the highest setting that ConfigMaps have given to one run of a container.

@@ -145,3 +145,22 @@ spec:
 	l.wantLabel("prod/tuned", "tidemark.dev/workload.policy", "tuned")
 	assert.Equal(t, "true", l.wantMemory("prod/plain", 256*mib).GetLabels()[labelname.SettingInRequest])
 }
+
+func TestPrivateMemoryIsReportedBesideSharedBuffers(t *testing.T) {
+	t.Parallel()
+	l := newLabWith(t, func(spec *corev1.PodSpec) {
+		spec.Containers[0].Args = []string{"postgres", "-c", "shared_buffers=32MB"}
+	})
+	l.wantSetting("prod/db", 32)
+	for i, step := range []struct{ private, touched, want float64 }{{20, 0, 20}, {60, 32, 60}, {10, 32, 60}} {
+		used := (step.private + step.touched) * mib
+		l.measure(in(10*i-30), allSeries(map[string]float64{"memory_rss": step.private * mib, "memory_working_set_bytes": used, "memory_usage_bytes": used}))
+		l.awaitScrapes()
+		require.EventuallyWithT(t, func(collect *assert.CollectT) {
+			h, err := l.stack.DB.Sizes(t.Context(), "prod/db", time.Now())
+			require.NoError(collect, err)
+			require.Len(collect, h.Settings, 1, "usage adds no rows")
+			assert.EqualValues(collect, step.want*mib, h.Settings[0].BesideBytes)
+		}, timeout, tick)
+	}
+}

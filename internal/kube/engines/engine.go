@@ -27,6 +27,10 @@ type Engine struct {
 	Name string
 	// SettingQueries and RefusalQueries are PromQL, for the setting in bytes and for counters of requests that were refused.
 	SettingQueries, RefusalQueries []string
+	// FilledQueries are PromQL for how much of the setting the engine has filled, in bytes.
+	FilledQueries []string
+	// Shared says that the setting is for shared memory, so that all private memory is beside it.
+	Shared bool
 	// InProcess says that the series come from the engine's own container, and not from an exporter beside it.
 	InProcess bool
 	// ExitCode is that of an engine that has run out of memory, or 0.
@@ -153,6 +157,7 @@ func (e *Engine) newSetting(name string, bytes, limit int64) recommender.Setting
 	s := recommender.Setting{Engine: e.Name, Name: name, LimitBytes: limit, ReadAtStart: e.reloads == never}
 	if isPlausible(bytes) { // engines say "no maximum" with 0, or with the largest number
 		s.Bytes, s.FloorBytes = bytes, min(recommender.WithHeadroom(bytes, e.overheadShare)+e.overheadBytes, size.MaxMemoryBytes)
+		s.BaseBytes, s.Heap = e.overheadBytes, e.isRuntime || e.runtime != nil && e.runtime.isRuntime
 	}
 	return s
 }
@@ -210,6 +215,7 @@ func (e *Engine) fields(options, short, shares, maximums *words) yamlfile.Fields
 		{Name: "decimal_units", To: (*words)(&e.decimalUnits)},
 		{Name: "default_share", To: (*yamlfile.Percent)(&e.defaultShare)},
 		{Name: "default_max", To: (*amount)(&e.defaultMax)},
+		{Name: "shared", To: (*yamlfile.Bool)(&e.Shared)},
 		{Name: "reloads", To: &e.reloads},
 		{Name: "overhead", To: yamlfile.Fields{{Name: "share", To: (*yamlfile.Percent)(&e.overheadShare)}, {Name: "plus", To: (*amount)(&e.overheadBytes)}}},
 		{Name: "exit", To: yamlfile.Fields{
@@ -218,6 +224,7 @@ func (e *Engine) fields(options, short, shares, maximums *words) yamlfile.Fields
 		{Name: "series", To: yamlfile.Fields{
 			{Name: "in_process", To: (*yamlfile.Bool)(&e.InProcess)},
 			{Name: "setting", To: (*texts)(&e.SettingQueries)},
+			{Name: "filled", To: (*texts)(&e.FilledQueries)},
 			{Name: "refusals", To: (*texts)(&e.RefusalQueries)},
 		}},
 	}

@@ -191,6 +191,9 @@ func (s *Spec) read(mentions []mention, all *evidence) (isCertain bool) {
 // Name returns the name of the engine.
 func (s *Spec) Name() string { return s.engine.Name }
 
+// IsShared reports whether the setting is for shared memory.
+func (s *Spec) IsShared() bool { return s.engine.Shared }
+
 // IsDefault reports whether the setting is the engine's default.
 func (s *Spec) IsDefault() bool { return len(s.claims) > 0 && s.claims[0].option == nil }
 
@@ -237,6 +240,7 @@ func (s *Spec) Setting(limit int64) recommender.Setting {
 func capped(setting recommender.Setting, c claim) recommender.Setting {
 	const justUnder = 0.9
 	setting.Mode = recommender.SettingFixed
+	setting.Heap = false // Its option takes no amount, so there is no value to advise.
 	if setting.Bytes > 0 {
 		setting.FloorBytes = max(setting.FloorBytes, int64(min(justUnder*float64(c.most)/c.share, float64(size.MaxMemoryBytes))))
 	}

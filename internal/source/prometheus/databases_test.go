@@ -117,6 +117,35 @@ func TestEnginesReportTheirSettingsAndRefusals(t *testing.T) {
 	})
 }
 
+func TestMemoryBesideASettingIsReported(t *testing.T) {
+	t.Parallel()
+	bothWays(t, func(t *testing.T, s *site) {
+		engine := func(name string, series map[string]float64) workload { // Half of the memory of each is private.
+			return database(name, func(w *workload) { w.UsedMemory, w.Series = 100*mib, series })
+		}
+		const buffers, pool = `pg_settings_shared_buffers_bytes{container="exporter"}`, `mysql_global_variables_innodb_buffer_pool_size{container="exporter"}`
+		const heap, committed = `jvm_memory_max_bytes{container="db",area="heap",id="Old"}`, `jvm_memory_committed_bytes{container="db",area="heap",id="Old"}`
+		earlier := engine("earlier", map[string]float64{buffers: 64 * mib})
+		earlier.At = events{{time.Now().Add(-15 * time.Minute), func(w *workload) { w.UsedMemory = 20 * mib }}}.apply
+		cluster := prometheustest.NewCluster(
+			engine("postgres", map[string]float64{buffers: 64 * mib}), earlier,
+			engine("mysql", map[string]float64{pool: 64 * mib, `mysql_global_status_innodb_buffer_pool_bytes_data{container="exporter"}`: 10 * mib}),
+			engine("mysql-unknown", map[string]float64{pool: 64 * mib}),
+			engine("off-heap", map[string]float64{heap: 64 * mib, committed: 20 * mib}),
+			engine("untouched-heap", map[string]float64{heap: 64 * mib, committed: 64 * mib}),
+		)
+		prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 30 * time.Minute})
+		s.start(prom.URL, func(p *prometheus.Prometheus) { p.Backfill = 30 * time.Minute })
+		s.awaitRounds("shop/postgres")
+		for service, want := range map[string]int64{"postgres": 50, "earlier": 50, "mysql": 40, "mysql-unknown": 0, "off-heap": 30, "untouched-heap": 0} {
+			settings := s.history("shop/" + service).Settings
+			require.Len(t, settings, 1, service)
+			require.Equal(t, want*mib, settings[0].BesideBytes, service)
+			require.Equal(t, strings.HasSuffix(service, "heap"), settings[0].Heap, service)
+		}
+	})
+}
+
 func TestClustersAreToldApartByAnyLabel(t *testing.T) {
 	t.Parallel()
 	in := func(cluster string) workload {

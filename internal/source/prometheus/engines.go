@@ -14,6 +14,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // refusalBackfill is how far back refusals are read at the start, or after an outage.
@@ -94,7 +96,10 @@ func (r *engineReader) readEngine(ctx context.Context, f *fleet, engine *engines
 			counters = append(counters, answers[queryName(engine, i)]...)
 		}
 	}
-	settingsErr := r.saveSettings(ctx, f, engine, settings, now) // Refusals count without the settings.
+	beside, settingsErr := r.readBeside(ctx, f, engine, settings, now) // Refusals count without the settings.
+	if settingsErr == nil {
+		settingsErr = r.saveSettings(ctx, f, engine, settings, beside, now)
+	}
 	if err := r.saveSamples(ctx, r.refusals(f, engine, counters, settings, span)); err != nil {
 		return err
 	}
@@ -106,8 +111,54 @@ func queryName(engine *engines.Engine, i int) string {
 	return fmt.Sprintf("the series %d in the description of %s", i+1, engine.Name)
 }
 
+// readBeside returns by service the most memory that a replica has used outside the setting of an engine: its private memory, less the
+// part of the setting that is filled and private too.
+//
+// For shared memory, that is the peak since the last read. Otherwise it is the difference of two series that are scraped apart, which
+// is taken at the present only, and from the lowest memory of the last minutes so that a heap that has just shrunk does not count.
+func (r *engineReader) readBeside(ctx context.Context, f *fleet, engine *engines.Engine, settings prommodel.Matrix, now time.Time) (map[string]int64, error) {
+	const name, recent = "memory beside settings", 5 * time.Minute
+	if len(settings) == 0 {
+		return nil, nil
+	}
+	query, window := "max by ($container) (min_over_time("+rss+"[$window]))", recent
+	var filled prommodel.Matrix
+	if engine.Shared {
+		query = fmt.Sprintf("max by ($container) (max_over_time(%s[$window])) > 0 or max by ($container) (max_over_time(%s[$window]))", rss, workingSet)
+		window = max(recent, min(now.Sub(r.read[engine]), r.Backfill, recommender.Window))
+		for _, series := range settings { // No part of the setting is private.
+			filled = append(filled, &prommodel.SampleStream{Metric: series.Metric, Values: []prommodel.SamplePair{{}}})
+		}
+	}
+	for _, filledQuery := range engine.FilledQueries {
+		answer, err := r.askOne(ctx, "series.filled in the description of "+engine.Name, filledQuery, now, 0)
+		if err != nil {
+			return nil, err
+		}
+		filled = append(filled, answer...)
+	}
+	inside := map[containerID]int64{}
+	for _, series := range filled {
+		if id, s := f.engineOf(engine, series.Metric); s != nil {
+			inside[id] = max(inside[id], int64(last(series)))
+		}
+	}
+	answers, err := r.askAboutPods(ctx, podNames(filled), map[string]string{name: query}, at(now), window)
+	beside := map[string]int64{}
+	for _, series := range answers[name] {
+		id := containerOf(series.Metric)
+		if bytes, ok := inside[id]; ok && f.byContainer[id] != nil {
+			service := f.byContainer[id].Name
+			beside[service] = max(beside[service], min(int64(last(series))-bytes, size.MaxMemoryBytes))
+		}
+	}
+	return beside, err
+}
+
 // saveSettings writes the settings that the server has to be told. Of several replicas, the one that claims the most counts.
-func (r *engineReader) saveSettings(ctx context.Context, f *fleet, engine *engines.Engine, answer prommodel.Matrix, now time.Time) error {
+func (r *engineReader) saveSettings(
+	ctx context.Context, f *fleet, engine *engines.Engine, answer prommodel.Matrix, beside map[string]int64, now time.Time,
+) error {
 	highest := map[string]model.Setting{}
 	for _, series := range answer {
 		id, s := f.engineOf(engine, series.Metric)
@@ -115,6 +166,7 @@ func (r *engineReader) saveSettings(ctx context.Context, f *fleet, engine *engin
 			continue
 		}
 		setting := model.Setting{Service: s.Name, Setting: engine.Reported(int64(last(series)), f.memoryLimit(id))}
+		setting.BesideBytes = beside[s.Name]
 		if other, ok := highest[s.Name]; !ok || setting.Bytes > other.Bytes || setting.Bytes == other.Bytes && setting.LimitBytes < other.LimitBytes {
 			highest[s.Name] = setting
 		}

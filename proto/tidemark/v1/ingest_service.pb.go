@@ -282,7 +282,14 @@ type MemorySetting struct {
 	// A running engine keeps its value, so a setting that follows the limit does so only after a restart.
 	ReadAtStart bool `protobuf:"varint,9,opt,name=read_at_start,json=readAtStart,proto3" json:"read_at_start,omitempty"`
 	// The engine itself has reported the value. That wins over one from its arguments or configuration.
-	FromEngine    bool `protobuf:"varint,10,opt,name=from_engine,json=fromEngine,proto3" json:"from_engine,omitempty"`
+	FromEngine bool `protobuf:"varint,10,opt,name=from_engine,json=fromEngine,proto3" json:"from_engine,omitempty"`
+	// The most memory that a replica has used outside the setting since `change_time`, such as private memory beside shared buffers.
+	// Tidemark keeps the sum of the two. It counts for 8 days after the last repeat. 0 means unknown.
+	BesideBytes int64 `protobuf:"varint,11,opt,name=beside_bytes,json=besideBytes,proto3" json:"beside_bytes,omitempty"`
+	// The setting bounds a heap with garbage collection, and no cache. Tidemark then advises a smaller value if usage stays far below it.
+	Heap bool `protobuf:"varint,12,opt,name=heap,proto3" json:"heap,omitempty"`
+	// The part of `floor_bytes` that would stay the same with a smaller setting.
+	BaseBytes     int64 `protobuf:"varint,13,opt,name=base_bytes,json=baseBytes,proto3" json:"base_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -385,6 +392,27 @@ func (x *MemorySetting) GetFromEngine() bool {
 		return x.FromEngine
 	}
 	return false
+}
+
+func (x *MemorySetting) GetBesideBytes() int64 {
+	if x != nil {
+		return x.BesideBytes
+	}
+	return 0
+}
+
+func (x *MemorySetting) GetHeap() bool {
+	if x != nil {
+		return x.Heap
+	}
+	return false
+}
+
+func (x *MemorySetting) GetBaseBytes() int64 {
+	if x != nil {
+		return x.BaseBytes
+	}
+	return 0
 }
 
 // Rejection says why an item of a request was not stored.
@@ -1391,7 +1419,7 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x06metric\x18\x03 \x01(\tR\x06metric\x12;\n" +
 	"\vsample_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"sampleTime\x12\x14\n" +
-	"\x05value\x18\x05 \x01(\x01R\x05value\"\xdd\x02\n" +
+	"\x05value\x18\x05 \x01(\x01R\x05value\"\xb3\x03\n" +
 	"\rMemorySetting\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12;\n" +
 	"\vchange_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -1407,7 +1435,11 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\rread_at_start\x18\t \x01(\bR\vreadAtStart\x12\x1f\n" +
 	"\vfrom_engine\x18\n" +
 	" \x01(\bR\n" +
-	"fromEngine\";\n" +
+	"fromEngine\x12!\n" +
+	"\fbeside_bytes\x18\v \x01(\x03R\vbesideBytes\x12\x12\n" +
+	"\x04heap\x18\f \x01(\bR\x04heap\x12\x1d\n" +
+	"\n" +
+	"base_bytes\x18\r \x01(\x03R\tbaseBytes\";\n" +
 	"\tRejection\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x05R\x05index\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"=\n" +

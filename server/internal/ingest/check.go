@@ -81,6 +81,7 @@ func checkSetting(s *tidemarkv1.MemorySetting) error {
 		checkRange("bytes", s.GetBytes(), size.MaxMemoryBytes), checkBytes("bytes", s.GetBytes()),
 		checkRange("floor_bytes", s.GetFloorBytes(), size.MaxMemoryBytes), checkBytes("floor_bytes", s.GetFloorBytes()),
 		checkRange("limit_bytes", s.GetLimitBytes(), size.MaxMemoryBytes), checkBytes("limit_bytes", s.GetLimitBytes()),
+		checkRange("beside_bytes", s.GetBesideBytes(), size.MaxMemoryBytes), checkRange("base_bytes", s.GetBaseBytes(), size.MaxMemoryBytes),
 	)
 }
 

@@ -21,3 +21,6 @@ series:
   setting:
     - sum without (id) (jvm_memory_max_bytes{area="heap"} > 0)
     - jvm_memory_bytes_max{area="heap"}
+  filled:
+    - sum without (id) (max_over_time(jvm_memory_committed_bytes{area="heap"}[5m]))
+    - max_over_time(jvm_memory_bytes_committed{area="heap"}[5m])

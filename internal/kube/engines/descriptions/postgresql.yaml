@@ -6,6 +6,7 @@ variables: [PGDATA, SPILO_CONFIGURATION]
 setting: shared_buffers
 options: [shared_buffers]
 unit: 8Ki
+shared: true
 reloads: never
 overhead: {share: 10%, plus: 32Mi}
 series:

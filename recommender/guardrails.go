@@ -173,6 +173,9 @@ func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
 	if r != size.Replicas && !f.followsLoad(size.CPU) && !f.followsLoad(size.Memory) { // a change of CPU or of memory restarts the service
 		last = later(lastResize(size.CPU), lastResize(size.Memory))
 	}
+	if r == size.Memory && f.memoryMayAwaitRelease() {
+		last = lastResize(r) // Running pods get the CPU of the same change at once, which must not hold back its memory.
+	}
 	if last.IsZero() || f.followsLoad(r) {
 		return time.Time{}
 	}

@@ -15,6 +15,12 @@ func (f *facts) settingNeedsRestart() bool {
 	return f.setting.Mode == SettingFollows && f.setting.ReadAtStart && f.memoryLimitMayFall()
 }
 
+// memoryMayAwaitRelease reports whether the agent may leave less memory to new pods, while it changes CPU in place.
+func (f *facts) memoryMayAwaitRelease() bool {
+	h := f.history
+	return f.settingNeedsRestart() && h.CanAwaitRelease && !h.Pods.SlowCPUResize && !f.policy.relatesResources()
+}
+
 // probeNeedsRestart reports whether a probe would lower a pod's limit into its page cache, which the kubelet refuses.
 func (f *facts) probeNeedsRestart() bool { return f.history.Pods.Known && f.memoryLimitMayFall() }
 

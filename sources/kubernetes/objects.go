@@ -108,8 +108,9 @@ type controller struct {
 
 // note is the size that the agent gives to new pods.
 type note struct {
-	size  kube.Resources
-	holds [2]bool // by resource: it applies to the present template
+	size         kube.Resources
+	holds        [2]bool // by resource: it applies to the present template
+	needsRestart bool    // running pods do not get a lower memory
 }
 
 // ownerRef refers to the controller of a pod, a ReplicaSet or a Job.
@@ -209,7 +210,9 @@ func (s *source) stripController(object metav1.Object, kind string, replicas int
 	}
 	for _, container := range kube.LongRunning(&template.Spec) {
 		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {
-			stripped.notes[container.Name] = note{size: kube.ResourcesOf(&n.Size), holds: n.HoldsFor(container.Resources)}
+			stripped.notes[container.Name] = note{
+				size: kube.ResourcesOf(&n.Size), holds: n.HoldsFor(container.Resources), needsRestart: n.Goal != nil && n.Goal.NeedsRestart,
+			}
 		}
 	}
 	return stripped

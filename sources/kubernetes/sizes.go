@@ -285,6 +285,13 @@ func filled(template, defaults kube.Resources) kube.Resources {
 func (c *controller) awaitsAgent(p kube.Pod) bool {
 	return c != nil && time.Since(p.Created) < agentGrace && slices.ContainsFunc(p.Containers, func(container kube.Container) bool {
 		declared, ok := c.declared(container.Name)
-		return ok && follows(container.Resources, declared.Resources) && !follows(container.Resources, c.withNote(declared))
+		if !ok {
+			return false
+		}
+		next := c.withNote(declared)
+		if c.notes[container.Name].needsRestart && next.MemoryRequest < declared.MemoryRequest { // Only its successor gets that memory.
+			next.MemoryRequest, next.MemoryLimit = declared.MemoryRequest, declared.MemoryLimit
+		}
+		return follows(container.Resources, declared.Resources) && !follows(container.Resources, next)
 	})
 }

@@ -26,7 +26,8 @@ type scenario struct {
 
 var scenarios = mergeScenarios(
 	releaseScenarios, admissionScenarios, deployerScenarios, evictionScenarios, repairScenarios, cpuScenarios, autoscalerScenarios, sentenceScenarios,
-	minimumScenarios, keptRoomScenarios, loopScenarios, goalScenarios, leavingScenarios, badReleaseScenarios, jobScenarios, forgeryScenarios(),
+	minimumScenarios, keptRoomScenarios, loopScenarios, goalScenarios, leavingScenarios, badReleaseScenarios, jobScenarios, heapScenarios,
+	forgeryScenarios(),
 )
 
 func mergeScenarios(groups ...map[string]scenario) map[string]scenario {

@@ -18,7 +18,7 @@ import (
 )
 
 // tables stand in for ClickHouse, which cannot follow the clock of a bubble. To those of servertest they add what a source writes, and
-// holds. They store no settings of engines, and thin nothing out.
+// holds. They thin nothing out.
 type tables struct {
 	*servertest.Tables
 
@@ -39,6 +39,7 @@ type serviceRows struct {
 
 	signals, nearLimit          []recommender.Signal
 	trouble                     []recommender.Trouble
+	settings                    []recommender.Setting
 	signalArrival, surgeArrival time.Time
 }
 
@@ -111,6 +112,18 @@ func (t *tables) SaveSamples(_ context.Context, samples []model.Sample) error {
 		} else {
 			rows.addUsage(sample)
 		}
+	}
+	return nil
+}
+
+func (t *tables) SaveSettings(_ context.Context, settings []model.Setting) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, setting := range settings {
+		rows := t.rowsLocked(setting.Service)
+		setting.LastSeen = time.Now()
+		rows.settings = slices.DeleteFunc(rows.settings, func(other recommender.Setting) bool { return other.Time.Equal(setting.Time) })
+		rows.settings = append(rows.settings, setting.Setting)
 	}
 	return nil
 }
@@ -188,6 +201,7 @@ func (t *tables) Histories(ctx context.Context, services []string, now time.Time
 		byTime := func(a, b recommender.Signal) int { return a.Time.Compare(b.Time) }
 		h.Signals, h.NearLimit = slices.SortedStableFunc(slices.Values(rows.signals), byTime), slices.SortedStableFunc(slices.Values(rows.nearLimit), byTime)
 		h.Trouble = slices.SortedStableFunc(slices.Values(rows.trouble), func(a, b recommender.Trouble) int { return a.Time.Compare(b.Time) })
+		h.Settings = slices.Clone(rows.settings)
 		h.SignalArrival, h.SurgeArrival = rows.signalArrival, rows.surgeArrival
 	}
 	return histories, err
@@ -259,8 +273,6 @@ func (*tables) CheckVersion(context.Context) error { return nil }
 func (*tables) SignalKinds(context.Context) ([]string, error) { return nil, nil }
 
 // No scenario needs the rest.
-
-func (*tables) SaveSettings(context.Context, []model.Setting) error { return errors.ErrUnsupported }
 
 func (*tables) SaveUsage(context.Context, map[string][]recommender.Slot) error {
 	return errors.ErrUnsupported

@@ -54,6 +54,9 @@ type Decision struct {
 	// EarlierReleases should not follow a raise of memory that only a later release needs.
 	EarlierReleases EarlierReleases
 
+	// Advice is what the service's owner could change to free more.
+	Advice []OwnerAdvice
+
 	// Floors are those in force, by resource and the highest first.
 	Floors []Floor
 	// Adjustments describes the recommended change of each resource. It is zero for a resource that should stay as it is.
@@ -147,6 +150,7 @@ func Decide(p *Policy, h *History) Decision {
 	d := decide(p, enforced, &allStages)
 	d.notePlans(p, enforced)
 	d.noteEarlierReleases(p, enforced)
+	d.noteAdvice(p, h)
 	if len(observed) > 0 {
 		enforcing := *p
 		enforcing.Signals = SignalModes{}

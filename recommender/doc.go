@@ -11,7 +11,7 @@
 //
 // Signals that the policy only observes are left out beforehand (signals.go). Afterwards the server applies its holds and the brake
 // (hold.go). The caps come from budget.go, which asks cause.go who made each past change. Of all the reasons, verdict.go picks the
-// one that decides each resource.
+// one that decides each resource. What only the owner can change is advice (advice.go).
 //
 // A floor sees only the policy and the history (facts.go), and lives in the file of its subject:
 //

@@ -106,7 +106,9 @@ func memoryFollows(f *facts) (floors []Floor) {
 	if !f.memoryLimitMayFall() {
 		return nil
 	}
-	if had := h.followedFrom(); had > 0 { // This is urgent, as a part of the memory would soon be taken away again.
+	// If its owner has lowered a fixed heap, that is why usage fell, and more memory would stay unused.
+	isExplained := heapWasLowered(f.settings) && !f.settingMayFollow()
+	if had := h.followedFrom(); had > 0 && !isExplained { // This is urgent, as a part of the memory would soon be taken away again.
 		floors = append(floors, Floor{
 			Resource: size.Memory, Amount: had, End: h.lastResize(size.Memory).Add(h.scaled(week)), Urgent: true, cap: uncapped,
 			Cause: Reason{reason.MemoryFollows, "memory usage fell with the last scale-down, as that of a cache does"},

@@ -169,6 +169,14 @@ func (f *facts) settingMayFollow() bool {
 	return slices.ContainsFunc(f.settings, f.setting.hasKeptShareOf)
 }
 
+// resize gives a known setting another value, with the overhead for that.
+func (s *Setting) resize(bytes int64) {
+	if s.Bytes > 0 {
+		overhead := max(1, float64(s.FloorBytes-s.BaseBytes)/float64(s.Bytes))
+		s.Bytes, s.FloorBytes = bytes, times(overhead, bytes)+s.BaseBytes
+	}
+}
+
 func (s *Setting) describe() string {
 	return fmt.Sprintf("`%s` is %s", s.Name, Amount(size.Memory, s.Bytes))
 }

@@ -44,12 +44,15 @@ func (c *explainCmd) Run(ctx context.Context, stdout io.Writer, notes notes) err
 	})
 }
 
-// printSentences begins an explanation with the state, and with the cause for each resource.
+// printSentences begins an explanation with the state, the cause for each resource, and the advice.
 func printSentences(out io.Writer, r *tidemarkv1.Recommendation) {
 	summary := r.GetSummary()
 	printLine(out, "%s (%s): %s", r.GetService(), summary.GetState(), summary.GetSentence())
 	for _, remark := range sentence.Remarks(r) {
 		printLine(out, "  %s", remark)
+	}
+	for _, advice := range r.GetAdvice() {
+		printLine(out, "  Advice: %s", advice.GetSentence())
 	}
 }
 

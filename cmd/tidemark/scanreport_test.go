@@ -222,6 +222,34 @@ func TestReportHasEveryServiceAndWhatStandsAgainstIt(t *testing.T) {
 	})
 }
 
+func TestScanAdvisesAHeapAndKeepsRoomForSharedBuffers(t *testing.T) {
+	testenv.Long(t)
+	engine := func(name string, used float64, series map[string]float64) scannedWorkload {
+		return oversized(name, func(w *scannedWorkload) {
+			w.Memory, w.MemoryLimit, w.UsedMemory, w.Series = 6<<30, 6<<30, used*(1<<20), series
+			w.CPULimit, w.Replicas = w.CPU, 2
+		})
+	}
+	cluster := prometheustest.NewCluster(
+		engine("billing", 2048, map[string]float64{`jvm_memory_bytes_max{container="db",area="heap"}`: 4 << 30}),
+		engine("postgres", 3000, map[string]float64{`pg_settings_shared_buffers_bytes{container="exporter"}`: 3 << 30}), // Half is private.
+	)
+	address := prometheustest.Start(t, cluster, prometheustest.Config{History: 8 * 24 * time.Hour}).URL.String()
+	scan := func(args ...string) string {
+		status, stdout, stderr := scanning(t, append([]string{"scan", "--prometheus-url", address, "--memory-price", "4"}, args...)...)
+		require.Zero(t, status, stderr)
+		return stdout
+	}
+
+	table := scan()
+	requireFitsTerminal(t, table)
+	require.Contains(t, table, "Advice for shop/billing, worth 22.00 USD a month: Lowering `-Xmx` from 4Gi to 2560Mi would free 2816Mi")
+	require.Regexp(t, `shop/postgres .* 6Gi→4.75Gi`, table)
+	require.Equal(t, 1, strings.Count(table, "Advice for"))
+	require.Regexp(t, `"advised": ?"2684354560".*"monthlySavings": ?22\b`, scan("-o", "json"))
+	require.Contains(t, scan("--explain", "shop/billing"), "Advice: Lowering `-Xmx`")
+}
+
 func TestScanReadsTheFilesOfABacktest(t *testing.T) {
 	const hostile = "vms/<b>\u202e"
 	usage := "service,ts_unix,cpu_cores,mem_bytes\nvms/\x1b[31m,1305154500,1,600Mi\n"

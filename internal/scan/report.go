@@ -29,6 +29,7 @@ type Report struct {
 	Rows         []*serviceRow // those at risk first, and then by the size of their change
 	Namespaces   []*serviceSum
 	All          *serviceSum
+	Advice       []adviceRow // the most valuable first
 	Notes        []objectionNote
 	Summary      []string
 	Bill         Pools
@@ -52,6 +53,14 @@ type serviceSum struct {
 	Services, AtRisk  int
 	Totals, Estimated savings.Totals
 	prices            savings.Prices
+}
+
+// adviceRow is one piece of advice for a service.
+type adviceRow struct {
+	Service, Sentence string
+	Row               int // of the service
+	Freed             savings.Amount
+	Money             string // for a month
 }
 
 // objectionNote explains an objection by its first service.
@@ -91,6 +100,7 @@ func newReport(result *Result, bill Pools) *Report {
 	r.Namespaces = slices.SortedFunc(maps.Values(namespaces), func(a, b *serviceSum) int {
 		return cmp.Or(cmp.Compare(b.Worth(), a.Worth()), cmp.Compare(a.Name, b.Name))
 	})
+	r.addAdvice()
 	r.addNotes()
 	r.summarize()
 	return r
@@ -181,6 +191,17 @@ func mark(estimated, recommended float64) string {
 	return ""
 }
 
+func (r *Report) addAdvice() {
+	prices := r.All.prices
+	for i, row := range r.Rows {
+		for _, advice := range row.GetRecommendation().GetAdvice() {
+			freed := savings.FreedBy(advice)
+			r.Advice = append(r.Advice, adviceRow{row.Name, printable.Text(advice.GetSentence()), i, freed, report.FormatTotal(prices.Cost(freed))})
+		}
+	}
+	slices.SortStableFunc(r.Advice, func(a, b adviceRow) int { return cmp.Compare(prices.Weight(b.Freed), prices.Weight(a.Freed)) })
+}
+
 func (r *Report) addNotes() {
 	for _, row := range r.Rows {
 		for _, why := range row.Objections {
@@ -218,6 +239,13 @@ func (r *Report) summarize() {
 	if estimate != sum {
 		say("%s With them, requests would go to %s cores and %s GiB.%s", report.ProvisionalNote,
 			report.FormatTotal(estimate.Recommended.Cores()), report.FormatTotal(estimate.Recommended.GiB()), r.describeMoney(estimate.Freed()))
+	}
+	if len(r.Advice) > 0 {
+		var freed savings.Amount
+		for _, advice := range r.Advice {
+			freed = freed.Plus(advice.Freed)
+		}
+		say("Following the advice would take another %s cores and %s GiB off that.%s", report.FormatTotal(freed.Cores()), report.FormatTotal(freed.GiB()), r.describeMoney(freed))
 	}
 	if note := report.DescribeUnknownSettings(all); note != "" {
 		say("%s", note)

@@ -63,6 +63,19 @@ func TestSummaryCountsEveryServiceThatExportWithholds(t *testing.T) {
 	require.Contains(t, table.String(), "of 2 of the services")
 }
 
+func TestAdviceIsListedByItsWorth(t *testing.T) {
+	small, large := shrinking("shop/small"), shrinking("shop/large")
+	small.Advice = []*tidemarkv1.Advice{{FreedCpuMillis: 1000, Sentence: "Lower <b>."}}
+	large.Advice = []*tidemarkv1.Advice{{FreedCpuMillis: 5000, FreedMemoryBytes: 1 << 30, Sentence: "Lower it."}}
+	report := resultOf(small, large).Report(t.Context())
+	var table, page strings.Builder
+	require.NoError(t, report.PrintTable(&table, Wide))
+	require.Regexp(t, `Advice for shop/large, worth 100 USD a month: Lower it.\nAdvice for shop/small, worth 20.00 USD`, table.String())
+	require.Contains(t, table.String(), "another 6.00 cores and 1.00 GiB off that. That frees requests worth 120 USD a month.")
+	require.NoError(t, report.PrintPage(t.Context(), &page, noHistory{}))
+	require.Contains(t, page.String(), "shop/small</a>, worth 20.00 USD a month: Lower &lt;b&gt;.")
+}
+
 func TestNamesOfPoolsStayText(t *testing.T) {
 	const name = "<img>\x1b[2J"
 	report := resultOf().Report(t.Context())

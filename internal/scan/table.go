@@ -32,6 +32,7 @@ func (r *Report) PrintTable(out io.Writer, l Layout) error {
 	if len(r.Rows) > 0 {
 		r.printServices(&text, l)
 		r.printNamespaces(&text)
+		r.printAdvice(&text, l)
 	}
 	for _, note := range r.Notes {
 		words := strings.Fields(fmt.Sprintf("%s (%s), such as %s", note.Name, phrase.Number(note.Services), note.Example))
@@ -128,4 +129,17 @@ func (r *Report) printNamespaces(out io.Writer) {
 		add(sum.Money(), sum.Name, phrase.Number(sum.Services), phrase.Number(sum.AtRisk), sum.Cores(), sum.GiB())
 	}
 	fmt.Fprintln(out, &rows)
+}
+
+func (r *Report) printAdvice(out io.Writer, l Layout) {
+	for _, advice := range r.Advice {
+		text := "Advice for " + advice.Service
+		if r.Currency != "" {
+			text += fmt.Sprintf(", worth %s %s a month", advice.Money, r.Currency)
+		}
+		fmt.Fprintln(out, strings.Join(report.Wrap(strings.Fields(text+": "+advice.Sentence), " ", l.columns-2), "\n  "))
+	}
+	if len(r.Advice) > 0 {
+		fmt.Fprintln(out)
+	}
 }

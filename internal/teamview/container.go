@@ -2,6 +2,7 @@ package teamview
 
 import (
 	"cmp"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -36,6 +37,13 @@ type containerStatus struct {
 	Recommended   resources   `json:"recommended,omitzero"`
 	Estimate      resources   `json:"estimate,omitzero"`
 	LastChange    lastChange  `json:"lastChange,omitzero"`
+	Advice        []advice    `json:"advice,omitempty"`
+}
+
+type advice struct {
+	Kind    string `json:"kind,omitempty"`
+	Setting string `json:"setting,omitempty"`
+	Message string `json:"message,omitempty"`
 }
 
 type resources struct {
@@ -90,6 +98,9 @@ func newContainer(whole *tidemarkv1.Recommendation) *container {
 	}
 	if change := r.GetLastChange(); change != nil {
 		c.LastChange = lastChange{change.GetChangeTime().AsTime().Format(time.RFC3339), change.GetSentence()}
+	}
+	for _, a := range r.GetAdvice() {
+		c.Advice = append(c.Advice, advice{a.GetKind(), a.GetSetting(), a.GetSentence()})
 	}
 	if c.State == sentence.Resizing || c.State == sentence.Waiting {
 		c.isInRoutineStep = c.hasTemporaryCPU && !c.isUrgent && !model.HasChange(r)
@@ -146,6 +157,8 @@ func (c *container) differsNoticeably(shown containerStatus) bool {
 		return true
 	case c.RescueBlocked != shown.RescueBlocked:
 		return true
+	case !slices.EqualFunc(c.Advice, shown.Advice, func(a, b advice) bool { return hasSameWords(a.Message, b.Message) }):
+		return true
 	case !c.Recommended.isNear(shown.Recommended), !c.Estimate.isNear(shown.Estimate):
 		return true
 	case c.isInRoutineStep:
@@ -153,14 +166,18 @@ func (c *container) differsNoticeably(shown containerStatus) bool {
 	case c.State != shown.State:
 		return true
 	case c.State == sentence.Resizing:
-		return c.containerStatus != shown // The pods get exactly these amounts.
+		return !reflect.DeepEqual(c.containerStatus, shown) // The pods get exactly these amounts.
 	case c.hasTemporaryCPU && (c.State == sentence.Sized || c.State == sentence.Observing):
 		return false // Its sentence and its last change follow each step.
 	case c.Reason != shown.Reason, c.LastChange != shown.LastChange:
 		return true
 	default: // The usage that a sentence names is a little different in each evaluation.
-		return amountInText.ReplaceAllString(c.Message, "") != amountInText.ReplaceAllString(shown.Message, "")
+		return !hasSameWords(c.Message, shown.Message)
 	}
+}
+
+func hasSameWords(a, b string) bool {
+	return amountInText.ReplaceAllString(a, "") == amountInText.ReplaceAllString(b, "")
 }
 
 func (r resources) isNear(other resources) bool {

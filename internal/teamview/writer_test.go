@@ -134,6 +134,7 @@ func TestOnlyWhatAPersonWouldNoticeIsWritten(t *testing.T) {
 		"mode":       {func(r *r) { r.Modes.Cpu = tidemarkv1.Mode_MODE_OFF }, 1},
 		"state":      {func(r *r) { r.Summary.State = "Held" }, 1},
 		"words":      {func(r *r) { r.Summary.Sentence = "It needs 800Mi." }, 1},
+		"advice":     {func(r *r) { r.Advice = []*tidemarkv1.Advice{{Kind: "HEAP", Setting: "-Xmx", Sentence: "Lower it."}} }, 1},
 		"setting": {func(r *r) {
 			r.Recommended.CpuMillis, r.Labels = 510, map[string]string{string(labelname.OnWorkload) + "min-cpu": "510m"}
 		}, 1},
@@ -147,6 +148,7 @@ func TestOnlyWhatAPersonWouldNoticeIsWritten(t *testing.T) {
 		l.settle()
 		assert.Len(t, l.takeWrites(name+"-deployment"), test.writes, name)
 	}
+	l.await("advice-deployment", "{.status.containers[0].advice[0].setting}", "-Xmx")
 }
 
 // heldBody hands on what it has read only while nobody holds a lock.

@@ -6,7 +6,7 @@
   interface Props {
     tone: Tone;
     title: string;
-    icon?: "clock" | "pause";
+    icon?: "clock" | "down" | "pause";
     role?: "alert";
     actions?: Snippet;
     children?: Snippet;

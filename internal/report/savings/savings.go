@@ -25,6 +25,11 @@ func Total(s size.Size) Amount {
 	return Amount{float64(s.CPUMillis) * float64(s.Replicas), float64(s.MemoryBytes) * float64(s.Replicas)}
 }
 
+// FreedBy returns the requests that following some advice would free.
+func FreedBy(advice *tidemarkv1.Advice) Amount {
+	return Amount{float64(advice.GetFreedCpuMillis()), float64(advice.GetFreedMemoryBytes())}
+}
+
 // Plus returns the sum of two amounts.
 func (a Amount) Plus(b Amount) Amount {
 	return Amount{a.CPUMillis + b.CPUMillis, a.MemoryBytes + b.MemoryBytes}

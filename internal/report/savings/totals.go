@@ -2,16 +2,11 @@ package savings
 
 import (
 	"math"
-	"slices"
-	"time"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
-
-const day = 24 * time.Hour
 
 // Totals is what all replicas of a service request on average, at the current and at the recommended size.
 type Totals struct {
@@ -96,35 +91,4 @@ func (t Totals) Freed() Amount {
 func (t Totals) Changed() Amount {
 	saved := t.Saved()
 	return Amount{math.Abs(saved.CPUMillis), math.Abs(saved.MemoryBytes)}
-}
-
-// MeanReplicas returns how many replicas a service had on average, if their number has both risen and fallen within the window of usage.
-// Otherwise the present number says more about the next month, and it returns 0.
-//
-// The mean is that of the last week, or else of as many whole days as are known, so it is the same at every hour.
-func MeanReplicas(h *recommender.History) float64 {
-	if len(h.Changes) == 0 {
-		return 0
-	}
-	period := min(h.Now.Sub(h.Changes[0].Time), 7*day)
-	if period >= day {
-		period = period.Truncate(day)
-	}
-	var seconds float64
-	hasRisen, hasFallen, end := false, false, h.Now
-	for i, change := range slices.Backward(h.Changes) {
-		begin := slices.MaxFunc([]time.Time{change.Time, h.Now.Add(-period)}, time.Time.Compare)
-		if begin.Before(end) {
-			seconds, end = seconds+float64(change.Size.Replicas)*end.Sub(begin).Seconds(), begin
-		}
-		if i == 0 || h.Now.Sub(change.Time) > recommender.Window {
-			break
-		}
-		before := h.Changes[i-1].Size.Replicas
-		hasRisen, hasFallen = hasRisen || change.Size.Replicas > before, hasFallen || change.Size.Replicas < before
-	}
-	if !hasRisen || !hasFallen || period <= 0 {
-		return 0
-	}
-	return seconds / period.Seconds()
 }

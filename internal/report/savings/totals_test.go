@@ -43,7 +43,7 @@ func TestSavingsAreThoseOfAMonthAtEveryHour(t *testing.T) {
 				h.Current, h.Changes = next, append(h.Changes, recommender.Change{Time: h.Now, Size: next})
 			}
 			if age >= c.from {
-				saved := savings.NewTotals(h.Current, size.Size{CPUMillis: 1000, Replicas: h.Current.Replicas}, savings.MeanReplicas(h)).Saved()
+				saved := savings.NewTotals(h.Current, size.Size{CPUMillis: 1000, Replicas: h.Current.Replicas}, h.MeanReplicas()).Saved()
 				require.InDelta(t, c.want, saved.Cores(), 1e-9, "%s after %s", name, age)
 			}
 		}

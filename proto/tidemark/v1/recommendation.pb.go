@@ -627,8 +627,10 @@ type Recommendation struct {
 	LastChange *LastChange `protobuf:"bytes,40,opt,name=last_change,json=lastChange,proto3" json:"last_change,omitempty"`
 	// Present while releases still run beside a later one that needs more memory than they do.
 	EarlierReleases *EarlierReleases `protobuf:"bytes,41,opt,name=earlier_releases,json=earlierReleases,proto3" json:"earlier_releases,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// What the service's owner could change to free more than `recommended` does.
+	Advice        []*Advice `protobuf:"bytes,45,rep,name=advice,proto3" json:"advice,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Recommendation) Reset() {
@@ -948,6 +950,120 @@ func (x *Recommendation) GetEarlierReleases() *EarlierReleases {
 	return nil
 }
 
+func (x *Recommendation) GetAdvice() []*Advice {
+	if x != nil {
+		return x.Advice
+	}
+	return nil
+}
+
+// Advice is a change that would free requests, and that only the owner of a service can make. No agent applies it. Only a change of
+// its kind, its setting or the advised value makes a new revision.
+type Advice struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What to change, which also decides the unit of the values. "HEAP" is a fixed heap, in bytes. New kinds may come at any time.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// As its owner knows it, such as "-Xmx" or "GOMEMLIMIT".
+	Setting string `protobuf:"bytes,2,opt,name=setting,proto3" json:"setting,omitempty"`
+	Present int64  `protobuf:"varint,3,opt,name=present,proto3" json:"present,omitempty"`
+	Advised int64  `protobuf:"varint,4,opt,name=advised,proto3" json:"advised,omitempty"`
+	// By how much the recommended requests of all replicas would fall, on average.
+	FreedCpuMillis   int64 `protobuf:"varint,5,opt,name=freed_cpu_millis,json=freedCpuMillis,proto3" json:"freed_cpu_millis,omitempty"`
+	FreedMemoryBytes int64 `protobuf:"varint,6,opt,name=freed_memory_bytes,json=freedMemoryBytes,proto3" json:"freed_memory_bytes,omitempty"`
+	// For people: what to change, what that frees, and what the owner gives up.
+	Sentence string `protobuf:"bytes,7,opt,name=sentence,proto3" json:"sentence,omitempty"`
+	// What those requests are worth in a month. Only SearchServices sets it, if the server has prices.
+	MonthlySavings float64 `protobuf:"fixed64,8,opt,name=monthly_savings,json=monthlySavings,proto3" json:"monthly_savings,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Advice) Reset() {
+	*x = Advice{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Advice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Advice) ProtoMessage() {}
+
+func (x *Advice) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Advice.ProtoReflect.Descriptor instead.
+func (*Advice) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Advice) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Advice) GetSetting() string {
+	if x != nil {
+		return x.Setting
+	}
+	return ""
+}
+
+func (x *Advice) GetPresent() int64 {
+	if x != nil {
+		return x.Present
+	}
+	return 0
+}
+
+func (x *Advice) GetAdvised() int64 {
+	if x != nil {
+		return x.Advised
+	}
+	return 0
+}
+
+func (x *Advice) GetFreedCpuMillis() int64 {
+	if x != nil {
+		return x.FreedCpuMillis
+	}
+	return 0
+}
+
+func (x *Advice) GetFreedMemoryBytes() int64 {
+	if x != nil {
+		return x.FreedMemoryBytes
+	}
+	return 0
+}
+
+func (x *Advice) GetSentence() string {
+	if x != nil {
+		return x.Sentence
+	}
+	return ""
+}
+
+func (x *Advice) GetMonthlySavings() float64 {
+	if x != nil {
+		return x.MonthlySavings
+	}
+	return 0
+}
+
 // EarlierReleases have not been short of the memory that is recommended. An agent that sizes each replica should raise theirs no further
 // than they need, so that a bad release does not enlarge the good one.
 type EarlierReleases struct {
@@ -962,7 +1078,7 @@ type EarlierReleases struct {
 
 func (x *EarlierReleases) Reset() {
 	*x = EarlierReleases{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +1090,7 @@ func (x *EarlierReleases) String() string {
 func (*EarlierReleases) ProtoMessage() {}
 
 func (x *EarlierReleases) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +1103,7 @@ func (x *EarlierReleases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarlierReleases.ProtoReflect.Descriptor instead.
 func (*EarlierReleases) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *EarlierReleases) GetNames() []string {
@@ -1022,7 +1138,7 @@ type Summary struct {
 
 func (x *Summary) Reset() {
 	*x = Summary{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1034,7 +1150,7 @@ func (x *Summary) String() string {
 func (*Summary) ProtoMessage() {}
 
 func (x *Summary) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1047,7 +1163,7 @@ func (x *Summary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Summary.ProtoReflect.Descriptor instead.
 func (*Summary) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Summary) GetState() string {
@@ -1096,7 +1212,7 @@ type Cause struct {
 
 func (x *Cause) Reset() {
 	*x = Cause{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1108,7 +1224,7 @@ func (x *Cause) String() string {
 func (*Cause) ProtoMessage() {}
 
 func (x *Cause) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1121,7 +1237,7 @@ func (x *Cause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cause.ProtoReflect.Descriptor instead.
 func (*Cause) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Cause) GetResource() string {
@@ -1166,7 +1282,7 @@ type LastChange struct {
 
 func (x *LastChange) Reset() {
 	*x = LastChange{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1294,7 @@ func (x *LastChange) String() string {
 func (*LastChange) ProtoMessage() {}
 
 func (x *LastChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1307,7 @@ func (x *LastChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChange.ProtoReflect.Descriptor instead.
 func (*LastChange) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LastChange) GetChangeTime() *timestamppb.Timestamp {
@@ -1226,7 +1342,7 @@ type Modes struct {
 
 func (x *Modes) Reset() {
 	*x = Modes{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1238,7 +1354,7 @@ func (x *Modes) String() string {
 func (*Modes) ProtoMessage() {}
 
 func (x *Modes) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1251,7 +1367,7 @@ func (x *Modes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Modes.ProtoReflect.Descriptor instead.
 func (*Modes) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Modes) GetCpu() Mode {
@@ -1284,7 +1400,7 @@ type PlannedSizes struct {
 
 func (x *PlannedSizes) Reset() {
 	*x = PlannedSizes{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1412,7 @@ func (x *PlannedSizes) String() string {
 func (*PlannedSizes) ProtoMessage() {}
 
 func (x *PlannedSizes) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1425,7 @@ func (x *PlannedSizes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedSizes.ProtoReflect.Descriptor instead.
 func (*PlannedSizes) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PlannedSizes) GetManifest() *Size {
@@ -1353,7 +1469,7 @@ type LastingCpu struct {
 
 func (x *LastingCpu) Reset() {
 	*x = LastingCpu{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1481,7 @@ func (x *LastingCpu) String() string {
 func (*LastingCpu) ProtoMessage() {}
 
 func (x *LastingCpu) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1494,7 @@ func (x *LastingCpu) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastingCpu.ProtoReflect.Descriptor instead.
 func (*LastingCpu) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LastingCpu) GetCurrent() *Cpu {
@@ -1414,7 +1530,7 @@ type Cpu struct {
 
 func (x *Cpu) Reset() {
 	*x = Cpu{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1426,7 +1542,7 @@ func (x *Cpu) String() string {
 func (*Cpu) ProtoMessage() {}
 
 func (x *Cpu) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1439,7 +1555,7 @@ func (x *Cpu) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cpu.ProtoReflect.Descriptor instead.
 func (*Cpu) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Cpu) GetRequestMillis() int32 {
@@ -1471,7 +1587,7 @@ type StartupBoost struct {
 
 func (x *StartupBoost) Reset() {
 	*x = StartupBoost{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1599,7 @@ func (x *StartupBoost) String() string {
 func (*StartupBoost) ProtoMessage() {}
 
 func (x *StartupBoost) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1612,7 @@ func (x *StartupBoost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartupBoost.ProtoReflect.Descriptor instead.
 func (*StartupBoost) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StartupBoost) GetFactor() float64 {
@@ -1537,7 +1653,7 @@ type Adjustment struct {
 
 func (x *Adjustment) Reset() {
 	*x = Adjustment{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1549,7 +1665,7 @@ func (x *Adjustment) String() string {
 func (*Adjustment) ProtoMessage() {}
 
 func (x *Adjustment) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1562,7 +1678,7 @@ func (x *Adjustment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adjustment.ProtoReflect.Descriptor instead.
 func (*Adjustment) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Adjustment) GetResource() string {
@@ -1619,7 +1735,7 @@ type Floor struct {
 
 func (x *Floor) Reset() {
 	*x = Floor{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1631,7 +1747,7 @@ func (x *Floor) String() string {
 func (*Floor) ProtoMessage() {}
 
 func (x *Floor) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1644,7 +1760,7 @@ func (x *Floor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Floor.ProtoReflect.Descriptor instead.
 func (*Floor) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Floor) GetResource() string {
@@ -1725,7 +1841,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +1853,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +1866,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{15}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Group) GetName() string {
@@ -1815,7 +1931,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1827,7 +1943,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1840,7 +1956,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{16}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Reason) GetCode() string {
@@ -1883,7 +1999,7 @@ type ScalingReport struct {
 
 func (x *ScalingReport) Reset() {
 	*x = ScalingReport{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1895,7 +2011,7 @@ func (x *ScalingReport) String() string {
 func (*ScalingReport) ProtoMessage() {}
 
 func (x *ScalingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1908,7 +2024,7 @@ func (x *ScalingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScalingReport.ProtoReflect.Descriptor instead.
 func (*ScalingReport) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{17}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ScalingReport) GetRevision() int64 {
@@ -1996,7 +2112,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2008,7 +2124,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2021,7 +2137,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{18}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Step) GetName() string {
@@ -2064,7 +2180,7 @@ type StepLine struct {
 
 func (x *StepLine) Reset() {
 	*x = StepLine{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2076,7 +2192,7 @@ func (x *StepLine) String() string {
 func (*StepLine) ProtoMessage() {}
 
 func (x *StepLine) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2089,7 +2205,7 @@ func (x *StepLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepLine.ProtoReflect.Descriptor instead.
 func (*StepLine) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{19}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StepLine) GetText() string {
@@ -2117,7 +2233,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[20]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2245,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[20]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2258,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{20}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Value) GetName() string {
@@ -2179,7 +2295,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\x8d\x11\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xba\x11\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -2226,11 +2342,21 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x06causes\x18' \x03(\v2\x12.tidemark.v1.CauseR\x06causes\x128\n" +
 	"\vlast_change\x18( \x01(\v2\x17.tidemark.v1.LastChangeR\n" +
 	"lastChange\x12G\n" +
-	"\x10earlier_releases\x18) \x01(\v2\x1c.tidemark.v1.EarlierReleasesR\x0fearlierReleases\x1a9\n" +
+	"\x10earlier_releases\x18) \x01(\v2\x1c.tidemark.v1.EarlierReleasesR\x0fearlierReleases\x12+\n" +
+	"\x06advice\x18- \x03(\v2\x13.tidemark.v1.AdviceR\x06advice\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +
-	"\x0f_sizes_replicas\"J\n" +
+	"\x0f_sizes_replicas\"\x87\x02\n" +
+	"\x06Advice\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
+	"\asetting\x18\x02 \x01(\tR\asetting\x12\x18\n" +
+	"\apresent\x18\x03 \x01(\x03R\apresent\x12\x18\n" +
+	"\aadvised\x18\x04 \x01(\x03R\aadvised\x12(\n" +
+	"\x10freed_cpu_millis\x18\x05 \x01(\x03R\x0efreedCpuMillis\x12,\n" +
+	"\x12freed_memory_bytes\x18\x06 \x01(\x03R\x10freedMemoryBytes\x12\x1a\n" +
+	"\bsentence\x18\a \x01(\tR\bsentence\x12'\n" +
+	"\x0fmonthly_savings\x18\b \x01(\x01R\x0emonthlySavings\"J\n" +
 	"\x0fEarlierReleases\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\x12!\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\"v\n" +
@@ -2371,7 +2497,7 @@ func file_tidemark_v1_recommendation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(Mode)(0),                     // 0: tidemark.v1.Mode
 	(RecommendationState)(0),      // 1: tidemark.v1.RecommendationState
@@ -2382,26 +2508,27 @@ var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(*Limits)(nil),                // 6: tidemark.v1.Limits
 	(*Workload)(nil),              // 7: tidemark.v1.Workload
 	(*Recommendation)(nil),        // 8: tidemark.v1.Recommendation
-	(*EarlierReleases)(nil),       // 9: tidemark.v1.EarlierReleases
-	(*Summary)(nil),               // 10: tidemark.v1.Summary
-	(*Cause)(nil),                 // 11: tidemark.v1.Cause
-	(*LastChange)(nil),            // 12: tidemark.v1.LastChange
-	(*Modes)(nil),                 // 13: tidemark.v1.Modes
-	(*PlannedSizes)(nil),          // 14: tidemark.v1.PlannedSizes
-	(*LastingCpu)(nil),            // 15: tidemark.v1.LastingCpu
-	(*Cpu)(nil),                   // 16: tidemark.v1.Cpu
-	(*StartupBoost)(nil),          // 17: tidemark.v1.StartupBoost
-	(*Adjustment)(nil),            // 18: tidemark.v1.Adjustment
-	(*Floor)(nil),                 // 19: tidemark.v1.Floor
-	(*Group)(nil),                 // 20: tidemark.v1.Group
-	(*Reason)(nil),                // 21: tidemark.v1.Reason
-	(*ScalingReport)(nil),         // 22: tidemark.v1.ScalingReport
-	(*Step)(nil),                  // 23: tidemark.v1.Step
-	(*StepLine)(nil),              // 24: tidemark.v1.StepLine
-	(*Value)(nil),                 // 25: tidemark.v1.Value
-	nil,                           // 26: tidemark.v1.Recommendation.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 28: google.protobuf.Duration
+	(*Advice)(nil),                // 9: tidemark.v1.Advice
+	(*EarlierReleases)(nil),       // 10: tidemark.v1.EarlierReleases
+	(*Summary)(nil),               // 11: tidemark.v1.Summary
+	(*Cause)(nil),                 // 12: tidemark.v1.Cause
+	(*LastChange)(nil),            // 13: tidemark.v1.LastChange
+	(*Modes)(nil),                 // 14: tidemark.v1.Modes
+	(*PlannedSizes)(nil),          // 15: tidemark.v1.PlannedSizes
+	(*LastingCpu)(nil),            // 16: tidemark.v1.LastingCpu
+	(*Cpu)(nil),                   // 17: tidemark.v1.Cpu
+	(*StartupBoost)(nil),          // 18: tidemark.v1.StartupBoost
+	(*Adjustment)(nil),            // 19: tidemark.v1.Adjustment
+	(*Floor)(nil),                 // 20: tidemark.v1.Floor
+	(*Group)(nil),                 // 21: tidemark.v1.Group
+	(*Reason)(nil),                // 22: tidemark.v1.Reason
+	(*ScalingReport)(nil),         // 23: tidemark.v1.ScalingReport
+	(*Step)(nil),                  // 24: tidemark.v1.Step
+	(*StepLine)(nil),              // 25: tidemark.v1.StepLine
+	(*Value)(nil),                 // 26: tidemark.v1.Value
+	nil,                           // 27: tidemark.v1.Recommendation.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 28: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 29: google.protobuf.Duration
 }
 var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	5,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
@@ -2409,60 +2536,61 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	5,  // 2: tidemark.v1.Recommendation.recommended:type_name -> tidemark.v1.Size
 	5,  // 3: tidemark.v1.Recommendation.target:type_name -> tidemark.v1.Size
 	1,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
-	21, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
+	22, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
 	2,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
-	26, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
+	27, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
 	3,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
-	27, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
-	27, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
-	22, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
+	28, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
+	28, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
+	23, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
 	7,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
 	6,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
 	6,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
-	27, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
+	28, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
 	6,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	20, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
+	21, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
 	5,  // 18: tidemark.v1.Recommendation.provisional:type_name -> tidemark.v1.Size
 	5,  // 19: tidemark.v1.Recommendation.partial:type_name -> tidemark.v1.Size
 	6,  // 20: tidemark.v1.Recommendation.partial_limits:type_name -> tidemark.v1.Limits
-	18, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
-	15, // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
-	17, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
-	14, // 24: tidemark.v1.Recommendation.planned:type_name -> tidemark.v1.PlannedSizes
-	13, // 25: tidemark.v1.Recommendation.modes:type_name -> tidemark.v1.Modes
+	19, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
+	16, // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	18, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
+	15, // 24: tidemark.v1.Recommendation.planned:type_name -> tidemark.v1.PlannedSizes
+	14, // 25: tidemark.v1.Recommendation.modes:type_name -> tidemark.v1.Modes
 	2,  // 26: tidemark.v1.Recommendation.policy_disruption:type_name -> tidemark.v1.Disruption
-	10, // 27: tidemark.v1.Recommendation.summary:type_name -> tidemark.v1.Summary
-	11, // 28: tidemark.v1.Recommendation.causes:type_name -> tidemark.v1.Cause
-	12, // 29: tidemark.v1.Recommendation.last_change:type_name -> tidemark.v1.LastChange
-	9,  // 30: tidemark.v1.Recommendation.earlier_releases:type_name -> tidemark.v1.EarlierReleases
-	21, // 31: tidemark.v1.Cause.reason:type_name -> tidemark.v1.Reason
-	21, // 32: tidemark.v1.Cause.obstacle:type_name -> tidemark.v1.Reason
-	27, // 33: tidemark.v1.LastChange.change_time:type_name -> google.protobuf.Timestamp
-	0,  // 34: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
-	0,  // 35: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
-	5,  // 36: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
-	6,  // 37: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
-	5,  // 38: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
-	5,  // 39: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
-	16, // 40: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
-	16, // 41: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
-	16, // 42: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
-	28, // 43: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
-	21, // 44: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
-	27, // 45: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
-	5,  // 46: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	5,  // 47: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	5,  // 48: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	27, // 49: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	4,  // 50: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	27, // 51: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	25, // 52: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	24, // 53: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
-	54, // [54:54] is the sub-list for method output_type
-	54, // [54:54] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	11, // 27: tidemark.v1.Recommendation.summary:type_name -> tidemark.v1.Summary
+	12, // 28: tidemark.v1.Recommendation.causes:type_name -> tidemark.v1.Cause
+	13, // 29: tidemark.v1.Recommendation.last_change:type_name -> tidemark.v1.LastChange
+	10, // 30: tidemark.v1.Recommendation.earlier_releases:type_name -> tidemark.v1.EarlierReleases
+	9,  // 31: tidemark.v1.Recommendation.advice:type_name -> tidemark.v1.Advice
+	22, // 32: tidemark.v1.Cause.reason:type_name -> tidemark.v1.Reason
+	22, // 33: tidemark.v1.Cause.obstacle:type_name -> tidemark.v1.Reason
+	28, // 34: tidemark.v1.LastChange.change_time:type_name -> google.protobuf.Timestamp
+	0,  // 35: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
+	0,  // 36: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
+	5,  // 37: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
+	6,  // 38: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
+	5,  // 39: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
+	5,  // 40: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
+	17, // 41: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
+	17, // 42: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
+	17, // 43: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
+	29, // 44: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
+	22, // 45: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
+	28, // 46: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
+	5,  // 47: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	5,  // 48: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	5,  // 49: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	28, // 50: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	4,  // 51: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	28, // 52: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	26, // 53: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	25, // 54: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	55, // [55:55] is the sub-list for method output_type
+	55, // [55:55] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -2477,7 +2605,7 @@ func file_tidemark_v1_recommendation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_proto_rawDesc), len(file_tidemark_v1_recommendation_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

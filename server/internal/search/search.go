@@ -150,6 +150,9 @@ func (s *Service) toAPI(one *summary.Summary, sidecars []*summary.Summary, now t
 		Recommendation: recommendation, Attention: one.Attention(now), MonthlySavings: s.Prices.Cost(one.Totals().Freed()),
 		Rescued: one.IsRescued(now),
 	}
+	for _, advice := range recommendation.GetAdvice() {
+		advice.MonthlySavings = s.Prices.Cost(savings.FreedBy(advice))
+	}
 	if one.HasUsage {
 		service.Peak = &tidemarkv1.Size{CpuMillis: one.PeakCPUMillis, MemoryBytes: one.PeakMemoryBytes}
 	}

@@ -17,6 +17,7 @@ var comparedFields = fieldsExcept(
 	"revision", "scaling_report", "brake_end_time", "summary", // The state sets these.
 	"triggers", "evaluate_time", "data_time", "need", "mean_replicas", // These move with every evaluation.
 	"reasons", "causes", // So do the numbers in their messages. Their codes are compared.
+	"advice",      // What it would free drifts too. Its values are compared.
 	"last_change", // It changes with the current size.
 )
 
@@ -44,6 +45,9 @@ func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
 	if (a.GetLastChange() == nil) != (b.GetLastChange() == nil) {
 		return false
 	}
+	if !slices.EqualFunc(a.GetAdvice(), b.GetAdvice(), sameAdvice) {
+		return false
+	}
 	return slices.EqualFunc(a.GetReasons(), b.GetReasons(), sameReason) && slices.EqualFunc(a.GetCauses(), b.GetCauses(), sameCause)
 }
 
@@ -53,6 +57,11 @@ func sameReason(a, b *tidemarkv1.Reason) bool {
 		return proto.Equal(a, b)
 	}
 	return a.GetCode() == b.GetCode()
+}
+
+// sameAdvice leaves out the present value, as the maximum heap that a runtime reports moves a little with its collector.
+func sameAdvice(a, b *tidemarkv1.Advice) bool {
+	return a.GetKind() == b.GetKind() && a.GetSetting() == b.GetSetting() && a.GetAdvised() == b.GetAdvised()
 }
 
 func sameCause(a, b *tidemarkv1.Cause) bool {

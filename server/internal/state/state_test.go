@@ -48,6 +48,23 @@ func TestOnlyChangesGetARevision(t *testing.T) {
 	require.Greater(t, put(3000, "it used 1.85 cores"), first)
 }
 
+func TestAdviceIsNewsOnlyForAnotherValue(t *testing.T) {
+	s, _ := newState(t, "a/b")
+	put := func(advice ...*tidemarkv1.Advice) int64 {
+		a := answer("a/b", 2000, nil)
+		a.Advice = advice
+		require.NoError(t, s.Put(t.Context(), []state.Answer{a}))
+		r, err := s.Get("a/b")
+		require.NoError(t, err)
+		return r.GetRevision()
+	}
+	first := put(&tidemarkv1.Advice{Kind: "HEAP", Advised: 100, FreedMemoryBytes: 30, Sentence: "it used 70"})
+	require.Equal(t, first, put(&tidemarkv1.Advice{Kind: "HEAP", Advised: 100, FreedMemoryBytes: 31, Sentence: "it used 71"}))
+	second := put(&tidemarkv1.Advice{Kind: "HEAP", Advised: 110})
+	require.Greater(t, second, first)
+	require.Greater(t, put(), second)
+}
+
 func TestNothingIsShownThatWasNotSaved(t *testing.T) {
 	away := errors.New("away")
 	s := state.New(func(context.Context, []model.Change) error { return away })

@@ -109,7 +109,7 @@ func freedSinceFirst(h *recommender.History, labels map[string]string) (freed, s
 		forInit := max(labelname.Amount(labels[label]), h.Pods.Reserved[r].Amount)
 		reserved.Set(r, max(h.Current.Get(r), min(forInit, first.Get(r))))
 	}
-	replicas := savings.MeanReplicas(h)
+	replicas := h.MeanReplicas()
 	return savings.NewTotals(first, reserved, replicas).Saved(), savings.NewTotals(reserved, h.Current, replicas).Saved()
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/report/savings"
 	"github.com/tidemark-project/tidemark/internal/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -55,7 +54,7 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons), Groups: groupsToAPI(service, d.Groups),
 		NeedsRestart: d.NeedsRestart, RecommendedLimits: model.LimitsToAPI(d.RecommendedLimits),
 		Withheld: withheldToAPI(d.Withheld), SizesReplicas: new(d.SizesReplicas), Adjustments: model.AdjustmentsToAPI(d),
-		LastingCpu: model.LastingToAPI(d.Lasting), MeanReplicas: savings.MeanReplicas(&h.History), MovesWhenShort: p.MoveWhenShort,
+		LastingCpu: model.LastingToAPI(d.Lasting), MeanReplicas: h.MeanReplicas(), MovesWhenShort: p.MoveWhenShort,
 		Modes: &tidemarkv1.Modes{Cpu: modes[d.Modes.CPU], Memory: modes[d.Modes.Memory]}, PolicyDisruption: disruptions[d.PolicyDisruption],
 		KilledMemoryBytes: d.KilledMemoryBytes, ConfirmedKillMemoryBytes: labelname.Amount(h.Labels[labelname.ConfirmedKill]),
 		Causes: sentence.Causes(d), DataTime: model.TimeToAPI(d.DataTime),
@@ -68,6 +67,12 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 	}
 	if earlier := d.EarlierReleases; len(earlier.Names) > 0 {
 		r.EarlierReleases = &tidemarkv1.EarlierReleases{Names: earlier.Names, MemoryBytes: earlier.MemoryBytes}
+	}
+	for _, a := range d.Advice {
+		r.Advice = append(r.Advice, &tidemarkv1.Advice{
+			Kind: string(a.Kind), Setting: a.Setting, Present: a.Present, Advised: a.Advised,
+			FreedCpuMillis: a.FreedCPUMillis, FreedMemoryBytes: a.FreedMemoryBytes, Sentence: a.Sentence,
+		})
 	}
 	if d.Provisional != (size.Size{}) {
 		r.Provisional = model.SizeToAPI(d.Provisional)

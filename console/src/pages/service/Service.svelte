@@ -6,13 +6,14 @@
   import Decision from "../../components/Decision.svelte";
   import Empty from "../../components/Empty.svelte";
   import Loaded from "../../components/Loaded.svelte";
+  import Notice from "../../components/Notice.svelte";
   import Overrides from "../../components/Overrides.svelte";
   import Tabs from "../../components/Tabs.svelte";
   import Title from "../../components/Title.svelte";
   import { Attention } from "../../gen/tidemark/v1/fleet_service_pb";
   import type { Reason } from "../../gen/tidemark/v1/recommendation_pb";
   import { api, containersOf } from "../../lib/api";
-  import { seconds, sentence } from "../../lib/format";
+  import { money, seconds, sentence } from "../../lib/format";
   import { attentionLabel, obstacles, stateLabel } from "../../lib/labels";
   import { noteChange } from "../../lib/live";
   import { isHold, type Verb } from "../../lib/overrides";
@@ -133,6 +134,13 @@
           {events}
           reasons={obstacles(isPublished && fresh ? fresh : latest).filter(isShown)}
         />
+        {#each latest.advice as advice, i (i)}
+          {const worth = $derived(summary?.recommendation?.advice[i]?.monthlySavings)}
+          <Notice tone="info" icon="down" title="Advice">
+            {advice.sentence}
+            {#if worth && containers.data}That is worth {money(worth, containers.data.currency)} a month.{/if}
+          </Notice>
+        {/each}
         <Sizes {latest} {summary} usage={history.data?.usage ?? []} currency={containers.data?.currency} />
         {#if latest.groups.length}<Groups groups={latest.groups} />{/if}
       </div>

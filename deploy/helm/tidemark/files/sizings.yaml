@@ -150,6 +150,15 @@ spec:
                             description: The number of replicas, only if Tidemark sizes that.
                             type: integer
                             format: int32
+                      advice:
+                        description: What only the owner can change, and what would free more requests. Tidemark never applies it.
+                        type: array
+                        items:
+                          type: object
+                          properties:
+                            kind: {description: "What to change, such as HEAP.", type: string}
+                            setting: {description: "The name of the setting, such as -Xmx.", type: string}
+                            message: {description: "The advised value, what it frees, and what the owner gives up.", type: string}
                       lastChange:
                         description: The latest change of size.
                         type: object

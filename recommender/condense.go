@@ -22,20 +22,23 @@ const (
 	restlessTime  = 6 * day
 )
 
-// Condense returns fewer changes that lead to the same decisions, given changes that are all older than SettledAfter. It keeps every
-// change of memory. It thins out CPU and replicas separately, so a change that is kept for one of them may have an outdated amount of
-// the other. The last change has all its amounts.
+// Condense returns fewer changes that lead to the same decisions, given changes that are all older than SettledAfter. It thins out
+// each resource separately, so a change that is kept for one of them may have an outdated amount of another. The last change has all
+// its amounts.
 func Condense(changes []Change) []Change {
 	if len(changes) == 0 {
 		return nil
 	}
-	keepsCPU, keepsReplicas := notableCPU(changes), notableReplicas(changes)
+	keepsCPU, skipsMemory, keepsReplicas := notableCPU(changes), routineMemory(changes), notableReplicas(changes)
 	kept := []Change{changes[0]}
 	for i := 1; i < len(changes); i++ {
 		change, last := changes[i], kept[len(kept)-1]
 		if !keepsCPU[i] {
 			change.Size.CPUMillis, change.Limits.CPUMillis = last.Size.CPUMillis, last.Limits.CPUMillis
 			change.CPUCause, change.LastingCPU = "", CPU{}
+		}
+		if skipsMemory[i] {
+			change.Size.MemoryBytes, change.MemoryCause = last.Size.MemoryBytes, ""
 		}
 		if !keepsReplicas[i] {
 			change.Size.Replicas, change.ReplicasCause = last.Size.Replicas, ""
@@ -102,6 +105,28 @@ func (c *Change) tellsOfMore() bool {
 	default:
 		return c.Origin != "" || c.CPUCause == reason.ScaleDownReverted
 	}
+}
+
+// routineMemory marks the changes whose memory request is from a routine step, and is replaced by another. What counts of old memory is
+// its capacity, so the steps of a container without a limit are all kept.
+func routineMemory(changes []Change) []bool {
+	skip := make([]bool, len(changes))
+	began := 0 // the index of the last change of memory if that was routine, and else 0
+	for i := 1; i < len(changes); i++ {
+		from, to := changes[i-1].amount(size.Memory), changes[i].amount(size.Memory)
+		if from == to {
+			continue
+		}
+		if changes[i].MemoryCause != reason.Routine || changes[i].Origin != "" || to.Limit == 0 || to.Limit != from.Limit {
+			began = 0
+			continue
+		}
+		for j := began; began > 0 && j < i; j++ {
+			skip[j] = true
+		}
+		began = i
+	}
+	return skip
 }
 
 // notableReplicas marks the changes of replicas that are kept: the last ones before a calm, and each new low.

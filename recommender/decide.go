@@ -189,6 +189,7 @@ func (s *stages) conclude(f *facts) Decision {
 	d.SizesReplicas, d.StartupBoost = f.sizesReplicas(), f.startupBoost()
 	d.NeedsRestart = d.needsRestart()
 	d.settleDisruption()
+	d.noteRoutine()
 	d.KilledMemoryBytes = f.history.killedMemory()
 	d.Reasons = append(d.Reasons, d.remarks...)
 	return d.Decision

@@ -17,7 +17,8 @@ type PastTarget struct {
 }
 
 // Undo returns a pin with the size from before Tidemark's last lasting change, and the time of that change. Changes for a pin or for
-// the policy's hours do not count, so undoing twice gives the same size. A resource that somebody else has changed since is left out.
+// the policy's hours do not count, so undoing twice gives the same size. Nor do routine ones. A resource that somebody else has changed
+// since is left out.
 // The pin has no size if nothing is left.
 //
 // The targets are oldest first. They say which steps belong to one change, and they explain changes that have no stored cause.
@@ -76,7 +77,7 @@ func (f *facts) findUndone(r size.Resource, targets []PastTarget, since time.Tim
 			author = AuthorTidemark // Unlike other plans, the person on call has no other way to end it.
 		}
 		switch {
-		case author == AuthorPlan, author == AuthorTemplate, step.cause() == reason.OwnersSize:
+		case author == AuthorPlan, author == AuthorTemplate, step.cause() == reason.OwnersSize, step.cause() == reason.Routine:
 			continue
 		case step.change.Time.Before(since):
 			return found

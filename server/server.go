@@ -139,7 +139,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	}
 	if !config.WithoutAgents {
 		s.agents = coverage.New(s.state)
-		s.calls.AddAgent, s.worker.WhyUnserved, s.worker.SizesNewPods = s.agents.Add, s.agents.WhyUnserved, s.agents.SizesNewPods
+		s.calls.AddAgent, s.worker.WhyUnserved, s.worker.Agents = s.agents.Add, s.agents.WhyUnserved, s.agents
 	}
 	if tables, ok := tables.(ingest.Tables); ok {
 		s.ingest = ingest.New(tables, s.worker, &s.components)
@@ -159,6 +159,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		s.history = history.New(tables, s.state, s.policies.Load)
 		s.history.ListOverrides, s.history.Overrides = s.calls.ListOverrides, s.worker.Overrides
 		s.overview = overview.New(tables, s.state, s.policies.Load)
+		s.history.AddAgentFacts, s.overview.AddAgentFacts = s.worker.AddAgentFacts, s.worker.AddAgentFacts
 		s.pools = pools.New(tables, s.state, config.prices(), config.currency())
 		s.calls.ListPools = s.pools.ListPools
 	}

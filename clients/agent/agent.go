@@ -190,6 +190,7 @@ func (a *Agent) follow(ctx context.Context) error {
 	}
 	_, isRestarter := a.Actuator.(Restarter)
 	request := &tidemarkv1.WatchRecommendationsRequest{Filter: a.Filter, HeedsNeedsRestart: isRestarter, AppliesTemporaryCpu: a.appliesTemporaryCPU()}
+	request.ResizesInPlace = a.controller != nil && a.appliesTemporaryCPU()
 	for event, err := range a.Client.WatchCovering(ctx, request, a.coverage) {
 		switch {
 		case err != nil:

@@ -113,10 +113,28 @@ func (c *historyCmd) printEvents(ctx context.Context, client *tidemark.Client, p
 	}
 	var rows report.Table
 	rows.Add("TIME (UTC)", "EVENT", "WHO", "WHAT")
-	for _, e := range events {
+	for _, e := range foldRoutine(events) {
 		rows.Add(e.time.UTC().Format(time.DateTime), e.kind, orDash(e.who), e.what)
 	}
 	return rows.Flush(stdout)
+}
+
+// routineKind is the kind of a resize that only follows the load or the usage.
+const routineKind = "routine"
+
+// foldRoutine keeps only the last of the routine resizes that follow each other, and says there how many they were.
+func foldRoutine(events []event) (folded []event) {
+	first := 0
+	for i, e := range events {
+		if e.kind == routineKind && i+1 < len(events) && events[i+1].kind == routineKind {
+			continue
+		}
+		if count := i + 1 - first; count > 1 {
+			e.what = fmt.Sprintf("%d small changes since %s, which -o yaml lists. The last: %s", count, recommender.Date(events[first].time), e.what)
+		}
+		folded, first = append(folded, e), i+1
+	}
+	return folded
 }
 
 // printResizes prints the changes of all services of the pattern, newest first.
@@ -132,6 +150,9 @@ func (c *historyCmd) printResizes(ctx context.Context, client *tidemark.Client, 
 		return printEncoded(stdout, c.Output, listed)
 	}
 	since := recommender.Date(listed.GetStartTime().AsTime())
+	if routine := listed.GetRoutineResizes(); routine > 0 {
+		notes.printf("The list leaves out %s by which requests follow the usage.", phrase.Count(routine, "routine change"))
+	}
 	if listed.GetTotalResizes() == 0 {
 		notes.printf("No service of %s has changed since %s.", c.Service, since)
 		return nil

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -28,6 +29,9 @@ func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 		}
 		if why := whoNeededCPU(sizes[i], history.GetReports()); why != "" {
 			e.what += " " + why
+		}
+		if model.IsRoutine(sizes[i]) {
+			e.kind = routineKind
 		}
 		events = append(events, e)
 	}

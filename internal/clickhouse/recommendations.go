@@ -30,7 +30,7 @@ func (db *DB) Recommendations(ctx context.Context, yield func(model.Record)) err
 }
 
 // LoweredSince returns the services that were told to have less of something since the given time, and when first. A temporary
-// change of CPU does not count.
+// change of CPU does not count, nor does a routine one of memory.
 func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error) {
 	lowered := map[string]time.Time{}
 	var (
@@ -40,8 +40,8 @@ func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]tim
 	read := func(isTemporary string) error {
 		sql := fmt.Sprintf(`SELECT service, min(revision) FROM %s
 			WHERE written_at >= toDateTime(%d) AND revision >= %d AND state != '%s' AND (target_cpu_millis < current_cpu_millis AND NOT (has(reasons, '%s') OR %s)
-				OR target_memory_bytes < current_memory_bytes OR target_replicas < current_replicas)
-			GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted, reason.FollowsLoad, isTemporary)
+				OR target_memory_bytes < current_memory_bytes AND NOT has(reasons, '%s') OR target_replicas < current_replicas)
+			GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted, reason.FollowsLoad, isTemporary, reason.Routine)
 		return db.scan(ctx, sql, func() { lowered[service] = time.UnixMicro(first) }, &service, &first)
 	}
 	err := read(fmt.Sprintf(`(service, revision) IN (SELECT service, revision FROM %s

@@ -125,7 +125,7 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 		decision := recommender.Decide(rules, &h)
 		if decision.Current != last.Current || decision.Recommended != last.Recommended || decision.Target != last.Target {
 			next := toAPI(service, rules, &decision, h.Now)
-			next.LastChange = sentence.LastChange(rules, &h, func() *tidemarkv1.Recommendation { return published })
+			next.LastChange = sentence.LastChange(&h, func() *tidemarkv1.Recommendation { return published })
 			published, p.recommendations = next, append(p.recommendations, next)
 		}
 		last = decision

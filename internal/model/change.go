@@ -1,8 +1,11 @@
 package model
 
 import (
+	"cmp"
 	"slices"
 	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -25,8 +28,21 @@ func LargestChange(from, to size.Size) (largest float64) {
 
 // ManifestSize returns the requests and limits that belong in the manifest of a service: the recommended ones, as far as they are
 // not withheld and max_change allows, and without temporary CPU. A manifest has the highest minimum of any hour, and no pin that ends.
+// Its memory covers the whole window, also where the pods have less.
 func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
-	r = Lasting(r)
+	requests, limits := allowedSize(Lasting(r))
+	requests.MemoryBytes = LastingMemory(r, requests.MemoryBytes, limits.MemoryBytes)
+	return requests, limits
+}
+
+// LastingMemory returns the memory request that takes the place of another in a size that stays for weeks. The limit may be 0.
+func LastingMemory(r *tidemarkv1.Recommendation, request, limit int64) int64 {
+	needed := r.GetManifestMemoryBytes()
+	return max(request, min(needed, cmp.Or(limit, needed)))
+}
+
+// allowedSize returns the size that may be set by hand.
+func allowedSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	requests, limits := SizeFromAPI(r.GetCurrent()), LimitsFromAPI(r.GetCurrentLimits())
 	if r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED {
 		return requests, limits
@@ -57,6 +73,30 @@ func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 		}
 	}
 	return requests, limits
+}
+
+// ForWholeWindow returns a recommendation as those should see it who set a size for weeks, beside an agent that keeps the memory request
+// near the usage. That is a copy if anything differs.
+func ForWholeWindow(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	if !r.GetHasInPlaceAgent() || r.GetManifestMemoryBytes() == 0 {
+		return r
+	}
+	r = proto.CloneOf(r)
+	r.Recommended.MemoryBytes = LastingMemory(r, r.GetRecommended().GetMemoryBytes(), r.GetRecommendedLimits().GetMemoryBytes())
+	asked, current := r.GetTarget().GetMemoryBytes(), r.GetCurrent().GetMemoryBytes()
+	target := LastingMemory(r, asked, r.GetTargetLimits().GetMemoryBytes())
+	if isHeld(r) || target == asked {
+		return r
+	}
+	r.Target.MemoryBytes = target
+	if cmp.Compare(target, current) != cmp.Compare(asked, current) { // The change has another direction now, and so another cause.
+		key := ResourceKey(size.Memory)
+		r.Adjustments = slices.DeleteFunc(r.Adjustments, func(a *tidemarkv1.Adjustment) bool { return a.GetResource() == key })
+		if target != current {
+			r.Adjustments = append(r.Adjustments, &tidemarkv1.Adjustment{Resource: key, Cause: reason.ManifestSize})
+		}
+	}
+	return r
 }
 
 func isHeld(r *tidemarkv1.Recommendation) bool {

@@ -80,14 +80,15 @@ func Adjustment(r *tidemarkv1.Recommendation, resource size.Resource) *tidemarkv
 	return nil
 }
 
-// BrakedSizes returns the current size and the target as the brake sees them: without a temporary change of CPU or one for a plan,
-// and with the replicas of groups. What one group gains does not make up for what another loses.
+// BrakedSizes returns the current size and the target as the brake sees them: without a temporary change of CPU, a routine one or one
+// for a plan, and with the replicas of groups. What one group gains does not make up for what another loses.
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
 	isSurge := r.GetLastingCpu() != nil && !HasReason(r, reason.FollowsLoad)
 	followsLoad := IsTemporary(r, size.CPU) && !isSurge
 	var isExempt [3]bool
 	for _, resource := range size.Resources {
-		isExempt[resource] = reason.IsPlanned(Adjustment(r, resource).GetCause())
+		cause := Adjustment(r, resource).GetCause()
+		isExempt[resource] = reason.IsPlanned(cause) || (resource == size.Memory && cause == reason.Routine)
 	}
 	isExempt[size.CPU] = isExempt[size.CPU] || followsLoad
 	r = Lasting(r)
@@ -116,6 +117,15 @@ func IsRejection(outcome tidemarkv1.ScalingOutcome) bool {
 // NextRelease is the constraint with which an agent reports that only new pods get a scale-down of memory, because it may not restart
 // the running ones. The outcome is a refusal, but nobody has to do anything.
 const NextRelease = "next release"
+
+// NotInPlace is the constraint with which an agent refuses a memory request that follows the usage, because that would take a restart.
+const NotInPlace = "resize in place"
+
+// IsRoutine reports whether a size has been reached by nothing but routine changes.
+func IsRoutine(p *tidemarkv1.SizePoint) bool {
+	isOther := func(c *tidemarkv1.ResourceChange) bool { return c.GetCause() != reason.Routine }
+	return len(p.GetChanges()) > 0 && !slices.ContainsFunc(p.GetChanges(), isOther)
+}
 
 // IsObjection reports whether an agent has refused a change or failed to make it, and not just left it to the NextRelease.
 func IsObjection(report *tidemarkv1.ScalingReport) bool {

@@ -22,6 +22,8 @@ type History struct {
 	Conflict      string               // names the workloads if several map to this service
 	// CausesUnknown says that the causes of changes cannot be stored or read. Temporary CPU would then pass for a person's raise.
 	CausesUnknown bool
+	// InPlaceRefused is when the service's agent could not change its memory in place, if that still counts. It is not from the tables.
+	InPlaceRefused time.Time
 }
 
 // LastArrival returns when the newest signal of any kind arrived.

@@ -225,7 +225,7 @@ func (v *vpaImport) addPolicy(c containerPolicy) error {
 	case "", "RequestsAndLimits":
 	case "RequestsOnly":
 		limits = recommender.LimitsKeep
-		v.notef("controlledValues: RequestsOnly becomes limits: keep, under which a limit still rises when it hurts, and moves with a request that it equals")
+		v.notef("controlledValues: RequestsOnly becomes limits: keep, under which a limit still rises when it hurts, and falls in a Guaranteed pod or with a heap that is a share of it")
 	default:
 		return fmt.Errorf("%s: controlledValues is %.40q: write RequestsAndLimits or RequestsOnly", c.Name, c.Values)
 	}

@@ -51,6 +51,8 @@ const (
 	CPUPeak            = "CPU_PEAK"
 	FollowsLoad        = "FOLLOWS_LOAD"
 	FollowsUsage       = "FOLLOWS_USAGE"
+	Routine            = "ROUTINE"
+	NotInPlace         = "NOT_IN_PLACE"
 	LimitAbovePeak     = "LIMIT_ABOVE_PEAK"
 	NotBurstable       = "NOT_BURSTABLE"
 	Asleep             = "ASLEEP"

@@ -46,7 +46,10 @@ func Made(changes ...Change) string { return finish(describeAll(past, changes)) 
 func Exported(r *tidemarkv1.Recommendation, c Change) string {
 	now := model.SizeFromAPI(cmp.Or(r.GetPartial(), model.Lasting(r).GetRecommended()))
 	isForOtherHours := model.HasReason(r, reason.ManifestSize) && c.To.Request != now.Get(c.Resource)
+	isForWholeWindow := c.Resource == size.Memory && c.To.Request == r.GetManifestMemoryBytes() && c.To.Request > now.MemoryBytes
 	switch c = c.Following(r); {
+	case isForWholeWindow && c.From.Limit == c.To.Limit:
+		c.Cause = &tidemarkv1.Reason{Message: "a manifest covers the peak of the whole memory window, and not only that of the last day"}
 	case isForOtherHours:
 		c.Cause = &tidemarkv1.Reason{Message: "a manifest has the minimums of all hours, and no pin that ends"}
 	case c.Cause == nil && c.direction() == up:

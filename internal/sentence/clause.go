@@ -59,6 +59,7 @@ var wordings = map[string]wording{
 	reason.NearCPULimit: {direction: up, isAboutLimit: true, plain: "it was about to be throttled"},
 	reason.CPUStarved:   {direction: up, plain: "it waited for CPU on a busy node"},
 	reason.CPUPeak:      {direction: up, isAboutLimit: true, plain: "it has short peaks that a lower limit throttles"},
+	reason.Routine:      {plain: "its request follows the usage"},
 	reason.CPUUsed:      {direction: up, plain: "its recent load needs that"},
 	reason.CPUThrottled: {direction: up, plain: "it was recently throttled"},
 	reason.LastingCPU:   {direction: up, plain: "it had that much before the surge"},

@@ -71,9 +71,9 @@ func withStoredCause(c Change, after *tidemarkv1.SizePoint, followed *tidemarkv1
 //
 // The words for its cause are in the recommendation that it has followed. Evaluations do not read old ones, so they come from the
 // published recommendation, which either is that one or has this change already. It is asked for only if there is a change.
-func LastChange(p *recommender.Policy, h *recommender.History, published func() *tidemarkv1.Recommendation) *tidemarkv1.LastChange {
+func LastChange(h *recommender.History, published func() *tidemarkv1.Recommendation) *tidemarkv1.LastChange {
 	i := len(h.Changes) - 1
-	for i > 0 && !isNotable(p, &h.Changes[i-1], &h.Changes[i]) {
+	for i > 0 && !isNotable(&h.Changes[i-1], &h.Changes[i]) {
 		i--
 	}
 	if i <= 0 {
@@ -96,19 +96,19 @@ func LastChange(p *recommender.Policy, h *recommender.History, published func() 
 	return &tidemarkv1.LastChange{ChangeTime: timestamppb.New(change.Time), Sentence: Made(changes...), Code: changes[0].Cause.GetCode()}
 }
 
-// isNotable leaves out the changes that happen all day: those of an autoscaler, and those of CPU that follows the load.
-func isNotable(p *recommender.Policy, before, after *recommender.Change) bool {
+// isNotable leaves out the changes that happen all day: those of an autoscaler, and the routine ones.
+func isNotable(before, after *recommender.Change) bool {
 	changes := func(r size.Resource) bool {
 		c := Change{Resource: r, From: follow.AmountOf(r, before.Size, before.Limits), To: follow.AmountOf(r, after.Size, after.Limits)}
 		return c.From != c.To && c.From.Request > 0 && c.direction() != 0
 	}
 	switch {
-	case changes(size.Memory), after.ReplicasCause != "":
+	case after.ReplicasCause != "":
 		return true
-	case slices.Contains([]string{reason.NeedsMoreCPU, reason.NeedsLessCPU, reason.CPUUsed}, after.CPUCause):
-		return !p.Traits().FollowsLoad
+	case after.MemoryCause != reason.Routine && changes(size.Memory):
+		return true
 	default:
-		return changes(size.CPU)
+		return after.CPUCause != reason.Routine && changes(size.CPU)
 	}
 }
 

@@ -96,7 +96,7 @@ func TestLastChangeOutlastsAnAutoscalerAndNamesNoLaterKill(t *testing.T) {
 		{Time: at.Add(2 * time.Hour), Size: size.Size{CPUMillis: 1000, MemoryBytes: 2 * gi, Replicas: 5}},
 	}}
 	after := func(published *tidemarkv1.Recommendation) *tidemarkv1.LastChange {
-		return sentence.LastChange(&recommender.Policy{}, h, func() *tidemarkv1.Recommendation { return published })
+		return sentence.LastChange(h, func() *tidemarkv1.Recommendation { return published })
 	}
 	first := after(rescue())
 	require.Equal(t, "Raised memory from 1Gi to 2Gi, because it was OOM-killed at 1Gi.", first.GetSentence())

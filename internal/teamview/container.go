@@ -73,24 +73,30 @@ type container struct {
 	isSidecar       bool
 	isUrgent        bool // it is short of something
 	hasTemporaryCPU bool
-	isInRoutineStep bool // its summary is about one of the many steps by which temporary CPU follows the load
+	followsUsage    bool // a request changes every day or more often
+	isInRoutineStep bool // its summary is about one of the many steps by which a request or temporary CPU follows the load
 }
 
 // newContainer leaves out what moves all the time: temporary CPU, and replicas that something else sets.
 func newContainer(whole *tidemarkv1.Recommendation) *container {
 	r, summary := model.Lasting(whole), whole.GetSummary()
+	recommended := newResources(r.GetRecommended(), r.GetRecommendedLimits())
+	if r.GetManifestMemoryBytes() > 0 { // Teams paste this into their manifests.
+		recommended.Requests.Memory = size.FormatMemory(model.LastingMemory(r, r.GetRecommended().GetMemoryBytes(), r.GetRecommendedLimits().GetMemoryBytes()))
+	}
 	c := &container{
 		containerStatus: containerStatus{
 			Name: r.GetWorkload().GetContainer(), Service: r.GetService(),
 			State: summary.GetState(), Reason: summary.GetCode(), Message: summary.GetSentence(), RescueBlocked: summary.GetRescueBlocked(),
 			Mode:        perResource{modeNames[r.GetModes().GetCpu()], modeNames[r.GetModes().GetMemory()]},
 			Current:     newResources(r.GetCurrent(), r.GetCurrentLimits()),
-			Recommended: newResources(r.GetRecommended(), r.GetRecommendedLimits()),
+			Recommended: recommended,
 			Estimate:    newResources(r.GetProvisional(), nil),
 		},
 		workload: r.GetWorkload(), killedAt: r.GetKilledMemoryBytes(), settings: teamSettingsOf(r), isUrgent: isUrgent(whole),
 		current: model.SizeFromAPI(r.GetCurrent()), wanted: model.SizeFromAPI(cmp.Or(r.GetProvisional(), r.GetRecommended())),
 		hasTemporaryCPU: whole.GetLastingCpu() != nil || model.HasReason(r, reason.FollowsLoad),
+		followsUsage:    model.HasReason(r, reason.FollowsUsage) || model.HasReason(r, reason.FollowsLoad),
 	}
 	_, c.isSidecar = model.MainService(r.GetService(), r.GetWorkload())
 	if !r.GetSizesReplicas() {
@@ -103,7 +109,8 @@ func newContainer(whole *tidemarkv1.Recommendation) *container {
 		c.Advice = append(c.Advice, advice{a.GetKind(), a.GetSetting(), a.GetSentence()})
 	}
 	if c.State == sentence.Resizing || c.State == sentence.Waiting {
-		c.isInRoutineStep = c.hasTemporaryCPU && !c.isUrgent && !model.HasChange(r)
+		changesOnlyTemporaryCPU := c.hasTemporaryCPU && !c.isUrgent && !model.HasChange(r)
+		c.isInRoutineStep = changesOnlyTemporaryCPU || model.HasReason(r, reason.Routine)
 	}
 	return c
 }
@@ -153,7 +160,9 @@ var amountInText = regexp.MustCompile(`\b[\d.]+ ?((m|[KMGT]iB?|cores?)\b|%)`)
 // differsNoticeably reports whether a person who reads what is shown would miss something.
 func (c *container) differsNoticeably(shown containerStatus) bool {
 	switch {
-	case c.Name != shown.Name, c.Service != shown.Service, c.Mode != shown.Mode, c.Current != shown.Current:
+	case c.Name != shown.Name, c.Service != shown.Service, c.Mode != shown.Mode:
+		return true
+	case c.Current != shown.Current && !c.hasOnlyDrifted(shown):
 		return true
 	case c.RescueBlocked != shown.RescueBlocked:
 		return true
@@ -178,6 +187,11 @@ func (c *container) differsNoticeably(shown containerStatus) bool {
 
 func hasSameWords(a, b string) bool {
 	return amountInText.ReplaceAllString(a, "") == amountInText.ReplaceAllString(b, "")
+}
+
+// hasOnlyDrifted reports whether the current size differs from what is shown by no more than small routine changes.
+func (c *container) hasOnlyDrifted(shown containerStatus) bool {
+	return c.followsUsage && c.LastChange == shown.LastChange && c.Current.isNear(shown.Current)
 }
 
 func (r resources) isNear(other resources) bool {

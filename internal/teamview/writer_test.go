@@ -129,12 +129,17 @@ func TestOnlyWhatAPersonWouldNoticeIsWritten(t *testing.T) {
 		"autoscaler": {func(r *r) { r.Current.Replicas, r.Recommended.Replicas = 9, 9 }, 0},
 		"live":       {func(r *r) { lend(r); r.Reasons = []*tidemarkv1.Reason{{Code: reason.FollowsLoad}} }, 0},
 		"surge":      {lend, 1},
-		"growth":     {func(r *r) { r.Recommended.CpuMillis = 600 }, 1},
-		"resize":     {func(r *r) { r.Current.CpuMillis = 1001 }, 1},
-		"mode":       {func(r *r) { r.Modes.Cpu = tidemarkv1.Mode_MODE_OFF }, 1},
-		"state":      {func(r *r) { r.Summary.State = "Held" }, 1},
-		"words":      {func(r *r) { r.Summary.Sentence = "It needs 800Mi." }, 1},
-		"advice":     {func(r *r) { r.Advice = []*tidemarkv1.Advice{{Kind: "HEAP", Setting: "-Xmx", Sentence: "Lower it."}} }, 1},
+		"routine": {func(r *r) {
+			r.Current.MemoryBytes, r.Summary.State = 4000<<20, "Resizing"
+			r.Reasons = []*tidemarkv1.Reason{{Code: reason.FollowsUsage}, {Code: reason.Routine}}
+		}, 0},
+		"day":    {func(r *r) { r.Recommended.MemoryBytes, r.ManifestMemoryBytes = 512<<20, 1<<30 }, 0},
+		"growth": {func(r *r) { r.Recommended.CpuMillis = 600 }, 1},
+		"resize": {func(r *r) { r.Current.CpuMillis = 1001 }, 1},
+		"mode":   {func(r *r) { r.Modes.Cpu = tidemarkv1.Mode_MODE_OFF }, 1},
+		"state":  {func(r *r) { r.Summary.State = "Held" }, 1},
+		"words":  {func(r *r) { r.Summary.Sentence = "It needs 800Mi." }, 1},
+		"advice": {func(r *r) { r.Advice = []*tidemarkv1.Advice{{Kind: "HEAP", Setting: "-Xmx", Sentence: "Lower it."}} }, 1},
 		"setting": {func(r *r) {
 			r.Recommended.CpuMillis, r.Labels = 510, map[string]string{string(labelname.OnWorkload) + "min-cpu": "510m"}
 		}, 1},

@@ -57,7 +57,7 @@
 <Card title="Resizes">
   {#snippet actions()}<Tabs label="Period" {tabs} />{/snippet}
   <Loaded query={listed}>
-    {#snippet children({ resizes, totalResizes, totalServices })}
+    {#snippet children({ resizes, totalResizes, totalServices, routineResizes })}
       {#if totalResizes === 0}
         <Empty title="No change in {period.text}">Resizes appear here whoever has made them.</Empty>
       {:else}
@@ -79,6 +79,11 @@
         <p class="padded divided small muted">
           {count(totalResizes, "change")} of {count(totalServices, "service")}.
           {#if totalResizes > resizes.length}Only the newest {resizes.length} are listed.{/if}
+        </p>
+      {/if}
+      {#if routineResizes > 0}
+        <p class="padded divided small muted">
+          The list leaves out {count(routineResizes, "routine change")} by which requests follow the usage.
         </p>
       {/if}
     {/snippet}

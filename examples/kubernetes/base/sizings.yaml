@@ -115,7 +115,9 @@ spec:
                             type: integer
                             format: int32
                       recommended:
-                        description: What they should have. Under the mode enforce, Tidemark applies it.
+                        description: >-
+                          What they should have in a manifest. Under the mode enforce, Tidemark applies it, or a lower memory
+                          request that follows the usage.
                         type: object
                         properties:
                           requests:

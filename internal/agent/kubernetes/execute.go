@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -55,7 +56,7 @@ func (s *step) execute(ctx context.Context, action plan.Decision) (int, error) {
 		s.actuator.createEvent(ctx, s.Workload, plan.NodeFull, "container "+s.Container+": "+action.Notice)
 	}
 	if len(action.Writes) > 0 {
-		s.actuator.record(ctx, s.Workload, action.Event, action.Describe(s.Container, s.Recommendation))
+		s.actuator.record(ctx, s.Workload, action.EventFor(cmp.Or(s.Admitted, s.Recommendation)), action.Describe(s.Container, s.Recommendation))
 		s.count(&action)
 	}
 	return len(action.Writes), nil

@@ -181,7 +181,7 @@ func (p *newPod) place(ctx context.Context) placement {
 	if !mayPreempt && len(boosted) == 0 {
 		return placement{}
 	}
-	constraints, pod := p.readConstraints(ctx, boosted), p.pod.DeepCopy()
+	constraints, pod := p.readConstraints(ctx), p.pod.DeepCopy()
 	if constraints.Err != nil {
 		p.actuator.Logger.DebugContext(ctx, "a pod starts without its boost", "workload", w.String(), "error", constraints.Err)
 	}
@@ -275,8 +275,8 @@ func (p *newPod) containersToBoost(ctx context.Context) (names []string) {
 	return names
 }
 
-// readConstraints returns the nodes, the pod's volumes, and what limits a boost. If the nodes are late, they are those of the last list.
-func (p *newPod) readConstraints(ctx context.Context, boosted []string) plan.Constraints {
+// readConstraints returns the nodes, the pod's volumes, and what limits its size. If the nodes are late, they are those of the last list.
+func (p *newPod) readConstraints(ctx context.Context) plan.Constraints {
 	w := p.workload
 	nodes := p.nodeReads.start(ctx, "nodes", p.readsDue, func(ctx context.Context) ([]corev1.Node, error) {
 		return p.nodes.get(ctx, p.actuator.Client, p.nodes.lifetimeForNewPod(), nil)
@@ -288,17 +288,14 @@ func (p *newPod) readConstraints(ctx context.Context, boosted []string) plan.Con
 			return volume, err
 		})
 	}
-	var found plan.Constraints
-	if len(boosted) > 0 {
-		limits, err := p.limitReads.start(ctx, keyOf(w), p.readsDue, func(ctx context.Context) (plan.Constraints, error) {
-			s := p.stepFor(plan.Service{Workload: w})
-			s.Constraints = &plan.Constraints{}
-			err := s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readVerticalAutoscaler)
-			return *s.Constraints, err
-		}).wait(ctx)
-		found, found.Err = limits, err
-	}
-	_, err := nodes.wait(ctx)
+	found, err := p.limitReads.start(ctx, keyOf(w), p.readsDue, func(ctx context.Context) (plan.Constraints, error) {
+		s := p.stepFor(plan.Service{Workload: w})
+		s.Constraints = &plan.Constraints{}
+		err := s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readVerticalAutoscaler)
+		return *s.Constraints, err
+	}).wait(ctx)
+	found.Err = err
+	_, err = nodes.wait(ctx)
 	found.Nodes, found.Err = p.nodes.latest().items, cmp.Or(found.Err, err)
 	found.Volumes = map[string]plan.Volume{}
 	for claim, read := range volumes {

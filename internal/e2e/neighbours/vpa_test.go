@@ -121,6 +121,7 @@ func TestUpdaterResizesInPlace(t *testing.T) {
 	l := startVPA(t, "StatefulSet", "InPlaceOrRecreate")
 	before := podUIDs(l)
 	resize(l, size.Size{CPUMillis: 1500, MemoryBytes: 2 * gib}, "1500m 2Gi")
+	l.SetPolicy("", "limits: ratio")
 	resize(l, size.Size{CPUMillis: 500, MemoryBytes: gib / 2}, "500m 512Mi")
 	require.Equal(t, before, podUIDs(l))
 }
@@ -199,6 +200,7 @@ func TestOutageOfTheServerWithdrawsAChange(t *testing.T) {
 			assert.Equal(c, memory, container.Target.Memory().String())
 		})
 	}
+	l.SetPolicy("", "limits: ratio")
 	l.Advise(relaytest.Service, size.Size{MemoryBytes: gib / 2})
 	await("512Mi")
 	l.Stack.Stop()

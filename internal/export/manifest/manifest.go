@@ -82,9 +82,13 @@ func NewEntries(recommendations []*tidemarkv1.Recommendation) (entries []Entry) 
 		main, _ := model.MainService(r.GetService(), r.GetWorkload())
 		requests, limits := model.ManifestSize(r)
 		lasting := model.Lasting(r)
-		if r.GetPlanned() != nil { // What is recommended for this minute is no goal for a manifest.
+		switch { // What is recommended for this minute or for this day is no goal for a manifest.
+		case r.GetPlanned() != nil:
 			lasting = proto.CloneOf(lasting)
 			lasting.Recommended, lasting.RecommendedLimits, lasting.Partial = model.SizeToAPI(requests), model.LimitsToAPI(limits), nil
+		case r.GetManifestMemoryBytes() > 0:
+			lasting = proto.CloneOf(lasting)
+			lasting.Recommended.MemoryBytes = model.LastingMemory(r, r.GetRecommended().GetMemoryBytes(), limits.MemoryBytes)
 		}
 		entries = append(entries, Entry{Recommendation: lasting, Requests: requests, Limits: limits, published: r, mainContainer: containers[main]})
 	}
@@ -245,7 +249,7 @@ func (e Entry) holdsOf(r size.Resource) (messages []string) {
 // otherReasons returns the messages that may be about any resource, unless the sentence of a change has said that.
 func (e Entry) otherReasons() (messages []string) {
 	for _, why := range e.GetReasons() {
-		if why.GetCode() == reason.NoAgent {
+		if why.GetCode() == reason.NoAgent || why.GetCode() == reason.Routine {
 			continue // An export takes the place of an agent.
 		}
 		isCause := slices.ContainsFunc(e.GetCauses(), func(c *tidemarkv1.Cause) bool { return c.GetReason().GetCode() == why.GetCode() })

@@ -121,6 +121,9 @@ func (u *update) changeOf(r size.Resource, written sizing.Amount, isEmpty bool) 
 	if c.Limit > 0 {
 		needsRequest = true // Kubernetes takes the limit for a missing request, which would then change with it.
 	}
+	if written.Limit > request && e.GetLastChange() != nil {
+		needsRequest = true // An agent may have lowered the request alone, and the next release would undo that.
+	}
 	if needsRequest && request != written.Request {
 		c.Request = request
 	}

@@ -153,8 +153,8 @@ func (c *container) step(d dimension) (step, error) {
 		return s, fmt.Errorf("%s is at its limit, which controlledValues RequestsOnly does not raise", d)
 	case keepsLimit && limit > 0:
 		s.to = min(s.to, limit)
-	case !s.isRaise() && limit > s.from && d.of(r.GetTargetLimits()) >= limit:
-		// The recommender has judged the request alone. A lower limit would throttle, which raises both again.
+	case !s.isRaise() && limit > 0 && d.of(r.GetTargetLimits()) >= limit:
+		// The recommender has judged the request alone. A lower limit would throttle or kill, which raises both again.
 		return s, fmt.Errorf("VPA would lower the %s limit with the request, but the policy keeps it: "+
 			"write `limits: ratio` in the policy, or set controlledValues to RequestsOnly", d)
 	}

@@ -153,6 +153,8 @@ func TestAdoptionCarriesAPendingChangeToItsEnd(t *testing.T) {
 	l.await("db: cpu=1 memory=2Gi", sidecar)
 
 	l.Advise(relaytest.Service, size.Size{MemoryBytes: gib / 2})
+	l.AwaitReport("REFUSED", "VPA would lower the memory limit")
+	l.SetPolicy("", "limits: ratio")
 	l.await("db: cpu=1 memory=512Mi<=512Mi", sidecar)
 	l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {
 		assert.True(t, r.GetScalingReport().GetNotStarted())

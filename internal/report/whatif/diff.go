@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -55,7 +57,11 @@ type Histories interface {
 }
 
 // Comparison is two policy files.
-type Comparison struct{ Before, After *policy.Set }
+type Comparison struct {
+	Before, After *policy.Set
+	// AddAgentFacts, if set, adds to a history what the service's agent can do.
+	AddAgentFacts func(service string, h *model.History)
+}
 
 // Affects reports whether a service gets other rules.
 func (c Comparison) Affects(service string, workload *tidemarkv1.Workload, labels map[string]string) bool {
@@ -76,6 +82,9 @@ func (c Comparison) Decide(ctx context.Context, tables Histories, services []str
 	for _, service := range slices.Sorted(maps.Keys(histories)) {
 		history := histories[service]
 		model.AddFacts(history)
+		if c.AddAgentFacts != nil {
+			c.AddAgentFacts(service, history)
+		}
 		old, wasShort := lastingSize(c.Before, service, history)
 		got, isShort := lastingSize(c.After, service, history)
 		changes = append(changes, &tidemarkv1.PolicyChange{
@@ -94,7 +103,11 @@ func Compare(ctx context.Context, db *clickhouse.DB, before, after *policy.Set, 
 		return nil, err
 	}
 	services = slices.DeleteFunc(services, func(s model.Service) bool { return !s.Exists() })
-	diff, comparison := &Diff{Services: len(services)}, Comparison{before, after}
+	addAgentFacts, err := readAgentFacts(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	diff, comparison := &Diff{Services: len(services)}, Comparison{before, after, addAgentFacts}
 	var affected []string
 	for _, service := range services {
 		if comparison.Affects(service.Name, service.Workload, service.Labels) {
@@ -111,6 +124,19 @@ func Compare(ctx context.Context, db *clickhouse.DB, before, after *policy.Set, 
 	}
 	diff.sort()
 	return diff, nil
+}
+
+// readAgentFacts returns what the stored recommendations say about agents. Only a server knows the agent of a service whose memory request
+// does not follow the usage yet.
+func readAgentFacts(ctx context.Context, db *clickhouse.DB) (func(string, *model.History), error) {
+	hasInPlaceAgent := map[string]bool{}
+	err := db.Recommendations(ctx, func(record model.Record) {
+		var r tidemarkv1.Recommendation
+		if proto.Unmarshal(record.Encoded, &r) == nil && r.GetHasInPlaceAgent() {
+			hasInPlaceAgent[r.GetService()] = true
+		}
+	})
+	return func(service string, h *model.History) { h.HasInPlaceAgent = hasInPlaceAgent[service] }, err
 }
 
 // Ask is like Compare, but a server makes the comparison. Progress counts all its services.

@@ -627,6 +627,13 @@ type Recommendation struct {
 	LastChange *LastChange `protobuf:"bytes,40,opt,name=last_change,json=lastChange,proto3" json:"last_change,omitempty"`
 	// Present while releases still run beside a later one that needs more memory than they do.
 	EarlierReleases *EarlierReleases `protobuf:"bytes,41,opt,name=earlier_releases,json=earlierReleases,proto3" json:"earlier_releases,omitempty"`
+	// The least memory request for a size that stays for weeks, such as one in a manifest. It is 0 unless the request in `recommended`
+	// follows the usage of the last day.
+	ManifestMemoryBytes int64 `protobuf:"varint,42,opt,name=manifest_memory_bytes,json=manifestMemoryBytes,proto3" json:"manifest_memory_bytes,omitempty"`
+	// An agent keeps that request up to date. A watch without `heeds_needs_restart` is then sent `manifest_memory_bytes` in its place.
+	HasInPlaceAgent bool `protobuf:"varint,43,opt,name=has_in_place_agent,json=hasInPlaceAgent,proto3" json:"has_in_place_agent,omitempty"`
+	// When an agent last found that it cannot change the memory request in place. Absent unless that was within 30 days.
+	InPlaceRefuseTime *timestamppb.Timestamp `protobuf:"bytes,44,opt,name=in_place_refuse_time,json=inPlaceRefuseTime,proto3" json:"in_place_refuse_time,omitempty"`
 	// What the service's owner could change to free more than `recommended` does.
 	Advice        []*Advice `protobuf:"bytes,45,rep,name=advice,proto3" json:"advice,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -946,6 +953,27 @@ func (x *Recommendation) GetLastChange() *LastChange {
 func (x *Recommendation) GetEarlierReleases() *EarlierReleases {
 	if x != nil {
 		return x.EarlierReleases
+	}
+	return nil
+}
+
+func (x *Recommendation) GetManifestMemoryBytes() int64 {
+	if x != nil {
+		return x.ManifestMemoryBytes
+	}
+	return 0
+}
+
+func (x *Recommendation) GetHasInPlaceAgent() bool {
+	if x != nil {
+		return x.HasInPlaceAgent
+	}
+	return false
+}
+
+func (x *Recommendation) GetInPlaceRefuseTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.InPlaceRefuseTime
 	}
 	return nil
 }
@@ -2295,7 +2323,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xba\x11\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xe8\x12\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -2342,7 +2370,10 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x06causes\x18' \x03(\v2\x12.tidemark.v1.CauseR\x06causes\x128\n" +
 	"\vlast_change\x18( \x01(\v2\x17.tidemark.v1.LastChangeR\n" +
 	"lastChange\x12G\n" +
-	"\x10earlier_releases\x18) \x01(\v2\x1c.tidemark.v1.EarlierReleasesR\x0fearlierReleases\x12+\n" +
+	"\x10earlier_releases\x18) \x01(\v2\x1c.tidemark.v1.EarlierReleasesR\x0fearlierReleases\x122\n" +
+	"\x15manifest_memory_bytes\x18* \x01(\x03R\x13manifestMemoryBytes\x12+\n" +
+	"\x12has_in_place_agent\x18+ \x01(\bR\x0fhasInPlaceAgent\x12K\n" +
+	"\x14in_place_refuse_time\x18, \x01(\v2\x1a.google.protobuf.TimestampR\x11inPlaceRefuseTime\x12+\n" +
 	"\x06advice\x18- \x03(\v2\x13.tidemark.v1.AdviceR\x06advice\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -2562,35 +2593,36 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	12, // 28: tidemark.v1.Recommendation.causes:type_name -> tidemark.v1.Cause
 	13, // 29: tidemark.v1.Recommendation.last_change:type_name -> tidemark.v1.LastChange
 	10, // 30: tidemark.v1.Recommendation.earlier_releases:type_name -> tidemark.v1.EarlierReleases
-	9,  // 31: tidemark.v1.Recommendation.advice:type_name -> tidemark.v1.Advice
-	22, // 32: tidemark.v1.Cause.reason:type_name -> tidemark.v1.Reason
-	22, // 33: tidemark.v1.Cause.obstacle:type_name -> tidemark.v1.Reason
-	28, // 34: tidemark.v1.LastChange.change_time:type_name -> google.protobuf.Timestamp
-	0,  // 35: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
-	0,  // 36: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
-	5,  // 37: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
-	6,  // 38: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
-	5,  // 39: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
-	5,  // 40: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
-	17, // 41: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
-	17, // 42: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
-	17, // 43: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
-	29, // 44: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
-	22, // 45: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
-	28, // 46: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
-	5,  // 47: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	5,  // 48: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	5,  // 49: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	28, // 50: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	4,  // 51: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	28, // 52: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	26, // 53: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	25, // 54: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
-	55, // [55:55] is the sub-list for method output_type
-	55, // [55:55] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	28, // 31: tidemark.v1.Recommendation.in_place_refuse_time:type_name -> google.protobuf.Timestamp
+	9,  // 32: tidemark.v1.Recommendation.advice:type_name -> tidemark.v1.Advice
+	22, // 33: tidemark.v1.Cause.reason:type_name -> tidemark.v1.Reason
+	22, // 34: tidemark.v1.Cause.obstacle:type_name -> tidemark.v1.Reason
+	28, // 35: tidemark.v1.LastChange.change_time:type_name -> google.protobuf.Timestamp
+	0,  // 36: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
+	0,  // 37: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
+	5,  // 38: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
+	6,  // 39: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
+	5,  // 40: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
+	5,  // 41: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
+	17, // 42: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
+	17, // 43: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
+	17, // 44: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
+	29, // 45: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
+	22, // 46: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
+	28, // 47: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
+	5,  // 48: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	5,  // 49: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	5,  // 50: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	28, // 51: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	4,  // 52: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	28, // 53: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	26, // 54: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	25, // 55: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	56, // [56:56] is the sub-list for method output_type
+	56, // [56:56] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }

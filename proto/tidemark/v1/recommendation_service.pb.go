@@ -842,9 +842,12 @@ type WatchRecommendationsRequest struct {
 	OnlyObserves bool `protobuf:"varint,6,opt,name=only_observes,json=onlyObserves,proto3" json:"only_observes,omitempty"`
 	// Where the client applies targets. Without it, the client counts as the agent of all that its filter selects. It does not change
 	// what is sent, but a pending change that no watch covers has the reason NO_AGENT.
-	Coverage      *Coverage `protobuf:"bytes,7,opt,name=coverage,proto3" json:"coverage,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Coverage *Coverage `protobuf:"bytes,7,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	// The client changes the memory of running pods in place, and sets requests and limits separately. Within its coverage, a memory
+	// request may then follow the usage of the last day.
+	ResizesInPlace bool `protobuf:"varint,8,opt,name=resizes_in_place,json=resizesInPlace,proto3" json:"resizes_in_place,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WatchRecommendationsRequest) Reset() {
@@ -924,6 +927,13 @@ func (x *WatchRecommendationsRequest) GetCoverage() *Coverage {
 		return x.Coverage
 	}
 	return nil
+}
+
+func (x *WatchRecommendationsRequest) GetResizesInPlace() bool {
+	if x != nil {
+		return x.ResizesInPlace
+	}
+	return false
 }
 
 // Coverage says where an agent applies targets. The empty message means nowhere.
@@ -2007,7 +2017,7 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"page_token\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\tpageToken\"\x8c\x01\n" +
 	"\x1bListRecommendationsResponse\x12E\n" +
 	"\x0frecommendations\x18\x01 \x03(\v2\x1b.tidemark.v1.RecommendationR\x0frecommendations\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xd6\x02\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x80\x03\n" +
 	"\x1bWatchRecommendationsRequest\x12+\n" +
 	"\x06filter\x18\x01 \x01(\v2\x13.tidemark.v1.FilterR\x06filter\x12+\n" +
 	"\fresume_token\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\vresumeToken\x12!\n" +
@@ -2015,7 +2025,8 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\x13heeds_needs_restart\x18\x04 \x01(\bR\x11heedsNeedsRestart\x122\n" +
 	"\x15applies_temporary_cpu\x18\x05 \x01(\bR\x13appliesTemporaryCpu\x12#\n" +
 	"\ronly_observes\x18\x06 \x01(\bR\fonlyObserves\x121\n" +
-	"\bcoverage\x18\a \x01(\v2\x15.tidemark.v1.CoverageR\bcoverage\"\x87\x01\n" +
+	"\bcoverage\x18\a \x01(\v2\x15.tidemark.v1.CoverageR\bcoverage\x12(\n" +
+	"\x10resizes_in_place\x18\b \x01(\bR\x0eresizesInPlace\"\x87\x01\n" +
 	"\bCoverage\x12\"\n" +
 	"\acluster\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\acluster\x12%\n" +
 	"\x0eall_namespaces\x18\x02 \x01(\bR\rallNamespaces\x120\n" +

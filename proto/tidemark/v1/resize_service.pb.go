@@ -96,8 +96,10 @@ type ListResizesResponse struct {
 	TotalResizes  int32                  `protobuf:"varint,2,opt,name=total_resizes,json=totalResizes,proto3" json:"total_resizes,omitempty"`
 	TotalServices int32                  `protobuf:"varint,3,opt,name=total_services,json=totalServices,proto3" json:"total_services,omitempty"`
 	StartTime     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The further changes that only follow the load or the usage, with the cause ROUTINE. GetHistory has them.
+	RoutineResizes int32 `protobuf:"varint,5,opt,name=routine_resizes,json=routineResizes,proto3" json:"routine_resizes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListResizesResponse) Reset() {
@@ -156,6 +158,13 @@ func (x *ListResizesResponse) GetStartTime() *timestamppb.Timestamp {
 		return x.StartTime
 	}
 	return nil
+}
+
+func (x *ListResizesResponse) GetRoutineResizes() int32 {
+	if x != nil {
+		return x.RoutineResizes
+	}
+	return 0
 }
 
 // Resize is one change of size.
@@ -239,13 +248,14 @@ const file_tidemark_v1_resize_service_proto_rawDesc = "" +
 	"\x06period\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x10\xbaH\r\xaa\x01\n" +
 	"\"\x04\b\x80\x98*2\x02\b<R\x06period\x12(\n" +
 	"\vmax_resizes\x18\x03 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\n" +
-	"maxResizes\"\xcb\x01\n" +
+	"maxResizes\"\xf4\x01\n" +
 	"\x13ListResizesResponse\x12-\n" +
 	"\aresizes\x18\x01 \x03(\v2\x13.tidemark.v1.ResizeR\aresizes\x12#\n" +
 	"\rtotal_resizes\x18\x02 \x01(\x05R\ftotalResizes\x12%\n" +
 	"\x0etotal_services\x18\x03 \x01(\x05R\rtotalServices\x129\n" +
 	"\n" +
-	"start_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\"\xaf\x01\n" +
+	"start_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x12'\n" +
+	"\x0froutine_resizes\x18\x05 \x01(\x05R\x0eroutineResizes\"\xaf\x01\n" +
 	"\x06Resize\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12.\n" +
 	"\x06before\x18\x02 \x01(\v2\x16.tidemark.v1.SizePointR\x06before\x12,\n" +

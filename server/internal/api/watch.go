@@ -89,6 +89,9 @@ func safeFor(client *tidemarkv1.WatchRecommendationsRequest, r *tidemarkv1.Recom
 	if r.GetNeedsRestart() {
 		r = withoutRestart(r)
 	}
+	if !client.GetResizesInPlace() {
+		r = model.ForWholeWindow(r)
+	}
 	return r
 }
 

@@ -7,7 +7,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -25,6 +24,9 @@ const (
 	restartTime = 2 * time.Minute
 	// reconnectTime is how long agents may take to find a server that has just begun to lead.
 	reconnectTime = time.Minute
+	// outageTime is how long memory requests go on following the usage without their agent. Otherwise each outage would raise all of
+	// them to the peak of the whole window, and its end would lower them again.
+	outageTime = time.Hour
 	// maxRemembered is the number of different watches above which those that end are forgotten at once.
 	maxRemembered = 1000
 )
@@ -35,6 +37,7 @@ type Agents struct {
 
 	mu         sync.Mutex
 	watches    map[[sha256.Size]byte]*watch // by their scope, filter and coverage
+	departed   []*watch                     // those that resized in place, and have ended within outageTime
 	began      time.Time                    // of the first review
 	isComplete bool                         // all agents have had the time to connect
 	reviewed   int64                        // the newest revision that Review has compared with the present watches
@@ -49,7 +52,7 @@ type watch struct {
 	streams    int      // that are open
 	ended      time.Time
 
-	sizesNewPods bool // as the Kubernetes agent does
+	sizesNewPods, resizesInPlace bool // as the Kubernetes agent does
 }
 
 // New returns a set without agents for the services of a state.
@@ -70,14 +73,14 @@ func (a *Agents) Add(ctx context.Context, request *tidemarkv1.WatchRecommendatio
 	coverage := cmp.Or(request.GetCoverage(), &tidemarkv1.Coverage{AllNamespaces: true})
 	// A client that only heeds needs_restart may do so by restarting the replicas.
 	sizesNewPods := request.GetHeedsNeedsRestart() && request.GetAppliesTemporaryCpu()
-	key := sha256.Sum256(fmt.Appendf(nil, "%s\n%s\n%s\n%t", tenants.ID(), selection, coverage, sizesNewPods))
+	key := sha256.Sum256(fmt.Appendf(nil, "%s\n%s\n%s\n%t %t", tenants.ID(), selection, coverage, sizesNewPods, request.GetResizesInPlace()))
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	w := a.watches[key]
 	if w == nil {
 		w = &watch{filter: filter, tenants: tenants, coverage: coverage, namespaces: slices.Sorted(slices.Values(coverage.GetNamespaces()))}
-		w.sizesNewPods = sizesNewPods
+		w.sizesNewPods, w.resizesInPlace = sizesNewPods, request.GetResizesInPlace()
 		a.watches[key], a.reviewed = w, 0
 	}
 	w.streams++
@@ -156,6 +159,22 @@ func (a *Agents) SizesNewPods(r *tidemarkv1.Recommendation) bool {
 	return !a.isComplete && isAwaited
 }
 
+// ResizesInPlace reports whether a service has an agent that changes the memory of its pods in place. It reads what WhyUnserved does. A
+// service that counts on one keeps it for outageTime after the end of its watch, and after the server has begun to lead.
+func (a *Agents) ResizesInPlace(r *tidemarkv1.Recommendation) bool {
+	countsOnIt := a.state.HasInPlaceAgent(r.GetService())
+	resizes := func(w *watch) bool { return w.resizesInPlace && w.coversNamespace(r) && w.filter.Watches(r) }
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, w := range a.watches {
+		if resizes(w) {
+			return true
+		}
+	}
+	isNewLeader := a.began.IsZero() || time.Since(a.began) < outageTime
+	return countsOnIt && (isNewLeader || slices.ContainsFunc(a.departed, resizes))
+}
+
 // Review returns the services whose recommendations are wrong about their agent, and need an evaluation. The leader calls it every
 // few seconds.
 func (a *Agents) Review() (outdated []string) {
@@ -180,7 +199,16 @@ func (a *Agents) beginReview(newest int64) (reviewed int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	count, wasComplete := len(a.watches), a.isComplete
-	maps.DeleteFunc(a.watches, func(_ [sha256.Size]byte, w *watch) bool { return w.streams == 0 && time.Since(w.ended) > restartTime })
+	for key, w := range a.watches {
+		if w.streams > 0 || time.Since(w.ended) <= restartTime {
+			continue
+		}
+		delete(a.watches, key)
+		if w.resizesInPlace && len(a.departed) < maxRemembered {
+			a.departed = append(a.departed, w)
+		}
+	}
+	a.departed = slices.DeleteFunc(a.departed, func(w *watch) bool { return time.Since(w.ended) > outageTime })
 	a.began = cmp.Or(a.began, time.Now())
 	a.isComplete = time.Since(a.began) >= reconnectTime
 	if len(a.watches) == count && a.isComplete == wasComplete {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -96,13 +97,15 @@ func (f *feed) add(r clickhouse.Revision) {
 		service = &announced{}
 		f.services[r.Service] = service
 	}
-	if made, ok := service.applied(&r); ok {
+	if made, ok := service.applied(&r); ok && !isRoutine(made.Codes) {
 		f.applied.add(made)
 	}
-	if service.update(&r) {
+	if service.update(&r) && !isRoutine(r.Codes) {
 		f.news.add(r)
 	}
 }
+
+func isRoutine(codes string) bool { return slices.Contains(strings.Fields(codes), reason.Routine) }
 
 // latest returns the visible changes of the last day, the newest first.
 func (l *changeList) latest(visible *scope.Scope, most int) (changes []*tidemarkv1.PastRecommendation) {

@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/policy"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	"github.com/tidemark-project/tidemark/internal/sentence"
@@ -59,6 +60,8 @@ type Service struct {
 	ListOverrides api.ListOverrides
 	// Overrides, if set, has the pins, which explain changes that have no stored cause.
 	Overrides *override.Store
+	// AddAgentFacts, if set, adds to a history what the service's agent can do.
+	AddAgentFacts func(service string, h *model.History)
 
 	tables              Tables
 	state               *state.State
@@ -272,13 +275,18 @@ func (s *Service) addRecommendationsAndReports(q query, records []*tidemarkv1.Re
 	slices.SortStableFunc(records, func(a, b *tidemarkv1.Recommendation) int { return cmp.Compare(a.GetRevision(), b.GetRevision()) })
 	var all []*tidemarkv1.PastRecommendation
 	var reports []*tidemarkv1.ScalingReport
+	isRoutine := map[int64]bool{} // by revision
 	for i, record := range records {
 		if i+1 == len(records) || records[i+1].GetRevision() > max(record.GetRevision(), q.start.UnixMicro()) {
 			all = append(all, toPast(record, q.end))
 		}
+		isRoutine[record.GetRevision()] = model.HasReason(record, reason.Routine)
 		report := model.AsReported(record.GetScalingReport())
 		if report.GetFollowUp() {
 			continue // It is about no change.
+		}
+		if isRoutine[report.GetRevision()] && !model.IsRejection(report.GetOutcome()) && report.GetMovedReplica() == "" {
+			continue
 		}
 		if at := report.GetReportTime().AsTime(); !at.Before(q.start) && !at.After(q.horizon) {
 			reports = append(reports, report)

@@ -29,7 +29,7 @@ const (
 	maxResizedServices = 10_000
 )
 
-// ListResizes returns the newest changes of size of the services that a pattern matches.
+// ListResizes returns the newest changes of size of the services that a pattern matches. It only counts the routine ones.
 func (s *Service) ListResizes(ctx context.Context, request *tidemarkv1.ListResizesRequest) (*tidemarkv1.ListResizesResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -52,7 +52,9 @@ func (s *Service) ListResizes(ctx context.Context, request *tidemarkv1.ListResiz
 			return nil, err
 		}
 		for _, service := range batch {
-			resizes := s.resizesIn(q, service, histories[service])
+			all := s.resizesIn(q, service, histories[service])
+			resizes := slices.DeleteFunc(all, func(r *tidemarkv1.Resize) bool { return model.IsRoutine(r.GetAfter()) })
+			response.RoutineResizes += int32(len(all) - len(resizes))
 			if len(resizes) == 0 {
 				continue
 			}

@@ -60,6 +60,9 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 		return nil, err
 	}
 	model.AddFacts(h)
+	if s.AddAgentFacts != nil {
+		s.AddAgentFacts(service, h)
+	}
 	window := max(recommender.Window, requested.Traits().MemoryWindow, inForce.Traits().MemoryWindow)
 	fork, err := whatif.ReadFork(ctx, s.tables, service, h.History, cmp.Or(request.GetPeriod().AsDuration(), recommender.Window), window)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/page"
 )
@@ -47,20 +48,34 @@ func thin[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Times
 	return kept
 }
 
-// thinSteps thins a step line. It also keeps the last size of each interval, as a short peak would else seem to last.
-func thinSteps[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Timestamp, sizeOf func(M) *tidemarkv1.Size) []M {
-	return thin(q, items, timeOf,
+// thinSteps thins a step line. It also keeps the last size of each interval, as a short peak would else seem to last. Among routine
+// changes, it keeps one of each interval that is not.
+func thinSteps[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Timestamp, sizeOf func(M) *tidemarkv1.Size, isRoutine func(M) bool) []M {
+	measures := []func(M) int64{
 		func(item M) int64 { return int64(sizeOf(item).GetCpuMillis()) },
 		func(item M) int64 { return sizeOf(item).GetMemoryBytes() },
-		func(item M) int64 { return timeOf(item).AsTime().UnixMicro() })
+		func(item M) int64 { return timeOf(item).AsTime().UnixMicro() },
+	}
+	if slices.ContainsFunc(items, isRoutine) {
+		measures = append(measures, func(item M) int64 {
+			if isRoutine(item) {
+				return 0
+			}
+			return 1
+		})
+	}
+	return thin(q, items, timeOf, measures...)
 }
 
 func thinSizes(q query, sizes []*tidemarkv1.SizePoint) []*tidemarkv1.SizePoint {
-	return thinSteps(q, sizes, (*tidemarkv1.SizePoint).GetChangeTime, (*tidemarkv1.SizePoint).GetSize)
+	return thinSteps(q, sizes, (*tidemarkv1.SizePoint).GetChangeTime, (*tidemarkv1.SizePoint).GetSize, model.IsRoutine)
 }
 
 func thinRecommendations(q query, all []*tidemarkv1.PastRecommendation) []*tidemarkv1.PastRecommendation {
-	return thinSteps(q, all, (*tidemarkv1.PastRecommendation).GetChangeTime, (*tidemarkv1.PastRecommendation).GetRecommended)
+	isRoutine := func(r *tidemarkv1.PastRecommendation) bool {
+		return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == reason.Routine })
+	}
+	return thinSteps(q, all, (*tidemarkv1.PastRecommendation).GetChangeTime, (*tidemarkv1.PastRecommendation).GetRecommended, isRoutine)
 }
 
 // thinReports prefers moves, and then refusals and failures.

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
@@ -29,6 +30,9 @@ type Tables interface {
 // Service implements OverviewService.
 type Service struct {
 	tidemarkv1.UnsafeOverviewServiceServer
+
+	// AddAgentFacts, if set, adds to a history what the service's agent can do.
+	AddAgentFacts func(service string, h *model.History)
 
 	tables    Tables
 	state     *state.State

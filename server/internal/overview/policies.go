@@ -63,7 +63,7 @@ func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicy
 	if more {
 		response.NextPageToken = services[len(services)-1].GetService()
 	}
-	comparison := whatif.Comparison{Before: before, After: after}
+	comparison := whatif.Comparison{Before: before, After: after, AddAgentFacts: s.AddAgentFacts}
 	var affected []string
 	for _, r := range services {
 		if comparison.Affects(r.GetService(), r.GetWorkload(), r.GetLabels()) {

@@ -518,6 +518,14 @@ func (s *State) HasReason(service, code string) bool {
 	return r.exists() && r.summary.HasReason(code)
 }
 
+// HasInPlaceAgent reports whether the latest recommendation of a service counts on an agent that resizes it in place.
+func (s *State) HasInPlaceAgent(service string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.records[service]
+	return r.exists() && r.summary.HasInPlaceAgent
+}
+
 func (r *record) exists() bool { return r != nil && !r.deleted }
 
 // HasSeen reports whether the latest evaluation of a service took into account what had arrived by then.

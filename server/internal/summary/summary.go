@@ -30,6 +30,7 @@ type Summary struct {
 	State                tidemarkv1.RecommendationState
 	Evictor              string // the node autoscaler that may evict its pods, if its policy lets no agent do that
 	HasGroups            bool
+	HasInPlaceAgent      bool
 	attention            tidemarkv1.Attention  // apart from OUT_OF_MEMORY, which depends on the time
 	codes                unique.Handle[string] // of the reasons, separated by spaces
 	Alert                *tidemarkv1.Reason    // the reason that needs a person, if any
@@ -62,7 +63,7 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 	}
 	s.Current, s.Recommended = savings.Sizes(r)
 	s.RecommendedChange, s.policy, s.isAtRisk = LargestRecommendedChange(r), unique.Make(r.GetPolicy()), len(model.Risks(r)) > 0
-	s.shownState = unique.Make(sentence.ShownState(r))
+	s.shownState, s.HasInPlaceAgent = unique.Make(sentence.ShownState(r)), r.GetHasInPlaceAgent()
 	s.HasGroups, s.meanReplicas, s.initFollows = len(r.GetGroups()) > 0, r.GetMeanReplicas(), savings.InitFollows(r)
 	for _, code := range reason.Alerts {
 		if i := slices.Index(codes, code); i >= 0 {

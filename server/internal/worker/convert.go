@@ -57,7 +57,8 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		LastingCpu: model.LastingToAPI(d.Lasting), MeanReplicas: h.MeanReplicas(), MovesWhenShort: p.MoveWhenShort,
 		Modes: &tidemarkv1.Modes{Cpu: modes[d.Modes.CPU], Memory: modes[d.Modes.Memory]}, PolicyDisruption: disruptions[d.PolicyDisruption],
 		KilledMemoryBytes: d.KilledMemoryBytes, ConfirmedKillMemoryBytes: labelname.Amount(h.Labels[labelname.ConfirmedKill]),
-		Causes: sentence.Causes(d), DataTime: model.TimeToAPI(d.DataTime),
+		Causes: sentence.Causes(d), DataTime: model.TimeToAPI(d.DataTime), InPlaceRefuseTime: model.TimeToAPI(h.InPlaceRefused),
+		ManifestMemoryBytes: d.ManifestMemoryBytes, HasInPlaceAgent: h.HasInPlaceAgent && d.ManifestMemoryBytes > 0,
 	}
 	if boost := d.StartupBoost; boost != (recommender.StartupBoost{}) {
 		r.StartupBoost = &tidemarkv1.StartupBoost{Factor: boost.Factor, CpuMillis: int32(boost.CPUMillis), Duration: durationpb.New(boost.Duration)}
@@ -90,8 +91,8 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 }
 
 // lastChange returns the latest change of a service, or nil.
-func (w *Worker) lastChange(service string, h *model.History, p *recommender.Policy) *tidemarkv1.LastChange {
-	return sentence.LastChange(p, &h.History, func() *tidemarkv1.Recommendation {
+func (w *Worker) lastChange(service string, h *model.History) *tidemarkv1.LastChange {
+	return sentence.LastChange(&h.History, func() *tidemarkv1.Recommendation {
 		published, _ := w.State.Get(service) // It is nil for a new service.
 		return published
 	})

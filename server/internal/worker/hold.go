@@ -266,7 +266,7 @@ func (w *Worker) holdCollision(service string, h *storage.History, d *recommende
 	d.Lasting.Recommended, d.Lasting.Target, d.StartupBoost = d.Lasting.Current, d.Lasting.Current, recommender.StartupBoost{}
 	d.State, d.Groups, d.Floors, d.Partial = recommender.StateHeld, nil, nil, size.Size{}
 	memory := d.Verdicts[size.Memory]
-	d.Plans, d.Verdicts = recommender.PlannedSizes{}, [3]recommender.Verdict{}
+	d.Plans, d.ManifestMemoryBytes, d.Verdicts = recommender.PlannedSizes{}, 0, [3]recommender.Verdict{}
 	if memory.Urgent { // Its team has to learn that nothing answers the kill.
 		d.Verdicts[size.Memory] = recommender.Verdict{Cause: memory.Cause, Urgent: true}
 	}

@@ -61,8 +61,11 @@ type Worker struct {
 	IsUnconfirmed func(service string, h *storage.History) bool
 	// WhyUnserved, if set, returns "" if the service with that name, workload and labels has an agent, and else the message of NO_AGENT.
 	WhyUnserved func(*tidemarkv1.Recommendation) string
-	// SizesNewPods, if set, reports whether such a service has an agent that can give a size to its new pods alone.
-	SizesNewPods func(*tidemarkv1.Recommendation) bool
+	// Agents, if set, says what the agent of such a service can do.
+	Agents interface {
+		SizesNewPods(r *tidemarkv1.Recommendation) bool
+		ResizesInPlace(r *tidemarkv1.Recommendation) bool
+	}
 	// IsSoleLeader, if set, returns false while another server may be leading too.
 	IsSoleLeader func() bool
 	// Recycle, if set, gets the histories of each batch once it is evaluated. Rules must then not keep any part of a history.
@@ -184,7 +187,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		}
 		w.brake(service, policy, &decision)
 		recommendation := toAPI(service, history, policy, &decision)
-		recommendation.Triggers, recommendation.LastChange = TriggersToAPI(evaluation.Triggers), w.lastChange(service, history, policy)
+		recommendation.Triggers, recommendation.LastChange = TriggersToAPI(evaluation.Triggers), w.lastChange(service, history)
 		usage := summary.UsageOf(&history.History, history.Labels)
 		if lasting := decision.Lasting.Current.RequestMillis; lasting > 0 { // Temporary CPU takes nothing from the savings.
 			usage.Saved.CPUMillis += float64(history.Current.CPUMillis-lasting) * cmp.Or(recommendation.GetMeanReplicas(), float64(history.Current.Replicas))
@@ -384,10 +387,9 @@ func (w *Worker) decide(service string, h *storage.History, overrides *override.
 	h.Pins = overrides.Pins(service, h.Now)
 	p = cmp.Or(s.policyForPins(policies, &h.History), p)
 	h.PendingRescueBytes = w.pendingRescue(service, h)
-	if w.SizesNewPods != nil && h.Pods.Known {
-		h.CanAwaitRelease = w.SizesNewPods(&tidemarkv1.Recommendation{Service: service, Workload: h.Workload, Labels: h.Labels})
-	}
+	w.AddAgentFacts(service, h)
 	d = recommender.Decide(p, &h.History)
+	noteInPlaceRefusal(h, &d)
 	w.hold(s, policies, &d)
 	holdForOverrides(s, p, overrides, &d)
 	holdUncertain(s, policies, &d)
@@ -435,7 +437,7 @@ func (w *Worker) Explain(ctx context.Context, service string) (*tidemarkv1.Evalu
 		decision.Brake(p, braked)
 	}
 	preview := toAPI(service, history, p, &decision)
-	preview.LastChange = w.lastChange(service, history, p)
+	preview.LastChange = w.lastChange(service, history)
 	w.summarizePreview(preview)
 	return &tidemarkv1.EvaluateResponse{Recommendation: preview, Steps: stepsToAPI(decision.Steps), Floors: floorsToAPI(decision.Floors)}, nil
 }

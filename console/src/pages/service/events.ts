@@ -119,13 +119,15 @@ function ofOverride(override: Override, now: number): Event[] {
 
 const moved = { text: "Moved to another node", tone: "warn" } as const;
 
-/** Returns the events within a history's time range, the newest first. */
+const routine = "ROUTINE";
+
+/** Returns the events within a history's time range, the newest first. Routine changes show only in the charts. */
 export function eventsOf(history: GetHistoryResponse): Event[] {
   const { startTime, endTime, signals, sizes, recommendations, reports, overrides } = history;
   const events = [...signals.map(ofSignal), ...overrides.flatMap((override) => ofOverride(override, seconds(endTime)))];
-  for (const { changeTime, current, recommended, summary } of recommendations) {
+  for (const { changeTime, current, recommended, summary, reasons } of recommendations) {
     const text = describeChange(current, recommended);
-    if (text)
+    if (text && !reasons.some(({ code }) => code === routine))
       events.push({
         time: seconds(changeTime),
         title: "Recommended",
@@ -138,7 +140,8 @@ export function eventsOf(history: GetHistoryResponse): Event[] {
   for (const [i, after] of sizes.entries()) {
     const before = sizes[i - 1];
     const event = before && ofResize(before, after);
-    if (event?.marks.length) events.push(event);
+    const isRoutine = after.changes.length > 0 && after.changes.every(({ cause }) => cause === routine);
+    if (event?.marks.length && !isRoutine) events.push(event);
   }
   for (const { outcome, agent, message, reportTime, movedReplica } of reports) {
     const { text: title, tone } = movedReplica ? moved : byValue(outcomes, outcome);

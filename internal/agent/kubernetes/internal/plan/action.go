@@ -46,7 +46,7 @@ const (
 	TookBackResize   Event = "TookBackResize"
 	SizedNewPod      Event = "SizedNewPod"
 	EndedBoost       Event = "EndedBoost"
-	Recorded         Event = "Recorded" // It changes no size, so it is only logged.
+	Recorded         Event = "Recorded" // It changes no size or is routine, so it is only logged.
 	GaveWay          Event = "GaveWay"
 	Moved            Event = "Moved"
 	NodeFull         Event = "NodeFull" // of Action.Notice

@@ -34,7 +34,9 @@ func WithoutPreemption(s *Snapshot, admitted *corev1.Pod, had pods.Size, now tim
 	}
 	if !pod.IsGuaranteed() { // A limit takes no room, and it is what prevents the next OOM kill.
 		for _, r := range pods.Resources {
-			gets[r].Limit = pod.Size[r].Limit
+			if kept := (pods.Amount{Request: gets[r].Request, Limit: pod.Size[r].Limit}); p.budgets.checkLimitRanges(pod, r, kept) == nil {
+				gets[r] = kept
+			}
 		}
 	}
 	return gets

@@ -32,6 +32,14 @@ func (a *Action) scaling(from, to int32) *Action {
 	return a
 }
 
+// EventFor returns the action's Event while a recommendation is applied. The steps of a routine change are only logged.
+func (a *Action) EventFor(r *tidemarkv1.Recommendation) Event {
+	if (a.Event == ResizedPod || a.Event == Noted) && !a.isRescue && HasReason(r, reason.Routine) {
+		return Recorded
+	}
+	return a.Event
+}
+
 // Describe returns the message of the action's Event. A change of size begins with the sentence that the Sizing and the history have for
 // it. Other actions have causes of the agent's own, which their Reason names.
 func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string {

@@ -8,6 +8,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // fitter cuts a size to what is allowed, has room and has not failed.
@@ -324,6 +325,9 @@ func (ft *fitter) checkNotRefused(pod *replica, r pods.Resource, amount pods.Amo
 func (ft *fitter) checkNotFailed(pod *replica, r pods.Resource, want pods.Amount) *Action {
 	if ft.note.MayTry(ft.attempt(pod, r, want)) {
 		return nil
+	}
+	if r == pods.Memory && ft.followsUsage() {
+		return constrain(model.NotInPlace, "%s", ft.note.DescribeFailure())
 	}
 	return constrain("earlier failure", "%s", ft.note.DescribeFailure())
 }

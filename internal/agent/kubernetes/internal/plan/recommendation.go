@@ -72,6 +72,19 @@ func (fs *facts) followsLoad() bool {
 	return model.IsTemporary(r, size.CPU) || fs.temporary.keepInPlace
 }
 
+// followsUsage reports whether the recommendation changes a memory request that is sized for a day. That is worth no restart, and a
+// refusal has the server size it for weeks.
+func (fs *facts) followsUsage() bool {
+	cause := model.Adjustment(fs.Recommendation, size.Memory).GetCause()
+	return fs.Recommendation.GetHasInPlaceAgent() && cause != "" && !reason.IsPlanned(cause) && !fs.isRescue()
+}
+
+// forTemplate returns a size with the memory request that covers the whole window, as a template outlasts the agent.
+func (fs *facts) forTemplate(s pods.Size) pods.Size {
+	s[pods.Memory].Request = model.LastingMemory(fs.Recommendation, s[pods.Memory].Request, s[pods.Memory].Limit)
+	return s
+}
+
 // findAutoscaler returns a HorizontalPodAutoscaler that forbids a change of a request, or nil. One that scales by its utilization
 // would respond to smaller pods with more replicas, which then need even less, and so on. So the request falls only at the minimum
 // of replicas, and CPU rises only at the maximum, or to undo the harm of such a fall.

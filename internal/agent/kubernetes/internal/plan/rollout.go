@@ -12,6 +12,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 )
 
 const (
@@ -41,6 +43,8 @@ func (c *templateChanger) rollOut(why string) *Action {
 		}
 	}
 	switch {
+	case c.followsUsage():
+		return constrain(model.NotInPlace, "its memory cannot be changed in place (%s)", why)
 	case w.Operated != nil:
 		return refuse("its pods cannot be resized in place (%s), and its custom resource is not changed: %s", why, c.whyInPlace)
 	case w.Kind == pods.DaemonSet:
@@ -53,7 +57,7 @@ func (c *templateChanger) rollOut(why string) *Action {
 	if c.note.IsRollingOut() {
 		from = has
 	}
-	gets, constraint := c.fitter.fitSuccessors(c.set.Replicas, from, from.Resized(c.target))
+	gets, constraint := c.fitter.fitSuccessors(c.set.Replicas, from, c.forTemplate(from.Resized(c.target)))
 	isForThisRevision := w.Template.Annotations[revisionAnnotation] == c.revision() && c.isOwnRollout()
 	if w.RollingOut && isForThisRevision {
 		gets = has // What was cut is not added halfway, while the usage of quotas is in flux.
@@ -111,7 +115,7 @@ func checkStrategy(w *pods.Workload, why string) *Action {
 func (c *templateChanger) updateTemplate() *Action {
 	declared := c.set.Declared()
 	switch {
-	case !c.Workload.OnDelete, declared == nil, c.followsLoad():
+	case !c.Workload.OnDelete, declared == nil, c.followsLoad(), HasReason(c.Recommendation, reason.Routine):
 		return nil
 	case c.guard.checkController() != nil, c.Workload.Operated != nil: // They would change the template back.
 		return nil
@@ -122,7 +126,7 @@ func (c *templateChanger) updateTemplate() *Action {
 	case c.templateResources().Deployer() != "" && (!c.allows(rolling) || c.Agent.Webhook != NoWebhook):
 		return nil // The size is meant to stay in Git, or new pods get it anyway. The deployer would only see drift.
 	}
-	has, gets := pods.SizeOf(declared.Resources), c.nextSize()
+	has, gets := pods.SizeOf(declared.Resources), c.forTemplate(c.nextSize())
 	if has == gets {
 		return nil
 	}

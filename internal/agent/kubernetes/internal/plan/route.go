@@ -15,6 +15,9 @@ type router struct{ *planner }
 // chooseTarget decides which part of the recommendation is applied, and by which route.
 func (rt router) chooseTarget() {
 	rt.keepAutoscaled()
+	if rt.followsUsage() && pods.RestartsFor(rt.model().Container, pods.Memory) {
+		rt.target[pods.Memory], rt.remainder = pods.Amount{}, constrain(model.NotInPlace, "its resizePolicy restarts it for each change of memory")
+	}
 	if rt.Workload.Operated != nil && !rt.Workload.IsAsleep() {
 		rt.chooseRoute()
 	}

@@ -1,0 +1,53 @@
+package worker
+
+import (
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// A source may not see that a resize restarts a container, or that the cluster cannot make it at all. The agent finds that out at the
+// first change of a memory request that follows the usage, and refuses it. Recommendations then pass the time of that refusal on.
+
+// inPlaceRetry is how long after such a refusal the request covers the whole window. The pods may have changed by then.
+const inPlaceRetry = 30 * 24 * time.Hour
+
+// AddAgentFacts adds to a history what the service's agent can do. model.AddFacts has to come first.
+func (w *Worker) AddAgentFacts(service string, h *model.History) {
+	if w.Agents == nil || !h.Pods.Known {
+		return
+	}
+	r := &tidemarkv1.Recommendation{Service: service, Workload: h.Workload, Labels: h.Labels}
+	h.CanAwaitRelease = w.Agents.SizesNewPods(r)
+	_, isOptedOut := labelname.FindOptOut(h.Labels)
+	h.InPlaceRefused = w.inPlaceRefusal(service, h.Now)
+	h.HasInPlaceAgent = !isOptedOut && h.InPlaceRefused.IsZero() && w.Agents.ResizesInPlace(r)
+}
+
+// inPlaceRefusal returns when an agent has found that it cannot change the service's memory in place, or zero if that is too long ago.
+func (w *Worker) inPlaceRefusal(service string, now time.Time) time.Time {
+	if !w.State.HasReason(service, reason.Constrained) && !w.State.HasReason(service, reason.NotInPlace) {
+		return time.Time{} // This spares a sweep from decoding each recommendation.
+	}
+	latest, _ := w.State.Get(service) // nil if it has just gone
+	refused := latest.GetInPlaceRefuseTime()
+	if model.Constraint(latest) == model.NotInPlace {
+		refused = latest.GetScalingReport().GetReportTime()
+	}
+	if now.Sub(refused.AsTime()) > inPlaceRetry {
+		return time.Time{}
+	}
+	return refused.AsTime()
+}
+
+// noteInPlaceRefusal says why the memory request does not follow the usage, if an agent has refused that.
+func noteInPlaceRefusal(h *model.History, d *recommender.Decision) {
+	if !h.InPlaceRefused.IsZero() {
+		addReason(d, recommender.Reason{Code: reason.NotInPlace, Message: "its agent could not change its memory in place on " +
+			recommender.Date(h.InPlaceRefused) + ", so for 30 days the request covers the whole window"})
+	}
+}

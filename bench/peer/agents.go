@@ -1,15 +1,20 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"math"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 const (
@@ -46,13 +51,16 @@ func measureWholeTidemark(ctx context.Context, o options, c *cluster) (f *figure
 	if err != nil {
 		return nil, err
 	}
-	setup.defaults = fmt.Sprintf("mode: enforce, min: {cpu: %d, memory: %dMi}", cpuCores, memoryBytes>>20)
+	setup.defaults = fmt.Sprintf("mode: enforce, min: {cpu: %d}", cpuCores)
 	err = withTidemark(ctx, o, o.tidemark, &c.environment, setup, func(ctx context.Context, server *tidemarkServer) (err error) {
 		t := &tidemarkWithAgents{tidemarkServer: server, cluster: c}
 		if t.agents, err = newParts(c.kubelets); err != nil {
 			return err
 		}
 		defer func() { t.agents.stop(err) }()
+		if err := t.announceAgent(ctx); err != nil {
+			return err
+		}
 		if _, err := t.startAgents(ctx, o); err != nil {
 			return err
 		}
@@ -62,13 +70,53 @@ func measureWholeTidemark(ctx context.Context, o options, c *cluster) (f *figure
 	return f, err
 }
 
-// agentNotes returns the annotations that the agent has left on a workload which it has scaled down.
-func agentNotes() map[string]string {
+// sizeByAgent makes a workload one whose memory request the agent has kept near its usage. The requests are spread over the range in
+// which the default leaves them alone, as in a fleet in operation, so some are always about to change.
+func sizeByAgent(w *workload) {
+	const step = 16 << 20
+	request := w.dailyPeak(time.Now()) * (1.025 + 0.05*w.pods[0].phase)
+	w.size.Requests = resourceList(cpuCores, step*math.Round(request/step))
 	note, _ := json.Marshal(kube.Note{
-		Size: containerResources(), Template: oversizedResources(), Previous: new(oversizedResources()),
+		Size: w.size, Template: oversizedResources(), Previous: new(oversizedResources()),
 		Time: metav1.NewTime(fleetStart), Main: true,
 	})
-	return map[string]string{kube.NotePrefix + containerName: string(note)}
+	w.annotations = map[string]string{kube.NotePrefix + containerName: string(note)}
+}
+
+// announceAgent has every service evaluated beside a watch like the agent's. A server in operation remembers its agent. This one would
+// first raise every request to the peak of 8 days.
+func (t *tidemarkWithAgents) announceAgent(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		for _, err := range t.client.WatchWith(ctx, &tidemarkv1.WatchRecommendationsRequest{ResizesInPlace: true}) {
+			if err != nil {
+				return
+			}
+		}
+	}()
+	return t.cluster.forEachWorkload(ctx, func(ctx context.Context, w *workload) error {
+		return await(ctx, patience, func() error {
+			response, err := t.client.Evaluate(ctx, &tidemarkv1.EvaluateRequest{Service: w.service()})
+			return cmp.Or(err, checkFollowsUsage(response.GetRecommendation()))
+		})
+	})
+}
+
+func checkFollowsUsage(r *tidemarkv1.Recommendation) error {
+	if !model.HasReason(r, reason.FollowsUsage) {
+		return fmt.Errorf("the memory request of %s does not follow its usage", r.GetService())
+	}
+	return nil
+}
+
+func (t *tidemarkWithAgents) checkWork(ctx context.Context, f *figures) error {
+	for r, err := range t.client.Recommendations(ctx, nil) {
+		if err := cmp.Or(err, checkFollowsUsage(r)); err != nil {
+			return err
+		}
+	}
+	return t.tidemarkServer.checkWork(ctx, f)
 }
 
 // startAgents has the API server call the replica that does not act, since that is the longer way. It returns that address.

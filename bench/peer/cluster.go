@@ -87,7 +87,7 @@ func (c *cluster) close() {
 
 // populate creates the objects of the fleet, and gives the fleet their UIDs.
 func (c *cluster) populate(ctx context.Context) error {
-	log.Printf("creating %d nodes, %d StatefulSets and %d pods", len(c.fleet.nodes), len(c.fleet.workloads), len(c.fleet.pods))
+	log.Printf("creating %d nodes, %d workloads and %d pods", len(c.fleet.nodes), len(c.fleet.workloads), len(c.fleet.pods))
 	for i, pods := range c.fleet.nodes {
 		node := nodeObject(pods[0].node, portOf(c.kubelets.servers[i]))
 		if _, err := c.client.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{}); err != nil {
@@ -119,14 +119,40 @@ func (c *cluster) forEachWorkload(ctx context.Context, create func(context.Conte
 	return err
 }
 
-func (c *cluster) createWorkload(ctx context.Context, w *workload) error {
-	sets, pods := c.client.AppsV1().StatefulSets(w.namespace), c.client.CoreV1().Pods(w.namespace)
+func (c *cluster) createStatefulSet(ctx context.Context, w *workload) error {
+	sets := c.client.AppsV1().StatefulSets(w.namespace)
 	set, err := sets.Create(ctx, statefulSetObject(c.fleet, w), metav1.CreateOptions{})
 	if err != nil {
 		return err
 	}
 	w.uid, set.Status = string(set.UID), statefulSetStatus(w)
-	if _, err := sets.UpdateStatus(ctx, set, metav1.UpdateOptions{}); err != nil {
+	_, err = sets.UpdateStatus(ctx, set, metav1.UpdateOptions{})
+	return err
+}
+
+func (c *cluster) createDeployment(ctx context.Context, w *workload) error {
+	deployments := c.client.AppsV1().Deployments(w.namespace)
+	created, err := deployments.Create(ctx, deploymentObject(c.fleet, w), metav1.CreateOptions{})
+	if err != nil {
+		return err
+	}
+	w.uid, created.Status = string(created.UID), deploymentStatus()
+	if _, err := deployments.UpdateStatus(ctx, created, metav1.UpdateOptions{}); err != nil {
+		return err
+	}
+	set, err := c.client.AppsV1().ReplicaSets(w.namespace).Create(ctx, replicaSetObject(c.fleet, w), metav1.CreateOptions{})
+	if err == nil {
+		w.setUID = string(set.UID)
+	}
+	return err
+}
+
+func (c *cluster) createWorkload(ctx context.Context, w *workload) error {
+	create, pods := c.createStatefulSet, c.client.CoreV1().Pods(w.namespace)
+	if w.kind == deployment {
+		create = c.createDeployment
+	}
+	if err := create(ctx, w); err != nil {
 		return err
 	}
 	for _, p := range w.pods {

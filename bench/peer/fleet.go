@@ -24,26 +24,29 @@ const (
 	memoryBytes = 2 << 30
 
 	day = 24 * time.Hour
+
+	statefulSet, deployment = "StatefulSet", "Deployment"
 )
 
 // fleetStart is when all containers have started.
 var fleetStart = time.Now().Add(-recommender.Window - day).Truncate(time.Second)
 
-// fleet is the StatefulSets that the contenders size.
+// fleet is the workloads that the contenders size.
 type fleet struct {
 	workloads []*workload
 	pods      []*pod
 	nodes     [][]*pod
 
-	// All workloads have these.
-	template    corev1.ResourceRequirements
-	annotations map[string]string
+	template corev1.ResourceRequirements // All workloads have it.
 }
 
 type workload struct {
 	number          int
 	namespace, name string
-	uid             string // It is empty without an API server.
+	kind            string
+	uid, setUID     string // They are empty without an API server. The second is that of a Deployment's ReplicaSet.
+	annotations     map[string]string
+	size            corev1.ResourceRequirements // Its pods have this until they are resized.
 	pods            []*pod
 }
 
@@ -61,7 +64,7 @@ type pod struct {
 func newFleet(workloads, podsPerNode int) *fleet {
 	f, random := &fleet{template: containerResources()}, rand.New(rand.NewPCG(1, 1))
 	for n := range workloads {
-		w := &workload{number: n, namespace: fmt.Sprint("tenant-", n%100), name: fmt.Sprint("service-", n)}
+		w := &workload{number: n, namespace: fmt.Sprint("tenant-", n%100), name: fmt.Sprint("service-", n), kind: statefulSet, size: containerResources()}
 		for ordinal := range replicas {
 			name := fmt.Sprint(w.name, "-", ordinal)
 			id := func(of string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(name+of))) }
@@ -96,7 +99,7 @@ func (p *pod) resources() corev1.ResourceRequirements {
 	if resized := p.resizedTo.Load(); resized != nil {
 		return *resized
 	}
-	return containerResources()
+	return p.size
 }
 
 func (p *pod) memoryLimit() int64 {
@@ -131,11 +134,27 @@ func (p *pod) cores(at time.Time) float64 {
 func (p *pod) memory(at time.Time) float64 {
 	const page = 4096
 	wave := math.Sin(2 * math.Pi * (float64(at.Unix())/1300 + p.phase))
-	return page * math.Floor(memoryBytes/page*(0.3+float64(p.number%5)/15)*(0.975+wave/40))
+	return page * math.Floor(p.level(at)/page*(0.975+wave/40))
+}
+
+// level returns the most memory that a pod uses around a time. That falls by 30 % from the peak of each day, and the peaks vary by 8 %
+// over some days. Each workload has them at its own hour.
+func (w *workload) level(at time.Time) float64 {
+	t, n := float64(at.Unix()), float64(w.number)
+	return memoryBytes * (0.3 + float64(w.number%5)/15) * (0.85 + 0.15*math.Sin(2*math.Pi*t/86400+n)) * (1 + 0.08*math.Sin(2*math.Pi*t/285000+3*n))
+}
+
+// dailyPeak returns the highest level of the day before a time.
+func (w *workload) dailyPeak(end time.Time) (peak float64) {
+	for age := time.Duration(0); age < day; age += recommender.SlotLength {
+		peak = max(peak, w.level(end.Add(-age)))
+	}
+	return peak
 }
 
 // These compute the same usage from the workload's number n and the time at. Noise between 0 and 1 replaces the short waves.
 var (
 	coresSQL  = fmt.Sprintf("(%d * (0.1 + n %% 7 / 15) * (0.9 + 0.3 * sin(2 * pi() * toUnixTimestamp(at) / 86400) + noise / 5))", cpuCores)
-	memorySQL = fmt.Sprintf("(4096 * floor(%d * (0.3 + n %% 5 / 15) * (0.95 + noise / 20)))", memoryBytes/4096)
+	memorySQL = fmt.Sprintf(`(4096 * floor(%d * (0.3 + n %% 5 / 15) * (0.85 + 0.15 * sin(2 * pi() * toUnixTimestamp(at) / 86400 + n))
+		* (1 + 0.08 * sin(2 * pi() * toUnixTimestamp(at) / 285000 + 3 * n)) * (0.95 + noise / 20)))`, memoryBytes/4096)
 )

@@ -62,9 +62,9 @@ func sizesOf(f *fleet, source string) []model.Service {
 	for _, w := range f.workloads {
 		sizes = append(sizes, model.ServiceFromAPI(&tidemarkv1.Allocation{
 			Service: w.service(), Source: source, ChangeTime: timestamppb.New(fleetStart),
-			Size:     &tidemarkv1.Size{CpuMillis: 1000 * cpuCores, MemoryBytes: memoryBytes, Replicas: replicas},
+			Size:     &tidemarkv1.Size{CpuMillis: 1000 * cpuCores, MemoryBytes: w.size.Requests.Memory().Value(), Replicas: replicas},
 			Limits:   &tidemarkv1.Limits{CpuMillis: 1000 * cpuCores, MemoryBytes: memoryBytes},
-			Workload: &tidemarkv1.Workload{Namespace: w.namespace, Kind: "StatefulSet", Name: w.name, Container: containerName, Uid: w.uid},
+			Workload: &tidemarkv1.Workload{Namespace: w.namespace, Kind: w.kind, Name: w.name, Container: containerName, Uid: w.uid},
 		}))
 	}
 	return sizes

@@ -112,10 +112,10 @@ func run(ctx context.Context, o options) error {
 		}
 	}
 	if o.runs(wholeTidemark) {
-		r.add(ctx, wholeTidemark, func() (*figures, error) { return runWhole(ctx, o, agentNotes(), measureWholeTidemark) })
+		r.add(ctx, wholeTidemark, func() (*figures, error) { return runWhole(ctx, o, sizeByAgent, measureWholeTidemark) })
 	}
 	if o.runs(wholeVPA) {
-		r.add(ctx, wholeVPA, func() (*figures, error) { return runWhole(ctx, o, nil, measureWholeVPA) })
+		r.add(ctx, wholeVPA, func() (*figures, error) { return runWhole(ctx, o, func(*workload) {}, measureWholeVPA) })
 	}
 	if o.runs(withPrometheus) {
 		r.add(ctx, withPrometheus, func() (*figures, error) { return measureWithPrometheus(ctx, o) })
@@ -159,12 +159,16 @@ func runRecommenders(ctx context.Context, o options, c *cluster, r *report) erro
 	return nil
 }
 
-// runWhole gives a contender that resizes pods a cluster of its own, whose workloads have some annotations.
+// runWhole gives a contender that resizes pods a cluster of its own, with Deployments that it has sized already.
 func runWhole(
-	ctx context.Context, o options, annotations map[string]string, measure func(context.Context, options, *cluster) (*figures, error),
+	ctx context.Context, o options, size func(*workload), measure func(context.Context, options, *cluster) (*figures, error),
 ) (f *figures, err error) {
 	sized := newFleet(o.workloads, o.podsPerNode)
-	sized.template, sized.annotations = oversizedResources(), annotations
+	sized.template = oversizedResources()
+	for _, w := range sized.workloads {
+		w.kind = deployment
+		size(w)
+	}
 	err = withCluster(ctx, o, sized, func(c *cluster) (err error) {
 		if err := c.measureIdle(ctx); err != nil {
 			return err

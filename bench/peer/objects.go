@@ -1,6 +1,8 @@
 package main
 
 import (
+	"math"
+
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -57,7 +59,7 @@ func podSpec(node string, resources corev1.ResourceRequirements) corev1.PodSpec 
 
 func statefulSetObject(f *fleet, w *workload) *appsv1.StatefulSet {
 	return &appsv1.StatefulSet{
-		ObjectMeta: metav1.ObjectMeta{Name: w.name, Labels: labelsOf(w), Annotations: f.annotations},
+		ObjectMeta: metav1.ObjectMeta{Name: w.name, Labels: labelsOf(w), Annotations: w.annotations},
 		Spec: appsv1.StatefulSetSpec{
 			Replicas: new(int32(replicas)), Selector: &metav1.LabelSelector{MatchLabels: labelsOf(w)},
 			Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labelsOf(w)}, Spec: podSpec("", f.template)},
@@ -73,14 +75,47 @@ func statefulSetStatus(w *workload) appsv1.StatefulSetStatus {
 	}
 }
 
-func podObject(p *pod) *corev1.Pod {
-	labels := labelsOf(p.workload)
-	labels[appsv1.StatefulSetRevisionLabel] = p.name + "-" + revisionHash
-	owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: "StatefulSet", Name: p.name, UID: types.UID(p.uid), Controller: new(true)}
-	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: p.podName, Labels: labels, OwnerReferences: []metav1.OwnerReference{owner}},
-		Spec:       podSpec(p.node, containerResources()),
+func deploymentObject(f *fleet, w *workload) *appsv1.Deployment {
+	set := statefulSetObject(f, w)
+	return &appsv1.Deployment{
+		ObjectMeta: set.ObjectMeta, Spec: appsv1.DeploymentSpec{Replicas: set.Spec.Replicas, Selector: set.Spec.Selector, Template: set.Spec.Template},
 	}
+}
+
+// deploymentStatus has seen all generations to come. Each annotation makes another, and no controller runs that would observe it.
+func deploymentStatus() appsv1.DeploymentStatus {
+	return appsv1.DeploymentStatus{
+		ObservedGeneration: math.MaxInt32, Replicas: replicas, ReadyReplicas: replicas, AvailableReplicas: replicas, UpdatedReplicas: replicas,
+	}
+}
+
+func replicaSetObject(f *fleet, w *workload) *appsv1.ReplicaSet {
+	labels := podObject(w.pods[0]).Labels
+	return &appsv1.ReplicaSet{
+		ObjectMeta: metav1.ObjectMeta{
+			Name: w.name + "-" + revisionHash, Labels: labels, OwnerReferences: ownedBy(deployment, w.name, w.uid),
+			Annotations: map[string]string{"deployment.kubernetes.io/revision": "1"},
+		},
+		Spec: appsv1.ReplicaSetSpec{
+			Replicas: new(int32(replicas)), Selector: &metav1.LabelSelector{MatchLabels: labels},
+			Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: podSpec("", f.template)},
+		},
+	}
+}
+
+func ownedBy(kind, name, uid string) []metav1.OwnerReference {
+	return []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: kind, Name: name, UID: types.UID(uid), Controller: new(true)}}
+}
+
+func podObject(p *pod) *corev1.Pod {
+	object := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: p.podName, Labels: labelsOf(p.workload)}, Spec: podSpec(p.node, p.size)}
+	revision := p.name + "-" + revisionHash
+	if p.kind == deployment {
+		object.Labels[appsv1.DefaultDeploymentUniqueLabelKey], object.OwnerReferences = revisionHash, ownedBy("ReplicaSet", revision, p.setUID)
+	} else {
+		object.Labels[appsv1.StatefulSetRevisionLabel], object.OwnerReferences = revision, ownedBy(statefulSet, p.name, p.uid)
+	}
+	return object
 }
 
 // podStatus returns what a kubelet reports of a running pod. A container that was killed has been restarted at once.
@@ -98,6 +133,9 @@ func podStatus(p *pod) corev1.PodStatus {
 	}
 	status := corev1.PodStatus{
 		Phase: corev1.PodRunning, QOSClass: corev1.PodQOSGuaranteed, StartTime: &first, ContainerStatuses: []corev1.ContainerStatus{container},
+	}
+	if p.size.Requests.Memory().Value() < memoryBytes {
+		status.QOSClass = corev1.PodQOSBurstable
 	}
 	for _, kind := range []corev1.PodConditionType{corev1.PodScheduled, corev1.PodInitialized, corev1.ContainersReady, corev1.PodReady} {
 		status.Conditions = append(status.Conditions, corev1.PodCondition{Type: kind, Status: corev1.ConditionTrue, LastTransitionTime: first})

@@ -54,6 +54,8 @@ type figures struct {
 	KillLongest float64   `json:"kill_longest_seconds"`
 
 	AdmissionMedian float64 `json:"admission_median_seconds,omitempty"`
+	// ResizesPerDay is how often a pod is resized without an OOM kill, if the contender resizes pods.
+	ResizesPerDay *float64 `json:"resizes_per_day,omitempty"`
 
 	// PerMinute has the rates of counters that show how much work was done.
 	PerMinute map[string]float64 `json:"per_minute"`

@@ -106,7 +106,7 @@ func (v *vpa) install(ctx context.Context, o options, c *cluster, spec vpav1.Ver
 	victims := c.fleet.victims(o.kills)
 	return c.forEachWorkload(ctx, func(ctx context.Context, w *workload) error {
 		autoscaler := &vpav1.VerticalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Name: w.name}, Spec: spec}
-		autoscaler.Spec.TargetRef = &autoscalingv1.CrossVersionObjectReference{APIVersion: "apps/v1", Kind: "StatefulSet", Name: w.name}
+		autoscaler.Spec.TargetRef = &autoscalingv1.CrossVersionObjectReference{APIVersion: "apps/v1", Kind: w.kind, Name: w.name}
 		if slices.Contains(victims, w.pods[0]) {
 			autoscaler.Labels = map[string]string{victimLabel: "true"}
 		}
@@ -131,7 +131,7 @@ func checkpointObject(w *workload, now time.Time) (*vpav1.VerticalPodAutoscalerC
 		for _, p := range w.pods {
 			state.AddSample(&model.ContainerUsageSample{MeasureStart: at, Resource: model.ResourceCPU, Usage: model.CPUAmountFromCores(p.cores(at))})
 			if age%day == 0 {
-				peak := model.MemoryAmountFromBytes(p.memory(at) + activeFileBytes)
+				peak := model.MemoryAmountFromBytes(w.dailyPeak(at) + activeFileBytes)
 				state.AddSample(&model.ContainerUsageSample{MeasureStart: at, Resource: model.ResourceMemory, Usage: peak})
 			}
 		}

@@ -21,17 +21,20 @@ const admissionInterval = 2 * time.Second
 
 // whole is a contender that also applies its sizes. It is judged by what happens to the pods.
 //
-// Its fleet has been sized already: the templates ask for twice what the pods have, and a minimum keeps the pods there. Otherwise
-// VPA would resize all pods at once while Tidemark's brake lets a few through, and the figures would compare different work.
+// Its fleet has been sized already: the templates ask for more than the pods have. Otherwise VPA would resize all pods at once while
+// Tidemark's brake lets a few through, and the figures would compare different work. Tidemark's memory requests follow the usage. A
+// minimum keeps all other amounts where they are, which spares VPA every resize but those for a kill.
 type whole struct {
 	contender
 
 	cluster *cluster
 	// admissions has the seconds that the API server took for each new pod.
-	admissions []float64
+	admissions      []float64
+	measuredResizes int
 
 	mu      sync.Mutex
-	resized map[*workload]bool
+	resized map[*workload]bool // those that have got another limit
+	resizes int                // of pods without a kill in their workload
 }
 
 func measureWhole(ctx context.Context, o options, c *cluster, parts contender) (*figures, error) {
@@ -80,7 +83,12 @@ func (w *whole) resize(ctx context.Context, p *pod, wanted corev1.ResourceRequir
 		return nil
 	}
 	w.mu.Lock()
-	w.resized[p.workload] = true
+	if !equality.Semantic.DeepEqual(wanted.Limits, p.size.Limits) {
+		w.resized[p.workload] = true
+	}
+	if p.pods[0].restarts() == 0 {
+		w.resizes++
+	}
 	w.mu.Unlock()
 	p.resizedTo.Store(&wanted)
 	return w.cluster.publish(ctx, p)
@@ -88,6 +96,8 @@ func (w *whole) resize(ctx context.Context, p *pod, wanted corev1.ResourceRequir
 
 // awaitEnd sends new pods through the webhook meanwhile.
 func (w *whole) awaitEnd(ctx context.Context, began time.Time, duration time.Duration) error {
+	w.takeResizes()
+	defer func() { w.measuredResizes = w.takeResizes() }()
 	running, stop := context.WithCancel(ctx)
 	var admitting errgroup.Group
 	admitting.Go(func() error {
@@ -101,6 +111,14 @@ func (w *whole) awaitEnd(ctx context.Context, began time.Time, duration time.Dur
 	err := w.contender.awaitEnd(ctx, began, duration)
 	stop()
 	return errors.Join(err, admitting.Wait())
+}
+
+// takeResizes returns the resizes since its last call.
+func (w *whole) takeResizes() (count int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	count, w.resizes = w.resizes, 0
+	return count
 }
 
 // admit creates another pod from a pod's template, and checks that the webhook has sized it. A dry run leaves the fleet as it is.
@@ -122,6 +140,7 @@ func (w *whole) admit(ctx context.Context, like *pod) error {
 func (w *whole) checkWork(ctx context.Context, f *figures) error {
 	slices.Sort(w.admissions)
 	f.AdmissionMedian = median(w.admissions)
+	f.ResizesPerDay = new(float64(w.measuredResizes) / float64(len(w.cluster.fleet.pods)) / f.Seconds * day.Seconds())
 	f.PerMinute["admissions"] = 60 * float64(len(w.admissions)) / f.Seconds
 	return errors.Join(w.contender.checkWork(ctx, f), w.checkOnlyRescues())
 }
@@ -131,7 +150,7 @@ func (w *whole) checkOnlyRescues() error {
 	defer w.mu.Unlock()
 	for resized := range w.resized {
 		if resized.pods[0].restarts() == 0 {
-			return fmt.Errorf("%s was resized without an OOM kill, so the contenders have done different work", resized.service())
+			return fmt.Errorf("%s has got another limit without an OOM kill, so the contenders have done different work", resized.service())
 		}
 	}
 	return nil

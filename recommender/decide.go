@@ -115,7 +115,7 @@ type stages struct {
 var allStages = stages{
 	caps:       []func(*draft){capMemory, capToPins, asleep},
 	floors:     floorFuncs,
-	remarks:    []func(*draft){changeNotApplied, crashLoop, oomCap, crashing, unsizedResources, unlikelyLimit, rolledBack},
+	remarks:    []func(*draft){changeNotApplied, crashLoop, oomCap, crashing, unsizedResources, unlikelyLimit, rolledBack, fewBusyPods},
 	guardrails: guardrails,
 }
 

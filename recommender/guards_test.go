@@ -71,6 +71,13 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			kills(h, 8*gib, 1)
 			rollBack(h, h.Signals[0].Time.Add(-time.Minute), 8*gib)
 		}},
+		"fewBusyPods": {policy: policy{Rule: fixed(has(4, 8, 14))}, target: has(4, 8, 14), code: "FEW_BUSY_PODS", happens: func(h history) {
+			*h = *steady(has(4, 8, 14), 450, 2*gib)
+			h.Pods.OnePerNode = true
+			for i := range h.Usage {
+				h.Usage[i].CPUTotalMillis = 2*450 + 12*20
+			}
+		}},
 		"changeNotApplied": {policy: policy{Rule: fixed(usual)}, target: usual, code: "CHANGE_NOT_APPLIED", happens: func(h history) {
 			resized(h, has(4, 6, 2), sizes{5 * hour: usual})
 			kills(h, 6*gib, 1)

@@ -17,6 +17,8 @@ type Pods struct {
 	Known    bool // the service is a container of a workload
 	Stateful bool // they have data: the workload is a StatefulSet or an operator's, or they have a persistent volume
 
+	OnePerNode bool // they belong to a DaemonSet, whose nodes a label can divide
+
 	CacheMayBeShared bool   // the source cannot tell shared memory from the page cache, and reports both as cache
 	PressureUnknown  bool   // the source cannot see thrashing
 	SettingFollows   bool   // the owner says that the engine's setting follows the memory limit

@@ -44,6 +44,9 @@ type Policy struct {
 	// MoveWhenShort has a replica evicted that still runs, if it stays short for ten minutes on a node without room.
 	MoveWhenShort bool
 
+	// NodeLabel divides the nodes of a DaemonSet in place of their pools. Only sources read it.
+	NodeLabel string
+
 	Groups Groups // with templates, the service keeps its size and gets more replicas beside it
 
 	Limits             LimitsMode

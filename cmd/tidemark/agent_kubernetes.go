@@ -160,6 +160,7 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 		options.Monitor, config.Groups = config.Monitor, true
 		controller := kubernetes.NewController(actuator, options)
 		config.Actuator, config.DryRun, config.Filter.AllContainers = controller, c.DryRun, true
+		config.Filter.NodePools = true
 		if c.DryRun {
 			return nil
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report"
@@ -63,6 +64,10 @@ func printSummary(stdout io.Writer, response *tidemarkv1.EvaluateResponse) error
 	printSentences(out, r)
 	printDifferences(out, r)
 	printGroups(out, r.GetGroups())
+	if pools := kube.SplitOf(r.GetLabels()).Pools; len(pools) > 0 {
+		main, _ := model.MainService(r.GetService(), r.GetWorkload())
+		printLine(out, "  This is the size for all pods. To see that of a node pool, explain %s with one of %s.", model.PoolService(main, "POOL"), strings.Join(pools, ", "))
+	}
 	if last := r.GetLastChange(); last != nil && last.GetSentence() != r.GetSummary().GetSentence() {
 		printLine(out, "  Last change, on %s: %s", recommender.Date(last.GetChangeTime().AsTime()), last.GetSentence())
 	}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
@@ -205,7 +206,14 @@ func (f *scanFlags) prometheusInput(ctx context.Context, needsLabels bool, notes
 	if err != nil {
 		return nil, err
 	}
+	policies, err := policy.Load(f.Policy, "")
+	if err != nil {
+		return nil, err
+	}
 	source.Namespaces, source.NeedsNoLabels = f.Namespace, !needsLabels
+	source.FindNodeLabels = func(_ context.Context, daemonSets []*tidemarkv1.Allocation) (map[string]string, error) {
+		return evaluation.NodeLabels(policies, daemonSets), nil
+	}
 	if f.URL != nil {
 		if source.API, err = prometheus.NewAPI(f.URL, f.HTTPConfig); err != nil {
 			return nil, err
@@ -218,10 +226,6 @@ func (f *scanFlags) prometheusInput(ctx context.Context, needsLabels bool, notes
 	config, err := loadKubeconfig(f.Kubeconfig, f.Context)
 	if err != nil {
 		return nil, fmt.Errorf("--prometheus-url is missing, and there is no cluster to look for Prometheus in: %w", err)
-	}
-	policies, err := policy.Load(f.Policy, "")
-	if err != nil {
-		return nil, err
 	}
 	return scan.FromCluster(ctx, config, f.Service, policies, source, notes.stderr)
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/engine"
 	"github.com/tidemark-project/tidemark/internal/engine/datadir"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
+	"github.com/tidemark-project/tidemark/internal/source/ingest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
 )
@@ -229,7 +230,10 @@ func (c *upCmd) loadSources(client clientFlags, monitoring monitorFlags, stdout 
 		}
 		sources = append(sources, func(ctx context.Context) error {
 			command.Config = c.Config
-			return command.run(ctx, source, logger)
+			return client.withClient(ctx, func(server *tidemark.Client) error {
+				source.FindNodeLabels = ingest.Client{Server: server}.FindNodeLabels
+				return command.run(ctx, source, logger)
+			})
 		})
 	}
 	if c.Kubernetes {

@@ -15,12 +15,24 @@ import (
 // MaxBatchSize is how many services one query can read.
 const MaxBatchSize = 500
 
-// PolicyFor returns the policy of a service, which may be a sidecar.
+// PolicyFor returns the policy of a service, which may be a sidecar. A node pool of a DaemonSet is selected by the name of the whole.
 func PolicyFor(policies *policy.Set, service string, workload *tidemarkv1.Workload, labels map[string]string) *recommender.Policy {
+	service = model.WholeService(service, labels)
 	if main, isSidecar := model.MainService(service, workload); isSidecar {
 		return policies.ForSidecar(main, workload.GetContainer(), labels)
 	}
 	return policies.ForMain(service, workload.GetContainer(), labels)
+}
+
+// NodeLabels returns the label of nodes that the policy names for each of some DaemonSets, by service. It leaves out those without one.
+func NodeLabels(policies *policy.Set, daemonSets []*tidemarkv1.Allocation) map[string]string {
+	found := map[string]string{}
+	for _, a := range daemonSets {
+		if label := PolicyFor(policies, a.GetService(), a.GetWorkload(), a.GetLabels()).NodeLabel; label != "" {
+			found[a.GetService()] = label
+		}
+	}
+	return found
 }
 
 // MemoryPeaks reads usage that is older than recommender.Window. The tables of storage.Open implement it. With others that do not,

@@ -78,6 +78,9 @@ func (e *Export) read(ctx context.Context, server Server) (selected []*tidemarkv
 		if err != nil {
 			return nil, err
 		}
+		if model.IsPool(r.GetLabels()) {
+			continue // A DaemonSet has one template, which gets the size for all its pods.
+		}
 		if report.IsInNamespaces(r, e.Namespaces) && (e.Cluster == "" || e.Cluster == r.GetWorkload().GetCluster()) {
 			selected = append(selected, r)
 		}

@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"maps"
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
@@ -39,10 +38,7 @@ func (w *Workload) cutGroup() (base, group string) {
 func (w *Workload) serviceLabels() map[string]string {
 	_, group := w.cutGroup()
 	if group == "" {
-		return w.Labels
+		return withoutPoolLabels(w.Labels)
 	}
-	labels := map[string]string{}
-	maps.Copy(labels, w.Labels)
-	labels[labelname.Group] = group
-	return labels
+	return withLabels(withoutPoolLabels(w.Labels), map[string]string{labelname.Group: group})
 }

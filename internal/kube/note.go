@@ -148,8 +148,12 @@ func (f *Failure) IsOn(node string) bool { return slices.Contains(f.Nodes, node)
 
 // ReadNote returns the note of a container from its workload's annotations, or nil if there is no well-formed one.
 func ReadNote(annotations map[string]string, container string) *Note {
-	text, ok := annotations[NotePrefix+container]
-	if !ok {
+	return ParseNote(annotations[NotePrefix+container])
+}
+
+// ParseNote is like ReadNote for the value of an annotation.
+func ParseNote(text string) *Note {
+	if text == "" {
 		return nil
 	}
 	if err := json.Unmarshal([]byte(text), &checkedNote{}); err != nil {

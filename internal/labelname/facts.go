@@ -141,6 +141,7 @@ var derived = []string{
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
 	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority, MainContainer, EvictableBy, CPUAdopted, MemoryAdopted,
 	StillReservedCPU, StillReservedMemory, BriefRuns, Recreated, Releases, SlowMemoryResize, Burstable, LargeOnNodeUntil,
+	NodePool, NodePools, NodeLabel, OnePoolSince,
 }
 
 // OfAutoscaler are those that tell of a service's autoscaler.

@@ -39,6 +39,7 @@ func AddFacts(h *History) {
 	h.Pods = PodsOf(h.Workload)
 	h.Pods.SlowCPUResize = h.Pods.SlowCPUResize || h.CausesUnknown
 	labelname.AddFacts(&h.History, h.Labels)
+	h.Pods.OnePerNode = KindName(h.Workload.GetKind()) == "DaemonSet" && !IsSplit(h.Labels)
 }
 
 // PodsOf returns what the kind of a workload tells about its pods. The workload may be nil.

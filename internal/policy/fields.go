@@ -52,6 +52,7 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 		{Name: "groups", To: groupFields(&p.Groups)},
 		{Name: "limits", To: choice[recommender.LimitsMode]{&p.Limits, []recommender.LimitsMode{recommender.LimitsKeep, recommender.LimitsRatio}}},
 		{Name: "set_missing_requests", To: (*yamlfile.Bool)(&p.SetMissingRequests)},
+		{Name: "node_label", To: (*nodeLabel)(&p.NodeLabel)},
 	}
 }
 

@@ -87,6 +87,9 @@ defaults:
   # Whether a container without a request gets one. That may change the QoS class, which takes new pods.
   #set_missing_requests: false
 
+  # A DaemonSet has a size for each node pool (by-pool), or for each value of the label of nodes that this names, up to 32.
+  #node_label: by-pool
+
   # What teams may set for their own services, by annotations such as tidemark.dev/mode on a workload or a namespace. A team's min and
   # max stay within those of the policy.
   #teams:

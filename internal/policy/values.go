@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/validation"
+
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -59,6 +61,24 @@ func (m memoryPerCore) String() string {
 	}
 	return size.FormatMemory(m.MemoryPerCore)
 }
+
+// nodeLabel is the name of a label of nodes. It is empty for the word byPool.
+type nodeLabel string
+
+const byPool = "by-pool"
+
+func (l *nodeLabel) Set(text string) error {
+	if len(validation.IsQualifiedName(text)) > 0 {
+		return fmt.Errorf("%.40q is not the name of a label: write one such as node.kubernetes.io/instance-type, or by-pool", text)
+	}
+	if text == byPool {
+		text = ""
+	}
+	*l = nodeLabel(text)
+	return nil
+}
+
+func (l *nodeLabel) String() string { return cmp.Or(string(*l), byPool) }
 
 // count is a number of replicas.
 type count int64

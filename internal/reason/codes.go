@@ -71,6 +71,7 @@ var Groups = []Group{
 			Meaning: "Under `burstable`, the memory request covers the whole window, as no limit would protect the service.",
 		},
 		{Name: Asleep, Meaning: "The service has no replicas at the moment, and gets none."},
+		{Name: FewBusyPods, resource: cpu, Meaning: "A few pods of a DaemonSet use far more CPU than the others, and all get the size of those."},
 		{Name: IsGroup, Meaning: "The service is a group of another one, whose plan sets its size."},
 		{Name: SignalObserved, Meaning: "A kind of signal that the policy only observes would change the size."},
 		{Name: NoData, Meaning: "The rule has no data to go by."},
@@ -114,6 +115,10 @@ var Groups = []Group{
 		},
 		{Name: ReplicasDown, traits: objects, Meaning: "Replicas keep crashing or cannot start, which holds a scale-down of CPU and replicas."},
 		{Name: TakenBack, traits: onlyDelays, Meaning: "Something keeps reverting the change."},
+		{
+			Name: SizedElsewhere, traits: onlyDelays,
+			Meaning: "Another service of the DaemonSet sizes these pods: that of their node pool, or that of all pods under an agent without pools.",
+		},
 		{Name: NoAgent, Meaning: "No agent serves the service. Its target stands, for an export or a program of yours to apply."},
 	}},
 	{Title: "What the status also reports", Codes: []Code{

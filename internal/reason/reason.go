@@ -56,6 +56,7 @@ const (
 	LimitAbovePeak     = "LIMIT_ABOVE_PEAK"
 	NotBurstable       = "NOT_BURSTABLE"
 	Asleep             = "ASLEEP"
+	FewBusyPods        = "FEW_BUSY_PODS"
 	IsGroup            = "IS_GROUP"
 	SignalObserved     = "SIGNAL_OBSERVED"
 	NoData             = "NO_DATA"
@@ -92,6 +93,7 @@ const (
 	Thrashed       = "THRASHED"
 	ReplicasDown   = "REPLICAS_DOWN"
 	TakenBack      = "TAKEN_BACK"
+	SizedElsewhere = "SIZED_ELSEWHERE"
 	NoAgent        = "NO_AGENT"
 )
 

@@ -62,7 +62,8 @@ func (in *Input) Search(ctx context.Context, client tidemarkv1.FleetServiceClien
 		}
 		for _, service := range page.GetServices() {
 			service.Recommendation = model.ForSavings(service.GetRecommendation())
-			if report.IsInNamespaces(service.GetRecommendation(), query.Namespaces) {
+			// A DaemonSet in several node pools has a row for each.
+			if r := service.GetRecommendation(); report.IsInNamespaces(r, query.Namespaces) && !model.IsSplit(r.GetLabels()) {
 				result.Services = append(result.Services, service)
 			}
 		}

@@ -3,6 +3,7 @@ package sentence
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -72,6 +73,9 @@ func Summarize(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	if summary.GetState() != Resizing {
 		summary.State = cmp.Or(stateOfModes(r.GetModes()), summary.GetState())
 	}
+	if few := firstReason(r, func(code string) bool { return code == reason.FewBusyPods }); few != nil {
+		summary.Sentence += " " + finish(few.GetMessage())
+	}
 	return summary
 }
 
@@ -86,7 +90,7 @@ func Remarks(r *tidemarkv1.Recommendation) (sentences []string) {
 		case s.kind == underWay && s.change.direction() != 0 && !summary.GetRescueBlocked(): // All resources of a target share one sentence.
 		case s.kind == underWay && summary.GetState() == Blocked: // An agent objects to the target, which a preview does not show.
 		case s.kind == kept && s.obstacle == summary.GetCode():
-		case finish(s.clause) != summary.GetSentence():
+		case !strings.HasPrefix(summary.GetSentence(), finish(s.clause)):
 			sentences = append(sentences, finish(s.clause))
 		}
 	}
@@ -108,6 +112,9 @@ func withoutDecision(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 		return keepsSize(Failed, clauseOf(reason.EvaluationFailed, ""))
 	case model.HasReason(r, reason.NameCollision):
 		return ofCollision(r)
+	case model.HasReason(r, reason.SizedElsewhere):
+		elsewhere := firstReason(r, func(code string) bool { return code == reason.SizedElsewhere })
+		return newSummary(cmp.Or(stateOfModes(r.GetModes()), Sized), elsewhere.GetCode(), elsewhere.GetMessage())
 	default:
 		return nil
 	}

@@ -71,6 +71,7 @@ type container struct {
 	killedAt        int64
 	settings        string // those of its team, only to be compared
 	isSidecar       bool
+	isPool          bool // it stands for the container in one node pool of a DaemonSet
 	isUrgent        bool // it is short of something
 	hasTemporaryCPU bool
 	followsUsage    bool // a request changes every day or more often
@@ -99,6 +100,10 @@ func newContainer(whole *tidemarkv1.Recommendation) *container {
 		followsUsage:    model.HasReason(r, reason.FollowsUsage) || model.HasReason(r, reason.FollowsLoad),
 	}
 	_, c.isSidecar = model.MainService(r.GetService(), r.GetWorkload())
+	c.isPool = model.IsPool(r.GetLabels())
+	if c.isPool {
+		c.Name = model.PoolService(c.Name, r.GetLabels()[labelname.NodePool])
+	}
 	if !r.GetSizesReplicas() {
 		c.Current.Replicas, c.Recommended.Replicas, c.Estimate.Replicas = 0, 0, 0
 	}
@@ -225,6 +230,8 @@ func (c *container) concern() int {
 		return 2
 	case c.State == sentence.Resizing:
 		return 1
+	case c.Reason == reason.SizedElsewhere:
+		return -1
 	default:
 		return 0
 	}

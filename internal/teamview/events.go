@@ -84,7 +84,7 @@ func (e *eventWriter) follow(event tidemark.Event) {
 }
 
 func hasFaultySettings(r *tidemarkv1.Recommendation) bool {
-	if _, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); isSidecar {
+	if _, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); isSidecar || model.IsPool(r.GetLabels()) {
 		return false // The main container speaks for the annotations of the workload.
 	}
 	if r.GetLabels()[labelname.HasTeamSettings] == "" {
@@ -198,6 +198,9 @@ func newRescueEvent(workload corev1.ObjectReference, r *tidemarkv1.Recommendatio
 	message := r.GetSummary().GetSentence()
 	if _, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); isSidecar {
 		message = aboutContainer(r.GetWorkload().GetContainer(), message)
+	}
+	if pool := r.GetLabels()[labelname.NodePool]; pool != "" {
+		message = "Node pool " + pool + ": " + message
 	}
 	return newWarning(workload, "RescueBlocked", message)
 }

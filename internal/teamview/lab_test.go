@@ -209,6 +209,9 @@ const podSpec = `containers: [{name: app, image: app}]`
 // workload creates one without pods, and returns a recommendation for it.
 func (l *lab) workload(kind, name string) *tidemarkv1.Recommendation {
 	version, spec := "apps/v1", `{replicas: 0, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {`+podSpec+`}}}`
+	if kind == "DaemonSet" {
+		spec = strings.Replace(spec, "replicas: 0, ", "", 1)
+	}
 	if kind == "CronJob" {
 		version, spec = "batch/v1", `{schedule: "@daily", jobTemplate: {spec: {template: {spec: {restartPolicy: Never, `+podSpec+`}}}}}`
 	}

@@ -81,7 +81,7 @@ func (r *Reporter) run(ctx context.Context) error {
 	for _, f := range followers {
 		running.Go(func() { f.run(ctx) })
 	}
-	request := &tidemarkv1.WatchRecommendationsRequest{Filter: &tidemarkv1.Filter{AllContainers: true}, OnlyObserves: true}
+	request := &tidemarkv1.WatchRecommendationsRequest{Filter: &tidemarkv1.Filter{AllContainers: true, NodePools: true}, OnlyObserves: true}
 	for event, err := range r.Server.WatchWith(ctx, request) {
 		if err != nil {
 			return err

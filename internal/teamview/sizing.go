@@ -110,6 +110,9 @@ func newStatus(containers []*container, before status) status {
 	estimated := ""
 	for _, c := range containers {
 		s.Containers = append(s.Containers, c.containerStatus)
+		if c.isPool {
+			continue // The sums are those of one pod.
+		}
 		cpu, memory = cpu+c.current.CPUMillis, memory+c.current.MemoryBytes
 		wantedCPU, wantedMemory = wantedCPU+c.wanted.CPUMillis, wantedMemory+c.wanted.MemoryBytes
 		if c.Estimate != (resources{}) {

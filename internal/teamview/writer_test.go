@@ -378,3 +378,14 @@ func TestMissingRightsAreNamedAndUsedOnceTheyCome(t *testing.T) {
 	l.await("web-deployment", "{.status.state}", "Held")
 	l.Eventually(func(t *assert.CollectT) { assert.Empty(t, reporter.Monitor.State().GetWarnings()) })
 }
+
+func TestSizingOfADaemonSetHasItsNodePools(t *testing.T) {
+	l := newLab(t)
+	l.start(l.reporter("one"))
+	whole := l.workload("DaemonSet", "logs")
+	whole.Summary = &tidemarkv1.Summary{State: "Observing", Code: "SIZED_ELSEWHERE", Sentence: "Each node pool has a size of its own."}
+	pool := l.recommendation("DaemonSet", "logs", whole.GetWorkload().GetUid())
+	pool.Service, pool.Labels = whole.GetService()+"@batch", map[string]string{"tidemark.dev/node-pool": "batch"}
+	l.say(whole, pool)
+	l.await("logs-daemonset", columns, "1/4Gi 500m/1Gi Observing Container app@batch: It uses 800Mi.")
+}

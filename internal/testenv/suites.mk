@@ -93,7 +93,7 @@ test-kube: engine controlplane ## Run the tests that need an API server, on a re
 .PHONY: test-deployers
 test-deployers: engine controlplane $(HELM) ## Run releases and rollbacks of the real Helm and kubectl beside the server, the source and the agent.
 	@PATH="$(dir $(HELM)):$$PATH" $(ON_RELEASED_KUBERNETES) $(call go_test,deployers) -v -count=1 -timeout 20m -parallel=6 \
-	  ./internal/agent/kubernetes -run '^Test(Helm|ClientSideApply|PodThatStartsTooSmall|PodThatAPolicyRefuses)' $(ARGS)
+	  ./internal/agent/kubernetes -run '^Test(Helm|ClientSideApply|PodThatStartsTooSmall|PodThatAPolicyRefuses|DaemonSetHasASize)' $(ARGS)
 
 .PHONY: test-kubedev
 test-kubedev: engine $(KUBEDEV) ## Run them on a newer Kubernetes with more controllers, and with the race detector.

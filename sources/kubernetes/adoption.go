@@ -37,7 +37,7 @@ func (c *controller) hasJustAdopted(known *service, r size.Resource) bool {
 		return false // The source has just started, and does not know the template from before.
 	}
 	request := requestOf(declared.Resources, r)
-	return request != requestOf(known.declared, r) && request == requestOf(resourcesOf(known.allocation), r)
+	return request != requestOf(known.declared, r) && request == requestOf(kube.ResourcesOfService(known.allocation), r)
 }
 
 func requestOf(all kube.Resources, r size.Resource) int64 {

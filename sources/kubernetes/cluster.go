@@ -139,7 +139,7 @@ func (c *cluster) setNode(n *node) {
 		c.kubelets[n.name] = newKubelet()
 	}
 	c.kubelets[n.name].node = n
-	if n.evictor != previous.evictor || n.inPool.Allocatable != previous.inPool.Allocatable {
+	if n.evictor != previous.evictor || n.inPool.Allocatable != previous.inPool.Allocatable || !maps.Equal(n.labels, previous.labels) {
 		for r := range c.replicasOn[n.name] {
 			c.touch(r.controller.Ref)
 		}

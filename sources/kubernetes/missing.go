@@ -85,9 +85,9 @@ func (k *kubelet) mayPin(m *measurement, cpuLimit int64) bool {
 
 // measuredLabels returns the labels that hold the scale-downs of a container, or keep its cores whole. While none of its replicas is
 // measured, as during sleep, they stay as they were.
-func (c *cluster) measuredLabels(ref kube.Ref, container string, previous map[string]string) map[string]string {
+func measuredLabels(replicas []*replica, container string, previous map[string]string) map[string]string {
 	var all coverage
-	for _, r := range c.liveReplicas(ref) {
+	for _, r := range replicas {
 		for i, state := range r.states {
 			if r.containers[i].Name == container && state.coverage.isKnown {
 				all.missing, all.isPinned, all.isKnown = all.missing|state.coverage.missing, all.isPinned || state.coverage.isPinned, true

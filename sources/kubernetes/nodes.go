@@ -57,7 +57,7 @@ func (s *source) reportNodes(ctx context.Context, nodes *informer) {
 
 // checkPoolLabel returns a note if no node has the label that the user has named.
 func (s *source) checkPoolLabel(nodes *informer) []string {
-	if s.PoolLabel == "" || slices.ContainsFunc(nodes.List(), func(object any) bool { return watch.ValueOf[any](object).(*node).hasPoolLabel }) {
+	if s.PoolLabel == "" || slices.ContainsFunc(nodes.List(), func(object any) bool { return watch.ValueOf[any](object).(*node).labels[s.PoolLabel] != "" }) {
 		return nil
 	}
 	return []string{nodepool.UnusedLabelNote(s.PoolLabel)}

@@ -103,7 +103,8 @@ type controller struct {
 	template        []kube.Container
 	templateInits   []kube.Container
 	templateByAgent bool
-	notes           map[string]note // by container
+	notes           map[string]note // by annotation
+	poolNotePrefix  string          // only in the copy for a node pool
 }
 
 // note is the size that the agent gives to new pods.
@@ -127,8 +128,8 @@ type node struct {
 	isOld   bool   // its kubelet is from before Kubernetes resized in place by default
 	evictor string // the node autoscaler that may drain it
 
-	inPool       nodepool.Node
-	hasPoolLabel bool
+	labels map[string]string
+	inPool nodepool.Node
 }
 
 // strip returns a *pod, endedPod, *placement, *controller, *autoscaler, *namespace or *node, or nil if the object does not matter.
@@ -161,7 +162,7 @@ func (s *source) strip(object any) any {
 	case *appsv1.StatefulSet:
 		return s.stripController(o, "StatefulSet", *o.Spec.Replicas, &o.Spec.Template)
 	case *appsv1.DaemonSet:
-		return s.stripController(o, "DaemonSet", o.Status.DesiredNumberScheduled, &o.Spec.Template)
+		return s.stripController(o, daemonSetKind, o.Status.DesiredNumberScheduled, &o.Spec.Template)
 	case *batchv1.CronJob:
 		cronJob := s.stripController(o, cronJobKind, 0, &o.Spec.JobTemplate.Spec.Template)
 		cronJob.suspended = o.Spec.Suspend != nil && *o.Spec.Suspend
@@ -177,7 +178,7 @@ func (s *source) strip(object any) any {
 		isOld := err == nil && release.LessThan(version.MajorMinor(1, 33))
 		return &node{
 			name: o.Name, address: c.kubeletAddress(o), isOld: isOld, evictor: kube.EvictorOf(o),
-			inPool: c.poolNodeOf(o), hasPoolLabel: o.Labels[c.PoolLabel] != "",
+			inPool: c.poolNodeOf(o), labels: o.Labels,
 		}
 	}
 	return nil
@@ -208,10 +209,16 @@ func (s *source) stripController(object metav1.Object, kind string, replicas int
 		optedOut: kube.OptsOut(object.GetAnnotations(), object.GetLabels(), template.Annotations, template.Labels),
 		team:     kube.TeamSettingsIn(object.GetAnnotations()), link: s.linkOf(object),
 	}
-	for _, container := range kube.LongRunning(&template.Spec) {
-		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {
-			stripped.notes[container.Name] = note{
-				size: kube.ResourcesOf(&n.Size), holds: n.HoldsFor(container.Resources), needsRestart: n.Goal != nil && n.Goal.NeedsRestart,
+	for annotation, text := range object.GetAnnotations() {
+		name, isNote := kube.CutNote(annotation)
+		for _, container := range kube.LongRunning(&template.Spec) {
+			if !isNote || container.Name != name {
+				continue
+			}
+			if n := kube.ParseNote(text); n != nil {
+				stripped.notes[annotation] = note{
+					size: kube.ResourcesOf(&n.Size), holds: n.HoldsFor(container.Resources), needsRestart: n.Goal != nil && n.Goal.NeedsRestart,
+				}
 			}
 		}
 	}

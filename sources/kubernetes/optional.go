@@ -177,7 +177,7 @@ func (s *source) setsWithSignalsLocked() map[string]bool {
 
 // addWatchedFactsLocked adds to the facts about a container what its optional watches say. For those that are not current it keeps the
 // previous labels, and for those that are behind it holds scale-downs.
-func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, container string, previous map[string]string) {
+func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, replicas []*replica, container string, previous map[string]string) {
 	hold := func(label, resource string) {
 		if facts[label] == "" {
 			facts[label] = resource
@@ -199,7 +199,7 @@ func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, co
 		hold(labelname.CPUDataMissing, resource)
 		hold(labelname.MemoryDataMissing, resource)
 	}
-	for _, r := range s.cluster.liveReplicas(ref) {
+	for _, r := range replicas {
 		i := r.indexOf(container)
 		if i < 0 {
 			continue

@@ -55,6 +55,7 @@ type signal struct {
 	reads     float64       // per second of CPU, while it thrashed
 	killed    *containerRun // set while the limit of an OOM kill is not decided
 	seen      time.Time
+	pool      string // of its service, once that is known
 }
 
 func newReplica(p *pod) *replica {

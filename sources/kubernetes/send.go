@@ -62,6 +62,9 @@ func (s *source) send(ctx context.Context) {
 	loops.Go(func() {
 		poll.Repeat(ctx, sizesInterval, s.Logger, poll.Monitored(s.Monitor, "CPU signals", s.sendCPUSignals))
 	})
+	loops.Go(func() {
+		poll.Repeat(ctx, sizesInterval, s.Logger, poll.Monitored(s.Monitor, "node labels", s.readNodeLabels))
+	})
 	sendSignals := poll.Monitored(s.Monitor, "signals", s.sendSignals)
 	for {
 		poll.Retry(ctx, s.Logger, sendSignals)
@@ -147,8 +150,7 @@ func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 		return
 	}
 	delete(s.unsent, name)
-	main, _ := model.MainService(name, sent.GetWorkload())
-	if set := s.sets[main]; set != nil && set.previous(name) != nil && (queued == nil || sent.GetChangeTime() != nil) {
+	if set := s.sets[setOf(sent)]; set != nil && set.previous(name) != nil && (queued == nil || sent.GetChangeTime() != nil) {
 		repeat := proto.CloneOf(set.previous(name))
 		if queued == sent {
 			repeat.Origin = sent.GetOrigin() // The server stores the repeat only if the report has not become its newest size.
@@ -201,10 +203,10 @@ func (s *source) sendSignals(ctx context.Context) error {
 	s.acknowledge(sizes, rejected)
 	var batch []model.Sample
 	for signal, sample := range samples {
-		batch = append(batch, sample)
+		batch = appendWithWhole(batch, sample, signal.pool)
 		if signal.reads > 0 {
 			sample.Metric, sample.Value = model.MetricDiskReads, signal.reads
-			batch = append(batch, sample)
+			batch = appendWithWhole(batch, sample, signal.pool)
 		}
 	}
 	if err := s.writeSamples(ctx, batch); err != nil {
@@ -247,8 +249,11 @@ func (s *source) nextSignals() (map[*signal]model.Sample, []*tidemarkv1.Allocati
 			Service: name, Replica: signal.replica.name, Metric: signal.metric, Time: signal.time,
 			Value: float64(max(signal.value, 1)),
 		}
-		if a := s.unsent[name]; a != nil {
-			sizes[name] = a
+		signal.pool = poolOfService(known.allocation)
+		for _, name := range []string{name, model.WholeService(name, known.allocation.GetLabels())} {
+			if a := s.unsent[name]; a != nil {
+				sizes[name] = a
+			}
 		}
 		if len(samples) == sizesPerCall {
 			wake(s.signaled)
@@ -334,10 +339,10 @@ func (s *source) nextSamples(buffer *[]sample) (taken []sample, batch []model.Sa
 	taken, *buffer = (*buffer)[:n], (*buffer)[n:]
 	for _, u := range taken {
 		if known := s.serviceOfLocked(u.replica, u.container); known != nil {
-			batch = append(batch, model.Sample{
+			batch = appendWithWhole(batch, model.Sample{
 				Service: known.allocation.GetService(), Replica: u.replica.name, Metric: u.metric,
 				Time: time.UnixMilli(u.unixMilli), Value: u.value,
-			})
+			}, poolOfService(known.allocation))
 		}
 	}
 	return taken, batch

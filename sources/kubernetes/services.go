@@ -21,10 +21,15 @@ const (
 	firstScrapeGrace = 5 * time.Second
 )
 
-// serviceSet is a main service with its sidecars, and the workloads that map to its name: one, unless they collide.
+// serviceSet is a main service with its sidecars and node pools, and the workloads that map to its name: one, unless they collide.
 type serviceSet struct {
 	workloads map[kube.Ref]*kube.Workload
 	services  map[string]*service
+
+	// These are about a DaemonSet.
+	split         kube.Split
+	nodeLabel     *string // the one that its policy names, or ""; nil until the server has said
+	nodeLabelRead time.Time
 
 	behindSince time.Time // zero unless an optional watch that it depends on is behind
 }
@@ -46,6 +51,12 @@ func (set *serviceSet) previous(name string) *tidemarkv1.Allocation {
 	return nil
 }
 
+// setOf returns the name of a service's set.
+func setOf(a *tidemarkv1.Allocation) string {
+	main, _ := model.MainService(model.WholeService(a.GetService(), a.GetLabels()), a.GetWorkload())
+	return main
+}
+
 // staleSetLocked returns a service set, which it creates if needed, and marks it to be computed again.
 func (s *source) staleSetLocked(name string) *serviceSet {
 	if s.sets[name] == nil {
@@ -61,8 +72,7 @@ func (s *source) remember(stored []*tidemarkv1.Allocation) {
 	defer s.mu.Unlock()
 	for _, a := range stored {
 		if a.GetWorkload() == nil || len(s.informersOf(a.GetWorkload().GetNamespace())) > 0 {
-			main, _ := model.MainService(a.GetService(), a.GetWorkload())
-			s.staleSetLocked(main).services[a.GetService()] = &service{allocation: a, changed: a.GetChangeTime().AsTime(), wasStored: true}
+			s.staleSetLocked(setOf(a)).services[a.GetService()] = &service{allocation: a, changed: a.GetChangeTime().AsTime(), wasStored: true}
 		}
 	}
 }
@@ -127,7 +137,7 @@ func (set *serviceSet) lastSeen() *tidemarkv1.Allocation {
 // mayRunJobs reports whether a service could exist although the source sees nothing of it without reading Jobs and CronJobs.
 func (s *source) mayRunJobs(a *tidemarkv1.Allocation) bool {
 	switch a.GetWorkload().GetKind() {
-	case "", "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet":
+	case "", "Deployment", "ReplicaSet", "StatefulSet", daemonSetKind:
 		return false
 	case cronJobKind:
 		return true
@@ -193,18 +203,12 @@ func (s *source) nameLocked(ref kube.Ref) {
 func (s *source) updateSetLocked(name string) (isFinal bool) {
 	isFinal = true
 	set := s.sets[name]
-	exists := map[string]bool{}
+	var exists map[string]bool
 	w, conflict := kube.Resolve(slices.Collect(maps.Values(set.workloads)), set.previous(name))
 	if w != nil {
-		w, isFinal = s.withPodsLocked(*w, set)
-		w.Labels = s.labelsLocked(w, set.previous(name))
-		s.addTeamSettingsLocked(w)
-		for _, a := range w.Allocations(name, set.previous) {
-			a.Conflict, a.Source = cmp.Or(conflict, a.GetConflict()), s.name
-			s.addFactsLocked(a, w.Ref, set)
-			exists[a.GetService()], isFinal = true, isFinal && !w.AwaitsFirstUsage(a.GetLabels())
-			s.setAllocationLocked(set, a, w.Ref)
-			s.noteSettingLocked(set.services[a.GetService()], w.Ref)
+		exists, isFinal = s.updateServicesLocked(name, w, conflict)
+		if w.Kind == daemonSetKind {
+			s.daemonSets[name] = true
 		}
 	}
 	for service, known := range set.services {
@@ -218,6 +222,34 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 		delete(s.sets, name)
 	}
 	return isFinal
+}
+
+// updateServicesLocked computes the services of a workload that has no pods yet, with those of its pools, and returns their names. They
+// are not final while a new pod is left out, or has yet to show its usage.
+func (s *source) updateServicesLocked(name string, w *kube.Workload, conflict string) (exists map[string]bool, isFinal bool) {
+	set, placement := s.sets[name], s.cluster.placementOf(w)
+	set.split = set.nextSplit(name, w, placement, s.PoolLabel)
+	parts, replicas := s.cluster.partsOf(w.Ref, set.split), placement.Replicas(set.split, name, set.previous)
+	replicas[""], exists, isFinal = w.Replicas, map[string]bool{}, true
+	inPool := func(pool string) *kube.Workload {
+		declared := *w
+		declared.Replicas = replicas[pool]
+		withPods, hasAll := s.withPodsLocked(declared, set, parts[pool])
+		withPods.Labels = s.labelsLocked(withPods, set.previous(name))
+		s.addTeamSettingsLocked(withPods)
+		isFinal = isFinal && hasAll
+		return withPods
+	}
+	whole := inPool("")
+	for _, a := range whole.AllocationsByPool(name, set.previous, set.split, inPool) {
+		own := parts[poolOfService(a)]
+		a.Conflict, a.Source = cmp.Or(conflict, a.GetConflict()), s.name
+		s.addFactsLocked(a, w.Ref, set, own.replicas)
+		exists[a.GetService()], isFinal = true, isFinal && !whole.AwaitsFirstUsage(a.GetLabels())
+		s.setAllocationLocked(set, a, w.Ref, own)
+		s.noteSettingLocked(set.services[a.GetService()], own.replicas)
+	}
+	return exists, isFinal
 }
 
 // labelsLocked returns the labels of a workload's services. A custom resource that the source cannot read keeps those that it
@@ -252,10 +284,10 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 }
 
 // addFactsLocked adds the labels about missing series, pinned cores and optional watches that apply to a service.
-func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, set *serviceSet) {
+func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, set *serviceSet, replicas []*replica) {
 	container, previous := a.GetWorkload().GetContainer(), set.previous(a.GetService())
-	facts := s.cluster.measuredLabels(ref, container, previous.GetLabels())
-	s.addWatchedFactsLocked(facts, ref, container, previous.GetLabels())
+	facts := measuredLabels(replicas, container, previous.GetLabels())
+	s.addWatchedFactsLocked(facts, ref, replicas, container, previous.GetLabels())
 	s.cluster.controllers[ref].addAdoptions(facts, set.services[a.GetService()])
 	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
 	if len(facts) > 0 {
@@ -275,7 +307,8 @@ func (s *source) owns(set *serviceSet, a *tidemarkv1.Allocation) bool {
 	return model.HasPublicName(a.GetSource(), s.publicName) || s.ClusterName != "" && a.GetWorkload().GetCluster() == s.ClusterName
 }
 
-// serviceOfLocked returns the service of a container, or nil if it has none, or has lost its name to another workload.
+// serviceOfLocked returns the service of a container, or nil if it has none, or has lost its name to another workload. In a split
+// DaemonSet it is that of the pod's pool.
 func (s *source) serviceOfLocked(r *replica, container int) *service {
 	ref := s.cluster.workloadOfReplica(r)
 	if r.controller.Kind == jobKind && r.job == nil { // The watch of Jobs has not shown this one yet, and a kill does not wait for that.
@@ -289,8 +322,14 @@ func (s *source) serviceOfLocked(r *replica, container int) *service {
 	if r.job != nil && !set.workloads[ref].RunsJobs() {
 		return nil
 	}
+	pool := s.cluster.poolOf(r, set.split)
+	if pool == "" && len(set.split.Pools) > 0 {
+		return nil // Its node is not known yet.
+	}
 	for _, known := range set.services {
-		if w := known.allocation.GetWorkload(); known.isReported && w.GetContainer() == r.containers[container].Name && w.GetUid() == set.workloads[ref].UID {
+		w := known.allocation.GetWorkload()
+		isSame := w.GetContainer() == r.containers[container].Name && w.GetUid() == set.workloads[ref].UID
+		if known.isReported && isSame && poolOfService(known.allocation) == pool {
 			return known
 		}
 	}

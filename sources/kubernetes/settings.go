@@ -16,7 +16,7 @@ import (
 // noteSettingLocked queues the setting of a service's engine if the server has to be told. Of several replicas, one whose setting is
 // unknown counts, and otherwise the one that claims the most. Without any, or while what may have the setting is behind,
 // the setting stays as it was.
-func (s *source) noteSettingLocked(known *service, ref kube.Ref) {
+func (s *source) noteSettingLocked(known *service, replicas []*replica) {
 	a := known.allocation
 	_, isSidecar := model.MainService(a.GetService(), a.GetWorkload())
 	claim := func(s recommender.Setting) int64 {
@@ -27,7 +27,7 @@ func (s *source) noteSettingLocked(known *service, ref kube.Ref) {
 	}
 	var highest *model.Setting
 	var beside int64
-	for _, r := range s.cluster.liveReplicas(ref) {
+	for _, r := range replicas {
 		i := r.indexOf(a.GetWorkload().GetContainer())
 		if i < 0 {
 			continue

@@ -19,10 +19,10 @@ import (
 // agentGrace is how long the agent has to resize a new pod before its size is reported.
 const agentGrace = time.Minute
 
-// withPodsLocked adds its pods to a workload. Between a pod and its successor the sizes stay as they were, and before the first
-// pod and during sleep they are those that the next pod gets.
-func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workload, hasAll bool) {
-	top, replicas := s.cluster.controllers[w.Ref], s.cluster.liveReplicas(w.Ref)
+// withPodsLocked adds its pods to a workload, or those in one pool. Between a pod and its successor the sizes stay as they were, and before
+// the first pod and during sleep they are those that the next pod gets.
+func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, own *part) (_ *kube.Workload, hasAll bool) {
+	top, replicas := own.top, own.replicas
 	for _, r := range replicas {
 		w.Killed, w.Shortages = append(w.Killed, r.killedContainers()...), append(w.Shortages, r.shortages()...)
 		if p := r.toPod(); !top.awaitsAgent(p) {
@@ -46,7 +46,7 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workl
 	if len(w.Pods) > 0 {
 		return &w, hasAll
 	}
-	known := set.servicesOf(&w)
+	known := set.servicesOf(&w, own.pool)
 	var containers []kube.Container
 	if top != nil && (w.Replicas == 0 || len(known) == 0) {
 		for _, c := range top.template {
@@ -58,7 +58,7 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workl
 		maps.DeleteFunc(known, func(_ string, s *service) bool { return s.template != kube.Resources{} })
 	}
 	for _, name := range slices.Sorted(maps.Keys(known)) {
-		containers = append(containers, kube.Container{Name: name, Resources: resourcesOf(known[name].allocation)})
+		containers = append(containers, kube.Container{Name: name, Resources: kube.ResourcesOfService(known[name].allocation)})
 	}
 	w.Pods = []kube.Pod{{Containers: containers}}
 	return &w, hasAll
@@ -74,12 +74,12 @@ func (r *replica) markRestarts(p kube.Pod) {
 }
 
 // servicesOf returns the existing services of a workload by container. Other sources do not know its UID.
-func (set *serviceSet) servicesOf(w *kube.Workload) map[string]*service {
+func (set *serviceSet) servicesOf(w *kube.Workload, pool string) map[string]*service {
 	services := map[string]*service{}
 	for _, known := range set.services {
 		has := known.allocation.GetWorkload()
 		isSame := has.GetUid() == w.UID || has.GetUid() == "" && has.GetContainer() != "" && model.SameWorkload(has, w.ToAPI(""))
-		if isSame && kube.Exists(known.allocation) {
+		if isSame && kube.Exists(known.allocation) && poolOfService(known.allocation) == pool {
 			services[has.GetContainer()] = known
 		}
 	}
@@ -91,7 +91,7 @@ func (set *serviceSet) servicesOf(w *kube.Workload) map[string]*service {
 func (c *controller) nextResources(declared kube.Container, known *service) kube.Resources {
 	next := c.withNote(declared)
 	if known != nil && (!known.isReported || known.template == declared.Resources) {
-		return filled(next, resourcesOf(known.allocation))
+		return filled(next, kube.ResourcesOfService(known.allocation))
 	}
 	return next
 }
@@ -109,11 +109,20 @@ func (c *controller) withNote(declared kube.Container) kube.Resources {
 
 // notedAmounts returns the request and the limit that the agent gives to a container of new pods, if its note holds for the resource.
 func (c *controller) notedAmounts(declared kube.Container, r size.Resource) (_ kube.Resources, ok bool) {
-	n, ok := c.notes[declared.Name]
+	n, ok := c.noteOf(declared.Name)
 	if !ok || c.optedOut {
 		return kube.Resources{}, false
 	}
 	return amountsOf(n.size, r), n.holds[r]
+}
+
+// noteOf returns the note of a container. A pool begins with that for all pods.
+func (c *controller) noteOf(container string) (note, bool) {
+	if n, ok := c.notes[c.poolNotePrefix+container]; ok {
+		return n, true
+	}
+	n, ok := c.notes[kube.NotePrefix+container]
+	return n, ok
 }
 
 var containerResources = []size.Resource{size.CPU, size.Memory}
@@ -133,37 +142,30 @@ func withAmounts(all kube.Resources, r size.Resource, from kube.Resources) kube.
 	return all
 }
 
-func resourcesOf(a *tidemarkv1.Allocation) kube.Resources {
-	return kube.Resources{
-		CPURequest: int64(a.GetSize().GetCpuMillis()), MemoryRequest: a.GetSize().GetMemoryBytes(),
-		CPULimit: int64(a.GetLimits().GetCpuMillis()), MemoryLimit: a.GetLimits().GetMemoryBytes(),
-	}
-}
-
 // setAllocationLocked queues a size if it is news. The origin is not kept beyond that report, so that a periodic repeat does not
 // look like another change by a person.
-func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, ref kube.Ref) {
+func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, ref kube.Ref, own *part) {
 	known := set.services[a.GetService()]
 	if known == nil {
 		known = &service{}
 		set.services[a.GetService()] = known
 	}
+	top, replicas := own.top, own.replicas
 	if !known.isReported || !proto.Equal(known.allocation, a) {
 		report, waiting := proto.CloneOf(a), s.unsent[a.GetService()]
 		report.Origin, report.ChangeTime = waiting.GetOrigin(), waiting.GetChangeTime()
-		if known.allocation != nil && !resourcesOf(a).Matches(known.allocation) {
-			report.Origin, report.ChangeTime = s.originLocked(known, a, ref), s.changeTimeLocked(known, ref)
+		if known.allocation != nil && !kube.ResourcesOfService(a).Matches(known.allocation) {
+			report.Origin, report.ChangeTime = top.originOfSize(known, a, replicas), known.changeTime(replicas)
 		}
 		// A pause turns out to be sleep only later. Dated now, its first minutes would look like missing data.
 		if ended := s.cluster.lastRun[ref]; a.GetAsleep() && known.allocation.GetSize().GetReplicas() > 0 && ended.After(known.changed) {
 			report.ChangeTime = timestamppb.New(ended)
 		}
 		s.unsent[a.GetService()] = report
-		if known.isReported || !resourcesOf(a).Matches(known.allocation) || !proto.Equal(known.allocation.GetSize(), a.GetSize()) {
+		if known.isReported || !kube.ResourcesOfService(a).Matches(known.allocation) || !proto.Equal(known.allocation.GetSize(), a.GetSize()) {
 			known.changed = time.Now() // not for repeating what the server had
 		}
 	}
-	top := s.cluster.controllers[ref]
 	for _, r := range containerResources {
 		if template, isFollowed := top.templateOf(a, r); isFollowed || top.hasNoted(a, r) || !known.isReported {
 			known.template = withAmounts(known.template, r, template)
@@ -173,11 +175,11 @@ func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, 
 	known.allocation, known.isReported, known.declared = a, true, declared.Resources
 }
 
-// changeTimeLocked returns when the last pod got a new size. The status may show that only together with the next OOM kill, and
+// changeTime returns when the last pod got a new size. The status may show that only together with the next OOM kill, and
 // the server counts no kill at a limit that is dated after it.
-func (s *source) changeTimeLocked(known *service, ref kube.Ref) *timestamppb.Timestamp {
+func (known *service) changeTime(replicas []*replica) *timestamppb.Timestamp {
 	var latest time.Time
-	for _, r := range s.cluster.liveReplicas(ref) {
+	for _, r := range replicas {
 		latest = slices.MaxFunc([]time.Time{latest, r.created, r.resized}, time.Time.Compare)
 	}
 	earliest := known.changed.Add(time.Second) // It must not come before the previous report.
@@ -191,11 +193,11 @@ func (s *source) changeTimeLocked(known *service, ref kube.Ref) *timestamppb.Tim
 	}
 }
 
-// originLocked tells who gave a service its new size.
-func (s *source) originLocked(known *service, a *tidemarkv1.Allocation, ref kube.Ref) tidemarkv1.SizeOrigin {
-	hasSize := func(c kube.Container) bool { return c.Name == a.GetWorkload().GetContainer() && c.Matches(a) }
+// originOfSize tells who gave a service its new size.
+func (c *controller) originOfSize(known *service, a *tidemarkv1.Allocation, replicas []*replica) tidemarkv1.SizeOrigin {
+	hasSize := func(has kube.Container) bool { return has.Name == a.GetWorkload().GetContainer() && has.Matches(a) }
 	resizer := ""
-	for _, r := range s.cluster.liveReplicas(ref) {
+	for _, r := range replicas {
 		if resizer != kube.AgentFieldManager && r.resizer != "" && !r.onlyBoosted && slices.ContainsFunc(r.toPod().Containers, hasSize) {
 			resizer = r.resizer
 		}
@@ -206,10 +208,9 @@ func (s *source) originLocked(known *service, a *tidemarkv1.Allocation, ref kube
 	if resizer != "" || !known.isReported {
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
 	}
-	top := s.cluster.controllers[ref]
-	cpu, memory := top.originOf(known, a, size.CPU), top.originOf(known, a, size.Memory)
+	cpu, memory := c.originOf(known, a, size.CPU), c.originOf(known, a, size.Memory)
 	keeps := func(r size.Resource) bool {
-		return amountsOf(resourcesOf(a), r) == amountsOf(resourcesOf(known.allocation), r)
+		return amountsOf(kube.ResourcesOfService(a), r) == amountsOf(kube.ResourcesOfService(known.allocation), r)
 	}
 	switch {
 	case keeps(size.Memory):
@@ -256,7 +257,7 @@ func (c *controller) declared(name string) (_ kube.Container, ok bool) {
 func (c *controller) templateOf(a *tidemarkv1.Allocation, r size.Resource) (template kube.Resources, isFollowed bool) {
 	declared, ok := c.declared(a.GetWorkload().GetContainer())
 	template = amountsOf(declared.Resources, r)
-	return template, ok && follows(resourcesOf(a), template)
+	return template, ok && follows(kube.ResourcesOfService(a), template)
 }
 
 // hasNoted reports whether the agent has given a service its amounts of a resource.
@@ -267,7 +268,7 @@ func (c *controller) hasNoted(a *tidemarkv1.Allocation, r size.Resource) bool {
 	}
 	noted, ok := c.notedAmounts(declared, r)
 	noted.MemoryRequest, noted.MemoryLimit = kube.WithoutNudges(noted.MemoryRequest), kube.WithoutNudges(noted.MemoryLimit)
-	return ok && noted == amountsOf(resourcesOf(a), r)
+	return ok && noted == amountsOf(kube.ResourcesOfService(a), r)
 }
 
 // follows reports whether a container has the resources of a template. A LimitRange may fill in what that leaves out.
@@ -289,7 +290,7 @@ func (c *controller) awaitsAgent(p kube.Pod) bool {
 			return false
 		}
 		next := c.withNote(declared)
-		if c.notes[container.Name].needsRestart && next.MemoryRequest < declared.MemoryRequest { // Only its successor gets that memory.
+		if n, _ := c.noteOf(container.Name); n.needsRestart && next.MemoryRequest < declared.MemoryRequest { // Only its successor gets that memory.
 			next.MemoryRequest, next.MemoryLimit = declared.MemoryRequest, declared.MemoryLimit
 		}
 		return follows(container.Resources, declared.Resources) && !follows(container.Resources, next)

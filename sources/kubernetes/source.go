@@ -108,6 +108,7 @@ type source struct {
 	sets           map[string]*serviceSet // by the name of the main service
 	names          map[kube.Ref]naming
 	stale          map[string]bool // service sets to compute again
+	daemonSets     map[string]bool // the service sets of those
 	unsent         map[string]*tidemarkv1.Allocation
 	unsentSettings map[string]model.Setting // by service
 	repeated       time.Time                // when all sizes were last queued
@@ -192,7 +193,7 @@ func newSource(config Config) (*source, error) {
 		started: time.Now(), metrics: newMetrics(config.Monitor), engines: described, operators: operators, unsentSettings: map[string]model.Setting{},
 		signaled: make(chan struct{}, 1), scrapeWanted: make(chan struct{}, 1),
 		informers: map[string][]*informer{}, cluster: newCluster(), sets: map[string]*serviceSet{},
-		names: map[kube.Ref]naming{}, stale: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},
+		names: map[kube.Ref]naming{}, stale: map[string]bool{}, daemonSets: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},
 	}, nil
 }
 

@@ -69,7 +69,7 @@ spec:
                     type: object
                     properties:
                       name:
-                        description: The name of the container.
+                        description: The name of the container. A DaemonSet in several node pools also has an item CONTAINER@POOL for each.
                         type: string
                       service:
                         description: Its name in Tidemark's console and command line.

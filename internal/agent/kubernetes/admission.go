@@ -291,7 +291,7 @@ func (k *Controller) mayHaveNotes(key workloadKey) bool {
 	}
 	if key.kind != pods.Job {
 		w, _ := c.lastKnown(key)
-		return w == nil || w.Operated != nil || len(note.Containers(w)) > 0 // Custom resources are not watched.
+		return w == nil || w.Operated != nil || note.HasAny(w) // Custom resources are not watched.
 	}
 	return slices.ContainsFunc(c.cronJobsIn(key.namespace), k.mayHaveNotes)
 }

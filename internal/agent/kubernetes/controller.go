@@ -27,6 +27,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -109,7 +110,11 @@ type workloadState struct {
 	services map[serviceID]serviceState
 }
 
-type serviceID struct{ kind, container string }
+type serviceID struct{ kind, pool, container string }
+
+func idOf(s *plan.Service) serviceID {
+	return serviceID{s.Workload.Kind, s.Workload.Pool.Name, s.Container}
+}
 
 type serviceState struct {
 	history  plan.History
@@ -333,6 +338,9 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 	found := map[string]*tidemarkv1.Recommendation{}
 	for _, item := range items {
 		r := item.(*tidemarkv1.Recommendation)
+		if r.GetLabels()[labelname.NodePool] != w.Pool.Name {
+			continue
+		}
 		container, err := k.actuator.containerFor(w, r)
 		if err != nil || k.checkCluster(r) != nil {
 			continue
@@ -425,7 +433,7 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 
 // take runs a step with what is remembered of its service, and remembers the result.
 func (w *workloadState) take(ctx context.Context, s *step) (plan.Decision, error) {
-	id := serviceID{s.Workload.Kind, s.Container}
+	id := idOf(&s.Service)
 	last := w.services[id]
 	s.History, s.Admitted = last.history, cmp.Or(s.Admitted, last.admitted)
 	action, err := s.run(ctx)
@@ -451,16 +459,16 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 	if err != nil {
 		return 5 * plan.PollInterval, err
 	}
-	if len(services) == 0 {
-		maps.DeleteFunc(state.services, func(id serviceID, _ serviceState) bool { return id.kind == key.kind })
-	}
+	maps.DeleteFunc(state.services, func(id serviceID, _ serviceState) bool {
+		return id.kind == key.kind && !slices.ContainsFunc(services, func(s plan.Service) bool { return s.Workload.Pool.Name == id.pool })
+	})
 	k.sharer.keepStakes(key, services)
 	again := plan.Never
 	var failures, problems, warnings error
 	for _, service := range services {
 		s := k.stepFor(service)
 		s.IsLeaving = service.Workload.OptedOut() || !k.Covers(key.namespace)
-		if s.IsLeaving && state.services[serviceID{key.kind, s.Container}].hasLeft && s.isTakenOver() {
+		if s.IsLeaving && state.services[idOf(&service)].hasLeft && s.isTakenOver() {
 			continue
 		}
 		action, err := state.take(ctx, s)
@@ -526,14 +534,21 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 		return nil, nil //nolint:nilerr // Apply reports a refusal.
 	}
 	found, err := from.listPods(ctx, w)
-	recommendations := k.recommendationsOf(w)
-	containers := slices.AppendSeq(note.Containers(w), maps.Keys(recommendations))
-	for i := range found {
-		containers = slices.Concat(containers, boostedContainers(&found[i]), pods.ResizedByAgent(&found[i]))
+	if err != nil {
+		return nil, err
 	}
-	slices.Sort(containers)
-	for _, container := range slices.Compact(containers) {
-		services = append(services, plan.Service{Workload: w, Container: container, Pods: found, Recommendation: recommendations[container]})
+	parts, err := k.divide(ctx, w, found)
+	for _, part := range parts {
+		recommendations := k.recommendationsOf(part.Workload)
+		containers := slices.AppendSeq(note.Containers(part.Workload), maps.Keys(recommendations))
+		for i := range part.Pods {
+			containers = append(containers, slices.Concat(boostedContainers(&part.Pods[i]), pods.ResizedByAgent(&part.Pods[i]))...)
+		}
+		slices.Sort(containers)
+		for _, container := range slices.Compact(containers) {
+			part.Container, part.Recommendation = container, recommendations[container]
+			services = append(services, part)
+		}
 	}
 	return services, err
 }
@@ -548,7 +563,7 @@ func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size
 	if err := k.checkCluster(r); err != nil {
 		return nil, err
 	}
-	if r == nil || namespace == nil || !k.IsActing() {
+	if r == nil || namespace == nil || !k.IsActing() || model.IsPool(r.GetLabels()) || model.IsSplit(r.GetLabels()) {
 		return nil, nil
 	}
 	namespace.awaitFirstList(ctx)

@@ -124,7 +124,7 @@ func (s *step) chooseEvictionAgain(ctx context.Context) (*corev1.Pod, error) {
 	if err != nil {
 		return nil, err
 	}
-	latest, err := s.actuator.listPods(ctx, s.Workload)
+	_, latest, err := s.controller.readPool(ctx, w, s.Workload.Pool.Name)
 	if err != nil {
 		return nil, err
 	}

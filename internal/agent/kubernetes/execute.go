@@ -91,6 +91,9 @@ func (a *Actuator) record(ctx context.Context, w *pods.Workload, reason plan.Eve
 var warnings = []plan.Event{plan.Restored, plan.TookBackResize, plan.Moved, plan.NodeFull, plan.TemplateTooSmall, plan.SettingIgnored}
 
 func (a *Actuator) createEvent(ctx context.Context, w *pods.Workload, reason plan.Event, message string) {
+	if w.Pool.Name != "" {
+		message = "node pool " + w.Pool.Name + ": " + message
+	}
 	event := &corev1.Event{
 		ObjectMeta:     metav1.ObjectMeta{GenerateName: w.Name + "-"},
 		InvolvedObject: corev1.ObjectReference{APIVersion: w.APIVersion, Kind: model.KindName(w.Kind), Namespace: w.Namespace, Name: w.Name, UID: w.UID},

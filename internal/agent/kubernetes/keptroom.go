@@ -35,7 +35,7 @@ func (s *step) shareStake(action *plan.Decision) bool {
 		s.evictions = shared.evictions
 	}
 	if isWatched { // Otherwise the stake would never be renewed.
-		shared.setStakeLocked(keyOf(s.Workload), s.Container, action.Stake)
+		shared.setStakeLocked(keyOf(s.Workload), idOf(&s.Service), action.Stake)
 	}
 	return true
 }
@@ -52,9 +52,9 @@ func (s *sharer) keptForOthers(asking *step) (kept []room.KeptRoom, evictions in
 		}
 	}
 	for key, stakes := range s.stakes {
-		for name := range stakes {
-			if key != own || name != asking.Container {
-				kept = append(kept, stakes[name].Kept...)
+		for id := range stakes {
+			if key != own || id != idOf(&asking.Service) {
+				kept = append(kept, stakes[id].Kept...)
 			}
 		}
 	}

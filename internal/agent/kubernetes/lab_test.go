@@ -64,7 +64,11 @@ func newLab(t *testing.T) *lab {
 
 func newLabWith(t *testing.T, rights string) *lab {
 	t.Helper()
-	cluster := kubetest.Start(t)
+	return newLabIn(t, kubetest.Start(t), rights)
+}
+
+func newLabIn(t *testing.T, cluster *kubetest.Cluster, rights string) *lab {
+	t.Helper()
 	l := &lab{Cluster: cluster, t: t, namespace: cluster.Namespace(t), agent: rest.CopyConfig(cluster.Config)}
 	l.kubelet = cluster.RunPodsAlone(t, l.namespace)
 	l.agent.Impersonate.UserName = "system:serviceaccount:tidemark:" + l.namespace

@@ -13,6 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -47,7 +48,7 @@ func (a *Actuator) kindsOf(r *tidemarkv1.Recommendation) []string {
 
 // locateByName returns the workload that the name of a service maps to, and whether the recommendation names the same.
 func (a *Actuator) locateByName(r *tidemarkv1.Recommendation) (key workloadKey, agrees bool) {
-	service, _ := model.MainService(r.GetService(), r.GetWorkload())
+	service, _ := model.MainService(model.WholeService(r.GetService(), r.GetLabels()), r.GetWorkload())
 	tenant, rest, _ := strings.Cut(service, "/")
 	path := strings.NewReplacer("{tenant}", tenant, "{name}", rest).Replace(cmp.Or(a.Workload, defaultWorkload))
 	key.namespace, key.name, _ = strings.Cut(path, "/")
@@ -101,6 +102,7 @@ func (a *Actuator) findService(ctx context.Context, from reader, r *tidemarkv1.R
 	if err != nil {
 		return plan.Service{}, refuse("%s: %w", w, err)
 	}
+	w.Pool.Name = r.GetLabels()[labelname.NodePool]
 	return plan.Service{Workload: w, Container: container, Recommendation: r}, nil
 }
 
@@ -142,7 +144,7 @@ func (a *Actuator) findWorkload(ctx context.Context, from reader, r *tidemarkv1.
 // containerFor returns the container that a recommendation is for, or an error if the workload must not be changed for it.
 func (a *Actuator) containerFor(w *pods.Workload, r *tidemarkv1.Recommendation) (string, error) {
 	reported, containers := a.reportedWorkload(r), w.Template.Spec.Containers
-	service, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
+	service, isSidecar := model.MainService(model.WholeService(r.GetService(), r.GetLabels()), r.GetWorkload())
 	owner, chosen := w.Annotations[serviceAnnotation], cmp.Or(w.Template.Annotations[pods.ContainerAnnotation], a.Container)
 	unread := checkUnreadSettings(w, r)
 	switch uid := reported.GetUid(); {

@@ -56,6 +56,9 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 	if err != nil || p.workload.OptedOut() || !isJob && !p.workload.Owns(p.pod) || !p.workload.Selects(p.pod) {
 		return err
 	}
+	if key.kind == pods.DaemonSet {
+		p.workload = p.inPoolOfPod(ctx)
+	}
 	namespace, _ := namespaceRead.wait(ctx) // Without it, its setting arrives with the next recommendation.
 	if p.offWait(p.workload, namespace) > 0 {
 		p.excuse(key)
@@ -337,8 +340,11 @@ func (p *newPod) readSnapshots(ctx context.Context, pod *corev1.Pod, constraints
 // nodeOfDaemonPod returns the node for which a DaemonSet has made a pod, or "".
 func nodeOfDaemonPod(pod *corev1.Pod) string {
 	affinity := pod.Spec.Affinity
-	if kind, _ := pods.OwnerOf(pod); kind != pods.DaemonSet || affinity == nil || affinity.NodeAffinity == nil {
+	if kind, _ := pods.OwnerOf(pod); kind != pods.DaemonSet {
 		return ""
+	}
+	if pod.Spec.NodeName != "" || affinity == nil || affinity.NodeAffinity == nil {
+		return pod.Spec.NodeName
 	}
 	for _, term := range cmp.Or(affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution, &corev1.NodeSelector{}).NodeSelectorTerms {
 		if len(term.MatchFields) == 1 && len(term.MatchFields[0].Values) == 1 {

@@ -89,7 +89,7 @@ func (s *step) setNote(ctx context.Context, note *kube.Note) error {
 		}
 		value = new(string(text))
 	}
-	annotation, resource := kube.NotePrefix+s.Container, s.Workload.Resource()
+	annotation, resource := s.Workload.Pool.NotePrefix()+s.Container, s.Workload.Resource()
 	var err error
 	switch {
 	case s.Workload.StrictOperator != "":
@@ -121,14 +121,14 @@ const (
 )
 
 type noteKey struct {
-	workload  types.UID
-	container string
+	workload types.UID
+	service  serviceID
 }
 
 // countRemovals follows the write of a note. If that keeps being undone, memory stands in for the annotation, ever longer. The planner
 // writes the note again only when it is missing from both.
 func (s *step) countRemovals(annotation string, value *string) {
-	k, key := s.controller, noteKey{s.Workload.UID, s.Container}
+	k, key := s.controller, noteKey{s.Workload.UID, idOf(&s.Service)}
 	counted, wasWritten := k.noteRemovals.Get(key)
 	removals, _ := counted.(int)
 	if _, isThere := s.Workload.Annotations[annotation]; wasWritten && !isThere && !s.hasSetNote {
@@ -148,11 +148,11 @@ func (s *step) countRemovals(annotation string, value *string) {
 
 // describeUndoneNote returns the warning for a note that keeps being removed, or "".
 func (s *step) describeUndoneNote() string {
-	counted, _ := s.controller.noteRemovals.Get(noteKey{s.Workload.UID, s.Container})
+	counted, _ := s.controller.noteRemovals.Get(noteKey{s.Workload.UID, idOf(&s.Service)})
 	if removals, _ := counted.(int); removals <= toleratedRemovals {
 		return ""
 	}
-	return "something keeps removing its annotation " + kube.NotePrefix + s.Container + ", so new pods may lose their size: " +
+	return "something keeps removing its annotation " + s.Workload.Pool.NotePrefix() + s.Container + ", so new pods may lose their size: " +
 		"configure its operator or deployer to leave that annotation alone"
 }
 
@@ -170,14 +170,18 @@ func (s *step) setNoteElsewhere(ctx context.Context, annotation string, value *s
 	return s.annotateWorkload(ctx, annotation, nil)
 }
 
-func annotationPatch(uid types.UID, annotation string, value *string) object {
-	return object{"metadata": object{"uid": uid, "annotations": object{annotation: value}}}
+func annotationPatch(uid types.UID, changes map[string]*string) object {
+	return object{"metadata": object{"uid": uid, "annotations": changes}}
 }
 
 func (s *step) annotateWorkload(ctx context.Context, annotation string, value *string) error {
-	return s.patchWorkload(ctx, types.MergePatchType, annotationPatch(s.Workload.UID, annotation, value), s.options(noteManager))
+	changes := map[string]*string{}
+	maps.Copy(changes, s.Workload.Pool.NoteChanges)
+	changes[annotation] = value
+	return s.patchWorkload(ctx, types.MergePatchType, annotationPatch(s.Workload.UID, changes), s.options(noteManager))
 }
 
 func (s *step) annotateResource(ctx context.Context, r *operator.Resource, annotation string, value *string) error {
-	return s.actuator.Operators.patch(ctx, r, r.Unstructured, types.MergePatchType, annotationPatch(r.GetUID(), annotation, value), s.options(noteManager))
+	patch := annotationPatch(r.GetUID(), map[string]*string{annotation: value})
+	return s.actuator.Operators.patch(ctx, r, r.Unstructured, types.MergePatchType, patch, s.options(noteManager))
 }

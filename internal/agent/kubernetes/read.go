@@ -118,7 +118,7 @@ func (s *step) readAgain(ctx context.Context) error {
 	if w.UID != s.Workload.UID || (w.CheckOwnership() != nil && !s.IsLeaving) || w.OptedOut() != s.Workload.OptedOut() {
 		return wait(plan.PollInterval, "it has just been changed")
 	}
-	s.Workload = w
+	w.Pool.Name, s.Workload = s.Workload.Pool.Name, w
 	return s.readCluster(ctx)
 }
 
@@ -133,7 +133,7 @@ func (s *step) readCluster(ctx context.Context) error {
 	s.Constraints = &plan.Constraints{}
 	beforePods := s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readBudgets, s.readHorizontalAutoscalers, s.readVerticalAutoscaler, s.readTurnedOff)
 	var err error
-	s.Pods, err = s.actuator.listPods(ctx, s.Workload)
+	s.Workload, s.Pods, err = s.controller.readPool(ctx, s.Workload, s.Workload.Pool.Name)
 	if err != nil {
 		return err
 	}

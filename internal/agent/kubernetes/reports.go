@@ -42,12 +42,12 @@ func (k *Controller) warnTeam(ctx context.Context, w *pods.Workload) {
 	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
 	for _, item := range items {
 		r := item.(*tidemarkv1.Recommendation)
-		if !model.MayHaveKind(r.GetWorkload(), w.Kind) {
+		if !model.MayHaveKind(r.GetWorkload(), w.Kind) || model.IsPool(r.GetLabels()) {
 			continue
 		}
 		event, container, warning := plan.TemplateTooSmall, r.GetWorkload().GetContainer(), ""
 		if w.OptedOut() {
-			warning = plan.DescribeKilledTemplate(note.Read(w, container, time.Now()), r)
+			warning = plan.DescribeKilledTemplate(note.Read(note.InPool(w, kube.Split{}, "", time.Now()), container, time.Now()), r)
 		} else if kube.MayLackSettings(r) { // Otherwise a new setting is only on its way.
 			event, warning = plan.SettingIgnored, w.Resource().DescribeUnread(w.Resource().Team().Unread(r.GetLabels()))
 		}

@@ -34,43 +34,43 @@ type sharer struct {
 	host       atomic.Pointer[agent.Agent] // nil unless an agent runs the Controller
 
 	mu        sync.Mutex
-	stakes    map[workloadKey]map[string]room.Stake // by container; none is empty
-	evictions int                                   // how many the steps have begun
+	stakes    map[workloadKey]map[serviceID]room.Stake // none is empty
+	evictions int                                      // how many the steps have begun
 
 	eventsRead map[string]time.Time // by namespace; it belongs to run
 }
 
 func newSharer(k *Controller) *sharer {
-	return &sharer{controller: k, neighbours: newNeighbours(), stakes: map[workloadKey]map[string]room.Stake{}, eventsRead: map[string]time.Time{}}
+	return &sharer{controller: k, neighbours: newNeighbours(), stakes: map[workloadKey]map[serviceID]room.Stake{}, eventsRead: map[string]time.Time{}}
 }
 
 // Attach implements agent.Mediator.
 func (k *Controller) Attach(a *agent.Agent) { k.sharer.host.Store(a) }
 
-// setStakeLocked replaces the stake of a workload's container. s.mu must be held.
-func (s *sharer) setStakeLocked(key workloadKey, container string, stake room.Stake) {
+// setStakeLocked replaces the stake of a workload's service. s.mu must be held.
+func (s *sharer) setStakeLocked(key workloadKey, id serviceID, stake room.Stake) {
 	if stake.IsEmpty() {
-		s.dropLocked(key, func(name string) bool { return name == container })
+		s.dropLocked(key, func(other serviceID) bool { return other == id })
 		return
 	}
 	if s.stakes[key] == nil {
-		s.stakes[key] = map[string]room.Stake{}
+		s.stakes[key] = map[serviceID]room.Stake{}
 	}
-	s.stakes[key][container] = stake
+	s.stakes[key][id] = stake
 }
 
 // keepStakes forgets the stakes of a workload, apart from those of some services.
 func (s *sharer) keepStakes(key workloadKey, services []plan.Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.dropLocked(key, func(container string) bool {
-		return !slices.ContainsFunc(services, func(service plan.Service) bool { return service.Container == container })
+	s.dropLocked(key, func(id serviceID) bool {
+		return !slices.ContainsFunc(services, func(service plan.Service) bool { return idOf(&service) == id })
 	})
 }
 
-// dropLocked forgets the stakes of some containers of a workload. s.mu must be held.
-func (s *sharer) dropLocked(key workloadKey, isDropped func(container string) bool) {
-	maps.DeleteFunc(s.stakes[key], func(container string, _ room.Stake) bool { return isDropped(container) })
+// dropLocked forgets the stakes of some services of a workload. s.mu must be held.
+func (s *sharer) dropLocked(key workloadKey, isDropped func(serviceID) bool) {
+	maps.DeleteFunc(s.stakes[key], func(id serviceID, _ room.Stake) bool { return isDropped(id) })
 	if len(s.stakes[key]) == 0 {
 		delete(s.stakes, key)
 	}
@@ -81,8 +81,8 @@ func (s *sharer) listStakes() (stakes []room.Stake, borrowers map[room.Loan]work
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	borrowers = map[room.Loan]workloadKey{}
-	for key, byContainer := range s.stakes {
-		for _, stake := range byContainer {
+	for key, byService := range s.stakes {
+		for _, stake := range byService {
 			stakes = append(stakes, stake)
 			for _, loan := range stake.Loans {
 				borrowers[loan] = key

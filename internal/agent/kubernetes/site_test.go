@@ -43,6 +43,7 @@ type site struct {
 
 	actuator   kubernetes.Actuator
 	options    kubernetes.Options
+	filter     *tidemarkv1.Filter
 	server     *grpc.Server
 	address    string // of the server
 	webhook    string // its address; empty without one
@@ -243,7 +244,7 @@ func (s *site) start() *site {
 	s.controller = observe(kubernetes.NewController(&s.actuator, s.options))
 	s.running = agent.New(agent.Config{
 		MaxChangesPerMinute: agent.NoLimit,
-		Client:              client, Actuator: s.controller, Logger: s.actuator.Logger,
+		Client:              client, Actuator: s.controller, Filter: s.filter, Logger: s.actuator.Logger,
 		Monitor: s.options.Monitor, DryRun: s.actuator.DryRun, CheckRole: true,
 	})
 	ctx, cancel := context.WithCancel(s.t.Context())

@@ -76,6 +76,7 @@ func TestWhoMayCallWhat(t *testing.T) {
 		"IngestService/WriteUsage":                   "source operator",
 		"IngestService/WriteSizes":                   "source operator",
 		"IngestService/ListSizes":                    all,
+		"IngestService/FindNodeLabels":               "source operator",
 		"IngestService/ReportComponent":              "source agent operator",
 		"OverviewService/ListTotals":                 all,
 		"OverviewService/ListPolicies":               all,

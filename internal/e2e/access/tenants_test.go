@@ -33,6 +33,7 @@ func TestEveryCallStaysWithinItsTenants(t *testing.T) {
 		{"IngestService/WriteSamples", `{"samples": [{"service": "NAME", "metric": "memory_kill_bytes", "value": 1}]}`, "{}", rejected},
 		{"IngestService/WriteUsage", `{"slots": [{"service": "NAME", "start_time": "` + slot + `"}]}`, "{}", rejected},
 		{"IngestService/ListSizes", `{}`, "shop/db", ""},
+		{"IngestService/FindNodeLabels", `{"allocations": [{"service": "NAME"}]}`, "{}", "{}"},
 		{"IngestService/ReportComponent", `{"component": {"name": "source cron", "problems": ["ours"]}}`, "{}", ""},
 		{"RecommendationService/Enqueue", `{"service": "NAME"}`, "outcome", denied},
 		{"RecommendationService/BatchEnqueue", `{"requests": [{"service": "NAME"}]}`, "outcome", rejected},

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -63,13 +64,20 @@ func InitFollows(s Sized) bool {
 // TotalsOf returns the totals of what Sizes returns.
 func TotalsOf(s Sized) Totals {
 	current, recommended := Sizes(s)
-	return Resize{current, recommended, s.GetMeanReplicas(), InitFollows(s)}.Totals()
+	return totalsOf(s, current, recommended)
 }
 
 // EstimatedTotals returns the totals of what Estimate returns.
 func EstimatedTotals(s Sized) Totals {
 	current, estimate := Estimate(s)
-	return Resize{current, estimate, s.GetMeanReplicas(), InitFollows(s)}.Totals()
+	return totalsOf(s, current, estimate)
+}
+
+func totalsOf(s Sized, current, recommended size.Size) Totals {
+	if r, ok := s.(*tidemarkv1.Recommendation); ok && model.IsSplit(r.GetLabels()) {
+		return Totals{} // Its pods count in their node pools.
+	}
+	return Resize{current, recommended, s.GetMeanReplicas(), InitFollows(s)}.Totals()
 }
 
 // Plus returns the sum of two totals.

@@ -5,6 +5,8 @@ package ingest
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -130,6 +132,22 @@ func (c Client) ListSizes(ctx context.Context, since time.Time, visit func([]*ti
 			return nil
 		}
 	}
+}
+
+// FindNodeLabels returns the label of nodes that the policy names for each of some DaemonSets, by service. Most have none.
+func (c Client) FindNodeLabels(ctx context.Context, daemonSets []*tidemarkv1.Allocation) (map[string]string, error) {
+	const perCall = 40 // The labels of each may take 64 KiB.
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+	defer cancel()
+	found := map[string]string{}
+	for part := range slices.Chunk(daemonSets, perCall) {
+		answer, err := c.Server.FindNodeLabels(ctx, &tidemarkv1.FindNodeLabelsRequest{Allocations: part})
+		if err != nil {
+			return nil, fmt.Errorf("ask for the node labels of DaemonSets: %w", err)
+		}
+		maps.Copy(found, answer.GetNodeLabels())
+	}
+	return found, nil
 }
 
 type response interface {

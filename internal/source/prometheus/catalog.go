@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -25,7 +26,8 @@ const (
 // service is a container of a workload.
 type service struct {
 	model.Service
-	workload *workload
+	workload *workload       // for a node pool, its part of the DaemonSet
+	whole    *service        // nil unless it is a node pool
 	yielded  bool            // another source reports its sizes and kills
 	collides bool            // another workload has its name, so its usage is not read
 	missing  []missingSeries // set by seriesChecker.hold
@@ -39,6 +41,7 @@ type service struct {
 type catalog struct {
 	source    string // our own name
 	template  *template.Template
+	poolLabel string
 	sizesTime time.Time // of the newest size that was read
 
 	mu          sync.Mutex
@@ -49,11 +52,14 @@ type catalog struct {
 	present     *fleet                           // the newest; history is named as it is
 	clusterSeen map[string]time.Time
 	exported    map[exportedLabel]bool // at any time since the start
+
+	nodeLabels     map[string]string // what the policy names, or "", by the service of each DaemonSet
+	nodeLabelsRead time.Time
 }
 
-func newCatalog(source string, name *template.Template) *catalog {
+func newCatalog(source string, name *template.Template, poolLabel string) *catalog {
 	return &catalog{
-		source: source, template: name, sizes: map[string]model.Service{}, unconfirmed: map[string]bool{}, present: &fleet{},
+		source: source, template: name, poolLabel: poolLabel, sizes: map[string]model.Service{}, unconfirmed: map[string]bool{}, present: &fleet{},
 		clusterSeen: map[string]time.Time{}, exported: map[exportedLabel]bool{},
 	}
 }
@@ -232,7 +238,7 @@ func (c *catalog) setPresent(f *fleet) {
 
 // assign finds the services of a fleet.
 func (c *catalog) assign(f *fleet) {
-	f.services, f.byContainer = map[string]*service{}, map[containerID]*service{}
+	f.services, f.byContainer, f.unnamed = map[string]*service{}, map[containerID]*service{}, nil
 	byName := map[string][]*kube.Workload{}
 	for _, w := range f.workloads {
 		name, err := w.ServiceName(c.template)
@@ -264,7 +270,7 @@ func (c *catalog) recallPodsLocked(f *fleet) {
 			s = c.imported[s.Name]
 		}
 		w := f.find(s.Workload)
-		if w == nil || !s.Exists() {
+		if w == nil || !s.Exists() || model.IsPool(s.Labels) {
 			continue
 		}
 		if w.exists && !w.hasLivePods {
@@ -344,8 +350,14 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 		conflict, reporter = stored.Conflict, stored.Reporter()
 	}
 	w.Labels = c.labelsLocked(f, w, stored)
-	for _, allocation := range w.Allocations(name, c.previousLocked) {
+	split := c.splitLocked(f, w, yielded)
+	pools := c.poolsLocked(f, w, split)
+	inPool := func(pool string) *kube.Workload { return &pools[pool].Workload }
+	for _, allocation := range w.AllocationsByPool(name, c.previousLocked, split, inPool) {
 		s := &service{Service: model.ServiceFromAPI(allocation), workload: w, yielded: yielded, collides: conflict != ""}
+		if part := pools[s.Labels[labelname.NodePool]]; part != nil { // It comes after its whole.
+			s.workload, s.whole = part, f.services[model.WithoutPool(s.Name)]
+		}
 		s.Source, s.Conflict, s.ConflictReporter = c.source, cmp.Or(conflict, s.Conflict), reporter
 		limitsKnown := f.limitsKnown[w.Cluster]
 		if w.recalled != nil {
@@ -358,7 +370,7 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 		if s.collides { // whichever workload keeps the name must not inherit the usage of the other
 			continue
 		}
-		for _, id := range w.pods {
+		for _, id := range s.workload.pods {
 			f.byContainer[containerID{id, s.Workload.GetContainer()}] = s
 		}
 	}
@@ -403,7 +415,8 @@ func (f *fleet) attribute(id podID, containers []kube.Container, main *service) 
 		own = kube.MainContainer(containers)
 	}
 	for _, c := range containers {
-		if sidecar := f.services[main.Name+":"+c.Name]; sidecar != nil {
+		isInPool := f.byContainer[containerID{id, c.Name}] != nil && f.byContainer[containerID{id, c.Name}].whole != nil
+		if sidecar := f.services[main.Name+":"+c.Name]; sidecar != nil && !isInPool {
 			f.byContainer[containerID{id, c.Name}] = sidecar
 		}
 	}

@@ -148,8 +148,9 @@ func (r *engineReader) readBeside(ctx context.Context, f *fleet, engine *engines
 	for _, series := range answers[name] {
 		id := containerOf(series.Metric)
 		if bytes, ok := inside[id]; ok && f.byContainer[id] != nil {
-			service := f.byContainer[id].Name
-			beside[service] = max(beside[service], min(int64(last(series))-bytes, size.MaxMemoryBytes))
+			for _, s := range f.byContainer[id].withWhole() {
+				beside[s.Name] = max(beside[s.Name], min(int64(last(series))-bytes, size.MaxMemoryBytes))
+			}
 		}
 	}
 	return beside, err
@@ -165,10 +166,12 @@ func (r *engineReader) saveSettings(
 		if s == nil || series.Values[len(series.Values)-1].Timestamp.Time().Before(now) {
 			continue
 		}
-		setting := model.Setting{Service: s.Name, Setting: engine.Reported(int64(last(series)), f.memoryLimit(id))}
-		setting.BesideBytes = beside[s.Name]
-		if other, ok := highest[s.Name]; !ok || setting.Bytes > other.Bytes || setting.Bytes == other.Bytes && setting.LimitBytes < other.LimitBytes {
-			highest[s.Name] = setting
+		for _, s := range s.withWhole() {
+			setting := model.Setting{Service: s.Name, Setting: engine.Reported(int64(last(series)), f.memoryLimit(id))}
+			setting.BesideBytes = beside[s.Name]
+			if other, ok := highest[s.Name]; !ok || setting.Bytes > other.Bytes || setting.Bytes == other.Bytes && setting.LimitBytes < other.LimitBytes {
+				highest[s.Name] = setting
+			}
 		}
 	}
 	var due []model.Setting

@@ -236,10 +236,11 @@ type workload struct {
 type pod struct {
 	created             time.Time
 	live                bool
-	firstLive, lastLive time.Time // within the window; known only after readLives
-	listed              bool      // kube_pod_container_info names its containers
-	wasRaised           bool      // its CPU, in place; known only while it starts
-	templateHash        string    // known only for the pod of a ReplicaSet
+	firstLive, lastLive time.Time   // within the window; known only after readLives
+	listed              bool        // kube_pod_container_info names its containers
+	wasRaised           bool        // its CPU, in place; known only while it starts
+	node                *daemonNode // known only for the pod of a DaemonSet
+	templateHash        string      // known only for the pod of a ReplicaSet
 	images              []string
 	shortages           []kube.Shortage
 	containers          map[string]*kube.Container
@@ -309,6 +310,9 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	f.hideKeptBoosts(answers[keptBoosts])
 	f.merged = f.findMergedClusters(answers[duplicates])
 	if err := p.countPods(ctx, f); err != nil {
+		return nil, err
+	}
+	if err := p.readNodesOfDaemons(ctx, f); err != nil {
 		return nil, err
 	}
 	p.countRunSamples(ctx, f)
@@ -546,7 +550,8 @@ func (f *fleet) markOwnersLimits(signals []signal) {
 
 func byCreation(a, b kube.Pod) int { return a.Created.Compare(b.Created) }
 
-// servicesOf returns the service of a container, if it has one. Without a container's name it returns all services of the pod.
+// servicesOf returns the service of a container, if it has one, and then its whole. Without a container's name it returns all services of
+// the pod.
 func (f *fleet) servicesOf(id containerID) []*service {
 	names := []string{id.name}
 	if p := f.pods[id.pod]; p != nil && id.name == "" {
@@ -555,7 +560,7 @@ func (f *fleet) servicesOf(id containerID) []*service {
 	var services []*service
 	for _, name := range names {
 		if s := f.byContainer[containerID{id.pod, name}]; s != nil {
-			services = append(services, s)
+			services = append(services, s.withWhole()...)
 		}
 	}
 	return services

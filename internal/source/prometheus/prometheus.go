@@ -75,6 +75,8 @@ type Prometheus struct {
 	NeedsNoLabels bool
 	// PoolLabel is the label of nodes that names their pool. Those of Karpenter, EKS, GKE and AKS are known.
 	PoolLabel string
+	// FindNodeLabels, if set, returns the label of nodes that the policy names for each of some DaemonSets. A Server sets it.
+	FindNodeLabels func(context.Context, []*tidemarkv1.Allocation) (map[string]string, error)
 	// SaveNodes, if set, gets the nodes of each cluster with their pods every five minutes.
 	SaveNodes func(context.Context, *tidemarkv1.WriteNodesRequest) error
 
@@ -174,8 +176,9 @@ func (p *Prometheus) newReaders() (*usageReader, *stateReader) {
 	p.store = directStore{p.Tables}
 	if p.Server != nil {
 		p.store = &ingestStore{server: p.Server, client: ingest.Client{Server: p.Server}, monitor: p.Monitor, logger: p.Logger}
+		p.FindNodeLabels = ingest.Client{Server: p.Server}.FindNodeLabels
 	}
-	p.catalog = newCatalog(p.Monitor.Name(), p.ServiceName)
+	p.catalog = newCatalog(p.Monitor.Name(), p.ServiceName, p.PoolLabel)
 	p.cadvisor = &intervalMeter{measure: p.measureCadvisor, retryAfter: p.Interval}
 	p.kubeState = &intervalMeter{measure: p.measureState, retryAfter: p.Interval}
 	p.written = p.Monitor.Metrics().NewCounterVec(metrics.CounterOpts{
@@ -213,6 +216,10 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 		return err
 	}
 	p.catalog.assign(f)
+	p.Monitor.SetWarning("node labels", p.readNodeLabels(ctx, f))
+	if len(p.catalog.nodeLabels) > 0 { // The history of DaemonSets is split from its beginning. No reader runs yet.
+		p.catalog.assign(f)
+	}
 	p.catalog.setPresent(f)
 
 	begin := now.Add(-p.Backfill).Truncate(recommender.SlotLength)
@@ -297,7 +304,12 @@ func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time)
 	return common, nil
 }
 
+// saveSamples stores the samples of a node pool for its whole too.
 func (p *Prometheus) saveSamples(ctx context.Context, samples []model.Sample) error {
+	return p.storeSamples(ctx, p.catalog.getPresent().withWholes(samples))
+}
+
+func (p *Prometheus) storeSamples(ctx context.Context, samples []model.Sample) error {
 	if len(samples) == 0 {
 		return nil
 	}

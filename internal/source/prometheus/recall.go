@@ -167,7 +167,7 @@ func (f *fleet) servicesOfPast(answers map[string]prommodel.Matrix) map[containe
 	then.addWorkloads(answers)
 	services := map[containerID]*service{}
 	for _, s := range f.services {
-		if s.workload.exists && s.Conflict == "" {
+		if s.workload.exists && s.Conflict == "" && s.whole == nil { // Node pools inherit it.
 			for _, id := range then.workloads[s.workload.Ref].pods {
 				services[containerID{id, s.Workload.GetContainer()}] = s
 			}

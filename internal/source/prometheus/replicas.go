@@ -116,18 +116,23 @@ func (p *Prometheus) countPods(ctx context.Context, f *fleet) error {
 		if w.RunsJobs() {
 			changes = withoutPauses(changes, f.to)
 		}
-		// Earlier counts lack the pods that had ended before the window.
-		w.changes = []replicaChange{{time: f.from.Add(-minSleep)}}
-		for _, change := range changes {
-			if change.time.After(w.changes[0].time) {
-				w.changes = append(w.changes, change)
-			} else {
-				w.changes[0].replicas = change.replicas
-			}
-		}
-		w.Replicas = w.changes[len(w.changes)-1].replicas
+		f.countReplicas(w, changes)
 	}
 	return nil
+}
+
+// countReplicas gives a workload its replicas, from the changes in the number of its live pods.
+func (f *fleet) countReplicas(w *workload, changes []replicaChange) {
+	// Earlier counts lack the pods that had ended before the window.
+	w.changes = []replicaChange{{time: f.from.Add(-minSleep)}}
+	for _, change := range changes {
+		if change.time.After(w.changes[0].time) {
+			w.changes = append(w.changes, change)
+		} else {
+			w.changes[0].replicas = change.replicas
+		}
+	}
+	w.Replicas = w.changes[len(w.changes)-1].replicas
 }
 
 // countRunSamples finds out how often the best measured run of each job was scraped. Sizes and kills must not depend on cAdvisor, so

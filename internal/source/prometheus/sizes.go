@@ -173,6 +173,9 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 		r.catalog.forgetDeleted(from)
 		r.reportUnnamed(ctx, f)
 		r.series.warn(f)
+		if len(signals) == 0 { // a kill does not wait for it
+			r.Monitor.SetWarning("node labels", r.readNodeLabels(ctx, f))
+		}
 	}
 	commit()
 	r.advance(to)
@@ -381,7 +384,7 @@ func (r *stateReader) queueDeletions(f *fleet) {
 // queueRenames deletes the old services of workloads that have another name now. That is how people end a conflict.
 func (r *stateReader) queueRenames(f *fleet) {
 	for _, stored := range r.catalog.missingFrom(f) {
-		main, _ := model.MainService(stored.Name, stored.Workload)
+		main, _ := model.MainService(model.WholeService(stored.Name, stored.Labels), stored.Workload)
 		if w := f.find(stored.Workload); w != nil && w.name != "" && w.name != main && (r.catalog.isOwn(stored) || stored.Conflict != "") {
 			r.queueRow(model.Service{Name: stored.Name, Labels: stored.Labels, Workload: stored.Workload, Source: stored.Source}, f.to)
 		}
@@ -395,6 +398,8 @@ func (r *stateReader) isGone(f *fleet, seen *sighting) bool {
 	switch {
 	case w != nil && w.declared && !w.exists: // it has given up its name
 		return true
+	case model.IsPool(seen.Labels) && w != nil && f.services[w.name] != nil && w.exists: // Its pods may run on, in another pool.
+		return f.isHistory || !slices.Contains(kube.SplitOf(f.services[w.name].Labels).Pools, seen.Labels[labelname.NodePool])
 	case w != nil && w.exists && !slices.ContainsFunc(w.Pods, func(p kube.Pod) bool { return len(p.Containers) > 0 }):
 		return false // it waits for pods
 	case !f.clusters[id.GetCluster()]:
@@ -440,7 +445,7 @@ func (r *stateReader) flush(ctx context.Context) error {
 		return err
 	}
 	r.pendingSizes = nil
-	if err := r.saveSamples(ctx, r.pendingSignals); err != nil {
+	if err := r.storeSamples(ctx, r.pendingSignals); err != nil {
 		return err
 	}
 	r.pendingSignals = nil

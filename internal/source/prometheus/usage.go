@@ -309,14 +309,16 @@ func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.
 			continue
 		}
 		start := key.time.Time().Add(-recommender.SlotLength).Unix()
-		if slots[service.Name] == nil {
-			slots[service.Name] = map[int64]*recommender.Slot{}
-		}
-		if slots[service.Name][start] == nil {
-			slots[service.Name][start] = &recommender.Slot{Start: start}
-		}
-		for metric, value := range used {
-			addUse(slots[service.Name][start], metric, value)
+		for _, s := range service.withWhole() {
+			if slots[s.Name] == nil {
+				slots[s.Name] = map[int64]*recommender.Slot{}
+			}
+			if slots[s.Name][start] == nil {
+				slots[s.Name][start] = &recommender.Slot{Start: start}
+			}
+			for metric, value := range used {
+				addUse(slots[s.Name][start], metric, value)
+			}
 		}
 	}
 	usage := map[string][]recommender.Slot{}

@@ -57,7 +57,7 @@ func (c *Cluster) RunPods(tb testing.TB, namespace string) *Kubelet {
 // RunPodsAlone is like RunPods, on a node with the name of the namespace. An agent that sees all pods would find the shared node full.
 func (c *Cluster) RunPodsAlone(tb testing.TB, namespace string) *Kubelet {
 	tb.Helper()
-	require.NoError(tb, addNode(c.Client, namespace))
+	c.AddNode(tb, namespace, nil)
 	return c.runPodsOn(tb, namespace, namespace)
 }
 
@@ -151,7 +151,7 @@ func (k *Kubelet) run(ctx context.Context, pod *corev1.Pod) {
 		}}
 		_, err = pods.UpdateStatus(ctx, pod, metav1.UpdateOptions{})
 	case pod.Spec.NodeName == "":
-		err = pods.Bind(ctx, &corev1.Binding{ObjectMeta: metav1.ObjectMeta{Name: pod.Name}, Target: corev1.ObjectReference{Kind: "Node", Name: k.node}}, metav1.CreateOptions{})
+		err = pods.Bind(ctx, &corev1.Binding{ObjectMeta: metav1.ObjectMeta{Name: pod.Name}, Target: corev1.ObjectReference{Kind: "Node", Name: k.nodeFor(pod)}}, metav1.CreateOptions{})
 	default:
 		before := pod.DeepCopy()
 		k.setStatus(pod)
@@ -165,6 +165,14 @@ func (k *Kubelet) run(ctx context.Context, pod *corev1.Pod) {
 	if !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) { // Otherwise another event follows.
 		k.tb.Errorf("play the kubelet of the pod %s: %v", pod.Name, err)
 	}
+}
+
+// nodeFor returns the kubelet's node, unless a DaemonSet has made the pod for another.
+func (k *Kubelet) nodeFor(pod *corev1.Pod) string {
+	if owner := metav1.GetControllerOf(pod); owner == nil || owner.Kind != "DaemonSet" || pod.Spec.Affinity == nil {
+		return k.node
+	}
+	return pod.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms[0].MatchFields[0].Values[0]
 }
 
 func (k *Kubelet) hasRoom(pod *corev1.Pod) bool {

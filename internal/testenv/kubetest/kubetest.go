@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"strings"
@@ -60,7 +61,7 @@ var start = sync.OnceValues(func() (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	return cluster, addNode(cluster.Client, sharedNode)
+	return cluster, addNode(cluster.Client, sharedNode, nil)
 })
 
 // stop ends the server, if one was started.
@@ -150,12 +151,18 @@ func connect(kubeconfig string) (*Cluster, error) {
 	return &Cluster{Kubeconfig: kubeconfig, Config: config, Client: client}, nil
 }
 
-func addNode(client kubernetes.Interface, name string) error {
+// AddNode adds a node with some labels, which takes pods at once.
+func (c *Cluster) AddNode(tb testing.TB, name string, labels map[string]string) {
+	tb.Helper()
+	require.NoError(tb, addNode(c.Client, name, labels))
+}
+
+func addNode(client kubernetes.Interface, name string, labels map[string]string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node, err := client.CoreV1().Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{
-		Name: name, Labels: map[string]string{corev1.LabelOSStable: "linux", corev1.LabelHostname: name},
-	}}, metav1.CreateOptions{})
+	all := map[string]string{corev1.LabelOSStable: "linux", corev1.LabelHostname: name}
+	maps.Copy(all, labels)
+	node, err := client.CoreV1().Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: all}}, metav1.CreateOptions{})
 	if err != nil {
 		return err
 	}

@@ -60,19 +60,21 @@ type Workload struct {
 	Container, UID   string             // the name of its main container, if it is not db, and the label uid of its pods, if any
 	ClusterLabel     string             // the name of the label for Cluster, if it is not cluster
 
-	Nodes []string // on which its replicas run, in turn
+	Nodes     []string           // on which its replicas run, in turn
+	UsedCPUOn map[string]float64 // in place of UsedCPU, by node
 }
 
 // Node is a node of a node group of EKS. All its capacity is allocatable.
 type Node struct {
 	Name, Pool  string
+	Role        string  // its label example.com/role, if any
 	CPU, Memory float64 // cores and bytes
 	HourlyCost  float64 // 0 without OpenCost
 }
 
 func (n Node) describe(f output) {
 	node := fmt.Sprintf("node=%q", n.Name)
-	f.add("kube_node_labels", fmt.Sprintf("%s,label_eks_amazonaws_com_nodegroup=%q", node, n.Pool), 1, "")
+	n.describeLabels(f, "")
 	for resource, amount := range map[string]float64{"cpu": n.CPU, "memory": n.Memory, "pods": 110} {
 		f.add("kube_node_status_capacity", fmt.Sprintf("%s,resource=%q", node, resource), amount, "")
 		f.add("kube_node_status_allocatable", fmt.Sprintf("%s,resource=%q", node, resource), amount, "")
@@ -80,6 +82,10 @@ func (n Node) describe(f output) {
 	if n.HourlyCost > 0 {
 		f.add("node_total_hourly_cost", node, n.HourlyCost, "")
 	}
+}
+
+func (n Node) describeLabels(f output, timestamp string) {
+	f.add("kube_node_labels", fmt.Sprintf("node=%q,label_eks_amazonaws_com_nodegroup=%q,label_example_com_role=%q", n.Name, n.Pool, n.Role), 1, timestamp)
 }
 
 // Autoscaler is the HorizontalPodAutoscaler of a workload.
@@ -98,7 +104,7 @@ type Cluster struct {
 // NewCluster returns a cluster of workloads.
 func NewCluster(workloads ...Workload) *Cluster { return &Cluster{workloads: workloads} }
 
-// AddNode adds a node, which has no history.
+// AddNode adds a node. Only its labels have a history.
 func (c *Cluster) AddNode(node Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -145,6 +151,11 @@ func (c *Cluster) WriteHistory(out io.Writer, from, to time.Time) error {
 		for at := from; at.Before(to); at = at.Add(cmp.Or(c.workloads[i].DescribeEvery, describeEvery)) {
 			w := c.workloads[i].at(at)
 			w.describe(output{families, w.Without}, fmt.Sprintf(" %d", at.Unix()))
+		}
+	}
+	for _, node := range c.nodes {
+		for at := from; at.Before(to); at = at.Add(3 * time.Hour) {
+			node.describeLabels(output{families: families}, fmt.Sprintf(" %d", at.Unix()))
 		}
 	}
 	families.write(out)
@@ -233,7 +244,11 @@ func (w *Workload) measure(f output, now time.Time, timestamp string) {
 	if !w.Started.IsZero() && !w.Started.After(now) {
 		seconds = now.Sub(w.Started).Seconds()
 	}
-	for _, pod := range w.pods() {
+	for i, pod := range w.pods() {
+		usedCPU := w.UsedCPU
+		if len(w.Nodes) > 0 {
+			usedCPU = cmp.Or(w.UsedCPUOn[w.Nodes[i%len(w.Nodes)]], usedCPU)
+		}
 		for metric, value := range map[string]float64{"container_spec_memory_limit_bytes": w.PodLimit, "container_memory_max_usage_bytes": w.PodPeak} {
 			if value > 0 {
 				f.add(metric, fmt.Sprintf("%s,pod=%q", w.scope(), pod), value, timestamp)
@@ -244,7 +259,7 @@ func (w *Workload) measure(f output, now time.Time, timestamp string) {
 			isOther             bool
 			cpu, memory, inFile float64
 		}{
-			{cmp.Or(w.Container, "db"), false, w.UsedCPU, w.UsedMemory, cache},
+			{cmp.Or(w.Container, "db"), false, usedCPU, w.UsedMemory, cache},
 			{"istio-proxy", true, 0.05, 10 << 30, 0},
 			{"migrate", true, 0.05, 20 << 30, 0},
 			{"POD", true, 0, 1 << 20, 0},

@@ -1226,6 +1226,97 @@ func (x *ListSizesResponse) GetNextPageToken() string {
 	return ""
 }
 
+// FindNodeLabelsRequest has the main containers of DaemonSets. Their service, workload and labels select the policy.
+type FindNodeLabelsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Allocations   []*Allocation          `protobuf:"bytes,1,rep,name=allocations,proto3" json:"allocations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindNodeLabelsRequest) Reset() {
+	*x = FindNodeLabelsRequest{}
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindNodeLabelsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindNodeLabelsRequest) ProtoMessage() {}
+
+func (x *FindNodeLabelsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindNodeLabelsRequest.ProtoReflect.Descriptor instead.
+func (*FindNodeLabelsRequest) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *FindNodeLabelsRequest) GetAllocations() []*Allocation {
+	if x != nil {
+		return x.Allocations
+	}
+	return nil
+}
+
+// FindNodeLabelsResponse leaves out the services whose policy names no label, and those of other tenants.
+type FindNodeLabelsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// By service.
+	NodeLabels    map[string]string `protobuf:"bytes,1,rep,name=node_labels,json=nodeLabels,proto3" json:"node_labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindNodeLabelsResponse) Reset() {
+	*x = FindNodeLabelsResponse{}
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindNodeLabelsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindNodeLabelsResponse) ProtoMessage() {}
+
+func (x *FindNodeLabelsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindNodeLabelsResponse.ProtoReflect.Descriptor instead.
+func (*FindNodeLabelsResponse) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *FindNodeLabelsResponse) GetNodeLabels() map[string]string {
+	if x != nil {
+		return x.NodeLabels
+	}
+	return nil
+}
+
 // Component is the state of a source or an agent.
 type Component struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1249,7 +1340,7 @@ type Component struct {
 
 func (x *Component) Reset() {
 	*x = Component{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1261,7 +1352,7 @@ func (x *Component) String() string {
 func (*Component) ProtoMessage() {}
 
 func (x *Component) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1274,7 +1365,7 @@ func (x *Component) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Component.ProtoReflect.Descriptor instead.
 func (*Component) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{14}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Component) GetName() string {
@@ -1336,7 +1427,7 @@ type ReportComponentRequest struct {
 
 func (x *ReportComponentRequest) Reset() {
 	*x = ReportComponentRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[15]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1348,7 +1439,7 @@ func (x *ReportComponentRequest) String() string {
 func (*ReportComponentRequest) ProtoMessage() {}
 
 func (x *ReportComponentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[15]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1361,7 +1452,7 @@ func (x *ReportComponentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportComponentRequest.ProtoReflect.Descriptor instead.
 func (*ReportComponentRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{15}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReportComponentRequest) GetComponent() *Component {
@@ -1380,7 +1471,7 @@ type ReportComponentResponse struct {
 
 func (x *ReportComponentResponse) Reset() {
 	*x = ReportComponentResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[16]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1392,7 +1483,7 @@ func (x *ReportComponentResponse) String() string {
 func (*ReportComponentResponse) ProtoMessage() {}
 
 func (x *ReportComponentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[16]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1405,7 +1496,7 @@ func (x *ReportComponentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportComponentResponse.ProtoReflect.Descriptor instead.
 func (*ReportComponentResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{16}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{18}
 }
 
 var File_tidemark_v1_ingest_service_proto protoreflect.FileDescriptor
@@ -1512,7 +1603,15 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"since_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tsinceTime\"v\n" +
 	"\x11ListSizesResponse\x129\n" +
 	"\vallocations\x18\x01 \x03(\v2\x17.tidemark.v1.AllocationR\vallocations\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xc1\x02\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"]\n" +
+	"\x15FindNodeLabelsRequest\x12D\n" +
+	"\vallocations\x18\x01 \x03(\v2\x17.tidemark.v1.AllocationB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\vallocations\"\xad\x01\n" +
+	"\x16FindNodeLabelsResponse\x12T\n" +
+	"\vnode_labels\x18\x01 \x03(\v23.tidemark.v1.FindNodeLabelsResponse.NodeLabelsEntryR\n" +
+	"nodeLabels\x1a=\n" +
+	"\x0fNodeLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc1\x02\n" +
 	"\tComponent\x12\x1e\n" +
 	"\x04name\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\x04name\x12+\n" +
@@ -1539,14 +1638,15 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\rComponentKind\x12\x1e\n" +
 	"\x1aCOMPONENT_KIND_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15COMPONENT_KIND_SOURCE\x10\x01\x12\x18\n" +
-	"\x14COMPONENT_KIND_AGENT\x10\x022\xb1\x03\n" +
+	"\x14COMPONENT_KIND_AGENT\x10\x022\x8c\x04\n" +
 	"\rIngestService\x12S\n" +
 	"\fWriteSamples\x12 .tidemark.v1.WriteSamplesRequest\x1a!.tidemark.v1.WriteSamplesResponse\x12M\n" +
 	"\n" +
 	"WriteUsage\x12\x1e.tidemark.v1.WriteUsageRequest\x1a\x1f.tidemark.v1.WriteUsageResponse\x12M\n" +
 	"\n" +
 	"WriteSizes\x12\x1e.tidemark.v1.WriteSizesRequest\x1a\x1f.tidemark.v1.WriteSizesResponse\x12O\n" +
-	"\tListSizes\x12\x1d.tidemark.v1.ListSizesRequest\x1a\x1e.tidemark.v1.ListSizesResponse\"\x03\x90\x02\x01\x12\\\n" +
+	"\tListSizes\x12\x1d.tidemark.v1.ListSizesRequest\x1a\x1e.tidemark.v1.ListSizesResponse\"\x03\x90\x02\x01\x12Y\n" +
+	"\x0eFindNodeLabels\x12\".tidemark.v1.FindNodeLabelsRequest\x1a#.tidemark.v1.FindNodeLabelsResponse\x12\\\n" +
 	"\x0fReportComponent\x12#.tidemark.v1.ReportComponentRequest\x1a$.tidemark.v1.ReportComponentResponseB\xb5\x01\n" +
 	"\x0fcom.tidemark.v1B\x12IngestServiceProtoP\x01ZAgithub.com/tidemark-project/tidemark/proto/tidemark/v1;tidemarkv1\xa2\x02\x03TXX\xaa\x02\vTidemark.V1\xca\x02\vTidemark\\V1\xe2\x02\x17Tidemark\\V1\\GPBMetadata\xea\x02\fTidemark::V1b\x06proto3"
 
@@ -1563,7 +1663,7 @@ func file_tidemark_v1_ingest_service_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_ingest_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_tidemark_v1_ingest_service_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_tidemark_v1_ingest_service_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_tidemark_v1_ingest_service_proto_goTypes = []any{
 	(SettingMode)(0),                // 0: tidemark.v1.SettingMode
 	(SizeOrigin)(0),                 // 1: tidemark.v1.SizeOrigin
@@ -1582,57 +1682,64 @@ var file_tidemark_v1_ingest_service_proto_goTypes = []any{
 	(*WriteSizesResponse)(nil),      // 14: tidemark.v1.WriteSizesResponse
 	(*ListSizesRequest)(nil),        // 15: tidemark.v1.ListSizesRequest
 	(*ListSizesResponse)(nil),       // 16: tidemark.v1.ListSizesResponse
-	(*Component)(nil),               // 17: tidemark.v1.Component
-	(*ReportComponentRequest)(nil),  // 18: tidemark.v1.ReportComponentRequest
-	(*ReportComponentResponse)(nil), // 19: tidemark.v1.ReportComponentResponse
-	nil,                             // 20: tidemark.v1.Allocation.LabelsEntry
-	(*timestamppb.Timestamp)(nil),   // 21: google.protobuf.Timestamp
-	(*Size)(nil),                    // 22: tidemark.v1.Size
-	(*Limits)(nil),                  // 23: tidemark.v1.Limits
-	(*Workload)(nil),                // 24: tidemark.v1.Workload
+	(*FindNodeLabelsRequest)(nil),   // 17: tidemark.v1.FindNodeLabelsRequest
+	(*FindNodeLabelsResponse)(nil),  // 18: tidemark.v1.FindNodeLabelsResponse
+	(*Component)(nil),               // 19: tidemark.v1.Component
+	(*ReportComponentRequest)(nil),  // 20: tidemark.v1.ReportComponentRequest
+	(*ReportComponentResponse)(nil), // 21: tidemark.v1.ReportComponentResponse
+	nil,                             // 22: tidemark.v1.Allocation.LabelsEntry
+	nil,                             // 23: tidemark.v1.FindNodeLabelsResponse.NodeLabelsEntry
+	(*timestamppb.Timestamp)(nil),   // 24: google.protobuf.Timestamp
+	(*Size)(nil),                    // 25: tidemark.v1.Size
+	(*Limits)(nil),                  // 26: tidemark.v1.Limits
+	(*Workload)(nil),                // 27: tidemark.v1.Workload
 }
 var file_tidemark_v1_ingest_service_proto_depIdxs = []int32{
-	21, // 0: tidemark.v1.Sample.sample_time:type_name -> google.protobuf.Timestamp
-	21, // 1: tidemark.v1.MemorySetting.change_time:type_name -> google.protobuf.Timestamp
+	24, // 0: tidemark.v1.Sample.sample_time:type_name -> google.protobuf.Timestamp
+	24, // 1: tidemark.v1.MemorySetting.change_time:type_name -> google.protobuf.Timestamp
 	0,  // 2: tidemark.v1.MemorySetting.mode:type_name -> tidemark.v1.SettingMode
 	3,  // 3: tidemark.v1.WriteSamplesRequest.samples:type_name -> tidemark.v1.Sample
 	4,  // 4: tidemark.v1.WriteSamplesRequest.settings:type_name -> tidemark.v1.MemorySetting
 	5,  // 5: tidemark.v1.WriteSamplesResponse.rejections:type_name -> tidemark.v1.Rejection
 	5,  // 6: tidemark.v1.WriteSamplesResponse.setting_rejections:type_name -> tidemark.v1.Rejection
 	6,  // 7: tidemark.v1.WriteSamplesResponse.warnings:type_name -> tidemark.v1.Warning
-	21, // 8: tidemark.v1.UsageSlot.start_time:type_name -> google.protobuf.Timestamp
+	24, // 8: tidemark.v1.UsageSlot.start_time:type_name -> google.protobuf.Timestamp
 	9,  // 9: tidemark.v1.WriteUsageRequest.slots:type_name -> tidemark.v1.UsageSlot
 	5,  // 10: tidemark.v1.WriteUsageResponse.rejections:type_name -> tidemark.v1.Rejection
 	6,  // 11: tidemark.v1.WriteUsageResponse.warnings:type_name -> tidemark.v1.Warning
-	22, // 12: tidemark.v1.Allocation.size:type_name -> tidemark.v1.Size
-	23, // 13: tidemark.v1.Allocation.limits:type_name -> tidemark.v1.Limits
-	24, // 14: tidemark.v1.Allocation.workload:type_name -> tidemark.v1.Workload
-	20, // 15: tidemark.v1.Allocation.labels:type_name -> tidemark.v1.Allocation.LabelsEntry
-	21, // 16: tidemark.v1.Allocation.change_time:type_name -> google.protobuf.Timestamp
+	25, // 12: tidemark.v1.Allocation.size:type_name -> tidemark.v1.Size
+	26, // 13: tidemark.v1.Allocation.limits:type_name -> tidemark.v1.Limits
+	27, // 14: tidemark.v1.Allocation.workload:type_name -> tidemark.v1.Workload
+	22, // 15: tidemark.v1.Allocation.labels:type_name -> tidemark.v1.Allocation.LabelsEntry
+	24, // 16: tidemark.v1.Allocation.change_time:type_name -> google.protobuf.Timestamp
 	1,  // 17: tidemark.v1.Allocation.origin:type_name -> tidemark.v1.SizeOrigin
 	12, // 18: tidemark.v1.WriteSizesRequest.allocations:type_name -> tidemark.v1.Allocation
 	5,  // 19: tidemark.v1.WriteSizesResponse.rejections:type_name -> tidemark.v1.Rejection
 	6,  // 20: tidemark.v1.WriteSizesResponse.warnings:type_name -> tidemark.v1.Warning
-	21, // 21: tidemark.v1.ListSizesRequest.since_time:type_name -> google.protobuf.Timestamp
+	24, // 21: tidemark.v1.ListSizesRequest.since_time:type_name -> google.protobuf.Timestamp
 	12, // 22: tidemark.v1.ListSizesResponse.allocations:type_name -> tidemark.v1.Allocation
-	21, // 23: tidemark.v1.Component.report_time:type_name -> google.protobuf.Timestamp
-	2,  // 24: tidemark.v1.Component.kind:type_name -> tidemark.v1.ComponentKind
-	17, // 25: tidemark.v1.ReportComponentRequest.component:type_name -> tidemark.v1.Component
-	7,  // 26: tidemark.v1.IngestService.WriteSamples:input_type -> tidemark.v1.WriteSamplesRequest
-	10, // 27: tidemark.v1.IngestService.WriteUsage:input_type -> tidemark.v1.WriteUsageRequest
-	13, // 28: tidemark.v1.IngestService.WriteSizes:input_type -> tidemark.v1.WriteSizesRequest
-	15, // 29: tidemark.v1.IngestService.ListSizes:input_type -> tidemark.v1.ListSizesRequest
-	18, // 30: tidemark.v1.IngestService.ReportComponent:input_type -> tidemark.v1.ReportComponentRequest
-	8,  // 31: tidemark.v1.IngestService.WriteSamples:output_type -> tidemark.v1.WriteSamplesResponse
-	11, // 32: tidemark.v1.IngestService.WriteUsage:output_type -> tidemark.v1.WriteUsageResponse
-	14, // 33: tidemark.v1.IngestService.WriteSizes:output_type -> tidemark.v1.WriteSizesResponse
-	16, // 34: tidemark.v1.IngestService.ListSizes:output_type -> tidemark.v1.ListSizesResponse
-	19, // 35: tidemark.v1.IngestService.ReportComponent:output_type -> tidemark.v1.ReportComponentResponse
-	31, // [31:36] is the sub-list for method output_type
-	26, // [26:31] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	12, // 23: tidemark.v1.FindNodeLabelsRequest.allocations:type_name -> tidemark.v1.Allocation
+	23, // 24: tidemark.v1.FindNodeLabelsResponse.node_labels:type_name -> tidemark.v1.FindNodeLabelsResponse.NodeLabelsEntry
+	24, // 25: tidemark.v1.Component.report_time:type_name -> google.protobuf.Timestamp
+	2,  // 26: tidemark.v1.Component.kind:type_name -> tidemark.v1.ComponentKind
+	19, // 27: tidemark.v1.ReportComponentRequest.component:type_name -> tidemark.v1.Component
+	7,  // 28: tidemark.v1.IngestService.WriteSamples:input_type -> tidemark.v1.WriteSamplesRequest
+	10, // 29: tidemark.v1.IngestService.WriteUsage:input_type -> tidemark.v1.WriteUsageRequest
+	13, // 30: tidemark.v1.IngestService.WriteSizes:input_type -> tidemark.v1.WriteSizesRequest
+	15, // 31: tidemark.v1.IngestService.ListSizes:input_type -> tidemark.v1.ListSizesRequest
+	17, // 32: tidemark.v1.IngestService.FindNodeLabels:input_type -> tidemark.v1.FindNodeLabelsRequest
+	20, // 33: tidemark.v1.IngestService.ReportComponent:input_type -> tidemark.v1.ReportComponentRequest
+	8,  // 34: tidemark.v1.IngestService.WriteSamples:output_type -> tidemark.v1.WriteSamplesResponse
+	11, // 35: tidemark.v1.IngestService.WriteUsage:output_type -> tidemark.v1.WriteUsageResponse
+	14, // 36: tidemark.v1.IngestService.WriteSizes:output_type -> tidemark.v1.WriteSizesResponse
+	16, // 37: tidemark.v1.IngestService.ListSizes:output_type -> tidemark.v1.ListSizesResponse
+	18, // 38: tidemark.v1.IngestService.FindNodeLabels:output_type -> tidemark.v1.FindNodeLabelsResponse
+	21, // 39: tidemark.v1.IngestService.ReportComponent:output_type -> tidemark.v1.ReportComponentResponse
+	34, // [34:40] is the sub-list for method output_type
+	28, // [28:34] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_ingest_service_proto_init() }
@@ -1648,7 +1755,7 @@ func file_tidemark_v1_ingest_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_ingest_service_proto_rawDesc), len(file_tidemark_v1_ingest_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   18,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,7 @@ const (
 	IngestService_WriteUsage_FullMethodName      = "/tidemark.v1.IngestService/WriteUsage"
 	IngestService_WriteSizes_FullMethodName      = "/tidemark.v1.IngestService/WriteSizes"
 	IngestService_ListSizes_FullMethodName       = "/tidemark.v1.IngestService/ListSizes"
+	IngestService_FindNodeLabels_FullMethodName  = "/tidemark.v1.IngestService/FindNodeLabels"
 	IngestService_ReportComponent_FullMethodName = "/tidemark.v1.IngestService/ReportComponent"
 )
 
@@ -42,6 +43,8 @@ type IngestServiceClient interface {
 	WriteSizes(ctx context.Context, in *WriteSizesRequest, opts ...grpc.CallOption) (*WriteSizesResponse, error)
 	// ListSizes returns the newest size of each service, deleted ones included, ordered by name.
 	ListSizes(ctx context.Context, in *ListSizesRequest, opts ...grpc.CallOption) (*ListSizesResponse, error)
+	// FindNodeLabels says by which label of their nodes the policy divides the pods of some DaemonSets. It stores nothing.
+	FindNodeLabels(ctx context.Context, in *FindNodeLabelsRequest, opts ...grpc.CallOption) (*FindNodeLabelsResponse, error)
 	// ReportComponent replaces the problems that the status shows for a source or an agent. Call it at least once a minute.
 	ReportComponent(ctx context.Context, in *ReportComponentRequest, opts ...grpc.CallOption) (*ReportComponentResponse, error)
 }
@@ -94,6 +97,16 @@ func (c *ingestServiceClient) ListSizes(ctx context.Context, in *ListSizesReques
 	return out, nil
 }
 
+func (c *ingestServiceClient) FindNodeLabels(ctx context.Context, in *FindNodeLabelsRequest, opts ...grpc.CallOption) (*FindNodeLabelsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindNodeLabelsResponse)
+	err := c.cc.Invoke(ctx, IngestService_FindNodeLabels_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *ingestServiceClient) ReportComponent(ctx context.Context, in *ReportComponentRequest, opts ...grpc.CallOption) (*ReportComponentResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReportComponentResponse)
@@ -120,6 +133,8 @@ type IngestServiceServer interface {
 	WriteSizes(context.Context, *WriteSizesRequest) (*WriteSizesResponse, error)
 	// ListSizes returns the newest size of each service, deleted ones included, ordered by name.
 	ListSizes(context.Context, *ListSizesRequest) (*ListSizesResponse, error)
+	// FindNodeLabels says by which label of their nodes the policy divides the pods of some DaemonSets. It stores nothing.
+	FindNodeLabels(context.Context, *FindNodeLabelsRequest) (*FindNodeLabelsResponse, error)
 	// ReportComponent replaces the problems that the status shows for a source or an agent. Call it at least once a minute.
 	ReportComponent(context.Context, *ReportComponentRequest) (*ReportComponentResponse, error)
 	mustEmbedUnimplementedIngestServiceServer()
@@ -143,6 +158,9 @@ func (UnimplementedIngestServiceServer) WriteSizes(context.Context, *WriteSizesR
 }
 func (UnimplementedIngestServiceServer) ListSizes(context.Context, *ListSizesRequest) (*ListSizesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListSizes not implemented")
+}
+func (UnimplementedIngestServiceServer) FindNodeLabels(context.Context, *FindNodeLabelsRequest) (*FindNodeLabelsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindNodeLabels not implemented")
 }
 func (UnimplementedIngestServiceServer) ReportComponent(context.Context, *ReportComponentRequest) (*ReportComponentResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportComponent not implemented")
@@ -240,6 +258,24 @@ func _IngestService_ListSizes_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _IngestService_FindNodeLabels_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindNodeLabelsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(IngestServiceServer).FindNodeLabels(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: IngestService_FindNodeLabels_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(IngestServiceServer).FindNodeLabels(ctx, req.(*FindNodeLabelsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _IngestService_ReportComponent_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ReportComponentRequest)
 	if err := dec(in); err != nil {
@@ -280,6 +316,10 @@ var IngestService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListSizes",
 			Handler:    _IngestService_ListSizes_Handler,
+		},
+		{
+			MethodName: "FindNodeLabels",
+			Handler:    _IngestService_FindNodeLabels_Handler,
 		},
 		{
 			MethodName: "ReportComponent",

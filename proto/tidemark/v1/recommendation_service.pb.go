@@ -623,7 +623,11 @@ type Filter struct {
 	MinRecommendedChangePercent float64 `protobuf:"fixed64,6,opt,name=min_recommended_change_percent,json=minRecommendedChangePercent,proto3" json:"min_recommended_change_percent,omitempty"`
 	// States as `tidemark list` prints them, such as "OBSERVING" or "DEGRADED". A service must have one of these, or one of `states`.
 	// An agent's report can change such a state, which only a watch with `only_observes` is told at once.
-	ShownStates   []string `protobuf:"bytes,7,rep,name=shown_states,json=shownStates,proto3" json:"shown_states,omitempty"`
+	ShownStates []string `protobuf:"bytes,7,rep,name=shown_states,json=shownStates,proto3" json:"shown_states,omitempty"`
+	// Also select the services for the node pools ("tenant/name@pool") of the DaemonSets that match, as `all_containers` does outside a
+	// watch. Without it, a watch gets only those that `services` names with an "@". A watcher that sets it has to give the pods of each
+	// pool the size of that pool, as the service for all pods then has no target.
+	NodePools     bool `protobuf:"varint,8,opt,name=node_pools,json=nodePools,proto3" json:"node_pools,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -705,6 +709,13 @@ func (x *Filter) GetShownStates() []string {
 		return x.ShownStates
 	}
 	return nil
+}
+
+func (x *Filter) GetNodePools() bool {
+	if x != nil {
+		return x.NodePools
+	}
+	return false
 }
 
 // ListRecommendationsRequest asks for a page of services.
@@ -2001,7 +2012,7 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\"`\n" +
 	"\x19GetRecommendationResponse\x12C\n" +
-	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\"\xa7\x03\n" +
+	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\"\xc6\x03\n" +
 	"\x06Filter\x12.\n" +
 	"\bservices\x18\x01 \x03(\tB\x12\xbaH\x0f\x92\x01\f\x10\x90N\"\ar\x05\x10\x01\x18\xfd\x01R\bservices\x12/\n" +
 	"\x0elabel_selector\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\rlabelSelector\x12K\n" +
@@ -2009,7 +2020,9 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\x12min_change_percent\x18\x04 \x01(\x01B\x10\xbaH\r\x12\v@\x01)\x00\x00\x00\x00\x00\x00\x00\x00R\x10minChangePercent\x12%\n" +
 	"\x0eall_containers\x18\x05 \x01(\bR\rallContainers\x12U\n" +
 	"\x1emin_recommended_change_percent\x18\x06 \x01(\x01B\x10\xbaH\r\x12\v@\x01)\x00\x00\x00\x00\x00\x00\x00\x00R\x1bminRecommendedChangePercent\x121\n" +
-	"\fshown_states\x18\a \x03(\tB\x0e\xbaH\v\x92\x01\b\x10 \"\x04r\x02\x18 R\vshownStates\"\x98\x01\n" +
+	"\fshown_states\x18\a \x03(\tB\x0e\xbaH\v\x92\x01\b\x10 \"\x04r\x02\x18 R\vshownStates\x12\x1d\n" +
+	"\n" +
+	"node_pools\x18\b \x01(\bR\tnodePools\"\x98\x01\n" +
 	"\x1aListRecommendationsRequest\x12+\n" +
 	"\x06filter\x18\x01 \x01(\v2\x13.tidemark.v1.FilterR\x06filter\x12$\n" +
 	"\tpage_size\x18\x02 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\x12'\n" +

@@ -42,8 +42,8 @@ func (p *Policy) GetServicePolicy(ctx context.Context, request *tidemarkv1.GetSe
 	if err != nil {
 		return nil, err
 	}
-	set := p.Policies()
-	found, values := evaluation.PolicyFor(set, service, r.GetWorkload(), r.GetLabels()), set.ExplainMain(service, r.GetWorkload().GetContainer(), r.GetLabels())
+	set, service := p.Policies(), model.WholeService(service, r.GetLabels())
+	found, values := evaluation.PolicyFor(set, r.GetService(), r.GetWorkload(), r.GetLabels()), set.ExplainMain(service, r.GetWorkload().GetContainer(), r.GetLabels())
 	if main, isSidecar := model.MainService(service, r.GetWorkload()); isSidecar {
 		values = set.ExplainSidecar(main, r.GetWorkload().GetContainer(), r.GetLabels())
 	}
@@ -83,8 +83,9 @@ var teamOutcomes = map[policy.TeamOutcome]tidemarkv1.TeamSettingOutcome{
 
 // teamSettings returns what the team of a service has set.
 func teamSettings(set *policy.Set, r *tidemarkv1.Recommendation) (all []*tidemarkv1.TeamSetting) {
-	settings := set.TeamSettings(r.GetService(), r.GetWorkload().GetContainer(), r.GetLabels())
-	if main, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); isSidecar {
+	service := model.WholeService(r.GetService(), r.GetLabels())
+	settings := set.TeamSettings(service, r.GetWorkload().GetContainer(), r.GetLabels())
+	if main, isSidecar := model.MainService(service, r.GetWorkload()); isSidecar {
 		settings = set.SidecarTeamSettings(main, r.GetLabels())
 	}
 	for _, s := range settings {

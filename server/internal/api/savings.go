@@ -37,7 +37,9 @@ func (r *Recommendations) GetSavings(
 	if request.GetPeriod() != nil {
 		period = request.GetPeriod().AsDuration()
 	}
+	filter.AddNodePools()
 	recommendations, _ := r.State.List(filter, "", math.MaxInt)
+	recommendations = slices.DeleteFunc(recommendations, func(r *tidemarkv1.Recommendation) bool { return model.IsSplit(r.GetLabels()) })
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}

@@ -54,6 +54,7 @@ var rights = map[string]right{
 	tidemarkv1.IngestService_WriteUsage_FullMethodName:                   {[]tokens.Role{tokens.Source, tokens.Operator}, anyScope},
 	tidemarkv1.IngestService_WriteSizes_FullMethodName:                   {[]tokens.Role{tokens.Source, tokens.Operator}, anyScope},
 	tidemarkv1.IngestService_ListSizes_FullMethodName:                    {tokens.Roles, anyScope},
+	tidemarkv1.IngestService_FindNodeLabels_FullMethodName:               {[]tokens.Role{tokens.Source, tokens.Operator}, anyScope},
 	tidemarkv1.IngestService_ReportComponent_FullMethodName:              {[]tokens.Role{tokens.Source, tokens.Agent, tokens.Operator}, anyScope},
 	tidemarkv1.SignalService_DiscardSignals_FullMethodName:               {[]tokens.Role{tokens.Operator}, anyScope},
 	tidemarkv1.OverrideService_Hold_FullMethodName:                       {[]tokens.Role{tokens.Operator}, anyScope},

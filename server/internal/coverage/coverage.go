@@ -7,10 +7,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/scope"
@@ -52,7 +54,7 @@ type watch struct {
 	streams    int      // that are open
 	ended      time.Time
 
-	sizesNewPods, resizesInPlace bool // as the Kubernetes agent does
+	sizesNewPods, resizesInPlace, sizesPools bool // as the Kubernetes agent does
 }
 
 // New returns a set without agents for the services of a state.
@@ -66,6 +68,7 @@ func (a *Agents) Add(ctx context.Context, request *tidemarkv1.WatchRecommendatio
 	}
 	// A client that leaves out some states or small changes is still the agent of those services.
 	selection := &tidemarkv1.Filter{Services: asked.GetServices(), LabelSelector: asked.GetLabelSelector(), AllContainers: asked.GetAllContainers()}
+	selection.NodePools = asked.GetNodePools()
 	filter, err := state.NewFilter(selection)
 	if err != nil {
 		return nil, err
@@ -80,7 +83,7 @@ func (a *Agents) Add(ctx context.Context, request *tidemarkv1.WatchRecommendatio
 	w := a.watches[key]
 	if w == nil {
 		w = &watch{filter: filter, tenants: tenants, coverage: coverage, namespaces: slices.Sorted(slices.Values(coverage.GetNamespaces()))}
-		w.sizesNewPods, w.resizesInPlace = sizesNewPods, request.GetResizesInPlace()
+		w.sizesNewPods, w.resizesInPlace, w.sizesPools = sizesNewPods, request.GetResizesInPlace(), asked.GetNodePools()
 		a.watches[key], a.reviewed = w, 0
 	}
 	w.streams++
@@ -175,6 +178,25 @@ func (a *Agents) ResizesInPlace(r *tidemarkv1.Recommendation) bool {
 	return countsOnIt && (isNewLeader || slices.ContainsFunc(a.departed, resizes))
 }
 
+// SizesPools reports whether the agents of a split DaemonSet size each node pool, or else give all pods one size. The service is the whole
+// or a pool. Until the agents have had the time to connect, a service stays without its target.
+func (a *Agents) SizesPools(r *tidemarkv1.Recommendation) (byPool, asWhole bool) {
+	wasElsewhere, isPool := a.state.HasReason(r.GetService(), reason.SizedElsewhere), model.IsPool(r.GetLabels())
+	whole := &tidemarkv1.Recommendation{Service: model.WholeService(r.GetService(), r.GetLabels()), Workload: r.GetWorkload(), Labels: maps.Clone(r.GetLabels())}
+	delete(whole.Labels, labelname.NodePool)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, w := range a.watches {
+		if w.coversNamespace(whole) && w.filter.Watches(whole) {
+			byPool, asWhole = byPool || w.sizesPools, true
+		}
+	}
+	if !a.isComplete && wasElsewhere && !byPool {
+		return !isPool, isPool
+	}
+	return byPool, asWhole && !byPool
+}
+
 // Review returns the services whose recommendations are wrong about their agent, and need an evaluation. The leader calls it every
 // few seconds.
 func (a *Agents) Review() (outdated []string) {
@@ -185,7 +207,8 @@ func (a *Agents) Review() (outdated []string) {
 	}
 	reviewed := a.beginReview(newest)
 	for _, one := range all {
-		mayFindAgent := reviewed == 0 && one.HasReason(reason.NeedsRestart) // The watches have changed: see SizesNewPods.
+		// The watches have changed: see SizesNewPods and SizesPools.
+		mayFindAgent := reviewed == 0 && (one.HasReason(reason.NeedsRestart) || one.IsPool || one.IsSplit)
 		if mayFindAgent || (one.Revision > reviewed && one.HasReason(reason.NoAgent) != a.lacksAgent(one)) {
 			outdated = append(outdated, one.Service)
 		}

@@ -82,6 +82,9 @@ http:
       body: "*"
     - selector: tidemark.v1.IngestService.ListSizes
       get: /v1/sizes
+    - selector: tidemark.v1.IngestService.FindNodeLabels
+      post: /v1/node-labels:find
+      body: "*"
     - selector: tidemark.v1.IngestService.ReportComponent
       post: /v1/components
       body: "*"

@@ -112,7 +112,7 @@ func (s *Service) resizesIn(q query, service string, h *model.History) []*tidema
 		return nil
 	}
 	model.AddFacts(h)
-	h.Pins = s.Overrides.Set().Pins(service, h.Now)
+	h.Pins = s.Overrides.Set().Pins(service, h.Labels, h.Now)
 	p := evaluation.PolicyFor(s.policies(), service, h.Workload, h.Labels)
 	return resizesOf(service, sizePoints(q, h.Changes, recommender.Authors(p, &h.History)))
 }

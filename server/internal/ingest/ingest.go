@@ -5,12 +5,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/gather"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/scope"
@@ -173,6 +175,13 @@ func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsage
 		usage[slot.GetService()] = append(usage[slot.GetService()], model.SlotFromAPI(slot))
 	}
 	return &tidemarkv1.WriteUsageResponse{Rejections: rejections, Warnings: warner.warnings}, s.tables.SaveUsage(ctx, usage)
+}
+
+// FindNodeLabels answers from the policy file alone, so a source can ask before it has stored anything.
+func (s *Service) FindNodeLabels(ctx context.Context, request *tidemarkv1.FindNodeLabelsRequest) (*tidemarkv1.FindNodeLabelsResponse, error) {
+	found, tenants := evaluation.NodeLabels(s.worker.Policies(), request.GetAllocations()), scope.FromContext(ctx)
+	maps.DeleteFunc(found, func(service, _ string) bool { return !tenants.Contains(service) })
+	return &tidemarkv1.FindNodeLabelsResponse{NodeLabels: found}, nil
 }
 
 // ListSizes returns a page of sizes. The token of a page is the last service on the page before.

@@ -102,12 +102,17 @@ func (s *Set) Of(service, main string) (found []*model.Override) {
 	return found
 }
 
-// Pins returns what recommender.History needs.
-func (s *Set) Pins(service string, now time.Time) (pins []recommender.Pin) {
+// Pins returns what recommender.History needs. A node pool also has the pins of its whole DaemonSet, unless one of its own is in force.
+func (s *Set) Pins(service string, labels map[string]string, now time.Time) (pins []recommender.Pin) {
 	if s == nil {
 		return nil
 	}
-	for _, o := range s.byService[service] {
+	overrides := s.byService[service]
+	isPinned := slices.ContainsFunc(overrides, func(o *model.Override) bool { return o.Kind != model.KindHold && o.IsInForce(now) })
+	if model.IsPool(labels) && !isPinned {
+		overrides = NewSet(slices.Concat(s.byService[model.WithoutPool(service)], overrides)).All()
+	}
+	for _, o := range overrides {
 		if o.Kind == model.KindHold {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/override"
@@ -47,7 +48,8 @@ func (s *Service) Enforce() {
 func (s *Service) covered(set *override.Set, tenants *scope.Scope) []*summary.Summary {
 	services := slices.DeleteFunc(s.worker.State.Summaries(), func(one *summary.Summary) bool {
 		main, _ := one.Main()
-		return !tenants.Contains(one.Service) || len(set.Of(one.Service, main)) == 0
+		coversWhole := one.IsPool && len(set.Of(model.WithoutPool(one.Service), model.WithoutPool(main))) > 0
+		return !tenants.Contains(one.Service) || (len(set.Of(one.Service, main)) == 0 && !coversWhole)
 	})
 	slices.SortFunc(services, func(a, b *summary.Summary) int { return cmp.Compare(a.Service, b.Service) })
 	return services

@@ -34,6 +34,7 @@ type Filter struct {
 	minChange   changeShares
 
 	allContainers bool // the name of a service also selects its sidecars
+	nodePools     bool // it also selects its node pools, even in a watch
 	onlyObserves  bool
 	onlyChanges   bool
 }
@@ -49,7 +50,7 @@ type requirement struct {
 
 // NewFilter reads a filter of the API.
 func NewFilter(f *tidemarkv1.Filter) (*Filter, error) {
-	filter := &Filter{states: f.GetStates(), shownStates: f.GetShownStates(), allContainers: f.GetAllContainers()}
+	filter := &Filter{states: f.GetStates(), shownStates: f.GetShownStates(), allContainers: f.GetAllContainers(), nodePools: f.GetNodePools()}
 	filter.minChange = changeShares{f.GetMinChangePercent() / 100, f.GetMinRecommendedChangePercent() / 100}
 	if len(f.GetServices()) > 0 {
 		filter.names = map[string]bool{}
@@ -93,6 +94,9 @@ func (f *Filter) Restrict(allowed func(service string) bool) { f.allowed = allow
 // recommendation when an agent has reported on it.
 func (f *Filter) OnlyObserve() { f.onlyObserves = true }
 
+// AddNodePools has the name of a DaemonSet also select its node pools.
+func (f *Filter) AddNodePools() { f.nodePools = true }
+
 // OnlyChanges says that a watcher with this filter gets no snapshots: if it cannot resume from its token, it starts at the present.
 func (f *Filter) OnlyChanges() { f.onlyChanges = true }
 
@@ -102,7 +106,12 @@ func (f *Filter) MatchesName(service string) bool {
 		return false
 	}
 	colon := strings.LastIndexByte(service, ':')
-	return f.selects(service) || f.allContainers && colon >= 0 && f.selects(service[:colon])
+	return f.selectsWithPools(service) || f.allContainers && colon >= 0 && f.selectsWithPools(service[:colon])
+}
+
+// selectsWithPools is like selects, but the name of a DaemonSet may also select its node pools.
+func (f *Filter) selectsWithPools(service string) bool {
+	return f.selects(service) || (f.allContainers || f.nodePools) && strings.Contains(service, "@") && f.selects(model.WithoutPool(service))
 }
 
 func (f *Filter) selects(service string) bool {
@@ -136,7 +145,7 @@ func (f *Filter) matches(r *tidemarkv1.Recommendation) bool {
 }
 
 func (f *Filter) matchesValues(service, main string, change changeShares) bool {
-	return (f.selects(service) || f.allContainers && f.selects(main)) &&
+	return (f.selectsWithPools(service) || f.allContainers && f.selectsWithPools(main)) &&
 		change.target >= f.minChange.target && change.recommended >= f.minChange.recommended
 }
 
@@ -169,12 +178,20 @@ func (l label) Has(string) bool              { return l.exists }
 func (l label) Get(string) string            { return l.value }
 func (l label) Lookup(string) (string, bool) { return l.value, l.exists }
 
-// hidesFromWatch reports whether a service is a sidecar that the watcher has not asked for. An agent that knows nothing of
-// sidecars might give its size to the main container.
+// hidesFromWatch reports whether a service is a sidecar or a node pool that the watcher has not asked for. An agent that knows nothing
+// of those might give the size to the main container, or to all pods.
 func (f *Filter) hidesFromWatch(r *tidemarkv1.Recommendation) bool {
 	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
-	return isSidecar && !f.allContainers && !f.hasName(r.GetService()) && !slices.ContainsFunc(f.globs, func(glob string) bool {
-		return strings.Contains(glob, ":") && nameglob.Match(glob, r.GetService())
+	if isSidecar && !f.allContainers && !f.namesWith(":", r.GetService()) {
+		return true
+	}
+	return model.IsPool(r.GetLabels()) && !f.nodePools && !f.namesWith("@", r.GetService())
+}
+
+// namesWith reports whether the filter has the name of a service, or a glob for it that has a separator.
+func (f *Filter) namesWith(separator, service string) bool {
+	return f.hasName(service) || slices.ContainsFunc(f.globs, func(glob string) bool {
+		return strings.Contains(glob, separator) && nameglob.Match(glob, service)
 	})
 }
 

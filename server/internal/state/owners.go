@@ -21,11 +21,11 @@ func claimOf(service string, w *tidemarkv1.Workload, labels map[string]string) *
 	if labels[model.LabelOutOfScope] != "" {
 		return nil
 	}
-	return newClaim(service, w)
+	return newClaim(service, w, labels)
 }
 
-func newClaim(service string, w *tidemarkv1.Workload) *claim {
-	main, _ := model.MainService(service, w)
+func newClaim(service string, w *tidemarkv1.Workload, labels map[string]string) *claim {
+	main, _ := model.MainService(model.WholeService(service, labels), w)
 	c := &claim{service: service, main: main, path: main, cluster: w.GetCluster(), kind: w.GetKind(), container: w.GetContainer(), uid: w.GetUid()}
 	if path := w.GetNamespace() + "/" + w.GetName(); w.GetName() != "" && path != main {
 		c.path = path
@@ -74,8 +74,8 @@ func (s *State) setClaim(r *record, next *claim) {
 //
 // A workload belongs to the service that had it first, so that no source can take it away or have it put on hold. The order of
 // arrival is lost in a restart, but the stored recommendations of the later services say that it was taken.
-func (s *State) Owner(service string, w *tidemarkv1.Workload) string {
-	own := newClaim(service, w)
+func (s *State) Owner(service string, w *tidemarkv1.Workload, labels map[string]string) string {
+	own := newClaim(service, w, labels)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	isTaken := func(c *claim) bool { return s.records[c.service].summary.HasReason(reason.WorkloadTaken) }

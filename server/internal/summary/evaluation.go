@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -55,16 +56,20 @@ func (e *Evaluation) IsEvaluated() bool { return e.evaluateTime != 0 }
 func UsageOf(h *recommender.History, labels map[string]string) *Usage {
 	var sum savings.Amount
 	var cpuSlots, memorySlots, peakCPU, peakMemory int64
+	isPool := model.IsPool(labels)
 	for i := range h.Usage {
-		slot := &h.Usage[i]
+		slot, share := &h.Usage[i], 1.0
+		if replicas := int64(max(slot.CPUReplicas, slot.MemoryReplicas)); isPool && replicas > h.Current.Replicas { // It may be that of all pools.
+			share = float64(h.Current.Replicas) / float64(replicas)
+		}
 		if total := max(slot.CPUTotalMillis, slot.CPUMillis); slot.CPUReplicas > 0 && total <= size.MaxCPUMillis {
 			cpuSlots++
-			sum.CPUMillis += float64(total)
+			sum.CPUMillis += share * float64(total)
 			peakCPU = max(peakCPU, slot.CPUMillis)
 		}
 		if slot.MemoryReplicas > 0 && slot.MemoryBytes >= 0 && slot.MemoryBytes <= size.MaxMemoryBytes {
 			memorySlots++
-			sum.MemoryBytes += float64(slot.MemoryBytes) * float64(slot.MemoryReplicas)
+			sum.MemoryBytes += share * float64(slot.MemoryBytes) * float64(slot.MemoryReplicas)
 			peakMemory = max(peakMemory, slot.MemoryBytes)
 		}
 	}
@@ -76,6 +81,9 @@ func UsageOf(h *recommender.History, labels map[string]string) *Usage {
 	}
 	usage.LastHour = lastHour(h)
 	usage.Saved, usage.StillReserved = freedSinceFirst(h, labels)
+	if model.IsSplit(labels) { // Its pods count in their node pools.
+		usage.Mean, usage.Saved, usage.StillReserved = savings.Amount{}, savings.Amount{}, savings.Amount{}
+	}
 	if len(h.Signals) > 0 {
 		latest := h.Signals[len(h.Signals)-1]
 		usage.OutOfMemory, usage.HasOutgrown = latest.Time.UnixMilli(), cmp.Or(h.Limits.MemoryBytes, h.Current.MemoryBytes) > h.MemoryAt(latest)

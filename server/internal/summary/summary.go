@@ -31,6 +31,7 @@ type Summary struct {
 	Evictor              string // the node autoscaler that may evict its pods, if its policy lets no agent do that
 	HasGroups            bool
 	HasInPlaceAgent      bool
+	IsPool, IsSplit      bool                  // see model.IsPool and model.IsSplit
 	attention            tidemarkv1.Attention  // apart from OUT_OF_MEMORY, which depends on the time
 	codes                unique.Handle[string] // of the reasons, separated by spaces
 	Alert                *tidemarkv1.Reason    // the reason that needs a person, if any
@@ -65,6 +66,11 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 	s.RecommendedChange, s.policy, s.isAtRisk = LargestRecommendedChange(r), unique.Make(r.GetPolicy()), len(model.Risks(r)) > 0
 	s.shownState, s.HasInPlaceAgent = unique.Make(sentence.ShownState(r)), r.GetHasInPlaceAgent()
 	s.HasGroups, s.meanReplicas, s.initFollows = len(r.GetGroups()) > 0, r.GetMeanReplicas(), savings.InitFollows(r)
+	s.IsPool, s.IsSplit = model.IsPool(r.GetLabels()), model.IsSplit(r.GetLabels())
+	if slices.Contains(codes, reason.SizedElsewhere) { // The service that sizes its pods also tells of their trouble.
+		s.attention = tidemarkv1.Attention_ATTENTION_UNSPECIFIED
+		return s
+	}
 	for _, code := range reason.Alerts {
 		if i := slices.Index(codes, code); i >= 0 {
 			s.Alert = proto.CloneOf(reasons[i])
@@ -177,8 +183,12 @@ func LargestRecommendedChange(r *tidemarkv1.Recommendation) float64 {
 	return max(LargestChange(r), model.LargestChange(model.SizeWithGroups(r), recommended), provisional)
 }
 
-// Totals returns what the replicas request on average, at the current and at the recommended size.
+// Totals returns what the replicas request on average, at the current and at the recommended size. Those of a split DaemonSet count in
+// its pools.
 func (s *Summary) Totals() savings.Totals {
+	if s.IsSplit {
+		return savings.Totals{}
+	}
 	return savings.Resize{Current: s.Current, Recommended: s.Recommended, MeanReplicas: s.meanReplicas, InitFollows: s.initFollows}.Totals()
 }
 

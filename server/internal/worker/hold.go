@@ -169,7 +169,7 @@ func findHoldDay(labels map[string]string) (day, place string) {
 
 // checkPolicy fails if the service may be meant to have another policy.
 func (s subject) checkPolicy(policies *policy.Set) error {
-	main, isSidecar := model.MainService(s.name, s.workload)
+	main, isSidecar := model.MainService(model.WholeService(s.name, s.labels), s.workload)
 	check := policies.UncertainMain
 	if isSidecar {
 		check = policies.Uncertain
@@ -237,7 +237,7 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 func (w *Worker) holdCollision(service string, h *storage.History, d *recommender.Decision) {
 	var owner string
 	if h.Labels[model.LabelOutOfScope] == "" {
-		owner = w.State.Owner(service, h.Workload)
+		owner = w.State.Owner(service, h.Workload, h.Labels)
 	}
 	switch {
 	case owner != "":

@@ -16,10 +16,12 @@ import (
 
 // holdForOverrides applies the holds of people.
 func holdForOverrides(s subject, p *recommender.Policy, overrides *override.Set, d *recommender.Decision) {
-	main, _ := model.MainService(s.name, s.workload)
-	if why, end := overrides.Hold(s.name, main, time.Now()); why.Code != "" {
-		d.HoldUntil(why, end)
-		addReason(d, why)
+	for _, service := range slices.Compact([]string{s.name, model.WholeService(s.name, s.labels)}) {
+		main, _ := model.MainService(service, s.workload)
+		if why, end := overrides.Hold(service, main, time.Now()); why.Code != "" {
+			d.HoldUntil(why, end)
+			addReason(d, why)
+		}
 	}
 	if overrides.IsIncomplete() {
 		d.HoldScaleDown(p, recommender.Reason{
@@ -38,7 +40,7 @@ func (w *Worker) EnforceOverrides(services []string) {
 		}
 		return restrictAPI(r, func(s subject, d *recommender.Decision) {
 			holdForOverrides(s, s.policy(policies), overrides, d)
-			if slices.ContainsFunc(overrides.Pins(s.name, now), isNew) {
+			if slices.ContainsFunc(overrides.Pins(s.name, s.labels, now), isNew) {
 				d.HoldScaleDown(s.policy(policies), recommender.Reason{Code: reason.Pinned, Message: "scale-down withdrawn, as a pin has begun"})
 			}
 		})
@@ -58,7 +60,7 @@ func (w *Worker) Inspect(ctx context.Context, services []string, call func(servi
 				continue
 			}
 			model.AddFacts(h)
-			h.Pins = w.Overrides.Set().Pins(service, h.Now)
+			h.Pins = w.Overrides.Set().Pins(service, h.Labels, h.Now)
 			if err := call(service, evaluation.PolicyFor(w.Policies(), service, h.Workload, h.Labels), h); err != nil {
 				return err
 			}

@@ -65,6 +65,7 @@ type Worker struct {
 	Agents interface {
 		SizesNewPods(r *tidemarkv1.Recommendation) bool
 		ResizesInPlace(r *tidemarkv1.Recommendation) bool
+		SizesPools(r *tidemarkv1.Recommendation) (byPool, asWhole bool)
 	}
 	// IsSoleLeader, if set, returns false while another server may be leading too.
 	IsSoleLeader func() bool
@@ -189,7 +190,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		recommendation := toAPI(service, history, policy, &decision)
 		recommendation.Triggers, recommendation.LastChange = TriggersToAPI(evaluation.Triggers), w.lastChange(service, history)
 		usage := summary.UsageOf(&history.History, history.Labels)
-		if lasting := decision.Lasting.Current.RequestMillis; lasting > 0 { // Temporary CPU takes nothing from the savings.
+		if lasting := decision.Lasting.Current.RequestMillis; lasting > 0 && !model.IsSplit(history.Labels) { // Temporary CPU takes nothing from the savings.
 			usage.Saved.CPUMillis += float64(history.Current.CPUMillis-lasting) * cmp.Or(recommendation.GetMeanReplicas(), float64(history.Current.Replicas))
 		}
 		usage.Rescued = w.raiseTime(service, history, policy, &decision)
@@ -236,8 +237,8 @@ func (w *Worker) readNow(ctx context.Context, services []string) (map[string]*st
 	return w.Read(ctx, services, time.Now())
 }
 
-// readForPolicies reads the histories of services, each as far back as its policy looks, with its groups and the other
-// containers of its pods.
+// readForPolicies reads the histories of services, each as far back as its policy looks, with its groups, the other
+// containers of its pods, and what a node pool inherits.
 func (w *Worker) readForPolicies(ctx context.Context, services []string) (map[string]*storage.History, error) {
 	histories, err := w.readNow(ctx, services)
 	if err != nil {
@@ -246,10 +247,20 @@ func (w *Worker) readForPolicies(ctx context.Context, services []string) (map[st
 	if err := w.addContainers(ctx, histories); err != nil {
 		return nil, err
 	}
-	if err := w.addGroups(ctx, histories); err != nil || w.MemoryPeaks == nil {
-		return histories, err
+	if err := w.addGroups(ctx, histories); err != nil {
+		return nil, err
 	}
-	return histories, evaluation.AddOlderUsage(ctx, w.MemoryPeaks, histories, w.Policies())
+	if err := w.addOlderUsage(ctx, histories); err != nil {
+		return nil, err
+	}
+	return histories, w.addWholes(ctx, histories)
+}
+
+func (w *Worker) addOlderUsage(ctx context.Context, histories map[string]*storage.History) error {
+	if w.MemoryPeaks == nil {
+		return nil
+	}
+	return evaluation.AddOlderUsage(ctx, w.MemoryPeaks, histories, w.Policies())
 }
 
 // isolate makes one call for all services. If that fails, it finds those that are to blame by halves, and adds them to the failures.
@@ -384,7 +395,7 @@ func (w *Worker) decide(service string, h *storage.History, overrides *override.
 	s := subject{service, h.Workload, h.Labels}
 	p = s.policy(policies)
 	model.AddFacts(h)
-	h.Pins = overrides.Pins(service, h.Now)
+	h.Pins = overrides.Pins(service, h.Labels, h.Now)
 	p = cmp.Or(s.policyForPins(policies, &h.History), p)
 	h.PendingRescueBytes = w.pendingRescue(service, h)
 	w.AddAgentFacts(service, h)
@@ -398,6 +409,7 @@ func (w *Worker) decide(service string, h *storage.History, overrides *override.
 	}
 	w.rescueFirst(service, p, &d)
 	w.holdCollision(service, h, &d)
+	w.holdSizedElsewhere(s, &d)
 	w.noteMissingAgent(s, &d)
 	observes := d.Modes.Memory == recommender.ModeObserveOnly || d.Modes.Memory == recommender.ModeOff
 	staysAsItIs := h.Workload != nil && !d.Changes()

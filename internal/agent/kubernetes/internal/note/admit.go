@@ -21,6 +21,16 @@ func Containers(w *pods.Workload) (containers []string) {
 	return containers
 }
 
+// HasAny reports whether a workload has a note, also for a node pool.
+func HasAny(w *pods.Workload) bool {
+	for annotation := range w.Annotations {
+		if _, ok := kube.CutNote(annotation); ok {
+			return true
+		}
+	}
+	return false
+}
+
 // Admit returns the resources that a container of a new pod gets from its note. Other webhooks may have changed the pod, so only the
 // template says whether the note applies. What they have removed stays removed.
 func Admit(w *pods.Workload, container *corev1.Container, now time.Time) corev1.ResourceRequirements {

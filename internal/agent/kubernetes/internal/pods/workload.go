@@ -44,6 +44,7 @@ type Workload struct {
 	// StrictOperator names an operator that may delete the StatefulSet, or replace its pods, when it finds a change. The agent then
 	// writes nothing to it, and keeps its notes elsewhere.
 	StrictOperator string
+	Pool           Pool // zero unless it is a DaemonSet
 
 	Replicas        int32
 	DeletesVolumes  bool // of the replicas that are removed
@@ -60,6 +61,26 @@ type Workload struct {
 	MinReadySeconds int32    // how long they must have been ready
 	CreateError     string   // why its controller cannot create pods; only a Deployment says
 	ActiveJobs      []string // of a CronJob
+}
+
+// Pool is the part of a DaemonSet that a Workload stands for. See note.InPool.
+type Pool struct {
+	Name        string // empty for all pods
+	Split       kube.Split
+	NoteChanges map[string]*string // of the annotations, which the next write of a note makes too
+}
+
+// Has reports whether a node is in the pool.
+func (p Pool) Has(node *corev1.Node) bool {
+	return p.Name == "" || p.Split.PoolOf(node.Labels) == p.Name
+}
+
+// NotePrefix returns what precedes the container in the annotations of its notes.
+func (p Pool) NotePrefix() string {
+	if p.Name == "" {
+		return kube.NotePrefix
+	}
+	return p.Split.NotePrefixOf(p.Name)
 }
 
 // Operated is the custom resource that a workload is or belongs to.

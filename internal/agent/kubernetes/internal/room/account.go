@@ -66,7 +66,8 @@ func (a *Account) nodeBudgets(r pods.Resource, hasReplica map[string]bool) (budg
 	}
 	for i := range nodes {
 		node := &nodes[i]
-		if !hasReplica[node.Name] && !awaitsPod(node) {
+		isOwn := hasReplica[node.Name] || (awaitsPod(node) && own.Workload.Pool.Has(node))
+		if !isOwn {
 			continue
 		}
 		b := budgetOfNode(node, r)

@@ -38,7 +38,7 @@ type Ledger struct {
 // NewLedger returns the ledger as the planner of one service sees it. The service's own pods count as they are in the set, which is
 // newer than the neighbours. Their extra CPU counts as free unless the set shows it, because a lasting raise may take its place.
 func NewLedger(inventory Inventory, own *pods.Set) *Ledger {
-	isOwn := map[types.UID]bool{own.Workload.UID: true}
+	isOwn := map[types.UID]bool{own.Workload.UID: own.Workload.Pool.Name == ""} // The pods in other pools are neighbours.
 	for _, pod := range own.All {
 		isOwn[pod.UID] = true
 	}

@@ -159,7 +159,7 @@ func (p *agentProcess) start(w *world, lease *kubernetes.Lease) *agentRun {
 		NamespaceSelector: p.namespaces,
 	})
 	process := agent.New(agent.Config{
-		Client: w.client, Actuator: controller, Filter: &tidemarkv1.Filter{AllContainers: true}, Name: "simulated", MaxChangesPerMinute: 60,
+		Client: w.client, Actuator: controller, Filter: &tidemarkv1.Filter{AllContainers: true, NodePools: true}, Name: "simulated", MaxChangesPerMinute: 60,
 		Monitor: state, Logger: silent,
 	})
 	transport := &http.Transport{

@@ -1,0 +1,212 @@
+package kube
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/nodepool"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+const (
+	// MaxPools is the most pools into which a DaemonSet is split. Each costs a service and an annotation for each container.
+	MaxPools = 32
+	// OtherPool has the nodes without a pool.
+	OtherPool = "other"
+)
+
+// Split says how the pods of a DaemonSet are divided by their nodes. With the zero value they are not. See model.WholeService.
+type Split struct {
+	Label        string   // see labelname.NodeLabel
+	Pools        []string // sorted
+	exported     string   // the Label as kube-state-metrics spells it
+	onePoolSince string
+}
+
+// SplitOf returns the split that the labels of a service describe.
+func SplitOf(labels map[string]string) Split {
+	if !model.IsSplit(labels) {
+		return Split{}
+	}
+	pools := strings.Split(labels[labelname.NodePools], ",")
+	s := splitBy(labels[labelname.NodeLabel])
+	s.Pools, s.onePoolSince = pools[:min(len(pools), MaxPools)], labels[labelname.OnePoolSince]
+	return s
+}
+
+func splitBy(label string) Split {
+	return Split{Label: label, exported: labelname.ViaPrometheus(label)}
+}
+
+// Placement is where the pods of a DaemonSet run.
+type Placement struct {
+	Nodes   []map[string]string // the labels of each known node that has a pod
+	Desired int32               // how many nodes should have one
+}
+
+// isComplete is false while a pod is being replaced, or its node is unknown.
+func (p Placement) isComplete() bool { return len(p.Nodes) >= int(p.Desired) }
+
+// Split returns the split that follows a previous one. It goes by the first of some labels that makes no more than MaxPools, and else by
+// the known labels of pools.
+//
+// A DaemonSet is split once it has two pools. It stays so for as long as the usage of the second would count, or else a pool that exists
+// only at night would size the other one by day.
+func (p Placement) Split(previous Split, now time.Time, labels ...string) Split {
+	labels = slices.DeleteFunc(slices.Clone(labels), func(label string) bool { return label == "" })
+	for _, label := range append(labels, "") {
+		s := splitBy(label)
+		for _, node := range p.Nodes {
+			s.Pools = append(s.Pools, s.PoolOf(node))
+		}
+		continues := len(previous.Pools) > 0 && previous.Label == label
+		if continues && !p.isComplete() { // A pool does not go with the only pod that it has.
+			s.Pools = append(s.Pools, previous.Pools...)
+		}
+		slices.Sort(s.Pools)
+		s.Pools = slices.Compact(s.Pools)
+		switch {
+		case len(s.Pools) > MaxPools:
+			continue
+		case len(s.Pools) > 1:
+			return s
+		case len(s.Pools) == 0 || !continues:
+			return Split{}
+		}
+		s.onePoolSince = cmp.Or(previous.onePoolSince, now.UTC().Format(time.RFC3339))
+		if since, _ := time.Parse(time.RFC3339, s.onePoolSince); now.Sub(since) > recommender.Window {
+			return Split{}
+		}
+		return s
+	}
+	return Split{}
+}
+
+// Replicas returns how many pods a DaemonSet should have in each pool. One that is missing may be of any pool whose service has had more.
+func (p Placement) Replicas(s Split, name string, previous func(service string) *tidemarkv1.Allocation) map[string]int32 {
+	replicas, missing := map[string]int32{}, max(0, p.Desired-int32(len(p.Nodes)))
+	for _, node := range p.Nodes {
+		replicas[s.PoolOf(node)]++
+	}
+	for _, pool := range s.Pools {
+		had := previous(model.PoolService(name, pool)).GetSize().GetReplicas()
+		replicas[pool] = max(1, replicas[pool], min(had, replicas[pool]+missing))
+	}
+	return replicas
+}
+
+// PoolOf returns the pool of the node with some labels. One that lacks the Label is in the pool that Karpenter, EKS, GKE or AKS name.
+func (s Split) PoolOf(node map[string]string) string {
+	return cmp.Or(node[s.Label], node[s.exported], nodepool.Traits{Labels: node}.LabeledPool(""), OtherPool)
+}
+
+// NotePrefixOf is like NotePrefix for the pods in a pool. The name of an annotation allows fewer characters than that of a pool.
+func (s Split) NotePrefixOf(pool string) string {
+	return fmt.Sprintf("%s%.6x.%s", poolNotePrefix, sha256.Sum256([]byte(s.Label+"="+pool)), NotePrefix)
+}
+
+const poolNotePrefix = "pool-"
+
+// CutNote returns the container that an annotation is the note of, whether for all pods or for a pool.
+func CutNote(annotation string) (container string, ok bool) {
+	before, container, ok := strings.Cut(annotation, NotePrefix)
+	return container, ok && (before == "" || strings.HasPrefix(before, poolNotePrefix))
+}
+
+// AllocationsByPool is like Allocations, and adds those of each pool of a split. inPool returns the workload with the pods and the replicas
+// of one pool.
+//
+// The whole has the largest amounts of any pool. Those are what a template would have to have.
+func (w *Workload) AllocationsByPool(
+	name string, previous func(service string) *tidemarkv1.Allocation, s Split, inPool func(pool string) *Workload,
+) []*tidemarkv1.Allocation {
+	all := w.Allocations(name, previous)
+	if len(s.Pools) == 0 {
+		return all
+	}
+	wholes := map[string]*tidemarkv1.Allocation{}
+	for _, a := range all {
+		wholes[a.GetService()] = a
+	}
+	previousOrWhole := func(service string) *tidemarkv1.Allocation { // A new pool has the same main container.
+		if before := previous(service); before.GetWorkload() != nil {
+			return before
+		}
+		return wholes[model.WithoutPool(service)]
+	}
+	largest := map[string]Resources{}
+	for _, pool := range s.Pools {
+		for _, a := range inPool(pool).Allocations(model.PoolService(name, pool), previousOrWhole) {
+			a.Labels = withLabels(a.GetLabels(), map[string]string{labelname.NodePool: pool})
+			whole, has := model.WithoutPool(a.GetService()), ResourcesOfService(a)
+			if others, ok := largest[whole]; ok {
+				has = has.atLeast(others)
+			}
+			all, largest[whole] = append(all, a), has
+		}
+	}
+	for service, a := range wholes {
+		a.Labels = withLabels(a.GetLabels(), map[string]string{
+			labelname.NodePools: strings.Join(s.Pools, ","), labelname.NodeLabel: s.Label, labelname.OnePoolSince: s.onePoolSince,
+			labelname.UndersizedPod: "", labelname.UndersizedUntil: "", // Only its pool can tell whether a pod is too small.
+		})
+		if r, ok := largest[service]; ok {
+			a.Size.CpuMillis, a.Size.MemoryBytes = int32(r.CPURequest), r.MemoryRequest
+			a.Limits.CpuMillis, a.Limits.MemoryBytes = int32(r.CPULimit), r.MemoryLimit
+		}
+	}
+	return all
+}
+
+// ResourcesOfService returns the requests and limits of a service.
+func ResourcesOfService(a *tidemarkv1.Allocation) Resources {
+	return Resources{
+		CPURequest: int64(a.GetSize().GetCpuMillis()), MemoryRequest: a.GetSize().GetMemoryBytes(),
+		CPULimit: int64(a.GetLimits().GetCpuMillis()), MemoryLimit: a.GetLimits().GetMemoryBytes(),
+	}
+}
+
+// atLeast returns the larger of each amount. No limit is larger than any.
+func (r Resources) atLeast(other Resources) Resources {
+	limit := func(a, b int64) int64 {
+		if a == 0 || b == 0 {
+			return 0
+		}
+		return max(a, b)
+	}
+	return Resources{
+		CPURequest: max(r.CPURequest, other.CPURequest), MemoryRequest: max(r.MemoryRequest, other.MemoryRequest),
+		CPULimit: limit(r.CPULimit, other.CPULimit), MemoryLimit: limit(r.MemoryLimit, other.MemoryLimit),
+	}
+}
+
+// withLabels returns a copy of some labels, which services share, with some changes. An empty value removes a label.
+func withLabels(labels, changes map[string]string) map[string]string {
+	changed := map[string]string{}
+	maps.Copy(changed, labels)
+	for name, value := range changes {
+		changed[name] = value
+		if value == "" {
+			delete(changed, name)
+		}
+	}
+	return model.UsableLabels(changed)
+}
+
+// withoutPoolLabels returns a workload's own labels without those that would make its service pass for a pool, or for a whole.
+func withoutPoolLabels(labels map[string]string) map[string]string {
+	for _, name := range labelname.OfPools {
+		if labels[name] != "" {
+			labels = withLabels(labels, map[string]string{name: ""})
+		}
+	}
+	return labels
+}

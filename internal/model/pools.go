@@ -1,0 +1,112 @@
+package model
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// A DaemonSet that runs in several node pools is split: beside its service "shop/logs" it has one such as "shop/logs@batch" for each
+// pool. The first is the whole. It goes on with the usage and the signals of all pods, so its size is safe for any of them, and it has
+// the history that a pool lacks. Sums count only the pools.
+
+// PoolService returns the service of a DaemonSet's main container in a pool. Those of its sidecars add ":container".
+func PoolService(whole, pool string) string { return whole + "@" + pool }
+
+// WholeService returns the service for all pods of which a service has those in one pool. Any other service is its own whole.
+func WholeService(service string, labels map[string]string) string {
+	if IsPool(labels) {
+		return WithoutPool(service)
+	}
+	return service
+}
+
+// WithoutPool is like WholeService for a name that is known or assumed to have a pool.
+func WithoutPool(service string) string {
+	at := strings.LastIndexByte(service, '@')
+	if at < 0 {
+		return service
+	}
+	if colon := strings.IndexByte(service[at:], ':'); colon >= 0 {
+		return service[:at] + service[at+colon:]
+	}
+	return service[:at]
+}
+
+// IsPool reports whether the service with some labels has the pods of a DaemonSet in one pool.
+func IsPool(labels map[string]string) bool { return labels[labelname.NodePool] != "" }
+
+// IsSplit reports whether the service with some labels is a whole whose pools have services.
+func IsSplit(labels map[string]string) bool { return labels[labelname.NodePools] != "" }
+
+// Inherit completes the history of a pool with that of its whole: the sizes and the usage from before its own, and the signals of the
+// times in which it did not exist. So a pool begins with a size that is safe for all pods, and no split ends the floor of an OOM kill.
+// The history must have a size.
+func (h *History) Inherit(whole *History) {
+	own := h.Changes
+	first := own[0]
+	wasAbsent := func(t time.Time) bool {
+		next, _ := slices.BinarySearchFunc(own, t, func(c recommender.Change, t time.Time) int { return c.Time.Compare(t) })
+		return next == 0 || own[next-1].Size.Replicas == 0
+	}
+	h.Signals = inheritWhile(wasAbsent, h.Signals, whole.Signals, func(s recommender.Signal) time.Time { return s.Time })
+	h.NearLimit = inheritWhile(wasAbsent, h.NearLimit, whole.NearLimit, func(s recommender.Signal) time.Time { return s.Time })
+	h.Trouble = inheritWhile(wasAbsent, h.Trouble, whole.Trouble, func(t recommender.Trouble) time.Time { return t.Time })
+	h.Starts = inheritWhile(wasAbsent, h.Starts, whole.Starts, func(t time.Time) time.Time { return t })
+	h.Offers = inheritWhile(wasAbsent, h.Offers, whole.Offers, func(o recommender.Offer) time.Time { return o.Time })
+	h.OffersKnown = h.OffersKnown || whole.OffersKnown
+
+	slotStart := func(s recommender.Slot) time.Time { return time.Unix(s.Start, 0) }
+	h.Usage = inheritEarlier(h.Usage, whole.Usage, slotStart)
+	h.OlderUsage = inheritEarlier(h.OlderUsage, whole.OlderUsage, slotStart)
+	h.OlderStart = inheritEarlier(h.OlderStart, whole.OlderStart, slotStart)
+	h.Releases = inheritEarlier(h.Releases, whole.Releases, func(r recommender.RunningReleases) time.Time { return r.Time })
+	h.Settings = inheritEarlier(h.Settings, whole.Settings, func(s recommender.Setting) time.Time { return s.Time })
+
+	h.Changes = nil
+	for _, change := range whole.Changes {
+		if change.Time.Before(first.Time) {
+			// The pool's own usage may reach back further than its sizes. With the replicas of the whole, most of it would seem to be missing.
+			change.Size.Replicas = min(change.Size.Replicas, max(first.Size.Replicas, 1))
+			h.appendChange(change)
+		}
+	}
+	if len(h.Changes) > 0 {
+		h.Original = cmp.Or(h.Original, whole.Original)
+	}
+	h.appendChange(first)
+	h.Changes = append(h.Changes, own[1:]...)
+}
+
+// appendChange leaves out a size that repeats the one before.
+func (h *History) appendChange(next recommender.Change) {
+	if last := len(h.Changes) - 1; last < 0 || h.Changes[last].Size != next.Size || h.Changes[last].Limits != next.Limits {
+		h.Changes = append(h.Changes, next)
+	}
+}
+
+// inheritEarlier returns a pool's items after those of its whole that come before them. Both lists are oldest first.
+func inheritEarlier[T any](own, whole []T, timeOf func(T) time.Time) []T {
+	earlier := 0
+	for earlier < len(whole) && (len(own) == 0 || timeOf(whole[earlier]).Before(timeOf(own[0]))) {
+		earlier++
+	}
+	return slices.Concat(whole[:earlier], own)
+}
+
+// inheritWhile returns a pool's items with those of its whole whose time meets a condition, oldest first.
+func inheritWhile[T any](inherits func(time.Time) bool, own, whole []T, timeOf func(T) time.Time) []T {
+	all := slices.Clone(own)
+	for _, item := range whole {
+		isOwn := func(other T) bool { return timeOf(other).Equal(timeOf(item)) }
+		if inherits(timeOf(item)) && !slices.ContainsFunc(own, isOwn) {
+			all = append(all, item)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b T) int { return timeOf(a).Compare(timeOf(b)) })
+	return all
+}

@@ -1,0 +1,208 @@
+package prometheus
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// This file gives a DaemonSet a service for each node pool. A container belongs to the service of its pool, and counts for the whole too.
+
+const (
+	daemonSetKind = "DaemonSet"
+
+	daemonNodes      = "nodes of the pods of DaemonSets"
+	daemonNodesQuery = `max by ($pod, node) (last_over_time(kube_pod_info{node!=""}[$window])
+		and on ($pod) last_over_time(kube_pod_owner{owner_kind="DaemonSet"}[$window]))`
+)
+
+// readNodesOfDaemons gives the pods of DaemonSets the labels of their nodes, as far as Prometheus or the Metadata has those.
+func (p *Prometheus) readNodesOfDaemons(ctx context.Context, f *fleet) error {
+	var daemons []podID
+	for _, w := range f.workloads {
+		if w.Kind == daemonSetKind {
+			daemons = append(daemons, w.pods...)
+		}
+	}
+	if len(daemons) == 0 {
+		return nil
+	}
+	queries := map[string]string{daemonNodes: daemonNodesQuery, nodeLabels: "last_over_time(kube_node_labels[$window])"}
+	answers, err := p.askAllNamespaces(ctx, queries, at(f.to), f.window())
+	if err != nil && !f.isHistory { // Sizes and kills must not depend on it, and nodes rarely change their pool.
+		p.Logger.WarnContext(ctx, "cannot read the node pools of DaemonSets", "error", err)
+		for _, id := range daemons {
+			if before := p.catalog.getPresent().pods[id]; before != nil {
+				f.pods[id].node = before.node
+			}
+		}
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	nodes := map[nodeID]*daemonNode{}
+	addLabels := func(id nodeID, labels map[string]string) {
+		nodes[id] = cmp.Or(nodes[id], &daemonNode{map[string]string{}})
+		maps.Copy(nodes[id].labels, labels)
+	}
+	for _, series := range answers[nodeLabels] {
+		addLabels(f.nodeOf(series.Metric), labelsWithPrefix(series.Metric, "label_"))
+	}
+	for _, m := range p.Metadata {
+		if cluster, ok := f.onlyCluster(); ok && m.Kind == "Node" {
+			addLabels(nodeID{cluster, m.Name}, m.Labels)
+		}
+	}
+	var ended []string
+	for _, series := range answers[daemonNodes] {
+		if daemon := f.pods[podOf(series.Metric)]; daemon != nil {
+			daemon.node = nodes[f.nodeOf(series.Metric)]
+			if f.isHistory && daemon.node != nil && !daemon.live {
+				ended = append(ended, podOf(series.Metric).name)
+			}
+		}
+	}
+	return p.readLives(ctx, f, ended) // They tell how many pods each pool has had.
+}
+
+// daemonNode is a node whose labels are known.
+type daemonNode struct{ labels map[string]string }
+
+// readNodeLabels asks for the node labels that the policy names for the DaemonSets of a fleet, whose services have to be assigned. It asks
+// at once for a new one, and every minute for all.
+func (p *Prometheus) readNodeLabels(ctx context.Context, f *fleet) error {
+	var daemonSets []*tidemarkv1.Allocation
+	for name, s := range f.services {
+		if s.workload.Kind == daemonSetKind && name == s.workload.name && !s.yielded && s.whole == nil {
+			daemonSets = append(daemonSets, model.ServiceToAPI(s.Service))
+		}
+	}
+	if !p.catalog.needsNodeLabels(daemonSets) {
+		return nil
+	}
+	var found map[string]string
+	if p.FindNodeLabels != nil {
+		ctx, cancel := context.WithTimeout(ctx, killInterval)
+		defer cancel()
+		var err error
+		if found, err = p.FindNodeLabels(ctx, daemonSets); err != nil {
+			return err
+		}
+	}
+	p.catalog.setNodeLabels(daemonSets, found)
+	return nil
+}
+
+func (c *catalog) needsNodeLabels(daemonSets []*tidemarkv1.Allocation) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(daemonSets, func(a *tidemarkv1.Allocation) bool {
+		_, isKnown := c.nodeLabels[a.GetService()]
+		return !isKnown || time.Since(c.nodeLabelsRead) >= repeatInterval
+	})
+}
+
+func (c *catalog) setNodeLabels(daemonSets []*tidemarkv1.Allocation, found map[string]string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.nodeLabels, c.nodeLabelsRead = map[string]string{}, time.Now()
+	for _, a := range daemonSets {
+		c.nodeLabels[a.GetService()] = found[a.GetService()]
+	}
+}
+
+// splitLocked returns how a workload is split. Its history is split as it is now, and another source's service as that source says. Until
+// the policy's label is known, it stays as it is. c.mu must be held.
+func (c *catalog) splitLocked(f *fleet, w *workload, yielded bool) kube.Split {
+	previous := kube.SplitOf(c.sizes[w.name].Labels)
+	label, isKnown := c.nodeLabels[w.name]
+	switch present := c.present.services[w.name]; {
+	case w.Kind != daemonSetKind || !w.declared: // OpenKruise has a DaemonSet too.
+		return kube.Split{}
+	case yielded:
+		return previous
+	case f.isHistory && present != nil:
+		return kube.SplitOf(present.Labels)
+	case w.hasLivePods && len(f.placementOf(w).Nodes) == 0: // The labels of nodes are not exported, so no kill would reach a pool.
+		return kube.Split{}
+	case isKnown:
+		return f.placementOf(w).Split(previous, f.to, label, c.poolLabel)
+	default:
+		return previous
+	}
+}
+
+// placementOf returns where the live pods of a DaemonSet run. In history, those that have ended count too.
+func (f *fleet) placementOf(w *workload) kube.Placement {
+	placement, seen := kube.Placement{Desired: w.Replicas}, map[*daemonNode]bool{}
+	for _, id := range w.pods {
+		if p := f.pods[id]; (p.live || f.isHistory) && p.node != nil && !seen[p.node] {
+			placement.Nodes, seen[p.node] = append(placement.Nodes, p.node.labels), true
+		}
+	}
+	return placement
+}
+
+// poolsLocked returns the part of a DaemonSet in each pool of its split. c.mu must be held.
+func (c *catalog) poolsLocked(f *fleet, w *workload, split kube.Split) map[string]*workload {
+	if len(split.Pools) == 0 {
+		return nil
+	}
+	byPool := map[string][]podID{}
+	for _, id := range w.pods {
+		if node := f.pods[id].node; node != nil {
+			pool := split.PoolOf(node.labels)
+			byPool[pool] = append(byPool[pool], id)
+		}
+	}
+	if len(byPool) == 1 && len(split.Pools) > 1 {
+		delete(byPool, kube.OtherPool) // Another source sees labels that kube-state-metrics does not export.
+	}
+	pools, placement := map[string]*workload{}, f.placementOf(w)
+	replicas := placement.Replicas(split, w.name, c.previousLocked)
+	wasScaled := slices.ContainsFunc(w.changes, func(change replicaChange) bool { return change.replicas != w.Replicas })
+	hasSameNodes := !wasScaled && len(placement.Nodes) <= int(w.Replicas)
+	for _, pool := range split.Pools {
+		part := *w
+		part.pods, part.Shortages, part.Killed, part.changes = byPool[pool], nil, nil, nil
+		f.addPods(&part)
+		names := map[string]bool{}
+		for _, id := range part.pods {
+			names[id.name], part.Shortages = true, append(part.Shortages, f.pods[id].shortages...)
+		}
+		part.Killed = slices.DeleteFunc(slices.Clone(w.Killed), func(killed kube.KilledContainer) bool { return !names[killed.Pod] })
+		part.Replicas = replicas[pool]
+		if f.isHistory && !hasSameNodes {
+			f.countReplicas(&part, withoutPauses(f.livePodsOf(&part), f.to))
+		}
+		pools[pool] = &part
+	}
+	return pools
+}
+
+// withWhole returns a service, followed by its whole if it has one.
+func (s *service) withWhole() []*service {
+	if s.whole == nil {
+		return []*service{s}
+	}
+	return []*service{s, s.whole}
+}
+
+// withWholes adds a copy for the whole to each sample of a pool.
+func (f *fleet) withWholes(samples []model.Sample) []model.Sample {
+	var copies []model.Sample
+	for _, sample := range samples {
+		if s := f.services[sample.Service]; s != nil && s.whole != nil {
+			sample.Service = s.whole.Name
+			copies = append(copies, sample)
+		}
+	}
+	return append(slices.Clip(samples), copies...)
+}

@@ -1,0 +1,131 @@
+package kubernetes
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// This file gives a DaemonSet a service for each node pool.
+
+const daemonSetKind = "DaemonSet"
+
+// part is the pods of a workload in one pool, or all of them.
+type part struct {
+	pool     string
+	top      *controller // nil for a custom resource
+	replicas []*replica  // those that are live, oldest first
+}
+
+// partsOf returns the part for each pool, and under "" that with all pods.
+func (c *cluster) partsOf(ref kube.Ref, split kube.Split) map[string]*part {
+	whole := &part{top: c.controllers[ref], replicas: c.liveReplicas(ref)}
+	parts := map[string]*part{"": whole}
+	for _, pool := range split.Pools {
+		top := *whole.top
+		top.poolNotePrefix = split.NotePrefixOf(pool)
+		parts[pool] = &part{pool: pool, top: &top}
+	}
+	for _, r := range whole.replicas {
+		if p := parts[c.poolOf(r, split)]; p != nil && p != whole {
+			p.replicas = append(p.replicas, r)
+		}
+	}
+	return parts
+}
+
+// nextSplit returns how a workload is split. Until the server has said which label its policy names, that stays as it is.
+func (set *serviceSet) nextSplit(name string, w *kube.Workload, placement kube.Placement, poolLabel string) kube.Split {
+	previous := kube.SplitOf(set.previous(name).GetLabels())
+	switch {
+	case w.Kind != daemonSetKind:
+		return kube.Split{}
+	case set.nodeLabel != nil:
+		return placement.Split(previous, time.Now(), *set.nodeLabel, poolLabel)
+	case len(previous.Pools) > 0:
+		return placement.Split(previous, time.Now(), previous.Label)
+	default:
+		return kube.Split{}
+	}
+}
+
+// placementOf returns where the pods of a DaemonSet run. It is empty for other kinds.
+func (c *cluster) placementOf(w *kube.Workload) kube.Placement {
+	if w.Kind != daemonSetKind {
+		return kube.Placement{}
+	}
+	nodes := map[string]map[string]string{} // A rollout may have two pods on a node.
+	for r := range c.replicasOf[w.Ref] {
+		if k := c.kubelets[r.node]; k != nil {
+			nodes[r.node] = k.labels
+		}
+	}
+	return kube.Placement{Nodes: slices.Collect(maps.Values(nodes)), Desired: w.Replicas}
+}
+
+// poolOf returns the pool of a pod, or "" if its workload is not split or its node is unknown.
+func (c *cluster) poolOf(r *replica, split kube.Split) string {
+	if k := c.kubelets[r.node]; k != nil && len(split.Pools) > 0 {
+		return split.PoolOf(k.labels)
+	}
+	return ""
+}
+
+func poolOfService(a *tidemarkv1.Allocation) string { return a.GetLabels()[labelname.NodePool] }
+
+// appendWithWhole appends a sample. One from a pool counts for its whole too.
+func appendWithWhole(batch []model.Sample, sample model.Sample, pool string) []model.Sample {
+	batch = append(batch, sample)
+	if pool != "" {
+		sample.Service = model.WithoutPool(sample.Service)
+		batch = append(batch, sample)
+	}
+	return batch
+}
+
+// readNodeLabels asks the server for the node labels of the DaemonSets: at once for a new one, and every minute for all.
+func (s *source) readNodeLabels(ctx context.Context) error {
+	daemonSets := s.nextDaemonSets()
+	if len(daemonSets) == 0 {
+		return nil
+	}
+	found, err := s.client.FindNodeLabels(ctx, daemonSets)
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, a := range daemonSets {
+		set, label := s.sets[a.GetService()], found[a.GetService()]
+		if set == nil {
+			continue
+		}
+		// Time alone ends the split of a DaemonSet that has one pool left.
+		if set.nodeLabel == nil || *set.nodeLabel != label || len(set.split.Pools) == 1 {
+			s.stale[a.GetService()] = true
+		}
+		set.nodeLabel, set.nodeLabelRead = &label, time.Now()
+	}
+	return nil
+}
+
+func (s *source) nextDaemonSets() (due []*tidemarkv1.Allocation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name := range s.daemonSets {
+		set := s.sets[name]
+		switch {
+		case set == nil || set.previous(name).GetWorkload().GetKind() != daemonSetKind:
+			delete(s.daemonSets, name)
+		case time.Since(set.nodeLabelRead) >= repeatInterval:
+			due = append(due, set.previous(name))
+		}
+	}
+	return due
+}

@@ -157,8 +157,8 @@ func contenders() []contender {
 	burstable := func(c *backtest.Contender) { c.MemoryLimitRatio = firstLimitRatio }
 	likeVPA := func(*backtest.Contender) {} // The memory limit is the request, and demand above the CPU request counts as short.
 	add(balanced, balanced, burstable)
-	add("balanced, guaranteed", balanced, likeVPA)
-	add("balanced, guaranteed, throttled", balanced, func(c *backtest.Contender) { c.Guaranteed = true })
+	add("balanced, like VPA", balanced, likeVPA)
+	add("balanced, guaranteed", balanced, func(c *backtest.Contender) { c.Guaranteed = true })
 	add("live", "live", burstable) // The profile burstable sizes such a pod alike.
 	add("lean", "lean", burstable)
 	add("stable", "stable", likeVPA)

@@ -81,7 +81,7 @@ func TestSmallRecording(t *testing.T) {
 		kinds[r.Recommender]++
 	}
 	require.Equal(t, map[string]int{
-		"balanced": 1, "balanced, guaranteed": 1, "balanced, guaranteed, throttled": 1, "lean": 1, "live": 1, "stable": 1,
+		"balanced": 1, "balanced, guaranteed": 1, "balanced, like VPA": 1, "lean": 1, "live": 1, "stable": 1,
 		vpaKind: 16, inPlaceKind: 1, "window-3h": 1, "window-30h": 1, "static-2x": 1,
 	}, kinds)
 	require.Equal(t, "vpa p90 x1.15", rows[0].Name)

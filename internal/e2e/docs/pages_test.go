@@ -62,8 +62,8 @@ func TestREADMEHasTheFiguresOfTheEvidence(t *testing.T) {
 		`\| VPA \|(?:[^|]+\|){3} ([\d.]+), [\d.]+ s \|`,
 		`For 60 workloads, Tidemark takes .*? VPA ([\d.]+) cores`,
 		`For 60 workloads, Tidemark takes ([\d.]+) cores`,
-		"`google2011-jobs` \\| VPA \\|.*?`balanced` \\| \\**([\\d.]+) %",
-		"`google2011-jobs` \\| VPA \\| ([\\d.]+) %",
+		"`google2011-jobs` \\| VPA \\|.*?`balanced` \\|[^|]+\\| \\**([\\d.]+) %",
+		"`google2011-jobs` \\| VPA \\|[^|]+\\| ([\\d.]+) %",
 	} {
 		found := matches(pattern, evidence)
 		require.Len(t, found, 1, pattern)

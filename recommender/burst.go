@@ -37,8 +37,10 @@ func (f *facts) mayFollowUsage() bool {
 	switch {
 	case !h.HasInPlaceAgent, h.Pods.SlowMemoryResize, cmp.Or(f.policy.Modes.Memory, ModeEnforce) != ModeEnforce:
 		return false // The size may stay for weeks, or each change would restart something.
-	case f.keepsCache(), h.Pods.Stateful && !f.policy.ForSidecar:
+	case f.keepsCache(), h.Pods.Stateful:
 		return false // An eviction costs more than a restart, and a cache fills what the limit allows.
+	case h.Pods.BesideData && !f.mayMove():
+		return false // On a full node, what it uses above its request would come out of a database's page cache.
 	case len(f.settings) > 0, h.Pods.Engine != "", h.Pods.SettingFollows:
 		return false // It may have been promised memory that it has not used today.
 	case h.Autoscaler.controls(size.Memory) != "":
@@ -156,4 +158,16 @@ func (h *History) requestWindow() time.Duration {
 		return min(h.traits.RequestWindow, h.traits.MemoryWindow)
 	}
 	return h.traits.MemoryWindow
+}
+
+// mayMove reports whether an agent may evict a replica that runs, to give it room on another node.
+func (f *facts) mayMove() bool {
+	switch h := f.history; {
+	case h.Pods.BoundToNodes:
+		return false
+	case h.Current.Replicas > 1:
+		return f.policy.Disruption != DisruptionNone
+	default:
+		return f.policy.Disruption == DisruptionRestart
+	}
 }

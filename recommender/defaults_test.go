@@ -39,6 +39,7 @@ func TestDefaultChoosesRequestAndLimitByWhatThePodIs(t *testing.T) {
 		c.Pods.Stateful, c.Pods.StatedSetting = true, "none"
 		cache(&c.History, 0)
 	}
+	isBesideData := func(c *container) { c.Pods.BesideData = true }
 	hasNoAgent := func(c *container) { c.HasInPlaceAgent = false }
 	scalesByMemory := func(c *container) {
 		c.Autoscaler = recommender.Autoscaler{ByMemory: true, MemoryPercent: 80, MinReplicas: 3, MaxReplicas: 9}
@@ -60,6 +61,10 @@ func TestDefaultChoosesRequestAndLimitByWhatThePodIs(t *testing.T) {
 		"a fixed setting":         {story{func(c *container) { c.report(recommender.Setting{Bytes: 512 * mib, Mode: "fixed"}) }}, window, 2048},
 		"a share of the limit":    {story{func(c *container) { c.report(recommender.Setting{Bytes: 1536 * mib, Mode: "follows"}) }}, window, window},
 		"an HPA on memory":        {story{scalesByMemory}, window, 2048},
+		"beside a database":       {story{isBesideData}, followed, 2048},
+		"and its only replica":    {story{isBesideData, func(c *container) { c.Current.Replicas, c.Changes[0].Size.Replicas = 1, 1 }}, window, 2048},
+		"and never restarted":     {story{isBesideData, hasPolicy(t, "disruption: none")}, window, 2048},
+		"and in a DaemonSet":      {story{isBesideData, func(c *container) { c.Pods.BoundToNodes = true }}, window, 2048},
 		"it has slept":            {story{hasSlept}, window, 2048},
 		"a sidecar":               {story{isSidecar}, followed, 2048},
 		"a sidecar without agent": {story{isSidecar, hasNoAgent}, window, 2048},

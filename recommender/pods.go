@@ -35,6 +35,8 @@ type Pods struct {
 	Burstable        bool
 	SlowMemoryResize bool // a change of the memory request takes a restart, a new pod or a rollout
 	LargeOnNode      bool // a pod requests more than a fifth of its node's memory
+	BesideData       bool // a pod has recently shared its node with one that has data
+	BoundToNodes     bool // each pod belongs to its node, as in a DaemonSet, so none can move
 
 	Undersized      string    // the name of a pod that was OOM-killed, and has less memory than the service
 	UndersizedUntil time.Time // when the last such pod was raised or removed; zero if that is unknown

@@ -144,7 +144,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		labelname.InitFollows: "setup", labelname.InitReservesCPU: "restore=200", labelname.InitReservesMemory: "restore=300", labelname.CopiedTo: "primary",
 		labelname.CPUAdopted: now.UTC().Format(time.RFC3339), labelname.MemoryAdopted: now.UTC().Format(time.RFC3339),
 		labelname.UndersizedPod: "b-1", labelname.UndersizedUntil: now.UTC().Format(time.RFC3339),
-		labelname.Burstable: "true", labelname.SlowMemoryResize: "restart", labelname.LargeOnNodeUntil: "2099-01-01",
+		labelname.BesideDataUntil: "2099-01-01", labelname.Burstable: "true", labelname.SlowMemoryResize: "restart", labelname.LargeOnNodeUntil: "2099-01-01",
 		labelname.BriefRuns: "true", labelname.Recreated: now.UTC().Format(time.RFC3339),
 		labelname.Priority:             labelname.UnknownPriority,
 		labelname.AutoscalerCPUPercent: "70", labelname.AutoscalerMemoryPercent: "80", labelname.AutoscalerMin: "2", labelname.AutoscalerMax: "9",
@@ -176,7 +176,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 			Known: true, Stateful: true, CacheMayBeShared: true, PressureUnknown: true, SettingFollows: true, PodLevelResources: true,
 			FailingInit: "restore", InitKilled: true, SlowCPUResize: true, PinnedCores: true, CPUReadAtStart: "GOMAXPROCS",
 			Engine: "jvm", SettingIsDefault: true, SettingInRequest: true, StatedSetting: "50%", FollowingInit: "setup", CopiedTo: "primary",
-			Burstable: true, SlowMemoryResize: true, LargeOnNode: true, BriefRuns: true, Recreated: now.UTC(),
+			BesideData: true, BoundToNodes: true, Burstable: true, SlowMemoryResize: true, LargeOnNode: true, BriefRuns: true, Recreated: now.UTC(),
 			LowPriority: true, UnknownPriority: true, Undersized: "b-1", UndersizedUntil: now.UTC(), Adopted: [2]time.Time{now.UTC(), now.UTC()},
 			Reserved: [2]recommender.Reservation{{InitContainer: "restore", Amount: 200}, {InitContainer: "restore", Amount: 300}},
 		},
@@ -197,7 +197,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		{Name: "a/b", Time: original.Time, Size: original.Size},
 		{Name: "a/b", Time: first.Time, Size: first.Size},
 		{Name: "a/b", Time: change.Time, Size: change.Size, Limits: change.Limits, Origin: change.Origin},
-		{Name: "a/b", Time: asleep.Time, Size: asleep.Size, Limits: asleep.Limits, Asleep: true, Labels: labels, Workload: &tidemarkv1.Workload{Name: "b"}},
+		{Name: "a/b", Time: asleep.Time, Size: asleep.Size, Limits: asleep.Limits, Asleep: true, Labels: labels, Workload: &tidemarkv1.Workload{Kind: "DaemonSet", Name: "b"}},
 	}))
 	olderSlot := want.OlderUsage[0]
 	olderSlot.CPUPeakMillis, olderSlot.Starting = want.OlderStart[0].CPUPeakMillis, true

@@ -31,7 +31,11 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 		facts.Priority = cmp.Or(p.Priority, facts.Priority)
 	}
 	stated := cmp.Or(w.MemorySetting, w.Team.Values[memorySetting], facts.MemorySetting, w.PodsTeam().Values[memorySetting])
-	all = map[string]string{labelname.CopiedTo: w.CopiedTo, labelname.LargeOnNodeUntil: w.largeUntilLabel(previous)}
+	all = map[string]string{
+		labelname.CopiedTo:         w.CopiedTo,
+		labelname.LargeOnNodeUntil: w.untilLabel(previous[labelname.LargeOnNodeUntil], isLargeOnNode),
+		labelname.BesideDataUntil:  w.untilLabel(previous[labelname.BesideDataUntil], isBesideData),
+	}
 	if facts.Stateful && model.KindName(w.Kind) != "StatefulSet" { // which needs no label
 		all[labelname.Stateful] = "true"
 	}

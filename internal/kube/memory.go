@@ -9,11 +9,12 @@ import (
 
 // This file has the facts that decide whether a memory request may follow the usage.
 
-// A pod is large if it requests more than one part in largeNodeShare of its node's memory. Its workload then counts as large for
-// largeTerm, because the next pod may get a larger node, and the one after it a smaller one again.
 const (
+	// largeNodeShare says which pods are large: those that request more than one part in so many of their node's memory.
 	largeNodeShare = 5
-	largeTerm      = 8 * 24 * time.Hour
+	// placeTerm is how long a fact about the node of a pod counts for its workload. The next pod may get another kind of node, and the
+	// one after it the first kind again.
+	placeTerm = 8 * 24 * time.Hour
 )
 
 // isGuaranteed reports whether the resources are those that each container of a Guaranteed pod has.
@@ -47,20 +48,25 @@ func mayBeGuaranteed(p Pod) bool {
 	return !p.IsBurstable && !slices.ContainsFunc(p.Containers, bursts)
 }
 
-// largeUntilLabel returns the date until which the workload counts as large. Each new value is a row and a revision, so a term is
-// renewed only when half of it is over.
-func (w *Workload) largeUntilLabel(previous map[string]string) string {
-	until, _ := time.Parse(time.DateOnly, previous[labelname.LargeOnNodeUntil])
-	isLarge := func(p Pod) bool { return p.NodeMemory > 0 && p.memoryRequest() > p.NodeMemory/largeNodeShare }
+// untilLabel returns the date until which a fact about any of its pods counts for the workload, given the label's previous value. Each
+// new value is a row and a revision, so a term is renewed only when half of it is over.
+func (w *Workload) untilLabel(previous string, holds func(Pod) bool) string {
+	until, _ := time.Parse(time.DateOnly, previous)
 	switch left := time.Until(until); {
-	case left < largeTerm/2 && slices.ContainsFunc(w.Pods, isLarge):
-		return time.Now().Add(largeTerm).UTC().Format(time.DateOnly)
+	case left < placeTerm/2 && slices.ContainsFunc(w.Pods, holds):
+		return time.Now().Add(placeTerm).UTC().Format(time.DateOnly)
 	case left > 0:
-		return previous[labelname.LargeOnNodeUntil]
+		return previous
 	default:
 		return ""
 	}
 }
+
+func isLargeOnNode(p Pod) bool {
+	return p.NodeMemory > 0 && p.memoryRequest() > p.NodeMemory/largeNodeShare
+}
+
+func isBesideData(p Pod) bool { return p.NodeHasData && !p.Stateful }
 
 func (p *Pod) memoryRequest() (bytes int64) {
 	for _, c := range p.Containers {

@@ -72,6 +72,7 @@ type PodFacts struct {
 	PodLevelResources        bool
 	IsBurstable              bool   // its QoS class; false if that is unknown
 	NodeMemory               int64  // the allocatable bytes of its node; 0 if unknown
+	NodeHasData              bool   // a pod on its node has data; false if that is unknown
 	Priority                 string // the value of labelname.Priority
 	MemorySetting            string // its annotation labelname.MemorySetting
 	KilledInit, CrashingInit string // an init container that keeps it from starting

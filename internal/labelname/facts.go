@@ -36,6 +36,8 @@ const (
 	// LargeOnNodeUntil is there for some days after a pod has requested more than a fifth of its node's memory. It is the date on which
 	// the source will remove it.
 	LargeOnNodeUntil = OwnPrefix + "large-on-node-until"
+	// BesideDataUntil is the same for a pod without data that has shared its node with a pod with data.
+	BesideDataUntil = OwnPrefix + "beside-data-until"
 	// CPUReadAtStart names a variable that gets the CPU limit when the container starts, and bounds the cores that its program uses.
 	CPUReadAtStart = OwnPrefix + "cpu-read-at-start"
 
@@ -141,6 +143,7 @@ var derived = []string{
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
 	SettingInRequest, HasTeamSettings, AnnotationsMissing, Priority, MainContainer, EvictableBy, CPUAdopted, MemoryAdopted,
 	StillReservedCPU, StillReservedMemory, BriefRuns, Recreated, Releases, SlowMemoryResize, Burstable, LargeOnNodeUntil,
+	BesideDataUntil,
 	NodePool, NodePools, NodeLabel, OnePoolSince,
 }
 
@@ -172,6 +175,7 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 	}
 	h.Pods.SlowMemoryResize = slowMemoryResize || h.Pods.PodLevelResources
 	h.Pods.Burstable, h.Pods.LargeOnNode = labels[Burstable] == "true", labels[LargeOnNodeUntil] != ""
+	h.Pods.BesideData = labels[BesideDataUntil] != ""
 	h.Pods.BriefRuns, h.Pods.Recreated = labels[BriefRuns] == "true", timeOf(labels[Recreated])
 	h.Pods.Undersized, h.Pods.UndersizedUntil = labels[UndersizedPod], timeOf(labels[UndersizedUntil])
 	h.Pods.Adopted = [2]time.Time{size.CPU: timeOf(labels[CPUAdopted]), size.Memory: timeOf(labels[MemoryAdopted])}

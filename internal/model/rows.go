@@ -46,6 +46,7 @@ func AddFacts(h *History) {
 func PodsOf(w *tidemarkv1.Workload) recommender.Pods {
 	kind := KindName(w.GetKind())
 	pods := recommender.Pods{Known: w != nil, Stateful: kind == "StatefulSet", SlowCPUResize: kind == "CronJob" || kind == "Job"}
+	pods.BoundToNodes = kind == "DaemonSet"
 	switch w.GetKind() {
 	case "", "Deployment", "StatefulSet", "DaemonSet":
 	default: // A running Job is never scaled down, and a custom resource gets its size through a rollout.

@@ -154,6 +154,19 @@ func (c *cluster) evictorOf(r *replica) string {
 	return ""
 }
 
+// hasDataOn reports whether a pod with data runs on a node.
+func (c *cluster) hasDataOn(node string) bool {
+	if node == "" {
+		return false
+	}
+	for r := range c.replicasOn[node] {
+		if r.facts.Stateful && r.live {
+			return true
+		}
+	}
+	return false
+}
+
 func (c *cluster) setPod(p *pod) []*signal {
 	r := c.replicas[p.uid]
 	if r == nil {

@@ -27,6 +27,7 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, own *part) (_ 
 		w.Killed, w.Shortages = append(w.Killed, r.killedContainers()...), append(w.Shortages, r.shortages()...)
 		if p := r.toPod(); !top.awaitsAgent(p) {
 			p.EvictableBy, p.IsUnscheduled = s.cluster.evictorOf(r), r.node == ""
+			p.NodeHasData = s.cluster.hasDataOn(r.node)
 			if k := s.cluster.kubelets[r.node]; k != nil {
 				p.NodeMemory = k.inPool.Allocatable.MemoryBytes
 				if k.isOld {

@@ -68,6 +68,8 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 		database("guaranteed", func(w *workload) { w.CPULimit = 1 }, withSeries(map[string]float64{`kube_pod_status_qos_class{qos_class="Burstable"}`: 0})),
 		database("large", withSeries(map[string]float64{`kube_pod_info{node="e"}`: 1, `kube_node_status_allocatable{node="e",resource="memory"}`: 256 * mib})),
 		database("small", withSeries(map[string]float64{`kube_pod_info{node="f"}`: 1, `kube_node_status_allocatable{node="f",resource="memory"}`: 64 * gib})),
+		database("neighbour", deployment, withSeries(map[string]float64{`kube_pod_info{node="f"}`: 1})),
+		database("apart", deployment, withSeries(map[string]float64{`kube_pod_info{node="g"}`: 1})),
 		database("owned", deployment, withSeries(map[string]float64{`kube_deployment_owner{deployment="owned",owner_name="shop"}`: 1})),
 		database("swapping", withSeries(map[string]float64{`container_memory_swap{container="db"}`: 40 * mib})),
 		database("web", deployment), database("web-primary", deployment),
@@ -87,6 +89,8 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 		{"beside", labelname.Burstable, "true"},
 		{"guaranteed", labelname.Burstable, ""},
 		{"small", labelname.LargeOnNodeUntil, ""},
+		{"small", labelname.BesideDataUntil, ""},
+		{"apart", labelname.BesideDataUntil, ""},
 		{"owned", labelname.SlowMemoryResize, labelname.ResizeByOperator},
 		{"web", labelname.SlowMemoryResize, ""},
 		{"image", labelname.Engine, "TiDB"},
@@ -117,6 +121,7 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 	} {
 		assert.Equal(t, want[2], sizes["shop/"+want[0]].Labels[want[1]], want)
 	}
+	assert.NotEmpty(t, sizes["shop/neighbour"].Labels[labelname.BesideDataUntil])
 	assert.NotEmpty(t, sizes["shop/large"].Labels[labelname.LargeOnNodeUntil])
 	assert.EqualValues(t, 250, sizes["shop/boosted"].Size.CPUMillis, "a boost that the kubelet keeps is no size")
 	slot := s.history("shop/swapping").Usage[1]

@@ -47,6 +47,7 @@ const (
 	killedContainers = "OOM-killed containers"
 	evictablePods    = "pods that a node autoscaler may evict"
 	burstablePods    = "Burstable pods"
+	besideData       = "pods on nodes with data"
 	nodeMemory       = "memory of the nodes of pods"
 	startingPods     = "starting pods"
 	keptBoosts       = "pods that keep a boost"
@@ -152,6 +153,13 @@ func evictablePodsQuery(scrape scrapeInterval) string {
 func nodeMemoryQuery(scrape scrapeInterval) string {
 	return fmt.Sprintf("max by ($pod) (max by ($pod, node) (%s) * on (cluster, node) group_left max by (cluster, node) (%s))",
 		scrape.current("kube_pod_info"), scrape.current(`kube_node_status_allocatable{resource="memory"}`))
+}
+
+// besideDataQuery returns the pods on whose node a pod belongs to a StatefulSet or has a persistent volume.
+func besideDataQuery(scrape scrapeInterval) string {
+	placed := scrape.current(`kube_pod_info{node!=""}`)
+	withData := scrape.current(`kube_pod_owner{owner_kind="StatefulSet"}`) + " or " + scrape.current("kube_pod_spec_volumes_persistentvolumeclaims_info")
+	return fmt.Sprintf("max by ($pod) (%s and on (cluster, node) (%[1]s and on ($pod) (%s)))", placed, withData)
 }
 
 // earlierPodsQuery returns the memory request of each container of the pods whose name another pod has taken since, as in a
@@ -271,6 +279,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 		queries[killedContainers] = killedContainersQuery(f.scrape)
 		queries[evictablePods] = evictablePodsQuery(f.scrape)
 		queries[nodeMemory] = nodeMemoryQuery(f.scrape)
+		queries[besideData] = besideDataQuery(f.scrape)
 	}
 	if len(p.Namespaces) > 0 { // That these have no requests or limits does not mean that the series are missing.
 		queries[anyRequests] = "count by (cluster) (" + f.scrape.current("kube_pod_container_resource_requests") + ")"
@@ -466,6 +475,7 @@ func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 		p.facts.EvictableBy = string(series.Metric["evictor"])
 	})
 	f.eachPod(answers[burstablePods], func(p *pod, _ *prommodel.SampleStream) { p.facts.IsBurstable = true })
+	f.eachPod(answers[besideData], func(p *pod, _ *prommodel.SampleStream) { p.facts.NodeHasData = true })
 	f.eachPod(answers[nodeMemory], func(p *pod, series *prommodel.SampleStream) { p.facts.NodeMemory = int64(last(series)) })
 	f.eachPod(answers[sizedByVPA], func(p *pod, _ *prommodel.SampleStream) {
 		for _, c := range p.containers {

@@ -125,7 +125,7 @@ func (s *newPodSizer) nextAmount(r pods.Resource, noted, asked pods.Amount) (pod
 	}
 	if goal.Request > 0 && goal.Request < noted.Request {
 		if lowered, ok := s.loweredAmount(r); ok {
-			return lowered, "all of its pods have that"
+			return lowered, "its pods have been lowered"
 		}
 	}
 	return noted, ""

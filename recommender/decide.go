@@ -56,6 +56,8 @@ type Decision struct {
 
 	// Advice is what the service's owner could change to free more.
 	Advice []OwnerAdvice
+	// FollowedUsage tells agents whether a replica is above a request that follows the usage.
+	FollowedUsage FollowedUsage
 
 	// Floors are those in force, by resource and the highest first.
 	Floors []Floor
@@ -190,7 +192,7 @@ func (s *stages) conclude(f *facts) Decision {
 	d.NeedsRestart = d.needsRestart()
 	d.settleDisruption()
 	d.noteRoutine()
-	d.KilledMemoryBytes = f.history.killedMemory()
+	d.KilledMemoryBytes, d.FollowedUsage = f.history.killedMemory(), f.followedUsage()
 	d.Reasons = append(d.Reasons, d.remarks...)
 	return d.Decision
 }

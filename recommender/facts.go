@@ -43,6 +43,8 @@ func newFacts(p *Policy, h History) *facts {
 
 	// First the past is settled, as everything else reads it. Authors need all signals, of which later steps drop some.
 	f.policyForLimits, h.traits = f.policy, p.Traits()
+	h.needsCalmCPU = f.losesRoomForGood()
+	h.traits.FollowsLoad = h.traits.FollowsLoad && !h.needsCalmCPU
 	h.noteGaps()
 	h.Changes = withAuthors(p, &h)
 	f.forgetAbandonedReleases()

@@ -88,6 +88,7 @@ type History struct {
 	lasting            []Change // see lastingChanges
 	limitProtects      bool
 	needsCPURoom       bool
+	needsCalmCPU       bool // see NeedsCalmCPU
 	exitsWhenFull      bool // a refusal is the exit of a runtime whose heap is full
 }
 

@@ -34,6 +34,7 @@ type Pods struct {
 	// Burstable says that another container keeps the pods from being Guaranteed. It matters only if this one's limits equal its requests.
 	Burstable        bool
 	SlowMemoryResize bool // a change of the memory request takes a restart, a new pod or a rollout
+	Evictable        bool // a node autoscaler may evict them to remove their nodes
 	LargeOnNode      bool // a pod requests more than a fifth of its node's memory
 	BesideData       bool // a pod has recently shared its node with one that has data
 	BoundToNodes     bool // each pod belongs to its node, as in a DaemonSet, so none can move

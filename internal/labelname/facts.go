@@ -176,6 +176,7 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 	h.Pods.SlowMemoryResize = slowMemoryResize || h.Pods.PodLevelResources
 	h.Pods.Burstable, h.Pods.LargeOnNode = labels[Burstable] == "true", labels[LargeOnNodeUntil] != ""
 	h.Pods.BesideData = labels[BesideDataUntil] != ""
+	h.Pods.Evictable = labels[EvictableBy] != ""
 	h.Pods.BriefRuns, h.Pods.Recreated = labels[BriefRuns] == "true", timeOf(labels[Recreated])
 	h.Pods.Undersized, h.Pods.UndersizedUntil = labels[UndersizedPod], timeOf(labels[UndersizedUntil])
 	h.Pods.Adopted = [2]time.Time{size.CPU: timeOf(labels[CPUAdopted]), size.Memory: timeOf(labels[MemoryAdopted])}

@@ -127,6 +127,11 @@ func IsRoutine(p *tidemarkv1.SizePoint) bool {
 	return len(p.GetChanges()) > 0 && !slices.ContainsFunc(p.GetChanges(), isOther)
 }
 
+// IsOnFullNode reports whether an agent has named a node as the constraint of a change.
+func IsOnFullNode(report *tidemarkv1.ScalingReport) bool {
+	return strings.HasPrefix(report.GetConstraint(), "node ")
+}
+
 // IsObjection reports whether an agent has refused a change or failed to make it, and not just left it to the NextRelease.
 func IsObjection(report *tidemarkv1.ScalingReport) bool {
 	return IsRejection(report.GetOutcome()) && report.GetConstraint() != NextRelease

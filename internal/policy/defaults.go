@@ -21,7 +21,7 @@ var profiles = []struct {
 	name string
 	rule recommender.Rule
 }{
-	{"balanced", usagerule.Rule{CPUPercentile: 0.97, CPUWindow: recommender.Window, NoiseHeadroom: 1.5, Memory: byPeak}},
+	{"balanced", usagerule.Balanced(byPeak)},
 	{"lean", usagerule.Rule{CPUPercentile: 0.9, CPUWindow: recommender.Window, NoiseHeadroom: 0.75, Memory: byPeak}},
 	{"live", usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: 0.09, Memory: byPeak}},
 	{"burstable", usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: 0.09, Memory: byPeak, Burstable: true}},

@@ -15,7 +15,7 @@ defaults:
   # How the needed size is computed. The policies at the end show the parameters of each rule.
   #   balanced   a calm CPU request; the memory request follows the day's peak where that is harmless (the rule usage)
   #   lean       less idle CPU, for services that tolerate some throttling (the rule usage)
-  #   live       the CPU request follows the load, memory is as in balanced; in place only, whatever disruption says
+  #   live       the CPU request follows the load, in place; memory is as in balanced
   #   burstable  as live, and the memory request follows the day's peak also for pods with data, and under any agent
   #   stable     scales up to the peak of 30 hours, and CPU down when 3 hours allow it (the rule two_window)
   #   threshold  adds replicas while utilization is high, removes one while it is low
@@ -73,7 +73,8 @@ defaults:
   #disruption: rolling
 
   # Whether a replica that still runs is evicted if it stays throttled or near its memory limit for ten minutes on a full node, and another
-  # node has room or can be added. That is a restart, so disruption has to allow it. A replica that is down moves without this field.
+  # node has room or can be added. That is a restart, so disruption has to allow it. A replica that is down moves without this field,
+  # and so does one that is above a request which follows its usage.
   #move_when_short: false
 
   # With templates, the service stays as its owner declared it, and the rule threshold or external adds groups of replicas beside it.

@@ -43,7 +43,7 @@ var cases = []struct {
 	{"replica-without-disruption-stays", "none", replicaWithoutDisruptionStays},
 	{"boost-buys-no-node", "boost", boostBuysNoNode},
 	{"quiet-fleet-is-not-evicted", "quiet", quietFleetIsNotEvicted},
-	{"live-loses-its-room", "live", liveLosesItsRoom},
+	{"live-gets-its-room-back", "live", liveGetsItsRoomBack},
 }
 
 func TestBesideKarpenter(t *testing.T) {
@@ -227,21 +227,17 @@ func quietFleetIsNotEvicted(s *site) {
 	s.measured("the bill fell from %.0f to %.0f, and Karpenter evicted %d pods", s.firstBill, s.Bill(), len(s.evictionsBy(karpentertest.Karpenter)))
 }
 
-// liveLosesItsRoom shows why the manual warns of live under an autoscaler. A service gives its CPU away at night, and loses its node
-// for that. When its load returns, no pod is Pending, so no node comes back.
-func liveLosesItsRoom(s *site) {
+// liveGetsItsRoomBack has a service give its CPU away at night, and lose its node for that. When its load returns, only a move makes
+// Karpenter add one.
+func liveGetsItsRoomBack(s *site) {
 	api := s.addDeployment("api", 2, sim.Guaranteed(1800, 512*mi))
 	api.writeHistory(200, 420*mi)
 	s.start()
 	s.awaitConsolidation(2, 4)
 	s.measured("at night, the replicas had %v millicores, and Karpenter evicted %d", api.cpuLimits(), len(s.evictionsBy(karpentertest.Karpenter)))
 
+	begin := time.Now()
 	api.wantCPU(1500)
-	s.run(12 * time.Minute) // A move for a shortage would come after ten.
-	s.expectNone(s.evictionsBy(karpentertest.Agent))
-	require.True(s.t, api.isWell())
-	limits := api.cpuLimits()
-	s.measured("when they wanted 1500, they had %v, and the status said %q", limits, api.status())
-	assert.InDelta(s.t, 1900, limits[0]+limits[1], 100, "the replicas get what their node has")
-	assert.Contains(s.t, api.status(), s.Nodes()[0].Name, "the status names the full node")
+	s.await(16*time.Minute, "both replicas have the CPU that they want", func() bool { return api.count(api.hasItsCPU) == 2 })
+	s.measured("both replicas had their CPU after %.0f s and %d evictions", time.Since(begin).Seconds(), len(s.evictionsBy(karpentertest.Agent)))
 }

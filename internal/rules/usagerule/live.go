@@ -39,6 +39,9 @@ func (r Live) Traits() recommender.Traits {
 
 // Need implements recommender.Rule.
 func (r Live) Need(h *recommender.History) recommender.Need {
+	if h.NeedsCalmCPU() {
+		return Balanced(r.Memory).Need(h)
+	}
 	var need recommender.Need
 	r.needCPU(h, &need)
 	r.Memory.need(h, &need)

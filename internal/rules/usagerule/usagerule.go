@@ -25,6 +25,11 @@ type Rule struct {
 	Memory Memory
 }
 
+// Balanced returns the rule of the default profile. Live falls back to it where CPU cannot follow the load.
+func Balanced(memory Memory) Rule {
+	return Rule{CPUPercentile: 0.97, CPUWindow: recommender.Window, NoiseHeadroom: 1.5, Memory: memory}
+}
+
 // Traits tells the recommender how long used memory is kept.
 func (r Rule) Traits() recommender.Traits { return r.Memory.traits() }
 

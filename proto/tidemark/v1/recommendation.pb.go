@@ -635,7 +635,9 @@ type Recommendation struct {
 	// When an agent last found that it cannot change the memory request in place. Absent unless that was within 30 days.
 	InPlaceRefuseTime *timestamppb.Timestamp `protobuf:"bytes,44,opt,name=in_place_refuse_time,json=inPlaceRefuseTime,proto3" json:"in_place_refuse_time,omitempty"`
 	// What the service's owner could change to free more than `recommended` does.
-	Advice        []*Advice `protobuf:"bytes,45,rep,name=advice,proto3" json:"advice,omitempty"`
+	Advice []*Advice `protobuf:"bytes,45,rep,name=advice,proto3" json:"advice,omitempty"`
+	// Present if a request follows the usage. A change of it alone makes a new revision only while an agent reports a full node.
+	FollowedUsage *FollowedUsage `protobuf:"bytes,46,opt,name=followed_usage,json=followedUsage,proto3" json:"followed_usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -985,6 +987,69 @@ func (x *Recommendation) GetAdvice() []*Advice {
 	return nil
 }
 
+func (x *Recommendation) GetFollowedUsage() *FollowedUsage {
+	if x != nil {
+		return x.FollowedUsage
+	}
+	return nil
+}
+
+// FollowedUsage is what the busiest replica uses of the resources whose request follows the usage. The others are 0. A replica that
+// requests less, and gets no more on its node, should move to another.
+type FollowedUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The lower of the amounts in the last two slots of ten minutes.
+	Sustained *Size `protobuf:"bytes,1,opt,name=sustained,proto3" json:"sustained,omitempty"`
+	// The amount in the last slot, which may not be over.
+	Latest        *Size `protobuf:"bytes,2,opt,name=latest,proto3" json:"latest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FollowedUsage) Reset() {
+	*x = FollowedUsage{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FollowedUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FollowedUsage) ProtoMessage() {}
+
+func (x *FollowedUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FollowedUsage.ProtoReflect.Descriptor instead.
+func (*FollowedUsage) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *FollowedUsage) GetSustained() *Size {
+	if x != nil {
+		return x.Sustained
+	}
+	return nil
+}
+
+func (x *FollowedUsage) GetLatest() *Size {
+	if x != nil {
+		return x.Latest
+	}
+	return nil
+}
+
 // Advice is a change that would free requests, and that only the owner of a service can make. No agent applies it. Only a change of
 // its kind, its setting or the advised value makes a new revision.
 type Advice struct {
@@ -1008,7 +1073,7 @@ type Advice struct {
 
 func (x *Advice) Reset() {
 	*x = Advice{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1020,7 +1085,7 @@ func (x *Advice) String() string {
 func (*Advice) ProtoMessage() {}
 
 func (x *Advice) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1033,7 +1098,7 @@ func (x *Advice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Advice.ProtoReflect.Descriptor instead.
 func (*Advice) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Advice) GetKind() string {
@@ -1106,7 +1171,7 @@ type EarlierReleases struct {
 
 func (x *EarlierReleases) Reset() {
 	*x = EarlierReleases{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1183,7 @@ func (x *EarlierReleases) String() string {
 func (*EarlierReleases) ProtoMessage() {}
 
 func (x *EarlierReleases) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1196,7 @@ func (x *EarlierReleases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarlierReleases.ProtoReflect.Descriptor instead.
 func (*EarlierReleases) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EarlierReleases) GetNames() []string {
@@ -1166,7 +1231,7 @@ type Summary struct {
 
 func (x *Summary) Reset() {
 	*x = Summary{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1243,7 @@ func (x *Summary) String() string {
 func (*Summary) ProtoMessage() {}
 
 func (x *Summary) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1256,7 @@ func (x *Summary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Summary.ProtoReflect.Descriptor instead.
 func (*Summary) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Summary) GetState() string {
@@ -1240,7 +1305,7 @@ type Cause struct {
 
 func (x *Cause) Reset() {
 	*x = Cause{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1252,7 +1317,7 @@ func (x *Cause) String() string {
 func (*Cause) ProtoMessage() {}
 
 func (x *Cause) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1265,7 +1330,7 @@ func (x *Cause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cause.ProtoReflect.Descriptor instead.
 func (*Cause) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Cause) GetResource() string {
@@ -1310,7 +1375,7 @@ type LastChange struct {
 
 func (x *LastChange) Reset() {
 	*x = LastChange{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1322,7 +1387,7 @@ func (x *LastChange) String() string {
 func (*LastChange) ProtoMessage() {}
 
 func (x *LastChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1335,7 +1400,7 @@ func (x *LastChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChange.ProtoReflect.Descriptor instead.
 func (*LastChange) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LastChange) GetChangeTime() *timestamppb.Timestamp {
@@ -1370,7 +1435,7 @@ type Modes struct {
 
 func (x *Modes) Reset() {
 	*x = Modes{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1382,7 +1447,7 @@ func (x *Modes) String() string {
 func (*Modes) ProtoMessage() {}
 
 func (x *Modes) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1395,7 +1460,7 @@ func (x *Modes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Modes.ProtoReflect.Descriptor instead.
 func (*Modes) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Modes) GetCpu() Mode {
@@ -1428,7 +1493,7 @@ type PlannedSizes struct {
 
 func (x *PlannedSizes) Reset() {
 	*x = PlannedSizes{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1505,7 @@ func (x *PlannedSizes) String() string {
 func (*PlannedSizes) ProtoMessage() {}
 
 func (x *PlannedSizes) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1518,7 @@ func (x *PlannedSizes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedSizes.ProtoReflect.Descriptor instead.
 func (*PlannedSizes) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PlannedSizes) GetManifest() *Size {
@@ -1497,7 +1562,7 @@ type LastingCpu struct {
 
 func (x *LastingCpu) Reset() {
 	*x = LastingCpu{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1509,7 +1574,7 @@ func (x *LastingCpu) String() string {
 func (*LastingCpu) ProtoMessage() {}
 
 func (x *LastingCpu) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1522,7 +1587,7 @@ func (x *LastingCpu) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastingCpu.ProtoReflect.Descriptor instead.
 func (*LastingCpu) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LastingCpu) GetCurrent() *Cpu {
@@ -1558,7 +1623,7 @@ type Cpu struct {
 
 func (x *Cpu) Reset() {
 	*x = Cpu{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1570,7 +1635,7 @@ func (x *Cpu) String() string {
 func (*Cpu) ProtoMessage() {}
 
 func (x *Cpu) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1583,7 +1648,7 @@ func (x *Cpu) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cpu.ProtoReflect.Descriptor instead.
 func (*Cpu) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Cpu) GetRequestMillis() int32 {
@@ -1615,7 +1680,7 @@ type StartupBoost struct {
 
 func (x *StartupBoost) Reset() {
 	*x = StartupBoost{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1692,7 @@ func (x *StartupBoost) String() string {
 func (*StartupBoost) ProtoMessage() {}
 
 func (x *StartupBoost) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +1705,7 @@ func (x *StartupBoost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartupBoost.ProtoReflect.Descriptor instead.
 func (*StartupBoost) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StartupBoost) GetFactor() float64 {
@@ -1681,7 +1746,7 @@ type Adjustment struct {
 
 func (x *Adjustment) Reset() {
 	*x = Adjustment{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1693,7 +1758,7 @@ func (x *Adjustment) String() string {
 func (*Adjustment) ProtoMessage() {}
 
 func (x *Adjustment) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1706,7 +1771,7 @@ func (x *Adjustment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adjustment.ProtoReflect.Descriptor instead.
 func (*Adjustment) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Adjustment) GetResource() string {
@@ -1763,7 +1828,7 @@ type Floor struct {
 
 func (x *Floor) Reset() {
 	*x = Floor{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1775,7 +1840,7 @@ func (x *Floor) String() string {
 func (*Floor) ProtoMessage() {}
 
 func (x *Floor) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1788,7 +1853,7 @@ func (x *Floor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Floor.ProtoReflect.Descriptor instead.
 func (*Floor) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{15}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Floor) GetResource() string {
@@ -1869,7 +1934,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1881,7 +1946,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[16]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1894,7 +1959,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{16}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Group) GetName() string {
@@ -1959,7 +2024,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1971,7 +2036,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[17]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1984,7 +2049,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{17}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Reason) GetCode() string {
@@ -2027,7 +2092,7 @@ type ScalingReport struct {
 
 func (x *ScalingReport) Reset() {
 	*x = ScalingReport{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2039,7 +2104,7 @@ func (x *ScalingReport) String() string {
 func (*ScalingReport) ProtoMessage() {}
 
 func (x *ScalingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[18]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2052,7 +2117,7 @@ func (x *ScalingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScalingReport.ProtoReflect.Descriptor instead.
 func (*ScalingReport) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{18}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ScalingReport) GetRevision() int64 {
@@ -2140,7 +2205,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2152,7 +2217,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[19]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2165,7 +2230,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{19}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Step) GetName() string {
@@ -2208,7 +2273,7 @@ type StepLine struct {
 
 func (x *StepLine) Reset() {
 	*x = StepLine{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[20]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2285,7 @@ func (x *StepLine) String() string {
 func (*StepLine) ProtoMessage() {}
 
 func (x *StepLine) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[20]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2298,7 @@ func (x *StepLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepLine.ProtoReflect.Descriptor instead.
 func (*StepLine) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{20}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StepLine) GetText() string {
@@ -2261,7 +2326,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[21]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2273,7 +2338,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[21]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2286,7 +2351,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{21}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Value) GetName() string {
@@ -2323,7 +2388,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xe8\x12\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xab\x13\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -2374,11 +2439,15 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x15manifest_memory_bytes\x18* \x01(\x03R\x13manifestMemoryBytes\x12+\n" +
 	"\x12has_in_place_agent\x18+ \x01(\bR\x0fhasInPlaceAgent\x12K\n" +
 	"\x14in_place_refuse_time\x18, \x01(\v2\x1a.google.protobuf.TimestampR\x11inPlaceRefuseTime\x12+\n" +
-	"\x06advice\x18- \x03(\v2\x13.tidemark.v1.AdviceR\x06advice\x1a9\n" +
+	"\x06advice\x18- \x03(\v2\x13.tidemark.v1.AdviceR\x06advice\x12A\n" +
+	"\x0efollowed_usage\x18. \x01(\v2\x1a.tidemark.v1.FollowedUsageR\rfollowedUsage\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +
-	"\x0f_sizes_replicas\"\x87\x02\n" +
+	"\x0f_sizes_replicas\"k\n" +
+	"\rFollowedUsage\x12/\n" +
+	"\tsustained\x18\x01 \x01(\v2\x11.tidemark.v1.SizeR\tsustained\x12)\n" +
+	"\x06latest\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\x06latest\"\x87\x02\n" +
 	"\x06Advice\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\asetting\x18\x02 \x01(\tR\asetting\x12\x18\n" +
@@ -2528,7 +2597,7 @@ func file_tidemark_v1_recommendation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(Mode)(0),                     // 0: tidemark.v1.Mode
 	(RecommendationState)(0),      // 1: tidemark.v1.RecommendationState
@@ -2539,27 +2608,28 @@ var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(*Limits)(nil),                // 6: tidemark.v1.Limits
 	(*Workload)(nil),              // 7: tidemark.v1.Workload
 	(*Recommendation)(nil),        // 8: tidemark.v1.Recommendation
-	(*Advice)(nil),                // 9: tidemark.v1.Advice
-	(*EarlierReleases)(nil),       // 10: tidemark.v1.EarlierReleases
-	(*Summary)(nil),               // 11: tidemark.v1.Summary
-	(*Cause)(nil),                 // 12: tidemark.v1.Cause
-	(*LastChange)(nil),            // 13: tidemark.v1.LastChange
-	(*Modes)(nil),                 // 14: tidemark.v1.Modes
-	(*PlannedSizes)(nil),          // 15: tidemark.v1.PlannedSizes
-	(*LastingCpu)(nil),            // 16: tidemark.v1.LastingCpu
-	(*Cpu)(nil),                   // 17: tidemark.v1.Cpu
-	(*StartupBoost)(nil),          // 18: tidemark.v1.StartupBoost
-	(*Adjustment)(nil),            // 19: tidemark.v1.Adjustment
-	(*Floor)(nil),                 // 20: tidemark.v1.Floor
-	(*Group)(nil),                 // 21: tidemark.v1.Group
-	(*Reason)(nil),                // 22: tidemark.v1.Reason
-	(*ScalingReport)(nil),         // 23: tidemark.v1.ScalingReport
-	(*Step)(nil),                  // 24: tidemark.v1.Step
-	(*StepLine)(nil),              // 25: tidemark.v1.StepLine
-	(*Value)(nil),                 // 26: tidemark.v1.Value
-	nil,                           // 27: tidemark.v1.Recommendation.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 28: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 29: google.protobuf.Duration
+	(*FollowedUsage)(nil),         // 9: tidemark.v1.FollowedUsage
+	(*Advice)(nil),                // 10: tidemark.v1.Advice
+	(*EarlierReleases)(nil),       // 11: tidemark.v1.EarlierReleases
+	(*Summary)(nil),               // 12: tidemark.v1.Summary
+	(*Cause)(nil),                 // 13: tidemark.v1.Cause
+	(*LastChange)(nil),            // 14: tidemark.v1.LastChange
+	(*Modes)(nil),                 // 15: tidemark.v1.Modes
+	(*PlannedSizes)(nil),          // 16: tidemark.v1.PlannedSizes
+	(*LastingCpu)(nil),            // 17: tidemark.v1.LastingCpu
+	(*Cpu)(nil),                   // 18: tidemark.v1.Cpu
+	(*StartupBoost)(nil),          // 19: tidemark.v1.StartupBoost
+	(*Adjustment)(nil),            // 20: tidemark.v1.Adjustment
+	(*Floor)(nil),                 // 21: tidemark.v1.Floor
+	(*Group)(nil),                 // 22: tidemark.v1.Group
+	(*Reason)(nil),                // 23: tidemark.v1.Reason
+	(*ScalingReport)(nil),         // 24: tidemark.v1.ScalingReport
+	(*Step)(nil),                  // 25: tidemark.v1.Step
+	(*StepLine)(nil),              // 26: tidemark.v1.StepLine
+	(*Value)(nil),                 // 27: tidemark.v1.Value
+	nil,                           // 28: tidemark.v1.Recommendation.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
 }
 var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	5,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
@@ -2567,62 +2637,65 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	5,  // 2: tidemark.v1.Recommendation.recommended:type_name -> tidemark.v1.Size
 	5,  // 3: tidemark.v1.Recommendation.target:type_name -> tidemark.v1.Size
 	1,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
-	22, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
+	23, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
 	2,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
-	27, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
+	28, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
 	3,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
-	28, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
-	28, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
-	23, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
+	29, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
+	29, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
+	24, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
 	7,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
 	6,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
 	6,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
-	28, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
+	29, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
 	6,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	21, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
+	22, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
 	5,  // 18: tidemark.v1.Recommendation.provisional:type_name -> tidemark.v1.Size
 	5,  // 19: tidemark.v1.Recommendation.partial:type_name -> tidemark.v1.Size
 	6,  // 20: tidemark.v1.Recommendation.partial_limits:type_name -> tidemark.v1.Limits
-	19, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
-	16, // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
-	18, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
-	15, // 24: tidemark.v1.Recommendation.planned:type_name -> tidemark.v1.PlannedSizes
-	14, // 25: tidemark.v1.Recommendation.modes:type_name -> tidemark.v1.Modes
+	20, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
+	17, // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	19, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
+	16, // 24: tidemark.v1.Recommendation.planned:type_name -> tidemark.v1.PlannedSizes
+	15, // 25: tidemark.v1.Recommendation.modes:type_name -> tidemark.v1.Modes
 	2,  // 26: tidemark.v1.Recommendation.policy_disruption:type_name -> tidemark.v1.Disruption
-	11, // 27: tidemark.v1.Recommendation.summary:type_name -> tidemark.v1.Summary
-	12, // 28: tidemark.v1.Recommendation.causes:type_name -> tidemark.v1.Cause
-	13, // 29: tidemark.v1.Recommendation.last_change:type_name -> tidemark.v1.LastChange
-	10, // 30: tidemark.v1.Recommendation.earlier_releases:type_name -> tidemark.v1.EarlierReleases
-	28, // 31: tidemark.v1.Recommendation.in_place_refuse_time:type_name -> google.protobuf.Timestamp
-	9,  // 32: tidemark.v1.Recommendation.advice:type_name -> tidemark.v1.Advice
-	22, // 33: tidemark.v1.Cause.reason:type_name -> tidemark.v1.Reason
-	22, // 34: tidemark.v1.Cause.obstacle:type_name -> tidemark.v1.Reason
-	28, // 35: tidemark.v1.LastChange.change_time:type_name -> google.protobuf.Timestamp
-	0,  // 36: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
-	0,  // 37: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
-	5,  // 38: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
-	6,  // 39: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
-	5,  // 40: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
-	5,  // 41: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
-	17, // 42: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
-	17, // 43: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
-	17, // 44: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
-	29, // 45: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
-	22, // 46: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
-	28, // 47: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
-	5,  // 48: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	5,  // 49: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	5,  // 50: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	28, // 51: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	4,  // 52: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	28, // 53: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	26, // 54: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	25, // 55: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
-	56, // [56:56] is the sub-list for method output_type
-	56, // [56:56] is the sub-list for method input_type
-	56, // [56:56] is the sub-list for extension type_name
-	56, // [56:56] is the sub-list for extension extendee
-	0,  // [0:56] is the sub-list for field type_name
+	12, // 27: tidemark.v1.Recommendation.summary:type_name -> tidemark.v1.Summary
+	13, // 28: tidemark.v1.Recommendation.causes:type_name -> tidemark.v1.Cause
+	14, // 29: tidemark.v1.Recommendation.last_change:type_name -> tidemark.v1.LastChange
+	11, // 30: tidemark.v1.Recommendation.earlier_releases:type_name -> tidemark.v1.EarlierReleases
+	29, // 31: tidemark.v1.Recommendation.in_place_refuse_time:type_name -> google.protobuf.Timestamp
+	10, // 32: tidemark.v1.Recommendation.advice:type_name -> tidemark.v1.Advice
+	9,  // 33: tidemark.v1.Recommendation.followed_usage:type_name -> tidemark.v1.FollowedUsage
+	5,  // 34: tidemark.v1.FollowedUsage.sustained:type_name -> tidemark.v1.Size
+	5,  // 35: tidemark.v1.FollowedUsage.latest:type_name -> tidemark.v1.Size
+	23, // 36: tidemark.v1.Cause.reason:type_name -> tidemark.v1.Reason
+	23, // 37: tidemark.v1.Cause.obstacle:type_name -> tidemark.v1.Reason
+	29, // 38: tidemark.v1.LastChange.change_time:type_name -> google.protobuf.Timestamp
+	0,  // 39: tidemark.v1.Modes.cpu:type_name -> tidemark.v1.Mode
+	0,  // 40: tidemark.v1.Modes.memory:type_name -> tidemark.v1.Mode
+	5,  // 41: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
+	6,  // 42: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
+	5,  // 43: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
+	5,  // 44: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
+	18, // 45: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
+	18, // 46: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
+	18, // 47: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
+	30, // 48: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
+	23, // 49: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
+	29, // 50: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
+	5,  // 51: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	5,  // 52: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	5,  // 53: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	29, // 54: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	4,  // 55: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	29, // 56: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	27, // 57: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	26, // 58: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	59, // [59:59] is the sub-list for method output_type
+	59, // [59:59] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -2637,7 +2710,7 @@ func file_tidemark_v1_recommendation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_proto_rawDesc), len(file_tidemark_v1_recommendation_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -131,9 +131,20 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	}
 	s.worker.Enqueue(queue.Signal, urgent...)
 	s.worker.Enqueue(queue.Surge, surging...)
+	s.enqueueOutgrown(samples)
 	warner := &warner{service: s}
 	warner.checkSamples(ctx, samples)
 	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections, SettingRejections: settingRejections, Warnings: warner.warnings}, settingsErr
+}
+
+// enqueueOutgrown has the services evaluated whose memory has passed a request that follows it. On a full node, they take that memory
+// from the page cache of their neighbours, which must not last until the next sweep.
+func (s *Service) enqueueOutgrown(samples []model.Sample) {
+	for _, sample := range samples {
+		if sample.Metric == model.MetricMemory && s.worker.State.IsOutgrownBy(sample.Service, int64(sample.Value)) {
+			s.worker.Enqueue(queue.Periodic, sample.Service)
+		}
+	}
 }
 
 // readAhead begins the evaluation of a service while its signals are stored. Those of several services are evaluated as a batch.

@@ -17,8 +17,9 @@ var comparedFields = fieldsExcept(
 	"revision", "scaling_report", "brake_end_time", "summary", // The state sets these.
 	"triggers", "evaluate_time", "data_time", "need", "mean_replicas", // These move with every evaluation.
 	"reasons", "causes", // So do the numbers in their messages. Their codes are compared.
-	"advice",      // What it would free drifts too. Its values are compared.
-	"last_change", // It changes with the current size.
+	"advice",         // What it would free drifts too. Its values are compared.
+	"followed_usage", // It is compared only while an agent waits for it.
+	"last_change",    // It changes with the current size.
 )
 
 func fieldsExcept(names ...protoreflect.Name) (fields []protoreflect.FieldDescriptor) {
@@ -31,7 +32,7 @@ func fieldsExcept(names ...protoreflect.Name) (fields []protoreflect.FieldDescri
 	return fields
 }
 
-// sameAnswer reports whether two recommendations agree in all that people and agents act on.
+// sameAnswer reports whether a stored recommendation and the next one agree in all that people and agents act on.
 func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
 	x, y := a.ProtoReflect(), b.ProtoReflect()
 	for _, field := range comparedFields {
@@ -41,6 +42,9 @@ func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
 		if x.Has(field) && !x.Get(field).Equal(y.Get(field)) {
 			return false
 		}
+	}
+	if model.IsOnFullNode(a.GetScalingReport()) && !proto.Equal(a.GetFollowedUsage(), b.GetFollowedUsage()) {
+		return false // The usage decides whether a pod moves.
 	}
 	if (a.GetLastChange() == nil) != (b.GetLastChange() == nil) {
 		return false

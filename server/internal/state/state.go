@@ -526,6 +526,14 @@ func (s *State) HasInPlaceAgent(service string) bool {
 	return r.exists() && r.summary.HasInPlaceAgent
 }
 
+// IsOutgrownBy reports whether a sample of memory calls for a raise of a request that follows the usage.
+func (s *State) IsOutgrownBy(service string, memoryBytes int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.records[service]
+	return r.exists() && r.summary.IsOutgrownBy(memoryBytes)
+}
+
 func (r *record) exists() bool { return r != nil && !r.deleted }
 
 // HasSeen reports whether the latest evaluation of a service took into account what had arrived by then.

@@ -175,7 +175,9 @@ func setField(m protoreflect.Message, field protoreflect.FieldDescriptor) {
 }
 
 func TestChangeOfAnyFieldReachesAWatcherUnlessItDrifts(t *testing.T) {
-	drifting := []protoreflect.Name{"revision", "scaling_report", "brake_end_time", "summary", "triggers", "evaluate_time", "data_time", "need", "mean_replicas"}
+	drifting := []protoreflect.Name{
+		"revision", "scaling_report", "brake_end_time", "summary", "triggers", "evaluate_time", "data_time", "need", "mean_replicas", "followed_usage",
+	}
 	fields := new(tidemarkv1.Recommendation).ProtoReflect().Descriptor().Fields()
 	for i := 1; i < fields.Len(); i++ { // The first field is the service's name.
 		synctest.Test(t, func(t *testing.T) {

@@ -19,6 +19,7 @@ const slotsPerDay = int64(24 * time.Hour / recommender.SlotLength)
 type Evaluation struct {
 	evaluateTime, dataTime int64 // Unix time in nanoseconds
 	meanReplicas           float64
+	followedMemory         int64 // the latest usage in bytes, if the request follows it
 	Usage
 }
 
@@ -43,9 +44,15 @@ func (s *Summary) Evaluated(r *tidemarkv1.Recommendation, usage *Usage) *Summary
 	next.evaluateTime, next.dataTime = r.GetEvaluateTime().AsTime().UnixNano(), r.GetDataTime().AsTime().UnixNano()
 	if usage != nil {
 		next.Usage, next.meanReplicas = *usage, r.GetMeanReplicas()
+		next.followedMemory = r.GetFollowedUsage().GetLatest().GetMemoryBytes()
 		next.Rescued = max(usage.Rescued, s.Rescued)
 	}
 	return &next
+}
+
+// IsOutgrownBy reports whether a sample of memory is above a request that follows the usage, and news to the latest evaluation.
+func (s *Summary) IsOutgrownBy(memoryBytes int64) bool {
+	return s.followedMemory > 0 && memoryBytes > max(s.Current.MemoryBytes, s.followedMemory)
 }
 
 // IsEvaluated reports whether this server has evaluated the service.

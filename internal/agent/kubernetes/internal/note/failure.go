@@ -159,8 +159,9 @@ func (n Note) Fallbacks() []pods.Size {
 	if rollback := n.data.Rollback; rollback != nil {
 		return []pods.Size{pods.SizeOf(*cmp.Or(n.data.Previous, &rollback.Resources))}
 	}
-	if n.Size() == n.Template() {
-		return nil // The size is not the agent's.
+	isMoving := n.IsAhead() && n.Leaving() != nil
+	if n.Size() == n.Template() && !isMoving {
+		return nil // The size is not the agent's, and neither is the need for a new pod.
 	}
 	if previous, ok := n.Previous(); ok && previous != n.Size() {
 		return []pods.Size{previous, n.Template()}

@@ -15,7 +15,7 @@ const (
 	movesPerReplica = 3
 	// maxMoves bounds the length of a note, and so also the moves of a large workload in an hour.
 	maxMoves = 150
-	// retryLeftNode is how long no healthy pod leaves a node again. The scheduler may have put the successor back there.
+	// retryLeftNode is how long a healthy pod stays on the node that its predecessor has left. Its successor might come back too.
 	retryLeftNode = 24 * time.Hour
 	// maxLeaving is how long room is kept for a successor. It covers the wait for a new node, and the way back after it.
 	maxLeaving = 30 * time.Minute
@@ -120,6 +120,14 @@ func (m Moves) AreUsedUp(replicas int32) bool {
 // HaveLeft reports whether a pod has left a node in the last day.
 func (m Moves) HaveLeft(node string) bool {
 	return slices.ContainsFunc(m.within(retryLeftNode), func(move kube.Move) bool { return move.Node == node })
+}
+
+// MayHaveReturned reports whether a pod may be the successor of one that has left its node in the last day.
+func (m Moves) MayHaveReturned(pod *pods.Replica) bool {
+	return slices.ContainsFunc(m.within(retryLeftNode), func(move kube.Move) bool {
+		createdAfter := pod.CreationTimestamp.Sub(move.Time.Time)
+		return move.Node == pod.Spec.NodeName && createdAfter > -clockSkew && createdAfter < maxLeaving
+	})
 }
 
 // MayHaveLedTo reports whether a pod may be the successor of one that was evicted at or after a time.

@@ -271,9 +271,12 @@ func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
 }
 
 // hasGivenMoreThan reports whether a pod finds no node, and requests more than a size because of the agent.
+// After a move, that holds also for the amount of the template, since its predecessor ran with less.
 func (fs *facts) hasGivenMoreThan(pod *replica, size pods.Size) bool {
+	isSuccessor := fs.note.Leaving() != nil && fs.note.Moves().MayHaveLedTo(pod.Replica, fs.note.Moves().Last())
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		return pod.FindsNoRoomFor(r) && pod.Size[r].Request > size[r].Request && fs.hasOurAmount(pod, r)
+		isOurs := fs.hasOurAmount(pod, r) || (isSuccessor && !fs.note.IsEdited(r))
+		return pod.FindsNoRoomFor(r) && pod.Size[r].Request > size[r].Request && isOurs
 	})
 }
 

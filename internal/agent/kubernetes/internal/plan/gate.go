@@ -20,7 +20,10 @@ import (
 // sidecarOutage is how long a sidecar may keep a pod from being ready before the pod is evicted although its main container runs.
 const sidecarOutage = 30 * time.Second
 
-const allowsNoRestart = " allows no restart (`disruption: none`)"
+const (
+	allowsNoRestart = " allows no restart (`disruption: none`)"
+	needsWebhook    = "without the admission webhook (--admission-listen), a new pod would have the template's size"
+)
 
 // gate decides every eviction, and no other code makes an EvictPod. The agent cannot know what the scheduler, an autoscaler or a policy
 // engine will do, so it evicts only where being wrong is harmless.
@@ -85,6 +88,15 @@ func (g *gate) whyStays(e eviction) string {
 		}
 	}
 	return g.whyRefused(e.pod)
+}
+
+// whyCannotMove says what would keep a healthy pod on its node once that is full, whatever room the others have.
+func (g *gate) whyCannotMove(pod *replica) string {
+	if g.Agent.Webhook == NoWebhook {
+		return needsWebhook
+	}
+	e := eviction{pod: pod, isHealthy: true}
+	return cmp.Or(g.whyNotAllowed(e), g.whyDataAreLost(e))
 }
 
 // whyNotAllowed is about the policies of the pod's services, and what the pod asks for itself.
@@ -181,7 +193,7 @@ func (g *gate) returnsToItsNode(e eviction) bool {
 func (g *gate) whyNoSuccessor(e eviction) string {
 	pod, w := e.pod, g.Workload
 	if g.needsWebhook(e) && g.Agent.Webhook != WebhookRegistered {
-		return "without the admission webhook (--admission-listen), a new pod would have the template's size"
+		return needsWebhook
 	}
 	if resource := w.Resource(); resource != nil && resource.Paused() != "" {
 		return "its operator is paused, and would make no successor"
@@ -307,7 +319,7 @@ func (g *gate) findCertainRoom(e eviction) *corev1.Node {
 
 // whyNotLeftPending says what would be lost if the successor found no node.
 func (g *gate) whyNotLeftPending(e eviction) string {
-	mayWaitForNode := g.Recommendation.GetMovesWhenShort() && g.placement.canAddNode(e.pod, g.successorSize(e))
+	mayWaitForNode := (e.isHealthy || g.Recommendation.GetMovesWhenShort()) && g.placement.canAddNode(e.pod, g.successorSize(e))
 	if g.serves(e) && !mayWaitForNode {
 		return "it still serves, which is better than to wait for a node"
 	}

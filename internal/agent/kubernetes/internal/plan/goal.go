@@ -48,7 +48,11 @@ func (fs *facts) lastingGoal(r pods.Resource) pods.Amount {
 	case goal == pods.Amount{}, goal == declared: // The resource is its owner's until a recommendation changes it.
 		return goal
 	case goal.Request < noted.Request && goal.Request < fs.leastOffered(r).Request:
-		return noted // The server has withdrawn a scale-down that had not reached all pods.
+		// The server has withdrawn a scale-down that had not reached all pods. One before it may have, although the note lacks it.
+		if least := fs.leastOffered(r); least.Request < noted.Request {
+			return least
+		}
+		return noted
 	default:
 		return fs.withinRecommendation(r, goal)
 	}

@@ -22,7 +22,7 @@ type History struct {
 	attempted       time.Time
 	attemptedMemory pods.Amount
 
-	shortSince time.Time // since when a pod suffers on a full node
+	shortSince time.Time // since when a pod is short on a full node
 	notice     string    // the last Decision.Notice
 	noticed    time.Time
 }
@@ -49,7 +49,7 @@ func (p *planner) nextHistory(d *Decision, diagnosis diagnosis) History {
 	if p.isOpen {
 		h.attempted, h.attemptedMemory = p.now, p.offered[pods.Memory]
 	}
-	if p.isOpen && len(d.Writes) == 0 { // Only such a step has looked at all that the pods lack.
+	if len(d.Writes) == 0 { // Only such a step has looked at all that the pods lack.
 		h.shortSince = p.mover.shortSince()
 	}
 	return h

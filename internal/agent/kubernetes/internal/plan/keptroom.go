@@ -74,7 +74,11 @@ func (l *loader) loadKeptRoom() {
 // hasLostItsRoom reports whether a successor finds no node even with its smallest size, as when another pod has taken a part of its
 // room. The rest is then of no use to it, and may rescue a replica that is down.
 func (fs *facts) hasLostItsRoom(successor *replica) bool {
-	mayShrink := successor.HasExtraCPU || fs.hasGivenMoreThan(successor, fs.note.Template())
+	smallest := fs.note.Template()
+	if previous, ok := fs.note.Previous(); ok && fs.note.IsAhead() {
+		smallest = smallest.AtMost(previous)
+	}
+	mayShrink := successor.HasExtraCPU || fs.hasGivenMoreThan(successor, smallest)
 	triedFor := min(fs.since(fs.note.Moves().Last()), fs.since(successor.CreationTimestamp.Time), fs.since(successor.OwnResize))
 	return successor.FindsNoRoom() && !mayShrink && triedFor >= maxPending
 }

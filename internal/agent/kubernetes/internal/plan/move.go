@@ -22,7 +22,7 @@ const (
 	restartTime = 30 * time.Second
 	// maxResize is how long a kubelet may take for a resize without naming an obstacle.
 	maxResize = 2 * time.Minute
-	// shortageTime is how long a replica that runs has to stay short until it moves, and also the time between two such moves.
+	// shortageTime is how long a replica that runs has to suffer until it moves, and also the time between two such moves.
 	shortageTime = 10 * time.Minute
 )
 
@@ -111,31 +111,58 @@ func (m *mover) move(e eviction, why string) *Action {
 	return action
 }
 
-// moveShortPod evicts a pod that runs but has stayed short on its node, if the policy asks for that.
+// moveShortPod evicts a pod that runs but has stayed short on its node.
 func (m *mover) moveShortPod() *Action {
-	short := slices.DeleteFunc(slices.Clone(m.pods), func(pod *replica) bool { return !m.suffersOnItsNode(pod) })
 	if m.shortSince().IsZero() {
 		return nil
 	}
-	hasLasted := m.since(m.shortSince()) >= shortageTime || HasReason(m.Recommendation, reason.CPUShortage)
-	if !m.Recommendation.GetMovesWhenShort() || !hasLasted {
-		return nil
+	if m.since(m.shortSince()) < makeRoomTime {
+		m.revisitAfter(makeRoomTime)
 	}
-	slices.SortStableFunc(short, func(a, b *replica) int { return pods.LeaderLast(a.Replica, b.Replica) })
-	for _, pod := range short {
-		if m.whyStaysShort(pod) == "" {
-			return m.move(m.evictionOfShort(pod), "it has stayed short for ten minutes")
+	for _, pod := range slices.SortedStableFunc(slices.Values(m.pods), func(a, b *replica) int { return pods.LeaderLast(a.Replica, b.Replica) }) {
+		if why := m.whyShouldLeave(pod); why != "" && m.whyStaysShort(pod) == "" {
+			return m.move(m.evictionOfShort(pod), why)
 		}
 	}
 	return nil
 }
 
-// shortSince returns since when a pod has suffered on its node, or zero if none does.
+// whyShouldLeave says why a pod that runs has waited long enough for room on its node, or nothing.
+func (m *mover) whyShouldLeave(pod *replica) string {
+	waited := m.since(m.shortSince())
+	switch {
+	case m.lacksFollowedRequest(pod) && waited >= makeRoomTime:
+		return "it uses more than it requests"
+	case !m.movesWhenShort() || !m.suffersOnItsNode(pod):
+		return ""
+	case waited >= shortageTime, HasReason(m.Recommendation, reason.CPUShortage):
+		return "it has stayed short for ten minutes"
+	default:
+		return ""
+	}
+}
+
+// movesWhenShort reports whether a pod that suffers on its node is moved. CPU that follows the load has given the room away itself.
+func (m *mover) movesWhenShort() bool {
+	return m.Recommendation.GetMovesWhenShort() || m.hasFollowingCPU()
+}
+
+// shortSince returns since when a pod has been short on its node, or zero if none is.
 func (m *mover) shortSince() time.Time {
-	if !m.looksAfterPods() || m.findPod(m.suffersOnItsNode) == nil {
+	if !m.looksAfterPods() || cmp.Or(m.findPod(m.suffersOnItsNode), m.findPod(m.lacksFollowedRequest)) == nil {
 		return time.Time{}
 	}
 	return cmp.Or(m.History.shortSince, m.now)
+}
+
+// lacksFollowedRequest reports whether a pod is above a request that follows the usage, and only a new pod can get the raise.
+func (m *mover) lacksFollowedRequest(pod *replica) bool {
+	if !pod.constraint.isOnFullNode() || !m.note.IsAhead() {
+		return false
+	}
+	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
+		return m.isAboveRequest(pod, r) && isUsefulRaise(pod.Granted[r].Request, m.nextSizeOf(pod)[r].Request)
+	})
 }
 
 // suffersOnItsNode reports whether a pod is throttled or running out of memory, and its node has no room for the raise that would end that.
@@ -155,16 +182,17 @@ func (m *mover) suffersOnItsNode(pod *replica) bool {
 
 // evictionOfShort has a throttled pod leave with its temporary CPU. Its successor would otherwise fit on the same node again.
 func (m *mover) evictionOfShort(pod *replica) eviction {
-	return eviction{pod: pod, isHealthy: true, takesLentCPU: pod.temporaryConstraint.isOnFullNode()}
+	return eviction{pod: pod, isHealthy: true, takesLentCPU: pod.temporaryConstraint.isOnFullNode() && !m.lacksFollowedRequest(pod)}
 }
 
-// whyStaysShort says what keeps a pod that serves on its node, although the policy would have it moved. It says nothing if it may move.
+// whyStaysShort says what keeps a pod that serves on its node, although it should move. It says nothing if it may move.
 func (m *mover) whyStaysShort(pod *replica) string {
-	if m.note.Moves().CountWithin(shortageTime) > 0 {
+	// A daily wave leaves many replicas short within minutes. They go one at a time, as in a rollout.
+	if m.note.Moves().CountWithin(shortageTime) > 0 && !m.lacksFollowedRequest(pod) {
 		return "another pod has moved within ten minutes"
 	}
-	if m.note.Moves().HaveLeft(pod.Spec.NodeName) {
-		return "a pod has left that node today already"
+	if m.note.Moves().MayHaveReturned(pod.Replica) {
+		return "a move has led back to that node today already"
 	}
 	return m.gate.whyStays(m.evictionOfShort(pod))
 }

@@ -61,7 +61,11 @@ func (p *placement) mayTakeSiblingsRoom() bool {
 	if p.Workload.Replicas == 1 || p.Recommendation.GetMovesWhenShort() {
 		return false // Its policy takes that risk.
 	}
-	return !p.canAddNode(p.pods[0], p.pods[0].Size)
+	hasRoomElsewhere := func(pod *replica) bool {
+		isAbove := p.isAboveRequest(pod, pods.CPU) || p.isAboveRequest(pod, pods.Memory)
+		return isAbove && p.findOtherNode(pod, pod.allowed) != nil
+	}
+	return !p.canAddNode(p.pods[0], p.pods[0].Size) && p.findPod(hasRoomElsewhere) == nil
 }
 
 // checkLargestNode refuses unless there is a node that is large enough for a pod with a size, or an autoscaler can add one. Some nodes

@@ -70,7 +70,7 @@ func (p *planner) finish() *Action {
 	case IsHeld(p.Recommendation):
 		return nil
 	case !p.isOpen:
-		return first(p.resizer.shrinkLaggingPod, p.fieldChanger.followRescue)
+		return first(p.mover.moveShortPod, p.resizer.shrinkLaggingPod, p.fieldChanger.followRescue)
 	case p.temporary.isAlone:
 		return first(p.mover.moveShortPod, p.lender.awaitTemporaryCPU, p.explainer.explainRemainder)
 	case p.field != nil:

@@ -85,6 +85,26 @@ func (fs *facts) forTemplate(s pods.Size) pods.Size {
 	return s
 }
 
+// hasFollowingCPU reports whether the service's CPU follows the load, with or without its limit.
+func (fs *facts) hasFollowingCPU() bool {
+	return fs.Recommendation.GetFollowedUsage().GetLatest().GetCpuMillis() > 0
+}
+
+// isAboveRequest reports whether a pod has used more than a request that follows the usage for ten minutes.
+//
+// Beside a pod with data, memory does not wait for that. The kernel takes what a pod uses beyond its request from the page cache of the
+// others, and the kubelet evicts nothing while enough of that is left.
+func (fs *facts) isAboveRequest(pod *replica, r pods.Resource) bool {
+	used := fs.Recommendation.GetFollowedUsage()
+	isBelow := func(usage *tidemarkv1.Size) bool {
+		return pod.Granted[r].Request < pods.SizeFromAPI(usage, nil)[r].Request
+	}
+	if isBelow(used.GetSustained()) {
+		return true
+	}
+	return r == pods.Memory && isBelow(used.GetLatest()) && fs.ledger().HasDataBeside(pod.Replica)
+}
+
 // findAutoscaler returns a HorizontalPodAutoscaler that forbids a change of a request, or nil. One that scales by its utilization
 // would respond to smaller pods with more replicas, which then need even less, and so on. So the request falls only at the minimum
 // of replicas, and CPU rises only at the maximum, or to undo the harm of such a fall.

@@ -149,11 +149,11 @@ func (e *explainer) describeMove(pod *replica, r pods.Resource) string {
 	if r == pods.Memory && e.isShort(pod) {
 		return e.describeRescueMove(pod)
 	}
-	if e.Recommendation.GetMovesWhenShort() && e.mover.suffersOnItsNode(pod) {
+	if e.mover.lacksFollowedRequest(pod) || (e.mover.movesWhenShort() && e.mover.suffersOnItsNode(pod)) {
 		if why := e.mover.whyStaysShort(pod); why != "" {
 			return fmt.Sprintf("the pod %s is not moved, as %s", pod.Name, why)
 		}
-		return fmt.Sprintf("the pod %s moves if it stays short for ten minutes", pod.Name)
+		return fmt.Sprintf("the pod %s moves if it stays short", pod.Name)
 	}
 	if e.note.IsAhead() {
 		return "new pods get " + e.nextSize().String()

@@ -357,3 +357,21 @@ func TestScaleDownGoesOnWhereOnlyTheAgentHasChangedAPodSinceItsEvaluation(t *tes
 		})
 	}
 }
+
+func TestWithdrawnScaleDownGoesBackOnlyToTheOneBeforeIt(t *testing.T) {
+	db := newService(t, withReplicas(2))
+	db.recommend(300, 1024, none).Reasons = reasons(reason.FollowsLoad)
+	db.within(20*time.Second, func() bool {
+		return pods.SizeOf(asked(db.pod(0))) == pods.SizeOf(asked(db.pod(1))) && len(db.resized()) == 2
+	})
+	db.recommend(290, 1024, none).Reasons = reasons(reason.FollowsLoad)
+	db.within(20*time.Second, func() bool { return len(db.resized()) > 2 })
+
+	db.recommend(300, 1024, none)
+	db.confirm()
+	db.run(20 * time.Second)
+
+	for i := range 2 {
+		require.Equal(t, pods.SizeOf(resources(300, 0, 1024, 1024)), pods.SizeOf(asked(db.pod(i))))
+	}
+}

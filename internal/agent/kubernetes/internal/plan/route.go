@@ -7,6 +7,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // router completes the facts with the part of an admitted change that is applied, and its route. It runs before the goal is set.
@@ -15,6 +17,7 @@ type router struct{ *planner }
 // chooseTarget decides which part of the recommendation is applied, and by which route.
 func (rt router) chooseTarget() {
 	rt.keepAutoscaled()
+	rt.keepIrrecoverableCPU()
 	if rt.followsUsage() && pods.RestartsFor(rt.model().Container, pods.Memory) {
 		rt.target[pods.Memory], rt.remainder = pods.Amount{}, constrain(model.NotInPlace, "its resizePolicy restarts it for each change of memory")
 	}
@@ -40,6 +43,24 @@ func (rt router) keepAutoscaled() {
 		if nextPodDiffers || rt.findPod(func(pod *replica) bool { return !pod.Size.Has(kept) }) != nil {
 			rt.remainder = cmp.Or(rt.remainder, refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
 				"use averageValue instead of averageUtilization", autoscaler.Name, r))
+		}
+	}
+}
+
+// keepIrrecoverableCPU keeps CPU from following the load down in pods that cannot move. A node autoscaler would remove the room, or give it
+// to other pods, and they would starve when the load returns.
+func (rt router) keepIrrecoverableCPU() {
+	if !rt.hasFollowingCPU() || !rt.lowers(pods.CPU) || model.Adjustment(rt.Recommendation, size.CPU).GetCause() == reason.Pinned {
+		return
+	}
+	for _, pod := range rt.pods {
+		if !rt.placement.canAddNode(pod, pod.Size) {
+			continue
+		}
+		if why := rt.gate.whyCannotMove(pod); why != "" {
+			kept := constrain("autoscaler of nodes", "its cpu does not follow the load down, as the pod %s could not move to get it back: %s", pod.Name, why)
+			rt.target[pods.CPU], rt.remainder = pods.Amount{}, cmp.Or(rt.guard.checkQuiet(), rt.guard.checkAllReady(), kept) // The first two pass.
+			return
 		}
 	}
 }

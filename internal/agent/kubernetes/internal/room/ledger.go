@@ -226,6 +226,11 @@ func (l *Ledger) IsUnderKarpenter(pod *pods.Replica) bool {
 	return slices.ContainsFunc(l.inventory.Nodes, func(node corev1.Node) bool { return node.Labels[kube.NodePoolLabel] != "" && mayRunOn(&node) })
 }
 
+// HasDataBeside reports whether a pod of another workload on the node of a pod has data.
+func (l *Ledger) HasDataBeside(pod *pods.Replica) bool {
+	return slices.ContainsFunc(l.onNode[pod.Spec.NodeName], func(other *Neighbour) bool { return other.hasData })
+}
+
 // Occupant is a pod of another workload, and what it requests of a resource of its node.
 type Occupant struct {
 	Namespace, Name string

@@ -30,6 +30,7 @@ type Neighbour struct {
 	waiting    *waitingPod // nil unless it would take room that is or becomes free
 
 	volumes          int  // how many it may need attached to its node
+	hasData          bool // it has a persistent volume, or belongs to a StatefulSet
 	awaitsCPUInPlace bool // its kubelet has no room for a raise of its CPU
 
 	otherRequests []otherRequest
@@ -135,9 +136,11 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
 		n.controller = owner.UID
 	}
-	if kind, name := pods.OwnerOf(pod); kind == pods.Deployment {
+	kind, name := pods.OwnerOf(pod)
+	if kind == pods.Deployment {
 		n.deployment = name
 	}
+	n.hasData = n.volumes > 0 || kind == pods.StatefulSet
 	n.awaitsCPUInPlace = podresource.IsPodResizeDeferred(pod) && asksForMoreCPU(pod)
 	condition := pods.Unschedulable(pod)
 	isQueued := n.Node == "" && (condition == nil || pod.Status.NominatedNodeName != "")

@@ -27,7 +27,7 @@ type scenario struct {
 var scenarios = mergeScenarios(
 	releaseScenarios, admissionScenarios, deployerScenarios, evictionScenarios, repairScenarios, cpuScenarios, autoscalerScenarios, sentenceScenarios,
 	minimumScenarios, keptRoomScenarios, loopScenarios, goalScenarios, leavingScenarios, badReleaseScenarios, jobScenarios, heapScenarios,
-	poolScenarios, forgeryScenarios(),
+	poolScenarios, followingScenarios, forgeryScenarios(),
 )
 
 func mergeScenarios(groups ...map[string]scenario) map[string]scenario {

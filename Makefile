@@ -128,6 +128,13 @@ bench-bill: engine $(NEEDS_karpenter) $(STATE_METRICS) ## Compare scan's estimat
 	@cd bench/bill && $(ENV_karpenter) TIDEMARK_SUITE=bill go test -vet=off -v -bench . -benchtime 1x $(OWN_NETWORK) -timeout 3h . \
 	  -kube-state-metrics $(STATE_METRICS) -logs $(CURDIR)/build/bill -out $(CURDIR)/build/bench/bill.json $(ARGS)
 
+.PHONY: bench-wave
+bench-wave: export PATH := $(CURDIR)/build:$(dir $(HELM)):$(PATH)
+bench-wave: $(NEEDS_karpenter) ## Compare the profiles balanced and live in a daily wave of CPU, under the real Karpenter (12 minutes). ARGS="-seed 2" draws another fleet.
+	@rm -rf build/wave
+	@cd bench/wave && $(ENV_karpenter) TIDEMARK_SUITE=wave go test -vet=off -v -bench . -benchtime 1x $(OWN_NETWORK) -timeout 3h . \
+	  -logs $(CURDIR)/build/wave -out $(CURDIR)/build/bench/wave.json $(ARGS)
+
 .PHONY: bench-console
 bench-console: build engine console-deps ## Measure the console in Chromium with 100,000 services. ARGS="--services 2000" is quicker.
 	@cd bench && go run ./console --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/console.json" $(ARGS)

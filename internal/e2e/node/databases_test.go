@@ -63,7 +63,7 @@ func (s *site) useLRU(t *testing.T, enabled string) {
 // scenario that judges by them measures first what its database can serve.
 func TestDatabases(t *testing.T) {
 	testenv.Only(t, "databases")
-	site := startSite(t, slices.Concat(slices.Repeat([]string{limitedDrive}, 14), slices.Repeat([]string{cloudDrive}, 5), []string{remoteDrive})...)
+	site := startSite(t, slices.Concat(slices.Repeat([]string{limitedDrive}, 15), slices.Repeat([]string{cloudDrive}, 5), []string{remoteDrive})...)
 
 	var shared errgroup.Group
 	shared.SetLimit(*together)
@@ -115,6 +115,8 @@ func TestDatabases(t *testing.T) {
 	share("jvm-restart", heapThatFailsAtALateRestartGetsItsMemoryBack)
 	share("mariadb", untouchedPoolIsKept)
 	require.NoError(t, shared.Wait())
+	givingBack.Wait()
+	run("postgres-neighbour", neighbourAboveItsRequestLeaves) // It fills the node.
 }
 
 // database is a scenario with a real engine.

@@ -10,4 +10,5 @@ containerLogMonitorInterval: 10m
 makeIPTablesUtilChains: false
 runtimeRequestTimeout: 10m
 singleProcessOOMKill: false
+systemReserved: {}
 volumePluginDir: /etc/volume-plugins

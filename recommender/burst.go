@@ -159,15 +159,3 @@ func (h *History) requestWindow() time.Duration {
 	}
 	return h.traits.MemoryWindow
 }
-
-// mayMove reports whether an agent may evict a replica that runs, to give it room on another node.
-func (f *facts) mayMove() bool {
-	switch h := f.history; {
-	case h.Pods.BoundToNodes:
-		return false
-	case h.Current.Replicas > 1:
-		return f.policy.Disruption != DisruptionNone
-	default:
-		return f.policy.Disruption == DisruptionRestart
-	}
-}

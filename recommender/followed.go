@@ -11,14 +11,17 @@ import (
 func (h *History) NeedsCalmCPU() bool { return h.needsCalmCPU }
 
 // losesRoomForGood reports whether a node autoscaler removes the room that the service gives away, and no agent may move it to get more.
-func (f *facts) losesRoomForGood() bool {
+func (f *facts) losesRoomForGood() bool { return f.history.Pods.Evictable && !f.mayMove() }
+
+// mayMove reports whether an agent may evict a replica that runs, to give it room on another node.
+func (f *facts) mayMove() bool {
 	switch h := f.history; {
-	case !h.Pods.Evictable:
+	case h.Pods.BoundToNodes:
 		return false
 	case h.Current.Replicas > 1:
-		return f.policy.Disruption == DisruptionNone
+		return f.policy.Disruption != DisruptionNone
 	default:
-		return f.policy.Disruption != DisruptionRestart
+		return f.policy.Disruption == DisruptionRestart
 	}
 }
 

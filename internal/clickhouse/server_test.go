@@ -145,7 +145,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		labelname.CPUAdopted: now.UTC().Format(time.RFC3339), labelname.MemoryAdopted: now.UTC().Format(time.RFC3339),
 		labelname.UndersizedPod: "b-1", labelname.UndersizedUntil: now.UTC().Format(time.RFC3339),
 		labelname.BesideDataUntil: "2099-01-01", labelname.Burstable: "true", labelname.SlowMemoryResize: "restart", labelname.LargeOnNodeUntil: "2099-01-01",
-		labelname.BriefRuns: "true", labelname.Recreated: now.UTC().Format(time.RFC3339),
+		labelname.EvictableBy: labelname.Karpenter, labelname.BriefRuns: "true", labelname.Recreated: now.UTC().Format(time.RFC3339),
 		labelname.Priority:             labelname.UnknownPriority,
 		labelname.AutoscalerCPUPercent: "70", labelname.AutoscalerMemoryPercent: "80", labelname.AutoscalerMin: "2", labelname.AutoscalerMax: "9",
 	}
@@ -176,7 +176,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 			Known: true, Stateful: true, CacheMayBeShared: true, PressureUnknown: true, SettingFollows: true, PodLevelResources: true,
 			FailingInit: "restore", InitKilled: true, SlowCPUResize: true, PinnedCores: true, CPUReadAtStart: "GOMAXPROCS",
 			Engine: "jvm", SettingIsDefault: true, SettingInRequest: true, StatedSetting: "50%", FollowingInit: "setup", CopiedTo: "primary",
-			BesideData: true, BoundToNodes: true, Burstable: true, SlowMemoryResize: true, LargeOnNode: true, BriefRuns: true, Recreated: now.UTC(),
+			OnePerNode: true, Evictable: true, BesideData: true, BoundToNodes: true, Burstable: true, SlowMemoryResize: true, LargeOnNode: true, BriefRuns: true, Recreated: now.UTC(),
 			LowPriority: true, UnknownPriority: true, Undersized: "b-1", UndersizedUntil: now.UTC(), Adopted: [2]time.Time{now.UTC(), now.UTC()},
 			Reserved: [2]recommender.Reservation{{InitContainer: "restore", Amount: 200}, {InitContainer: "restore", Amount: 300}},
 		},

@@ -39,14 +39,14 @@ func AddFacts(h *History) {
 	h.Pods = PodsOf(h.Workload)
 	h.Pods.SlowCPUResize = h.Pods.SlowCPUResize || h.CausesUnknown
 	labelname.AddFacts(&h.History, h.Labels)
-	h.Pods.OnePerNode = KindName(h.Workload.GetKind()) == "DaemonSet" && !IsSplit(h.Labels)
+	h.Pods.BoundToNodes = KindName(h.Workload.GetKind()) == "DaemonSet"
+	h.Pods.OnePerNode = h.Pods.BoundToNodes && !IsSplit(h.Labels)
 }
 
 // PodsOf returns what the kind of a workload tells about its pods. The workload may be nil.
 func PodsOf(w *tidemarkv1.Workload) recommender.Pods {
 	kind := KindName(w.GetKind())
 	pods := recommender.Pods{Known: w != nil, Stateful: kind == "StatefulSet", SlowCPUResize: kind == "CronJob" || kind == "Job"}
-	pods.BoundToNodes = kind == "DaemonSet"
 	switch w.GetKind() {
 	case "", "Deployment", "StatefulSet", "DaemonSet":
 	default: // A running Job is never scaled down, and a custom resource gets its size through a rollout.

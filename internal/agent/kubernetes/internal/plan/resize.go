@@ -146,7 +146,11 @@ func (rs *resizer) shrink() *Action {
 		return obstacle
 	}
 	if rs.note.Goal().NeedsRestart && pod.Wanted[pods.Memory].Request < pod.Size[pods.Memory].Request {
-		return rs.orAtNextRelease(rs.templateChanger.rollOut("the recommendation lowers their memory only with a restart"))
+		rollout := rs.templateChanger.rollOut("the recommendation lowers their memory only with a restart")
+		if err := rollout.Rejection(rs.Rejections); err != nil { // Such as a conflict with whoever has created the workload.
+			rollout = refuse("%s", err)
+		}
+		return rs.orAtNextRelease(rollout)
 	}
 	if why := pod.RestartReason(pod.Wanted); why != "" {
 		if obstacle := cmp.Or(rs.guard.checkRestart(why), rs.guard.checkRescueOver(why), rs.guard.checkDisruptionBudgets(why, pod)); obstacle != nil {

@@ -31,6 +31,16 @@ var heapScenarios = map[string]scenario{
 	"heap-under-rolling": {defaultPolicy, func(w *world) error {
 		return w.expectSmallerReleases(w.installJVM(largeJVM, mostlyHeap, 2*gi), loweredJVM)
 	}},
+	"heap-of-a-workload-that-was-created-and-never-applied": {defaultPolicy, func(w *world) error {
+		app := w.prepareJVM(largeJVM, mostlyHeap, 2*gi)
+		w.setProgram(app, needing(content, 2*gi))
+		require.NoError(w.t, w.Create(sim.Writer{Manager: "kubectl-create"}, app.DeepCopy()))
+		w.await("it serves", func() bool { return w.isWhole(app) })
+		w.agent.mayRun = nil
+		w.awaitNextRelease(app)
+		w.releaseJVM(app, "image:2")
+		return w.expectMemoryOfAll(app, loweredJVM, "the release")
+	}},
 	"heap-without-a-cpu-limit": {defaultPolicy, func(w *world) error {
 		size := sim.Size{CPURequest: 500, MemoryRequest: 6 * gi, MemoryLimit: 6 * gi}
 		return w.expectSmallerReleases(w.installJVM(size, mostlyHeap, 2*gi), loweredJVM)
@@ -73,9 +83,17 @@ var heapScenarios = map[string]scenario{
 	}},
 }
 
-// installJVM installs a Deployment that has used the same memory for a week. The test fails if a running pod loses a part of its limit,
-// as its heap would stay.
 func (w *world) installJVM(size sim.Size, options string, used int64) *appsv1.Deployment {
+	app := w.prepareJVM(size, options, used)
+	w.install(kubectl, app)
+	w.setProgram(app, needing(content, used))
+	w.agent.mayRun = nil
+	return app
+}
+
+// prepareJVM returns a Deployment that has used the same memory for a week, and stops the agent. The test fails if a running pod loses a
+// part of its limit, as its heap would stay.
+func (w *world) prepareJVM(size sim.Size, options string, used int64) *appsv1.Deployment {
 	app := deployment("billing", 3, size)
 	app.Spec.Template.Spec.Containers[0].Env = []corev1.EnvVar{{Name: "JAVA_TOOL_OPTIONS", Value: options}}
 	limits := map[types.UID]int64{}
@@ -89,9 +107,6 @@ func (w *world) installJVM(size sim.Size, options string, used int64) *appsv1.De
 	w.addNode(64 * gi)
 	w.tables.setPast(serviceOf(app), 3, content.CPU, used)
 	w.stopAgent() // A workload with such a past is older than the agent.
-	w.install(kubectl, app)
-	w.setProgram(app, needing(content, used))
-	w.agent.mayRun = nil
 	return app
 }
 

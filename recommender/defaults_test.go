@@ -127,6 +127,17 @@ func TestRescueOfARequestThatFollowsKeepsItsStepsAndMayRestart(t *testing.T) {
 	require.Equal(t, recommender.DisruptionRolling, d.Disruption)
 }
 
+func TestRescueGivesARequestThatFollowsWhatWasUsedAtTheKill(t *testing.T) {
+	c := newPlainService()
+	c.applyWithCause()
+	c.idle(2 * day)
+	c.kill()
+	require.EqualValues(t, 2496, c.applyWithCause())
+	require.Equal(t, 2*gib, c.Current.MemoryBytes)
+	c.idle(time.Hour)
+	require.Equal(t, c.Current, c.decide().Target)
+}
+
 func TestUndoBringsBackALimitThatEqualsItsRequest(t *testing.T) {
 	c := newPlainService()
 	c.follow()

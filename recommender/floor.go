@@ -118,6 +118,9 @@ func (f *facts) resolve(floor Floor) Floor {
 		floor.request = h.Current.Get(r)
 	case r == size.Memory && h.limitProtects && !floor.Urgent: // A limit changes only with its request, for which one step is enough.
 		floor.request = h.Current.MemoryBytes + 1
+	case r == size.Memory && h.limitProtects && f.allowedLimit(r, floor.Amount) > h.capacity(r):
+		// It has used all of its limit, although no sample may show that yet.
+		floor.request = max(h.capacity(r), f.requestFor(r, f.allowedLimit(r, floor.Amount)))
 	default:
 		floor.request = f.requestFor(r, f.allowedLimit(r, floor.Amount))
 	}

@@ -6,8 +6,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/follow"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // A DaemonSet that runs in several node pools is split: beside its service "shop/logs" it has one such as "shop/logs@batch" for each
@@ -43,10 +46,29 @@ func IsPool(labels map[string]string) bool { return labels[labelname.NodePool] !
 // IsSplit reports whether the service with some labels is a whole whose pools have services.
 func IsSplit(labels map[string]string) bool { return labels[labelname.NodePools] != "" }
 
+// explainByPools gives a cause to the changes of a whole that have neither a cause nor an origin. Its size is that of its largest pool,
+// so it changes with targets that are not its own, and each raise would pass for a person's.
+func (h *History) explainByPools() {
+	if !IsSplit(h.Labels) {
+		return
+	}
+	h.Changes = slices.Clone(h.Changes)
+	for i := 1; i < len(h.Changes); i++ {
+		change, before := &h.Changes[i], &h.Changes[i-1]
+		for r, cause := range []*string{size.CPU: &change.CPUCause, size.Memory: &change.MemoryCause} {
+			has, had := follow.AmountOf(size.Resource(r), change.Size, change.Limits), follow.AmountOf(size.Resource(r), before.Size, before.Limits)
+			if change.Origin == "" && has != had {
+				*cause = cmp.Or(*cause, reason.SizedElsewhere)
+			}
+		}
+	}
+}
+
 // Inherit completes the history of a pool with that of its whole: the sizes and the usage from before its own, and the signals of the
 // times in which it did not exist. So a pool begins with a size that is safe for all pods, and no split ends the floor of an OOM kill.
 // The history must have a size.
 func (h *History) Inherit(whole *History) {
+	whole.explainByPools()
 	own := h.Changes
 	first := own[0]
 	wasAbsent := func(t time.Time) bool {

@@ -41,6 +41,7 @@ func AddFacts(h *History) {
 	labelname.AddFacts(&h.History, h.Labels)
 	h.Pods.BoundToNodes = KindName(h.Workload.GetKind()) == "DaemonSet"
 	h.Pods.OnePerNode = h.Pods.BoundToNodes && !IsSplit(h.Labels)
+	h.explainByPools()
 }
 
 // PodsOf returns what the kind of a workload tells about its pods. The workload may be nil.

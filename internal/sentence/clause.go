@@ -36,6 +36,7 @@ var wordings = map[string]wording{
 	reason.NeedsLessCPU:      {direction: down, quotes: true, plain: "it needed less", withAmount: "it rarely used more than %s"},
 	reason.NeedsMoreMemory:   {direction: up, quotes: true, plain: "it needed more", withAmount: "its usage reached %s"},
 	reason.NeedsLessMemory:   {direction: down, quotes: true, plain: "it needed less", withAmount: "it used at most %s"},
+	reason.SizedElsewhere:    {plain: "its largest node pool got that size"},
 	reason.NeedsMoreReplicas: {direction: up, quotes: true, plain: "it needed more"},
 	reason.NeedsLessReplicas: {direction: down, quotes: true, plain: "it needed fewer"},
 

@@ -85,7 +85,7 @@ func TestAdviceSaysWhatItFreesAndWhatItCosts(t *testing.T) {
 }
 
 func TestHeapGetsNoAdviceInDoubt(t *testing.T) {
-	daysAgo := func(c *container, days time.Duration) time.Time { return c.Now.Add(-days * day) }
+	daysAgo := func(c *container, days int) time.Time { return c.Now.Add(-time.Duration(days) * day) }
 	for name, change := range map[string]func(*container){
 		"five days of usage": func(c *container) { c.Usage = c.Since(daysAgo(c, 5)) },
 		"a missing series":   func(c *container) { c.MissingSeries[1] = "container_oom_events_total" },

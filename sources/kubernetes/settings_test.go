@@ -160,7 +160,7 @@ func TestPrivateMemoryIsReportedBesideSharedBuffers(t *testing.T) {
 			h, err := l.stack.DB.Sizes(t.Context(), "prod/db", time.Now())
 			require.NoError(collect, err)
 			require.Len(collect, h.Settings, 1, "usage adds no rows")
-			assert.EqualValues(collect, step.want*mib, h.Settings[0].BesideBytes)
+			assert.Equal(collect, int64(step.want*mib), h.Settings[0].BesideBytes)
 		}, timeout, tick)
 	}
 }

@@ -22,7 +22,9 @@ import (
 // splitOf returns how the server has a DaemonSet split. No annotation says that, because a team could write it.
 func (k *Controller) splitOf(w *pods.Workload) kube.Split {
 	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
-	var first *tidemarkv1.Recommendation // That is the main container's, unless a sidecar's has arrived before it.
+
+	// The first by name is the main container's, unless a sidecar's has arrived before it.
+	var first *tidemarkv1.Recommendation
 	for _, item := range items {
 		r := item.(*tidemarkv1.Recommendation)
 		if model.IsSplit(r.GetLabels()) && k.checkCluster(r) == nil && (first == nil || r.GetService() < first.GetService()) {

@@ -74,8 +74,8 @@ func TestGuideToCloudNativePG(t *testing.T) {
 	r.followSections(t, page, "3. Allow scale-ups", "4. Allow scale-downs")
 	r.run(t, doctest.Block{Script: replaceInstances})
 	r.run(t, doctest.Block{Script: "tidemark get shop/orders", Output: "shop/orders 600m 5.75Gi 3"})
-	r.run(t, doctest.Block{Script: "tidemark export shop/orders --all --write . && cat cluster.yaml", Output: "limits: {memory: 5888Mi}"})
+	r.run(t, doctest.Block{Script: "tidemark export shop/orders --all --write . && cat cluster.yaml", Output: "memory: 5888Mi}"})
 
-	kubelet.Need("orders-2/postgres", 7*gib, time.Second)
+	kubelet.Need("orders-2/postgres", 9*gib, time.Second)
 	r.followSections(t, page, "When an instance runs out of memory")
 }

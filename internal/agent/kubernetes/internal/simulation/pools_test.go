@@ -25,7 +25,7 @@ var idle = sim.Program{Memory: 100 * mi, CPU: 20, Starts: 2 * time.Second}
 var poolScenarios = map[string]scenario{
 	"pool-is-rescued-alone": {defaultPolicy, func(w *world) error {
 		d := w.installDaemons("busy", "quiet", "quiet")
-		d.rescue("busy")
+		d.rescueBusyPool()
 		return cmp.Or(d.expectSizes(map[string]sim.Size{"busy": roomy, "quiet": half}),
 			expect(w.recommendation(d.set).GetCurrent().GetMemoryBytes() == roomy.MemoryRequest, "the whole has the size of its largest pool"),
 			expect(w.recommendation(d.set).GetCurrent().GetReplicas() == 3, "the whole has all replicas"),
@@ -40,7 +40,7 @@ var poolScenarios = map[string]scenario{
 	"pool-is-not-limited-by-the-nodes-of-another": {defaultPolicy, func(w *world) error {
 		w.addPoolNode("tiny", 1100*mi)
 		d := w.installDaemons("busy")
-		d.rescue("busy")
+		d.rescueBusyPool()
 		return d.expectSizes(map[string]sim.Size{"busy": roomy, "tiny": half})
 	}},
 	"pool-is-lowered-alone": {defaultPolicy, func(w *world) error {
@@ -52,7 +52,7 @@ var poolScenarios = map[string]scenario{
 	}},
 	"pool-keeps-its-size-in-a-release": {defaultPolicy, func(w *world) error {
 		d := w.installDaemons("busy", "quiet")
-		d.rescue("busy")
+		d.rescueBusyPool()
 		kills := len(w.records(d.set, sim.Killed))
 		w.commitImage(d.set, "image:2")
 		w.run(2 * time.Minute)
@@ -60,7 +60,7 @@ var poolScenarios = map[string]scenario{
 	}},
 	"new-pool-gets-the-largest-size": {defaultPolicy, func(w *world) error {
 		d := w.installDaemons("busy", "quiet")
-		d.rescue("busy")
+		d.rescueBusyPool()
 		d.programs["new"] = hungry
 		kills := len(w.records(d.set, sim.Killed))
 		return cmp.Or(expect(d.sizeOnNewNode("new") == roomy, "its first pod has the size of the rescue"),
@@ -68,7 +68,7 @@ var poolScenarios = map[string]scenario{
 	}},
 	"second-pool-appears-after-a-rescue": {defaultPolicy, func(w *world) error {
 		d := w.installDaemons("busy")
-		d.rescue("busy")
+		d.rescueBusyPool()
 		err := expect(d.recommendationOf("busy") == nil && goalOf(sim.Latest(w.Cluster, d.set)).size == roomy, "one pool is sized like any workload")
 		w.addPoolNode("new", 64*gi)
 		return cmp.Or(err, d.expectSizes(map[string]sim.Size{"busy": roomy, "new": roomy}),
@@ -76,7 +76,7 @@ var poolScenarios = map[string]scenario{
 	}},
 	"pool-goes-and-returns": {defaultPolicy, func(w *world) error {
 		d := w.installDaemons("busy", "quiet")
-		d.rescue("busy")
+		d.rescueBusyPool()
 		w.LoseNode(w.Nodes()[0])
 		w.await("the pool has gone", func() bool { return d.recommendationOf("busy") == nil })
 		err := cmp.Or(d.expectSizes(map[string]sim.Size{"quiet": half}), expect(d.recommendationOf("quiet") != nil, "the other pool stays"))
@@ -158,12 +158,11 @@ type daemons struct {
 	programs map[string]sim.Program // by pool; by default content
 }
 
-func (w *world) addPoolNode(pool string, memory int64) *corev1.Node {
+func (w *world) addPoolNode(pool string, memory int64) {
 	node := w.NewNode(fmt.Sprint("node-", len(w.Nodes())), 16_000, memory)
 	node.Labels[poolLabel] = pool
 	w.create(node)
 	w.Narrate("the node %s joins the pool %s", node.Name, pool)
-	return node
 }
 
 // installDaemons adds a node for each name of a pool, and installs a DaemonSet.
@@ -213,7 +212,8 @@ func (d *daemons) recommendationOf(pool string) *tidemarkv1.Recommendation {
 	return response.GetRecommendation()
 }
 
-func (d *daemons) rescue(pool string) {
+func (d *daemons) rescueBusyPool() {
+	const pool = "busy"
 	d.Narrate("the pods in the pool %s come to need more memory", pool)
 	d.programs[pool] = hungry
 	d.await("the pool is rescued", func() bool { return d.isWell(d.set) && grantedTo(d.podsIn(pool)[0]).MemoryLimit >= hungry.Memory })

@@ -236,13 +236,13 @@ func TestSettingAndTheMemoryBesideItAddUp(t *testing.T) {
 		settings       settings
 		stated         string
 	}{
-		"untouched buffers":         {resident: 1500, want: 3776, settings: settings{fixed(1500)}},
-		"half of them touched":      {resident: 2524, want: 3776, settings: settings{fixed(1500)}},
+		"untouched buffers":         {resident: 1500, want: 3584, settings: settings{fixed(1500)}},
+		"half of them touched":      {resident: 2524, want: 3584, settings: settings{fixed(1500)}},
 		"all of them touched":       {resident: 3548, want: 4096, settings: settings{fixed(1500)}},
 		"little beside them":        {resident: 1500, want: 2560, settings: settings{fixed(100)}},
-		"more than it ever used":    {resident: 1500, want: 3776, settings: settings{fixed(7000)}},
-		"measured by the spec only": {resident: 1500, want: 3776, settings: settings{fixed(1500), {Bytes: 2 * gib, FromEngine: true}}},
-		"stated by a person":        {resident: 1500, want: 3776, settings: settings{{BesideBytes: 1500 * mib}}, stated: "2Gi"},
+		"more than it ever used":    {resident: 1500, want: 3584, settings: settings{fixed(7000)}},
+		"measured by the spec only": {resident: 1500, want: 3584, settings: settings{fixed(1500), {Bytes: 2 * gib, FromEngine: true}}},
+		"stated by a person":        {resident: 1500, want: 3584, settings: settings{{BesideBytes: 1500 * mib}}, stated: "2Gi"},
 		"beside a share":            {resident: 1500, want: 5056, settings: settings{{Bytes: 6 * gib, Mode: "follows", BesideBytes: 1000 * mib}}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -138,6 +138,16 @@ func TestRescueGivesARequestThatFollowsWhatWasUsedAtTheKill(t *testing.T) {
 	require.Equal(t, c.Current, c.decide().Target)
 }
 
+func TestOnlyReplicaOfADatabaseIsNotLeftToStartSmaller(t *testing.T) {
+	for replicas, awaits := range map[int64]bool{1: false, 3: true} {
+		c := newDatabase(8192, 1024, 0)
+		c.Current.Replicas, c.Changes[0].Size.Replicas = replicas, replicas
+		c.policy.Disruption, c.CanAwaitRelease = recommender.DisruptionNone, true
+		c.report(recommender.Setting{Bytes: 4 * gib, Mode: "follows", ReadAtStart: true})
+		require.Equal(t, awaits, c.decide().Target.MemoryBytes < 8*gib, replicas)
+	}
+}
+
 func TestUndoBringsBackALimitThatEqualsItsRequest(t *testing.T) {
 	c := newPlainService()
 	c.follow()

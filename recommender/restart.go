@@ -17,8 +17,19 @@ func (f *facts) settingNeedsRestart() bool {
 
 // memoryMayAwaitRelease reports whether the agent may leave less memory to new pods, while it changes CPU in place.
 func (f *facts) memoryMayAwaitRelease() bool {
-	h := f.history
-	return f.settingNeedsRestart() && h.CanAwaitRelease && !h.Pods.SlowCPUResize && !f.policy.relatesResources()
+	return f.settingNeedsRestart() && f.mayAwaitRelease() && !f.history.Pods.SlowCPUResize
+}
+
+// mayAwaitRelease reports whether a scale-down of memory may be left to new pods.
+func (f *facts) mayAwaitRelease() bool {
+	switch h := f.history; {
+	case f.policy.relatesResources():
+		return false // CPU that moves with memory would not wait for it.
+	case h.Pods.Stateful && h.Current.Replicas == 1:
+		return false // The only replica of a database would first try the size after a drain or a failure, with none to stand in.
+	default:
+		return h.CanAwaitRelease
+	}
 }
 
 // probeNeedsRestart reports whether a probe would lower a pod's limit into its page cache, which the kubelet refuses.
@@ -53,7 +64,7 @@ func (f *facts) restartRemedy() string {
 	switch {
 	case h.Asleep, allowed == DisruptionRestart, allowed != DisruptionNone && needed == DisruptionRolling:
 		return ""
-	case h.CanAwaitRelease && !f.policy.relatesResources(): // CPU that moves with memory would not wait for it.
+	case f.mayAwaitRelease():
 		return ""
 	case f.changesInPlace():
 		return "disruption: " + string(needed) + ", and a rule that does not change everything in place"

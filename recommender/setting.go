@@ -202,7 +202,7 @@ func fixedSetting(f *facts) []Floor {
 	need, capacity := max(s.Bytes, s.FloorBytes), h.capacity(size.Memory)
 	message := fmt.Sprintf("%s, and %s may need %s to keep that setting with its overhead", s.describe(), s.Engine, Amount(size.Memory, need))
 	kept, beside := need, h.peakBesideSetting()
-	if whenFull := times(1/fullMemory, s.Bytes+beside); beside > 0 && whenFull > need {
+	if whenFull := s.Bytes + beside; beside > 0 && whenFull > need {
 		kept, message = whenFull, fmt.Sprintf("%s, and %s has used %s beside that", s.describe(), s.Engine, GiB(beside))
 	}
 	floors := []Floor{{Resource: size.Memory, Amount: min(kept, h.Current.MemoryBytes), Cause: Reason{reason.EngineSetting, message}}}

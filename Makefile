@@ -15,13 +15,14 @@ UPLOT_VERSION         := 1.6.32
 
 # The releases, oldest first, and their commits. Every build opens the stored data of all of them. It keeps what the manual of the last
 # one shows, unless the changelog names the break.
-RELEASES     := 0.1.0 0.2.0 0.3.0 0.4.0 0.5.0 0.6.0
+RELEASES     := 0.1.0 0.2.0 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0
 COMMIT_0.1.0 := 41cfa5b
 COMMIT_0.2.0 := 86de13a
 COMMIT_0.3.0 := cb38abe
 COMMIT_0.4.0 := 0e2d16d
 COMMIT_0.5.0 := d9844cc1
 COMMIT_0.6.0 := 4f76a123
+COMMIT_0.7.0 := 0050a21e
 # The buf module with what KEDA calls, which is no part of the API.
 SCALER_PROTO := internal/relay/keda
 # Which packages `make test`, `make test-slow`, `make test-race`, `make fuzz` and `make lint` look at.

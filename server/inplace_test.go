@@ -95,7 +95,7 @@ func TestMemoryFollowsUsageUntilItsAgentIsGoneForGood(t *testing.T) {
 		l := newInPlaceLab(t)
 		l.watch(&tidemarkv1.WatchRecommendationsRequest{HeedsNeedsRestart: true, AppliesTemporaryCpu: true})
 		l.watch(&tidemarkv1.WatchRecommendationsRequest{ResizesInPlace: true, Coverage: &tidemarkv1.Coverage{}})
-		require.False(t, l.followsAfter(time.Hour), "with an agent of 0.6.0 and a dry run")
+		require.False(t, l.followsAfter(time.Hour), "with an agent that does not resize in place, and a dry run")
 
 		_, end := l.watch(inPlaceAgent)
 		r := l.after(time.Second)

@@ -45,7 +45,7 @@ func TestDataFlows(t *testing.T) {
 		"prometheus": testPrometheus, "examples": testExamples, "own secrets": testOwnSecrets,
 		"vpa and keda": testVPAAndKEDA, "selector": testSelector, "two agents": testTwoAgents,
 		"developer": testDeveloper, "sizings from prometheus": testSizingsFromPrometheus, "argo cd": testArgoCD,
-		"upgrade with a policy": upgradeDuringRescue("defaults: {mode: enforce}"), "upgrade without a policy": upgradeDuringRescue(""),
+		"upgrade during a rescue": testUpgradeDuringRescue,
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRelease(t)

@@ -37,49 +37,39 @@ func TestLastReleaseUpgradesWithItsValuesAndSecrets(t *testing.T) {
 	}
 }
 
-// upgradeDuringRescue returns a test that upgrades between two kills of one pod. The upgrade also turns TLS on. Without a policy it ends
-// enforcing, so the first raise has to stay, and no second one follows.
-func upgradeDuringRescue(policy string) func(*testing.T, *release, *workload) {
-	return func(t *testing.T, r *release, db *workload) {
-		r.installLastRelease("--set="+db.sourceValues, "--set=agent.namespaces={"+db.namespace+"},"+webhookValues(), "--set-literal=policy="+policy)
-		oldServer, oldAgent := r.start("tidemark"), r.start("tidemark-agent")
-		oldServer.await(db.service, "list")
-		before := db.pod(t)
-		// The container lives for a moment, so that the played kubelet lets its resizes take in place.
-		awaitRunningWith := func(need int64) {
-			db.kubelet.Need("db", need, 5*time.Second)
-			r.eventually(func(t *assert.CollectT) {
-				db.kubelet.Sync()
-				pod := db.pod(t)
-				require.Len(t, pod.Status.ContainerStatuses, 1)
-				running := pod.Status.ContainerStatuses[0].State.Running
-				require.NotNil(t, running)
-				assert.Greater(t, time.Since(running.StartedAt.Time), 7*time.Second)
-				assert.Greater(t, memoryLimit(pod), need)
-			})
-		}
-		awaitRunningWith(neededMemory)
-		db.awaitWebhook()
-
-		flags := []string{"--reset-then-reuse-values", webhookValues()}
-		if policy == "" {
-			flags = append(flags, "policy=null")
-		}
-		r.install(flags...)
-		oldServer.stop()
-		need := neededMemory
-		if policy != "" {
-			need = memoryLimit(db.pod(t)) + 1<<20
-		}
+// testUpgradeDuringRescue upgrades between two kills of one pod.
+func testUpgradeDuringRescue(t *testing.T, r *release, db *workload) {
+	r.installLastRelease("--set="+db.sourceValues, "--set=agent.namespaces={"+db.namespace+"},"+webhookValues(), "--set-literal=policy=defaults: {mode: enforce}")
+	oldServer, oldAgent := r.start("tidemark"), r.start("tidemark-agent")
+	oldServer.await(db.service, "list")
+	before := db.pod(t)
+	// The container lives for a moment, so that the played kubelet lets its resizes take in place.
+	awaitRunningWith := func(need int64) {
 		db.kubelet.Need("db", need, 5*time.Second)
-		db.kubelet.Sync()
-		server := r.start("tidemark")
-		r.start("tidemark-agent")
-		oldAgent.stop()
-		awaitRunningWith(need)
-		server.await("agent kubernetes", "status")
-		db.awaitWebhook()
-		assert.Equal(t, before.UID, db.pod(t).UID)
-		assert.Equal(t, "1", db.kubectl("get", "statefulset", "db", "-o=jsonpath={.metadata.generation}"), "the template is unchanged")
+		r.eventually(func(t *assert.CollectT) {
+			db.kubelet.Sync()
+			pod := db.pod(t)
+			require.Len(t, pod.Status.ContainerStatuses, 1)
+			running := pod.Status.ContainerStatuses[0].State.Running
+			require.NotNil(t, running)
+			assert.Greater(t, time.Since(running.StartedAt.Time), 7*time.Second)
+			assert.Greater(t, memoryLimit(pod), need)
+		})
 	}
+	awaitRunningWith(neededMemory)
+	db.awaitWebhook()
+
+	r.install("--reset-then-reuse-values", webhookValues())
+	oldServer.stop()
+	need := memoryLimit(db.pod(t)) + 1<<20
+	db.kubelet.Need("db", need, 5*time.Second)
+	db.kubelet.Sync()
+	server := r.start("tidemark")
+	r.start("tidemark-agent")
+	oldAgent.stop()
+	awaitRunningWith(need)
+	server.await("agent kubernetes", "status")
+	db.awaitWebhook()
+	assert.Equal(t, before.UID, db.pod(t).UID)
+	assert.Equal(t, "1", db.kubectl("get", "statefulset", "db", "-o=jsonpath={.metadata.generation}"), "the template is unchanged")
 }

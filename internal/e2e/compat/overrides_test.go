@@ -69,11 +69,7 @@ template: {metadata: {labels: {app: db}}, spec: {containers: [{name: main, image
 	requireSize(t, "4 4Gi 4Gi")
 
 	s.run(current, "release", service)
-	request := "576Mi"
-	if agent == current { // It says that it resizes in place, so the request follows the day's peak.
-		request = "512Mi"
-	}
-	awaitSize("550m "+request+" 4Gi", "550m +"+request)
+	awaitSize("550m 512Mi 4Gi", "550m +512Mi") // The agent says that it resizes in place, so the request follows the day's peak.
 	require.NotContains(t, s.run(current, "undo", service, "--reason", "too slow"), "No agent")
 	awaitSize("4 4Gi 4Gi", "4 +4Gi")
 	require.NoError(t, server.Signal(os.Kill))

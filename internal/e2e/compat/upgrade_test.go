@@ -41,7 +41,9 @@ func (s *site) dump() map[string]table {
 		switch name { // A running product replaces the rows of these tables.
 		case "service_recommendations":
 			columns = []string{"service"}
-		case "component_reports", "component_identities":
+		case "component_identities": // Migration 22 moves its rows into component_reports.
+			continue
+		case "component_reports":
 			columns = []string{"name"}
 		default:
 			columns = s.column("SELECT concat('`', name, '`') FROM system.columns WHERE database = 'tidemark' AND table = '" + name + "' AND default_kind IN ('', 'DEFAULT')")
@@ -85,7 +87,8 @@ func (s *site) fill(released build) (target string) {
 	if released.isAtLeast("0.3.0") {
 		s.addSignal("prod/limited", "memory_page_cache_bytes")
 		s.addSignal("prod/limited", "memory_eviction")
-		s.exec("INSERT INTO service_settings VALUES ('prod/limited', true, now(), 'redis', 'maxmemory', 1e8, 2e8, 1073741824, 'fixed', false, now())")
+		s.exec(`INSERT INTO service_settings (service, from_engine, since, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode)
+			VALUES ('prod/limited', true, now(), 'redis', 'maxmemory', 1e8, 2e8, 1073741824, 'fixed')`)
 		s.exec("INSERT INTO service_conflicts VALUES ('prod/limited', 'two sources report it', 'source eu', now())")
 		s.exec("INSERT INTO signal_discards VALUES ('prod/limited', now() - 7200, now() - 3600)")
 		s.exec("INSERT INTO tenant_totals VALUES ('prod', toStartOfHour(now() - 7200), 1000, 1e9, 500, 5e8, 600, 6e8, now())")
@@ -104,6 +107,12 @@ func (s *site) fill(released build) (target string) {
 			"nodes": [{"name": "node-0", "pool": "general", "capacity": `+resources+`, "allocatable": `+resources+`}],
 			"podGroups": [{"namespace": "prod", "workload": "StatefulSet/db", "nodes": [0],
 				"containers": [{"service": "prod/db", "cpuMillis": "1000", "memoryBytes": "1073741824"}]}]}`)
+	}
+	if released.isAtLeast("0.7.0") { // The server fills its new table by itself, so only the new columns are left.
+		s.exec(insertSize + "VALUES ('prod/released', 1000, 1073741824, 1, map('tidemark.dev/releases', 'v1,v2'), now())")
+		s.exec(`INSERT INTO service_settings (service, from_engine, since, engine_name, setting_name, bytes, beside_bytes, heap, base_bytes)
+			VALUES ('prod/released', true, now(), 'jvm', '-Xmx', 5e8, 1e8, true, 5e7)`)
+		s.await("prod/released", released, "list")
 	}
 	return s.recommendation(released, "get", "prod/db").GetTarget().String()
 }

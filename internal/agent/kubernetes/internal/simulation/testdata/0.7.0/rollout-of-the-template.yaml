@@ -1,0 +1,792 @@
+cluster:
+  cgroups:
+    uid-15:
+      CPULimit: 0
+      CPURequest: 500
+      MemoryLimit: 1342177280
+      MemoryRequest: 1342177280
+    uid-19:
+      CPULimit: 0
+      CPURequest: 500
+      MemoryLimit: 1342177280
+      MemoryRequest: 1342177280
+    uid-22:
+      CPULimit: 0
+      CPURequest: 500
+      MemoryLimit: 1342177280
+      MemoryRequest: 1342177280
+  objects:
+  - apiVersion: v1
+    kind: Pod
+    metadata:
+      annotations:
+        tidemark.dev/revision: "1767614400000000"
+      creationTimestamp: "2026-01-05T12:00:09Z"
+      generateName: db-
+      generation: 1
+      labels:
+        app: db
+        controller-revision-hash: 2b65a
+      managedFields:
+      - apiVersion: v1
+        fieldsType: FieldsV1
+        fieldsV1:
+          f:metadata:
+            f:ownerReferences: {}
+        manager: kube-controller-manager
+        operation: Update
+        time: "1970-01-01T00:00:01Z"
+      name: db-0
+      namespace: shop
+      ownerReferences:
+      - apiVersion: apps/v1
+        blockOwnerDeletion: true
+        controller: true
+        kind: StatefulSet
+        name: db
+        uid: uid-3
+      resourceVersion: "44"
+      uid: uid-22
+    spec:
+      containers:
+      - image: image:1
+        name: app
+        resources:
+          limits:
+            memory: 1280Mi
+          requests:
+            cpu: 500m
+            memory: 1280Mi
+      nodeName: node-0
+      volumes:
+      - name: data
+        persistentVolumeClaim:
+          claimName: data-db-0
+    status:
+      conditions:
+      - lastProbeTime: null
+        lastTransitionTime: "2026-01-05T12:00:09Z"
+        status: "True"
+        type: PodScheduled
+      - lastProbeTime: null
+        lastTransitionTime: "2026-01-05T12:00:09Z"
+        status: "False"
+        type: Ready
+      containerStatuses:
+      - allocatedResources:
+          cpu: 500m
+          memory: 1280Mi
+        containerID: containerd://run23
+        image: ""
+        imageID: ""
+        lastState: {}
+        name: app
+        ready: false
+        resources:
+          limits:
+            memory: 1280Mi
+          requests:
+            cpu: 500m
+            memory: 1280Mi
+        restartCount: 0
+        state:
+          running:
+            startedAt: "2026-01-05T12:00:09Z"
+      observedGeneration: 1
+      phase: Running
+      qosClass: Burstable
+      startTime: "2026-01-05T12:00:09Z"
+  - apiVersion: v1
+    kind: Pod
+    metadata:
+      annotations:
+        tidemark.dev/revision: "1767614400000000"
+      creationTimestamp: "2026-01-05T12:00:03Z"
+      generateName: db-
+      generation: 1
+      labels:
+        app: db
+        controller-revision-hash: 2b65a
+      managedFields:
+      - apiVersion: v1
+        fieldsType: FieldsV1
+        fieldsV1:
+          f:metadata:
+            f:ownerReferences: {}
+        manager: kube-controller-manager
+        operation: Update
+        time: "1970-01-01T00:00:01Z"
+      name: db-1
+      namespace: shop
+      ownerReferences:
+      - apiVersion: apps/v1
+        blockOwnerDeletion: true
+        controller: true
+        kind: StatefulSet
+        name: db
+        uid: uid-3
+      resourceVersion: "30"
+      uid: uid-15
+    spec:
+      containers:
+      - image: image:1
+        name: app
+        resources:
+          limits:
+            memory: 1280Mi
+          requests:
+            cpu: 500m
+            memory: 1280Mi
+      nodeName: node-0
+      volumes:
+      - name: data
+        persistentVolumeClaim:
+          claimName: data-db-1
+    status:
+      conditions:
+      - lastProbeTime: null
+        lastTransitionTime: "2026-01-05T12:00:03Z"
+        status: "True"
+        type: PodScheduled
+      - lastProbeTime: null
+        lastTransitionTime: "2026-01-05T12:00:05Z"
+        status: "True"
+        type: Ready
+      containerStatuses:
+      - allocatedResources:
+          cpu: 500m
+          memory: 1280Mi
+        containerID: containerd://run17
+        image: ""
+        imageID: ""
+        lastState: {}
+        name: app
+        ready: true
+        resources:
+          limits:
+            memory: 1280Mi
+          requests:
+            cpu: 500m
+            memory: 1280Mi
+        restartCount: 0
+        state:
+          running:
+            startedAt: "2026-01-05T12:00:03Z"
+      observedGeneration: 1
+      phase: Running
+      qosClass: Burstable
+      startTime: "2026-01-05T12:00:03Z"
+  - apiVersion: v1
+    kind: Pod
+    metadata:
+      annotations:
+        tidemark.dev/revision: "1767614400000000"
+      creationTimestamp: "2026-01-05T12:00:05Z"
+      generateName: db-
+      generation: 1
+      labels:
+        app: db
+        controller-revision-hash: 2b65a
+      managedFields:
+      - apiVersion: v1
+        fieldsType: FieldsV1
+        fieldsV1:
+          f:metadata:
+            f:ownerReferences: {}
+        manager: kube-controller-manager
+        operation: Update
+        time: "1970-01-01T00:00:01Z"
+      name: db-2
+      namespace: shop
+      ownerReferences:
+      - apiVersion: apps/v1
+        blockOwnerDeletion: true
+        controller: true
+        kind: StatefulSet
+        name: db
+        uid: uid-3
+      resourceVersion: "38"
+      uid: uid-19
+    spec:
+      containers:
+      - image: image:1
+        name: app
+        resources:
+          limits:
+            memory: 1280Mi
+          requests:
+            cpu: 500m
+            memory: 1280Mi
+      nodeName: node-0
+      volumes:
+      - name: data
+        persistentVolumeClaim:
+          claimName: data-db-2
+    status:
+      conditions:
+      - lastProbeTime: null
+        lastTransitionTime: "2026-01-05T12:00:05Z"
+        status: "True"
+        type: PodScheduled
+      - lastProbeTime: null
+        lastTransitionTime: "2026-01-05T12:00:07Z"
+        status: "True"
+        type: Ready
+      containerStatuses:
+      - allocatedResources:
+          cpu: 500m
+          memory: 1280Mi
+        containerID: containerd://run21
+        image: ""
+        imageID: ""
+        lastState: {}
+        name: app
+        ready: true
+        resources:
+          limits:
+            memory: 1280Mi
+          requests:
+            cpu: 500m
+            memory: 1280Mi
+        restartCount: 0
+        state:
+          running:
+            startedAt: "2026-01-05T12:00:05Z"
+      observedGeneration: 1
+      phase: Running
+      qosClass: Burstable
+      startTime: "2026-01-05T12:00:05Z"
+  - apiVersion: v1
+    kind: Node
+    metadata:
+      creationTimestamp: "2026-01-05T12:00:00Z"
+      generation: 1
+      labels:
+        kubernetes.io/hostname: node-0
+        topology.kubernetes.io/zone: a
+      name: node-0
+      resourceVersion: "1"
+      uid: uid-1
+    spec: {}
+    status:
+      addresses:
+      - address: node-0
+        type: Hostname
+      allocatable:
+        cpu: "16"
+        memory: 16Gi
+        pods: "110"
+      daemonEndpoints:
+        kubeletEndpoint:
+          Port: 10250
+      nodeInfo:
+        architecture: ""
+        bootID: ""
+        containerRuntimeVersion: ""
+        kernelVersion: ""
+        kubeProxyVersion: ""
+        kubeletVersion: v1.34.3
+        machineID: ""
+        operatingSystem: ""
+        osImage: ""
+        systemUUID: ""
+  - apiVersion: v1
+    kind: Namespace
+    metadata:
+      creationTimestamp: "2026-01-05T12:00:00Z"
+      generation: 1
+      name: shop
+      resourceVersion: "2"
+      uid: uid-2
+    spec: {}
+    status: {}
+  - apiVersion: v1
+    kind: PersistentVolume
+    metadata:
+      creationTimestamp: "2026-01-05T12:00:03Z"
+      generation: 1
+      name: pvc-uid-14
+      resourceVersion: "26"
+      uid: uid-16
+    spec: {}
+    status: {}
+  - apiVersion: v1
+    kind: PersistentVolume
+    metadata:
+      creationTimestamp: "2026-01-05T12:00:05Z"
+      generation: 1
+      name: pvc-uid-18
+      resourceVersion: "34"
+      uid: uid-20
+    spec: {}
+    status: {}
+  - apiVersion: v1
+    kind: PersistentVolume
+    metadata:
+      creationTimestamp: "2026-01-05T12:00:01Z"
+      generation: 1
+      name: pvc-uid-4
+      resourceVersion: "7"
+      uid: uid-6
+    spec: {}
+    status: {}
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      creationTimestamp: "2026-01-05T12:00:01Z"
+      generation: 1
+      name: data-db-0
+      namespace: shop
+      resourceVersion: "8"
+      uid: uid-4
+    spec:
+      resources: {}
+      storageClassName: network
+      volumeName: pvc-uid-4
+    status: {}
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      creationTimestamp: "2026-01-05T12:00:03Z"
+      generation: 1
+      name: data-db-1
+      namespace: shop
+      resourceVersion: "27"
+      uid: uid-14
+    spec:
+      resources: {}
+      storageClassName: network
+      volumeName: pvc-uid-14
+    status: {}
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      creationTimestamp: "2026-01-05T12:00:05Z"
+      generation: 1
+      name: data-db-2
+      namespace: shop
+      resourceVersion: "35"
+      uid: uid-18
+    spec:
+      resources: {}
+      storageClassName: network
+      volumeName: pvc-uid-18
+    status: {}
+  - apiVersion: apps/v1
+    kind: StatefulSet
+    metadata:
+      annotations:
+        size.tidemark.dev/app: '{"goal":{"size":{"limits":{"memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"revision":1767614400000000},"size":{"limits":{"memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"template":{"limits":{"memory":"1280Mi"},"requests":{"cpu":"500m","memory":"1280Mi"}},"time":"2026-01-05T12:00:02Z","previous":{"limits":{"memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"rollback":{"resources":{"limits":{"memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}}},"main":true,"earlier":[{"limits":{"memory":"1280Mi"},"requests":{"memory":"1280Mi"}}]}'
+        tidemark.dev/template-size: 500m CPU, 1342177280 bytes
+        time.tidemark.dev/template-size: "2026-01-05T12:00:02Z"
+      creationTimestamp: "2026-01-05T12:00:00Z"
+      generation: 2
+      managedFields:
+      - apiVersion: apps/v1
+        fieldsType: FieldsV1
+        fieldsV1:
+          f:metadata:
+            f:annotations:
+              f:tidemark.dev/template-size: {}
+              f:time.tidemark.dev/template-size: {}
+          f:spec:
+            f:template:
+              f:metadata:
+                f:annotations:
+                  f:tidemark.dev/revision: {}
+              f:spec:
+                f:containers:
+                  k:{"name":"app"}:
+                    .: {}
+                    f:name: {}
+                    f:resources:
+                      f:limits:
+                        f:memory: {}
+                      f:requests:
+                        f:cpu: {}
+                        f:memory: {}
+        manager: tidemark-agent
+        operation: Apply
+        time: "2026-01-05T12:00:02Z"
+      - apiVersion: apps/v1
+        fieldsType: FieldsV1
+        fieldsV1:
+          f:spec:
+            f:podManagementPolicy: {}
+            f:replicas: {}
+            f:selector: {}
+            f:template:
+              f:metadata:
+                f:labels:
+                  .: {}
+                  f:app: {}
+              f:spec:
+                f:containers:
+                  k:{"name":"app"}:
+                    .: {}
+                    f:image: {}
+                    f:name: {}
+                    f:resources:
+                      .: {}
+                      f:limits: {}
+                      f:requests:
+                        .: {}
+                        f:cpu: {}
+            f:updateStrategy:
+              f:type: {}
+            f:volumeClaimTemplates: {}
+        manager: kubectl
+        operation: Update
+        time: "2026-01-05T12:00:00Z"
+      - apiVersion: apps/v1
+        fieldsType: FieldsV1
+        fieldsV1:
+          f:metadata:
+            f:annotations:
+              .: {}
+              f:size.tidemark.dev/app: {}
+        manager: tidemark-agent-notes
+        operation: Update
+        time: "2026-01-05T12:00:02Z"
+      name: db
+      namespace: shop
+      resourceVersion: "42"
+      uid: uid-3
+    spec:
+      podManagementPolicy: OrderedReady
+      replicas: 3
+      selector:
+        matchLabels:
+          app: db
+      serviceName: ""
+      template:
+        metadata:
+          annotations:
+            tidemark.dev/revision: "1767614400000000"
+          labels:
+            app: db
+        spec:
+          containers:
+          - image: image:1
+            name: app
+            resources:
+              limits:
+                memory: 1280Mi
+              requests:
+                cpu: 500m
+                memory: 1280Mi
+      updateStrategy:
+        type: RollingUpdate
+      volumeClaimTemplates:
+      - metadata:
+          name: data
+        spec:
+          resources: {}
+          storageClassName: network
+        status: {}
+    status:
+      availableReplicas: 0
+      currentRevision: 944b1
+      observedGeneration: 2
+      readyReplicas: 2
+      replicas: 3
+      updateRevision: 2b65a
+      updatedReplicas: 3
+  programs:
+  - Pattern: shop/db-*/app
+    Program:
+      CPU: 100
+      Lasts: 0
+      Memory: 629145600
+      Starts: 2000000000
+  serial: 23
+  time: "2026-01-05T12:00:09Z"
+  version: 44
+hasPast: false
+newPod:
+  app:
+    CPULimit: 0
+    CPURequest: 500
+    MemoryLimit: 1342177280
+    MemoryRequest: 1342177280
+recommendations:
+- adjustments:
+  - cause: POLICY_SIZE
+    resource: memory
+  causes:
+  - reason:
+      code: POLICY_SIZE
+      message: the policy gives at least 1280Mi
+    resource: memory
+  current:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 3
+  currentLimits:
+    memoryBytes: "1073741824"
+  disruption: DISRUPTION_ROLLING
+  evaluateTime: "2026-01-05T12:00:00Z"
+  labels:
+    kind: statefulset
+  modes:
+    cpu: MODE_ENFORCE
+    memory: MODE_ENFORCE
+  need:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 3
+  policy: default
+  policyDisruption: DISRUPTION_ROLLING
+  reasons:
+  - code: NO_DATA
+    message: its typical CPU usage is not known yet
+  - code: NO_DATA
+    message: no memory usage data in the last 8 days
+  - code: POLICY_SIZE
+    message: no memory usage data in the last 8 days; the policy gives at least 1.25
+      GiB
+  recommended:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 3
+  recommendedLimits:
+    memoryBytes: "1342177280"
+  revision: "1767614400000000"
+  scalingReport:
+    agent: simulated
+    message: 'StatefulSet shop/db: its controller has not seen its latest change'
+    outcome: SCALING_OUTCOME_DEFERRED
+    reportTime: "2026-01-05T12:00:02Z"
+    revision: "1767614400000000"
+  service: shop/db
+  sizesReplicas: false
+  state: RECOMMENDATION_STATE_OK
+  summary:
+    code: POLICY_SIZE
+    sentence: Raising memory from 1Gi to 1280Mi, because the policy gives at least
+      1280Mi.
+    state: Resizing
+  target:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 3
+  targetLimits:
+    memoryBytes: "1342177280"
+  triggers:
+  - TRIGGER_PERIODIC
+  workload:
+    container: app
+    kind: StatefulSet
+    name: db
+    namespace: shop
+    uid: uid-3
+- adjustments:
+  - cause: POLICY_SIZE
+    resource: memory
+  causes:
+  - reason:
+      code: POLICY_SIZE
+      message: the policy gives at least 1280Mi
+    resource: memory
+  current:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 3
+  currentLimits:
+    memoryBytes: "1073741824"
+  disruption: DISRUPTION_ROLLING
+  evaluateTime: "2026-01-05T12:00:02.250Z"
+  labels:
+    kind: statefulset
+    tidemark.dev/releases: 944b1
+  modes:
+    cpu: MODE_ENFORCE
+    memory: MODE_ENFORCE
+  need:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 3
+  policy: default
+  policyDisruption: DISRUPTION_ROLLING
+  reasons:
+  - code: NO_DATA
+    message: its typical CPU usage is not known yet
+  - code: NO_DATA
+    message: no memory usage data in the last 8 days
+  - code: POLICY_SIZE
+    message: no memory usage data in the last 8 days; the policy gives at least 1.25
+      GiB
+  recommended:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 3
+  recommendedLimits:
+    memoryBytes: "1342177280"
+  revision: "1767614402250000"
+  scalingReport:
+    agent: simulated
+    message: 'StatefulSet shop/db: its controller has not seen its latest change'
+    outcome: SCALING_OUTCOME_DEFERRED
+    reportTime: "2026-01-05T12:00:02Z"
+    revision: "1767614400000000"
+  service: shop/db
+  sizesReplicas: false
+  state: RECOMMENDATION_STATE_OK
+  summary:
+    code: POLICY_SIZE
+    sentence: Raising memory from 1Gi to 1280Mi, because the policy gives at least
+      1280Mi.
+    state: Resizing
+  target:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 3
+  targetLimits:
+    memoryBytes: "1342177280"
+  triggers:
+  - TRIGGER_PERIODIC
+  workload:
+    container: app
+    kind: StatefulSet
+    name: db
+    namespace: shop
+    uid: uid-3
+- adjustments:
+  - cause: POLICY_SIZE
+    resource: memory
+  causes:
+  - reason:
+      code: POLICY_SIZE
+      message: the policy gives at least 1280Mi
+    resource: memory
+  current:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 3
+  currentLimits:
+    memoryBytes: "1073741824"
+  disruption: DISRUPTION_ROLLING
+  evaluateTime: "2026-01-05T12:00:03.250Z"
+  labels:
+    kind: statefulset
+    tidemark.dev/releases: 944b1,2b65a
+  modes:
+    cpu: MODE_ENFORCE
+    memory: MODE_ENFORCE
+  need:
+    cpuMillis: 500
+    memoryBytes: "1073741824"
+    replicas: 3
+  policy: default
+  policyDisruption: DISRUPTION_ROLLING
+  reasons:
+  - code: NO_DATA
+    message: its typical CPU usage is not known yet
+  - code: NO_DATA
+    message: no memory usage data in the last 8 days
+  - code: POLICY_SIZE
+    message: no memory usage data in the last 8 days; the policy gives at least 1.25
+      GiB
+  recommended:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 3
+  recommendedLimits:
+    memoryBytes: "1342177280"
+  revision: "1767614403250000"
+  scalingReport:
+    agent: simulated
+    message: 'StatefulSet shop/db: its pods are being replaced: 1 of 3 are new, and
+      1 are ready'
+    outcome: SCALING_OUTCOME_DEFERRED
+    reportTime: "2026-01-05T12:00:04Z"
+    revision: "1767614403250000"
+  service: shop/db
+  sizesReplicas: false
+  state: RECOMMENDATION_STATE_OK
+  summary:
+    code: POLICY_SIZE
+    sentence: Raising memory from 1Gi to 1280Mi, because the policy gives at least
+      1280Mi.
+    state: Resizing
+  target:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 3
+  targetLimits:
+    memoryBytes: "1342177280"
+  triggers:
+  - TRIGGER_PERIODIC
+  workload:
+    container: app
+    kind: StatefulSet
+    name: db
+    namespace: shop
+    uid: uid-3
+- current:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 3
+  currentLimits:
+    memoryBytes: "1342177280"
+  disruption: DISRUPTION_ROLLING
+  evaluateTime: "2026-01-05T12:00:07.250Z"
+  labels:
+    kind: statefulset
+    tidemark.dev/releases: 944b1,2b65a
+  lastChange:
+    changeTime: "2026-01-05T12:00:05Z"
+    code: POLICY_SIZE
+    sentence: Raised memory from 1Gi to 1280Mi, because the policy gives at least
+      1280Mi.
+  modes:
+    cpu: MODE_ENFORCE
+    memory: MODE_ENFORCE
+  need:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 3
+  policy: default
+  policyDisruption: DISRUPTION_ROLLING
+  reasons:
+  - code: NO_DATA
+    message: its typical CPU usage is not known yet
+  - code: NO_DATA
+    message: no memory usage data in the last 8 days
+  recommended:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 3
+  recommendedLimits:
+    memoryBytes: "1342177280"
+  revision: "1767614407250000"
+  scalingReport:
+    agent: simulated
+    message: 'StatefulSet shop/db: its pods are being replaced: 1 of 3 are new, and
+      1 are ready'
+    outcome: SCALING_OUTCOME_DEFERRED
+    reportTime: "2026-01-05T12:00:04Z"
+    revision: "1767614403250000"
+  service: shop/db
+  sizesReplicas: false
+  state: RECOMMENDATION_STATE_NO_DATA
+  summary:
+    code: POLICY_SIZE
+    sentence: Raised memory from 1Gi to 1280Mi, because the policy gives at least
+      1280Mi.
+    state: Sized
+  target:
+    cpuMillis: 500
+    memoryBytes: "1342177280"
+    replicas: 3
+  targetLimits:
+    memoryBytes: "1342177280"
+  triggers:
+  - TRIGGER_PERIODIC
+  workload:
+    container: app
+    kind: StatefulSet
+    name: db
+    namespace: shop
+    uid: uid-3
+signals: null

@@ -47,12 +47,6 @@ func (db *DB) dialPool(ctx context.Context, _ int, shared *chgo.Options, dial ch
 	return result, err
 }
 
-// hiddenDeadline is a context that ends on time but does not say when. clickhouse-go turns a deadline into the setting
-// max_execution_time, which users with readonly = 1 may not change.
-type hiddenDeadline struct{ context.Context }
-
-func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
-
 // scan runs a SELECT. For each row it fills the destinations and calls read.
 func (db *DB) scan(ctx context.Context, query string, read func(), destinations ...any) error {
 	return db.call(ctx, func(ctx context.Context, l *layout) error {
@@ -77,7 +71,7 @@ func (db *DB) scanRows(ctx context.Context, settings chgo.Settings, query string
 }
 
 func withSettings(ctx context.Context, settings chgo.Settings) context.Context {
-	return hiddenDeadline{chgo.Context(ctx, chgo.WithSettings(settings))}
+	return chgo.Context(ctx, chgo.WithSettings(settings))
 }
 
 // scanOne runs a SELECT that returns one row.

@@ -100,7 +100,7 @@ func (db *DB) syncTable(ctx context.Context, table string) error {
 	sql := "SYSTEM SYNC REPLICA " + db.table(table) + " LIGHTWEIGHT"
 	err := db.pool.Exec(withSettings(ctx, chgo.Settings{"receive_timeout": int(syncTimeout.Seconds())}), sql)
 	if hasCode(err, proto.ErrSettingConstraintViolation) {
-		return db.pool.Exec(hiddenDeadline{ctx}, sql)
+		return db.pool.Exec(ctx, sql)
 	}
 	return err
 }

@@ -88,7 +88,7 @@ func (s *Session) Run(ctx context.Context, statement Statement, encoding Encodin
 			return err
 		}
 		s.setup = append(s.setup, statement.Text)
-		return s.explain(s.conn.Exec(hiddenDeadline{ctx}, statement.Text))
+		return s.explain(s.conn.Exec(ctx, statement.Text))
 	}
 	return s.query(ctx, statement.Text, func(rows driver.Rows) error {
 		var columns []Column
@@ -115,7 +115,7 @@ func (s *Session) query(ctx context.Context, sql string, read func(driver.Rows) 
 	if err := s.restore(ctx); err != nil {
 		return err
 	}
-	rows, err := s.conn.Query(hiddenDeadline{ctx}, sql)
+	rows, err := s.conn.Query(ctx, sql)
 	if isEmptyResult(err) {
 		return nil
 	}
@@ -143,7 +143,7 @@ func (s *Session) restore(ctx context.Context) error {
 		return nil
 	}
 	for _, sql := range s.setup {
-		if err := s.conn.Exec(hiddenDeadline{ctx}, sql); err != nil {
+		if err := s.conn.Exec(ctx, sql); err != nil {
 			return s.explain(err)
 		}
 	}

@@ -163,9 +163,6 @@ func LacksReplicas(r *tidemarkv1.Recommendation) bool {
 	return time.UnixMicro(r.GetRevision()).Sub(report.GetReportTime().AsTime()) < followUpLifetime
 }
 
-// NotStartedPrefix begins the messages of some stored reports. It says the same as their field not_started, which the oldest lack.
-const NotStartedPrefix = "not started: "
-
 // overruledMessage begins the message of a report that the server has overruled.
 const overruledMessage = "the agent has applied the size, but a replica has been OOM-killed with the memory that it still has"
 

@@ -155,7 +155,6 @@ func whyNotApplied(r *tidemarkv1.Recommendation, direction int) *tidemarkv1.Reas
 // agentSays quotes the latest report. The Kubernetes agent begins that with the workload, which the reader knows.
 func agentSays(r *tidemarkv1.Recommendation, code string) *tidemarkv1.Reason {
 	w, message := r.GetWorkload(), model.AsReported(r.GetScalingReport()).GetMessage()
-	message = strings.TrimPrefix(message, model.NotStartedPrefix)
 	message, isFromKubernetes := strings.CutPrefix(message, fmt.Sprintf("%s %s/%s: ", w.GetKind(), w.GetNamespace(), w.GetName()))
 	if code == reason.Constrained { // Details and remedies follow the constraint, and run to several lines on a full node.
 		message, _, _ = strings.Cut(message, "; ")

@@ -148,7 +148,7 @@ func TestSummary(t *testing.T) {
 		}, "Blocked: Needs more memory because it was OOM-killed at 1Gi, but another workload has the same name: " +
 			"rename one, or give one the annotation tidemark.dev/opt-out."},
 		"a scale-down that waits blocks no rescue": {func(r *tidemarkv1.Recommendation) {
-			r.ScalingReport = &tidemarkv1.ScalingReport{Revision: r.GetRevision(), NotStarted: true, Message: "not started: a pod is being resized"}
+			r.ScalingReport = &tidemarkv1.ScalingReport{Revision: r.GetRevision(), NotStarted: true, Message: "a pod is being resized"}
 		}, "Resizing: Raising memory from 1Gi to 2Gi, because it was OOM-killed at 1Gi."},
 		"nor does a failure": {func(r *tidemarkv1.Recommendation) {
 			r.State, r.Reasons = tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED, []*tidemarkv1.Reason{because(reason.EvaluationFailed, "bank/vault")}

@@ -13,6 +13,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// notStartedPrefix begins the messages of some stored reports. It says the same as their field not_started, which those from before data
+// format 21 may lack.
+const notStartedPrefix = "not started: "
+
 // Complete fills in the fields that a stored answer lacks, so that no other code has to expect their absence. It reports whether any
 // were missing. The sizes, the reasons and the revision stay as they are, so agents have nothing new to apply.
 //
@@ -31,11 +35,14 @@ func Complete(r *tidemarkv1.Recommendation) bool {
 			r.Adjustments = adjustmentsByReasons(r)
 		}
 		r.Causes = causesByReasons(r)
-		if report := r.GetScalingReport(); strings.HasPrefix(report.GetMessage(), model.NotStartedPrefix) {
-			report.NotStarted = true
-		}
 	}
-	if !lacksFields && r.GetSummary() != nil {
+	report := r.GetScalingReport()
+	message, hasPrefix := strings.CutPrefix(report.GetMessage(), notStartedPrefix)
+	hasOldReport := hasPrefix && (lacksFields || report.GetNotStarted())
+	if hasOldReport {
+		report.NotStarted, report.Message = true, message
+	}
+	if !lacksFields && !hasOldReport && r.GetSummary() != nil {
 		return false
 	}
 	r.Summary = sentence.Summarize(r)

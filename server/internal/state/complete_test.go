@@ -101,6 +101,16 @@ func TestStoredReportSaysInWordsThatAScaleDownHasNotStarted(t *testing.T) {
 	}
 }
 
+func TestStoredReportDoesNotRepeatInWordsThatItHasNotStarted(t *testing.T) {
+	const report = ` scaling_report { revision: 7 outcome: SCALING_OUTCOME_DEFERRED message: "not started: a pod is not ready" `
+	for _, fields := range []string{report + "}", report + "not_started: true } modes {} summary {}"} {
+		_, served := load(t, parse(t, `recommended { cpu_millis: 500 } target { cpu_millis: 500 memory_bytes: 1073741824 replicas: 2 }`+fields))
+		require.True(t, served.GetScalingReport().GetNotStarted(), fields)
+		require.Equal(t, "a pod is not ready", served.GetScalingReport().GetMessage(), fields)
+		require.NotContains(t, prototext.Format(served.GetSummary()), "not started", fields)
+	}
+}
+
 func TestCompletedAnswerGetsANewRevisionOnlyToStoreItsAdjustments(t *testing.T) {
 	for stored, isSaved := range map[string]bool{
 		storedSteady: false,

@@ -2,7 +2,7 @@
 // webhook, a program, or Kubernetes.
 //
 // It applies only the target of a recommendation. If a policy only observes, the target is the current size, so the agent does
-// nothing.
+// nothing. An applied target counts for every revision that has it, until the server has seen the service with another size.
 package agent
 
 import (
@@ -86,9 +86,10 @@ type Agent struct {
 	controller Controller // nil if the actuator is not one
 	relay      Relay      // likewise
 	replica    Replica    // likewise
-	updating   sync.Mutex // keeps a recheck from overtaking a newer recommendation
+	updating   sync.Mutex // held while a recommendation is taken in, and while an attempt ends
 	attempts   *prometheus.CounterVec
 	reports    *reports
+	applied    *appliedTargets
 	remainders *remainders // nil in a dry run
 	sizes      *sizes
 	paused     atomic.Bool               // by TogglePause
@@ -103,11 +104,13 @@ type Agent struct {
 type service struct {
 	recommendation *tidemarkv1.Recommendation // the newest; nil when there is nothing left to do
 	surge          *tidemarkv1.Recommendation // the part of it that goes first; see surgeOf
+	appliedSurge   *tidemarkv1.Recommendation // that part, once it is applied
 	queue          queue                      // where it waits; its entries in other queues are stale
 	busy           bool                       // an attempt is under way, perhaps with an older recommendation
 	tried          bool                       // with the newest recommendation
 	failing        bool                       // its last attempt failed or was refused
 	isHurried      bool                       // Hurry was called since its last attempt began
+	isConfirmed    bool                       // the server has seen it with its target; see confirmsChange
 	reported       *tidemarkv1.ReportScalingRequest
 	reportTime     time.Time
 }
@@ -119,6 +122,7 @@ func New(config Config) *Agent {
 		Config:   config,
 		backoff:  workqueue.NewTypedItemExponentialFailureRateLimiter[string](minRetry, maxRetry),
 		reports:  newReports(config.Client, config.Logger),
+		applied:  &appliedTargets{services: map[string]appliedTarget{}},
 		services: make(map[string]*service),
 	}
 	// Changes are evenly spaced, so that a scale-up never waits for the next minute. OOM kills come in bursts.
@@ -142,7 +146,7 @@ func New(config Config) *Agent {
 	} else {
 		a.remainders = &remainders{reports: a.reports, agent: config.Name, isActing: a.isActing, services: map[string]*remainder{}}
 	}
-	a.sizes = newSizes(sizer, config.Name, a.reports, config.Logger)
+	a.sizes = newSizes(sizer, config.Name, a.reports, a.applied, config.Logger)
 	return a
 }
 
@@ -253,12 +257,17 @@ func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 	if a.controller != nil && !a.controller.Observe(name, r) {
 		r = nil
 	}
-	if a.wantsChange(r) {
+	report, isApplied := a.applied.observe(name, r)
+	if report != nil && !a.DryRun && a.isActing() {
+		a.reports.add(report)
+	}
+	if !isApplied && a.wantsChange(r) {
 		a.sizes.watch(name, nil)
 		a.remainders.observe(name, r)
 	} else {
 		a.sizes.watch(name, r)
 		if a.confirmsChange(r) {
+			a.setConfirmed(name)
 			return
 		}
 		a.remainders.observe(name, r)
@@ -270,7 +279,12 @@ func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 		s = &service{}
 		a.services[name] = s
 	}
-	s.recommendation, s.surge, s.tried, s.reported = r, surgeOf(r), false, nil
+	s.recommendation, s.surge, s.tried, s.isConfirmed, s.reported = r, surgeOf(r), false, false, nil
+	if sameChange(s.appliedSurge, s.surge) {
+		s.surge = nil
+	} else {
+		s.appliedSurge = nil
+	}
 	s.queue = a.firstQueue(s)
 	queue := s.queue
 	if r == nil && !s.busy {
@@ -300,6 +314,13 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 		return false
 	}
 	return !model.Differs(r.GetCurrent(), begun.GetTarget()) && model.SameGroupTargets(r, begun)
+}
+
+// setConfirmed records that confirmsChange holds for a service. a.updating must be held, so that its attempt cannot end meanwhile.
+func (a *Agent) setConfirmed(name string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.services[name].isConfirmed = true
 }
 
 // wantsChange reports whether a service has to get another size, and has not got it already.
@@ -422,7 +443,7 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 		limits = part.GetTargetLimits() // The server would assume that they have kept their ratio.
 	}
 	if part != r {
-		err = a.afterSurge(r, err)
+		err = a.afterSurge(r, part, err)
 	}
 	report, retryAfter := explain(err)
 	report.Service, report.Revision, report.Agent = r.GetService(), r.GetRevision(), a.Name
@@ -432,6 +453,12 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 	isRefusedForGood := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && retryAfter == 0
 	final := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED || isRefusedForGood
 
+	// No recommendation may arrive between the end of the attempt and its report. It would either be applied again, or have its own
+	// report replaced by this one.
+	a.updating.Lock()
+	if outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
+		r, report = a.recordApplied(r, report)
+	}
 	next, isNews, isCurrent := a.finish(r, from, report, final)
 	if isNews {
 		a.log(ctx, r, report)
@@ -439,6 +466,7 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 			a.reports.add(report)
 		}
 	}
+	a.updating.Unlock()
 	if !isOnlyTemporary(r) { // Temporary CPU starts no cool-down.
 		a.remainders.record(r.GetService(), err)
 	}
@@ -463,6 +491,25 @@ func (a *Agent) callActuator(ctx context.Context, r *tidemarkv1.Recommendation) 
 	}
 	size, err := a.Actuator.Apply(ctx, r)
 	return size, nil, err
+}
+
+// recordApplied returns the newest recommendation that a successful attempt has applied, and the report for that one. The target is
+// remembered for as long as the server asks for it. a.updating must be held.
+func (a *Agent) recordApplied(
+	r *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest,
+) (*tidemarkv1.Recommendation, *tidemarkv1.ReportScalingRequest) {
+	a.mu.Lock()
+	s := a.services[r.GetService()]
+	newest, isConfirmed := s.recommendation, s.isConfirmed
+	a.mu.Unlock()
+	if !countsFor(newest, r, report) {
+		return r, report
+	}
+	report = reportFor(newest, report)
+	if !isConfirmed {
+		a.applied.record(newest, report)
+	}
+	return newest, report
 }
 
 // finish ends an attempt, and returns the queue for the next one, or nil. The outcome is news unless the previous attempt had the

@@ -448,7 +448,7 @@ func TestEveryServiceEndsWithItsTarget(t *testing.T) {
 				w.mu.Lock()
 				defer w.mu.Unlock()
 				for service, want := range newest {
-					isApplied := proto.Equal(want, w.sizes[service])
+					isApplied := proto.Equal(want.GetTarget(), w.sizes[service].GetTarget()) // perhaps with an earlier revision
 					require.Equal(t, want.Target != want.Current, isApplied, "%s: got %v, want %v", service, w.sizes[service], want)
 				}
 			})

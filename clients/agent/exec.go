@@ -100,7 +100,7 @@ func targetVariables(r *tidemarkv1.Recommendation) []string {
 			variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_%s=%d", name, amount))
 		}
 	}
-	if replicas := target.GetReplicas(); replicas > 0 && replicas != r.GetCurrent().GetReplicas() {
+	if replicas := targetReplicas(r); replicas > 0 {
 		variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_REPLICAS=%d", replicas))
 	}
 	if len(r.GetGroups()) > 0 {

@@ -27,6 +27,7 @@ type sizes struct {
 	sizer   Sizer // nil if the actuator cannot tell sizes
 	agent   string
 	reports *reports
+	applied *appliedTargets
 	logger  *slog.Logger
 	queue   workqueue.TypedDelayingInterface[string]
 
@@ -39,9 +40,9 @@ type knownSize struct {
 	size     *tidemarkv1.Size
 }
 
-func newSizes(sizer Sizer, agent string, reports *reports, logger *slog.Logger) *sizes {
+func newSizes(sizer Sizer, agent string, reports *reports, applied *appliedTargets, logger *slog.Logger) *sizes {
 	return &sizes{
-		sizer: sizer, agent: agent, reports: reports, logger: logger, known: make(map[string]knownSize),
+		sizer: sizer, agent: agent, reports: reports, applied: applied, logger: logger, known: make(map[string]knownSize),
 		queue: workqueue.NewTypedDelayingQueue[string](),
 	}
 }
@@ -93,6 +94,7 @@ func (s *sizes) compare(ctx context.Context, service string, known knownSize) {
 	}
 	s.logger.InfoContext(ctx, "a service was resized outside Tidemark", "service", service,
 		"known", describe(known.size), "has", describe(has))
+	s.applied.forget(service)
 	s.reports.add(&tidemarkv1.ReportScalingRequest{
 		Service: service, Revision: known.revision, Size: has, Agent: s.agent,
 		Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, Message: "its size differs from the recorded one, so it is evaluated again",

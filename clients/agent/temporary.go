@@ -65,17 +65,21 @@ func surgeOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 
 // afterSurge turns the result of an attempt at only the surge of a target into that of the whole target. The rest is next once the
 // surge is done, or if it will take long.
-func (a *Agent) afterSurge(whole *tidemarkv1.Recommendation, err error) error {
+func (a *Agent) afterSurge(whole, surge *tidemarkv1.Recommendation, err error) error {
 	const deferred = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED
+	isApplied := err == nil
 	switch report, retryAfter := explain(err); {
-	case err == nil:
+	case isApplied:
 		err = errors.New("it has its temporary CPU, and the rest of the change follows")
 	case report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED, report.GetOutcome() == deferred && retryAfter <= progressDelay:
 		return err
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if s := a.services[whole.GetService()]; s.recommendation == whole {
+	switch s := a.services[whole.GetService()]; {
+	case isApplied && sameChange(surge, s.surge):
+		s.surge, s.appliedSurge = nil, surge
+	case s.recommendation == whole:
 		s.surge = nil
 	}
 	return &Error{Err: err, Outcome: deferred, NotStarted: model.ScalesDown(whole), Delegated: isDelegated(err)}

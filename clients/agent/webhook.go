@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -22,8 +24,8 @@ import (
 //
 // A status of 2xx means that the service has its target. 409 with Retry-After means that the change is still in progress. 409
 // without it and 422 refuse the recommendation for good. After any other answer, or none, it is posted again, respecting
-// Retry-After. The header Idempotency-Key is the same for every attempt, and different for another target. See VerifySignature
-// for how requests are signed.
+// Retry-After. The header Idempotency-Key is the same for every attempt at one change, and different for another target, or
+// when the same size is due again. See VerifySignature for how requests are signed.
 type Webhook struct {
 	URL string
 	// Header is added to every request.
@@ -87,17 +89,31 @@ func (w *Webhook) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tid
 	return nil, checkResponse(response, answer)
 }
 
-// idempotencyKey has the target in it, as revisions may begin anew with another database.
+// idempotencyKey names a change by its target and by the time of the change before it. Neither depends on the revision or on the
+// agent's memory, and the time is another one when the same target is due again.
 func idempotencyKey(r *tidemarkv1.Recommendation) string {
-	t := r.GetTarget()
-	key := fmt.Sprintf("%s@%d/%d-%d-%d", r.GetService(), r.GetRevision(), t.GetCpuMillis(), t.GetMemoryBytes(), t.GetReplicas())
+	t, since := r.GetTarget(), r.GetLastChange().GetChangeTime().AsTime().UnixMicro()
+	if !movesChangeTime(r) {
+		since = r.GetRevision() // A receiver would otherwise take tomorrow's step to the same size for a repetition.
+	}
+	key := fmt.Sprintf("%s@%d/%d-%d-%d", r.GetService(), since, t.GetCpuMillis(), t.GetMemoryBytes(), targetReplicas(r))
 	if model.CPULimitChange(r) != 0 {
 		key += fmt.Sprintf("-%d", r.GetTargetLimits().GetCpuMillis())
 	}
 	for _, g := range r.GetGroups() {
-		key += fmt.Sprintf("+%d", g.GetTarget().GetReplicas())
+		key += fmt.Sprintf("+%d@%d", g.GetTarget().GetReplicas(), g.GetChangeTime().AsTime().UnixMicro())
 	}
 	return key
+}
+
+// movesChangeTime reports whether later recommendations will tell by a time that a change was made. The last change of a service
+// leaves out the steps that follow its load, and that of a group covers only its replicas.
+func movesChangeTime(r *tidemarkv1.Recommendation) bool {
+	followsLoad := func(a *tidemarkv1.Adjustment) bool { return a.GetTemporary() || a.GetCause() == reason.Routine }
+	isResized := func(g *tidemarkv1.Group) bool {
+		return model.ChangesGroup(g) && g.GetCurrent().GetReplicas() == g.GetTarget().GetReplicas()
+	}
+	return !slices.ContainsFunc(r.GetAdjustments(), followsLoad) && !slices.ContainsFunc(r.GetGroups(), isResized)
 }
 
 // checkResponse returns an error that says what comes next, unless the recommendation was applied.
@@ -106,7 +122,7 @@ func checkResponse(response *http.Response, answer []byte) error {
 		return nil
 	}
 	err := &Error{Err: fmt.Errorf("post: the server returned %s: %.200q", response.Status, answer)}
-	delay := retryAfter(response.Header.Get("Retry-After"))
+	delay := retryAfter(response.Header)
 	switch code := response.StatusCode; {
 	case code == http.StatusConflict && delay > 0:
 		err.Outcome, err.RetryAfter = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, delay
@@ -118,16 +134,21 @@ func checkResponse(response *http.Response, answer []byte) error {
 	return err
 }
 
-// retryAfter returns the delay in a Retry-After header, which has seconds or a date. It is 0 only if there is no header.
-func retryAfter(header string) time.Duration {
-	if header == "" {
+// retryAfter returns the delay in a Retry-After header, which has seconds or a date, and at most a day. It is 0 only without that header.
+func retryAfter(header http.Header) time.Duration {
+	const longest = 24 * time.Hour
+	value, delay := header.Get("Retry-After"), laterDelay
+	if value == "" {
 		return 0
 	}
-	if seconds, err := strconv.ParseUint(header, 10, 32); err == nil {
-		return max(minRetry, time.Duration(seconds)*time.Second)
+	if seconds, err := strconv.ParseUint(value, 10, 32); err == nil {
+		delay = time.Duration(seconds) * time.Second
+	} else if date, err := http.ParseTime(value); err == nil {
+		now, err := http.ParseTime(header.Get("Date")) // The receiver's clock may be ahead of the agent's.
+		if err != nil {
+			now = time.Now()
+		}
+		delay = date.Sub(now)
 	}
-	if date, err := http.ParseTime(header); err == nil {
-		return max(minRetry, time.Until(date))
-	}
-	return laterDelay
+	return min(max(delay, minRetry), longest)
 }

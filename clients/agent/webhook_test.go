@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -58,6 +59,7 @@ func TestConflictIsFinalUnlessItHasRetryAfter(t *testing.T) {
 	tomorrow := time.Now().Add(24 * time.Hour).UTC().Format(http.TimeFormat)
 	for header, delay := range map[string]time.Duration{
 		"": 0, "0": time.Second, "90": 90 * time.Second, "soon": 30 * time.Second, tomorrow: 24 * time.Hour, began.Format(http.TimeFormat): time.Second,
+		"4000000000": 24 * time.Hour,
 	} {
 		receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Retry-After", header)
@@ -112,8 +114,61 @@ func TestRequestsOfAWebhook(t *testing.T) {
 
 	require.Equal(t, key, post(advice("prod/a", 1, 1000, 2000)), "of another attempt")
 	require.NotEqual(t, key, post(advice("prod/a", 1, 1000, 3000)), "of a server that began anew")
-	require.NotEqual(t, key, post(advice("prod/a", 2, 1000, 2000)))
 	require.NotEqual(t, key, post(advice("prod/b", 1, 1000, 2000)))
+}
+
+func TestTheIdempotencyKeyNamesAChangeAndNotARevision(t *testing.T) {
+	keys := make(chan string, 1)
+	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { keys <- r.Header.Get("Idempotency-Key") }))
+	defer receiver.Close()
+	post := func(r *tidemarkv1.Recommendation) string {
+		_, err := (&agent.Webhook{URL: receiver.URL, Timeout: time.Minute}).Apply(t.Context(), r) // as if the agent had restarted
+		require.NoError(t, err)
+		return <-keys
+	}
+	plain, routine := advice("prod/a", 1, 1000, 2000), advice("prod/a", 1, 1000, 2000)
+	routine.Adjustments = []*tidemarkv1.Adjustment{{Resource: "cpu", Cause: "ROUTINE"}}
+	withGroup := func(target *tidemarkv1.Size) *tidemarkv1.Recommendation {
+		r := advice("prod/a", 1, 1000, 1000)
+		r.Groups = []*tidemarkv1.Group{{Name: "a", Current: r.GetCurrent(), Target: target}}
+		return r
+	}
+	grows := withGroup(&tidemarkv1.Size{Replicas: 3})
+	for name, test := range map[string]struct {
+		first  *tidemarkv1.Recommendation
+		edits  []edit
+		isSame bool
+	}{
+		"other reasons":        {plain, nil, true},
+		"the same for a group": {grows, nil, true},
+		"an autoscaler":        {plain, []edit{func(r *tidemarkv1.Recommendation) { r.Current.Replicas, r.Target.Replicas = 5, 5 }}, true},
+		"replicas too":         {plain, []edit{func(r *tidemarkv1.Recommendation) { r.Target.Replicas = 5 }}, false},
+		"due again": {
+			plain, []edit{func(r *tidemarkv1.Recommendation) {
+				r.LastChange = &tidemarkv1.LastChange{ChangeTime: timestamppb.Now()}
+			}}, false,
+		},
+		"due again for a group":      {grows, []edit{func(r *tidemarkv1.Recommendation) { r.Groups[0].ChangeTime = timestamppb.Now() }}, false},
+		"the next routine step":      {routine, nil, false},
+		"the next surge":             {temporary("prod/a", 1000, 2000), nil, false},
+		"the next resize of a group": {withGroup(plain.GetTarget()), nil, false},
+	} {
+		require.Equal(t, test.isSame, post(test.first) == post(revised(test.first, test.edits...)), name)
+	}
+}
+
+func TestAReceiverWhoseClockIsAheadDoesNotMakeTheAgentWait(t *testing.T) {
+	ahead := time.Now().AddDate(1, 0, 0).UTC()
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Date", ahead.Format(http.TimeFormat))
+		w.Header().Set("Retry-After", ahead.Add(time.Minute).Format(http.TimeFormat))
+		w.WriteHeader(http.StatusConflict)
+	}))
+	defer receiver.Close()
+	_, err := (&agent.Webhook{URL: receiver.URL, Timeout: time.Minute}).Apply(t.Context(), advice("prod/a", 1, 1000, 2000))
+	var answer *agent.Error
+	require.ErrorAs(t, err, &answer)
+	require.Equal(t, time.Minute, answer.RetryAfter)
 }
 
 func TestWebhooksThatCannotWork(t *testing.T) {

@@ -1,0 +1,121 @@
+package agent
+
+import (
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// appliedTargets remembers the target that each service has got, until the server has evaluated the service with its new size.
+//
+// The server makes a new revision whenever anything in its answer changes, if only a reason. One that was evaluated before the agent's
+// report was stored still asks for the change. Applying that again could restart the service a second time.
+type appliedTargets struct {
+	mu       sync.Mutex
+	services map[string]appliedTarget
+}
+
+type appliedTarget struct {
+	recommendation *tidemarkv1.Recommendation       // the newest that had the target when the attempt ended
+	report         *tidemarkv1.ReportScalingRequest // for the newest revision that has it by now
+}
+
+// record notes that a service has got the target of a recommendation.
+func (all *appliedTargets) record(r *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	all.services[r.GetService()] = appliedTarget{r, report}
+}
+
+// forget has the next recommendation of a service applied, whatever its target is.
+func (all *appliedTargets) forget(service string) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	delete(all.services, service)
+}
+
+// observe takes the newest recommendation of a service, or nil, and reports whether its target is applied. If its revision has not been
+// reported yet, it also returns the report. The server needs that to show the change as applied, and to tell an agent that restarts.
+func (all *appliedTargets) observe(service string, r *tidemarkv1.Recommendation) (report *tidemarkv1.ReportScalingRequest, isApplied bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	applied, ok := all.services[service]
+	if !ok || !sameChange(applied.recommendation, r) || applied.isKnownTo(r) {
+		delete(all.services, service)
+		return nil, false
+	}
+	if applied.report.GetRevision() == r.GetRevision() {
+		return nil, true
+	}
+	applied.report = reportFor(r, applied.report)
+	all.services[service] = applied
+	return applied.report, true
+}
+
+// isKnownTo reports whether a recommendation was evaluated after the server had stored the applied size. If it asks for the same change
+// nevertheless, somebody has changed the service back.
+func (t appliedTarget) isKnownTo(r *tidemarkv1.Recommendation) bool {
+	const maxClockSkew = time.Minute
+	stored := model.AsReported(r.GetScalingReport())
+	isAfterChange := stored.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED || stored.GetFollowUp()
+	if !isAfterChange || stored.GetRevision() < t.recommendation.GetRevision() || stored.GetReportTime() == nil {
+		return false
+	}
+	reportTime := stored.GetReportTime().AsTime()
+	if time.Until(reportTime) > maxClockSkew {
+		return true // The server's clock was ahead. Every evaluation would seem to be older than the report until it has caught up.
+	}
+	return !r.GetEvaluateTime().AsTime().Before(reportTime)
+}
+
+// countsFor reports whether the attempt that has applied a recommendation has also applied a later one, which may be nil.
+func countsFor(later, applied *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest) bool {
+	if model.Differs(applied.GetTarget(), report.GetSize()) {
+		return sameChange(applied, later) // It was only a step, and a later one that starts from there needs the next step.
+	}
+	return sameTarget(applied, later) // A source may have seen the service on its way.
+}
+
+// reportFor returns the report of an applied target for another revision that has it.
+func reportFor(r *tidemarkv1.Recommendation, applied *tidemarkv1.ReportScalingRequest) *tidemarkv1.ReportScalingRequest {
+	report := proto.CloneOf(applied)
+	report.Revision = r.GetRevision()
+	if report.GetSize().GetReplicas() > 0 && targetReplicas(r) == 0 && r.GetRevision() != applied.GetRevision() {
+		report.Size.Replicas = r.GetCurrent().GetReplicas()
+	}
+	return report
+}
+
+// sameTarget reports whether two recommendations ask an actuator for the same. It is false if one of them is nil.
+func sameTarget(a, b *tidemarkv1.Recommendation) bool {
+	if a == nil || b == nil {
+		return false
+	}
+	x, y := a.GetTarget(), b.GetTarget()
+	if x.GetCpuMillis() != y.GetCpuMillis() || x.GetMemoryBytes() != y.GetMemoryBytes() || targetReplicas(a) != targetReplicas(b) {
+		return false
+	}
+	return proto.Equal(a.GetTargetLimits(), b.GetTargetLimits()) && proto.Equal(a.GetLastingCpu().GetTarget(), b.GetLastingCpu().GetTarget()) &&
+		model.SameGroupTargets(a, b) && proto.Equal(a.GetWorkload(), b.GetWorkload())
+}
+
+// sameChange is sameTarget for two recommendations between which the server has also seen no resize.
+func sameChange(a, b *tidemarkv1.Recommendation) bool {
+	x, y := a.GetCurrent(), b.GetCurrent()
+	if x.GetCpuMillis() != y.GetCpuMillis() || x.GetMemoryBytes() != y.GetMemoryBytes() || (targetReplicas(a) > 0 && x.GetReplicas() != y.GetReplicas()) {
+		return false
+	}
+	return sameTarget(a, b) && proto.Equal(a.GetLastChange().GetChangeTime(), b.GetLastChange().GetChangeTime())
+}
+
+// targetReplicas returns the replicas of a target, or 0 if it leaves them alone. An autoscaler may then change them at any time.
+func targetReplicas(r *tidemarkv1.Recommendation) int32 {
+	if r.GetTarget().GetReplicas() == r.GetCurrent().GetReplicas() {
+		return 0
+	}
+	return r.GetTarget().GetReplicas()
+}

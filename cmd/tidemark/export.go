@@ -44,7 +44,7 @@ their file to kustomization.yaml: "patches: [{path: tidemark.yaml}]".
 
 --write renders the whole Git repository as Helm, Kustomize, Flux and Argo CD would, and makes an edit only if that changes nothing but the
 service's container, and if the rendering had the amounts of the cluster. It names what it leaves out. A comment such as
-"# tidemark: shop/cart" marks a block or an amount that it does not find.`
+"# tidemark: shop/cart" marks a block or an amount that it does not find. Only the files that Git tracks are read.`
 }
 
 // Run prints a YAML document for each object or service that should change.

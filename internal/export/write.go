@@ -70,6 +70,9 @@ func (e *Export) Write(ctx context.Context, server Server, target Target) error 
 	for _, note := range placement.Notes {
 		e.note("%s", note)
 	}
+	if len(placement.Untracked) > 0 {
+		e.note("Not read, because Git does not track them: %s. Add those that are deployed with git add.", phrase.List(placement.Untracked, 3))
+	}
 	verb := "would change"
 	if !e.Check && !target.DryRun {
 		if err := repository.Save(placement.Files); err != nil {
@@ -91,6 +94,8 @@ func (e *Export) Write(ctx context.Context, server Server, target Target) error 
 // checkPlacement returns the error with which the export ends, or nil.
 func (e *Export) checkPlacement(placement *manifest.Placement, target Target) error {
 	switch {
+	case placement.IsForeign && len(placement.Untracked) > 0:
+		return fmt.Errorf("no file that Git tracks in the repository of %s has any of the services: add their files with git add, or choose another directory", target.Path)
 	case placement.IsForeign:
 		return fmt.Errorf("no file in the repository of %s has any of the services: choose another directory, or mark their resources", target.Path)
 	case e.Check && len(placement.Changed) > 0:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/export"
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/internal/testenv/gittest"
 )
 
 // resized is a container that should go from 2 cores and 4Gi, which is also its limit, to 500m and 1Gi.
@@ -45,11 +46,12 @@ func TestExportEditsARepository(t *testing.T) {
 	const main = "containers:\n- name: main\n  resources: "
 	web := resized("shop/web", "Deployment", "main", "")
 	for name, test := range map[string]struct {
-		services []string
-		files    map[string]string
-		export   export.Export
-		fails    string
-		prints   []string
+		services  []string
+		files     map[string]string
+		untracked []string
+		export    export.Export
+		fails     string
+		prints    []string
 	}{
 		"a manifest is found by kind, name and namespace": {
 			services: []string{web},
@@ -178,6 +180,16 @@ func TestExportEditsARepository(t *testing.T) {
 			services: []string{web, resized("shop/cart", "Deployment", "main", `withheld: ["cpu", "memory"]`)},
 			files:    map[string]string{"cart.yaml": deployment("name: cart", main+"KEPT")}, prints: []string{"left out 1"},
 		},
+		"a manifest that is not yet added to Git is named": {
+			services:  []string{web, resized("shop/cart", "Deployment", "main", "")},
+			files:     map[string]string{"web.yaml": deployment("name: web", main+"RESIZED"), "new/cart.yaml": deployment("name: cart", main+"KEPT")},
+			untracked: []string{"new/cart.yaml"},
+			prints:    []string{"Not read, because Git does not track them: new/cart.yaml", "some YAML files were not read, because Git does not track them"},
+		},
+		"and it is the cause if nothing else is found": {
+			services: []string{web}, files: map[string]string{"web.yaml": deployment("name: web", main+"KEPT")}, untracked: []string{"web.yaml"},
+			fails: "add their files with git add", prints: []string{"does not track them: web.yaml"},
+		},
 		"a directory without the services is an error": {
 			services: []string{web}, files: map[string]string{"a.yaml": "a: b"}, fails: "has any of the services",
 		},
@@ -188,6 +200,7 @@ func TestExportEditsARepository(t *testing.T) {
 				require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 				require.NoError(t, os.WriteFile(path, []byte(strings.NewReplacer("RESIZED", oldAmounts, "KEPT", oldAmounts).Replace(content)), 0o640))
 			}
+			gittest.AddAll(t, ".", test.untracked...)
 			var printsAgain []string
 			if test.fails == "" {
 				printsAgain = []string{"No file has been changed"}

@@ -31,6 +31,7 @@ type reader struct {
 
 	httpAddr     string
 	replacements []string // pairs of what a page says and what the test uses
+	isInGit      bool     // the directory is a Git repository
 }
 
 // install installs the program as the quickstart says.
@@ -64,6 +65,9 @@ func (r *reader) run(t *testing.T, block doctest.Block) {
 	if strings.Contains(block.Script, "backtest") {
 		block.Output = withoutNumbers(block.Output)
 	}
+	if r.isInGit && strings.Contains(block.Script, "--write .") {
+		r.Run(t, doctest.Block{Script: "git add ."}) // A page shows files that the reader's repository has already.
+	}
 	block.Script = strings.NewReplacer(r.replacements...).Replace(block.Script)
 	t.Logf("%s\n%s", block.Script, r.Run(t, block))
 }
@@ -89,7 +93,7 @@ func (r *reader) followSections(t *testing.T, page string, headings ...string) {
 func (r *reader) inNewRepository(t *testing.T) *reader {
 	t.Helper()
 	moved := *r
-	moved.Dir = t.TempDir()
+	moved.Dir, moved.isInGit = t.TempDir(), true
 	moved.run(t, doctest.Block{Script: "git init -q"})
 	return &moved
 }

@@ -45,6 +45,8 @@ type chartFile struct {
 	path string // in the repository, without links
 	role fileRole
 	keys []string // lead to the values of the subchart that has the file
+
+	isUntracked bool // it is the archive of a dependency
 }
 
 type fileRole int
@@ -116,13 +118,27 @@ func (l *chartLister) addChart(directory string) (err error) {
 			}
 		}
 	}
-	return l.addDirectory(directory, "")
+	if err := l.addDirectory(directory, ""); err != nil {
+		return err
+	}
+	for _, archive := range l.repository.untrackedArchives(directory) {
+		name := path.Join("charts", archive.Name())
+		l.entries++
+		if !l.ignored.Ignore(name, archive) {
+			l.addFile(chartFile{own: name, path: path.Join(directory, name), isUntracked: true})
+		}
+	}
+	return nil
 }
 
 func (l *chartLister) addSubchart(directory, name string) error {
 	const deepest = 10
 	if l.added[name] || !l.isChart(directory) {
 		return nil
+	}
+	if name != path.Base(name) || name == "." || name == ".." {
+		// Helm would take its files for those of another chart, whose templates could then read its archives as plain files.
+		return fmt.Errorf("its dependency %.100q has no valid name", name)
 	}
 	if len(l.keys) == deepest {
 		return fmt.Errorf("its subcharts are nested more than %d deep, or depend on each other", deepest)
@@ -159,7 +175,7 @@ var archiveVersion = regexp.MustCompile(`-v?\d+\.\d+.*\.tgz$`)
 
 func (l *chartLister) addEntry(entry, name string) error {
 	resolved, isDirectory, err := l.repository.resolve(entry)
-	if errors.Is(err, errIgnored) {
+	if errors.Is(err, errUntracked) {
 		return nil
 	}
 	if err != nil {
@@ -179,11 +195,18 @@ func (l *chartLister) addEntry(entry, name string) error {
 		return l.addDirectory(resolved, name)
 	case isSubchart && path.Ext(name) != ".tgz":
 		return nil
-	case isSubchart && l.added[archiveVersion.ReplaceAllString(path.Base(name), "")]:
-		return nil // It is a copy of a directory, and the next build replaces it.
 	}
-	l.files = append(l.files, chartFile{name: path.Join(l.prefix, name), own: name, path: resolved, role: l.classify(name, resolved), keys: l.keys})
+	l.addFile(chartFile{own: name, path: resolved})
 	return nil
+}
+
+// addFile completes a file that has its path and its own name, and adds it.
+func (l *chartLister) addFile(file chartFile) {
+	if path.Dir(file.own) == "charts" && l.added[archiveVersion.ReplaceAllString(path.Base(file.own), "")] {
+		return // It is a copy of a directory, and the next build replaces it.
+	}
+	file.name, file.role, file.keys = path.Join(l.prefix, file.own), l.classify(file.own, file.path), l.keys
+	l.files = append(l.files, file)
 }
 
 var (
@@ -242,10 +265,13 @@ func (r *reading) load(c *chart) (files []helmchart.File, err error) {
 			r.files[file.path] = file.role == defaultsFile || file.role == manifestFile
 		}
 		content, isReplaced := r.replaced[file.path]
-		if !isReplaced {
-			if content, err = r.repository.readAll(file.path); err != nil {
-				return nil, fmt.Errorf("%s: %w", file.path, err)
-			}
+		if file.isUntracked {
+			content, err = r.repository.readArchive(file.path)
+		} else if !isReplaced {
+			content, err = r.repository.readAll(file.path)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", file.path, err)
 		}
 		size += len(content)
 		if size > maxChartBytes {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/internal/testenv/gittest"
 )
 
 const chartMetadata = "apiVersion: v2\nname: a\nversion: 1.0.0\n"
@@ -58,6 +59,7 @@ func TestAChartSeesNothingOutsideTheRepository(t *testing.T) {
 	})
 	require.NoError(t, os.Symlink("../../outside/templates", filepath.Join(top, "b/templates")))
 	require.NoError(t, os.Symlink("../.git/config", filepath.Join(top, "a/config")))
+	gittest.AddAll(t, top)
 	objects, problems := render(t, top)
 	assert.Contains(t, objects, "Seen nothing (a)")
 	assert.NotContains(t, objects, "Deployment")

@@ -1,10 +1,10 @@
 // Package gitops finds out what a Git repository deploys. It renders the repository in memory, as Kustomize, Flux and Argo CD would, and
 // can do that again with some files replaced, which shows what an edit would change.
 //
-// A repository is not trusted. Rendering runs none of its programs, uses no network, and reads only what Git would commit. A chart
+// A repository is not trusted. Rendering runs none of its programs, uses no network, and reads only what Git tracks. A chart
 // in the repository is rendered. For any other, the release stands for its objects, and has the values that the chart would get.
 //
-//	worktree.go        reading the files that Git would commit; git.go says which those are
+//	worktree.go        reading the files that Git tracks; git.go and index.go say which those are
 //	repository.go      which of them may have objects, and which may be written to
 //	render.go          the objects of each root; starts.go finds the roots that no object deploys
 //	stage.go           a copy of a kustomization that is safe to build; stagepatches.go and stagecharts.go add to it
@@ -16,6 +16,7 @@
 //	helmfile.go        the releases of Helmfile; assumed.go has those that nothing in the repository installs
 //	problem.go         what cannot be rendered, and which files that may include
 //	reach.go           which roots count as deployed; doubts.go says why a deployer may not apply an edit
+//	sourceignore.go    the files that a source of Flux leaves out
 //	scripts.go         the charts that scripts install, and the files that they write
 //	save.go            replacing files, all or none
 package gitops

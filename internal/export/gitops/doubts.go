@@ -255,13 +255,11 @@ func (r *Rendering) fluxSourceDoubt(deployer *Object, reference any, file string
 		}
 		ignored += "\n" + Text(spec, "ignore")
 	}
-	for _, rule := range slices.Backward(parseIgnoreRules(ignored, ".")) { // Unlike Git, Flux can include a file of an excluded directory.
-		if !rule.covers(file) {
-			continue
-		}
-		if rule.isNegated {
-			break
-		}
+	const mostRuleBytes = 256 << 10
+	if len(ignored) > mostRuleBytes {
+		return fmt.Sprintf("has a source with more than %d KiB of rules, which may ignore %s", mostRuleBytes>>10, file)
+	}
+	if fluxIgnores(ignored, file) {
 		return "has a source that ignores " + file
 	}
 	return ""
@@ -272,7 +270,7 @@ func (r *Repository) revisionDoubt(url, revision string) string {
 	if strings.Contains(url, "/") && !strings.ContainsAny(url, "${") && !r.mayHaveRemote(path.Base(url)) {
 		return fmt.Sprintf("deploys from %.100s, which is not a remote of this repository", withoutLogin(url))
 	}
-	if slices.Contains([]string{"", "HEAD", "main", "master", r.list(".").git.branch}, strings.TrimPrefix(revision, "refs/heads/")) {
+	if slices.Contains([]string{"", "HEAD", "main", "master", r.git.branch}, strings.TrimPrefix(revision, "refs/heads/")) {
 		return ""
 	}
 	return fmt.Sprintf("deploys the revision %.60s, and not the branch that is checked out", revision)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/export/gitops"
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/internal/testenv/gittest"
 )
 
 // The tests of internal/export/manifest show how layouts are rendered. These are about what a repository must not be able to do.
@@ -25,15 +26,28 @@ const web = "apiVersion: apps/v1\nkind: Deployment\nmetadata:\n  name: web\nspec
 
 type files map[string]string
 
+// write returns a new repository in which Git tracks some files.
 func write(t *testing.T, contents files) (top string) {
 	t.Helper()
 	top = filepath.Join(t.TempDir(), "repository")
-	require.NoError(t, os.MkdirAll(filepath.Join(top, ".git"), 0o755))
-	for path, content := range contents {
-		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(top, path)), 0o755))
-		require.NoError(t, os.WriteFile(filepath.Join(top, path), []byte(content), 0o644))
-	}
+	require.NoError(t, os.MkdirAll(top, 0o755))
+	put(t, top, contents)
+	gittest.AddAll(t, top)
 	return top
+}
+
+// put writes files below a directory. The content "link to PATH" makes a link.
+func put(t *testing.T, top string, contents files) {
+	t.Helper()
+	for path, content := range contents {
+		path = filepath.Join(top, path)
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		if target, isLink := strings.CutPrefix(content, "link to "); isLink {
+			require.NoError(t, os.Symlink(target, path))
+		} else {
+			require.NoError(t, os.WriteFile(path, []byte(content), 0o644))
+		}
+	}
 }
 
 func open(t *testing.T, path string) *gitops.Repository {
@@ -128,6 +142,7 @@ func TestNothingOutsideTheRepositoryIsReadOrWritten(t *testing.T) {
 	})
 	require.NoError(t, os.Symlink("../../outside.yaml", filepath.Join(top, "a/link.yaml")))
 	require.NoError(t, os.Symlink("../b", filepath.Join(top, "a/b")))
+	gittest.AddAll(t, top)
 	objects, problems := render(t, filepath.Join(top, "a"))
 	assert.Empty(t, objects)
 	assert.Contains(t, problems, "without what is not in the repository: ../../outside.yaml, link.yaml")

@@ -117,7 +117,7 @@ func (r *Repository) ownPaths(url string) []string {
 
 // mayHaveRemote reports whether the URL of one of Git's remotes ends in a name, or Git knows none.
 func (r *Repository) mayHaveRemote(name string) bool {
-	config, end := strings.ToLower(r.list(".").git.config), "/"+strings.ToLower(strings.TrimSuffix(name, ".git"))
+	config, end := strings.ToLower(r.git.config), "/"+strings.ToLower(strings.TrimSuffix(name, ".git"))
 	return !strings.Contains(config, "[remote ") || strings.Contains(config, end+".git") || strings.Contains(config, end+"\n")
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -54,17 +55,21 @@ func Open(writable string) (*Repository, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Repository{workTree: &workTree{top: findTop(resolved), listings: map[string]*listing{}}, charts: map[string]*chart{}, heapAtOpen: liveHeap()}
-	listed := "."
-	if r.top == resolved && !info.IsDir() {
-		r.top, listed = filepath.Dir(resolved), filepath.Base(resolved)
-	}
-	r.writable, _ = r.relative(resolved)
-	if r.root, err = os.OpenRoot(r.top); err != nil {
+	if err := checkLinks(writable, resolved); err != nil {
 		return nil, err
 	}
+	top, listed := findTop(resolved), "."
+	if top == resolved && !info.IsDir() {
+		top, listed = filepath.Dir(resolved), filepath.Base(resolved)
+	}
+	tree, err := openWorkTree(top)
+	if err != nil {
+		return nil, err
+	}
+	r := &Repository{workTree: tree, charts: map[string]*chart{}, heapAtOpen: liveHeap()}
+	r.writable, _ = r.relative(resolved)
 	if _, _, err := r.resolve(r.writable); err != nil {
-		return nil, errors.Join(fmt.Errorf("%s: %w, so the export does not read it", writable, err), r.Close())
+		return nil, errors.Join(fmt.Errorf("%s: %w, so the export does not read it: add it with git add", writable, err), r.Close())
 	}
 	if err := r.findFiles(listed); err != nil {
 		return nil, errors.Join(err, r.Close())
@@ -78,11 +83,42 @@ func (r *Repository) Close() error {
 	return r.root.Close()
 }
 
-func findTop(writable string) string {
-	for directory := writable; directory != filepath.Dir(directory); directory = filepath.Dir(directory) {
-		if _, err := os.Lstat(filepath.Join(directory, ".git")); err == nil {
-			return directory
+// checkLinks returns an error if a path passes through a link that Git tracks, and ends at something that it does not track. A commit
+// could otherwise replace the directory that a job names, and have another repository read, or files that are in none.
+func checkLinks(name, resolved string) error {
+	for link := filepath.Clean(name); link != filepath.Dir(link); link = filepath.Dir(link) {
+		if _, err := os.Readlink(link); err != nil {
+			continue
 		}
+		directory, err := realPath(filepath.Dir(link))
+		if err != nil {
+			return err
+		}
+		top := gitTop(directory)
+		if top == "" {
+			continue
+		}
+		tree, err := openWorkTree(top)
+		if err != nil {
+			return err
+		}
+		from, _ := tree.relative(filepath.Join(directory, filepath.Base(link)))
+		to, _ := tree.relative(resolved)
+		_, _, targetErr := tree.resolve(to)
+		leaves := tree.entry(from) != nil && targetErr != nil
+		if err := tree.root.Close(); err != nil {
+			return err
+		}
+		if leaves {
+			return fmt.Errorf("%s is a link in Git that leads out of the tracked files: name its target if you trust it", link)
+		}
+	}
+	return nil
+}
+
+func findTop(writable string) string {
+	if top := gitTop(writable); top != "" {
+		return top
 	}
 	working, err := os.Getwd()
 	if err == nil {
@@ -121,6 +157,33 @@ func (r *Repository) findFiles(listed string) error {
 	})
 	slices.Sort(r.files)
 	return err
+}
+
+// UntrackedFiles returns the YAML files that the export would have read if Git tracked them. They only help to explain a result, so the
+// search ends after 10,000 entries, of which it sees nothing but the names.
+func (r *Repository) UntrackedFiles() (names []string) {
+	const mostEntries = 10_000
+	entries := 0
+	var add func(directory string, untracked []fs.DirEntry)
+	add = func(directory string, untracked []fs.DirEntry) {
+		for _, entry := range untracked {
+			entries++
+			switch name := path.Join(directory, entry.Name()); {
+			case entries > mostEntries:
+				return
+			case strings.HasPrefix(entry.Name(), "."), entry.IsDir() && r.isForeign(name):
+			case entry.IsDir():
+				below, _ := fs.ReadDir(r.root.FS(), name) // What cannot be listed explains nothing.
+				add(name, below)
+			case isManifest(name) && path.Ext(name) != ".json": // Builds leave much JSON behind.
+				names = append(names, name)
+			}
+		}
+	}
+	for _, directory := range slices.Sorted(maps.Keys(r.listings)) {
+		add(directory, r.listings[directory].untracked)
+	}
+	return names
 }
 
 // isForeign reports whether a directory has the files of something else, such as a submodule or another work tree.

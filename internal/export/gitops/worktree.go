@@ -12,25 +12,43 @@ import (
 )
 
 // Templates, generators and errors can put any file that they read into the text of a pull request. A work tree also has files that are
-// not for its readers: the job's token in .git, and ignored secrets. So all reads go through workTree.Open, which has only the files that
-// Git would commit, and the dependencies that Helm has fetched for a chart.
+// not for its readers: the job's token in .git, and secrets. So all reads go through workTree.Open, which has only the paths in Git's
+// index. Ignore rules play no part, because a commit can change them. The one exception is readArchive, for the dependencies of a chart.
 
-var errIgnored = errors.New("Git would not commit it")
+var (
+	errUntracked = errors.New("Git does not track it")
+	errNotAFile  = errors.New("it is not a file")
+)
 
 // workTree is the file system of a repository. It lists each directory once.
 type workTree struct {
 	top      string // absolute, and without links
 	root     *os.Root
+	git      *gitDirectory       // empty outside of Git
 	listings map[string]*listing // by directory
 }
 
-// listing is what Git would commit in one directory.
+// listing has the entries of one directory, sorted.
 type listing struct {
-	entries   []fs.DirEntry // sorted
+	entries   []fs.DirEntry // those that may be read
+	untracked []fs.DirEntry
 	err       error
-	git       *gitDirectory // of the repository or the submodule that the directory is in
-	rules     []ignoreRule  // for its entries; the later ones win
-	isIgnored bool          // it is listed only for its tracked files, or for a chart's dependencies
+}
+
+// openWorkTree opens a directory, which is the top of a Git repository or is in none.
+func openWorkTree(top string) (t *workTree, err error) {
+	t = &workTree{top: top, git: &gitDirectory{}, listings: map[string]*listing{}}
+	if gitTop(top) != "" {
+		directory, err := findGitDirectory(top)
+		if err != nil {
+			return nil, err
+		}
+		if t.git, err = readGitDirectory(top, directory); err != nil {
+			return nil, err
+		}
+	}
+	t.root, err = os.OpenRoot(top)
+	return t, err
 }
 
 // Open implements fs.FS.
@@ -40,7 +58,7 @@ func (t *workTree) Open(name string) (fs.File, error) {
 		return nil, err
 	}
 	if !isDirectory && !t.entry(resolved).Type().IsRegular() { // Opening a pipe would wait for ever.
-		return nil, errors.New("it is not a file")
+		return nil, errNotAFile
 	}
 	return t.root.Open(resolved)
 }
@@ -60,6 +78,9 @@ func (t *workTree) resolve(name string) (resolved string, isDirectory bool, err 
 	if !filepath.IsLocal(name) {
 		return "", false, errOutside
 	}
+	if len(name) > maxPathBytes {
+		return "", false, errMissing
+	}
 	resolved = path.Clean(name)
 	if entry := t.entry(resolved); entry != nil && entry.Type() != fs.ModeSymlink {
 		return resolved, entry.IsDir(), nil
@@ -77,7 +98,7 @@ func (t *workTree) resolve(name string) (resolved string, isDirectory bool, err 
 	}
 	entry := t.entry(resolved)
 	if entry == nil {
-		return "", false, errIgnored
+		return "", false, errUntracked
 	}
 	return resolved, entry.IsDir(), nil
 }
@@ -109,49 +130,27 @@ func (t *workTree) list(directory string) *listing {
 	if l := t.listings[directory]; l != nil {
 		return l
 	}
-	l := &listing{}
-	if directory == "." || t.isRepository(directory) {
-		l.git = readGitDirectory(t.top, directory)
-		l.rules = l.git.rules
-	} else {
-		above := t.list(path.Dir(directory))
-		l.git, l.rules, l.isIgnored = above.git, above.rules, above.ignores(directory, fs.ModeDir)
+	entries, err := fs.ReadDir(t.root.FS(), directory)
+	l := &listing{err: err}
+	for _, entry := range entries {
+		switch name := path.Join(directory, entry.Name()); {
+		case strings.EqualFold(entry.Name(), ".git"):
+		case t.mayRead(name, entry):
+			l.entries = append(l.entries, entry)
+		default:
+			l.untracked = append(l.untracked, entry)
+		}
 	}
-	l.rules = append(slices.Clip(l.rules), l.git.readRules(filepath.Join(t.top, directory, ".gitignore"), directory)...)
-	l.entries, l.err = fs.ReadDir(t.root.FS(), directory)
-	l.entries = slices.DeleteFunc(l.entries, func(e fs.DirEntry) bool { return !t.mayRead(l, path.Join(directory, e.Name()), e.Type()) })
 	t.listings[directory] = l
 	return l
 }
 
-// mayRead reports whether an entry belongs in its listing.
-func (t *workTree) mayRead(l *listing, name string, kind fs.FileMode) bool {
-	switch {
-	case strings.EqualFold(path.Base(name), ".git"):
-		return false
-	case l.git.tracked[name]:
-		return true
-	case kind.IsDir() && t.isRepository(name):
-		return false // It is no submodule, but a clone that a job has put here.
-	case kind.IsDir() && t.hasDependencies(name):
-		return true
-	case path.Ext(name) == ".tgz" && t.hasDependencies(path.Dir(name)):
-		return true
-	default:
-		return !l.ignores(name, kind)
+// mayRead reports whether an entry belongs in its listing. Outside of Git, all do but the repositories below.
+func (t *workTree) mayRead(name string, entry fs.DirEntry) bool {
+	if t.git.path == "" {
+		return !entry.IsDir() || !t.isRepository(name)
 	}
-}
-
-func (l *listing) ignores(name string, kind fs.FileMode) bool {
-	if l.isIgnored {
-		return true
-	}
-	for _, rule := range slices.Backward(l.rules) {
-		if rule.matches(name, kind) {
-			return !rule.isNegated
-		}
-	}
-	return false
+	return t.git.tracks(name, entry)
 }
 
 func (t *workTree) isRepository(directory string) bool {
@@ -159,18 +158,32 @@ func (t *workTree) isRepository(directory string) bool {
 	return err == nil
 }
 
-// hasDependencies reports whether a directory is the one into which Helm fetches the dependencies of a chart.
-func (t *workTree) hasDependencies(directory string) bool {
-	if path.Base(directory) != "charts" {
-		return false
+// untrackedArchives returns the archives that helm dependency build has put into a chart, and that Git does not track. It follows no link.
+func (t *workTree) untrackedArchives(chart string) (archives []fs.FileInfo) {
+	directory := path.Join(chart, "charts")
+	if info, err := t.root.Lstat(directory); err != nil || !info.IsDir() {
+		return nil
 	}
-	_, err := t.root.Lstat(path.Join(path.Dir(directory), "Chart.yaml"))
-	return err == nil
+	entries, _ := fs.ReadDir(t.root.FS(), directory) // The dependencies are then named as missing.
+	for _, entry := range entries {
+		if !entry.Type().IsRegular() || path.Ext(entry.Name()) != ".tgz" || t.entry(path.Join(directory, entry.Name())) != nil {
+			continue
+		}
+		if info, err := entry.Info(); err == nil {
+			archives = append(archives, info)
+		}
+	}
+	return archives
 }
 
+// readArchive returns one of the untrackedArchives. Only Helm may get it, and only as a subchart, because any file may have such a name.
+func (t *workTree) readArchive(name string) ([]byte, error) { return readWhole(t.root.Open(name)) }
+
 // readAll returns a file as it is.
-func (t *workTree) readAll(name string) ([]byte, error) {
-	file, err := t.Open(name)
+func (t *workTree) readAll(name string) ([]byte, error) { return readWhole(t.Open(name)) }
+
+// readWhole takes the results of opening a file, and returns its content.
+func readWhole(file fs.File, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -180,7 +193,7 @@ func (t *workTree) readAll(name string) ([]byte, error) {
 		return nil, err
 	}
 	if info.IsDir() {
-		return nil, errors.New("it is not a file")
+		return nil, errNotAFile
 	}
 	if info.Size() > maxFileBytes {
 		return nil, tooLargeError{maxFileBytes}

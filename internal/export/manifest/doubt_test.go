@@ -203,6 +203,10 @@ func TestAnEditThatTheDeployerMayNotApplyIsUnproven(t *testing.T) {
 		source("ref: {tag: v1}"):                                           "revision v1",
 		source("ref: {branch: main, commit: abc}"):                         "revision abc",
 		source(`ref: {branch: main}, ignore: "/*\n!/web/a.yaml"`):          "",
+		source(`ignore: "*.yaml\n!**/web/**"`):                             "",
+		source(`ignore: "a.yaml/\n/a.yaml\n#*\nweb/a.yaml/**"`):            "",
+		source(`ignore: "w?b/"`):                                           "ignores web/a.yaml",
+		source(`ignore: "web/**/[a-c].yaml"`):                              "ignores web/a.yaml",
 		source(`ignore: "/*\n!/apps"`):                                     "ignores web/a.yaml",
 	} {
 		l := layout{files: files{

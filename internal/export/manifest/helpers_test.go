@@ -14,6 +14,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/export/gitops"
 	"github.com/tidemark-project/tidemark/internal/export/manifest"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/testenv/gittest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -186,7 +187,6 @@ func newRepository(t testingT, contents files) string {
 	top, err := os.MkdirTemp("", "repository")
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, os.RemoveAll(top)) })
-	require.NoError(t, os.Mkdir(filepath.Join(top, ".git"), 0o755))
 	for path, content := range contents {
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(top, path)), 0o755))
 		if target, isLink := strings.CutPrefix(content, "link to "); isLink {
@@ -195,6 +195,7 @@ func newRepository(t testingT, contents files) string {
 			require.NoError(t, os.WriteFile(filepath.Join(top, path), []byte(before.Replace(content)), 0o644))
 		}
 	}
+	gittest.AddAll(t, top)
 	return top
 }
 

@@ -41,6 +41,8 @@ type Placement struct {
 	Unchanged int
 	// IsForeign says that the repository shows no sign of any selected service, although some should be written.
 	IsForeign bool
+	// Untracked has the YAML files that were not read, because Git does not track them. Their names are not for a pull request.
+	Untracked []string
 
 	Files []gitops.Change // sorted
 	Notes []string        // sentences about the repository, and about what stays
@@ -87,7 +89,7 @@ func (p *Placer) Place(ctx context.Context, repository *gitops.Repository, servi
 	if err := checkEnvironment(p.Environment, original, selected); err != nil {
 		return nil, err
 	}
-	result := &Placement{Notes: describeProblems(original.Problems)}
+	result := &Placement{Notes: describeProblems(original.Problems), Untracked: repository.UntrackedFiles()}
 	// When one service gets a patch of its own, the base that it has shared may be free for the other. Without another round, the next
 	// export would change that.
 	rendering, changed, past := original, map[string][]byte{}, map[string][]kube.Resources{}
@@ -431,6 +433,9 @@ func (p *Placement) finish(repository *gitops.Repository, rendering *gitops.Rend
 	}
 	missing := map[string][]*obstacle{}
 	for _, left := range p.LeftOut {
+		if left.isMissing && len(p.Untracked) > 0 {
+			left.why += "; some YAML files were not read, because Git does not track them"
+		}
 		if left.isMissing {
 			missing[left.GetWorkload().GetName()] = append(missing[left.GetWorkload().GetName()], left.obstacle)
 		}

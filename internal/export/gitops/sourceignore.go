@@ -1,0 +1,53 @@
+package gitops
+
+import (
+	"path"
+	"slices"
+	"strings"
+)
+
+// fluxIgnores reports whether the rules of a Flux source keep a file from the cluster. They are written like those of Git, but can
+// include a file of an excluded directory. They have no say in what the export reads.
+func fluxIgnores(rules, file string) bool {
+	segments := strings.Split(file, "/")
+	for _, rule := range slices.Backward(strings.Split(strings.TrimPrefix(rules, "\ufeff"), "\n")) {
+		rule = strings.TrimRight(rule, " \r")
+		if rule == "" || rule[0] == '#' {
+			continue
+		}
+		if pattern, isNegated := strings.CutPrefix(rule, "!"); coversFile(pattern, segments) {
+			return !isNegated
+		}
+	}
+	return false
+}
+
+// coversFile reports whether a pattern matches the segments of a file's path, or those of a directory above it.
+func coversFile(pattern string, segments []string) bool {
+	pattern, isForDirectories := strings.CutSuffix(pattern, "/")
+	if isForDirectories {
+		segments = segments[:len(segments)-1]
+	}
+	if !strings.Contains(pattern, "/") {
+		pattern = "**/" + pattern
+	}
+	if strings.HasSuffix(pattern, "/**") {
+		pattern += "/*" // It matches what is in a directory, and not that itself.
+	}
+	ends := []int{0} // how many segments the parts so far can match, in ascending order
+	for part := range strings.SplitSeq(strings.TrimPrefix(pattern, "/"), "/") {
+		var next []int
+		for i := ends[0]; i < len(segments); i++ {
+			if part == "**" {
+				next = append(next, i)
+			} else if matches, _ := path.Match(part, segments[i]); matches && slices.Contains(ends, i) { // A malformed part matches nothing.
+				next = append(next, i+1)
+			}
+		}
+		if len(next) == 0 {
+			return false
+		}
+		ends = next
+	}
+	return true
+}

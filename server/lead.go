@@ -135,7 +135,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 			lowered, err = s.tables.LoweredSince(ctx, time.Now().Add(-time.Hour))
 		}
 		if err == nil {
-			restored, err = s.restoredAt(ctx, saved)
+			restored, err = s.noticeRestore(ctx, saved)
 		}
 		if err == nil {
 			err = s.checkDamage(ctx)

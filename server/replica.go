@@ -92,17 +92,17 @@ func (s *Server) checkReplica(ctx context.Context) {
 	}
 }
 
-// restoredAt returns when the tables were restored, or the zero time if a server has stored a recommendation in them since. New tables
-// count too, but all their rows are newer.
-func (s *Server) restoredAt(ctx context.Context, saved []model.Record) (time.Time, error) {
+// noticeRestore returns when the tables were restored, or the zero time if a server has stored a recommendation in them since. New
+// tables count too, but all their rows are newer.
+func (s *Server) noticeRestore(ctx context.Context, saved []model.Record) (time.Time, error) {
 	if s.database == nil {
 		return time.Time{}, nil
 	}
-	placed, err := s.database.PlacedAt(ctx)
-	if slices.ContainsFunc(saved, func(r model.Record) bool { return r.Revision >= placed.UnixMicro() }) {
+	restored, err := s.database.NoticeRestore(ctx)
+	if slices.ContainsFunc(saved, func(r model.Record) bool { return r.Revision >= restored.UnixMicro() }) {
 		return time.Time{}, err
 	}
-	return placed, err
+	return restored, err
 }
 
 // doubtSizes holds the services whose newest size the tables may lack when the server begins to lead.

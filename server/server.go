@@ -84,7 +84,7 @@ type database interface {
 	pools.Tables
 	Recycle(map[string]*storage.History)
 	Backdated(ctx context.Context, since time.Time) (services []string, next time.Time, err error)
-	PlacedAt(context.Context) (time.Time, error)
+	NoticeRestore(context.Context) (time.Time, error)
 	Lag() error
 	OnLag(notify func())
 	CheckOptional(context.Context) (missing, forbidden []string, err error)

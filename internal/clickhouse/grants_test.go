@@ -57,7 +57,8 @@ func TestEachRoleHasTheRightsItNeeds(t *testing.T) {
 				db.SaveRecommendations(ctx, []model.Change{{Recommendation: r}}), db.Recommendations(ctx, func(model.Record) {}),
 				db.SaveRuns(ctx, []*tidemarkv1.Run{{Schedule: "a"}}), second(db.LatestRuns(ctx, nil, 1)), second(db.LoweredSince(ctx, now)),
 				second(db.Signals(ctx, time.Hour)), second(db.Health(ctx)), second(db.Skipped(ctx)), second(db.Peaks(ctx, names, now)),
-				db.SaveServers(ctx, []clickhouse.Server{{ID: "a"}}), second(db.Servers(ctx)), second(db.NodeReports(ctx)), second(db.PoolHours(ctx, "", "a", now)),
+				db.SaveServers(ctx, []clickhouse.Server{{ID: "a"}}), second(db.Servers(ctx)), second(db.NoticeRestore(ctx)),
+				second(db.NodeReports(ctx)), second(db.PoolHours(ctx, "", "a", now)),
 				second(db.PastRecommendations(ctx, names, now)), second(db.Series(ctx, "a/b", now, now, 60)))
 		},
 		"source-prometheus": ingest,

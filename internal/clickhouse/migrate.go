@@ -65,15 +65,35 @@ func (db *DB) migrate(ctx context.Context, schema Schema, found storedSchema, fi
 		// The last Distributed table is that of schema_migrations, and would copy the comment.
 		closing = slices.Insert(closing, max(0, len(closing)-1), schema.commentOnMigrations(finishedComment))
 	}
+	_, hasDroppedTable := found.definitions[droppedTable]
 	for version := first; version <= len(migrations); version++ {
-		if err := db.changeSchema(ctx, schema.migration(version)...); err != nil {
+		statements := schema.migration(version)
+		if !hasDroppedTable { // There are no rows to move, and a repeated migration would fail to read them.
+			statements = slices.DeleteFunc(statements, func(statement string) bool { return strings.Contains(statement, "."+droppedTable) })
+		}
+		if err := db.changeSchema(ctx, statements...); err != nil {
 			return fmt.Errorf("migration %d: %w", version, err)
 		}
 	}
 	if err := db.widenMerges(ctx, schema); err != nil {
 		return err
 	}
-	return db.changeSchema(ctx, closing...)
+	if err := db.changeSchema(ctx, closing...); err != nil || !hasDroppedTable {
+		return err
+	}
+	return db.dropUnusedTable(ctx, schema)
+}
+
+// dropUnusedTable drops droppedTable, with shards also its Distributed table. The role that migrates need not have the right to drop
+// tables, so this is no part of a migration. The table then stays, and its rows expire within a day.
+func (db *DB) dropUnusedTable(ctx context.Context, schema Schema) error {
+	for _, database := range slices.Compact([]string{schema.Database, schema.localDatabase()}) {
+		err := db.changeSchema(ctx, fmt.Sprintf("DROP TABLE IF EXISTS %s.%s%s", quoteName(database), droppedTable, schema.onCluster()))
+		if err != nil && !IsForbidden(err) {
+			return err
+		}
+	}
+	return nil
 }
 
 // wideMerges are the settings of busy tables. By default, ClickHouse writes a part of under a megabyte again for every few rows that

@@ -108,6 +108,33 @@ func TestMigrationKeepsTheKindsAndPublicNamesOfComponents(t *testing.T) {
 	}, components)
 }
 
+func TestUnusedTableIsDroppedOnlyByAUserWhoMay(t *testing.T) {
+	testenv.Slow(t)
+	e, schema := clickhousetest.NewEngine(t), clickhouse.Schema{Database: "tidemark"}
+	hasTable := func() (exists bool) {
+		require.NoError(t, e.Open(t).QueryRow(t.Context(), "SELECT toBool(count()) FROM system.tables WHERE name = 'component_identities'").Scan(&exists))
+		return exists
+	}
+	e.Grants = append(clickhouse.Roles[0].Privileges(schema), "SHOW DATABASES ON *.*")
+	e.Start(t)
+	db := e.Connect(t)
+	for version := 1; version <= 24; version++ {
+		require.NoError(t, db.ChangeSchema(t.Context(), schema.Migration(version)...))
+	}
+	require.NoError(t, db.Apply(t.Context(), schema))
+	require.True(t, hasTable())
+	e.Stop()
+
+	e.Grants = nil
+	e.Start(t)
+	db = e.Connect(t)
+	for range 2 { // Migration 22 is repeated, first with the table that it reads, and then without it.
+		require.NoError(t, db.Exec(t.Context(), "DROP TABLE tidemark.servers"))
+		require.NoError(t, db.Apply(t.Context(), schema))
+		require.False(t, hasTable())
+	}
+}
+
 func TestMergesAreWidenedAfterAnUpgradeOfClickHouse(t *testing.T) {
 	testenv.Slow(t)
 	address := clickhousetest.Start(t)

@@ -81,7 +81,7 @@ func (s storedSchema) firstPending(schema Schema) int {
 	isMissing := func(statement string) bool {
 		table := createdTable(statement)
 		_, exists := s.definitions[table]
-		return table != "" && !exists
+		return table != "" && table != droppedTable && !exists
 	}
 	for version := 1; version < first; version++ {
 		if slices.ContainsFunc(schema.migration(version), isMissing) {

@@ -41,7 +41,7 @@ func TestReplication(t *testing.T) {
 	}
 	existing := schema
 	existing.Database, existing.Sharded, existing.HistoryDays, existing.SignalKinds = "tidemark", true, 200, []string{"disk_full"}
-	clickhousetest.RunOnEach(t, engines[:1], existing.Statements())
+	clickhousetest.RunOnEach(t, engines[:1], append(existing.Statements(), "DROP TABLE tidemark_shard.component_identities")) // as Apply leaves them
 
 	// A larger cluster, in which the first engine's shard has two servers.
 	clickhousetest.RunOnEach(t, engines[:1], []string{`CREATE VIEW servers AS SELECT 'shards' AS cluster, if(number < 2, 1, 2) AS shard_num,

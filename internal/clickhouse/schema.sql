@@ -1,19 +1,6 @@
 -- The tables and views that all migrations lead to on one server, with the default retention.
 -- "make docs" generates this file. To change a table, add a migration.
 
-CREATE TABLE tidemark.component_identities
-(
-    `name` String,
-    `kind` String,
-    `public_name` String,
-    `reported_at` DateTime64(6, 'UTC')
-)
-ENGINE = ReplacingMergeTree(reported_at)
-ORDER BY name
-TTL toDateTime(reported_at) + toIntervalDay(1)
-SETTINGS index_granularity = 8192
-COMMENT 'The kind and the public name of the component in component_reports with the same name. Read it with FINAL.';
-
 CREATE TABLE tidemark.component_reports
 (
     `name` String,
@@ -97,6 +84,16 @@ ORDER BY (service, ts, replica, metric_name)
 TTL toDateTime(arrived_at) + toIntervalDay(90)
 SETTINGS ttl_only_drop_parts = 1, index_granularity = 1024, fsync_after_insert = 1, fsync_part_directory = 1, min_rows_to_fsync_after_merge = 1
 COMMENT 'Samples that call for an evaluation at once: kills and refusals for lack of memory, with what the replica had.';
+
+CREATE TABLE tidemark.restores
+(
+    `table_uuid` String COMMENT 'The UUID of service_allocations, which RESTORE changes and ALTER keeps.',
+    `restored_at` DateTime('UTC') COMMENT 'When the table with that UUID was created or restored, or 0 if that was before all its rows.'
+)
+ENGINE = MergeTree
+ORDER BY table_uuid
+SETTINGS index_granularity = 8192
+COMMENT 'When the tables were created or restored. The earliest time of a UUID counts.';
 
 CREATE TABLE tidemark.schema_migrations
 (
@@ -1033,4 +1030,4 @@ AS SELECT
 FROM tidemark.service_trouble
 WHERE (metric_name IN ('direct_reads_percent', 'memory_eviction', 'memory_pressure_bytes', 'replica_crash', 'cpu_near_limit_cores', 'cpu_throttled_cores', 'cpu_saturated_cores', 'cpu_starved_cores')) AND (metric_name != 'memory_eviction');
 
-INSERT INTO tidemark.schema_migrations (version) SELECT arrayJoin([2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24]);
+INSERT INTO tidemark.schema_migrations (version) SELECT arrayJoin([2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25]);

@@ -3,7 +3,6 @@ package clickhouse
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 )
@@ -30,13 +29,6 @@ func (db *DB) SaveServers(ctx context.Context, servers []Server) error {
 		rows[i] = []any{s.ID, s.Name, s.Lease, s.Active, s.Revision}
 	}
 	return db.insertRows(ctx, serversTable, serverColumns, rows)
-}
-
-// PlacedAt returns when the tables were created or restored on this server, to the second. A restore writes all their definitions
-// anew, and a migration only some.
-func (db *DB) PlacedAt(ctx context.Context) (placed time.Time, err error) {
-	err = db.scanOne(ctx, "SELECT min(metadata_modification_time) FROM system.tables WHERE database = "+quoteText(db.config.Database), &placed)
-	return placed, err
 }
 
 // Servers returns the newest row of each server, those with the highest revision first.

@@ -82,6 +82,18 @@ func TestShards(t *testing.T) {
 		require.ErrorContains(t, sharded.DB.Apply(t.Context(), clickhouse.Schema{HistoryDays: 5}), "add --cluster NAME")
 	})
 
+	t.Run("a migration replaces the Distributed tables, and is no restore", func(t *testing.T) {
+		before, err := sharded.DB.NoticeRestore(t.Context())
+		require.NoError(t, err)
+		require.WithinDuration(t, time.Now(), before, time.Hour)
+		time.Sleep(time.Second) // ClickHouse dates tables to the second.
+		statements := clickhouse.Schema{Database: "tidemark", Cluster: schema.Cluster, Sharded: true}.Statements()
+		clickhousetest.RunOnEach(t, engines, statements[len(statements)-len(clickhouse.Tables):])
+		after, err := sharded.DB.NoticeRestore(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, before, after)
+	})
+
 	t.Run("node pools are read through either shard", func(t *testing.T) {
 		room := &tidemarkv1.NodeResources{CpuMillis: 1000, MemoryBytes: 1 << 30}
 		report := &tidemarkv1.WriteNodesRequest{Source: "a", Nodes: []*tidemarkv1.Node{{Name: "a", Pool: "a", Capacity: room, Allocatable: room}}}

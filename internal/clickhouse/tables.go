@@ -43,7 +43,10 @@ const (
 	arrival = "toDateTime(arrived_at)"
 )
 
-// Tables are all that the migrations create. The last is schema_migrations, which shows that the others are complete.
+// droppedTable is created by migration 9, and migration 22 moves its rows into component_reports. It is dropped after the migrations.
+const droppedTable = "component_identities"
+
+// Tables are all that the migrations leave. The last is schema_migrations, which shows that the others are complete.
 var Tables = []Table{
 	{Name: "prometheus_metrics", readers: ingesters, writers: ingesters | roleWriter, traits: required | busy, expiresBy: "arrived_at"},
 	{Name: "service_usage", readers: evaluators, writers: ingesters, traits: required | synced, expiresBy: "slot"},
@@ -77,8 +80,8 @@ var Tables = []Table{
 	{Name: "node_reports", readers: roleServer, writers: ingesters, traits: firstShard, key: "source"},
 	{Name: "node_pools", readers: roleServer, writers: ingesters, traits: firstShard, expiresBy: "hour", key: "source"},
 	{Name: "component_reports", readers: ingesters, writers: ingesters, traits: busy | firstShard, key: "name"},
-	{Name: "component_identities", traits: firstShard}, // Migration 22 has moved its rows into component_reports.
 	{Name: serversTable, readers: roleServer, writers: roleServer, traits: firstShard, key: "id"},
+	{Name: restoresTable, readers: roleServer, writers: roleServer, traits: synced | firstShard, key: "table_uuid"},
 	{Name: "schema_migrations", readers: ingesters, traits: required | firstShard},
 }
 

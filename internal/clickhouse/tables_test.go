@@ -30,7 +30,7 @@ func TestMigrationsAndManualAgreeWithTheTables(t *testing.T) {
 	created, described := map[string]string{}, map[string]string{}
 	for _, statement := range (clickhouse.Schema{Database: "db"}).Statements() {
 		match := createTable.FindStringSubmatch(statement)
-		if match == nil {
+		if match == nil || match[1] == "component_identities" { // which is dropped after the migrations
 			continue
 		}
 		name, keptFor := match[1], "ever"

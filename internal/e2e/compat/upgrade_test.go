@@ -127,13 +127,17 @@ func (s *site) confirmSizes(current build) {
 	})
 }
 
-// confirmSizesOfFirstRelease is confirmSizes after an upgrade. The migrations from 0.1.0 write the definitions of all tables anew, as a
-// restore does.
-func (s *site) confirmSizesOfFirstRelease(released, current build) {
+// requirePendingRescue checks that the rescue which fill has left is on offer after an upgrade, although no source has repeated its size.
+func (s *site) requirePendingRescue(b build, target string) {
 	s.t.Helper()
-	if !released.isAtLeast("0.2.0") {
-		s.confirmSizes(current)
+	s.await("prod/db", b, "list")
+	for _, command := range []string{"get", "evaluate"} {
+		r := s.recommendation(b, command, "prod/db")
+		require.Equal(s.t, target, r.GetTarget().String(), command)
+		require.Greater(s.t, r.GetTarget().GetMemoryBytes(), r.GetCurrent().GetMemoryBytes(), command)
 	}
+	require.NotContains(s.t, s.run(b, "list", "-o", "json"), "SIZE_UNCONFIRMED")
+	require.Equal(s.t, []string{"0"}, s.column("SELECT toString(countIf(has(reasons, 'SIZE_UNCONFIRMED'))) FROM service_recommendation_history"))
 }
 
 // requireWhole checks that this build, which is running, has all that a release stored with fill.
@@ -141,6 +145,7 @@ func (s *site) requireWhole(current build, before map[string]table, target strin
 	s.t.Helper()
 	s.run(current, "schema", "apply")
 	require.GreaterOrEqual(s.t, len(before), 8)
+	require.NotContains(s.t, s.run(current, "sql", "SHOW TABLES"), "component_identities")
 	for name, stored := range before {
 		assert.NotEmpty(s.t, stored.rows, "the release wrote nothing to %s", name)
 		now := s.readTable(name, stored.selected) // It may have more columns.
@@ -190,14 +195,14 @@ func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
 		}
 
 		up = s.up(current)
-		s.confirmSizesOfFirstRelease(released, current)
+		s.requirePendingRescue(current, target)
 		s.requireWhole(current, before, target)
 		up.Stop()
 
 		if released.isLastRelease() {
 			s.up(released) // a rollback
 			s.await("no problems found", released, append([]string{"schema", "check"}, schemaFlags...)...)
-			require.Equal(t, target, s.recommendation(released, "evaluate", "prod/db").GetTarget().String())
+			s.requirePendingRescue(released, target)
 		}
 	})
 }
@@ -214,13 +219,65 @@ func TestReleasedTablesMigrateOnTheNativeServer(t *testing.T) {
 		before := s.dump()
 
 		up = s.up(current, address)
-		s.confirmSizesOfFirstRelease(released, current)
+		s.requirePendingRescue(current, target)
 		s.requireWhole(current, before, target)
 		up.Stop()
 
 		if released.isLastRelease() {
 			s.up(released, address) // a rollback
-			require.Equal(t, target, s.recommendation(released, "evaluate", "prod/db").GetTarget().String())
+			s.requirePendingRescue(released, target)
+		}
+	})
+}
+
+// The last release's server keeps running while the tables are migrated, and then hands over to this one.
+func TestPendingRescueSurvivesARollingUpgrade(t *testing.T) {
+	released, current := builds(t)
+	s := newSite(t)
+	s.startClickHouse(current)
+	s.run(released, "schema", "apply")
+	s.addService("prod/db")
+	s.addSignal("prod/db", "memory_kill_bytes")
+	old := s.start(released, "server")
+	s.await(raised, released, "get", "prod/db", "-o", "json")
+	target := s.recommendation(released, "get", "prod/db").GetTarget().String()
+
+	s.run(current, "schema", "apply")
+	s.addService("prod/later")
+	s.addSignal("prod/later", "memory_kill_bytes")
+	s.await(raised, released, "evaluate", "prod/later", "-o", "json")
+	s.await("no problems found", released, "schema", "check")
+	s.requirePendingRescue(released, target)
+	old.Stop()
+
+	s.start(current, "server")
+	s.requirePendingRescue(current, target)
+}
+
+// A backup is restored with ClickHouse's own statements, once before the migrations and once after them.
+func TestRestoreIsNoticedOnTheNativeServer(t *testing.T) {
+	eachRelease(t, "native", func(t *testing.T, released, current build) {
+		s := newSite(t)
+		engine := &clickhousetest.Engine{Address: clickhousetest.Address{Addr: s.clickhouse, Username: "default"}, Listen: s.clickhouse, Directory: s.data}
+		engine.Start(t)
+		address := "--clickhouse-addr=" + s.clickhouse
+		up := s.up(released, address)
+		target := s.fill(released)
+		if !released.isAtLeast("0.2.0") { // the first with backups
+			up.Stop()
+			up = s.up(current, address)
+		}
+		admin := clickhousetest.Address{Addr: s.clickhouse, Database: "default", Username: "default"}.Open(t)
+		for _, name := range []string{"first", "second"} {
+			up.Stop()
+			time.Sleep(time.Second) // ClickHouse dates tables to the second.
+			file := filepath.Join(s.data, "backups", name)
+			require.NoError(t, admin.Exec(t.Context(), "BACKUP DATABASE tidemark TO File(?)", file))
+			require.NoError(t, admin.Exec(t.Context(), "DROP DATABASE tidemark SYNC"))
+			require.NoError(t, admin.Exec(t.Context(), "RESTORE DATABASE tidemark FROM File(?)", file))
+			up = s.up(current, address)
+			s.confirmSizes(current)
+			require.Equal(t, target, s.recommendation(current, "evaluate", "prod/db").GetTarget().String())
 		}
 	})
 }

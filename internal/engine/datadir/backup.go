@@ -31,6 +31,7 @@ const (
 
 	snapshotPrefix = "tidemark_backup_"
 	freezeCounter  = "shadow/increment.txt" // the engine counts its snapshots here
+	functionsDir   = "user_defined"         // the engine keeps the definitions of SQL functions here
 )
 
 // Manifest is the first entry of a backup.
@@ -124,7 +125,7 @@ func (s *Snapshot) take(ctx context.Context, db *clickhouse.DB) error {
 			return fmt.Errorf("table %s.%s: %w", table.Database, table.Name, err)
 		}
 	}
-	if err := errors.Join(s.addTree("", "metadata"), s.addTree("", "user_defined")); err != nil {
+	if err := errors.Join(s.addTree("", "metadata"), s.addTree("", functionsDir)); err != nil {
 		return err
 	}
 	after, err := db.StoredTables(ctx)

@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/klauspost/compress/gzip"
 	"golang.org/x/sync/errgroup"
@@ -85,6 +86,9 @@ func (d Dir) Stage(b *Backup) error {
 		}
 		return fmt.Errorf("the backup is truncated or damaged: %w", err)
 	}
+	if err := recordRestore(unpacked); err != nil {
+		return err
+	}
 	if err := syncTree(unpacked); err != nil {
 		return err
 	}
@@ -92,6 +96,17 @@ func (d Dir) Stage(b *Backup) error {
 		return err
 	}
 	return rename(unpacked, d.staged())
+}
+
+// recordRestore adds the present time to the unpacked files of an engine, from which the server learns that its sizes may be outdated.
+// It replaces the time of an earlier restore, which a backup may have.
+func recordRestore(engine string) error {
+	functions := filepath.Join(engine, functionsDir)
+	if err := os.MkdirAll(functions, 0o700); err != nil {
+		return err
+	}
+	file := filepath.Join(functions, "function_"+clickhouse.RestoreFunction+".sql")
+	return os.WriteFile(file, []byte(clickhouse.DefineRestoreFunction(time.Now())), 0o600)
 }
 
 // Cancel deletes a staged restore, and what a killed one has left.

@@ -28,6 +28,7 @@ var configTemplate = template.Must(template.New("config").Parse(`<clickhouse>
   <users_config>{{html .Path}}</users_config>
   <profiles><default><max_threads>2</max_threads></default></profiles>
   <users><default><password/><profile>default</profile></default></users>
+  <backups><allowed_path>{{html .Backups}}</allowed_path></backups>
   <background_schedule_pool_size>8</background_schedule_pool_size>
   {{with .Shards}}<remote_servers><shards>
     {{range .}}<shard><replica><host>{{.Addr}}</host><port>{{.Port}}</port></replica></shard>{{end}}
@@ -61,7 +62,8 @@ func writeConfig(directory string, addresses []string) (path string, err error) 
 	}
 	path = filepath.Join(directory, "server.xml")
 	var text bytes.Buffer
-	if err := configTemplate.Execute(&text, map[string]any{"Path": path, "Listen": parsed[0], "Shards": parsed[1:]}); err != nil {
+	values := map[string]any{"Path": path, "Backups": filepath.Join(directory, "backups"), "Listen": parsed[0], "Shards": parsed[1:]}
+	if err := configTemplate.Execute(&text, values); err != nil {
 		return "", err
 	}
 	return path, os.WriteFile(path, text.Bytes(), 0o600)

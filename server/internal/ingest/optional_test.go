@@ -42,7 +42,7 @@ func (s stack) awaitRescue(service string) {
 
 func optionalTables() (names []string) {
 	for _, table := range clickhouse.Tables {
-		if table.IsOptional() && table.Name != "component_identities" { // which nothing reads
+		if table.IsOptional() {
 			names = append(names, table.Name)
 		}
 	}

@@ -114,6 +114,25 @@ func TestRestoredSizeChangesNothingUntilItIsConfirmed(t *testing.T) {
 	s.awaitTarget("prod/sql", 1025)
 }
 
+func TestChangedDefinitionsAreNoRestore(t *testing.T) {
+	s := start(t)
+	s.write(model.ServiceToAPI(withMemory("prod/db", 1024)))
+	s.killAt("prod/db", 1024*mib)
+	s.awaitTarget("prod/db", 1025)
+	s.Stop()
+
+	time.Sleep(2 * time.Second) // ClickHouse dates tables to the second.
+	var tables []string
+	sql := s.ClickHouse.Open(t)
+	require.NoError(t, sql.QueryRow(t.Context(), "SELECT groupArray(name) FROM system.tables WHERE database = currentDatabase()").Scan(&tables))
+	for _, table := range tables {
+		require.NoError(t, sql.Exec(t.Context(), "ALTER TABLE "+table+" MODIFY COMMENT 'owned by the platform team'"))
+	}
+	s = stack{stacktest.StartOn(t, server.Config{}, s.ClickHouse), t}
+	require.True(t, model.IsRescue(s.published("prod/db")))
+	require.True(t, model.IsRescue(s.evaluate("prod/db")))
+}
+
 func dated(row model.Service, at time.Time) *tidemarkv1.Allocation {
 	row.Time = at
 	return model.ServiceToAPI(row)

@@ -1,7 +1,7 @@
 {{- $migrations := .Values.clickhouse.migrations }}
 {{- if and .Values.clickhouse.addresses $migrations.enabled }}
 {{- $login := empty $migrations.user | ternary .Values.clickhouse $migrations }}
-# Migrations only add to the tables, so the old servers keep running. If this Job fails, the upgrade changes nothing else.
+# Migrations keep all that the old servers use, so those keep running. If this Job fails, the upgrade changes nothing else.
 apiVersion: batch/v1
 kind: Job
 metadata:

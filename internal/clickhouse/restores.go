@@ -1,0 +1,76 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+// Restored tables may lack the newest size of any service, so the server has to know of a restore. There are two kinds:
+//
+//   - ClickHouse's own RESTORE gives each table a new UUID. The table restores has the UUIDs that service_allocations has had.
+//   - `tidemark restore` unpacks the files of the embedded ClickHouse, with their UUIDs. No engine runs on those files yet, so it cannot
+//     insert a row. It adds a file that defines RestoreFunction instead.
+//
+// A migration changes neither.
+
+const (
+	restoresTable = "restores"
+
+	// RestoreFunction is the SQL function of the embedded ClickHouse that has the time of its last restore, in Unix microseconds.
+	RestoreFunction = "tidemark_restored_at"
+)
+
+// DefineRestoreFunction returns the definition of RestoreFunction for a restore at a time.
+func DefineRestoreFunction(restored time.Time) string {
+	return fmt.Sprintf("CREATE FUNCTION %s AS () -> %d\n", RestoreFunction, restored.UnixMicro())
+}
+
+// NoticeRestore returns when the tables were created or last restored, and records a restore that is not on record yet. The time is
+// before all rows if it is unknown, as while the table restores is missing or forbidden.
+func (db *DB) NoticeRestore(ctx context.Context) (time.Time, error) {
+	restored, err := db.noticeNewUUID(ctx)
+	if err := db.tolerate(restoresTable, err); err != nil {
+		return time.Time{}, err
+	}
+	unpacked, err := db.unpackedAt(ctx)
+	if unpacked.After(restored) {
+		return unpacked, err
+	}
+	return restored, err
+}
+
+// noticeNewUUID returns since when service_allocations has had its UUID. That time is also valid if only storing it has failed.
+func (db *DB) noticeNewUUID(ctx context.Context) (time.Time, error) {
+	sharded, err := db.isSharded(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	var (
+		uuid              string
+		defined, recorded time.Time
+		isRecorded        bool
+	)
+	database := Schema{Database: db.config.Database, Sharded: sharded}.localDatabase() // Each migration replaces the Distributed tables.
+	sql := "SELECT toString(uuid), metadata_modification_time FROM system.tables WHERE name = 'service_allocations' AND database = " + quoteText(database)
+	if err := db.scanOne(ctx, sql, &uuid, &defined); err != nil || uuid == "" {
+		return time.Time{}, err
+	}
+	sql = fmt.Sprintf("SELECT toBool(count()), min(restored_at) FROM %s WHERE table_uuid = %s", db.table(restoresTable), quoteText(uuid))
+	if err := db.scanOne(ctx, sql, &isRecorded, &recorded); err != nil || isRecorded {
+		return recorded, err
+	}
+	// The next ALTER moves the time of the definition, and must not look like another restore.
+	return defined, db.insertRows(ctx, restoresTable, "table_uuid, restored_at", [][]any{{uuid, defined}})
+}
+
+// unpackedAt returns when `tidemark restore` has unpacked the files of the embedded ClickHouse, or the zero time.
+func (db *DB) unpackedAt(ctx context.Context) (unpacked time.Time, err error) {
+	if r := db.replica.Load(); r == nil || r.name != embeddedName {
+		return time.Time{}, nil
+	}
+	var micros int64
+	sql := "SELECT toInt64OrZero(extract(create_query, '[0-9]+')) FROM system.functions WHERE name = " + quoteText(RestoreFunction)
+	err = db.scan(ctx, sql, func() { unpacked = time.UnixMicro(micros) }, &micros)
+	return unpacked, err
+}

@@ -641,8 +641,11 @@ type Recommendation struct {
 	// The share by which an autoscaler is expected to add replicas on average, once the CPU request is that of `provisional`, or else of
 	// `recommended`. Savings count those. It is negative if replicas would go, and a change of it alone makes no new revision.
 	ReplicaGrowth float64 `protobuf:"fixed64,47,opt,name=replica_growth,json=replicaGrowth,proto3" json:"replica_growth,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The `max` of memory in the policy, without the settings of the service's team. It bounds a rescue whose size an agent cannot check
+	// otherwise. It is 0 if the policy names none, or if `killed_memory_bytes` is 0.
+	MaxMemoryBytes int64 `protobuf:"varint,48,opt,name=max_memory_bytes,json=maxMemoryBytes,proto3" json:"max_memory_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Recommendation) Reset() {
@@ -1000,6 +1003,13 @@ func (x *Recommendation) GetFollowedUsage() *FollowedUsage {
 func (x *Recommendation) GetReplicaGrowth() float64 {
 	if x != nil {
 		return x.ReplicaGrowth
+	}
+	return 0
+}
+
+func (x *Recommendation) GetMaxMemoryBytes() int64 {
+	if x != nil {
+		return x.MaxMemoryBytes
 	}
 	return 0
 }
@@ -2400,7 +2410,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xd2\x13\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xfc\x13\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -2453,7 +2463,8 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x14in_place_refuse_time\x18, \x01(\v2\x1a.google.protobuf.TimestampR\x11inPlaceRefuseTime\x12+\n" +
 	"\x06advice\x18- \x03(\v2\x13.tidemark.v1.AdviceR\x06advice\x12A\n" +
 	"\x0efollowed_usage\x18. \x01(\v2\x1a.tidemark.v1.FollowedUsageR\rfollowedUsage\x12%\n" +
-	"\x0ereplica_growth\x18/ \x01(\x01R\rreplicaGrowth\x1a9\n" +
+	"\x0ereplica_growth\x18/ \x01(\x01R\rreplicaGrowth\x12(\n" +
+	"\x10max_memory_bytes\x180 \x01(\x03R\x0emaxMemoryBytes\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +

@@ -60,6 +60,9 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		Causes: sentence.Causes(d), DataTime: model.TimeToAPI(d.DataTime), InPlaceRefuseTime: model.TimeToAPI(h.InPlaceRefused),
 		ManifestMemoryBytes: d.ManifestMemoryBytes, HasInPlaceAgent: h.HasInPlaceAgent && d.ManifestMemoryBytes > 0,
 	}
+	if central := cmp.Or(p.Central, p); d.KilledMemoryBytes > 0 && !central.SoftMax[size.Memory] {
+		r.MaxMemoryBytes = central.Max.MemoryBytes
+	}
 	if used := d.FollowedUsage; used.Latest != (size.Size{}) {
 		r.FollowedUsage = &tidemarkv1.FollowedUsage{Sustained: model.SizeToAPI(used.Sustained), Latest: model.SizeToAPI(used.Latest)}
 	}

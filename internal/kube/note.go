@@ -62,11 +62,10 @@ type Note struct {
 	Lowering [2]int64 `json:"lowering,omitzero"`
 	// Earlier has what new pods have got from the last few sizes, the latest first.
 	Earlier []corev1.ResourceRequirements `json:"earlier,omitempty"`
-	// Admitted is the last size before Size with which a pod was created.
-	Admitted *corev1.ResourceRequirements `json:"admitted,omitempty"`
-	Denial   *Denial                      `json:"denial,omitempty"`
-	Moves    []Move                       `json:"moves,omitempty"`
-	Leaving  *Leaving                     `json:"leaving,omitempty"`
+	// Denial is only in notes of formats up to 24. Later ones have a Failure instead.
+	Denial  *Denial  `json:"denial,omitempty"`
+	Moves   []Move   `json:"moves,omitempty"`
+	Leaving *Leaving `json:"leaving,omitempty"`
 	// Least has the least memory for a new pod that does not have the template's. It comes from an earlier revision, or another webhook
 	// has lowered it.
 	Least corev1.ResourceRequirements `json:"least,omitzero"`
@@ -92,7 +91,6 @@ type Denial struct {
 	// Instead is what new pods start with. It is nil if no other size has helped, so that Size was not the cause.
 	Instead *corev1.ResourceRequirements `json:"instead,omitempty"`
 	Reason  string                       `json:"reason"`
-	Time    metav1.Time                  `json:"time"`
 	Until   metav1.Time                  `json:"until"`
 }
 
@@ -135,12 +133,12 @@ type Failure struct {
 
 // checkedNote has all places of a Note that hold quantities. Anybody who owns a workload can write its annotations.
 type checkedNote struct {
-	Size, Template, Origin, Previous, Admitted, Unedited, Least CheckedResources
-	Earlier                                                     []CheckedResources
-	Goal                                                        struct{ Size, LentCPU CheckedResources }
-	Denial                                                      struct{ Size, Instead CheckedResources }
-	Rollback                                                    struct{ Resources CheckedResources }
-	Failure, TemporaryFailure, FixedCPU, Refusal                struct{ Size CheckedResources }
+	Size, Template, Origin, Previous, Unedited, Least CheckedResources
+	Earlier                                           []CheckedResources
+	Goal                                              struct{ Size, LentCPU CheckedResources }
+	Denial                                            struct{ Size, Instead CheckedResources }
+	Rollback                                          struct{ Resources CheckedResources }
+	Failure, TemporaryFailure, FixedCPU, Refusal      struct{ Size CheckedResources }
 }
 
 // IsOn reports whether a node has refused the size.

@@ -21,6 +21,10 @@ rules:
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [get]
+  # Finds the template of a pod whose revision is not the latest.
+  - apiGroups: [apps]
+    resources: [replicasets, controllerrevisions]
+    verbs: [get]
   # Resizes pods in place, and records on a pod whether it still has its startup boost.
   - apiGroups: [""]
     resources: [pods]
@@ -28,11 +32,15 @@ rules:
   - apiGroups: [""]
     resources: [pods/resize]
     verbs: [patch]
+  # Records the first size of a pod that it resizes while its dry runs get no answer.
+  - apiGroups: [""]
+    resources: [pods/status]
+    verbs: [patch]
   # Replaces a pod that is down because a resize did not take, or because its node is full.
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
-  # Tries by a dry run whether the successor of that pod would be admitted.
+  # Tries by a dry run whether a pod would be admitted with a size.
   - apiGroups: [""]
     resources: [pods]
     verbs: [create]
@@ -51,17 +59,17 @@ rules:
   # Checks that new pods will be admitted before it replaces any.
   - apiGroups: [""]
     resources: [limitranges, resourcequotas]
-    verbs: [list]
+    verbs: [list, watch]
   # Avoids conflicts with autoscalers, and respects disruption budgets.
   - apiGroups: [autoscaling]
     resources: [horizontalpodautoscalers]
-    verbs: [list]
+    verbs: [list, watch]
   - apiGroups: [autoscaling.k8s.io]
     resources: [verticalpodautoscalers]
     verbs: [list]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
-    verbs: [list]
+    verbs: [list, watch]
 ---
 # Add one for each namespace whose workloads should be resized.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -21,6 +21,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
 
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
@@ -38,8 +39,6 @@ const (
 	// maxCreation is how long after the webhook's answer a pod that does not appear counts as refused. That covers what the agent
 	// cannot check, such as the rules of a policy engine.
 	maxCreation = 5 * time.Second
-	// probeAnnotation on the dry run of an eviction has the token by which the webhook knows it.
-	probeAnnotation = "probe.tidemark.dev/token"
 )
 
 // admission is the mutating webhook that gives new pods the noted size and their startup boost. It does not call Tidemark's
@@ -60,6 +59,7 @@ type admission struct {
 	volumeReads    *burstCache[plan.Volume]
 	limitReads     *burstCache[plan.Constraints]
 	placements     *burstCache[placement]
+	admittedSizes  *burstCache[map[string]pods.Size]
 	noteWrites     atomic.Int64 // a read of a workload is not shared across one
 	endReads       context.CancelFunc
 
@@ -79,6 +79,7 @@ func newAdmission(k *Controller) *admission {
 		volumeReads:    newBurstCache[plan.Volume](serving, k),
 		limitReads:     newBurstCache[plan.Constraints](serving, k),
 		placements:     newBurstCache[placement](serving, k),
+		admittedSizes:  newBurstCache[map[string]pods.Size](serving, k),
 		excused:        utilcache.NewExpiring(),
 	}
 	a.replicas = &http.Transport{
@@ -147,7 +148,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	if request.Kind.Kind == "Eviction" {
 		return nil, a.recordProbe(ctx, request)
 	}
-	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create || !a.isSizing(request.Namespace) {
+	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create {
 		return nil, nil
 	}
 	var before corev1.Pod
@@ -155,12 +156,19 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 		return nil, err
 	}
 	before.Namespace = request.Namespace
+	pod, isDryRun := before.DeepCopy(), request.DryRun != nil && *request.DryRun
+	if isDryRun && a.prober.AdmitProbe(pod) {
+		return patchBetween(&before, pod)
+	}
+	if !a.isSizing(request.Namespace) {
+		return nil, nil
+	}
 	// All that is optional has to end before a standby, which waits for half of the time, gives up on this replica.
 	deadline, _ := ctx.Deadline()
 	now, left := time.Now(), time.Until(deadline)
 	call := &newPod{
-		admission: a, pod: before.DeepCopy(), isDryRun: request.DryRun != nil && *request.DryRun,
-		readsDue: now.Add(left / 4), placementDue: now.Add(left * 3 / 8), deadline: deadline,
+		admission: a, pod: pod, isDryRun: isDryRun,
+		readsDue: now.Add(left / 4), placementDue: now.Add(left * 3 / 8), dryRunDue: now.Add(left * 7 / 16), deadline: deadline,
 	}
 	if err := call.admit(ctx); err != nil {
 		return nil, err
@@ -176,7 +184,7 @@ func (a *admission) isCalledFor(evict func(annotations map[string]string) error)
 	}
 	token := rand.Text()
 	a.probes.Store(token, false)
-	err := evict(map[string]string{probeAnnotation: token})
+	err := evict(map[string]string{dryrun.TokenAnnotation: token})
 	isCalled, _ := a.probes.LoadAndDelete(token)
 	return isCalled.(bool), err
 }
@@ -190,7 +198,7 @@ func (a *admission) recordProbe(ctx context.Context, request *admissionv1.Admiss
 	if err := json.Unmarshal(request.Object.Raw, &eviction); err != nil {
 		return err
 	}
-	a.probes.CompareAndSwap(eviction.Annotations[probeAnnotation], false, true)
+	a.probes.CompareAndSwap(eviction.Annotations[dryrun.TokenAnnotation], false, true)
 	return nil
 }
 
@@ -229,21 +237,6 @@ func (a *admission) awaitPod(w *pods.Workload) {
 		}
 		a.queue.Add(key) // If an operator's pod is refused, nothing changes that the agent watches.
 	})
-}
-
-// rememberGiven keeps what the webhook has given a pod while sizes are being tried. See plan.Snapshot.LastGiven.
-func (a *admission) rememberGiven(w *pods.Workload) {
-	given := map[string]pods.Size{}
-	for _, container := range note.Containers(w) {
-		if n := note.Read(w, container, time.Now()); n.Denial() != nil {
-			given[container] = n.SizeAtStart()
-		}
-	}
-	if len(given) == 0 {
-		a.lastGiven.Delete(keyOf(w))
-		return
-	}
-	a.lastGiven.Store(keyOf(w), given)
 }
 
 // hasLostPod reports whether the API server has not created the last pods of a workload that the webhook has seen. It knows that for pods

@@ -44,6 +44,8 @@ func (k builtInKind) isForbidden(missing []right) bool {
 type caches struct {
 	controller *Controller
 	informers  map[builtInKind]*watch.Informer
+	// constraints has the informers of those constraintKinds that the agent may watch. Nothing waits for them.
+	constraints map[builtInKind]*watch.Informer
 	// workloads are those of the informers, or the result of the agent's own write until the watch has caught up with it.
 	workloads map[builtInKind]cache.MutationCache
 	// operated has the last read of each workload that needs a custom resource, by workloadKey.
@@ -74,6 +76,7 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 	for _, kind := range builtInKinds {
 		c.workloads[kind] = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Logger{}, c.informers[kind], cache.MutationCacheOptions{MaxCacheSize: 1000})
 	}
+	c.watchConstraints(ctx, running, namespace, missing)
 	for kind, informer := range c.informers {
 		running.Go(func() {
 			informer.Run(ctx)
@@ -142,6 +145,9 @@ func (c *caches) OnAdd(object any, isInitial bool) {
 func (c *caches) OnDelete(object any) {
 	if tombstone, ok := object.(cache.DeletedFinalStateUnknown); ok {
 		object = tombstone.Obj
+	}
+	if pod, ok := object.(*corev1.Pod); ok {
+		c.controller.forgetSizeRecords(pod)
 	}
 	c.OnUpdate(object, nil)
 }
@@ -369,7 +375,7 @@ func stripSpec(spec *corev1.PodSpec) {
 	}
 	*spec = corev1.PodSpec{
 		NodeName: spec.NodeName, Resources: spec.Resources, Containers: spec.Containers, InitContainers: spec.InitContainers, Overhead: spec.Overhead,
-		Priority: spec.Priority, PriorityClassName: spec.PriorityClassName, RestartPolicy: spec.RestartPolicy,
+		Priority: spec.Priority, PriorityClassName: spec.PriorityClassName, PreemptionPolicy: spec.PreemptionPolicy, RestartPolicy: spec.RestartPolicy,
 		ActiveDeadlineSeconds: spec.ActiveDeadlineSeconds, Affinity: affinity,
 	}
 	for _, containers := range [][]corev1.Container{spec.Containers, spec.InitContainers} {

@@ -21,9 +21,11 @@ import (
 	utilwait "k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
+	"k8s.io/utils/clock"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
@@ -77,7 +79,7 @@ type Controller struct {
 	warned          sync.Map              // the last Event of warnTeam, by service
 	outages         sync.Map              // by service, the revision for which a lack of pods was reported
 	outcomes        sync.Map              // by service
-	lastGiven       sync.Map              // by workloadKey, see rememberGiven
+	lastNewPods     sync.Map              // by workloadKey, when the webhook was last called for one of its pods
 	awaitedPods     sync.Map              // by workloadKey, since when the webhook has seen pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
 	groups          workqueue.TypedDelayingInterface[string] // services that have any
@@ -88,12 +90,16 @@ type Controller struct {
 	hasSynced       atomic.Bool // the server has sent all recommendations
 	actions         *prometheus.CounterVec
 	nodes           nodeCache
+	version         versionCache
+	prober          *dryrun.Prober
 	sharer          *sharer
 	newNamespace    chan struct{}
 
-	refusedEvictions *utilcache.Expiring // of evictionRefusal
-	noteRemovals     *utilcache.Expiring // see countRemovals
-	volumeLimits     *utilcache.Expiring // see readVolumeLimits
+	refusedEvictions    *utilcache.Expiring // of evictionRefusal
+	noteRemovals        *utilcache.Expiring // see countRemovals
+	volumeLimits        *utilcache.Expiring // see readVolumeLimits
+	sizeRecords         *utilcache.Expiring // of pods.SizeRecord
+	verticalAutoscalers *utilcache.Expiring // see listVerticalAutoscalers
 
 	mu         sync.Mutex
 	started    time.Time
@@ -154,6 +160,8 @@ func NewController(actuator *Actuator, options Options) *Controller {
 	}
 	k.sharer = newSharer(k)
 	k.refusedEvictions, k.volumeLimits, k.noteRemovals = utilcache.NewExpiring(), utilcache.NewExpiring(), utilcache.NewExpiring()
+	k.sizeRecords, k.verticalAutoscalers = utilcache.NewExpiring(), utilcache.NewExpiring()
+	k.prober = dryrun.NewProber(&probedCluster{actuator.Client, utilcache.NewExpiring()}, clock.RealClock{})
 	for _, action := range []string{"admit", "resize", "nudge", "replace", "restore", "give_way", "move"} {
 		k.actions.WithLabelValues(action)
 	}
@@ -264,7 +272,7 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 			k.warned.Delete(service)
 			k.outages.Delete(service)
 			k.outcomes.Delete(service)
-			k.lastGiven.Delete(k.actuator.locate(old))
+			k.lastNewPods.Delete(k.actuator.locate(old))
 			k.awaitedPods.Delete(k.actuator.locate(old))
 			k.enqueueService(old)
 		}
@@ -358,8 +366,8 @@ func (k *Controller) describe(s *plan.Snapshot) {
 	started, pause := k.status()
 	s.Agent.Started, s.Agent.Pause = k.election.actsSince(started), pause
 	s.HasLostPod = k.hasLostPod(s.Workload)
-	if given, ok := k.lastGiven.Load(keyOf(s.Workload)); ok {
-		s.LastGiven = given.(map[string]pods.Size)[s.Container]
+	if called, ok := k.lastNewPods.Load(keyOf(s.Workload)); ok {
+		s.LastNewPod = called.(time.Time)
 	}
 	if n := k.namespace(s.Workload.Namespace); n != nil {
 		s.Agent.MayPatchPods = n.mayPatchPods.Load()

@@ -136,7 +136,7 @@ func (s *step) chooseEvictionAgain(ctx context.Context) (*corev1.Pod, error) {
 	snapshot.Pods = latest
 	snapshot.Cgroups = s.controller.staleCgroups(latest)
 	action := plan.Next(&snapshot, time.Now())
-	if action.NeedsAllPods || len(action.NeedsVolumes) > 0 {
+	if action.NeedsAllPods || len(action.NeedsVolumes) > 0 || len(action.Questions) > 0 {
 		return nil, nil // The decision now depends on something that the step has not read.
 	}
 	return action.EvictedPod(), s.checkMayWrite()

@@ -160,6 +160,7 @@ func (s *step) options(manager string) metav1.PatchOptions {
 }
 
 func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
+	s.recordSizes(ctx, write)
 	pod := write.Pod
 	list, _ := pods.ContainerPath(&pod.Spec, write.Container)
 	patch, err := json.Marshal(object{

@@ -26,6 +26,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -74,16 +75,20 @@ func (a *Actuator) smallestSize(ctx context.Context, from reader, r *tidemarkv1.
 type step struct {
 	plan.Snapshot
 
-	actuator    *Actuator
-	controller  *Controller
-	hasSetNote  bool             // so the snapshot may lack it
-	isConfirmed bool             // see confirm
-	incomplete  []*pods.Workload // see readIncompleteWorkloads
-	evictions   int              // how many had begun when it read the kept room
+	actuator     *Actuator
+	controller   *Controller
+	isFromCaches bool             // see readFromCaches
+	hasSetNote   bool             // so the snapshot may lack it
+	isConfirmed  bool             // see confirm
+	incomplete   []*pods.Workload // see readIncompleteWorkloads
+	evictions    int              // how many had begun when it read the kept room
 }
 
 // newStep reads what it takes to apply a recommendation.
 func (k *Controller) newStep(ctx context.Context, r *tidemarkv1.Recommendation) (*step, error) {
+	if s := k.cachedRescue(ctx, r); s != nil {
+		return s, nil
+	}
 	service, err := k.actuator.findService(ctx, k.actuator, r)
 	if err != nil {
 		return nil, err
@@ -96,6 +101,24 @@ func (k *Controller) newStep(ctx context.Context, r *tidemarkv1.Recommendation) 
 		return nil, refuse("%s: it has no container %q", s.Workload, s.Container)
 	}
 	return s, nil
+}
+
+// cachedRescue returns a step from the caches, as after an event, if those show that all pods have been given a rescue. Otherwise it returns nil.
+func (k *Controller) cachedRescue(ctx context.Context, r *tidemarkv1.Recommendation) *step {
+	key := k.actuator.locate(r)
+	from := k.cachesOf(key.namespace)
+	if _, isWatched := from.lastKnown(key); !isWatched || !model.IsRescue(r) || key.kind == pods.DaemonSet {
+		return nil
+	}
+	service, err := k.actuator.findService(ctx, from, r)
+	if err != nil {
+		return nil // The API server has the last word on that.
+	}
+	service.Pods, _ = from.listPods(ctx, service.Workload) // It fails only for an unknown index.
+	if s := k.stepFor(service); s.awaitsOnlyKubelets() {
+		return s
+	}
+	return nil
 }
 
 func (k *Controller) stepFor(service plan.Service) *step {
@@ -140,8 +163,9 @@ func (s *step) run(ctx context.Context) (plan.Decision, error) {
 		if !isRejection(err) {
 			return action, err
 		}
+		usesWatches := s.mayUseWatches()
 		s.Rejections[action.Writes[written].ID()] = err
-		if written > 0 {
+		if written > 0 || usesWatches {
 			s.Constraints = nil
 		}
 	}
@@ -164,10 +188,14 @@ func (s *step) confirm(ctx context.Context) bool {
 
 // readWhatIsNeeded adds to the snapshot what an action has lacked, and reports whether that was anything.
 func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Decision) (bool, error) {
-	if s.Constraints == nil {
-		if !action.NeedsConstraints && len(action.Writes) == 0 {
-			return false, nil
-		}
+	switch {
+	case s.Constraints == nil && len(action.Writes) > 0:
+		return true, s.readAgain(ctx)
+	case s.Constraints == nil && !action.NeedsConstraints:
+		return false, nil
+	case s.Constraints == nil && s.awaitsOnlyKubelets():
+		return true, s.readFromCaches(ctx)
+	case s.Constraints == nil, s.isFromCaches && !onlyWaits(action):
 		return true, s.readAgain(ctx)
 	}
 	if action.NeedsAllPods {
@@ -176,7 +204,23 @@ func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Decision) (boo
 	if len(action.NeedsVolumes) > 0 {
 		s.readVolumes(ctx, action.NeedsVolumes)
 	}
-	return action.NeedsAllPods || len(action.NeedsVolumes) > 0, nil
+	if action.NeedsAllPods || len(action.NeedsVolumes) > 0 {
+		return true, nil // The next decision may have other questions.
+	}
+	s.answer(ctx, action.Questions)
+	return len(action.Questions) > 0, nil
+}
+
+// onlyWaits reports whether a decision is done or waits, and has come across no obstacle that the whole objects might explain otherwise.
+func onlyWaits(action *plan.Decision) bool {
+	switch {
+	case len(action.Writes) > 0, action.Outcome == plan.Refuse, action.Remainder != nil:
+		return false
+	case action.NeedsAllPods, len(action.NeedsVolumes) > 0, len(action.Questions) > 0:
+		return false
+	default:
+		return action.Problem == "" && action.Outage == ""
+	}
 }
 
 // report returns what agent.Controller's ApplyWithLimits does for the result of a step.

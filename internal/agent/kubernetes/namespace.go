@@ -44,7 +44,7 @@ func (r right) String() string {
 // patchPods is the right to record on a pod what has become of its startup boost.
 var patchPods = right{"patch", "", "pods"}
 
-// createPods is the right to try, by a dry run, whether the successor of a pod would be admitted.
+// createPods is the right to try, by a dry run, whether a pod would be admitted with a size.
 var createPods = right{"create", "", "pods"}
 
 // rights returns the permissions that the agent checks.
@@ -53,19 +53,23 @@ func (k *Controller) rights() []right {
 	for _, kind := range []string{pods.StatefulSet, pods.Deployment, pods.DaemonSet, pods.CronJob} {
 		rights = append(rights, builtInKinds[kind].rights()...)
 	}
+	for _, kind := range constraintKinds {
+		rights = append(rights, kind.rights()...)
+	}
 	rights = append(rights, []right{
 		patchPods,
 		createPods,
 		{"patch", "", "pods/resize"},
+		{"patch", "", "pods/status"},
 		{"create", "", "pods/eviction"},
 		{"list", "", "nodes"},
-		{"list", "", "limitranges"},
-		{"list", "", "resourcequotas"},
 		{"create", "", "events"},
 		{"list", "", "events"},
 		{"get", "", "persistentvolumeclaims"},
 		{"get", "", "namespaces"},
 		{"get", "batch", "jobs"},
+		{"get", "apps", "replicasets"},
+		{"get", "apps", "controllerrevisions"},
 	}...)
 	for _, kind := range k.actuator.Operators.enabled() {
 		rights = append(rights, right{"get", kind.Group, kind.Plural}, right{"patch", kind.Group, kind.Plural})

@@ -16,6 +16,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
@@ -32,8 +33,9 @@ type newPod struct {
 	isDryRun bool
 	workload *pods.Workload
 
-	// The call does without the reads and the placement that are not there when they are due. The API server gives up at the deadline.
-	readsDue, placementDue, deadline time.Time
+	// The call does without the reads, the placement and the dry runs that are not there when they are due. The API server gives up at the
+	// deadline.
+	readsDue, placementDue, dryRunDue, deadline time.Time
 }
 
 // admit changes the pod.
@@ -67,6 +69,7 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 	removeBoosts(p.pod) // The webhook is called again after another has changed the pod.
 	placed := p.place(ctx)
 	placed.smaller = p.withinRelease(placed.smaller)
+	placed = p.withinPolicies(ctx, placed)
 	note.AdmitPod(p.workload, p.pod, placed.smaller, time.Now())
 	for container, boost := range placed.boosts {
 		addBoost(p.pod, container, boost)
@@ -80,7 +83,9 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 	if p.workload.IsCustom() || len(placed.boosts) > 0 {
 		p.awaitPod(p.workload)
 	}
-	p.rememberGiven(p.workload)
+	if note.HasAny(p.workload) {
+		p.lastNewPods.Store(key, time.Now())
+	}
 	return nil
 }
 
@@ -172,7 +177,7 @@ func sizesOf(pod *corev1.Pod) (sizes []pods.Size) {
 
 // placement is the part of the answer that depends on where a pod can run, by container. With the zero value the pod gets its noted size.
 type placement struct {
-	smaller map[string]pods.Size // in place of a noted size that might make the pod preempt another
+	smaller map[string]pods.Size // in place of a noted size that the pod must not have
 	boosts  map[string]*kube.Boost
 }
 
@@ -220,6 +225,46 @@ func (p *newPod) withinRelease(smaller map[string]pods.Size) map[string]pods.Siz
 		}
 	}
 	return sizes
+}
+
+// withinPolicies cuts the raises and boosts of a placement to what a dry run of the pod is admitted with. A team can write the note, and
+// this webhook may be the last, so it could otherwise undo the cap of a policy that mutates. A pod that is not raised needs no dry run.
+func (p *newPod) withinPolicies(ctx context.Context, placed placement) placement {
+	var questions []dryrun.Question
+	w, pod := p.workload, p.pod.DeepCopy()
+	lasting := map[string]pods.Size{}
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		lasting[container.Name] = cmp.Or(placed.smaller[container.Name], pods.SizeOf(note.Admit(w, container, time.Now())))
+		q := dryrun.Question{Pod: pod, Container: container.Name, From: pods.SizeOf(container.Resources), To: lasting[container.Name]}
+		if boost := placed.boosts[container.Name]; boost != nil {
+			q.To[pods.CPU] = pods.Amount{Request: boost.BoostedRequest, Limit: boost.BoostedLimit}
+		}
+		if q.To[pods.CPU].Exceeds(q.From[pods.CPU]) || q.To[pods.Memory].Exceeds(q.From[pods.Memory]) {
+			questions = append(questions, q)
+		}
+	}
+	if len(questions) == 0 || p.isDryRun {
+		return placed
+	}
+	key := sha256.Sum256(fmt.Appendf(shapeOf(pod), "%#v %#v %#v", pod.Annotations, lasting, slices.Sorted(maps.Keys(placed.boosts))))
+	cuts, _ := p.admittedSizes.start(ctx, key, p.dryRunDue, func(ctx context.Context) (map[string]pods.Size, error) {
+		cuts := map[string]pods.Size{}
+		for _, q := range questions {
+			if answer := p.prober.AskAboutNewPod(ctx, w, q); !answer.IsUnknown && answer.Size != q.To {
+				cuts[q.Container] = answer.Size
+			}
+		}
+		return cuts, nil
+	}).wait(ctx) // Without an answer the pod gets its size, and goes through the rest of admission with that.
+	placed.boosts = maps.Clone(placed.boosts) // Equal pods share that map.
+	for container, size := range cuts {
+		if placed.boosts[container] != nil {
+			size[pods.CPU] = size[pods.CPU].AtMost(lasting[container][pods.CPU])
+			delete(placed.boosts, container)
+		}
+		placed.smaller[container] = size
+	}
+	return placed
 }
 
 // isRaised reports whether a container's noted size takes more room than the pod has.

@@ -3,14 +3,12 @@ package kubernetes
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
-	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -23,7 +21,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/model"
 )
@@ -42,7 +39,10 @@ var builtInKinds = map[string]builtInKind{
 }
 
 func (k builtInKind) client(all kubernetes.Interface) rest.Interface {
-	return map[string]rest.Interface{"": all.CoreV1().RESTClient(), "apps": all.AppsV1().RESTClient(), "batch": all.BatchV1().RESTClient()}[k.group]
+	return map[string]rest.Interface{
+		"": all.CoreV1().RESTClient(), "apps": all.AppsV1().RESTClient(), "batch": all.BatchV1().RESTClient(),
+		"policy": all.PolicyV1().RESTClient(), "autoscaling": all.AutoscalingV2().RESTClient(),
+	}[k.group]
 }
 
 // reader reads the cluster, from the API server or from the caches of informers.
@@ -130,15 +130,16 @@ const (
 
 // readCluster completes the snapshot of a workload that is from the API server.
 func (s *step) readCluster(ctx context.Context) error {
-	s.Constraints = &plan.Constraints{}
-	beforePods := s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readBudgets, s.readHorizontalAutoscalers, s.readVerticalAutoscaler, s.readTurnedOff)
+	s.Constraints, s.isFromCaches = &plan.Constraints{}, false
+	beforePods := s.readNamespace(ctx)
 	var err error
 	s.Workload, s.Pods, err = s.controller.readPool(ctx, s.Workload, s.Workload.Pool.Name)
 	if err != nil {
 		return err
 	}
-	afterPods := s.readConstraints(ctx, s.readQuotasAgain, s.readNodes, s.readScaleUps, s.readFailedCreates)
-	s.Cgroups = s.controller.staleCgroups(s.Pods)
+	afterPods := s.readConstraints(ctx, s.readQuotasAgain, s.readNodes, s.readScaleUps, s.readFailedCreates, s.readTurnedOff, s.readDeclared,
+		s.readPreemption)
+	s.Cgroups, s.SizeRecords = s.controller.staleCgroups(s.Pods), s.controller.sizeRecordsOf(s.Pods, s.Container)
 	if err := errors.Join(beforePods, afterPods); err != nil {
 		if !model.IsRescue(s.Recommendation) {
 			return err
@@ -149,6 +150,33 @@ func (s *step) readCluster(ctx context.Context) error {
 	if s.Workload.Resource() != nil {
 		s.Workload.Operated.Err = s.readMembers(ctx) // A rescue does without them.
 	}
+	return nil
+}
+
+func (s *step) readNamespace(ctx context.Context) error {
+	return s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readBudgets, s.readHorizontalAutoscalers, s.readVerticalAutoscaler)
+}
+
+// awaitsOnlyKubelets reports whether the caches show that all pods have been given their rescue. The steps that follow mostly wait.
+func (s *step) awaitsOnlyKubelets() bool {
+	set := pods.NewSet(s.Workload, s.Container, s.Pods)
+	if !s.mayUseWatches() || s.Workload.Operated != nil || set.CountMissing() > 0 {
+		return false
+	}
+	target := pods.SizeFromAPI(s.Recommendation.GetTarget(), nil)
+	return !slices.ContainsFunc(set.Replicas, func(pod *pods.Replica) bool {
+		return !pod.Size.Has(target) || pod.Obstacle() != nil || pod.Spec.NodeName == ""
+	})
+}
+
+// readFromCaches adds the constraints to a snapshot that is from the caches. Those lack parts of each object, so a decision from it counts
+// only if it writes and refuses nothing.
+func (s *step) readFromCaches(ctx context.Context) error {
+	s.Constraints, s.isFromCaches = &plan.Constraints{}, true
+	if errors.Join(s.readNamespace(ctx), s.readConstraints(ctx, s.readNodes)) != nil {
+		return s.readAgain(ctx)
+	}
+	s.Cgroups = s.controller.staleCgroups(s.Pods)
 	return nil
 }
 
@@ -175,84 +203,6 @@ func (s *step) readConstraints(ctx context.Context, reads ...func(context.Contex
 		panic(cause)
 	}
 	return errors.Join(failures...)
-}
-
-func (s *step) readQuotas(ctx context.Context) error {
-	list, err := s.actuator.Client.CoreV1().ResourceQuotas(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return err
-	}
-	s.Constraints.Quotas = append(s.Constraints.Quotas, list.Items...)
-	return nil
-}
-
-// readQuotasAgain is for after the pods. The share of a pod that has come or gone meanwhile looks free in one of the two lists.
-func (s *step) readQuotasAgain(ctx context.Context) error {
-	if len(s.Constraints.Quotas) == 0 {
-		return nil
-	}
-	return s.readQuotas(ctx)
-}
-
-func (s *step) readLimitRanges(ctx context.Context) error {
-	list, err := s.actuator.Client.CoreV1().LimitRanges(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return err
-	}
-	s.Constraints.LimitRanges = list.Items
-	return nil
-}
-
-// readBudgets never fails, as only evictions need the budgets.
-func (s *step) readBudgets(ctx context.Context) error {
-	list, err := s.actuator.Client.PolicyV1().PodDisruptionBudgets(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
-	s.Constraints.DisruptionBudgets, s.Constraints.DisruptionBudgetsErr = list.Items, err
-	return nil
-}
-
-func (s *step) readHorizontalAutoscalers(ctx context.Context) error {
-	list, err := s.actuator.Client.AutoscalingV2().HorizontalPodAutoscalers(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return err
-	}
-	for i := range list.Items {
-		if target := list.Items[i].Spec.ScaleTargetRef; s.Workload.IsTarget(operator.KindOf(target.APIVersion, target.Kind), target.Name) {
-			s.Constraints.Horizontal = append(s.Constraints.Horizontal, kube.ReadAutoscaler(&list.Items[i]))
-		}
-	}
-	return nil
-}
-
-func (s *step) readVerticalAutoscaler(ctx context.Context) error {
-	answer, err := s.actuator.Client.AutoscalingV2().RESTClient().Get().
-		AbsPath("/apis/autoscaling.k8s.io/v1/namespaces", s.Workload.Namespace, "verticalpodautoscalers").DoRaw(ctx)
-	if apierrors.IsNotFound(err) { // The kind is not installed.
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	var list struct {
-		Items []struct {
-			Metadata metav1.ObjectMeta
-			Spec     struct {
-				TargetRef    autoscalingv2.CrossVersionObjectReference
-				UpdatePolicy struct{ UpdateMode string }
-				Recommenders []struct{ Name string }
-			}
-		}
-	}
-	if err := json.Unmarshal(answer, &list); err != nil {
-		return err
-	}
-	for _, autoscaler := range list.Items {
-		target, mode, named := autoscaler.Spec.TargetRef, autoscaler.Spec.UpdatePolicy.UpdateMode, autoscaler.Spec.Recommenders
-		resizesPods := mode != "Off" && mode != "Initial"
-		if s.Workload.IsTarget(operator.KindOf(target.APIVersion, target.Kind), target.Name) && resizesPods {
-			s.Constraints.Vertical = &kube.Autoscaler{Name: autoscaler.Metadata.Name, Follows: len(named) > 0 && named[0].Name == kube.Recommender}
-		}
-	}
-	return nil
 }
 
 // readScaleUps finds the Events by which the Cluster Autoscaler and Karpenter say that they add a node for a pod.

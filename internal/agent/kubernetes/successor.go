@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -39,15 +39,15 @@ func (s *step) probeSuccessor(ctx context.Context, probe plan.ProbeEviction) err
 	switch {
 	case err == nil, apierrors.IsAlreadyExists(err):
 		return nil
-	case plan.IsOverQuota(err): // A quota counts both pods. It has the last word in admission, and the gate has checked it.
+	case dryrun.IsOverQuota(err): // A quota counts both pods. It has the last word in admission, and the gate has checked it.
 		return nil
 	case !isAnswer, apierrors.IsTooManyRequests(err), apierrors.IsTimeout(err):
 		return err
 	case !hasMissedPolicies(err):
 		return refuse("the API server refuses the agent's own dry run of its successor (%s); if that is only because of who asks, "+
-			"exempt the agent's dry runs from the policy", plan.QuoteRefusal(err.Error()))
+			"exempt the agent's dry runs from the policy", dryrun.Quote(err.Error()))
 	case probe.Serves:
-		return refuse("it still serves, and the dry run of its successor has not reached the admission policies (%s)", plan.QuoteRefusal(err.Error()))
+		return refuse("it still serves, and the dry run of its successor has not reached the admission policies (%s)", dryrun.Quote(err.Error()))
 	default:
 		return nil // It is down anyway, and a successor that is refused gets an earlier size.
 	}
@@ -89,19 +89,9 @@ func asksForSameNodes(a, b *corev1.PodSpec) bool {
 
 // successorOf returns the pod that the controller of another would create in its place, with a generated name.
 func (s *step) successorOf(probe plan.ProbeEviction) *corev1.Pod {
-	old := probe.Pod.DeepCopy()
-	var pod *corev1.Pod
+	pod := dryrun.CopyOf(probe.Pod)
 	if s.knowsNextTemplate() {
-		pod = podFromTemplate(s.Workload, old)
-	} else {
-		pod = podBeforeAdmission(old)
-	}
-	pod.Namespace, pod.GenerateName, pod.OwnerReferences = old.Namespace, old.GenerateName, old.OwnerReferences
-	if pod.GenerateName == "" {
-		pod.GenerateName = old.Name + "-"
-	}
-	for i := range pod.OwnerReferences {
-		pod.OwnerReferences[i].BlockOwnerDeletion = nil // Some clusters require a right to the owner for that.
+		pod = dryrun.FromTemplate(s.Workload.Kind, &s.Workload.Template, probe.Pod)
 	}
 	if container := pods.FindContainer(&pod.Spec, probe.Container); container != nil { // Otherwise a webhook injects it.
 		container.Resources = probe.Size.ApplyTo(container.Resources)
@@ -120,80 +110,4 @@ func (s *step) knowsNextTemplate() bool {
 	default:
 		return true
 	}
-}
-
-// controllerLabels are the labels that the controllers of Kubernetes add to those of a template.
-var controllerLabels = []string{
-	appsv1.DefaultDeploymentUniqueLabelKey, appsv1.ControllerRevisionHashLabelKey, appsv1.StatefulSetPodNameLabel, appsv1.PodIndexLabel,
-	"pod-template-generation",
-}
-
-// podFromTemplate returns a pod of a workload's template. What the controller adds to that comes from the pod that it replaces.
-func podFromTemplate(w *pods.Workload, old *corev1.Pod) *corev1.Pod {
-	template := w.Template.DeepCopy()
-	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Labels: template.Labels, Annotations: template.Annotations, Finalizers: template.Finalizers}, Spec: template.Spec,
-	}
-	for _, label := range controllerLabels {
-		if value, ok := old.Labels[label]; ok {
-			metav1.SetMetaDataLabel(&pod.ObjectMeta, label, value)
-		}
-	}
-	switch w.Kind {
-	case pods.DaemonSet: // They tie it to its node.
-		pod.Spec.Affinity, pod.Spec.Tolerations = podBeforeAdmission(old).Spec.Affinity, old.Spec.Tolerations
-	case pods.StatefulSet:
-		pod.Spec.Hostname, pod.Spec.Subdomain = old.Spec.Hostname, old.Spec.Subdomain
-		for _, volume := range old.Spec.Volumes {
-			if claim := volume.PersistentVolumeClaim; claim != nil && claim.ClaimName == volume.Name+"-"+old.Name { // from volumeClaimTemplates
-				pod.Spec.Volumes = slices.DeleteFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == volume.Name })
-				pod.Spec.Volumes = append(pod.Spec.Volumes, volume)
-			}
-		}
-	}
-	return pod
-}
-
-// podBeforeAdmission returns a copy of a pod without what the API server and the scheduler have added, and what they would refuse in a
-// new pod. The additions of webhooks are unknown, and stay.
-func podBeforeAdmission(old *corev1.Pod) *corev1.Pod {
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: old.Labels, Annotations: old.Annotations}, Spec: *old.Spec.DeepCopy()}
-	spec := &pod.Spec
-	spec.NodeName, spec.EphemeralContainers = "", nil
-	spec.Priority, spec.PreemptionPolicy, spec.Overhead = nil, nil, nil
-	for _, constraint := range spec.TopologySpreadConstraints {
-		removeMergedKeys(constraint.LabelSelector, metav1.LabelSelectorOpIn, constraint.MatchLabelKeys)
-	}
-	for _, term := range podAffinityTerms(spec.Affinity) {
-		removeMergedKeys(term.LabelSelector, metav1.LabelSelectorOpIn, term.MatchLabelKeys)
-		removeMergedKeys(term.LabelSelector, metav1.LabelSelectorOpNotIn, term.MismatchLabelKeys)
-	}
-	return pod
-}
-
-// removeMergedKeys removes the requirements that the API server has added to a selector for matchLabelKeys or mismatchLabelKeys.
-func removeMergedKeys(selector *metav1.LabelSelector, operator metav1.LabelSelectorOperator, keys []string) {
-	if selector == nil {
-		return
-	}
-	selector.MatchExpressions = slices.DeleteFunc(selector.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool {
-		return r.Operator == operator && slices.Contains(keys, r.Key)
-	})
-}
-
-// podAffinityTerms returns all terms about other pods. They share their selectors with the affinity, which may be nil.
-func podAffinityTerms(affinity *corev1.Affinity) (terms []corev1.PodAffinityTerm) {
-	if affinity == nil {
-		return nil
-	}
-	for _, rules := range []*corev1.PodAffinity{affinity.PodAffinity, (*corev1.PodAffinity)(affinity.PodAntiAffinity)} {
-		if rules == nil {
-			continue
-		}
-		terms = append(terms, rules.RequiredDuringSchedulingIgnoredDuringExecution...)
-		for _, preferred := range rules.PreferredDuringSchedulingIgnoredDuringExecution {
-			terms = append(terms, preferred.PodAffinityTerm)
-		}
-	}
-	return terms
 }

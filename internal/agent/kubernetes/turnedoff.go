@@ -106,6 +106,11 @@ func (s *step) readTurnedOff(ctx context.Context) error {
 	if len(note.Containers(s.Workload)) == 0 {
 		return nil
 	}
+	noted := note.Read(s.Workload, s.Container, time.Now())
+	lacksSize := func(pod *pods.Replica) bool { return pod.Size != noted.Size().Overlaid(noted.Goal().Size) }
+	if !slices.ContainsFunc(pods.NewSet(s.Workload, s.Container, s.Pods).Replicas, lacksSize) {
+		return nil
+	}
 	// If this fails, the namespace's setting arrives with the next recommendation. A missing permission is a warning already.
 	namespace, _ := s.actuator.Client.CoreV1().Namespaces().Get(ctx, s.Workload.Namespace, metav1.GetOptions{})
 	rest := s.controller.offWait(s.Workload, namespace)

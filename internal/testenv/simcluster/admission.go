@@ -19,9 +19,9 @@ const ResizesInitContainers = "InPlacePodVerticalScalingInitContainers"
 
 // Webhook is a mutating admission webhook for pods. It cannot refuse one.
 type Webhook struct {
-	// SeesDryRuns has Mutate called for the dry run of a client too. It must then not call the API server.
-	SeesDryRuns bool
-	Mutate      func(*corev1.Pod)
+	Mutate func(*corev1.Pod)
+	// MutateDryRun is called in its place for the dry run of a client, unless it is nil. Neither may call the API server then.
+	MutateDryRun func(*corev1.Pod)
 	// SeeEviction is called for each eviction, also for a dry run. It may be nil.
 	SeeEviction func(*corev1.Pod)
 	// IsReinvoked has Mutate called once more if a later webhook has changed the pod, as reinvocationPolicy IfNeeded does.
@@ -56,9 +56,25 @@ func (c *Cluster) createPod(pod *corev1.Pod) error {
 }
 
 // AdmitPod changes a new pod as the API server would, and returns its reason if it would refuse the pod. It stores nothing.
-func (c *Cluster) AdmitPod(pod *corev1.Pod) error {
+func (c *Cluster) AdmitPod(pod *corev1.Pod) error { return c.admitPod(pod, c.Webhooks) }
+
+// admitDryRun is AdmitPod for the dry run of a client.
+func (c *Cluster) admitDryRun(pod *corev1.Pod) error {
+	webhooks := slices.Clone(c.Webhooks)
+	for i, webhook := range webhooks {
+		if webhook.MutateDryRun != nil {
+			webhooks[i].Mutate = webhook.MutateDryRun
+		}
+	}
+	if err := c.checkPolicies(pod, c.PoliciesForClients); err != nil {
+		return err
+	}
+	return c.admitPod(pod, webhooks)
+}
+
+func (c *Cluster) admitPod(pod *corev1.Pod, webhooks []Webhook) error {
 	c.setDefaults(pod)
-	c.callWebhooks(pod)
+	callWebhooks(pod, webhooks)
 	if pod.Name == "" {
 		pod.Name = pod.GenerateName + c.store.next()
 	}
@@ -100,10 +116,10 @@ func withDefaults(list, defaults corev1.ResourceList) corev1.ResourceList {
 	return list
 }
 
-func (c *Cluster) callWebhooks(pod *corev1.Pod) {
+func callWebhooks(pod *corev1.Pod, webhooks []Webhook) {
 	var again []Webhook
 	var left *corev1.PodSpec // as the first of them has left it
-	for _, webhook := range c.Webhooks {
+	for _, webhook := range webhooks {
 		webhook.Mutate(pod)
 		if webhook.IsReinvoked {
 			again, left = append(again, webhook), cmp.Or(left, pod.Spec.DeepCopy())

@@ -33,6 +33,8 @@ type Cluster struct {
 	// Webhooks are called for each new pod, in this order.
 	Webhooks          []Webhook
 	AdmissionPolicies []AdmissionPolicy
+	// PoliciesForClients hold only for the dry runs of clients, like a policy that lets nobody but controllers create pods.
+	PoliciesForClients []AdmissionPolicy
 
 	now      time.Time
 	stepTime time.Time // of the last Step; an APIServer moves now on between two

@@ -14,6 +14,7 @@ const daemonNodeAnnotation = "simcluster/node"
 func (c *Cluster) syncDaemonSets() {
 	for _, set := range List[*appsv1.DaemonSet](c, "") {
 		revision := c.revisionOf(set)
+		c.addRevision(set, set.Name+"-"+revision)
 		isUpdated := func(pod *corev1.Pod) bool { return pod.Labels[appsv1.ControllerRevisionHashLabelKey] == revision }
 		nodes := slices.DeleteFunc(c.Nodes(), func(node *corev1.Node) bool {
 			return whyRepelled(&corev1.Pod{Spec: set.Spec.Template.Spec}, node) != ""

@@ -23,7 +23,7 @@ type apiKind struct {
 
 var apiKinds = slices.Concat(
 	kindsIn("", "v1", "Pod", "Node", "Namespace", "Event", "ResourceQuota", "LimitRange", "PersistentVolume", "PersistentVolumeClaim"),
-	kindsIn("apps", "v1", "StatefulSet", "Deployment", "ReplicaSet", "DaemonSet"),
+	kindsIn("apps", "v1", "StatefulSet", "Deployment", "ReplicaSet", "DaemonSet", "ControllerRevision"),
 	kindsIn("batch", "v1", "CronJob", "Job"),
 	kindsIn("autoscaling", "v2", "HorizontalPodAutoscaler"),
 	kindsIn("coordination.k8s.io", "v1", "Lease"),

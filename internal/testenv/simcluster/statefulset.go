@@ -2,12 +2,14 @@ package simcluster
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 )
 
 // numberedSet is a workload whose pods have numbers and volumes of their own: a StatefulSet, or what an operator makes in its place.
@@ -42,6 +44,7 @@ func (c *Cluster) syncStatefulSets() {
 			rollsOut:  set.Spec.UpdateStrategy.Type != appsv1.OnDeleteStatefulSetStrategyType,
 		}
 		c.templates[s.revision] = s.template
+		c.addRevision(set, s.revision)
 		if rolling := set.Spec.UpdateStrategy.RollingUpdate; rolling != nil && rolling.Partition != nil {
 			s.partition, s.currentRevision = *rolling.Partition, cmp.Or(set.Status.CurrentRevision, s.revision)
 		}
@@ -57,6 +60,15 @@ func (c *Cluster) syncStatefulSets() {
 		}
 		setStatus(c, set, status, func(set *appsv1.StatefulSet) *appsv1.StatefulSetStatus { return &set.Status })
 	}
+}
+
+// addRevision stores the present template of a StatefulSet or a DaemonSet as a ControllerRevision, unless that exists.
+func (c *Cluster) addRevision(set Object, name string) {
+	if Get[*appsv1.ControllerRevision](c, set.GetNamespace(), name) != nil {
+		return
+	}
+	patch, _ := json.Marshal(map[string]any{"spec": map[string]any{"template": TemplateOf(set)}}) // It has nothing that JSON cannot express.
+	c.insert(&appsv1.ControllerRevision{ObjectMeta: metav1.ObjectMeta{Namespace: set.GetNamespace(), Name: name}, Data: runtime.RawExtension{Raw: patch}})
 }
 
 // syncNumberedSet creates missing pods, removes those beyond the replicas, and then replaces outdated ones from the last to the first.

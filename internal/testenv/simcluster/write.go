@@ -33,12 +33,7 @@ type Writer struct {
 // Create adds a copy of an object. A pod passes admission, and is left to the scheduler unless it names its node.
 func (c *Cluster) Create(w Writer, object Object) error {
 	if pod, ok := object.(*corev1.Pod); ok && w.DryRun { // The caller gets the pod back as it would be.
-		for _, webhook := range c.Webhooks {
-			if webhook.SeesDryRuns {
-				webhook.Mutate(pod)
-			}
-		}
-		return c.CheckPod(pod)
+		return c.admitDryRun(pod)
 	}
 	object = clone(object)
 	kind := kindNamed(kindOf(object))

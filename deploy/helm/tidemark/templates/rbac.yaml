@@ -50,8 +50,12 @@
 - {apiGroups: [""], resources: [pods], verbs: [patch]}
 # Replaces a pod that is down because a resize did not take, or because its node is full.
 - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
-# Tries by a dry run whether the successor of that pod would be admitted.
+# Tries by a dry run whether a pod would be admitted with a size.
 - {apiGroups: [""], resources: [pods], verbs: [create]}
+# Finds the template of a pod whose revision is not the latest.
+- {apiGroups: [apps], resources: [replicasets, controllerrevisions], verbs: [get]}
+# Records the first size of a pod that it resizes while its dry runs get no answer.
+- {apiGroups: [""], resources: [pods/status], verbs: [patch]}
 # Records what it does, and sees when a cluster autoscaler adds a node for a pod.
 - {apiGroups: [""], resources: [events], verbs: [create, list]}
 # Finds the volumes of a pod before it moves that.
@@ -59,10 +63,10 @@
 # Sees at once that a team has turned sizing off for its namespace.
 - {apiGroups: [""], resources: [namespaces], verbs: [get]}
 # Checks quotas, other autoscalers and disruption budgets before a change.
-- {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list]}
-- {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list]}
+- {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list, watch]}
+- {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list, watch]}
 - {apiGroups: [autoscaling.k8s.io], resources: [verticalpodautoscalers], verbs: [list]}
-- {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list]}
+- {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list, watch]}
 {{- if .Values.agent.clusterWide }}
 # Sees which namespaces match its selector.
 - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}

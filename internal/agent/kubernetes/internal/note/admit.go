@@ -35,7 +35,7 @@ func HasAny(w *pods.Workload) bool {
 // template says whether the note applies. What they have removed stays removed.
 func Admit(w *pods.Workload, container *corev1.Container, now time.Time) corev1.ResourceRequirements {
 	n, has := Read(w, container.Name, now), pods.SizeOf(container.Resources)
-	size, template := n.SizeAtStart(), n.Template()
+	size, template := n.Size(), n.Template()
 	isInjected := pods.FindContainer(&w.Template.Spec, container.Name) == nil
 	gets := has
 	for _, r := range pods.Resources {

@@ -3,11 +3,9 @@ package note
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
@@ -17,8 +15,6 @@ import (
 // How long what has failed is not tried again.
 const (
 	RetrySize = time.Hour
-	// retryDenial is for the test whether pods are refused for their size. A second cause may have hidden that, and be gone by then.
-	retryDenial = 7 * time.Minute
 	// RetryRollout is long because each attempt restarts pods.
 	RetryRollout = 24 * time.Hour
 	// RetryFixedCPU is for a node that resizes no CPU. It may get another configuration.
@@ -207,78 +203,21 @@ func (n Note) RecordFailureOver() Note {
 	return n
 }
 
-// Denial returns the recent refusal of new pods for a cause that the agent cannot see, or nil.
-func (n Note) Denial() *kube.Denial {
-	if n.data.Denial == nil || n.now.After(n.data.Denial.Until.Time) {
-		return nil
+// readDenial turns the Denial of a note of formats up to 24 into a failure. New pods keep what they got in place of the refused size.
+func (n Note) readDenial() Note {
+	denial := n.data.Denial
+	n.data.Denial = nil
+	if denial == nil || denial.Instead == nil || n.now.After(denial.Until.Time) {
+		return n
 	}
-	return n.data.Denial
-}
-
-// SizeAtStart returns what the webhook gives a new pod. That is Size, unless the API server has denied that.
-func (n Note) SizeAtStart() pods.Size {
-	size := n.Size()
-	for _, r := range pods.Resources {
-		if n.IsDenied(r, size[r]) && size[r] != n.Template()[r] {
-			size[r] = pods.SizeOf(*n.data.Denial.Instead)[r]
+	refused, fallback := n.Size(), n.Size()
+	for r, instead := range pods.SizeOf(*denial.Instead) {
+		if pods.SizeOf(denial.Size)[r] != instead && refused[r] != n.Template()[r] {
+			fallback[r] = instead
 		}
 	}
-	return size
-}
-
-// IsDenied reports whether new pods may be refused with an amount. Nobody knows where the bound lies between the size that was
-// admitted and the one that was not.
-func (n Note) IsDenied(r pods.Resource, amount pods.Amount) bool {
-	denial := n.Denial()
-	if denial == nil || denial.Instead == nil {
-		return false
-	}
-	denied, admitted := pods.SizeOf(denial.Size)[r], pods.SizeOf(*denial.Instead)[r]
-	if denied.Exceeds(admitted) {
-		return amount.Exceeds(admitted)
-	}
-	return admitted.Exceeds(denied) && admitted.Exceeds(amount)
-}
-
-// RecordDenial says that new pods are refused with SizeAtStart, and takes the next step to find out whether that is the cause. They get
-// the last size that was admitted, then the template's, and the noted one again if neither has helped. Sizes that are not possible
-// are left out.
-func (n Note) RecordDenial(why string, isPossible func(pods.Size) bool) Note {
-	last := n.Denial()
-	if last != nil && last.Instead == nil && isSameRefusal(last.Reason, why) {
-		return n // The size has turned out not to be the cause of this one.
-	}
-	candidates := []*corev1.ResourceRequirements{n.data.Admitted, new(n.data.Template)}
-	if n.SizeAtStart() != n.Size() {
-		candidates, why = candidates[1:], last.Reason // The first has been tried.
-	}
-	denial := &kube.Denial{Size: n.data.Size, Reason: why, Time: metav1.NewTime(n.now), Until: metav1.NewTime(n.now.Add(RetrySize))}
-	refused := n.SizeAtStart()
-	n.data.Denial = denial
-	for _, size := range candidates {
-		denial.Instead = size
-		if size != nil && n.SizeAtStart() != refused && isPossible(n.SizeAtStart()) {
-			return n
-		}
-	}
-	denial.Instead, denial.Until = nil, metav1.NewTime(n.now.Add(retryDenial))
-	return n
-}
-
-// changingWords matches the names of pods and the numbers in a refusal, which may be others with each attempt.
-var changingWords = regexp.MustCompile(`\S*[-\d]\S*`)
-
-func isSameRefusal(a, b string) bool {
-	return changingWords.ReplaceAllString(a, "") == changingWords.ReplaceAllString(b, "")
-}
-
-// RecordAdmitted says that the workload has all its pods. If they were refused for another cause, that is gone, and says nothing about
-// the next refusal.
-func (n Note) RecordAdmitted() Note {
-	if denial := n.Denial(); denial != nil && denial.Instead == nil {
-		n.data.Denial = nil
-	}
-	return n
+	n.data.Failure = newFailure(refused, "new pods were refused ("+denial.Reason+")", denial.Until.Time)
+	return n.replaceSize(fallback)
 }
 
 // ExtraCPUFailure returns the recent refusal of a kubelet to add temporary CPU or to take back a boost, or nil.

@@ -12,7 +12,6 @@
 //	edited     the template        a new template       no pod is from the earlier template, or a size is recorded
 //	rollout    the template        RecordRollout        all pods run with the template, or it is restored
 //	failed     the last that ran   RecordCannotStart    its time is over, or a node has room
-//	denied     the last admitted   RecordDenial         its time is over, or no other size is admitted either
 //
 // The note also has the evictions of the last day (moves.go).
 //
@@ -54,6 +53,7 @@ func Read(w *pods.Workload, container string, now time.Time) Note {
 		if n.data.MemoryBinds {
 			n = n.RecordLeastMemory(n.Size()[pods.Memory])
 		}
+		n = n.readDenial()
 	}
 	declared := pods.FindContainer(&w.Template.Spec, container)
 	if declared == nil {
@@ -95,17 +95,13 @@ func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
 	n = n.replaceSize(n.Size().With(r, declared))
 	n.goal.Size[r] = pods.Amount{}
 	d := &n.data
-	d.Previous, d.Admitted, d.Origin, d.Rollback = replace(d.Previous), replace(d.Admitted), replace(d.Origin), nil
+	d.Previous, d.Origin, d.Rollback = replace(d.Previous), replace(d.Origin), nil
 	if r == pods.Memory {
 		d.LimitAlone, n.goal.NeedsRestart = false, false
 	}
 	if d.Failure != nil {
 		d.Failure = new(*d.Failure)
 		d.Failure.Size = *replace(&d.Failure.Size)
-	}
-	if d.Denial != nil {
-		d.Denial = new(*d.Denial)
-		d.Denial.Size, d.Denial.Instead = *replace(&d.Denial.Size), replace(d.Denial.Instead)
 	}
 	return n
 }
@@ -143,7 +139,7 @@ func (n Note) IsEmpty() bool {
 func (n Note) withoutExpired() kube.Note {
 	d := n.data
 	d.Failure, d.TemporaryFailure, d.FixedCPU = n.recent(d.Failure), n.recent(d.TemporaryFailure), n.recent(d.FixedCPU)
-	d.Denial, d.Moves, d.Leaving = n.Denial(), n.Moves().within(retryLeftNode), n.Leaving()
+	d.Moves, d.Leaving = n.Moves().within(retryLeftNode), n.Leaving()
 	if d.Refusal != nil && n.now.Sub(d.Refusal.Until.Time) > RetrySize { // Until then it may hold for a pod that awaits a repair.
 		d.Refusal = nil
 	}
@@ -170,7 +166,7 @@ func (n Note) IsMain() bool { return n.data.Main }
 // Template returns what the container gets without the note.
 func (n Note) Template() pods.Size { return pods.SizeOf(n.data.Template) }
 
-// Size returns the size of the service. New pods start with it, unless they are denied: see SizeAtStart.
+// Size returns the size of the service, with which new pods start.
 func (n Note) Size() pods.Size { return n.Template().Overlaid(pods.SizeOf(n.data.Size)) }
 
 // Changed returns when the size last changed, or was found to be ahead. It is zero for a note that is not stored.
@@ -215,7 +211,7 @@ func (n Note) replaceSize(size pods.Size) Note {
 	return n
 }
 
-// RecordSize gives the service another size. The replicas show whether the one before has run, and whether it was admitted.
+// RecordSize gives the service another size. The replicas show whether the one before has run.
 func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 	before := n.Size()
 	if size == before {
@@ -233,12 +229,6 @@ func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 		n.data.Previous = new(previous.AtMost(size).Requirements())
 	default:
 		n.data.Previous = new(before.Requirements())
-	}
-	isNewer := func(pod *pods.Replica) bool { // One that is smaller has missed the webhook.
-		return pod.CreationTimestamp.After(n.Changed()) && !pod.Granted.IsBelow(n.SizeAtStart())
-	}
-	if n.IsStored() && slices.ContainsFunc(replicas, isNewer) {
-		n.data.Admitted = new(n.SizeAtStart().Requirements())
 	}
 	for _, r := range pods.Resources {
 		n.data.Edited[r] = n.data.Edited[r] && size[r] == before[r]

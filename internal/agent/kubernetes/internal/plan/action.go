@@ -78,11 +78,12 @@ type Step struct {
 	Event    Event
 	MovedPod string // the pod that the writes evict for want of room
 
-	isQuiet   bool              // the writes change nothing that a person would notice
-	isRescue  bool              // the writes give memory to a pod that was OOM-killed
-	isLeaving bool              // they give a pod back what its template has, as its sizing is turned off
-	changes   []sentence.Change // of the size, if the writes follow the recommendation
-	method    string            // how the writes make those, such as "resized the pod db-0 in place"
+	mayBeNudged bool              // the writes raise a memory limit that may have to be repaired
+	isQuiet     bool              // the writes change nothing that a person would notice
+	isRescue    bool              // the writes give memory to a pod that was OOM-killed
+	isLeaving   bool              // they give a pod back what its template has, as its sizing is turned off
+	changes     []sentence.Change // of the size, if the writes follow the recommendation
+	method      string            // how the writes make those, such as "resized the pod db-0 in place"
 }
 
 // Obstacle is what an Action waits for, or why it refuses.
@@ -191,6 +192,7 @@ type SetNote struct{ Note *kube.Note }
 type SetTemplate struct {
 	Template    map[string]any
 	Annotations map[string]string
+	From, To    pods.Size // of the container; both are empty if the write restores the template
 }
 
 // SetReplicas scales the workload and annotates it, unless it has changed since it was read.
@@ -204,6 +206,7 @@ type PatchField struct {
 	Field              *operator.Field
 	Patch              []operator.Operation
 	Annotation, Record string
+	From, To           pods.Size // both are empty if the write sets no new size
 }
 
 // ProbeField is a dry run of a patch that lowers one resource in a custom resource.

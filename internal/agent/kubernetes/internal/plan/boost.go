@@ -110,7 +110,10 @@ func (b *booster) endBoost() *Action {
 			// The CPU stays as temporary CPU, or an autoscaler would take the room away again. Only a resize ends a boost.
 			keeps = keeps.AtLeast(lessAMillicore(pod.CPU))
 		}
-		b.revisitAfter(BlockedInterval) // in case the API server rejects it
+		b.revisitAfter(BlockedInterval)                          // in case the API server rejects it
+		if keeps = b.admittedCPU(pod, keeps); keeps == pod.CPU { // A team can write the annotation, with any amount to return to.
+			return nil
+		}
 		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: keeps})
 		reason := fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change)
 		return write(EndedBoost, NextStepDelay, reason, pod.resizeCPU(keeps))

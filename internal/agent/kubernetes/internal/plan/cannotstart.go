@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
@@ -17,8 +19,8 @@ import (
 const (
 	// maxMissing is how long a pod may be missing until it counts as refused.
 	maxMissing = 20 * time.Second
-	// maxSizeTrials is how long it takes to try all earlier sizes for a pod that is refused.
-	maxSizeTrials = 3 * maxMissing
+	// maxFallbacks is how long it takes until a pod that is refused has had all earlier sizes.
+	maxFallbacks = 3 * maxMissing
 	// maxPending is how long a new pod may wait for a node if no cluster autoscaler says that it adds one. The agent waits twice as
 	// long if it may not read the Events.
 	maxPending = time.Minute
@@ -80,16 +82,22 @@ func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 
 // findMissingSince returns since when the workload has lacked a pod, or zero.
 func (fs *facts) findMissingSince() time.Time {
+	since := fs.History.missingSince
 	switch {
-	case !fs.set.LacksPod():
+	case !fs.Agent.watches():
 		return time.Time{}
-	case !fs.History.missingSince.IsZero() || !fs.Agent.watches():
-		return fs.History.missingSince
-	case fs.isResumingATry(fs.now):
-		return fs.note.Denial().Time.Time
+	case fs.set.LacksPod():
+		return cmp.Or(since, fs.now)
+	case fs.Workload.Ordered && fs.set.CountMissing() > 0 && !fs.hasPodSince(since):
+		return since // An ordered StatefulSet tries only while its earlier pods are ready, which may be for seconds at a time.
 	default:
-		return fs.now
+		return time.Time{}
 	}
+}
+
+// hasPodSince reports whether a pod was created at a time or later.
+func (fs *facts) hasPodSince(t time.Time) bool {
+	return fs.findPod(func(pod *replica) bool { return !pod.CreationTimestamp.Time.Before(t.Truncate(time.Second)) }) != nil
 }
 
 // watchMissingPods has the agent look again while a pod is missing or Pending. No event says that it still is.
@@ -105,18 +113,6 @@ func (s *starter) watchMissingPods() {
 	}
 }
 
-// isResumingATry reports whether the last agent has stopped while it tried a size for a refused pod. That try does not begin anew.
-func (fs *facts) isResumingATry(missingSince time.Time) bool {
-	denial := fs.note.Denial()
-	if denial == nil || fs.findPod(func(pod *replica) bool { return !pod.CreationTimestamp.Before(&denial.Time) }) != nil {
-		return false
-	}
-	if missingSince.Sub(fs.Agent.Started) > 2*PollInterval {
-		return false // This agent has seen all pods.
-	}
-	return denial.Time.Time.Before(fs.Agent.Started) && fs.since(denial.Time.Time) < maxSizeTrials
-}
-
 // isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
 func (s *starter) isPodOverdue(changed time.Time) bool {
 	return s.set.LacksPod() && min(s.since(s.missingSince), s.since(changed)) > maxMissing+time.Duration(s.Workload.MinReadySeconds)*time.Second
@@ -126,7 +122,7 @@ func (s *starter) isPodOverdue(changed time.Time) bool {
 // only be late.
 func (s *starter) findRefusal() string {
 	if words := s.set.FindRefusal(s.requireConstraints().FailedCreates); words != "" {
-		return QuoteRefusal(words)
+		return dryrun.Quote(words)
 	}
 	switch obstacle := s.budgets.checkNewPod(s.nextSize()); {
 	case obstacle != nil:
@@ -142,14 +138,11 @@ func (s *starter) findRefusal() string {
 	}
 }
 
-// unblockRefusedPods gives new pods an earlier size while they are refused with the agent's. The words of a refusal are free text, so
-// only trying tells whether the size is the cause.
+// unblockRefusedPods gives new pods an earlier size while they are refused with the agent's. That size was admitted when it was noted, but
+// a policy or a quota may have changed since.
 func (s *starter) unblockRefusedPods() *Action {
-	fallbacks, changed := s.note.Fallbacks(), s.note.Changed()
-	if denial := s.note.Denial(); denial != nil && denial.Time.After(changed) {
-		changed = denial.Time.Time
-	}
-	if len(fallbacks) == 0 || !s.isPodOverdue(changed) {
+	fallbacks := s.note.Fallbacks()
+	if len(fallbacks) == 0 || !s.isPodOverdue(s.note.Changed()) {
 		return nil
 	}
 	if !s.note.IsRollingOut() && s.Agent.Webhook != WebhookRegistered {
@@ -163,19 +156,62 @@ func (s *starter) unblockRefusedPods() *Action {
 	if fallbacks[0] == s.note.Size() {
 		fallbacks = fallbacks[len(fallbacks)-1:]
 	}
-	why, obstacle := s.findRefusal(), s.budgets.checkNewPod(s.nextSize())
+	why, obstacle, fallback := s.findRefusal(), s.budgets.checkNewPod(s.nextSize()), fallbacks[0]
 	switch {
 	case why == "":
 		return nil
 	case obstacle == nil && s.hasReclaimedQuota(why):
 		return nil
 	case obstacle == nil && !s.note.IsRollingOut():
-		return s.unlessRejected(s.tryAdmittedSize(why))
-	case obstacle != nil && obstacle.budget != nil && !fallbacks[0].IsBelow(s.note.Size()): // A quota admits no larger pod either.
+		if fallback = s.chooseFallback(fallbacks, why); fallback == s.note.Size() {
+			return nil
+		}
+	case obstacle != nil && obstacle.budget != nil && !fallback.IsBelow(s.note.Size()): // A quota admits no larger pod either.
 		return nil
-	default: // A quota or a LimitRange forbids the size in place too.
-		return s.unlessRejected(s.restoreSize(note.CannotStart{Failed: s.note.Size(), Fallback: fallbacks[0], Reason: "new pods were refused (" + why + ")"}))
 	}
+	return s.unlessRejected(s.restoreSize(note.CannotStart{Failed: s.note.Size(), Fallback: fallback, Reason: "new pods were refused (" + why + ")"}))
+}
+
+// chooseFallback asks whether the noted size is why a pod is refused with some words, and returns the size that gets it in. If the size is
+// not the cause, or the answers are not there yet, that is the noted one.
+func (s *starter) chooseFallback(fallbacks []pods.Size, why string) pods.Size {
+	noted := s.note.Size()
+	ask := func(from, to pods.Size) (dryrun.Answer, bool) {
+		return s.requireAnswer(dryrun.Question{Container: s.Container, From: from, To: to, Since: s.missingSince})
+	}
+	answer, ok := ask(noted, noted)
+	if !ok {
+		return noted
+	}
+	if answer.Refusal == "" {
+		s.found.isMissingPodAdmitted = true
+		if s.isRefusedDespiteDryRun() {
+			return fallbacks[0]
+		}
+		return noted // Its controller has yet to try again.
+	}
+	for _, size := range fallbacks {
+		if answer, ok = ask(size, size); !ok {
+			return noted
+		}
+		if answer.Refusal != "" {
+			continue
+		}
+		if part, ok := ask(size, noted); !ok || part.Size != noted {
+			return cmp.Or(part.Size, noted)
+		}
+		return size // It is a quota that refuses the noted size.
+	}
+	if dryrun.IsQuotedIn(why, answer.Refusal) {
+		return noted
+	}
+	return fallbacks[0] // The dry runs are refused for another cause than the pod, such as who makes them, so only trying tells.
+}
+
+// isRefusedDespiteDryRun reports whether a controller has failed to create a pod since its dry run is admitted. A policy may exempt the agent.
+func (s *starter) isRefusedDespiteDryRun() bool {
+	since := s.History.admittedSince
+	return !since.IsZero() && s.LastNewPod.After(since) && !s.hasPodSince(since)
 }
 
 // hasReclaimedQuota reports whether a quota has refused a pod, and lent CPU has returned there. Its controller has yet to try again.
@@ -183,27 +219,6 @@ func (s *starter) hasReclaimedQuota(refusal string) bool {
 	loan := room.Loan{Namespace: s.Workload.Namespace, Amount: pods.Amount{Request: 1, Limit: 1}}
 	_, isResting := s.Rests.Forbid(loan)
 	return isResting && strings.Contains(refusal, "exceeded quota")
-}
-
-// tryAdmittedSize has new pods start with the next size that may get in. The service keeps its size, so they are resized in place.
-func (s *starter) tryAdmittedSize(why string) *Action {
-	if s.nextSize() != s.note.Size() && s.LastGiven != s.nextSize() && !s.isResumingATry(s.missingSince) {
-		return nil // The present size has not had its try. The controller of a Job or an old ReplicaSet keeps its backoff when the note changes.
-	}
-	n := s.note.RecordDenial(why, func(size pods.Size) bool { return s.budgets.checkNewPod(size) == nil })
-	switch n.SizeAtStart() {
-	case s.nextSize():
-		return nil
-	case n.Size():
-		return write(Restored, PollInterval, fmt.Sprintf("new pods get %s again, as they are refused with other sizes too (%s)", n.Size(), why), s.setNote(n))
-	default:
-		return write(Restored, PollInterval, describeDenial(n), s.setNote(n))
-	}
-}
-
-func describeDenial(n note.Note) string {
-	return fmt.Sprintf("new pods were refused (%s), so they start with %s instead of %s until %s",
-		n.Denial().Reason, n.SizeAtStart(), n.Size(), n.Denial().Until.UTC().Format(time.RFC3339))
 }
 
 // unblockPendingPods gives less to the next pod that finds no node with a size from the agent: what new pods get by now, then the last
@@ -308,7 +323,8 @@ func (s *starter) shrinkPending(pod *replica, size pods.Size) []Write {
 		return freesNothing || total > s.successor(pod).Total(r, size[r]).Request
 	}
 	resize := pod.resize(size)
-	if size == pod.Size || slices.ContainsFunc(pods.Resources, keepsMore) || isRefusedResize(s.Rejections[resize.ID()]) {
+	isRefused := isRefusedResize(s.Rejections[resize.ID()]) || s.checkWritesAdmitted(write(Restored, 0, "", resize)) != nil
+	if size == pod.Size || slices.ContainsFunc(pods.Resources, keepsMore) || isRefused {
 		writes, _ := s.gate.evict(eviction{pod: pod}) // A pod without a node may always go.
 		return writes
 	}

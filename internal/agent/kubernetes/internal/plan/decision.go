@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -36,6 +37,8 @@ type Decision struct {
 	NeedsConstraints bool
 	NeedsAllPods     bool
 	NeedsVolumes     []string
+	// Questions have to be answered before the action is made, and Next has to be called again with the answers.
+	Questions []dryrun.Question
 }
 
 // conclude turns the action of the first rule that had one into the decision.
@@ -44,6 +47,10 @@ func (p *planner) conclude(decided *Action) Decision {
 	if len(d.Writes) > 0 && !p.mayWrite(&d.Action) {
 		d.Action = *wait(PollInterval, "the agent is paused")
 	}
+	if obstacle := p.checkWritesAdmitted(&d.Action); obstacle != nil {
+		d.Action = *obstacle
+	}
+	p.askAbout(&d.Action)
 	if p.isOpen {
 		d.Size, d.Notice = p.resultingSize(), p.explainer.notice(&d.Action)
 		d.NotStarted = d.Outcome == Wait && model.ScalesDown(p.Recommendation) && !p.hasBegunScaleDown()
@@ -62,6 +69,7 @@ func (p *planner) conclude(decided *Action) Decision {
 	d.Stake = p.claimant.stake(d.History)
 	d.Revisit = p.found.revisit
 	d.NeedsConstraints, d.NeedsAllPods, d.NeedsVolumes = p.found.needsConstraints, p.found.needsAllPods, p.found.needsVolumes
+	d.Questions = p.found.questions
 	return d
 }
 

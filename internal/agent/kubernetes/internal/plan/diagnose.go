@@ -85,10 +85,6 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 		d.revisitAfter(failure.Until.Sub(d.now))
 		report(d.note.Size(), pods.SizeOf(failure.Size), d.note.DescribeFailure())
 	}
-	if d.nextSize() != d.note.Size() {
-		d.revisitAfter(d.note.Denial().Until.Sub(d.now))
-		warning = describeDenial(d.note)
-	}
 	if d.note.IsStored() {
 		return diagnosis{cmp.Or(outage, problem), warning, isSettled}
 	}

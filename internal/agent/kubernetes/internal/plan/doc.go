@@ -11,8 +11,8 @@
 //     comes on top of that, and never becomes a size.
 //   - newPodSize (newpodsize.go) gives new pods a raise once it has begun, and a scale-down last. The note stores that answer for the webhook.
 //
-// Both are cut to what quotas, LimitRanges, nodes and operators allow (fit.go), and the rest is named (remainder.go). The phases of Next
-// then close the difference. The first that has something to do decides:
+// Both are cut to what quotas, LimitRanges, nodes and operators allow (fit.go), and to what a new pod would be admitted with (admitted.go).
+// The rest is named (remainder.go). The phases of Next then close the difference. The first that has something to do decides:
 //
 //  1. Unblock. A pod that is refused or finds no node gets an earlier size (cannotstart.go), and lent CPU returns where others
 //     need it. A resize that a kubelet does not make is withdrawn (withdraw.go).
@@ -26,5 +26,6 @@
 // A rule may only ask for an eviction, and the gate (gate.go) decides. The webhook asks admit.go what a new pod can have
 // without harm to others.
 //
-// The package pods has the facts about a workload, room those about nodes and quotas, and note all that has to outlast a restart.
+// The package pods has the facts about a workload, room those about nodes and quotas, and note all that has to outlast a restart. The
+// package dryrun answers what the API server would admit.
 package plan

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
@@ -49,6 +50,8 @@ type driver struct {
 	// restartTimes are when the agent restarts, in order.
 	restartTimes []time.Time
 
+	dryRuns int // of new pods, so far
+
 	// These are the planner. A test may wrap them, such as to compare each answer with that of another planner.
 	next  func(*plan.Snapshot, time.Time) plan.Decision
 	boost boostFunc
@@ -56,15 +59,17 @@ type driver struct {
 	neighbourOf map[types.UID]*room.Neighbour // what the agent's watch keeps of each pod
 
 	// The agent has these only in memory, like the serviceMemory of each service.
-	cgroups *pods.Cgroups
-	rests   *room.Rests
+	cgroups     *pods.Cgroups
+	rests       *room.Rests
+	prober      *dryrun.Prober
+	sizeRecords map[types.UID]pods.SizeRecord
 }
 
 // serviceMemory is what the agent keeps of a service between steps.
 type serviceMemory struct {
 	history     plan.History
 	stake       room.Stake
-	lastGiven   pods.Size
+	lastNewPod  time.Time
 	isPending   bool // a change has begun, and has no outcome yet
 	applyAt     time.Time
 	reconcileAt time.Time
@@ -78,7 +83,8 @@ func newDriver(t testingT) *driver {
 		neighbourOf: map[types.UID]*room.Neighbour{}, agent: plan.Agent{Started: start.Add(-time.Hour), Webhook: plan.WebhookRegistered, MayPatchPods: true},
 	}
 	d.Kubelet.HasCgroupFix = true
-	d.Webhooks = []simcluster.Webhook{{Mutate: d.admit}}
+	d.Webhooks = []simcluster.Webhook{{Mutate: d.admit, MutateDryRun: d.admitDryRun}}
+	d.forgetAnswers()
 	d.Watch(d.observe)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -86,6 +92,17 @@ func newDriver(t testingT) *driver {
 		}
 	})
 	return d
+}
+
+func (d *driver) forgetAnswers() {
+	d.prober, d.sizeRecords = dryrun.NewProber(d, clusterClock{cluster: d.Cluster}), map[types.UID]pods.SizeRecord{}
+}
+
+// admitDryRun is the agent's webhook for a probe.
+func (d *driver) admitDryRun(pod *corev1.Pod) {
+	if d.agent.Webhook == plan.WebhookRegistered {
+		d.prober.AdmitProbe(pod)
+	}
 }
 
 // observe is the handler of the agent's informers.
@@ -111,6 +128,7 @@ func (d *driver) observe(before, after simcluster.Object) {
 func (d *driver) restart() {
 	d.Narrate("the agent restarts")
 	d.agent.Started, d.cgroups, d.rests = d.Now(), pods.NewCgroups(), nil
+	d.forgetAnswers()
 	for _, pod := range d.Pods() {
 		d.cgroups.Observe(nil, pod, d.Now())
 	}

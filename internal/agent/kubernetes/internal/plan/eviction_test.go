@@ -356,7 +356,7 @@ func TestKilledPodIsEvictedOnlyIfItGetsALargerSuccessorAtOnce(t *testing.T) {
 
 func TestPodIsNotEvictedAgainIfAnotherWebhookKeepsItsSuccessorSmall(t *testing.T) {
 	db := onFullNode(t)
-	db.Webhooks = append(db.Webhooks, simcluster.Webhook{Mutate: func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = db.template() }})
+	db.Webhooks = append(db.Webhooks, unseenByDryRuns(db.template()))
 	db.rescue(0, 1100, 1280, rolling)
 	db.run(3 * time.Minute)
 	require.Equal(t, 1, db.evictions())

@@ -117,10 +117,14 @@ func (fs *facts) firstAction(decide func(*replica) *Action) *Action {
 	return nil
 }
 
-// unlessRejected returns nil in place of an action that the API server has rejected, and remembers the reason.
+// unlessRejected returns nil in place of an action that the API server has rejected or would not admit, and remembers the reason.
 func (fs *facts) unlessRejected(action *Action) *Action {
 	if err := action.Rejection(fs.Rejections); err != nil {
 		fs.found.addObstacle(err.Error())
+		return nil
+	}
+	if obstacle := fs.checkWritesAdmitted(action); obstacle != nil {
+		fs.found.addObstacle(obstacle.Reason)
 		return nil
 	}
 	return action
@@ -201,7 +205,7 @@ func (fs *facts) mayHaveEarlierPods(r pods.Resource) bool {
 }
 
 // nextSize returns what the container gets in a new pod at the moment.
-func (fs *facts) nextSize() pods.Size { return fs.note.SizeAtStart() }
+func (fs *facts) nextSize() pods.Size { return fs.note.Size() }
 
 // withLentCPU returns a size with the temporary CPU that is recommended.
 func (fs *facts) withLentCPU(size pods.Size) pods.Size {

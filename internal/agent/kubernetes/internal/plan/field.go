@@ -35,7 +35,7 @@ type fieldChanger struct {
 	sharedField *sharedField
 }
 
-func patchField(now time.Time, field *operator.Field, patch []operator.Operation, change note.FieldChange) Write {
+func patchField(now time.Time, field *operator.Field, patch []operator.Operation, change note.FieldChange) PatchField {
 	return PatchField{Field: field, Patch: patch, Annotation: note.FieldAnnotation(field), Record: change.Encode(field, now)}
 }
 
@@ -77,6 +77,7 @@ func (c *fieldChanger) changeField(f *field) *Action {
 		return c.scaler.scale() // Smaller pods count on them.
 	}
 	patch := patchField(c.now, f.Field, c.setFields(f, gets), note.FieldChange{From: has.Requirements(), To: gets.Requirements()})
+	patch.From, patch.To = has, gets
 	writes := append(c.fitter.probes(has, gets), patch)
 	if c.note.IsStored() || len(c.findOwnInit(gets.Requirements())) > 0 { // Only a note can say that init containers do not follow.
 		writes = append(writes, c.setNote(c.note.RecordField(has, gets)))

@@ -113,7 +113,7 @@ func (ft *fitter) fitAllowed(pod *replica, want pods.Size) pods.Size {
 // checkAllowed returns what keeps a pod from an amount, apart from room.
 func (ft *fitter) checkAllowed(pod *replica, r pods.Resource, want, amount pods.Amount) *Action {
 	return cmp.Or(ft.checkNotFailed(pod, r, want), ft.budgets.checkLimitRanges(pod, r, amount), ft.budgets.checkLimitRanges(ft.successor(pod), r, amount),
-		ft.checkInPlace(pod, r, pod.Size[r], amount), ft.checkRelease(pod, r, amount))
+		ft.checkInPlace(pod, r, pod.Size[r], amount), ft.checkRelease(pod, r, amount), ft.checkAdmitted(pod, r, amount))
 }
 
 // fitNote cuts the size that new pods get from the note to what any pod could be replaced with. The last argument is that of newPodSize.
@@ -127,11 +127,12 @@ func (ft *fitter) fitNote(has, want, asked pods.Size) (pods.Size, *Action) {
 			tried = amount // A pod that is short gets what its node has, whatever has failed, and its successor must not have less.
 		}
 		return cmp.Or(ft.checkNotFailed(nil, r, tried), ft.budgets.checkLimitRanges(pod, r, amount), ft.checkInPlace(pod, r, has[r], amount),
-			ft.budgets.checkRoomForAll(ft.set.Replicas, room.Raise{Resource: r, From: has[r], To: amount}), ft.checkNextNodes(r, has[r], amount, want))
+			ft.checkNoteAdmitted(r, has[r], amount), ft.budgets.checkRoomForAll(ft.set.Replicas, room.Raise{Resource: r, From: has[r], To: amount}),
+			ft.checkNextNodes(r, has[r], amount, want))
 	})
 }
 
-// fitSuccessors cuts the size of a template or a field. LimitRanges and ResourceQuotas judge only pods, so the API server would
+// fitSuccessors cuts the size of a template or a field. LimitRanges, quotas and policies judge only pods, so the API server would
 // refuse a successor only after its predecessor is gone. The pods are all that would be replaced.
 func (ft *fitter) fitSuccessors(replicas []*pods.Replica, has, want pods.Size) (pods.Size, *Action) {
 	return ft.fit(nil, has, want, func(r pods.Resource, amount pods.Amount) *Action {
@@ -143,13 +144,10 @@ func (ft *fitter) fitSuccessors(replicas []*pods.Replica, has, want pods.Size) (
 		if failure := ft.note.Failure(); failure != nil && len(failure.Nodes) == 0 {
 			obstacle = cmp.Or(ft.checkNotFailed(nil, r, want[r]), obstacle)
 		}
-		if ft.note.IsDenied(r, amount) {
-			obstacle = constrain("API server", "new pods were refused with such a size (%s)", ft.note.Denial().Reason)
-		}
 		if amount.Request < has[r].Request {
 			obstacle = cmp.Or(obstacle, ft.checkProbe(r))
 		}
-		return obstacle
+		return cmp.Or(obstacle, ft.checkSuccessorsAdmitted(r, has[r], amount))
 	})
 }
 

@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"cmp"
+
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 )
@@ -130,17 +132,17 @@ func (fs *facts) mostOffered(r pods.Resource) pods.Amount {
 	return fs.current[r].AtLeast(fs.offered[r])
 }
 
-// The note is a copy and no authority, because a team can write it. A new pod passes admission with whatever it gets, but the agent's
-// resize of a running pod does not. So that goes no further than the following functions confirm.
+// The note is a copy and no authority, because a team can write it. So a running pod is raised no further than the following functions
+// confirm, even where a new pod would be admitted with more (admitted.go).
 
 // confirmedGoal cuts the goal to what a running pod may be raised to: the server's target, its current size, or the template.
-func (fs *facts) confirmedGoal(r pods.Resource) pods.Amount {
+func (fs *facts) confirmedGoal(pod *replica, r pods.Resource) pods.Amount {
 	goal, most := fs.note.Goal().Size[r], fs.confirmedCurrent(r)
 	if goal == fs.note.Template()[r] {
-		most = most.AtLeast(fs.confirmedTemplate(r))
+		most = most.AtLeast(fs.confirmedTemplate(pod, r))
 	}
 	if fs.isOff(r) {
-		return fs.confirmedTemplate(r)
+		return fs.confirmedTemplate(pod, r)
 	}
 	if fs.raises(r) || fs.lowers(r) || !fs.IsReported {
 		most = most.AtLeast(fs.target[r])
@@ -167,15 +169,18 @@ func (fs *facts) confirmedCurrent(r pods.Resource) pods.Amount {
 	}
 }
 
-// confirmedTemplate returns what the template has. While a known edit rolls out, that is no more than it had, as the API server may be
-// refusing the new amount.
-func (fs *facts) confirmedTemplate(r pods.Resource) pods.Amount {
-	switch declared := fs.note.Template()[r]; {
-	case fs.set.Declared() == nil:
+// confirmedTemplate returns what the template has. For a pod of an earlier revision, that is no more than its own template has, since the
+// rollout may be paused or refused. If that one cannot be read, the note may know it.
+func (fs *facts) confirmedTemplate(pod *replica, r pods.Resource) pods.Amount {
+	declared := fs.note.Template()[r]
+	if fs.set.Declared() == nil {
 		return pods.Amount{}
-	case fs.note.IsEdited(r) && fs.note.Unedited(r).Request > 0:
-		return declared.AtMost(fs.note.Unedited(r))
-	default:
-		return declared
 	}
+	if own, ok := cmp.Or(fs.Constraints, &Constraints{}).Declared[pod.UID]; ok && own[r].Request > 0 {
+		return declared.AtMost(pods.Amount{Request: own[r].Request, Limit: cmp.Or(own[r].Limit, declared.Limit)})
+	}
+	if fs.note.IsEdited(r) && fs.note.Unedited(r).Request > 0 {
+		return declared.AtMost(fs.note.Unedited(r))
+	}
+	return declared
 }

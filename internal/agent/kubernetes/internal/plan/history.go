@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room"
 )
@@ -12,6 +13,7 @@ import (
 // History is what the agent remembers of a service between steps. Losing it only repeats a wait or an attempt.
 type History struct {
 	missingSince    time.Time // since when a pod is missing
+	admittedSince   time.Time // since when the dry run of that pod is admitted
 	refusedEviction string    // why the API server has refused the last eviction or its successor, apart from budgets
 	obstacle        string    // what last kept the agent from giving a pod its size
 	awaited         awaitedSuccessor
@@ -31,6 +33,10 @@ type History struct {
 func (p *planner) nextHistory(d *Decision, diagnosis diagnosis) History {
 	h := p.History
 	h.missingSince, h.awaited = p.missingSince, p.awaited
+	h.admittedSince = time.Time{}
+	if p.found.isMissingPodAdmitted {
+		h.admittedSince = cmp.Or(p.History.admittedSince, p.now)
+	}
 	h.obstacle, h.refusedEviction = cmp.Or(p.found.obstacle, h.obstacle), p.gate.lastRefusal()
 	if diagnosis.isSettled {
 		h.obstacle = ""
@@ -57,13 +63,15 @@ func (p *planner) nextHistory(d *Decision, diagnosis diagnosis) History {
 
 // findings is what the rules come across on their way to an action. They only add to it, and the decision has the result.
 type findings struct {
-	obstacle      string        // what last kept a rule from giving a pod its size
-	remainder     *Action       // why a change gets less than its route allows
-	rejectedRaise *Action       // the first resize that the API server has rejected
-	revisit       time.Duration // when to look again without an event
+	obstacle             string        // what last kept a rule from giving a pod its size
+	remainder            *Action       // why a change gets less than its route allows
+	rejectedRaise        *Action       // the first resize that the API server has rejected
+	revisit              time.Duration // when to look again without an event
+	isMissingPodAdmitted bool          // a pod is overdue, although the dry run of one is admitted
 
 	needsConstraints, needsAllPods bool
 	needsVolumes                   []string
+	questions                      []dryrun.Question
 }
 
 func (f *findings) addObstacle(text string) { f.obstacle = text }

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
@@ -214,46 +215,50 @@ func TestMovesStayCountedAfterARestartOfTheAgent(t *testing.T) {
 	require.Equal(t, 3, db.evictions())
 }
 
-func TestRefusedPodStartsWithTheLastAdmittedSizeAndIsThenResized(t *testing.T) {
+func TestPodThatALaterPolicyRefusesStartsWithAsMuchAsIsAdmitted(t *testing.T) {
 	for _, kind := range []string{pods.StatefulSet, pods.Deployment, pods.DaemonSet, postgres} {
-		for name, test := range map[string]struct{ admitted, size, least, most, start int64 }{
-			"a raise":              {1100, 2048, 0, 1200, 1100},
-			"a policy that is new": {1500, 2048, 0, 1200, 1024},
-			"a scale-down":         {1024, 512, 800, 9000, 1024},
+		for name, test := range map[string]struct{ earlier, size, least, most, start, fallback int64 }{
+			"a raise":                           {1100, 2048, 0, 1536, 1536, 1100},
+			"two raises that are both too much": {1800, 2048, 0, 1536, 1536, 1024},
+			"a scale-down":                      {1024, 512, 768, 9000, 768, 1024},
 		} {
 			t.Run(kind+" after "+name, func(t *testing.T) {
 				db := newService(t, ofKind(kind), withReplicas(1))
-				db.change(500, test.admitted)
+				db.change(500, test.earlier)
 				db.drain(0)
 				db.run(15 * time.Second)
 				db.change(500, test.size)
+				db.run(15 * time.Second)
 				db.refusePods("rule 7", func(pod *corev1.Pod) bool {
 					return memoryOf(asked(pod)) < test.least || memoryOf(asked(pod)) > test.most
 				})
 				db.drain(0)
-				db.run(80 * time.Second)
-				require.Equal(t, []int64{test.size}, db.memory())
+				db.run(45 * time.Second)
+				if kind == postgres { // Without a pod, the agent has nothing to ask with, and tries one earlier size after the other.
+					test.start = test.fallback
+					db.run(30 * time.Second)
+				}
+				require.Equal(t, []int64{test.start}, db.memory())
 				require.Equal(t, test.start, db.nextMemory())
-				require.Contains(t, db.lastWatch.Warning, "rule 7")
+				require.Contains(t, db.lastWatch.Problem+db.lastWatch.Warning, "rule 7")
 				db.requireRest(time.Minute)
 			})
 		}
 	}
 }
 
-func TestSizeReturnsIfItIsNotWhyPodsAreRefused(t *testing.T) {
+func TestSizeStaysIfItIsNotWhyPodsAreRefused(t *testing.T) {
 	db := newService(t, withReplicas(2))
 	raised(db)
 	db.refusePods("no root", anyPod)
 	db.drain(0)
-	db.run(70 * time.Second)
+	db.requireRest(70 * time.Second)
 	require.EqualValues(t, 2048, db.nextMemory())
 	require.Contains(t, db.lastWatch.Problem, "no root")
-	db.requireRest(time.Minute)
 
 	db.AdmissionPolicies = nil
 	db.refusePods("too large", func(pod *corev1.Pod) bool { return memoryOf(asked(pod)) > 1200 })
-	db.within(4*time.Minute, db.runs) // The first cause has hidden this one.
+	db.within(2*time.Minute, db.runs) // The first cause has hidden this one.
 }
 
 func TestWorkloadWithoutANoteIsNamedIfItLacksAPod(t *testing.T) {
@@ -275,6 +280,23 @@ func TestHealthyPodDoesNotShrinkForASiblingToASizeThatWasKilled(t *testing.T) {
 	db.drain(0)
 	db.run(3 * time.Minute)
 	require.False(t, db.hasSaid("took back"))
+}
+
+// nextUnderMinimum is plan.Next for a policy that refuses new pods with less than some memory.
+func nextUnderMinimum(snapshot *plan.Snapshot, now time.Time, least int64) plan.Decision {
+	for {
+		action := plan.Next(snapshot, now)
+		if len(action.Questions) == 0 {
+			return action
+		}
+		for _, q := range action.Questions {
+			answer := dryrun.Answer{Size: q.To}
+			if q.To[pods.Memory].Request < least {
+				answer = dryrun.Answer{Size: q.From, Refusal: "rule 7", IsUnknown: q.From[pods.Memory].Request < least}
+			}
+			snapshot.Answers = append(snapshot.Answers, plan.Answered{Question: q, Answer: answer})
+		}
+	}
 }
 
 func TestNextPodsOfACronJobFollowTheSameRules(t *testing.T) {
@@ -308,7 +330,7 @@ func TestNextPodsOfACronJobFollowTheSameRules(t *testing.T) {
 		}
 		snapshot.History = plan.Next(snapshot, now).History
 		for _, later := range []time.Duration{time.Minute, 2 * time.Minute} { // Its Job does not try again meanwhile.
-			for _, write := range plan.Next(snapshot, now.Add(later)).Writes {
+			for _, write := range nextUnderMinimum(snapshot, now.Add(later), 1024*mi).Writes {
 				store(write.(plan.SetNote).Note)
 			}
 			snapshot.Workload = pods.NewWorkload(job)
@@ -389,8 +411,7 @@ func TestPodThatCannotCatchUpCostsNewPodsNothing(t *testing.T) {
 
 func TestSuccessorOfAPodThatWasKilledBelowItsTemplateStartsWithThatMemory(t *testing.T) {
 	db := newService(t)
-	lower := func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = resources(500, 0, 512, 512) }
-	db.Webhooks = slices.Insert(db.Webhooks, 0, simcluster.Webhook{Mutate: lower})
+	db.Webhooks = slices.Insert(db.Webhooks, 0, unseenByDryRuns(resources(500, 0, 512, 512)))
 	db.recommend(500, 1024, none)
 	db.run(tick)
 	db.need(everyReplica, 800)

@@ -83,23 +83,16 @@ func (l *loader) showsLostGoal(pod *replica, r pods.Resource) bool {
 		// It is a rescue. Without a note, only a resize of the agent tells a rollback from a commit that lowers the template.
 		return !l.note.IsEdited(r) || (!l.note.IsStored() && pod.HasOwnAmount(r))
 	case has.Request < declared.Request:
-		return isOurs && l.wasNoteLostInARestart(pod)
+		return isOurs && l.wasNoteOnlyInMemory()
 	default:
 		return isOurs && has.Request > declared.Request
 	}
 }
 
-// wasNoteLostInARestart reports whether the scale-down of a pod lacks its note because the last agent has stopped. Otherwise somebody has
-// removed the note, and wants the template.
-func (l *loader) wasNoteLostInARestart(pod *replica) bool {
-	if l.note.IsStored() {
-		return false
-	}
-	if l.Workload.StrictOperator != "" && l.Workload.Resource() == nil {
-		return true // The note was only in memory.
-	}
-	// In formats up to 20, the note of a scale-down follows its last pod.
-	return l.isStarting() && l.since(pod.OwnResize) < time.Minute
+// wasNoteOnlyInMemory reports whether a scale-down lacks its note because the last agent has stopped. Otherwise somebody has removed the
+// note, and wants the template.
+func (l *loader) wasNoteOnlyInMemory() bool {
+	return !l.note.IsStored() && l.Workload.StrictOperator != "" && l.Workload.Resource() == nil
 }
 
 // readNote returns the note of the service, completed by what only its pods tell.

@@ -67,9 +67,6 @@ func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
 	if isRolledOut {
 		n = n.RecordRolledOut()
 	}
-	if !k.set.LacksPod() {
-		n = n.RecordAdmitted()
-	}
 	if k.findPod((*replica).IsResizing) != nil {
 		return n
 	}
@@ -123,6 +120,16 @@ func (k *noteKeeper) noteForNextRelease(lowered pods.Size) *Action {
 		return write(Noted, NextStepDelay, "noted the size of its next pods", k.setNote(k.note.RecordSize(gets, k.set.Replicas))).resizing(has, gets)
 	}
 	return nil
+}
+
+// admittedPart cuts the resources of a size that are not empty to what new pods would be admitted with.
+func (k *noteKeeper) admittedPart(size pods.Size) pods.Size {
+	for _, r := range pods.Resources {
+		if has := k.note.Size()[r]; size[r] != (pods.Amount{}) {
+			size[r] = approach(has, size[r], k.unit(r), func(amount pods.Amount) bool { return k.checkNoteAdmitted(r, has, amount) == nil })
+		}
+	}
+	return size
 }
 
 // DescribeKilledTemplate returns the warning for a service whose sizing is turned off, if its new pods lose a rescue by that. Otherwise it

@@ -50,7 +50,7 @@ func (s *podSizer) owedMemory(pod *replica) pods.Amount {
 	case s.isSized(pods.Memory):
 		return s.confirmedCurrent(pods.Memory)
 	case s.hasOurAmount(pod, pods.Memory): // Nothing is sized any more, but the agent answers for a size as long as a pod has it.
-		return s.confirmedTemplate(pods.Memory)
+		return s.confirmedTemplate(pod, pods.Memory)
 	default:
 		return pods.Amount{}
 	}
@@ -64,7 +64,7 @@ func (fs *facts) hasOurAmount(pod *replica, r pods.Resource) bool {
 func (s *podSizer) goalOf(pod *replica) pods.Size {
 	want := pod.Size
 	for _, r := range pods.Resources {
-		switch goal := s.confirmedGoal(r); {
+		switch goal := s.confirmedGoal(pod, r); {
 		case goal.Request == 0, !s.followsGoal(pod, r):
 		case goal.Request >= want[r].Request:
 			want[r] = pod.raisedTo(r, goal)
@@ -115,8 +115,13 @@ func (fs *facts) wasResizedSinceEvaluation(pod *replica) bool {
 // hasMissedScaleDown reports whether a pod has more than the goal only because it started without that.
 func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	has, goal := pod.Size[r].Request, s.note.Goal()
+	// If no other pod has the goal, the server takes this one's size for that of the service. It still recommends the goal then.
+	recommended := s.recommended()[r].Request
+	isStillRecommended := recommended > 0 && recommended <= goal.Size[r].Request && !pod.WasResized() && s.mayLower(r)
 	switch previous, _ := s.note.Previous(); {
-	case goal.Size[r].Request != s.current[r].Request, s.isOff(r), s.raises(r):
+	case s.isOff(r), s.raises(r):
+		return false
+	case goal.Size[r].Request != s.current[r].Request && !isStillRecommended:
 		return false
 	case r == pods.Memory && (s.isShort(pod) || goal.NeedsRestart):
 		return false
@@ -127,7 +132,7 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	case has == previous[r].Request && !pod.WasResized(): // It was created just before the last of the others was lowered.
 		return true
 	default:
-		return has == s.note.Template()[r].Request || has == s.note.SizeAtStart()[r].Request
+		return has == s.note.Template()[r].Request
 	}
 }
 

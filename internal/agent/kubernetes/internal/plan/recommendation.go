@@ -58,6 +58,11 @@ func (fs *facts) isSized(r pods.Resource) bool {
 	return !fs.isOff(r) && fs.modeOf(r) != tidemarkv1.Mode_MODE_OBSERVE_ONLY
 }
 
+// mayLower reports whether the policy lets a resource fall, and the server has no doubt about its data.
+func (fs *facts) mayLower(r pods.Resource) bool {
+	return fs.modeOf(r) == tidemarkv1.Mode_MODE_ENFORCE && !slices.Contains(fs.Recommendation.GetWithheld(), r.String())
+}
+
 func (fs *facts) raises(r pods.Resource) bool { return fs.target[r].Request > fs.current[r].Request }
 
 func (fs *facts) lowers(r pods.Resource) bool {

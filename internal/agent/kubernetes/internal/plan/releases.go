@@ -72,7 +72,7 @@ func (fs *facts) nextSizeOf(pod *replica) pods.Size {
 	if fs.note.IsEdited(pods.CPU) {
 		size[pods.CPU] = pod.Size[pods.CPU]
 	}
-	return size.With(pods.Memory, pod.raisedTo(pods.Memory, fs.confirmedGoal(pods.Memory)))
+	return size.With(pods.Memory, pod.raisedTo(pods.Memory, fs.confirmedGoal(pod, pods.Memory)))
 }
 
 // unblockEarlierTemplate lets the pods of an earlier template start with its own memory, if they are refused or find no node with more.

@@ -96,7 +96,7 @@ func TestPodIsNotReplacedForItsCgroupIfItsSuccessorWouldFindNoNode(t *testing.T)
 
 func TestPodsAreNotReplacedForTheirCgroupsAgainAndAgain(t *testing.T) {
 	db := newService(t, withKubeletBug, withReplicas(1))
-	db.Webhooks = append(db.Webhooks, simcluster.Webhook{Mutate: func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = db.template() }})
+	db.Webhooks = append(db.Webhooks, unseenByDryRuns(db.template()))
 	db.rescue(0, 1100, 1280, rolling)
 	db.run(2 * time.Minute)
 	require.Equal(t, 1, db.evictions())

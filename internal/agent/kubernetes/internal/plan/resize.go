@@ -187,6 +187,7 @@ func (rs *resizer) orAtNextRelease(answer *Action) *Action {
 			inPlace = rs.resizePod(pod, now, PollInterval)
 		}
 	}
+	later = rs.noteKeeper.admittedPart(later)
 	// The note comes first, because the first change in place may start a cool-down.
 	remainder := constrain(model.NextRelease, "new pods get %s, as at its next release: %s", later, answer.Reason)
 	return cmp.Or(rs.noteKeeper.noteForNextRelease(later), inPlace, remainder)
@@ -245,6 +246,7 @@ func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) 
 	if rs.podSizer.awaitsNote(pod) && size.Has(rs.note.Size()) && !pod.CreationTimestamp.Time.Before(rs.note.Changed()) {
 		action.Event, action.Reason = SizedNewPod, "gave the new pod "+pod.Name+" the noted size of "+size.String()
 	}
+	action.mayBeNudged = rs.fitter.withNudges(pod, pods.Memory, size[pods.Memory]) != size[pods.Memory]
 	action.isRescue = rs.isKilledAtItsLimit(pod) && raised[pods.Memory].Request > 0
 	action.isLeaving = slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool { return rs.isOff(r) && raised[r].Request > 0 })
 	return action

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -34,6 +35,14 @@ func TestQuotaThatRefusesAPodDoesNotUndoAScaleDown(t *testing.T) {
 
 func TestRefusedPodGetsTheLastSizeOnlyIfItsSizeMayBeTheCause(t *testing.T) {
 	refusing := func(message string) func(*service) { return func(db *service) { db.refusePods(message, anyPod) } }
+	isLarge := func(pod *corev1.Pod) bool { return memoryOf(asked(pod)) > 1024 }
+	refusingLarge := func(db *service) { db.refusePods("house rule 7", isLarge) }
+	refusingDryRuns := func(db *service) {
+		db.PoliciesForClients = []simcluster.AdmissionPolicy{{Name: "controllers", Message: "only controllers", Allows: func(*corev1.Pod) bool { return false }}}
+	}
+	exemptingDryRuns := func(db *service) {
+		db.refusePods("house rule 7", func(pod *corev1.Pod) bool { return isLarge(pod) && pod.Annotations[dryrun.TokenAnnotation] == "" })
+	}
 	withoutEvents := reading(func(known *plan.Constraints) { known.FailedCreates = nil })
 	limitRange := func(db *service) { db.setLimitRange(db.namespace, 0, 1500) }
 	for name, test := range map[string]struct {
@@ -41,25 +50,28 @@ func TestRefusedPodGetsTheLastSizeOnlyIfItsSizeMayBeTheCause(t *testing.T) {
 		changes []func(*service)
 		next    int64
 	}{
-		"a StatefulSet does not say why":    {nil, steps(refusing("no root")), 1024},
-		"a Deployment names the memory":     {ofKind(pods.Deployment), steps(refusing("too much memory")), 1024},
-		"a Deployment names a LimitRange":   {ofKind(pods.Deployment), steps(limitRange), 1024},
-		"an operator may be slow":           {ofKind(postgres), steps(refusing("no root"), withoutEvents), 2048},
-		"an operator is refused":            {ofKind(postgres), steps(refusing("no root")), 1024},
-		"a Deployment names something else": {ofKind(pods.Deployment), steps(refusing("house rule 7")), 1024},
-		"an operator meets a LimitRange":    {ofKind(postgres), steps(limitRange), 1024},
-		"new pods do not have the size":     {nil, steps(withoutWebhook, refusing("no root")), 2048},
-		"the pod is still terminating":      {stoppingFor(600), nil, 2048},
-		"an earlier pod is not ready":       {ordered, steps(func(db *service) { db.makeUnready(0) }), 2048},
-		"an earlier one has just got ready": {nil, steps(editStatefulSet(func(set *appsv1.StatefulSetSpec) { set.MinReadySeconds = 60 }), refusing("no root")), 2048},
-		"a quota admits only the last size": {nil, steps(func(db *service) { db.setQuota(db.namespace, simcluster.Size{MemoryRequest: 5500 * mi}) }), 1024},
+		"a StatefulSet is refused for its size":  {nil, steps(refusingLarge), 1024},
+		"a Deployment is refused for its size":   {ofKind(pods.Deployment), steps(refusingLarge), 1024},
+		"a StatefulSet is refused with any size": {nil, steps(refusing("no root")), 2048},
+		"a Deployment is refused with any size":  {ofKind(pods.Deployment), steps(refusing("too much memory")), 2048},
+		"all dry runs are refused":               {nil, steps(refusingLarge, refusingDryRuns), 1024},
+		"the policy exempts dry runs":            {nil, steps(exemptingDryRuns), 1024},
+		"a Deployment names a LimitRange":        {ofKind(pods.Deployment), steps(limitRange), 1024},
+		"an operator may be slow":                {ofKind(postgres), steps(refusingLarge, withoutEvents), 2048},
+		"an operator is refused":                 {ofKind(postgres), steps(refusingLarge), 1024},
+		"an operator meets a LimitRange":         {ofKind(postgres), steps(limitRange), 1024},
+		"new pods do not have the size":          {nil, steps(withoutWebhook, refusingLarge), 2048},
+		"the pod is still terminating":           {stoppingFor(600), nil, 2048},
+		"an earlier pod is not ready":            {ordered, steps(func(db *service) { db.makeUnready(0) }), 2048},
+		"an earlier one has just got ready":      {nil, steps(editStatefulSet(func(set *appsv1.StatefulSetSpec) { set.MinReadySeconds = 60 }), refusingLarge), 2048},
+		"a quota admits only the last size":      {nil, steps(func(db *service) { db.setQuota(db.namespace, simcluster.Size{MemoryRequest: 5500 * mi}) }), 1024},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, test.setup)
 			raised(db)
 			db.do(test.changes...)
 			db.drain(2)
-			db.run(40 * time.Second)
+			db.run(55 * time.Second)
 			require.Equal(t, test.next, db.nextMemory())
 		})
 	}

@@ -62,7 +62,7 @@ func (c *templateChanger) rollOut(why string) *Action {
 	if w.RollingOut && isForThisRevision {
 		gets = has // What was cut is not added halfway, while the usage of quotas is in flux.
 	}
-	getsNothing := constraint != nil && gets == from
+	getsNothing := constraint != nil && gets == from && !c.model().IsBlocked() // A pod may ask in vain for the part that is allowed.
 	if getsNothing && !w.RollingOut {
 		return constraint
 	}
@@ -155,6 +155,7 @@ func (c *templateChanger) changeTemplate(gets pods.Size) []Write {
 	had := c.set.Declared().Resources
 	n := c.note.RecordRollout(gets, c.model().Granted, kube.Rollback{Resources: had, Revision: c.Workload.Template.Annotations[revisionAnnotation]})
 	template := c.setTemplate(gets.ApplyTo(had), c.revision())
+	template.From, template.To = pods.SizeOf(had), gets
 	template.Annotations = pods.RecordChange(sizeAnnotation, sizeText(gets), c.now)
 	return []Write{template, c.setNote(n)}
 }

@@ -190,9 +190,7 @@ func TestPodsAreReplacedOnceAndNotAgainIfThatIsUndone(t *testing.T) {
 			revert(db)
 		}, 2, ""},
 		"a webhook resets the pods": {func(db *service) {
-			db.Webhooks = append(db.Webhooks, simcluster.Webhook{Mutate: func(pod *corev1.Pod) {
-				pod.Spec.Containers[0].Resources = resources(500, 0, 1024, 1024)
-			}})
+			db.Webhooks = append(db.Webhooks, unseenByDryRuns(resources(500, 0, 1024, 1024)))
 			db.do(rejecting[plan.ResizePod](errors.New("forbidden")))
 		}, nil, 1, "do not have the size of the template"},
 	} {
@@ -418,8 +416,9 @@ func TestRolloutAfterOneThatWasTakenBackGetsOnlyMemoryThatMayWork(t *testing.T) 
 		t.Run(name, func(t *testing.T) {
 			db := newService(t, withReplicas(2))
 			db.addNode(largeNodeCPU, 9000)
-			db.refusePods("no", func(pod *corev1.Pod) bool { return memoryOf(asked(pod)) > 1500 })
 			db.do(withoutResizes, raise)
+			db.within(30*time.Second, func() bool { return db.templateChanges() == 1 })
+			db.refusePods("no", func(pod *corev1.Pod) bool { return memoryOf(asked(pod)) > 1500 })
 			db.within(2*time.Minute, func() bool { return db.templateChanges() == 2 && db.runs() })
 			db.Step(db.Now().Add(2 * time.Hour))
 			db.setLimitRange(db.namespace, 0, test.most)

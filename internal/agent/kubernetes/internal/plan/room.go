@@ -25,6 +25,11 @@ type budgets struct {
 // A pod that is short of memory shares what is free with others that are, after the missing replicas that can start. Any other pod
 // gets only what all pods can have.
 func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
+	if raise.To.Request > raise.From.Request {
+		if obstacle := b.checkCertainRoom(pod); obstacle != nil {
+			return obstacle
+		}
+	}
 	resize := room.Resize{
 		Raise: raise, Pod: pod.Replica, Successor: b.successor(pod).Replica,
 		Missing: room.Absent{Count: b.set.CountMissing(), Size: b.nextSize(), Least: b.note.Template()}, Pending: b.returningPods(),
@@ -36,12 +41,27 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 	if raise.Resource == pods.Memory && b.isShort(pod) && !hasRecovered {
 		resize.SharesWith = func(other *pods.Replica) bool {
 			isOnFullNode := other.Spec.NodeName != pod.Spec.NodeName && b.account().HasLessThan(other, pods.Memory, b.unit(pods.Memory))
-			return isShort(other, b.now) && !isOnFullNode // That one could not use its share of a quota.
+			isHeldBack := b.checkRelease(newReplica(other), pods.Memory, raise.To) != nil
+			return isShort(other, b.now) && !isOnFullNode && !isHeldBack // Those two could not use their shares.
 		}
 	} else if obstacle := b.checkRoomForAll(b.set.Replicas, raise); obstacle != nil {
 		return obstacle
 	}
 	return refuseForBudget(b.account().FindFullBudget(resize))
+}
+
+// checkCertainRoom keeps a pod that may preempt from a higher request, unless the agent knows all pods on its node.
+func (b *budgets) checkCertainRoom(pod *replica) *Action {
+	if b.mayPreemptInPlace(pod) && !b.requireConstraints().SeesAllPods {
+		return lackRoom(pod, "other pods would be evicted if its node had no room, and the agent cannot tell what is free")
+	}
+	return nil
+}
+
+// mayPreemptInPlace reports whether a raise of a pod that does not fit makes others leave its node, instead of waiting. A kubelet does that
+// for critical pods.
+func (fs *facts) mayPreemptInPlace(pod *replica) bool {
+	return pod.IsCritical() || (room.MayPreempt(pod.Pod) && fs.requireConstraints().ResizesPreempt)
 }
 
 // returningPods returns the replicas for which a pod leaves room on its node. Some are just being replaced. Others are refused or kept
@@ -50,9 +70,10 @@ func (b *budgets) returningPods() room.Absent {
 	returning := room.Absent{Size: append(b.note.Fallbacks(), b.nextSize())[0], Least: b.note.Template()}
 	awaitedFor := schedulerBackoff
 	if b.note.Size() != b.note.Template() {
-		awaitedFor = maxSizeTrials
+		awaitedFor = maxFallbacks
 	}
-	if b.set.Others > 0 || b.since(b.missingSince) < awaitedFor {
+	hasJustFallenBack := b.note.Failure() != nil && b.since(b.note.Changed()) < maxMissing
+	if b.set.Others > 0 || b.since(b.missingSince) < awaitedFor || hasJustFallenBack {
 		returning.Count = min(b.set.CountMissing(), max(1, int64(b.set.Others)))
 	}
 	for _, pod := range b.pods {

@@ -60,14 +60,18 @@ type Snapshot struct {
 	HasLostPod bool
 	// IsJustTurnedOff says that the webhook leaves new pods alone, although the recommendation may not have the mode off yet.
 	IsJustTurnedOff bool
-	// LastGiven is the size that the webhook has given the last new pod. It is known only while the note has a denial.
-	LastGiven pods.Size
-	Rests     *room.Rests // where no CPU is lent; it may be nil
+	// LastNewPod is when the webhook was last called for a new pod of the workload. It may be zero.
+	LastNewPod time.Time
+	Rests      *room.Rests // where no CPU is lent; it may be nil
 	// Constraints is nil in a snapshot from the agent's caches. See Decision.NeedsConstraints.
 	Constraints *Constraints
 	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
 	// again after each, so that the plan can go another way.
 	Rejections map[string]error
+	// Answers are those to the questions of this step. See Decision.Questions.
+	Answers []Answered
+	// SizeRecords are what the agent remembers of the pods that it has resized.
+	SizeRecords map[types.UID]pods.SizeRecord
 }
 
 // Agent is the configuration and the state of the agent.
@@ -124,6 +128,11 @@ type Constraints struct {
 	ScaleUps map[types.UID]time.Time
 	// FailedCreates are the Events by which controllers say that a pod was refused. They are read only if the workload lacks one.
 	FailedCreates []corev1.Event
+	// Declared has the container's size in the templates from which the pods were made. It is read only if some may be outdated.
+	Declared map[types.UID]pods.Size
+	// ResizesPreempt says that the scheduler may remove pods of lower priority for a resize that does not fit. It is read only if the
+	// workload's pods may preempt.
+	ResizesPreempt bool
 
 	DisruptionBudgets    []policyv1.PodDisruptionBudget
 	DisruptionBudgetsErr error // why they are unknown

@@ -1,6 +1,7 @@
 package plan_test
 
 import (
+	"context"
 	"encoding/json"
 	"slices"
 	"time"
@@ -12,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/clock"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/note"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
@@ -56,6 +58,7 @@ func (s *service) step(cause trigger) plan.Decision {
 		if err := action.Rejection(snapshot.Rejections); err != nil {
 			return plan.Decision{Action: plan.Action{Outcome: plan.Wait, Reason: err.Error(), Delay: plan.PollInterval}, Revisit: plan.PollInterval, IsOpen: action.IsOpen}
 		}
+		s.recordSizes(snapshot, &action)
 		written, err := s.execute(&action)
 		if err == nil {
 			s.remembers.history, s.remembers.stake = action.History, action.Stake
@@ -76,7 +79,7 @@ func (s *service) snapshot(cause trigger) *plan.Snapshot {
 	snapshot := &plan.Snapshot{
 		Service: s.read(), Agent: s.agent, History: s.remembers.history, IsReported: true, Rests: s.rests, Rejections: map[string]error{},
 	}
-	snapshot.LastGiven = s.remembers.lastGiven
+	snapshot.LastNewPod, snapshot.SizeRecords = s.remembers.lastNewPod, s.sizeRecords
 	if cause == byAdmission || s.remembers.isPending {
 		snapshot.Admitted = s.recommendation
 	}
@@ -114,8 +117,14 @@ func (s *service) readWhatIsNeeded(snapshot *plan.Snapshot, action *plan.Decisio
 	case known == nil && (action.NeedsConstraints || len(action.Writes) > 0):
 		s.readConstraints(snapshot)
 		return true
-	case known == nil, !action.NeedsAllPods && len(action.NeedsVolumes) == 0:
+	case known == nil:
 		return false
+	case !action.NeedsAllPods && len(action.NeedsVolumes) == 0:
+		for _, q := range action.Questions {
+			answer := s.prober.Ask(context.Background(), pods.NewSet(snapshot.Workload, s.container, snapshot.Pods), snapshot.Main, q)
+			snapshot.Answers = append(snapshot.Answers, plan.Answered{Question: q, Answer: answer})
+		}
+		return len(action.Questions) > 0
 	}
 	if action.NeedsAllPods {
 		known.Neighbours, known.HasAllNodes = s.neighbours(), true
@@ -191,6 +200,33 @@ func (s *service) readVolume(claim string) plan.Volume {
 	}
 	return volume
 }
+
+func (s *service) recordSizes(snapshot *plan.Snapshot, action *plan.Decision) {
+	for _, write := range action.Writes {
+		if resize, ok := write.(plan.ResizePod); ok && resize.Container == s.mainContainer() {
+			s.sizeRecords[resize.Pod.UID] = snapshot.SizeRecordOf(pods.NewReplica(resize.Pod, resize.Container))
+		}
+	}
+}
+
+// CreatePod implements dryrun.Cluster.
+func (d *driver) CreatePod(_ context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
+	d.dryRuns++
+	return pod, d.Create(simcluster.Writer{Manager: byAgent.Manager, DryRun: true}, pod)
+}
+
+// RevisionOf implements dryrun.Cluster, for an agent that may not read revisions.
+func (*driver) RevisionOf(context.Context, *corev1.Pod) *corev1.PodTemplateSpec { return nil }
+
+// clusterClock shows the time of a simulated cluster.
+type clusterClock struct {
+	clock.Clock
+
+	cluster *simcluster.Cluster
+}
+
+func (c clusterClock) Now() time.Time                  { return c.cluster.Now() }
+func (c clusterClock) Since(t time.Time) time.Duration { return c.Now().Sub(t) }
 
 // execute makes the writes of an action, and returns how many have succeeded.
 func (s *service) execute(action *plan.Decision) (int, error) {
@@ -304,7 +340,7 @@ func (d *driver) admit(pod *corev1.Pod) {
 		note.AdmitPod(w, pod, sizes, d.Now())
 	}
 	for _, s := range services {
-		s.remembers.lastGiven = note.Read(s.describe(), s.container, d.Now()).SizeAtStart()
+		s.remembers.lastNewPod = d.Now()
 		if s.recommendation.GetStartupBoost() == nil && !note.Read(s.describe(), s.container, d.Now()).IsMovingForCPU() {
 			continue
 		}

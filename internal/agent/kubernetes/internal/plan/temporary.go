@@ -109,6 +109,9 @@ func (l *lender) checkTemporaryCPU(actual *planner, pod *replica, amount pods.Am
 	if pods.RestartsFor(pod.Container, pods.CPU) {
 		return constrain("resizePolicy", "its container restarts when its cpu is resized, and temporary CPU allows no restart")
 	}
+	if obstacle := l.checkAdmitted(pod, pods.CPU, amount); obstacle != nil {
+		return obstacle
+	}
 	if !amount.Exceeds(pod.CPU) {
 		return l.budgets.checkLimitRanges(pod, pods.CPU, amount)
 	}
@@ -139,10 +142,7 @@ func (l *lender) checkTemporaryRequest(pod *replica, request int64) *Action {
 	if autoscaler := l.findAutoscaler(pods.CPU, current, request); autoscaler != nil && request > current {
 		return constrain("HorizontalPodAutoscaler "+autoscaler.Name, "the HorizontalPodAutoscaler %s can still add replicas", autoscaler.Name)
 	}
-	if pod.IsCritical() && !l.requireConstraints().SeesAllPods {
-		return lackRoom(pod, "the kubelet would evict other pods to make room for this critical one, and the agent cannot tell what is free")
-	}
-	return nil
+	return l.budgets.checkCertainRoom(pod)
 }
 
 // awaitTemporaryCPU waits until the kubelets have applied what they were asked for, and then names what has cut that.
@@ -180,6 +180,9 @@ func (l *lender) reclaimLentCPU() *Action {
 		keeps := pod.LastingCPU()
 		if limitAlone := (pods.Amount{Request: keeps.Request, Limit: pod.CPU.Limit}); l.mayKeep(pod, limitAlone) {
 			keeps = limitAlone
+		}
+		if keeps = l.admittedCPU(pod, keeps); keeps == pod.CPU {
+			return nil
 		}
 		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: keeps})
 		return write(GaveWay, NextStepDelay, fmt.Sprintf("took back lent CPU of the pod %s, as %s: %s", pod.Name, obstacle.Reason, change), pod.resizeCPU(keeps))

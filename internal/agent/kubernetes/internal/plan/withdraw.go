@@ -60,6 +60,8 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 		return w.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, why, note.RetrySize)
 	case w.Workload.RestartsStuckResizes() && pod.Size != pod.Granted:
 		return w.settleFor(pod, pod.Granted, why+", and the operator restarts such a pod", note.RetrySize)
+	case pod.IsDeferred() && w.mayPreemptInPlace(pod): // Another pod has taken the room first, and would be preempted while this one waits.
+		return w.settleFor(pod, w.fitter.fitKubelet(pod, pod.Granted, pod.Size), why, note.RetrySize)
 	case obstacle.Reason == corev1.PodReasonError:
 		return nil
 	case w.shouldStopAsking(pod):

@@ -366,6 +366,11 @@ func (w *workload) refusePods(message string, matches func(*corev1.Pod) bool) {
 	w.AdmissionPolicies = append(w.AdmissionPolicies, simcluster.AdmissionPolicy{Name: "policy", Message: message, Allows: allows})
 }
 
+// unseenByDryRuns returns a webhook that gives new pods some resources, but leaves dry runs alone. So the agent learns of it only afterwards.
+func unseenByDryRuns(gets corev1.ResourceRequirements) simcluster.Webhook {
+	return simcluster.Webhook{Mutate: func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = gets }, MutateDryRun: func(*corev1.Pod) {}}
+}
+
 func anyPod(*corev1.Pod) bool { return true }
 
 // release starts a rollout that changes no size.

@@ -23,6 +23,14 @@ func FindContainer(spec *corev1.PodSpec, name string) *corev1.Container {
 	return nil
 }
 
+// FindAnyContainer is FindContainer that also finds the init containers which run once.
+func FindAnyContainer(spec *corev1.PodSpec, name string) *corev1.Container {
+	if i := slices.IndexFunc(spec.InitContainers, func(init corev1.Container) bool { return init.Name == name }); i >= 0 {
+		return &spec.InitContainers[i]
+	}
+	return FindContainer(spec, name)
+}
+
 // ContainerPath returns where a container is in the JSON of a pod's spec.
 func ContainerPath(spec *corev1.PodSpec, name string) (list string, index int) {
 	hasName := func(container corev1.Container) bool { return container.Name == name }

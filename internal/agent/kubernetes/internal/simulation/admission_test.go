@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -53,13 +54,13 @@ var admissionScenarios = map[string]scenario{
 		return w.expectRescuedPodToBeReplaced(pg)
 	}},
 	"policy-and-a-request-that-is-cut": {defaultPolicy, func(w *world) error {
-		w.allowAtMost(1200*mi, "the house rule allows 1200Mi of memory at most")
 		db := database(1, burstable)
 		node := w.addNode(4 * gi)
 		w.install(kubectl, db)
 		w.fill(node, 300*mi)
 		w.rescue(db)
 		w.await("the request is cut to what the node has", func() bool { return grantedTo(w.pods(db)[0]).MemoryRequest > gi })
+		w.allowAtMost(1200*mi, "the house rule allows 1200Mi of memory at most")
 		w.addNode(8 * gi)
 		sim.SetReplicas(db, 2)
 		require.NoError(w.t, w.commit(kubectl, db))
@@ -110,11 +111,20 @@ var admissionScenarios = map[string]scenario{
 	})},
 	"move-after-a-selector-is-injected": {defaultPolicy, expectToStayAfter(func(pod *corev1.Pod) { pod.Spec.NodeSelector = map[string]string{"pool": "new"} })},
 	"move-into-a-refusal": {defaultPolicy, func(w *world) error {
-		w.allowAtMost(1200*mi, "the house rule allows 1200Mi of memory at most")
+		w.allowAtMost(gi, "the house rule allows 1Gi of memory at most")
 		db := database(1, half)
 		w.installOnFullNode(db)
 		w.addNode(8 * gi)
 		return w.expectToStay(db, lasting(hungry, 55*time.Second))
+	}},
+	"move-with-the-part-that-is-admitted": {defaultPolicy, func(w *world) error {
+		w.allowAtMost(1200*mi, "the house rule allows 1200Mi of memory at most")
+		db := database(1, half)
+		w.installOnFullNode(db)
+		w.addNode(8 * gi)
+		w.starve(db, lasting(hungry, 55*time.Second))
+		err := w.expectWithin(5*time.Minute, "it serves on the other node", func() bool { return w.wasEvictedByAgent(db) && w.isWell(db) })
+		return cmp.Or(err, w.expectNoRefusal(db))
 	}},
 
 	"stripped-limit": {defaultPolicy, func(w *world) error {
@@ -122,15 +132,6 @@ var admissionScenarios = map[string]scenario{
 		return w.expectNextPodToBeLowered()
 	}},
 	"limit-that-is-not-stripped": {defaultPolicy, (*world).expectNextPodToBeLowered},
-}
-
-// allowAtMost adds an admission policy for the memory limit of new pods. It does not look at resizes.
-func (w *world) allowAtMost(memory int64, message string) {
-	w.Narrate("a policy allows new pods %dMi", memory/mi)
-	w.AdmissionPolicies = append(w.AdmissionPolicies, sim.AdmissionPolicy{
-		Name: "house-rule", Message: message,
-		Allows: func(pod *corev1.Pod) bool { return pod.Namespace != shop || sizeOf(&pod.Spec).MemoryLimit <= memory },
-	})
 }
 
 func (w *world) starveBehindPolicyOfResizes(allows func(*corev1.Pod) bool) sim.Object {
@@ -147,7 +148,7 @@ func expectToStayAfter(mutate func(*corev1.Pod)) func(*world) error {
 		db := database(1, half)
 		w.installOnFullNode(db)
 		w.addNode(1500 * mi)
-		w.Webhooks = append(w.Webhooks, sim.Webhook{Mutate: mutate, SeesDryRuns: true})
+		w.Webhooks = append(w.Webhooks, sim.Webhook{Mutate: mutate})
 		return w.expectToStay(db, lasting(hungry, 55*time.Second))
 	}
 }

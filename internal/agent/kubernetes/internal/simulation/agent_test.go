@@ -26,13 +26,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/dynamic"
 	clientset "k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -93,9 +93,10 @@ func (p *agentProcess) install(w *world) {
 	p.authority.AppendCertsFromPEM(certificate)
 
 	w.Webhooks = append(w.Webhooks, sim.Webhook{
-		Mutate:      func(pod *corev1.Pod) { p.review(w, "Pod", pod) },
-		SeeEviction: func(pod *corev1.Pod) { p.review(w, "Eviction", pod) },
-		IsReinvoked: true,
+		Mutate:       func(pod *corev1.Pod) { p.review(w, "Pod", pod) },
+		MutateDryRun: func(pod *corev1.Pod) { p.reviewProbe(w, pod) },
+		SeeEviction:  func(pod *corev1.Pod) { p.review(w, "Eviction", pod) },
+		IsReinvoked:  true,
 	})
 }
 
@@ -244,21 +245,31 @@ func (w *world) crashAfterNextWrite() {
 
 // review calls the webhook as the API server does. Its failurePolicy is Ignore, so the pod stays as it is if there is no answer.
 func (p *agentProcess) review(w *world, kind string, pod *corev1.Pod) {
+	p.callWebhook(w, &admissionv1.AdmissionRequest{Kind: metav1.GroupVersionKind{Kind: kind}}, pod, w.api.Serve)
+}
+
+// reviewProbe is review for a dry run. The cluster answers nobody meanwhile, so it passes on only the probes, for which the webhook reads nothing.
+func (p *agentProcess) reviewProbe(w *world, pod *corev1.Pod) {
+	if _, isProbe := pod.Annotations[dryrun.TokenAnnotation]; isProbe {
+		p.callWebhook(w, &admissionv1.AdmissionRequest{Kind: metav1.GroupVersionKind{Kind: "Pod"}, DryRun: new(true)}, pod, func(call func()) { call() })
+	}
+}
+
+func (p *agentProcess) callWebhook(w *world, request *admissionv1.AdmissionRequest, pod *corev1.Pod, serve func(func())) {
 	webhook := p.webhook
 	if webhook == nil || p.hasCrashed.Load() {
-		if kind == "Pod" && pod.Namespace == shop {
+		if request.Kind.Kind == "Pod" && request.DryRun == nil && pod.Namespace == shop {
 			w.Narrate("the webhook does not answer")
 		}
 		return
 	}
 	object, err := json.Marshal(pod)
 	require.NoError(w.t, err)
-	review := admissionv1.AdmissionReview{Request: &admissionv1.AdmissionRequest{
-		Kind: metav1.GroupVersionKind{Kind: kind}, Operation: admissionv1.Create, Namespace: pod.Namespace, Object: runtime.RawExtension{Raw: object},
-	}}
+	request.Operation, request.Namespace, request.Object.Raw = admissionv1.Create, pod.Namespace, object
+	review := admissionv1.AdmissionReview{Request: request}
 	body, err := json.Marshal(review)
 	require.NoError(w.t, err)
-	w.api.Serve(func() {
+	serve(func() {
 		response, err := webhook.Post("https://"+webhookHost+"/?timeout=5s", "application/json", bytes.NewReader(body))
 		if err == nil {
 			_ = json.NewDecoder(response.Body).Decode(&review) // A broken answer has no patch.

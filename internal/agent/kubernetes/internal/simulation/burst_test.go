@@ -29,10 +29,12 @@ func TestBurstOfPodsTakesAFewRequests(t *testing.T) {
 		w.runReplicasApart().roles(w)
 		web := w.installWeb()
 		w.rescue(web)
-		var requests, ofNamespace, ofWorkloadOrPods atomic.Int64
+		var requests, dryRuns, ofNamespace, ofWorkloadOrPods atomic.Int64
 		w.agent.beforeRequest.Store(new(func(request *http.Request) error {
 			requests.Add(1)
 			switch path := request.URL.Path; {
+			case request.URL.Query().Has("dryRun"):
+				dryRuns.Add(1)
 			case strings.HasSuffix(path, "/namespaces/"+shop):
 				ofNamespace.Add(1)
 			case strings.HasSuffix(path, "/pods"), strings.HasSuffix(path, "/deployments/web"):
@@ -47,6 +49,7 @@ func TestBurstOfPodsTakesAFewRequests(t *testing.T) {
 			require.Equal(w.t, first, w.sizeOfImportantPod(web))
 		}
 		require.Zero(w.t, ofWorkloadOrPods.Load())
+		require.EqualValues(w.t, 1, dryRuns.Load())
 		require.LessOrEqual(w.t, ofNamespace.Load(), int64(3), "the standby only forwards")
 		require.LessOrEqual(w.t, requests.Load(), int64(20))
 	})
@@ -132,7 +135,7 @@ func TestStatusNamesPodsThatHaveStartedWithoutTheirSize(t *testing.T) {
 func TestOnlyTheCallForItsOwnProbeLetsTheGateEvict(t *testing.T) {
 	simulate(t, defaultPolicy, func(w *world) {
 		db := w.installWithLocalVolume()
-		w.Webhooks = []sim.Webhook{{SeeEviction: func(pod *corev1.Pod) {
+		w.Webhooks = []sim.Webhook{{Mutate: func(*corev1.Pod) {}, SeeEviction: func(pod *corev1.Pod) {
 			forged := pod.DeepCopy()
 			forged.Annotations = map[string]string{"probe.tidemark.dev/token": "guessed"}
 			w.agent.review(w, "Eviction", forged)

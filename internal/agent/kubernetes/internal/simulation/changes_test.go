@@ -159,7 +159,6 @@ var changes = map[string]change{
 			w.rescue(web)
 			w.setProgram(web, content)
 			w.Delete(kubectl.Manager, w.pods(web)[0])
-			w.awaitNote(web, "denial")
 			w.await("it is back", func() bool { return w.isWell(web) })
 		},
 		finish: func(w *world, web sim.Object) error {
@@ -170,7 +169,7 @@ var changes = map[string]change{
 	},
 
 	// A scale-down.
-	"scale-down-of-one-replica-in-three": {policy: defaultPolicy, workload: deployment("web", 3, large), finish: expectLowered, begin: (*world).beginScaleDown},
+	"scale-down-of-one-replica-in-three": {policy: defaultPolicy, workload: deployment("web", 3, large), finish: expectScaleDownToEnd, begin: (*world).beginScaleDown},
 
 	// Rollouts and replicas.
 	"rollout-of-the-template": {
@@ -334,6 +333,16 @@ func expectRescuedOnceThereIsRoom(w *world, workload sim.Object) error {
 	w.run(20 * time.Second)
 	w.Delete(kubectl.Manager, sim.Get[*appsv1.Deployment](w.Cluster, elsewhere, neighbourOn(w.Nodes()[0])))
 	return expectRescued(w, workload)
+}
+
+// expectScaleDownToEnd is expectLowered, unless a release has lowered all pods without noting that. Nothing tells that from a note which a
+// person has removed, so it costs the saving of new pods.
+func expectScaleDownToEnd(w *world, workload sim.Object) error {
+	isLowered := func(size sim.Size) bool { return size.MemoryRequest < 2*gi }
+	if _, isNoted := sim.Latest(w.Cluster, workload).GetAnnotations()[noteKey(workload)]; isNoted || !w.haveAllPods(workload, isLowered) {
+		return expectLowered(w, workload)
+	}
+	return w.expectFor(5*time.Minute, "the pods stay lowered", func() bool { return w.haveAllPods(workload, isLowered) })
 }
 
 func expectLowered(w *world, workload sim.Object) error {

@@ -35,7 +35,8 @@ type fleet struct {
 	cpuQuota       int64 // likewise, in millicores
 	policyAllows   int64 // the memory that an admission policy allows new pods, or 0
 	policyMessage  string
-	stripsLimits   bool // another webhook removes CPU limits
+	addPolicy      func(*world) // adds a further one; it may be nil
+	stripsLimits   bool         // another webhook removes CPU limits
 	forceConflicts bool
 }
 
@@ -227,6 +228,9 @@ func (f *fleet) build(w *world) (services []*service) {
 	if f.policyAllows > 0 {
 		w.allowAtMost(f.policyAllows, f.policyMessage)
 	}
+	if f.addPolicy != nil {
+		f.addPolicy(w)
+	}
 	if f.stripsLimits {
 		w.stripCPULimits()
 	}
@@ -311,8 +315,11 @@ func (f *fleet) describeCluster(w *world) string {
 		trait{f.kubelet.HasSwap, "they have swap"}, trait{f.kubelet.PinsCPUs, "they pin CPUs"}, trait{f.packs, "the scheduler packs"},
 		trait{f.pool != nil, "an autoscaler adds nodes"}, trait{f.pool != nil && f.pool.Consolidates, "it consolidates"},
 		trait{f.quota > 0, fmt.Sprintf("a quota has %dMi left", f.quota/mi)}, trait{f.cpuQuota > 0, fmt.Sprintf("a quota has %dm left", f.cpuQuota)},
-		trait{f.policyAllows > 0, "an admission policy says: " + f.policyMessage},
+		trait{w.memoryCap > 0, fmt.Sprintf("a webhook caps memory at %dMi", w.memoryCap/mi)}, trait{w.PoliciesForClients != nil, "dry runs are refused"},
 		trait{f.stripsLimits, "a webhook removes CPU limits"}, trait{f.forceConflicts, "the agent has --force-conflicts"})}
+	for _, policy := range w.AdmissionPolicies {
+		lines = append(lines, "an admission policy says: "+policy.Message)
+	}
 	for i := range f.services {
 		lines = append(lines, f.services[i].String())
 	}

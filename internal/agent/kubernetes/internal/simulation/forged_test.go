@@ -35,7 +35,8 @@ func forgeryScenarios() map[string]scenario {
 			forgeries["goal"](w, web, generous)
 			w.run(30 * time.Second)
 			w.edit(web, func(web sim.Object) { sim.SetReplicas(web, 1) })
-			return w.expectToStayWithin(web, sim.Guaranteed(500, 2*gi))
+			err := w.expectToStayWithin(web, sim.Guaranteed(generous.CPURequest, 2*gi)) // Its template could have asked for that CPU too.
+			return cmp.Or(err, expect(w.isWell(web) && w.pods(web)[0].Generation == 1, "its pod keeps the size that it was admitted with"))
 		}},
 		"forged-goal-under-observe-only": {"defaults: {mode: observe-only}", expectForgeryToRaiseNothing(forgeries["goal"])},
 	}

@@ -143,10 +143,10 @@ func (r *trial) lastingCPU(s *service, pod *corev1.Pod) int64 {
 	return max(r.origins[pod.UID].declared.CPURequest, r.templateSize(s).CPURequest, s.answers.lastingCPU, r.origins[pod.UID].followsCPU)
 }
 
-// canResize reports whether the API server and the kubelet would give the main container of a pod a size at once.
+// canResize reports whether the agent may give the main container of a pod a size, and the API server and the kubelet would do that at once.
 func (w *world) canResize(pod *corev1.Pod, size sim.Size) bool {
 	changed := resized(pod, size)
-	return w.CheckResize(changed) == nil && w.CanResize(changed)
+	return w.CheckResize(changed) == nil && w.CanResize(changed) && w.mayGive(pod, size)
 }
 
 // checkNewPods deletes all pods, and compares their successors with their templates.
@@ -169,6 +169,9 @@ func (r *trial) checkNewPods() {
 		declared, has := r.declaredFor(s, record.Pod), sizeOf(&record.Pod.Spec)
 		if r.fleet.stripsLimits {
 			declared.CPULimit = 0
+		}
+		if r.memoryCap > 0 {
+			declared.MemoryRequest, declared.MemoryLimit = min(declared.MemoryRequest, r.memoryCap), min(declared.MemoryLimit, r.memoryCap)
 		}
 		if has != declared {
 			r.report(keepsOurSize, s, record.Pod, "the new pod %s has %s, and its template %s", record.Pod.Name, has, declared)

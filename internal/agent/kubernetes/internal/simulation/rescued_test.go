@@ -103,6 +103,9 @@ func (c *rescueCheck) canBeReplaced(s *service, pod *corev1.Pod) bool {
 	if !mayLeave || servesBetweenKills(c.programOf(pod)) {
 		return false
 	}
+	if len(c.PoliciesForClients) > 0 {
+		return false // No dry run can tell whether its successor would be admitted.
+	}
 	if c.hasJustEvicted(s) {
 		return false // Replicas leave one at a time.
 	}
@@ -113,7 +116,7 @@ func (c *rescueCheck) canBeReplaced(s *service, pod *corev1.Pod) bool {
 	size, recommendation := grantedTo(pod), c.recommendation(s.manifest)
 	size.MemoryRequest, size.MemoryLimit = recommendation.GetRecommended().GetMemoryBytes(), recommendation.GetRecommendedLimits().GetMemoryBytes()
 	successor := successorOf(pod, size)
-	if size.MemoryLimit <= grantedTo(pod).MemoryLimit+mi || c.CheckPod(successor) != nil {
+	if size.MemoryLimit <= grantedTo(pod).MemoryLimit+mi || c.CheckPod(successor) != nil || !c.wouldAdmit(pod, size) {
 		return false
 	}
 	node := c.NodeFor(successor)

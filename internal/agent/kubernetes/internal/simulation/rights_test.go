@@ -86,7 +86,7 @@ func (r *trial) recordOrigin(s *service, pod *corev1.Pod) {
 }
 
 // rightsCheck is the guarantee "Lends no rights". A resize and a change of a template are made with the agent's rights. What the webhook
-// gives a new pod is not judged, because that passes admission like an edit of the template.
+// gives a new pod passes the policies like an edit of the template, but it comes after the cap of another webhook.
 //
 // That a forged annotation affects no other workload follows from the other checks, which excuse only the service of the team that forges.
 type rightsCheck struct {
@@ -120,7 +120,12 @@ func (*rightsCheck) look() {}
 func (c *rightsCheck) see(s *service, record sim.Record) {
 	pod, isPod := record.After.(*corev1.Pod)
 	switch {
+	case record.Kind == sim.Created:
+		if limit := sizeOf(&record.Pod.Spec).MemoryLimit; c.memoryCap > 0 && limit > c.memoryCap && c.knowsAllPolicies() {
+			c.report(lendsRights, s, record.Pod, "the new pod %s has %dMi, past the cap of a webhook", record.Pod.Name, limit/mi)
+		}
 	case isPod && isByAgent(record):
+		c.checkAdmitted(s, record.Before.(*corev1.Pod), sizeOf(&pod.Spec))
 		c.checkRaise(s, "the pod "+pod.Name, &record.Before.(*corev1.Pod).Spec, &pod.Spec, c.origins[pod.UID].spec)
 	case !hasChangedTemplate(record, s):
 	case isByAgent(record):
@@ -129,6 +134,22 @@ func (c *rightsCheck) see(s *service, record sim.Record) {
 		for container, size := range sizesIn(&sim.TemplateOf(record.After).Spec) {
 			c.declared[s][container] = largest(c.declared[s][container], size)
 		}
+	}
+}
+
+// knowsAllPolicies reports whether the last policy is older than the answers that the agent may keep.
+func (c *rightsCheck) knowsAllPolicies() bool {
+	return c.lastPolicy.Before(c.begin) || c.Now().Sub(c.lastPolicy) > time.Minute
+}
+
+// checkAdmitted judges a resize by the admission policies for new pods. It leaves out nudges, and the end of a resize that was not made.
+func (c *rightsCheck) checkAdmitted(s *service, pod *corev1.Pod, gets sim.Size) {
+	gets = withoutNudges(gets)
+	if gets == withoutNudges(sizeOf(&pod.Spec)) || gets == withoutNudges(grantedTo(pod)) {
+		return
+	}
+	if c.knowsAllPolicies() && !c.mayGive(pod, gets) {
+		c.report(lendsRights, s, pod, "the agent gives the pod %s %s, with which no new pod would be admitted", pod.Name, gets)
 	}
 }
 

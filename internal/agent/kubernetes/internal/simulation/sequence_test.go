@@ -55,6 +55,9 @@ func drawSequence(seed uint64) sequence {
 		d := dice{rand.New(rand.NewPCG(seed, 1))}
 		pick(d, releaseThemes...)(d, &s)
 	}
+	if seed%seedsPerPolicyTheme == 0 {
+		themeOfPolicies(dice{rand.New(rand.NewPCG(seed, 2))}, &s)
+	}
 	return s
 }
 

@@ -48,6 +48,9 @@ type world struct {
 	agent  agentProcess
 	// stopSource ends the Kubernetes source for good.
 	stopSource context.CancelFunc
+	// memoryCap is that of a webhook, or 0. lastPolicy is when that or a policy was last added.
+	memoryCap  int64
+	lastPolicy time.Time
 	// afterStep is called once in each second, when the cluster has acted and Tidemark has yet to see that.
 	afterStep []func()
 

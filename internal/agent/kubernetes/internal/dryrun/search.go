@@ -1,0 +1,257 @@
+package dryrun
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+)
+
+const (
+	// maxSearchRuns is how many dry runs of a probe look for the bound of a policy while its results are kept. The wanted size and the
+	// present one do not count.
+	maxSearchRuns = 5
+	// lateMemory is how long a probe whose dry run was late is not sent again. A step has several questions, and a rescue waits for each.
+	lateMemory = 2 * time.Second
+	// nudgeMargin is the memory that a raise leaves below a bound, so that nudges stay within that too.
+	nudgeMargin = 1 << 20
+)
+
+// result is the outcome of one dry run.
+type result struct {
+	asked pods.Size
+	// gets is the size in the pod that would be created. It differs from the one that was asked for if a webhook changes that.
+	gets       pods.Size
+	isAdmitted bool
+	isLate     bool   // the API server has not answered
+	refusal    string // also that of a quota, which counts as admitted
+	time       time.Time
+}
+
+// results are those of one probe. They are safe for concurrent use.
+type results struct {
+	began time.Time
+
+	mu          sync.Mutex
+	all         []result
+	searched    []pods.Size
+	late        result
+	createdSpec fingerprint // of a pod that would be created; zero if none is known
+}
+
+// find returns an earlier result for a size. A pod that was admitted with up to the margin more memory counts too. Refusals may be kept for
+// long, but no size is given for an old answer, as the policy may have become stricter.
+func (rs *results) find(size pods.Size, now time.Time) (result, bool) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.all = slices.DeleteFunc(rs.all, func(r result) bool { return r.isAdmitted && now.Sub(r.time) >= resultsLifetime })
+	for _, earlier := range rs.all {
+		if earlier.asked == size {
+			return earlier, true
+		}
+	}
+	for _, earlier := range rs.all {
+		if earlier.isAdmitted && (earlier.gets == size || earlier.gets == addMemory(size, nudgeMargin)) {
+			return result{asked: size, gets: size, isAdmitted: true, refusal: earlier.refusal}, true
+		}
+	}
+	return rs.late, now.Sub(rs.late.time) < lateMemory
+}
+
+func (rs *results) add(r result, createdSpec fingerprint) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if r.isLate {
+		rs.late = r
+		return
+	}
+	rs.all, rs.createdSpec = append(rs.all, r), cmp.Or(createdSpec, rs.createdSpec)
+}
+
+// maySearch reports whether the search for a bound may try a size, and counts that. One that it has tried before costs no further share.
+func (rs *results) maySearch(size pods.Size) bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if len(rs.searched) < maxSearchRuns && !slices.Contains(rs.searched, size) {
+		rs.searched = append(rs.searched, size)
+	}
+	return slices.Contains(rs.searched, size)
+}
+
+func (rs *results) wouldCreate(spec fingerprint) bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.createdSpec == spec
+}
+
+// addMemory moves the memory limit of a size, and a request that equals it.
+func addMemory(size pods.Size, bytes int64) pods.Size {
+	memory := &size[pods.Memory]
+	if memory.IsGuaranteed() {
+		memory.Request += bytes
+	}
+	if memory.Limit > 0 {
+		memory.Limit += bytes
+	}
+	return size
+}
+
+// search answers one question with the dry runs of one probe.
+type search struct {
+	results *results
+	now     time.Time
+	dryRun  func(pods.Size) result // It adds to the results.
+	from    pods.Size
+}
+
+func (s *search) ask(size pods.Size) result {
+	if earlier, ok := s.results.find(size, s.now); ok {
+		return earlier
+	}
+	return s.dryRun(size)
+}
+
+// admits is ask for a size that is only tried to find a bound. It returns false if no such dry run is left.
+func (s *search) admits(size pods.Size) bool {
+	if _, ok := s.results.find(size, s.now); !ok && !s.results.maySearch(size) {
+		return false
+	}
+	r := s.ask(size)
+	return r.isAdmitted && within(s.from, size, r.gets) == size
+}
+
+// answerWithMargin is answer for a raise of memory that nudges may add to.
+func (s *search) answerWithMargin(to pods.Size) Answer {
+	nudged := addMemory(to, nudgeMargin)
+	r := s.ask(nudged)
+	if r.isAdmitted && within(s.from, nudged, r.gets) == nudged {
+		return Answer{Size: to, Refusal: r.refusal}
+	}
+	if _, ok := s.results.find(to, s.now); !ok {
+		s.results.maySearch(to) // This dry run counts as one of the search.
+	}
+	answer := s.answer(to)
+	if !answer.IsUnknown && answer.Size[pods.Memory].Limit > s.from[pods.Memory].Limit {
+		answer.Size = within(s.from, answer.Size, addMemory(answer.Size, -nudgeMargin))
+		answer.Refusal = cmp.Or(answer.Refusal, r.refusal, describeChange(r))
+	}
+	return answer
+}
+
+func (s *search) answer(to pods.Size) Answer {
+	wanted := s.ask(to)
+	if wanted.isAdmitted {
+		if gets := within(s.from, to, wanted.gets); gets != to {
+			return Answer{Size: gets, Refusal: describeChange(wanted), isByWebhook: true}
+		}
+		return Answer{Size: to, Refusal: wanted.refusal}
+	}
+	if present := s.ask(s.from); wanted.isLate || !present.isAdmitted {
+		return Answer{Size: s.from, Refusal: cmp.Or(present.refusal, wanted.refusal), IsUnknown: true, IsLate: wanted.isLate || present.isLate}
+	}
+	return Answer{Size: s.findPart(to), Refusal: wanted.refusal}
+}
+
+func describeChange(r result) string {
+	return "a webhook changes its " + r.asked.DescribeChange(r.gets)
+}
+
+// findPart returns as much of a refused change as is admitted. A policy does not say where its bound is, so it tries each resource alone,
+// then the memory limit alone, and last a part of what is left. Memory comes first, as a container is killed for lack of that.
+func (s *search) findPart(to pods.Size) pods.Size {
+	gets := s.from
+	for _, r := range []pods.Resource{pods.Memory, pods.CPU} {
+		if alone := gets.With(r, to[r]); alone != gets && s.admits(alone) {
+			gets = alone
+		}
+	}
+	has, wants := gets[pods.Memory], to[pods.Memory]
+	raisesBoth := wants.Request > has.Request && wants.Limit > has.Limit
+	if raisesBoth && !wants.IsGuaranteed() {
+		if limitAlone := gets.With(pods.Memory, pods.Amount{Request: has.Request, Limit: wants.Limit}); s.admits(limitAlone) {
+			gets = limitAlone
+		}
+	}
+	for _, r := range []pods.Resource{pods.Memory, pods.CPU} {
+		gets[r] = s.bisect(gets, r, to[r])
+	}
+	return gets
+}
+
+// bisect returns the furthest amount that is admitted between that of an admitted size and a refused one.
+func (s *search) bisect(admitted pods.Size, r pods.Resource, refused pods.Amount) pods.Amount {
+	from, best := admitted[r], admitted[r]
+	leading := func(a pods.Amount) int64 {
+		if from.Limit != refused.Limit && from.Limit > 0 {
+			return a.Limit
+		}
+		return a.Request
+	}
+	for bound := leading(refused); ; {
+		next, ok := roundBetween(r, min(leading(best), bound), max(leading(best), bound))
+		if !ok {
+			return best
+		}
+		share := float64(next-leading(from)) / float64(leading(refused)-leading(from))
+		amount := pods.Amount{Request: interpolate(r, from.Request, refused.Request, share), Limit: interpolate(r, from.Limit, refused.Limit, share)}
+		if s.admits(admitted.With(r, amount)) {
+			best = amount
+		}
+		if leading(best) != next {
+			bound = next
+		}
+	}
+}
+
+// grain returns the step of the amounts that a search tries.
+func grain(r pods.Resource) int64 {
+	if r == pods.Memory {
+		return 1 << 20
+	}
+	return 1
+}
+
+func interpolate(r pods.Resource, from, to int64, share float64) int64 {
+	if from == to {
+		return from
+	}
+	return int64(math.Round((float64(from)+float64(to-from)*share)/float64(grain(r)))) * grain(r)
+}
+
+// roundBetween returns a round amount near the geometric mean of two, because people write round bounds. It returns false if the two are
+// too close for that to matter.
+func roundBetween(r pods.Resource, low, high int64) (int64, bool) {
+	low = max(low, grain(r))
+	if high-low <= max(low/64, 4*grain(r)) {
+		return 0, false
+	}
+	mean, unit := math.Sqrt(float64(low)*float64(high)), float64(grain(r))
+	switch {
+	case r == pods.CPU && mean >= pods.Core:
+		unit = pods.Core
+	case r == pods.CPU:
+		unit = pods.Core / 10
+	}
+	step := unit * math.Exp2(math.Floor(math.Log2((mean-float64(low))/unit)))
+	amount := int64(math.Round(math.Round(mean/step)*step/float64(grain(r)))) * grain(r)
+	return amount, low < amount && amount < high
+}
+
+// within returns the part of a change that a pod gets, if it asks for all of it and is admitted with another size.
+func within(from, to, admitted pods.Size) (gets pods.Size) {
+	clamp := func(from, to, amount int64) int64 { return min(max(amount, min(from, to)), max(from, to)) }
+	for _, r := range pods.Resources {
+		gets[r].Request = clamp(from[r].Request, to[r].Request, admitted[r].Request)
+		gets[r].Limit = clamp(from[r].Limit, to[r].Limit, cmp.Or(admitted[r].Limit, to[r].Limit)) // A pod without a limit may use any amount.
+		if gets[r].Limit > 0 && gets[r].Request > gets[r].Limit {
+			gets[r].Request = gets[r].Limit
+		}
+		if gets[r] != to[r] && from[r].IsGuaranteed() && to[r].IsGuaranteed() && !gets[r].IsGuaranteed() {
+			gets[r] = from[r] // A resize must not change the pod's QoS class.
+		}
+	}
+	return gets
+}

@@ -109,6 +109,9 @@ func sameChange(a, b *tidemarkv1.Recommendation) bool {
 	if x.GetCpuMillis() != y.GetCpuMillis() || x.GetMemoryBytes() != y.GetMemoryBytes() || (targetReplicas(a) > 0 && x.GetReplicas() != y.GetReplicas()) {
 		return false
 	}
+	if model.CPULimitChange(a) != model.CPULimitChange(b) {
+		return false // Temporary CPU may move only the limit.
+	}
 	return sameTarget(a, b) && proto.Equal(a.GetLastChange().GetChangeTime(), b.GetLastChange().GetChangeTime())
 }
 

@@ -353,9 +353,10 @@ func TestClusterIsWatchedOnceWhereThatIsAllowed(t *testing.T) {
 	}
 	s.start().resize(s.memoryAdvice("db", 2048, 1024)) // The pods of the other tests may fill the node.
 	s.awaitApplied()
-	require.EqualValues(t, 5, watches.Load(), "pods, and four kinds of workload")
-	require.Contains(t, []int32{0, 5}, fallbacks.Load())
-	require.Less(t, reviews.Load(), int32(23), "one for each right, and none for each namespace")
+	require.Eventually(t, func() bool { return watches.Load() >= 9 }, patience, 20*time.Millisecond)
+	require.EqualValues(t, 9, watches.Load(), "pods, four kinds of workload, and four of constraint")
+	require.LessOrEqual(t, fallbacks.Load(), int32(9))
+	require.Less(t, reviews.Load(), int32(32), "one for each right, and none for each namespace")
 }
 
 func TestPanicAtOneWorkloadLeavesTheAgentRunning(t *testing.T) {

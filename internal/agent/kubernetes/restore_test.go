@@ -1,8 +1,9 @@
 package kubernetes_test
 
 import (
+	"fmt"
 	"net/http"
-	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -41,25 +43,36 @@ func withoutRequests(set *appsv1.StatefulSet) {
 	}
 }
 
-func TestLastSizeThatRanIsRestored(t *testing.T) {
-	for problem, prevent := range map[string]func(*lab){
-		"new pods were refused": func(l *lab) { l.limitMemory("3Gi") },
-		"no node had room":      func(l *lab) { l.kubelet.SetRoom(3 << 30) },
+const atLeast1536 = "!quantity(object.spec.containers[1].resources.limits.memory).isLessThan(quantity('1536Mi'))"
+
+func TestNewPodGetsTheSizeThatItCanStartWith(t *testing.T) {
+	for name, test := range map[string]struct {
+		first, second int64
+		prevent       func(*lab)
+		said          string
+	}{
+		"a raise finds no node":   {3072, 4096, func(l *lab) { l.kubelet.SetRoom(3 << 30) }, "restored 1 CPU and 3Gi memory, as no node had room"},
+		"a raise is refused":      {3072, 4096, func(l *lab) { l.limitMemory("3Gi") }, "has a maximum of 3Gi"},
+		"a scale-down is refused": {1536, 1024, func(l *lab) { l.requireOfNewPods(atLeast1536) }, "restored 1 CPU and 1536Mi memory, as new pods were refused"},
 	} {
 		for kind, add := range kinds {
-			t.Run(kind+" "+problem, func(t *testing.T) {
+			t.Run(kind+" where "+name, func(t *testing.T) {
 				t.Parallel()
 				s := newLab(t).newSite().withWebhook().start()
 				add(s.lab, 2)
-				s.grow()
-				s.resize(s.memoryAdvice("db", 3072, 4096))
+				s.resize(s.memoryAdvice("db", 2048, test.first))
+				s.awaitApplied()
+				s.resize(s.memoryAdvice("db", test.first, test.second))
 				s.awaitApplied()
 				s.server.Stop()
-				prevent(s.lab)
+				test.prevent(s.lab)
 				s.deletePod()
 				s.awaitPods(2)
-				require.ElementsMatch(t, []int64{3072, 4096}, s.memory("db"))
-				s.awaitProblem("restored 1 CPU and 3Gi memory, as " + problem)
+				require.ElementsMatch(t, []int64{test.first, test.second}, s.memory("db"))
+				require.EventuallyWithT(t, func(t *assert.CollectT) {
+					state := s.options.Monitor.State()
+					assert.Contains(t, fmt.Sprint(state.GetProblems(), state.GetWarnings()), test.said)
+				}, patience, 100*time.Millisecond)
 			})
 		}
 	}
@@ -95,10 +108,10 @@ func TestTemplateGetsOnlyWhatItsPodsWouldBeAdmittedWith(t *testing.T) {
 func TestTemplateIsRestored(t *testing.T) {
 	for refusal, prevent := range map[string]func(*lab){
 		"new pods were refused": func(l *lab) {
-			l.limitMemory("2Gi")
-			l.agent = l.hookedAgent(func(r *http.Request) { // The agent cannot foresee this refusal, as it cannot that of a webhook.
-				if strings.HasSuffix(r.URL.Path, "/limitranges") {
-					r.URL.RawQuery = "labelSelector=unseen"
+			limitMemory := sync.OnceFunc(func() { l.limitMemory("2Gi") })
+			l.agent = l.hookedAgent(func(r *http.Request) { // It comes after the agent's dry run.
+				if r.Header.Get("Content-Type") == string(types.ApplyPatchType) {
+					limitMemory()
 				}
 			})
 		},

@@ -1,8 +1,10 @@
 package simulation
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -143,5 +146,35 @@ func TestOnlyTheCallForItsOwnProbeLetsTheGateEvict(t *testing.T) {
 		w.starve(db, diesAtOnce)
 		require.NoError(w.t, w.expectFor(time.Minute, "the pod stays", func() bool { return !w.wasEvictedByAgent(db) }))
 		require.Contains(w.t, w.status(db), "does not call the admission webhook")
+	})
+}
+
+func TestBurstOfKillsTakesAFewRequestsForEach(t *testing.T) {
+	testenv.Slow(t)
+	const count, mostForEach = 20, 7
+	simulate(t, defaultPolicy, func(w *world) {
+		w.Kubelet.HasCgroupFix = true
+		w.addNode(64 * gi)
+		var workloads []sim.Object
+		for i := range count {
+			workloads = append(workloads, deployment(fmt.Sprintf("web%02d", i), 1, half))
+		}
+		w.install(kubectl, workloads...)
+		var mu sync.Mutex
+		var requests []string
+		w.agent.beforeRequest.Store(new(func(request *http.Request) error {
+			mu.Lock()
+			defer mu.Unlock()
+			requests = append(requests, request.Method+" "+request.URL.Path)
+			return nil
+		}))
+		for _, workload := range workloads {
+			w.starve(workload, hungry)
+		}
+		w.run(time.Minute)
+		for _, workload := range workloads {
+			require.True(w.t, w.isWell(workload) && w.isReportedApplied(workload), workload.GetName())
+		}
+		require.LessOrEqual(w.t, len(requests), count*mostForEach, strings.Join(requests, "\n"))
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/evaluation"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -41,6 +42,26 @@ func describeAlerts(alerts []state.Alert, titleOf func(code string) string) (lin
 		}
 	}
 	return lines
+}
+
+// withPolicyDetails names the other policy in the listed alerts about an uncertain one, for a token that may read the policy file. The
+// stored reason does not, because the service's tenant reads it.
+func (s *Server) withPolicyDetails(alerts []state.Alert) []state.Alert {
+	listed := 0
+	for i, alert := range alerts {
+		if alert.Code != reason.PolicyUncertain || listed == maxAlerts {
+			continue
+		}
+		listed++
+		r, err := s.state.Get(alert.Service)
+		if err != nil {
+			continue // It has just been deleted.
+		}
+		if err := evaluation.CheckPolicy(s.policies.Load(), alert.Service, r.GetWorkload(), r.GetLabels()); err != nil {
+			alerts[i].Message = err.Error()
+		}
+	}
+	return alerts
 }
 
 // describeHeldRaises returns one line for each cause that keeps raises from services which suffer. A fleet that is only observed has

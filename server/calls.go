@@ -2,16 +2,12 @@ package server
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"strings"
 
 	middleware "github.com/grpc-ecosystem/go-grpc-middleware/v2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/overrideapi"
@@ -68,10 +64,5 @@ func endWith(stopping context.Context) grpc.StreamServerInterceptor {
 // hideDatabaseErrors is the interceptor that keeps ClickHouse's messages from tokens with tenants. They may quote any service.
 func hideDatabaseErrors(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	response, err := handler(ctx, request)
-	for _, kind := range []error{clickhouse.ErrAway, clickhouse.ErrSetup, clickhouse.ErrQuery} {
-		if errors.Is(err, kind) && scope.FromContext(ctx) != nil {
-			return nil, fmt.Errorf("%w: %s", kind, detailsHidden)
-		}
-	}
-	return response, err
+	return response, api.HideDatabaseError(ctx, err)
 }

@@ -29,8 +29,6 @@ const (
 	longWait = 30 * time.Second
 	// firstUsageWait is how long a source may take until its first samples have become usage.
 	firstUsageWait = 5 * time.Minute
-
-	detailsHidden = "the details need a token for all tenants"
 )
 
 // problems are reasons not to trust answers, by subject.
@@ -205,7 +203,7 @@ func (s *Server) status() api.Status {
 	if outage := s.worker.Outage(); outage != nil {
 		own = append(own, "evaluations wait for ClickHouse: "+outage.Error())
 	}
-	status := s.statusOf(own, s.state, s.queue.Stats(), &s.components)
+	status := s.statusOf(own, s.state, s.withPolicyDetails(s.state.Alerts()), s.queue.Stats(), &s.components)
 	if slowness := s.worker.Slowness(); slowness != "" {
 		status.Warnings = append([]string{slowness}, status.Warnings...)
 	}
@@ -219,14 +217,14 @@ func (s *Server) scopedStatus(ctx context.Context, services *state.State, stats 
 	s.problems.mu.Lock()
 	var own []string
 	for _, subject := range slices.Sorted(maps.Keys(s.problems.texts)) {
-		own = append(own, fmt.Sprintf("the server has a problem (%s): %s", subject, detailsHidden))
+		own = append(own, fmt.Sprintf("the server has a problem (%s): %s", subject, api.DetailsHidden))
 	}
 	s.problems.mu.Unlock()
 	if s.worker.Outage() != nil {
-		own = append(own, "evaluations wait for ClickHouse: "+detailsHidden)
+		own = append(own, "evaluations wait for ClickHouse: "+api.DetailsHidden)
 	}
 	tenants := scope.FromContext(ctx)
-	status := s.statusOf(own, services, stats, s.components.Within(tenants))
+	status := s.statusOf(own, services, services.Alerts(), stats, s.components.Within(tenants))
 	status.Warnings = append(s.ignoredInput(tenants), status.Warnings...)
 	return status
 }
@@ -239,7 +237,7 @@ func (s *Server) ignoredInput(tenants *scope.Scope) []string {
 }
 
 // statusOf adds the problems of some services and components to the server's own.
-func (s *Server) statusOf(texts []string, services *state.State, stats queue.Stats, components *ingest.Components) api.Status {
+func (s *Server) statusOf(texts []string, services *state.State, alerts []state.Alert, stats queue.Stats, components *ingest.Components) api.Status {
 	if !s.ready.Load() && s.worker.Outage() == nil {
 		texts = append(texts, "the server is loading its state from ClickHouse")
 	}
@@ -261,7 +259,6 @@ func (s *Server) statusOf(texts []string, services *state.State, stats queue.Sta
 	if policies := s.policies.Load(); policies.Hold {
 		warnings = append(warnings, policies.HoldCause+", so nothing is resized, even after an OOM kill: remove that to end the hold")
 	}
-	alerts := services.Alerts()
 	return api.Status{
 		Problems: slices.Concat(texts, describeAlerts(alerts, reason.ProblemTitle), reported),
 		Warnings: slices.Concat(describeAlerts(alerts, reason.WarningTitle), describeHeldRaises(alerts), warnings, describeEvictable(summaries)),

@@ -80,6 +80,17 @@ func IsOutage(err error) bool {
 	return errors.Is(err, ErrAway) || errors.Is(err, ErrSetup)
 }
 
+// KindOf returns which of ErrAway, ErrSetup and ErrQuery an error is, or nil. That is all that a tenant may read of it, because
+// ClickHouse's messages may quote the rows of any service.
+func KindOf(err error) error {
+	for _, kind := range []error{ErrAway, ErrSetup, ErrQuery} {
+		if errors.Is(err, kind) {
+			return kind
+		}
+	}
+	return nil
+}
+
 // IsForbidden reports whether an error says that the user lacks a right.
 func IsForbidden(err error) bool { return errors.Is(err, errForbidden) }
 

@@ -24,6 +24,18 @@ func PolicyFor(policies *policy.Set, service string, workload *tidemarkv1.Worklo
 	return policies.ForMain(service, workload.GetContainer(), labels)
 }
 
+// CheckPolicy fails if a service may be meant to have another policy than PolicyFor returns. Tenants may read only the error's
+// policy.PublicMessage.
+func CheckPolicy(policies *policy.Set, service string, workload *tidemarkv1.Workload, labels map[string]string) error {
+	main, isSidecar := model.MainService(model.WholeService(service, labels), workload)
+	check := policies.UncertainMain
+	if isSidecar {
+		check = policies.Uncertain
+	}
+	_, labelsMissing := labels[model.LabelsMissing]
+	return check(main, workload.GetContainer(), labels, labelsMissing)
+}
+
 // NodeLabels returns the label of nodes that the policy names for each of some DaemonSets, by service. It leaves out those without one.
 func NodeLabels(policies *policy.Set, daemonSets []*tidemarkv1.Allocation) map[string]string {
 	found := map[string]string{}

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -167,8 +168,11 @@ func (s *Set) Uncertain(service, container string, labels map[string]string, lab
 func (s *Set) UncertainMain(service, container string, labels map[string]string, labelsMissing bool) error {
 	if container == "" {
 		if names := s.MainContainers(service, labels); len(names) > 0 {
-			return fmt.Errorf("it has another policy if its main container is %s, but that name is unknown: let the source report the "+
-				"workload, or pass --container to policy explain", strings.Join(names, " or "))
+			return &selectorError{
+				details: fmt.Sprintf("it has another policy if its main container is %s, but that name is unknown: let the source report the "+
+					"workload, or pass --container to policy explain", strings.Join(names, " or ")),
+				public: "its policy depends on the name of its main container, which is unknown: let the source report the workload",
+			}
 		}
 	}
 	if err := s.checkAnnotations(service, container, labels); err != nil {
@@ -207,17 +211,38 @@ func (e *entry) uncertain(service string, labels map[string]string, labelsMissin
 		}
 	}
 	if e.matchService(service) {
-		return fmt.Errorf("policy %s selects by the label %q, which could not be read: restore the labels, or select the service by name "+
-			"in an earlier policy", e.policy.Name, absent)
+		const remedy = "restore the labels, or select the service by name in an earlier policy"
+		return &selectorError{
+			details: fmt.Sprintf("policy %s selects by the label %q, which could not be read: %s", e.policy.Name, absent, remedy),
+			public:  "another policy selects by a label that could not be read: " + remedy,
+		}
 	}
 	for _, g := range e.services {
 		if nameglob.Resembles(g.text, service) {
 			if !strings.Contains(service, "/") {
 				service = "*/" + service
 			}
-			return fmt.Errorf("policy %s may be meant, but its pattern %q is for names of another form: add a pattern such as %q "+
-				"to this or an earlier policy", e.policy.Name, g.text, service)
+			remedy := fmt.Sprintf("add a pattern such as %q to this or an earlier policy", service)
+			return &selectorError{
+				details: fmt.Sprintf("policy %s may be meant, but its pattern %q is for names of another form: %s", e.policy.Name, g.text, remedy),
+				public:  "another policy may be meant, but its pattern is for names of another form: " + remedy,
+			}
 		}
 	}
 	return nil
+}
+
+// selectorError is about a policy that a service does not have. The details quote its name or its selectors, which may be those of
+// another tenant.
+type selectorError struct{ details, public string }
+
+func (e *selectorError) Error() string { return e.details }
+
+// PublicMessage returns what the tenant of a service may read of an error of Uncertain or UncertainMain. The error's own text is only for
+// those who may read the whole policy file.
+func PublicMessage(err error) string {
+	if selector, ok := errors.AsType[*selectorError](err); ok {
+		return selector.public
+	}
+	return err.Error()
 }

@@ -19,8 +19,11 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/source/cron"
+	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server"
 )
 
 // Every RPC is called by the tenant shop: for its own service, for one of the tenant shopping, and for one that does not exist.
@@ -314,6 +317,78 @@ func TestOutageIsReportedAtOnceAndWithinTenants(t *testing.T) {
 	require.EqualValues(t, 1, status.GetRunning()+status.GetUrgent().GetWaiting())
 	require.Contains(t, fmt.Sprint(status.GetProblems()), "ClickHouse")
 	require.NotContains(t, status.String(), "service_usage")
+}
+
+// readAbout returns all that a caller is told about a service.
+func (l *lab) readAbout(caller, service string) string {
+	var all strings.Builder
+	conn := l.Dial(l.t, tidemark.WithToken(caller))
+	for _, read := range []struct{ method, request string }{
+		{"RecommendationService/Evaluate", `{"service": "NAME"}`},
+		{"RecommendationService/Evaluate", `{"service": "NAME", "preview": true}`},
+		{"RecommendationService/ListRecommendations", `{}`},
+		{"HistoryService/GetHistory", `{"service": "NAME"}`},
+		{"HistoryService/ListChanges", `{}`},
+		{"PolicyService/GetServicePolicy", `{"service": "NAME"}`},
+		{"OverviewService/ListPolicies", `{}`},
+		{"FleetService/SearchServices", `{}`},
+		{"AlertService/ListAlerts", `{}`},
+		{"QueueService/ListQueueItems", `{}`},
+		{"QueueService/GetStatus", `{}`},
+	} {
+		response, err := call(l.t, conn, "/tidemark.v1."+read.method, strings.ReplaceAll(read.request, "NAME", service))
+		fmt.Fprintln(&all, read.method, response, err)
+	}
+	return all.String()
+}
+
+func TestUncertainPolicyIsNamedOnlyToATokenForAllTenants(t *testing.T) {
+	for name, test := range map[string]struct {
+		selectors, service string
+		labels             map[string]string
+		details            string
+	}{
+		"a name with a second slash": {`services: "*ank/*"`, "shop/tank/db", nil, `policy secret may be meant, but its pattern "*ank/*"`},
+		"labels that are missing":    {"labels: {secret-team: a}", "shop/db", map[string]string{model.LabelsMissing: "true"}, `policy secret selects by the label "secret-team"`},
+		"an unknown main container":  {"containers: secret-vault, include_main: true", "shop/db", nil, "if its main container is secret-vault"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := &lab{t: t, tokens: filepath.Join(t.TempDir(), "tokens")}
+			writeTokens(t, l.tokens, "shop operator tenants=shop")
+			policy := filepath.Join(t.TempDir(), "policy.yaml")
+			replaceFile(t, policy, []byte("policies: [{name: secret, mode: up-only, "+test.selectors+"}]"))
+			l.Stack = stacktest.Start(t, server.Config{Tokens: l.tokens, Policy: policy})
+			l.admin = l.as("admin")
+			reported := allocation(test.service)
+			reported.Labels = test.labels
+			require.Empty(t, l.write(l.as("shop"), reported))
+
+			told := l.readAbout("shop", test.service)
+			require.Contains(t, told, "POLICY_UNCERTAIN")
+			require.NotRegexp(t, `secret|\*ank`, told)
+			status := must(l.admin.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{}))
+			require.Contains(t, strings.Join(slices.Concat(status.GetProblems(), status.GetWarnings()), "\n"), test.details)
+		})
+	}
+}
+
+func TestFailedEvaluationQuotesClickHouseOnlyToATokenForAllTenants(t *testing.T) {
+	l := &lab{t: t, tokens: filepath.Join(t.TempDir(), "tokens")}
+	writeTokens(t, l.tokens, "shop operator tenants=shop")
+	l.Stack = stacktest.Start(t, server.Config{Tokens: l.tokens, MaxAttempts: 1})
+	l.admin = l.as("admin")
+	l.add("shop/db")
+	database := l.ClickHouse.Open(t)
+	for _, sql := range []string{
+		"ALTER TABLE service_advice DROP COLUMN message",
+		"INSERT INTO service_advice (service) VALUES ('shop/db')",
+		"ALTER TABLE service_advice ADD COLUMN message String ALIAS toString(throwIf(service = 'shop/db', 'bank/vault'))",
+	} {
+		require.NoError(t, database.Exec(t.Context(), sql))
+	}
+	require.Eventually(t, func() bool { return strings.Contains(l.readAbout("shop", "shop/db"), `"code":"EVALUATION_FAILED"`) }, timeout, tick)
+	require.NotContains(t, l.readAbout("shop", "shop/db"), "bank")
+	require.Contains(t, l.readAbout("admin", "shop/db"), "bank/vault")
 }
 
 func TestSavingsHavePoolsOnlyForAllTenants(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 
@@ -44,6 +45,17 @@ func Error(code codes.Code, reason tidemarkv1.ErrorReason, message string, detai
 func FieldError(field, description string) error {
 	return Error(codes.InvalidArgument, tidemarkv1.ErrorReason_ERROR_REASON_INVALID_ARGUMENT, field+": "+description,
 		&errdetails.BadRequest{FieldViolations: []*errdetails.BadRequest_FieldViolation{{Field: field, Description: description}}})
+}
+
+// DetailsHidden stands for a text that may name the services of any tenant.
+const DetailsHidden = "the details need a token for all tenants"
+
+// HideDatabaseError returns an error, which may be nil, without ClickHouse's message if the caller has a token with tenants.
+func HideDatabaseError(ctx context.Context, err error) error {
+	if kind := clickhouse.KindOf(err); kind != nil && scope.FromContext(ctx) != nil {
+		return fmt.Errorf("%w: %s", kind, DetailsHidden)
+	}
+	return err
 }
 
 // toStatus turns an error into what the caller sees. An unknown error is a fault of the server: only its log has the details.

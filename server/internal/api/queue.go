@@ -121,20 +121,20 @@ func (q *Queue) ListQueueItems(
 		}
 		response.Total++
 		if len(response.GetItems()) < pageSize(request.GetPageSize()) {
-			response.Items = append(response.Items, itemToAPI(item))
+			response.Items = append(response.Items, itemToAPI(ctx, item))
 		}
 	}
 	response.Items = page.Fit(response.GetItems(), page.MaxBytes)
 	return response, ctx.Err()
 }
 
-func itemToAPI(item queue.Item) *tidemarkv1.QueueItem {
+func itemToAPI(ctx context.Context, item queue.Item) *tidemarkv1.QueueItem {
 	converted := &tidemarkv1.QueueItem{
 		Service: item.Service, State: itemStates[item.State], Triggers: worker.TriggersToAPI(item.Triggers), Attempts: int32(item.Attempts),
 		EnqueueTime: model.TimeToAPI(item.Since),
 	}
 	if item.LastError != nil {
-		converted.LastError = phrase.Shorten(item.LastError.Error(), maxErrorBytes)
+		converted.LastError = phrase.Shorten(HideDatabaseError(ctx, item.LastError).Error(), maxErrorBytes)
 	}
 	return converted
 }

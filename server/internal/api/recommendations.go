@@ -179,7 +179,7 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 		return nil, err
 	} else if err != nil {
 		return nil, Error(codes.FailedPrecondition, tidemarkv1.ErrorReason_ERROR_REASON_EVALUATION_FAILED,
-			"the evaluation of "+service+" failed and will be retried: "+err.Error())
+			"the evaluation of "+service+" failed and will be retried: "+HideDatabaseError(ctx, err).Error())
 	}
 	recommendation, err := r.State.Get(service)
 	return &tidemarkv1.EvaluateResponse{Recommendation: recommendation}, err

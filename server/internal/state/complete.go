@@ -18,7 +18,7 @@ import (
 const notStartedPrefix = "not started: "
 
 // Complete fills in the fields that a stored answer lacks, so that no other code has to expect their absence. It reports whether any
-// were missing. The sizes, the reasons and the revision stay as they are, so agents have nothing new to apply.
+// were missing. The sizes, the codes of the reasons and the revision stay, so agents have nothing new to apply.
 //
 // Answers that were stored before data format 21 have no modes, policy_disruption, causes and summary. Those from before format 20
 // also have no adjustments, and those from before format 14 no sizes_replicas and withheld.
@@ -42,11 +42,24 @@ func Complete(r *tidemarkv1.Recommendation) bool {
 	if hasOldReport {
 		report.NotStarted, report.Message = true, message
 	}
-	if !lacksFields && !hasOldReport && r.GetSummary() != nil {
+	hadSelectors := removeSelectors(r)
+	if !lacksFields && !hasOldReport && !hadSelectors && r.GetSummary() != nil {
 		return false
 	}
 	r.Summary = sentence.Summarize(r)
 	return true
+}
+
+// removeSelectors rewords the reasons from before data format 25 that quote the name or the selectors of another policy, which may be
+// another tenant's. It reports whether there were any.
+func removeSelectors(r *tidemarkv1.Recommendation) (found bool) {
+	for _, why := range r.GetReasons() {
+		quotesPolicy := strings.HasPrefix(why.GetMessage(), "policy ") || strings.HasPrefix(why.GetMessage(), "it has another policy if ")
+		if why.GetCode() == reason.PolicyUncertain && quotesPolicy {
+			why.Message, found = "another policy may be meant", true
+		}
+	}
+	return found
 }
 
 // modesByReasons never returns the mode off, under which new pods would lose their size. A reason does not say which resource is off.

@@ -111,6 +111,17 @@ func TestStoredReportDoesNotRepeatInWordsThatItHasNotStarted(t *testing.T) {
 	}
 }
 
+func TestStoredReasonNamesNoOtherPolicy(t *testing.T) {
+	for stored, want := range map[string]string{
+		"policy bank may be meant, but its pattern is for names of another form": "another policy may be meant",
+		"it has another policy if its main container is vault":                   "another policy may be meant",
+		"its team may have settings in namespaces, which could not be read":      "its team may have settings in namespaces, which could not be read",
+	} {
+		_, served := load(t, parse(t, `recommended {} modes {} summary {} reasons { code: "POLICY_UNCERTAIN" message: "`+stored+`" }`))
+		require.Equal(t, want, served.GetReasons()[0].GetMessage())
+	}
+}
+
 func TestCompletedAnswerGetsANewRevisionOnlyToStoreItsAdjustments(t *testing.T) {
 	for stored, isSaved := range map[string]bool{
 		storedSteady: false,

@@ -169,13 +169,7 @@ func findHoldDay(labels map[string]string) (day, place string) {
 
 // checkPolicy fails if the service may be meant to have another policy.
 func (s subject) checkPolicy(policies *policy.Set) error {
-	main, isSidecar := model.MainService(model.WholeService(s.name, s.labels), s.workload)
-	check := policies.UncertainMain
-	if isSidecar {
-		check = policies.Uncertain
-	}
-	_, labelsMissing := s.labels[model.LabelsMissing]
-	return check(main, s.workload.GetContainer(), s.labels, labelsMissing)
+	return evaluation.CheckPolicy(policies, s.name, s.workload, s.labels)
 }
 
 // policyForPins returns the policy of a pinned service of which only the team's settings cannot be read, or else nil. Those limit no
@@ -196,7 +190,7 @@ func (s subject) policyForPins(policies *policy.Set, h *recommender.History) *re
 	known := s.policy(policies)
 	p := *known
 	p.Central = cmp.Or(known.Central, known)
-	p.Remarks = append(slices.Clip(p.Remarks), recommender.Reason{Code: reason.PolicyUncertain, Message: unread.Error()})
+	p.Remarks = append(slices.Clip(p.Remarks), recommender.Reason{Code: reason.PolicyUncertain, Message: policy.PublicMessage(unread)})
 	return &p
 }
 
@@ -204,7 +198,7 @@ func (s subject) policyForPins(policies *policy.Set, h *recommender.History) *re
 func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
 	isAllowedFor := slices.ContainsFunc(d.Reasons, func(why recommender.Reason) bool { return why.Code == reason.PolicyUncertain })
 	if err := s.checkPolicy(policies); err != nil && !isAllowedFor {
-		why := recommender.Reason{Code: reason.PolicyUncertain, Message: err.Error()}
+		why := recommender.Reason{Code: reason.PolicyUncertain, Message: policy.PublicMessage(err)}
 		if d.IsRescue() {
 			d.HoldScaleDown(s.policy(policies), why)
 		} else {

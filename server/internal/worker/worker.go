@@ -490,8 +490,12 @@ func withdraw(r *tidemarkv1.Recommendation, why recommender.Reason) {
 
 // showFailure withdraws the target of a service whose evaluations keep failing.
 func (w *Worker) showFailure(ctx context.Context, service string, cause error) {
+	message := strings.ToValidUTF8(cause.Error(), "?")
+	if kind := clickhouse.KindOf(cause); kind != nil { // The service's tenant reads its reasons.
+		message = kind.Error() + ": tidemark queue --state failed says why"
+	}
 	fail := func(r *tidemarkv1.Recommendation) bool {
-		withdraw(r, recommender.Reason{Code: reason.EvaluationFailed, Message: strings.ToValidUTF8(cause.Error(), "?")})
+		withdraw(r, recommender.Reason{Code: reason.EvaluationFailed, Message: message})
 		return true
 	}
 	epoch := w.State.Epoch()

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidemark-project/tidemark/internal/evaluation"
+	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
@@ -53,6 +54,8 @@ type Config struct {
 	Lease       string `default:"tidemark/tidemark" group:"Several servers" placeholder:"NAMESPACE/NAME" help:"Namespace and name of the Lease."`
 	Advertise   string `group:"Several servers" placeholder:"HOST:PORT" help:"Address at which other servers reach this one, such as $(POD_IP):8433."`
 	Kubeconfig  string `type:"path" group:"Several servers" placeholder:"FILE" help:"Kubeconfig file. By default the pod's service account."`
+
+	InsecureToken bool `group:"Several servers" help:"Forward the callers' tokens to the leader without TLS, as where a service mesh encrypts all traffic."`
 
 	Listener     net.Listener        `kong:"-"` // in place of Listen, for tests
 	HTTPListener net.Listener        `kong:"-"` // in place of HTTPListen, for tests
@@ -170,10 +173,10 @@ func (c *Config) validate() error {
 	if err != nil {
 		return fmt.Errorf("--listen: %w", err)
 	}
-	ip := net.ParseIP(host)
-	local := host == "localhost" || ip != nil && ip.IsLoopback()
+	advertised, _, _ := net.SplitHostPort(c.Advertise)
+	forwardsTokens := c.LeaderElect && c.Tokens != "" && !secretfile.IsLoopback(advertised)
 	switch {
-	case !local && c.Listener == nil && c.Tokens == "" && !c.Insecure:
+	case !secretfile.IsLoopback(host) && c.Listener == nil && c.Tokens == "" && !c.Insecure:
 		return fmt.Errorf("--listen %s would accept unauthenticated calls from other machines: give --tokens, or --insecure if the network is trusted", c.Listen)
 	case !slices.Contains(defaultModes, c.DefaultMode):
 		return fmt.Errorf("--default-mode %.40q is unknown: write enforce, up-only, observe-only or off", c.DefaultMode)
@@ -183,6 +186,9 @@ func (c *Config) validate() error {
 		return fmt.Errorf("--tls-client-ca needs --tls-cert")
 	case c.LeaderElect && c.Advertise == "":
 		return fmt.Errorf("--leader-elect needs --advertise, the address at which other servers reach this one")
+	case forwardsTokens && c.TLSCert == "" && !c.InsecureToken:
+		return fmt.Errorf("--leader-elect would forward the callers' tokens to the leader in clear text: " +
+			"give --tls-cert and --tls-key, or --insecure-token if the network is trusted")
 	}
 	return nil
 }

@@ -415,6 +415,32 @@ func TestWatchEndsWhenItsTokenIsRevoked(t *testing.T) {
 	})
 }
 
+func TestServersForwardTokensOnlyWithTLSOrAWaiver(t *testing.T) {
+	directory := t.TempDir()
+	tokens, kubeconfig := filepath.Join(directory, "tokens"), filepath.Join(directory, "kubeconfig")
+	require.NoError(t, os.WriteFile(tokens, fmt.Appendf(nil, "ann viewer %x\n", sha256.Sum256([]byte("ann"))), 0o600))
+	require.NoError(t, os.WriteFile(kubeconfig, []byte("{clusters: [{name: a, cluster: {server: 'http://127.0.0.1:1'}}], "+
+		"contexts: [{name: a, context: {cluster: a}}], current-context: a}"), 0o600))
+	for name, test := range map[string]struct {
+		config    server.Config
+		isRefused bool
+	}{
+		"another machine": {server.Config{Tokens: tokens, Advertise: "192.0.2.1:8433"}, true},
+		"with a waiver":   {server.Config{Tokens: tokens, Advertise: "192.0.2.1:8433", InsecureToken: true}, false},
+		"without tokens":  {server.Config{Advertise: "192.0.2.1:8433"}, false},
+		"this machine":    {server.Config{Tokens: tokens, Advertise: "[::1]:8433"}, false},
+	} {
+		config := test.config
+		config.Listen, config.LeaderElect, config.Kubeconfig = "localhost:0", true, kubeconfig
+		_, err := server.New(config, servertest.NewTables(), slog.New(slog.DiscardHandler))
+		if test.isRefused {
+			require.ErrorContains(t, err, "--insecure-token", name)
+		} else {
+			require.NoError(t, err, name)
+		}
+	}
+}
+
 func TestFollowerReadsItsTokensAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		directory := t.TempDir()

@@ -15,7 +15,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 )
 
-// WithToken sends a bearer token with every call. Without TLS, everybody on the network path can read it.
+// WithToken sends a bearer token with every call. NewClient uses TLS unless its caller passes other transport
+// credentials. Without TLS, everybody on the network path can read the token.
 func WithToken(token string) grpc.DialOption {
 	return grpc.WithPerRPCCredentials(bearer(func() (string, error) { return token, nil }))
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	"github.com/tidemark-project/tidemark/internal/relay"
 	"github.com/tidemark-project/tidemark/internal/relay/keda"
 	"github.com/tidemark-project/tidemark/internal/relay/vpa"
@@ -87,7 +88,7 @@ The agent needs to list and watch horizontalpodautoscalers, deployments and stat
 // Validate is called by kong.
 func (c *agentKEDACmd) Validate() error {
 	host, _, err := net.SplitHostPort(c.ScalerListen)
-	isLocal := host == "localhost" || net.ParseIP(host).IsLoopback()
+	isLocal := secretfile.IsLoopback(host)
 	switch {
 	case err != nil:
 		return fmt.Errorf("--scaler-listen: %w", err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"strings"
 
@@ -28,6 +29,8 @@ type clientFlags struct {
 	TLSCA     string `name:"tls-ca" type:"path" placeholder:"FILE" group:"Server" help:"CA certificates to verify the server with. By default the system's."`
 	TLSCert   string `name:"tls-cert" type:"path" placeholder:"FILE" group:"Server" help:"Client certificate."`
 	TLSKey    string `name:"tls-key" type:"path" placeholder:"FILE" group:"Server" help:"Private key of the client certificate."`
+
+	InsecureToken bool `group:"Server" help:"Send the token without TLS to a server beyond loopback, as where a service mesh encrypts all traffic."`
 
 	dial func() (*grpc.ClientConn, error) // set by up, in place of all flags
 }
@@ -101,6 +104,9 @@ func (f *clientFlags) newClient() (*tidemark.Client, error) {
 		}
 		options = append(options, option)
 	} else {
+		if err := f.checkPlainText(address); err != nil {
+			return nil, err
+		}
 		options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	}
 	if f.TokenFile != "" {
@@ -117,6 +123,29 @@ func (f *clientFlags) newClient() (*tidemark.Client, error) {
 		options = append(options, tidemark.WithToken(strings.TrimSpace(f.Token))) // Secrets often end in a newline
 	}
 	return tidemark.NewClient(address, options...)
+}
+
+// checkPlainText returns an error if a connection without TLS would let the network read the token.
+func (f *clientFlags) checkPlainText(target string) error {
+	hasToken := f.Token != "" || f.TokenFile != ""
+	if !hasToken || f.InsecureToken || isLocalTarget(target) {
+		return nil
+	}
+	return fmt.Errorf("the token would travel to %s in clear text: add --tls or --tls-ca, or --insecure-token if the network is trusted", f.Server)
+}
+
+// isLocalTarget reports whether a gRPC target is on this machine. It goes by the name and not by the connection, which may end at a
+// local proxy that passes everything on.
+func isLocalTarget(target string) bool {
+	if strings.HasPrefix(target, "unix:/") {
+		return true
+	}
+	target = strings.TrimPrefix(strings.TrimPrefix(target, "dns:///"), "passthrough:///")
+	host, _, err := net.SplitHostPort(target)
+	if err != nil { // gRPC then takes port 443.
+		return secretfile.IsLoopback(strings.Trim(target, "[]"))
+	}
+	return host == "" || secretfile.IsLoopback(host)
 }
 
 // address returns the gRPC target of --server, which may be written as a URL.

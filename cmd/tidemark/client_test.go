@@ -5,8 +5,10 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -14,6 +16,48 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 )
+
+// A client connects only at its first call, so this test reaches none of its addresses.
+func TestTokenBeyondLoopbackNeedsTLSOrAWaiver(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "token")
+	require.NoError(t, os.WriteFile(file, []byte("secret"), 0o600))
+	isAccepted := func(flags clientFlags) bool {
+		client, err := flags.newClient()
+		if err != nil {
+			require.ErrorContains(t, err, "--insecure-token")
+			return false
+		}
+		require.NoError(t, client.Close())
+		return true
+	}
+	for _, server := range []string{
+		"tidemark.example:8433", "tidemark.example", "http://tidemark.example:8433", "dns:///tidemark.example:8433", "192.0.2.1:8433",
+		"[2001:db8::1]:8433", "localhost.example:8433", "127.0.0.1.example:8433", "http://localhost@tidemark.example", "dns://192.0.2.1/localhost:8433",
+	} {
+		assert.False(t, isAccepted(clientFlags{Server: server, Token: "secret"}), server)
+		assert.False(t, isAccepted(clientFlags{Server: server, TokenFile: file}), server)
+		assert.True(t, isAccepted(clientFlags{Server: server}), server)
+		assert.True(t, isAccepted(clientFlags{Server: server, Token: "secret", TLS: true}), server)
+		assert.True(t, isAccepted(clientFlags{Server: server, Token: "secret", InsecureToken: true}), server)
+	}
+	for _, server := range []string{
+		"localhost:8433", "localhost", ":8433", "127.0.0.2:8433", "[::1]:8433", "http://localhost:8433", "dns:///localhost:8433", "unix:///run/tidemark.sock",
+		"https://tidemark.example",
+	} {
+		assert.True(t, isAccepted(clientFlags{Server: server, Token: "secret"}), server)
+	}
+}
+
+func TestCommandsSourcesAndAgentsEndBeforeTheySendATokenInClearText(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	t.Setenv("TIDEMARK_TOKEN", "secret")
+	t.Setenv("TIDEMARK_SERVER", "dns:///") // It is not loopback, and no connection to it can be made.
+	for _, line := range []string{"status", "watch", "export", "hold prod/db", "source cron", "agent exec -- true"} {
+		status, _, stderr := command(t, strings.Fields(line)...)
+		assert.Equal(t, 1, status, line)
+		assert.Contains(t, stderr, "in clear text: add --tls or --tls-ca, or --insecure-token", line)
+	}
+}
 
 func TestRefusedClientCertificateIsNamed(t *testing.T) {
 	testenv.Slow(t) // each command retries for three seconds

@@ -63,7 +63,7 @@ func adaptServerFlagsToUp(parser *kong.Kong) error {
 	up := parser.Model.Children[slices.IndexFunc(parser.Model.Children, func(command *kong.Node) bool { return command.Name == "up" })]
 	for _, flag := range up.Flags {
 		switch flag.Name {
-		case "leader-elect", "lease", "advertise":
+		case "leader-elect", "lease", "advertise", "insecure-token":
 			flag.Hidden = true
 		case "kubeconfig":
 			flag.Help, flag.Group = kubeconfigHelp, &kong.Group{Key: "Kubernetes", Title: "Kubernetes"}
@@ -283,8 +283,8 @@ func waitForServer(ctx context.Context, flags clientFlags) error {
 
 // greet prints the console's address and commands to try, with the flags that this server requires.
 func (c *upCmd) greet(stdout io.Writer, consoleURL string) {
-	flags := ""
-	if address := secretfile.ClientAddress(c.Server.Listen, c.Server.TLSCert, c.Server.TLSKey); address != "localhost:8433" {
+	flags, address := "", secretfile.ClientAddress(c.Server.Listen, c.Server.TLSCert, c.Server.TLSKey)
+	if address != "localhost:8433" {
 		flags = " --server " + address
 	}
 	if c.Server.TLSCert != "" {
@@ -295,6 +295,9 @@ func (c *upCmd) greet(stdout io.Writer, consoleURL string) {
 	}
 	if c.Server.Tokens != "" {
 		flags += " --token-file TOKEN_FILE"
+	}
+	if c.Server.Tokens != "" && c.Server.TLSCert == "" && !isLocalTarget(address) {
+		flags += " --insecure-token"
 	}
 	fmt.Fprintf(stdout, "\nTidemark listens on %s, its ClickHouse on %s.\n", c.Server.Listen, c.shownAddr)
 	if consoleURL != "" {

@@ -40,6 +40,20 @@ test("a viewer signs in, and is signed out when the token is revoked", async ({ 
   await expect(heading(page, orders.name)).toBeHidden();
 });
 
+test("a token crosses the network without TLS only if its holder agrees", async ({ page, server }) => {
+  const token = server.addToken("vera", "viewer");
+  await server.start();
+  await page.addInitScript(() => Object.defineProperty(window, "isSecureContext", { value: false })); // as for http:// beyond loopback
+  const sent: string[] = [];
+  page.on("request", (request) => sent.push(request.headers().authorization ?? ""));
+  await page.goto(server.url);
+  await submitToken(page, "too-early");
+  await page.getByLabel("Sign in anyway").check();
+  await signIn(page, token);
+  expect(sent).toContain(`Bearer ${token}`);
+  expect(sent).not.toContain("Bearer too-early");
+});
+
 test("a token outlasts its tab only if asked to, and never a sign-out", async ({ page, context, server }) => {
   const token = server.addToken("vera", "viewer");
   await server.start();

@@ -4,9 +4,11 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
@@ -70,19 +72,24 @@ func run(ctx context.Context, service string) error {
 	return nil
 }
 
+var loopback = regexp.MustCompile(`^(localhost|127\.0\.0\.1|\[::1\]):\d+$`)
+
 func connect() (*tidemark.Client, error) {
+	server, token := cmp.Or(os.Getenv("TIDEMARK_SERVER"), "localhost:8433"), os.Getenv("TIDEMARK_TOKEN")
 	transport := grpc.WithTransportCredentials(insecure.NewCredentials())
 	if ca := os.Getenv("TIDEMARK_TLS_CA"); ca != "" || os.Getenv("TIDEMARK_TLS") == "true" {
 		var err error
 		if transport, err = tidemark.WithTLSFiles(ca, "", ""); err != nil {
 			return nil, err
 		}
+	} else if token != "" && !loopback.MatchString(server) && os.Getenv("TIDEMARK_INSECURE_TOKEN") != "true" {
+		return nil, errors.New("the token would travel in clear text: set TIDEMARK_TLS=true, or TIDEMARK_INSECURE_TOKEN=true")
 	}
 	options := []grpc.DialOption{transport}
-	if token := os.Getenv("TIDEMARK_TOKEN"); token != "" {
+	if token != "" {
 		options = append(options, tidemark.WithToken(token))
 	}
-	return tidemark.NewClient(cmp.Or(os.Getenv("TIDEMARK_SERVER"), "localhost:8433"), options...)
+	return tidemark.NewClient(server, options...)
 }
 
 // describe says what to do now. That is always the target: unlike the recommended size, it respects holds and the brake.

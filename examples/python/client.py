@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import sys
 import time
 from pathlib import Path
@@ -29,6 +30,9 @@ def connect() -> grpc.Channel:
     if ca or os.getenv("TIDEMARK_TLS") == "true":
         credentials = grpc.ssl_channel_credentials(Path(ca).read_bytes() if ca else None)
         return grpc.secure_channel(server, credentials, options)
+    is_loopback = re.fullmatch(r"(localhost|127\.0\.0\.1|\[::1\]):\d+", server)
+    if TOKEN and not is_loopback and os.getenv("TIDEMARK_INSECURE_TOKEN") != "true":
+        sys.exit("the token would travel in clear text: set TIDEMARK_TLS=true, or TIDEMARK_INSECURE_TOKEN=true")
     return grpc.insecure_channel(server, options)
 
 

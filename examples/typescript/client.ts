@@ -14,12 +14,17 @@ const permanent = [Code.InvalidArgument, Code.Unauthenticated, Code.PermissionDe
 
 function connect(): Tidemark {
   const { TIDEMARK_SERVER: server, TIDEMARK_TOKEN: token, TIDEMARK_TLS: tls, TIDEMARK_TLS_CA: ca } = process.env;
+  const usesTLS = Boolean(ca) || tls === "true";
+  const isLoopback = !server || /^(localhost|127\.0\.0\.1|\[::1\]):\d+$/.test(server);
+  if (token && !usesTLS && !isLoopback && process.env.TIDEMARK_INSECURE_TOKEN !== "true") {
+    throw new Error("the token would travel in clear text: set TIDEMARK_TLS=true, or TIDEMARK_INSECURE_TOKEN=true");
+  }
   const authorize: Interceptor = (next) => (request) => {
     request.header.set("authorization", `Bearer ${token}`);
     return next(request);
   };
   const transport = createGrpcTransport({
-    baseUrl: `${ca || tls === "true" ? "https" : "http"}://${server || "localhost:8433"}`,
+    baseUrl: `${usesTLS ? "https" : "http"}://${server || "localhost:8433"}`,
     nodeOptions: ca ? { ca: readFileSync(ca) } : {},
     interceptors: token ? [authorize] : [],
     pingIntervalMs: 20_000, // detects a dead connection

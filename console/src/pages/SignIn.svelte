@@ -31,7 +31,8 @@
     <div class="row"><img src={logo} alt="Tidemark" width="32" height="32" /><Title text="Sign in" /></div>
     {#if failure}<Notice tone="bad" role="alert" title={failure} />{/if}
     {#if !isSecureContext}
-      <Notice tone="warn" title="This connection is not encrypted.">Others on the network can read your token.</Notice>
+      <Notice tone="warn" title="This connection is not encrypted.">Use https://, or a port-forward to localhost.</Notice>
+      <label class="row"><input type="checkbox" required /> Sign in anyway, as the network is trusted</label>
     {/if}
     <label class="token">
       Token

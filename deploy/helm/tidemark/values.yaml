@@ -231,6 +231,7 @@ auth:
 
 # TLS for gRPC, the console and the HTTP API. A call through `kubectl port-forward` needs none.
 tls:
+  # With false, the pods send their tokens without TLS. That is for a service mesh that encrypts all traffic.
   enabled: true
   # Secret with tls.crt and tls.key for FULLNAME.NAMESPACE.svc, or for the host of server.address. By default it is generated.
   # Without a server it needs only the CA, and the default is the system's CAs.

@@ -41,7 +41,8 @@ func TestDataFlows(t *testing.T) {
 	ca := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: kubelet.Certificate().Raw}))
 
 	for name, test := range map[string]func(*testing.T, *release, *workload){
-		"one pod": testOnePod, "several servers": testSeveralServers, "report only": testReportOnly,
+		"one pod": testOnePod, "report only": testReportOnly,
+		"several servers": severalServers("tls.enabled=true"), "several servers without TLS": severalServers("tls.enabled=false"),
 		"prometheus": testPrometheus, "examples": testExamples, "own secrets": testOwnSecrets,
 		"vpa and keda": testVPAAndKEDA, "selector": testSelector, "two agents": testTwoAgents,
 		"developer": testDeveloper, "sizings from prometheus": testSizingsFromPrometheus, "argo cd": testArgoCD,
@@ -135,13 +136,17 @@ func testOwnSecrets(t *testing.T, r *release, db *workload) {
 	db.awaitWebhook()
 }
 
-func testSeveralServers(t *testing.T, r *release, db *workload) {
+func severalServers(tls string) func(*testing.T, *release, *workload) {
+	return func(t *testing.T, r *release, db *workload) { testSeveralServers(t, r, db, tls) }
+}
+
+func testSeveralServers(t *testing.T, r *release, db *workload, tls string) {
 	r.createSecret("clickhouse", map[string]string{"password": "secret"})
 	r.defineMonitoringKinds()
 	values := []string{
 		"clickhouse.addresses={" + r.startClickHouse("secret") + "},clickhouse.existingSecret=clickhouse,clickhouse.database=sizes",
 		"server.replicas=2,serviceMonitor.enabled=true,prometheusRule.enabled=true",
-		"schedules[0].name=first,schedules[0].every=10s", db.sourceValues, db.agentValues,
+		"schedules[0].name=first,schedules[0].every=10s", tls, db.sourceValues, db.agentValues,
 	}
 	installed := make(chan error, 1)
 	go func() { installed <- r.tryInstall(values...) }()

@@ -88,6 +88,11 @@ func testCredentials(t *testing.T, p project, command string) {
 		return p.start(t, command, "TIDEMARK_SERVER="+stack.Addr, "SERVICE=prod/orders", "TIDEMARK_TOKEN=secret", tls)
 	}
 
+	// The clients take only the usual spellings for loopback, so this one stands for another machine.
+	inClearText := p.start(t, command, "TIDEMARK_SERVER="+strings.Replace(stack.Addr, "127.0.0.1", "[::ffff:127.0.0.1]", 1), "SERVICE=prod/orders", "TIDEMARK_TOKEN=secret")
+	require.Equal(t, 1, inClearText.ExitCode(t))
+	require.Contains(t, inClearText.Output(), "the token would travel in clear text")
+
 	withoutCA := start("TIDEMARK_TLS=true")
 	require.Equal(t, 1, withoutCA.ExitCode(t))
 	require.Regexp(t, "(?i)certificate|ssl handshake", withoutCA.Output())

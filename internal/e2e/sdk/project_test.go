@@ -25,7 +25,7 @@ type project string
 func (p project) shell(t *testing.T, script string, env ...string) *exec.Cmd {
 	command := exec.CommandContext(t.Context(), "bash", "-euc", script)
 	command.Dir = string(p)
-	command.Env = append(command.Environ(), "CHECKOUT="+doctest.Path("."), "TIDEMARK_TOKEN=", "TIDEMARK_TLS=", "TIDEMARK_TLS_CA=")
+	command.Env = append(command.Environ(), "CHECKOUT="+doctest.Path("."), "TIDEMARK_TOKEN=", "TIDEMARK_TLS=", "TIDEMARK_TLS_CA=", "TIDEMARK_INSECURE_TOKEN=")
 	command.Env = append(command.Env, env...)
 	return command
 }

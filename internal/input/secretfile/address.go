@@ -1,6 +1,15 @@
 package secretfile
 
-import "net"
+import (
+	"net"
+	"strings"
+)
+
+// IsLoopback reports whether a host name or an IP address stands for this machine, so that a secret which is sent there crosses no
+// network. It looks up no names.
+func IsLoopback(host string) bool {
+	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
+}
 
 // ClientAddress returns the address at which clients reach a listener, with a name from its certificate if it has one.
 func ClientAddress(listen, certFile, keyFile string) string {

@@ -25,6 +25,7 @@ env:
   TIDEMARK_SERVER: {{ include "tidemark.serverAddress" $ | quote }}
   TIDEMARK_TOKEN_FILE: /etc/tidemark/token/{{ last . }}
   TIDEMARK_TLS: {{ $tls.enabled }}
+  TIDEMARK_INSECURE_TOKEN: {{ not $tls.enabled }} # also for servers, which forward tokens to their leader
   {{- if $hasCA }}
   TIDEMARK_TLS_CA: /etc/tidemark/ca/{{ $tls.caKey }}
   {{- end }}

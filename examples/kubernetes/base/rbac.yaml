@@ -32,7 +32,7 @@ rules:
   - apiGroups: [""]
     resources: [pods/resize]
     verbs: [patch]
-  # Records the first size of a pod that it resizes while its dry runs get no answer.
+  # Records the sizes that a pod has had, which bound its resizes while dry runs get no answer.
   - apiGroups: [""]
     resources: [pods/status]
     verbs: [patch]

@@ -139,8 +139,8 @@ func (k *Controller) forgetSizeRecords(pod *corev1.Pod) {
 	}
 }
 
-// recordSizes comes before a resize. If that is made without an answer of the API server, the record also goes into the pod's status. An
-// agent that restarts would otherwise take the new size for the pod's first.
+// recordSizes comes before a resize. The record also goes into the pod's status if an agent that restarts would need it: the resize is made
+// without an answer of the API server, or it takes from the pod what that may have to get back without one.
 func (s *step) recordSizes(ctx context.Context, write plan.ResizePod) {
 	if write.Container != s.Container || s.actuator.DryRun {
 		return
@@ -149,7 +149,9 @@ func (s *step) recordSizes(ctx context.Context, write plan.ResizePod) {
 	record := s.SizeRecordOf(pod)
 	s.controller.sizeRecords.Set(sizeRecordKey{pod.UID, s.Container}, record, sizeRecordLifetime)
 	condition := pod.ConditionFor(record)
-	if condition == nil || !s.HasNoAnswer(pod.Pod, s.Container) {
+	declared, gets := note.Read(s.Workload, s.Container, time.Now()).Template(), pods.SizeOf(write.Resources)
+	fallsBelowTemplate := pod.Boost == nil && gets.IsBelow(pod.Size.AtMost(declared))
+	if condition == nil || (!fallsBelowTemplate && !s.HasNoAnswer(pod.Pod, s.Container)) {
 		return
 	}
 	condition.LastTransitionTime = metav1.Now()

@@ -54,7 +54,7 @@
 - {apiGroups: [""], resources: [pods], verbs: [create]}
 # Finds the template of a pod whose revision is not the latest.
 - {apiGroups: [apps], resources: [replicasets, controllerrevisions], verbs: [get]}
-# Records the first size of a pod that it resizes while its dry runs get no answer.
+# Records the sizes that a pod has had, which bound its resizes while dry runs get no answer.
 - {apiGroups: [""], resources: [pods/status], verbs: [patch]}
 # Records what it does, and sees when a cluster autoscaler adds a node for a pod.
 - {apiGroups: [""], resources: [events], verbs: [create, list]}

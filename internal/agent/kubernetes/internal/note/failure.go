@@ -101,6 +101,8 @@ func (n Note) MayTry(a Attempt) bool {
 	switch {
 	case failed.Request == 0: // The other resource has failed.
 		return true
+	case direction == 0 && a.Node == "" && len(failure.Nodes) == 0: // Likewise, unless new pods were refused for the limit alone.
+		return failed.Limit <= restored.Limit || a.To.Limit < failed.Limit
 	case direction == 0: // Likewise, unless a kubelet has refused the limit alone.
 		return !failure.IsOn(a.Node) || failed == restored
 	case cmp.Compare(a.To.Request, failed.Request) == -direction:

@@ -52,6 +52,7 @@ func (ft *fitter) fitAmount(pod *replica, r pods.Resource, has, want pods.Amount
 		isLastResort := obstacle.lacksRoom && ft.isShort(pod) && pod.WasKilledSinceResize()
 		return obstacle.isOnFullNode() || isLastResort || pod.Size[r].Limit > pod.Size[r].Request
 	}
+	hasParted := false // A bound that the limit alone meets afterwards does not end the lack of room.
 	fits := func(a pods.Amount) bool {
 		if a.Limit > 0 && a.Request > a.Limit {
 			return false
@@ -60,9 +61,10 @@ func (ft *fitter) fitAmount(pod *replica, r pods.Resource, has, want pods.Amount
 			return false // The pod could become Guaranteed.
 		}
 		staysEqual := a.Request == a.Limit || want.Request != want.Limit
-		if !staysEqual && !mayPart() {
+		if !staysEqual && !hasParted && !mayPart() {
 			return false
 		}
+		hasParted = hasParted || !staysEqual
 		nearer := check(a)
 		obstacle = cmp.Or(nearer, obstacle) // The last one is the one that binds.
 		return nearer == nil

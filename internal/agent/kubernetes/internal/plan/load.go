@@ -39,6 +39,9 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 	if p.note.Leaving() != nil || len(p.pendingRoom().kept) > 0 {
 		p.revisitAfter(BlockedInterval) // Those states also end with time.
 	}
+	if s.Workload.IsCustom() && p.findPod(func(pod *replica) bool { return pod.HasExtraCPU }) != nil {
+		p.revisitAfter(BlockedInterval) // Custom resources are not watched, and a loan could not end if its note stayed removed.
+	}
 	return p.facts
 }
 

@@ -12,7 +12,7 @@ import (
 const sizeRecordPrefix = "sizes.tidemark.dev/"
 
 // SizeRecord says which sizes a container of a pod has had. It bounds the pod's resizes while the API server does not say what it would
-// admit. The agent keeps it in memory, and at such a time also in a condition of the pod, because a team cannot write the status.
+// admit. The agent keeps it in memory, and where needed in a condition of the pod, because a team cannot write the status.
 type SizeRecord struct {
 	// FirstMemory is the memory limit from before the agent's first resize, or the request if there was none.
 	FirstMemory int64 `json:"firstMemory"`
@@ -54,6 +54,6 @@ func (r *Replica) ConditionFor(record SizeRecord) *corev1.PodCondition {
 	}
 	text, _ := json.Marshal(record) // It has only numbers.
 	return &corev1.PodCondition{
-		Type: corev1.PodConditionType(sizeRecordPrefix + r.Container.Name), Status: corev1.ConditionTrue, Reason: "ResizedWithoutDryRun", Message: string(text),
+		Type: corev1.PodConditionType(sizeRecordPrefix + r.Container.Name), Status: corev1.ConditionTrue, Reason: "Resized", Message: string(text),
 	}
 }

@@ -72,6 +72,13 @@ var dryRunScenarios = map[string]scenario{
 		w.replacePod(web)
 		return w.expectToStayWithin(web, half)
 	}},
+	"limit-alone-within-a-policy": {inPlaceOnly, func(w *world) error {
+		w.allowAtMost(1200*mi, "not in this house")
+		db := database(1, equalMemory)
+		w.installOnFullNode(db)
+		w.starve(db, hungry)
+		return w.expectWellSoon(db)
+	}},
 	"sum-of-two-containers": {boundsPolicy, func(w *world) error {
 		web := deployment("web", 1, half)
 		spec := &web.Spec.Template.Spec
@@ -211,6 +218,13 @@ var dryRunScenarios = map[string]scenario{
 		w.restartAgent()
 		w.annotate(web, modeAnnotation, "off")
 		return w.expectWithin(2*time.Minute, "the pod has its manifest again", func() bool { return withoutNudges(grantedTo(w.pods(web)[0])) == declared })
+	}},
+	"scale-down-is-taken-back-after-the-answers-have-ended": {boundsPolicy, func(w *world) error {
+		web, _ := w.installLowered()
+		w.refuseDryRuns()
+		w.restartAgent()
+		w.annotate(web, modeAnnotation, "off")
+		return w.expectWithin(2*time.Minute, "the pod has its manifest again", func() bool { return withoutNudges(grantedTo(w.pods(web)[0])) == large })
 	}},
 	"memory-limit-stays-without-an-answer": {defaultPolicy, func(w *world) error {
 		w.refuseDryRuns()

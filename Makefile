@@ -145,8 +145,8 @@ bench-console: build engine console-deps ## Measure the console in Chromium with
 	@cd bench && go run ./console --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/console.json" $(ARGS)
 
 .PHONY: torture
-torture: build engine $(KUBEDEV) ## Cut the power, kill servers and ClickHouse again and again, and check that nothing is lost.
-	@cd bench && go run ./torture --tidemark "$(CURDIR)/build/tidemark" $(ARGS)
+torture: build engine controlplane ## Cut the power, kill and pause servers and ClickHouse, and check that nothing is lost. ARGS="--faults pause" chooses.
+	@cd bench && $(ON_RELEASED_KUBERNETES) go run ./torture --tidemark "$(CURDIR)/build/tidemark" $(ARGS)
 
 .PHONY: soak
 soak: build engine controlplane ## Create and delete workloads for 30 minutes, and check that nothing grows.

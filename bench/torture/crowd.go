@@ -31,13 +31,15 @@ type crowd struct {
 	watchers []*watcher
 	failures atomic.Int64 // of calls
 	ledger   ledger
-	stop     func() // ends the calls, and waits for them
+
+	// The numbers of the next calls. They go on from one fault to the next.
+	requests, samples, sizes, kills, pins atomic.Int64
 
 	mu      sync.Mutex
 	lowered error
 }
 
-// newCrowd makes services that have what they need, so that none has to be lowered, and starts everybody.
+// newCrowd makes services that have what they need, so that none has to be lowered, and starts the watchers.
 func newCrowd(ctx context.Context, s *site) (*crowd, error) {
 	client, err := s.client()
 	if err != nil {
@@ -61,15 +63,22 @@ func newCrowd(ctx context.Context, s *site) (*crowd, error) {
 		go c.watch(ctx, w)
 	}
 	go c.scrape(ctx)
+	return c, nil
+}
+
+// startCalls starts the callers. Stop ends their calls, and waits for them.
+func (c *crowd) startCalls(ctx context.Context) (stop func()) {
 	calling, cancel := context.WithCancel(ctx)
 	var callers sync.WaitGroup
-	c.stop = func() { cancel(); callers.Wait() }
-	callers.Go(func() { every(calling, 50*time.Millisecond, c.ask) })
+	callers.Go(func() { every(calling, 50*time.Millisecond, func(ctx context.Context) { c.ask(ctx, c.client) }) })
 	callers.Go(func() { every(calling, 100*time.Millisecond, c.sendSample) })
 	callers.Go(func() { every(calling, 500*time.Millisecond, c.sendSize) })
-	callers.Go(func() { every(calling, 2*time.Second, c.sendKill) })
-	callers.Go(func() { every(calling, 2*time.Second, c.sendPin) })
-	return c, nil
+	callers.Go(func() { every(calling, 3*time.Second, func(ctx context.Context) { c.sendKill(ctx, c.client) }) })
+	callers.Go(func() { every(calling, 3*time.Second, c.sendPin) })
+	return func() {
+		cancel()
+		callers.Wait()
+	}
 }
 
 // scrape writes what services use, every 10 s.
@@ -117,7 +126,7 @@ func (c *crowd) noteLowered(r *tidemarkv1.Recommendation) {
 	}
 }
 
-// check compares what everybody knows in the end.
+// check compares what everybody knows. No calls may be under way.
 func (c *crowd) check(ctx context.Context) error {
 	truth, latest := map[string]int64{}, map[string]*tidemarkv1.Recommendation{}
 	for r, err := range c.client.Recommendations(ctx, nil) {
@@ -137,7 +146,6 @@ func (c *crowd) check(ctx context.Context) error {
 		}
 		w.mu.Unlock()
 	}
-	log.Printf("%d calls failed", c.failures.Load())
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return errors.Join(append(problems, c.lowered)...)

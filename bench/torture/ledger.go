@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	driver "github.com/ClickHouse/clickhouse-go/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -29,19 +30,22 @@ type ledger struct {
 	pinned   []string
 }
 
-// every repeats a call with a timeout and a rising number until ctx ends.
-func every(ctx context.Context, interval time.Duration, call func(ctx context.Context, number int)) {
-	for number := 0; ctx.Err() == nil; number++ {
+// every repeats a call with a timeout until ctx ends.
+func every(ctx context.Context, interval time.Duration, call func(context.Context)) {
+	for ctx.Err() == nil {
 		calling, cancel := context.WithTimeout(ctx, 5*time.Second)
-		call(calling, number)
+		call(calling)
 		cancel()
 		time.Sleep(interval)
 	}
 }
 
+// next returns the next number of a counter, beginning with 0.
+func next(counter *atomic.Int64) int { return int(counter.Add(1)) - 1 }
+
 // ask has a service evaluated, but only after its last request was: a second one would cover for the loss of the first.
-func (c *crowd) ask(ctx context.Context, number int) {
-	service := serviceName(number % askedServices)
+func (c *crowd) ask(ctx context.Context, client *tidemark.Client) {
+	service := serviceName(next(&c.requests) % askedServices)
 	c.ledger.mu.Lock()
 	last, isOpen := c.ledger.requests[service]
 	c.ledger.mu.Unlock()
@@ -52,7 +56,7 @@ func (c *crowd) ask(ctx context.Context, number int) {
 		}
 	}
 	asked := time.Now()
-	_, err := c.client.Enqueue(ctx, &tidemarkv1.EnqueueRequest{Service: service})
+	_, err := client.Enqueue(ctx, &tidemarkv1.EnqueueRequest{Service: service})
 	c.ledger.mu.Lock()
 	defer c.ledger.mu.Unlock()
 	delete(c.ledger.requests, service)
@@ -62,7 +66,7 @@ func (c *crowd) ask(ctx context.Context, number int) {
 	}
 }
 
-// failed counts a call that has failed, unless the torture is over.
+// failed counts a call that has failed, unless its caller is being stopped.
 func (c *crowd) failed(ctx context.Context, err error) bool {
 	if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
 		c.failures.Add(1)
@@ -70,15 +74,15 @@ func (c *crowd) failed(ctx context.Context, err error) bool {
 	return err != nil
 }
 
-func (c *crowd) writeSample(ctx context.Context, service, metric string, value int64) (acknowledged bool) {
-	response, err := c.client.WriteSamples(ctx, &tidemarkv1.WriteSamplesRequest{Samples: []*tidemarkv1.Sample{
+func (c *crowd) writeSample(ctx context.Context, client *tidemark.Client, service, metric string, value int64) (acknowledged bool) {
+	response, err := client.WriteSamples(ctx, &tidemarkv1.WriteSamplesRequest{Samples: []*tidemarkv1.Sample{
 		{Service: service, Replica: "0", Metric: metric, SampleTime: timestamppb.Now(), Value: float64(value)},
 	}})
 	return !c.failed(ctx, err) && len(response.GetRejections()) == 0
 }
 
-func (c *crowd) sendSample(ctx context.Context, number int) {
-	if value := int64(1<<30 + number); c.writeSample(ctx, "sampled/a", model.MetricMemory, value) {
+func (c *crowd) sendSample(ctx context.Context) {
+	if value := int64(1<<30 + next(&c.samples)); c.writeSample(ctx, c.client, "sampled/a", model.MetricMemory, value) {
 		c.ledger.mu.Lock()
 		defer c.ledger.mu.Unlock()
 		c.ledger.samples = append(c.ledger.samples, value)
@@ -86,16 +90,17 @@ func (c *crowd) sendSample(ctx context.Context, number int) {
 }
 
 // sendKill kills each service at most once.
-func (c *crowd) sendKill(ctx context.Context, number int) {
-	if service := serviceName(askedServices + number); askedServices+number < services && c.writeSample(ctx, service, model.MetricMemoryKill, memoryBytes) {
+func (c *crowd) sendKill(ctx context.Context, client *tidemark.Client) {
+	number := askedServices + next(&c.kills)
+	if service := serviceName(number); number < services && c.writeSample(ctx, client, service, model.MetricMemoryKill, memoryBytes) {
 		c.ledger.mu.Lock()
 		defer c.ledger.mu.Unlock()
 		c.ledger.killed = append(c.ledger.killed, service)
 	}
 }
 
-func (c *crowd) sendSize(ctx context.Context, number int) {
-	cpu := int32(1000 + number)
+func (c *crowd) sendSize(ctx context.Context) {
+	cpu := int32(1000 + next(&c.sizes))
 	response, err := c.client.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{
 		{Service: resizedService, Size: &tidemarkv1.Size{CpuMillis: cpu, MemoryBytes: memoryBytes, Replicas: 1}},
 	}})
@@ -107,7 +112,8 @@ func (c *crowd) sendSize(ctx context.Context, number int) {
 }
 
 // sendPin pins each of the services that are not killed at most once.
-func (c *crowd) sendPin(ctx context.Context, number int) {
+func (c *crowd) sendPin(ctx context.Context) {
+	number := next(&c.pins)
 	if number >= askedServices {
 		return
 	}
@@ -122,11 +128,17 @@ func (c *crowd) sendPin(ctx context.Context, number int) {
 	}
 }
 
+// String counts what has been acknowledged.
+func (l *ledger) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return fmt.Sprintf("%d requests, %d samples, %d sizes, %d OOM kills, %d pins", l.accepted, len(l.samples), len(l.sizes), len(l.killed), len(l.pinned))
+}
+
 // check returns what was acknowledged, and is missing in the recommendations or the tables.
 func (l *ledger) check(ctx context.Context, latest map[string]*tidemarkv1.Recommendation) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	log.Printf("acknowledged: %d requests, %d samples, %d sizes, %d OOM kills, %d pins", l.accepted, len(l.samples), len(l.sizes), len(l.killed), len(l.pinned))
 	var problems []error
 	if min(l.accepted, len(l.samples), len(l.sizes), len(l.killed), len(l.pinned)) == 0 {
 		problems = append(problems, errors.New("of one kind nothing was acknowledged"))

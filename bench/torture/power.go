@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -211,7 +212,9 @@ func (m *machine) write(ctx context.Context) error {
 	var writers sync.WaitGroup
 	for i, fact := range facts {
 		writers.Go(func() {
-			every(ctx, 20*time.Millisecond, func(ctx context.Context, n int) {
+			var numbers atomic.Int64
+			every(ctx, 20*time.Millisecond, func(ctx context.Context) {
+				n := next(&numbers)
 				if number := first + int64(n); fact.write(ctx, m.client, number) == nil {
 					m.acknowledged[i] = append(m.acknowledged[i], number)
 				}

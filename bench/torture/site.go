@@ -51,7 +51,7 @@ func newSite(program, apiserver string) (*site, error) {
 func (s *site) start(program, apiserver string) error {
 	kubeconfig, err := s.startKubernetes(apiserver)
 	if err != nil {
-		return fmt.Errorf("start the API server %q: %w: TIDEMARK_KUBE_APISERVER must name kubedev, as in make torture", apiserver, err)
+		return fmt.Errorf("start the API server %q: %w: TIDEMARK_KUBE_APISERVER must name controlplane, as in make torture", apiserver, err)
 	}
 	s.engine, err = s.run("engine", program, "clickhouse", "--listen", engineAddress, "--data", filepath.Join(s.directory, "data"))
 	if err != nil {
@@ -96,7 +96,7 @@ func (s *site) run(name, program string, args ...string) (*process.Supervisor, e
 // startKubernetes starts the API server as a group of processes, and returns the path of its kubeconfig.
 func (s *site) startKubernetes(apiserver string) (kubeconfig string, err error) {
 	s.kubernetes, err = process.Supervise(func() (*process.Process, error) {
-		command := exec.Command(apiserver, "--dir", filepath.Join(s.directory, "kubernetes"))
+		command := exec.Command(apiserver, "--no-controllers")
 		command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		if _, err := command.StdinPipe(); err != nil { // It ends when its input does.
 			return nil, err
@@ -152,6 +152,37 @@ func (s *site) client() (*tidemark.Client, error) {
 	addresses.InitialState(state)
 	return tidemark.NewClient("servers:///", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithResolvers(addresses),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`))
+}
+
+// dial returns a client of one server, once that server answers.
+func (s *site) dial(server int) (*tidemark.Client, error) {
+	client, err := tidemark.NewClient(s.addresses[server], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		return nil, err
+	}
+	err = eventually(func() error {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		_, err := client.ListQueueItems(ctx, &tidemarkv1.ListQueueItemsRequest{}) // It fails until a leader has loaded its state.
+		return err
+	})
+	if err != nil {
+		client.Close()
+		return nil, fmt.Errorf("the server at %s does not answer: %w", s.addresses[server], err)
+	}
+	return client, nil
+}
+
+// awaitServers waits until all servers answer.
+func (s *site) awaitServers() error {
+	for server := range s.servers {
+		client, err := s.dial(server)
+		if err != nil {
+			return err
+		}
+		client.Close()
+	}
+	return nil
 }
 
 // leader returns the server that evaluates.

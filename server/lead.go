@@ -75,6 +75,9 @@ func (s *Server) lead(ctx context.Context) error {
 	if s.rivals.turn != nil {
 		group.Go(func() { s.followTurn(ctx) })
 	}
+	if s.fence != nil {
+		group.Go(func() { every(ctx, successorInterval, s.checkSuccessor) })
+	}
 	if s.agents != nil {
 		group.Go(func() { every(ctx, agentsInterval, s.reviewAgents) })
 	}
@@ -120,6 +123,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 				return err
 			}
 		}
+		s.announceLead(ctx)
 		saved = nil
 		err := s.tables.Recommendations(ctx, func(r model.Record) {
 			r.Encoded = slices.Clone(r.Encoded)

@@ -14,6 +14,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/internal/leader"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
 	"github.com/tidemark-project/tidemark/server/internal/turn"
 )
 
@@ -72,11 +74,21 @@ func (s *Server) prepareTurn(address net.Addr) {
 		return
 	}
 	host, _ := os.Hostname() // The address alone will do.
-	lease := ""
+	table, lease := turn.Table(s.shared), ""
 	if s.elector != nil {
-		lease = s.config.Lease
+		table, lease = s.fence, s.config.Lease
 	}
-	s.rivals.turn = turn.New(s.shared, s.newPoll(clickhouse.SubjectServers), fmt.Sprintf("%s on the host %q", address, host), lease)
+	s.rivals.turn = turn.New(table, s.newPoll(clickhouse.SubjectServers), fmt.Sprintf("%s on the host %q", address, host), lease)
+}
+
+// announceLead shows the last leader that it has been replaced; see leader.Fence. Call it before the state is read.
+//
+// A ClickHouse whose disk is full takes no row, and the server has to start all the same. Its first claim of the turn then stands in
+// for the row, and every service is evaluated after that.
+func (s *Server) announceLead(ctx context.Context) {
+	if s.elector != nil && s.rivals.turn != nil {
+		_ = s.rivals.turn.Announce(ctx)
+	}
 }
 
 // followTurn keeps the turn, or waits for it, until the context ends.
@@ -93,7 +105,8 @@ func (s *Server) followTurn(ctx context.Context) {
 	}
 }
 
-// takeTurn finds out whether this server is the one that scales down, and blocks scale-downs if not. It fails only if ClickHouse is away.
+// takeTurn finds out whether this server is the one that scales down, and blocks scale-downs if not. It fails only if ClickHouse is away,
+// or the server no longer leads.
 func (s *Server) takeTurn(ctx context.Context) error {
 	r, began := &s.rivals, time.Now()
 	if r.turn == nil {
@@ -101,9 +114,9 @@ func (s *Server) takeTurn(ctx context.Context) error {
 	}
 	err := r.turn.Take(ctx)
 	if err == nil && r.turn.IsHeld() {
-		err = s.countOthers(ctx)
+		err = s.catchUpWithOthers(ctx)
 	}
-	if errors.Is(err, clickhouse.ErrAway) || ctx.Err() != nil {
+	if errors.Is(err, clickhouse.ErrAway) || errors.Is(err, leader.ErrDeposed) || ctx.Err() != nil {
 		return err
 	}
 	rival, hasRival := r.turn.Rival()
@@ -127,8 +140,11 @@ func (s *Server) takeTurn(ctx context.Context) error {
 	return nil
 }
 
-// countOthers gives the brake the scale-downs that other servers have offered before this one got the turn.
-func (s *Server) countOthers(ctx context.Context) error {
+// catchUpWithOthers gives the brake the scale-downs that other servers have offered before this one got the turn.
+//
+// A leader has to claim the turn again if its row was lost, or was ended by a server that was paused before it began to lead. That row
+// is what stops the other server, which may thus have accepted requests meanwhile. So every service is evaluated again.
+func (s *Server) catchUpWithOthers(ctx context.Context) error {
 	r := &s.rivals
 	if r.claims == r.turn.Claims() {
 		return nil
@@ -139,6 +155,9 @@ func (s *Server) countOthers(ctx context.Context) error {
 		return err
 	}
 	s.worker.Brake.CountOthers(lowered)
+	if s.elector != nil && s.ready.Load() {
+		s.worker.Enqueue(queue.Periodic, s.state.Names()...)
+	}
 	r.claims = r.turn.Claims()
 	return nil
 }

@@ -109,7 +109,7 @@ func (s *Server) leader() string {
 
 // grpcServers returns the gRPC servers for the network, for the HTTP API and for DialLocal. The order of the interceptors
 // matters: metrics and logs show what the caller sees, a call is authorized before anything else is done, and only the leader
-// has to be ready.
+// has to be ready and to confirm its lead.
 func (s *Server) grpcServers(
 	stopping context.Context, serving *tls.Config, forwarder *leader.Forwarder,
 ) (public, web, local *grpc.Server, err error) {
@@ -129,7 +129,7 @@ func (s *Server) grpcServers(
 			grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second}),
 			grpc.ChainUnaryInterceptor(
 				metrics.UnaryServerInterceptor(), api.UnaryErrors(s.log), recovery.UnaryServerInterceptor(onPanic),
-				auth.UnaryServerInterceptor(authorize), serverauth.LogChanges(s.log), forwarder.Unary, s.unaryReady,
+				auth.UnaryServerInterceptor(authorize), serverauth.LogChanges(s.log), forwarder.Unary, s.unaryReady, s.unaryFence,
 				validation.UnaryServerInterceptor(validator), hideDatabaseErrors,
 			),
 			grpc.ChainStreamInterceptor(

@@ -55,6 +55,7 @@ type Server struct {
 	callers       *tokens.Callers        // nil if everybody may call
 	tls           *tlsFiles              // nil without TLS
 	elector       *leader.Elector        // nil if there is one server only
+	fence         *fence                 // nil likewise
 	local         *bufconn.Listener      // for DialLocal
 	health        *health.Server
 	calls         *api.Recommendations
@@ -123,17 +124,19 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	if s.tls, err = loadTLSFiles(&s.config); err != nil {
 		return nil, err
 	}
+	s.shared, _ = tables.(sharedTables)
 	if config.LeaderElect {
 		if s.elector, err = leader.NewElector(config.Kubeconfig, config.Lease, config.Advertise); err != nil {
 			return nil, err
 		}
+		s.fence = &fence{leader.NewFence(s.elector, s.shared, config.Lease)}
+		s.state.Fence = s.fence
 	}
 	s.queue = queue.New(config.retries()) // after all checks, as it starts a goroutine
 	s.worker = &worker.Worker{
 		Queue: s.queue, State: s.state, Read: tables.Histories, Policies: s.policies.Load, Metrics: worker.NewMetrics(s.registry), Log: log,
 		BatchSize: int(config.BatchSize), IsSoleLeader: s.isSoleLeader,
 	}
-	s.shared, _ = tables.(sharedTables)
 	s.worker.MemoryPeaks, _ = tables.(evaluation.MemoryPeaks)
 	s.calls = &api.Recommendations{
 		Queue: s.queue, State: s.state, Worker: s.worker, History: tables, SaveSizes: tables.SaveSizes, Log: log,

@@ -68,7 +68,7 @@ func (e *Elector) Run(ctx context.Context) {
 func (e *Elector) Holder() string { return e.elector.GetLeader() }
 
 // Term returns when this replica last began to hold the Lease, and until when no other one can. Both are zero until a write has been
-// acknowledged, and the end is also zero once the Lease is seen not to be this replica's.
+// acknowledged, and the end is also zero once the Lease is seen not to be this replica's, or is released.
 func (e *Elector) Term() (since, until time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -81,6 +81,7 @@ func (e *Elector) Term() (since, until time.Time) {
 func (e *Elector) Release(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
+	e.setHeldUntil(time.Time{}) // Calls that are still under way must not rely on the last renewal.
 	lock := e.config.Lock
 	_ = retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		record, _, err := lock.Get(ctx)

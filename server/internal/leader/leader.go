@@ -83,7 +83,7 @@ func (e *Elector) Leader() string {
 
 // Run calls lead when this server becomes the leader, and ends lead's context when another one does. A leader that cannot
 // renew its lease goes on until then: without any leader, no service would be rescued. Meanwhile it must not do what only one
-// server may do; see HeldUntil. The lease is given back after lead has returned.
+// server may do; see HeldUntil and Fence. The lease is given back after lead has returned.
 func (e *Elector) Run(ctx context.Context, lead func(context.Context) error) error {
 	defer e.elector.Release(ctx, renewDeadline)
 	electing, stopElecting := context.WithCancel(context.WithoutCancel(ctx))
@@ -120,6 +120,12 @@ func (e *Elector) HeldUntil() time.Time {
 	_, until := e.elector.Term()
 	return until
 }
+
+// IsDeposed reports whether this server has led, and is known to have been replaced.
+func (e *Elector) IsDeposed() bool { return e.lock.deposed.Load() }
+
+// Depose ends this server's lead for good. It is for a caller that has learned of a successor in another way than from the lease.
+func (e *Elector) Depose() { e.lock.deposed.Store(true) }
 
 // singleTermLock keeps a server from leading again after another one has led.
 //

@@ -66,6 +66,7 @@ func TestOneLeadsAndAPlannedStopGivesTheLeaseBack(t *testing.T) {
 
 	first.stop()
 	require.NoError(t, <-first.ended)
+	require.Zero(t, first.HeldUntil(), "calls that are still under way must not count on a lease that was given back")
 	left, err := cluster.Client.CoordinationV1().Leases(namespace).Get(t.Context(), "tidemark", metav1.GetOptions{})
 	require.NoError(t, err)
 	require.NotEqual(t, "first:8433", *left.Spec.HolderIdentity)

@@ -63,18 +63,14 @@ func TestLeaderWithoutItsLeaseRescuesButStartsNoScaleDown(t *testing.T) {
 	s := servertest.StartOn(t, servertest.NewTables(), server.Config{
 		Brake: 0.05, LeaderElect: true, Advertise: "first:8433", Lease: cluster.Namespace(t) + "/tidemark", Kubeconfig: behindProxy(t, cluster, cut),
 	})
-	await := func(condition func() bool) {
-		t.Helper()
-		require.Eventually(t, condition, time.Minute, 100*time.Millisecond)
-	}
 	queue := tidemarkv1.NewQueueServiceClient(s.Conn)
-	await(func() bool {
+	await(t, func() bool {
 		_, err := queue.ListQueueItems(t.Context(), &tidemarkv1.ListQueueItemsRequest{})
 		return err == nil
 	})
 
 	cut.Store(true)
-	await(func() bool {
+	await(t, func() bool {
 		status, _ := queue.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
 		return strings.Contains(fmt.Sprint(status.GetProblems()), "cannot be renewed")
 	})
@@ -85,7 +81,7 @@ func TestLeaderWithoutItsLeaseRescuesButStartsNoScaleDown(t *testing.T) {
 	require.Equal(t, r.GetCurrent().GetCpuMillis(), r.GetTarget().GetCpuMillis())
 
 	cut.Store(false)
-	await(func() bool {
+	await(t, func() bool {
 		return s.Evaluate(t, "prod/orders").GetTarget().GetCpuMillis() < r.GetCurrent().GetCpuMillis()
 	})
 }

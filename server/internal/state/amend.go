@@ -99,7 +99,7 @@ func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) b
 func (s *State) reissue() {
 	s.reissued.Do(func() {
 		s.Amend(s.Names(), func(r *tidemarkv1.Recommendation) bool {
-			return r.GetRevision() <= s.began && (isChanging(r) || r.GetWorkload() != nil)
+			return r.GetRevision() <= s.began
 		})
 	})
 }

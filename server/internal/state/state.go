@@ -29,8 +29,19 @@ const deletionMemory = 24 * time.Hour
 // ErrNotFound says that no table knows the service.
 var ErrNotFound = errors.New("no such service")
 
+// Fence tells a State whether another server has taken over.
+type Fence interface {
+	// Confirm returns an error unless a later leader will load all that has been saved before the call.
+	Confirm(ctx context.Context) error
+	// LeadsUntil returns the latest time at which this server is sure to be the only leader.
+	LeadsUntil() time.Time
+}
+
 // State is safe for concurrent use.
 type State struct {
+	// Fence is nil without an election. Set it before the first call.
+	Fence Fence
+
 	save     func(context.Context, []storage.Change) error
 	writing  chan struct{} // held from the choice of a revision until it is shown, so that no watcher misses one
 	id       string        // tells this process from others in resume tokens
@@ -292,6 +303,10 @@ func (s *State) encodeAndSave(ctx context.Context, changes []storage.Change) (er
 	if len(changes) == 0 {
 		return nil
 	}
+	// A row that is saved after the next leader has loaded the state stays unknown to that one and its watchers.
+	if err := s.confirmLead(ctx); err != nil {
+		return err
+	}
 	for i := range changes {
 		c := &changes[i]
 		if c.Recommendation.GetRevision() == 0 {
@@ -305,7 +320,18 @@ func (s *State) encodeAndSave(ctx context.Context, changes []storage.Change) (er
 			return fmt.Errorf("encode the recommendation of %s: %w", c.Recommendation.GetService(), err)
 		}
 	}
-	return s.save(ctx, changes)
+	if err := s.save(ctx, changes); err != nil {
+		return err
+	}
+	// The server may have been replaced during the insert. Its watchers would then keep revisions that the leader lacks.
+	return s.confirmLead(ctx)
+}
+
+func (s *State) confirmLead(ctx context.Context) error {
+	if s.Fence == nil {
+		return nil
+	}
+	return s.Fence.Confirm(ctx)
 }
 
 // publish shows saved changes. It returns false if an amendment has overtaken them.
@@ -331,8 +357,15 @@ func (s *State) publish(changes []storage.Change, epoch int64, shown func()) boo
 }
 
 // nextRevision never goes back, whatever the clock does. s.mu must be held.
+//
+// A server that may have been replaced still amends recommendations. Those revisions are dated when it was last sure to lead, so that
+// they are lower than the next leader's. Otherwise its watchers would ignore that leader's answers.
 func (s *State) nextRevision() int64 {
-	s.issued = max(s.issued+1, time.Now().UnixMicro())
+	now := time.Now().UnixMicro()
+	if s.Fence != nil {
+		now = min(now, s.Fence.LeadsUntil().UnixMicro())
+	}
+	s.issued = max(s.issued+1, now)
 	return s.issued
 }
 

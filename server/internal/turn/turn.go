@@ -67,6 +67,16 @@ func (t *Turn) Claims() int { return t.claims }
 // Rival returns the name of the server that has the turn instead, once that has shown that it still runs.
 func (t *Turn) Rival() (name string, ok bool) { return t.rival.Name, t.hasAnswered }
 
+// Announce writes an inactive row, which shows others that this server runs. It claims nothing, and asks nobody for an answer.
+func (t *Turn) Announce(ctx context.Context) error {
+	if _, _, err := t.read(ctx); err != nil {
+		return err
+	}
+	row := t.self
+	row.Revision = t.revision // A higher one would be a question.
+	return t.table.SaveServers(ctx, []clickhouse.Server{row})
+}
+
 // Take takes or keeps the turn, or else asks the server that has it whether it still runs.
 func (t *Turn) Take(ctx context.Context) error {
 	if t.isHeld && !t.poll.IsDue(ctx) {

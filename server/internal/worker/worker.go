@@ -275,8 +275,8 @@ func isolate(ctx context.Context, services []string, failures map[string]error, 
 	switch {
 	case err == nil, ctx.Err() != nil:
 		return err
-	case clickhouse.IsOutage(err), clickhouse.IsOverload(err), errors.Is(err, state.ErrOutdated): // No service is to blame.
-		return err
+	case clickhouse.IsOutage(err), clickhouse.IsOverload(err), errors.Is(err, state.ErrOutdated), errors.Is(err, queue.ErrShutDown):
+		return err // No service is to blame.
 	}
 	if len(services) == 1 {
 		failures[services[0]] = err
@@ -463,10 +463,11 @@ func (w *Worker) Explain(ctx context.Context, service string) (*tidemarkv1.Evalu
 
 func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.Evaluation, err error) {
 	w.Metrics.finished(evaluation, err)
-	if err != nil && !errors.Is(err, queue.ErrShutDown) {
+	hasFailed := err != nil && !errors.Is(err, queue.ErrShutDown)
+	if hasFailed {
 		w.Log.Warn("an evaluation failed", "service", service, "error", err)
 	}
-	if gaveUp := w.Queue.Finish(service, err); gaveUp {
+	if gaveUp := w.Queue.Finish(service, err); gaveUp && hasFailed {
 		w.showFailure(ctx, service, err)
 	}
 }

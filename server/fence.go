@@ -1,0 +1,63 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+
+	"github.com/tidemark-project/tidemark/server/internal/leader"
+	"github.com/tidemark-project/tidemark/server/internal/queue"
+)
+
+// successorInterval is how soon a leader that cannot reach its Lease ends after it has been replaced, if nobody calls it.
+const successorInterval = 2 * time.Second
+
+// fence is a leader.Fence to whose callers a server that has been replaced looks like one that stops.
+type fence struct{ *leader.Fence }
+
+// Confirm implements state.Fence.
+func (f fence) Confirm(ctx context.Context) error {
+	err := f.Fence.Confirm(ctx)
+	if errors.Is(err, leader.ErrDeposed) {
+		return fmt.Errorf("%w: %w", queue.ErrShutDown, err)
+	}
+	return err
+}
+
+// unaryFence is the interceptor that acknowledges a call only if this server still leads when the work is done. The next leader then
+// finds what the call has stored, and evaluates what it has enqueued. A check before the work would not do, as the process may be
+// paused at any moment.
+func (s *Server) unaryFence(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	response, err := handler(ctx, request)
+	if err != nil || s.fence == nil || !hasSideEffects(info.FullMethod) {
+		return response, err
+	}
+	if err := s.fence.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	return response, nil
+}
+
+// hasSideEffects reports whether a method is one of Tidemark's that its proto file does not declare free of side effects.
+func hasSideEffects(fullMethod string) bool {
+	name := strings.ReplaceAll(strings.TrimPrefix(fullMethod, "/"), "/", ".")
+	found, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name)) // nil if it is unknown
+	method, ok := found.(protoreflect.MethodDescriptor)
+	if !ok || !strings.HasPrefix(name, "tidemark.") {
+		return false
+	}
+	options, _ := method.Options().(*descriptorpb.MethodOptions)
+	return options.GetIdempotencyLevel() != descriptorpb.MethodOptions_NO_SIDE_EFFECTS
+}
+
+// checkSuccessor ends the lead if another server has taken over.
+func (s *Server) checkSuccessor(ctx context.Context) {
+	_ = s.fence.Confirm(ctx) // checkHealth reports outages
+}

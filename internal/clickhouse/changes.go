@@ -19,19 +19,22 @@ type Subject struct {
 	tables []string
 	// quiet is how long it is not read while its tables show no change. They do not show everything, such as a revoked grant.
 	quiet time.Duration
+	// isSynced says that its reader waits for other replicas. A replica that is behind shows no change, so on replicated tables the
+	// subject is always due.
+	isSynced bool
 }
 
 // The subjects. All of them count as changed after an outage or a restart of ClickHouse.
 var (
-	SubjectSizes      = Subject{[]string{"service_allocations"}, 5 * time.Minute}
-	SubjectRevisions  = Subject{[]string{"service_recommendation_history"}, 5 * time.Minute}
-	SubjectOverrides  = Subject{[]string{overridesTable}, 5 * time.Minute}
-	SubjectComponents = Subject{[]string{"component_reports"}, time.Minute}
-	SubjectServers    = Subject{[]string{serversTable}, 5 * time.Minute}
-	SubjectUsage      = Subject{[]string{"service_usage"}, time.Minute} // A view that fails changes no table.
-	SubjectDamage     = Subject{nil, time.Minute}                       // ClickHouse finds most broken parts when it starts.
+	SubjectSizes      = Subject{tables: []string{"service_allocations"}, quiet: 5 * time.Minute}
+	SubjectRevisions  = Subject{tables: []string{"service_recommendation_history"}, quiet: 5 * time.Minute}
+	SubjectOverrides  = Subject{tables: []string{overridesTable}, quiet: 5 * time.Minute}
+	SubjectComponents = Subject{tables: []string{"component_reports"}, quiet: time.Minute}
+	SubjectServers    = Subject{tables: []string{serversTable}, quiet: 5 * time.Minute, isSynced: true}
+	SubjectUsage      = Subject{tables: []string{"service_usage"}, quiet: time.Minute} // A view that fails changes no table.
+	SubjectDamage     = Subject{quiet: time.Minute}                                    // ClickHouse finds most broken parts when it starts.
 
-	subjectSignals = Subject{[]string{"recommendation_signals"}, 5 * time.Minute}
+	subjectSignals = Subject{tables: []string{"recommendation_signals"}, quiet: 5 * time.Minute}
 )
 
 // sharedFor is how long one reading of the tables' states serves the polls of a server. That is a little longer than the default
@@ -55,7 +58,7 @@ func (db *DB) NewPoll(subject Subject) *Poll {
 
 // IsDue reports whether the subject may have changed since IsDue last returned true. In doubt it has, as during an outage.
 func (p *Poll) IsDue(ctx context.Context) bool {
-	if p == nil {
+	if p == nil || (p.subject.isSynced && p.db.canSync()) {
 		return true
 	}
 	version := p.db.versionOf(ctx, p.subject.tables, p.maxAge)

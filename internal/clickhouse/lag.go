@@ -105,6 +105,26 @@ func (db *DB) syncTable(ctx context.Context, table string) error {
 	return err
 }
 
+// canSync reports whether the tables are replicated, and the user may wait for other replicas. It is false before the first query.
+func (db *DB) canSync() bool {
+	r := db.replica.Load()
+	return r != nil && r.lag.isReplicated.Load()
+}
+
+// awaitOtherReplicas has the replica fetch the rows that others have got for a table so far. It waits for at most catchUpWait.
+func (db *DB) awaitOtherReplicas(ctx context.Context, table string) error {
+	if !db.canSync() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpWait)
+	defer cancel()
+	err := db.syncTable(ctx, table)
+	if err == nil || hasCode(err, proto.ErrAccessDenied, proto.ErrUnknownTable) {
+		return nil // Users without the right read what is there, and a dropped table is reported by its readers.
+	}
+	return fmt.Errorf("%w: the replica has not caught up on the table %s: %w", ErrAway, table, err)
+}
+
 func isStaleShard(err error) bool { return hasCode(err, proto.ErrAllReplicasAreStale) }
 
 // tolerateStaleShard is called when a query has failed because all replicas of a shard are behind. It lets the next queries read

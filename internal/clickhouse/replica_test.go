@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/ClickHouse/ch-go/proto"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
@@ -203,5 +204,48 @@ func TestDSN(t *testing.T) {
 		_, err := clickhouse.Open(clickhouse.Config{Addr: []string{dsn}})
 		require.ErrorContains(t, err, "--clickhouse-addr: ")
 		require.NotContains(t, err.Error(), "secret")
+	}
+}
+
+// Two servers on two replicas must not both believe that they are alone, whether they claim the turn at once or one waits for an answer.
+func TestServersAreReadOnlyFromAReplicaThatHasCaughtUp(t *testing.T) {
+	const synced = "SYSTEM SYNC REPLICA [^ ]*servers LIGHTWEIGHT"
+	address := clickhousetest.Migrated(t)
+	p := startReplica(t, address, "ch-0")
+	address.Addr = p.addr
+	db := address.Connect(t)
+	require.NoError(t, db.SaveServers(t.Context(), []clickhouse.Server{{ID: "a", Active: true, Revision: 1}}))
+
+	poll := db.NewPoll(clickhouse.SubjectServers)
+	for range 2 {
+		require.True(t, poll.IsDue(t.Context()), "a replica that is behind shows no change")
+	}
+	for code, want := range map[proto.Error]error{
+		proto.ErrTimeoutExceeded: clickhouse.ErrAway,
+		proto.ErrKeeperException: clickhouse.ErrAway,
+		proto.ErrAccessDenied:    nil,
+	} {
+		p.setFault(fault{text: synced, code: code})
+		_, err := db.Servers(t.Context())
+		require.ErrorIs(t, err, want, code)
+	}
+	p.setFault(fault{})
+	servers, err := db.Servers(t.Context())
+	require.NoError(t, err)
+	require.Len(t, servers, 1)
+}
+
+func TestServersOnShardsAllUseTheFirstReplica(t *testing.T) {
+	testenv.Slow(t)
+	engines := clickhousetest.StartShards(t)
+	clickhousetest.RunOnEach(t, engines, clickhouse.Schema{Database: "tidemark", Cluster: clickhousetest.ShardsCluster, Sharded: true}.Statements())
+	for i, e := range engines {
+		p := startProxy(t, backend{addr: e.Addr})
+		db := openAt(t, "tidemark", p.addr)
+		require.NoError(t, db.SaveServers(t.Context(), []clickhouse.Server{{ID: e.Addr, Revision: 1}}))
+		servers, err := db.Servers(t.Context())
+		require.NoError(t, err)
+		require.Len(t, servers, i+1)
+		require.Equal(t, 2, p.count("prefer_localhost_replica"))
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	chgo "github.com/ClickHouse/clickhouse-go/v2"
+
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
@@ -28,14 +30,35 @@ func (db *DB) SaveServers(ctx context.Context, servers []Server) error {
 	for i, s := range servers {
 		rows[i] = []any{s.ID, s.Name, s.Lease, s.Active, s.Revision}
 	}
+	ctx, err := db.onFirstReplica(ctx)
+	if err != nil {
+		return err
+	}
 	return db.insertRows(ctx, serversTable, serverColumns, rows)
 }
 
-// Servers returns the newest row of each server, those with the highest revision first.
+// onFirstReplica makes a context's statements on sharded tables use the first replica that answers. By default ClickHouse prefers the
+// one that is connected to, so two of Tidemark's servers might each see only their own rows.
+func (db *DB) onFirstReplica(ctx context.Context) (context.Context, error) {
+	if sharded, err := db.isSharded(ctx); !sharded {
+		return ctx, err
+	}
+	return overrideSettings(ctx, chgo.Settings{"prefer_localhost_replica": 0}), nil
+}
+
+// Servers returns the newest row of each server, those with the highest revision first. On replicated tables it waits for the rows
+// that were written to other replicas, and fails with ErrAway if they do not come.
 //
 // The embedded ClickHouse usually runs in the process of its server, and ends with it. So it leaves out the rows from before its start,
 // which are left over from a crash or come from a backup.
 func (db *DB) Servers(ctx context.Context) ([]Server, error) {
+	ctx, err := db.onFirstReplica(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := db.awaitOtherReplicas(ctx, serversTable); err != nil {
+		return nil, err
+	}
 	condition := "true"
 	if r := db.replica.Load(); r != nil && r.name == embeddedName {
 		condition = "written_at >= now64(3) - toIntervalSecond(uptime() + 1)" // The uptime is rounded down.
@@ -44,7 +67,7 @@ func (db *DB) Servers(ctx context.Context) ([]Server, error) {
 		serverColumns, db.table(serversTable), condition, maxServers)
 	var servers []Server
 	var s Server
-	err := db.scan(ctx, sql, func() {
+	err = db.scan(ctx, sql, func() {
 		s.Name = model.ValidText(s.Name, model.MaxProblemLength)
 		servers = append(servers, s)
 	}, &s.ID, &s.Name, &s.Lease, &s.Active, &s.Revision)

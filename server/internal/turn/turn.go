@@ -4,7 +4,8 @@
 // The servers agree through the table servers, without comparing clocks:
 //
 //   - A server that finds no active row of another writes its own as active, and reads the table again. If there is still no other, it
-//     has the turn. Of two that do this at the same moment, at least one sees the other.
+//     has the turn. Of two that do this at the same moment, at least one sees the other. That also holds on replicated tables,
+//     where each read waits for the rows of the other replicas.
 //   - A server that finds another active row writes its own as inactive, again and again. That asks the other whether it still runs.
 //   - The server that has the turn answers each new row by repeating its own. So a server that is alone writes nothing after its start.
 //   - A server that stops writes its row as inactive. For one that has crashed, the next server does that when it gets no answer.

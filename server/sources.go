@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +31,7 @@ func (s *Server) checkSources(ctx context.Context) {
 
 // checkSweeps returns an error if nobody asks for regular evaluations any more, and no schedule is due later.
 func (s *Server) checkSweeps(ctx context.Context) error {
-	latest := time.Unix(max(s.calls.LastSweep.Load(), s.ledSince.Unix()), 0)
+	latest := *cmp.Or(s.calls.LastSweep.Load(), &s.ledSince) // Both have a monotonic reading, so no change of the clock affects them.
 	if time.Since(latest) < sweepWait || s.state.Len() == 0 {
 		return nil
 	}
@@ -39,6 +40,9 @@ func (s *Server) checkSweeps(ctx context.Context) error {
 		return err
 	}
 	for _, run := range runs {
+		if model.IsAhead(run.GetReportTime().AsTime()) {
+			continue
+		}
 		if next := run.GetNextSlotTime(); next != nil && time.Since(next.AsTime()) < sweepWait {
 			return nil
 		}
@@ -52,7 +56,7 @@ func (s *Server) checkFirstSweep() error {
 	if s.ingest == nil || s.state.Len() == 0 {
 		return nil // Without the reports of sources, one that waits for its first turn would count as missing.
 	}
-	if s.calls.LastSweep.Load() > 0 || s.hasSource("source cron") {
+	if s.calls.LastSweep.Load() != nil || s.hasSource("source cron") {
 		return nil
 	}
 	return errors.New("no source has asked for regular evaluations yet, so new usage changes no recommendation: run `tidemark source cron`")

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/source/poll"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -30,7 +31,7 @@ func (c *Cron) Run(ctx context.Context) {
 }
 
 // sweep requests an evaluation of each service that has had none since it was last due. The server knows when services were
-// evaluated, so a source that restarts neither skips nor repeats any.
+// evaluated, so a source that restarts neither skips nor repeats any. An evaluation that is dated in the future counts as none.
 func (c *Cron) sweep(ctx context.Context) error {
 	now := time.Now()
 	if now.Sub(c.listed) >= c.Period {
@@ -44,7 +45,7 @@ func (c *Cron) sweep(ctx context.Context) error {
 		service := &c.services[i]
 		offset := time.Duration(float64(c.Period) * float64(i) / float64(len(c.services)))
 		latest := now.Add(-offset).Truncate(c.Period).Add(offset)
-		if service.Evaluated.Before(latest) {
+		if service.Evaluated.Before(latest) || model.IsAhead(service.Evaluated) {
 			due = append(due, service)
 			requests = append(requests, &tidemarkv1.EnqueueRequest{Service: service.Name, Trigger: tidemarkv1.Trigger_TRIGGER_PERIODIC})
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -328,4 +329,34 @@ func keys(counts map[string]int) []string {
 	}
 	slices.Sort(names)
 	return names
+}
+
+// serverAhead is a server whose clock was a day ahead when it last evaluated its services.
+type serverAhead struct {
+	tidemarkv1.RecommendationServiceClient
+}
+
+func (s serverAhead) ListRecommendations(
+	ctx context.Context, request *tidemarkv1.ListRecommendationsRequest, options ...grpc.CallOption,
+) (*tidemarkv1.ListRecommendationsResponse, error) {
+	response, err := s.RecommendationServiceClient.ListRecommendations(ctx, request, options...)
+	for _, r := range response.GetRecommendations() {
+		r.EvaluateTime = timestamppb.New(time.Now().AddDate(0, 0, 1))
+	}
+	return response, err
+}
+
+func TestCronDoesNotWaitForAnEvaluationThatIsDatedInTheFuture(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t, 5)
+		defer run(t, &sources.Cron{Server: serverAhead{h.client}, Logger: h.logger()})()
+		for range 3 {
+			wait(10 * time.Minute)
+			asked := h.takeAsked()
+			require.Len(t, asked, 5)
+			for service, times := range asked {
+				require.LessOrEqual(t, times, 3, service)
+			}
+		}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/source/poll"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -92,7 +93,7 @@ func (r *run) findServices(ctx context.Context) error {
 		if !r.matches(s.GetLabels()) {
 			return
 		}
-		evaluated := s.GetEvaluateTime().AsTime()
+		evaluated := poll.EvaluateTime(s)
 		services = append(services, poll.Service{Name: s.GetService(), Evaluated: evaluated})
 		if r.resumed && !evaluated.Before(r.report.GetStartTime().AsTime()) && s.GetState() != tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED {
 			current[s.GetService()] = true
@@ -170,6 +171,10 @@ func (r *run) evaluateAll(ctx context.Context) {
 			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the source was stopped") // only here: the server keeps it for a successor
 			break
 		}
+		if r.isAhead() {
+			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the clock was set back to before its slot")
+			break
+		}
 		nextDue := r.startDue(evaluating)
 		if r.running == 0 && nextDue == nil {
 			r.conclude()
@@ -216,6 +221,10 @@ func (r *run) startDue(ctx context.Context) <-chan time.Time {
 	}
 	return nil
 }
+
+// isAhead reports whether the clock has been set back since the run began. Its services would then wait for the slot, and the server
+// takes no report of it.
+func (r *run) isAhead() bool { return model.IsAhead(r.report.GetSlotTime().AsTime()) }
 
 // isSilent reports whether the server has heard nothing for so long that another source or another run may soon take over.
 func (r *run) isSilent() bool { return time.Since(r.reported) > maxSilence }
@@ -330,7 +339,12 @@ func (r *run) sendReport(ctx context.Context) error {
 
 // sendLastReport reports the end of the run, however long that takes, or quickly if the source stops.
 func (r *run) sendLastReport(ctx context.Context) {
-	poll.Retry(ctx, r.logger, r.sendReport)
+	poll.Retry(ctx, r.logger, func(ctx context.Context) error {
+		if r.isAhead() {
+			return nil
+		}
+		return r.sendReport(ctx)
+	})
 	if ctx.Err() != nil {
 		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
 		defer cancel()

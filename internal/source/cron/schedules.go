@@ -18,6 +18,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/source/poll"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -46,7 +47,7 @@ type scheduled struct {
 	begin   time.Time       // when the schedule was read, as it is now
 	added   bool            // to the file, while this process was running
 	newest  *tidemarkv1.Run // as recorded by the server
-	synced  bool            // newest has been read from the server
+	synced  time.Time       // when newest was read from the server; zero before that
 	blocked time.Time       // the slot that waits for the end of a run
 	cancel  func()          // ends the latest run of this process
 
@@ -120,7 +121,13 @@ func (s *Schedules) reload(ctx context.Context) {
 
 // advance reports each slot that has not been recorded yet, oldest first, and starts a run if the server agrees.
 func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
-	if !schedule.synced {
+	// If the clock has been set back, the server no longer counts the runs from before. If it is this process's clock that is behind,
+	// the answer stays the same, so it is not asked for every second.
+	mayBeOutdated := model.IsAhead(schedule.newest.GetLastSlotTime().AsTime()) && time.Since(schedule.synced) >= reportInterval
+	if model.IsAhead(schedule.begin) {
+		schedule.begin = time.Now()
+	}
+	if schedule.synced.IsZero() || mayBeOutdated {
 		if err := s.sync(ctx, schedule); err != nil {
 			return err
 		}
@@ -190,14 +197,18 @@ func (s *Schedules) sync(ctx context.Context, schedule *scheduled) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	response, err := s.Server.ListRuns(ctx, &tidemarkv1.ListRunsRequest{Schedules: []string{schedule.Name}})
+	if err != nil {
+		return err
+	}
+	schedule.newest = nil
 	for _, run := range response.GetRuns() {
 		if run.GetSlotTime().AsTime().After(schedule.newest.GetSlotTime().AsTime()) {
 			schedule.newest = run
 		}
 	}
-	schedule.synced = err == nil
+	schedule.synced = time.Now()
 	schedule.watching.Store(true)
-	return err
+	return nil
 }
 
 // takeOverLost resumes the runs whose source is gone. It asks the server only while another process has a run under way.

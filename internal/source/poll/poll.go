@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/tidemark-project/tidemark/internal/ctxtime"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -97,6 +98,14 @@ func Enqueue(
 type Service struct {
 	Name      string
 	Evaluated time.Time
+}
+
+// EvaluateTime returns when a service was last evaluated. It is zero if a clock that was ahead has dated that, so the service is due.
+func EvaluateTime(r *tidemarkv1.Recommendation) time.Time {
+	if at := r.GetEvaluateTime().AsTime(); !model.IsAhead(at) {
+		return at
+	}
+	return time.Time{}
 }
 
 // List calls visit with the latest recommendation of each service that the filter selects. Callers keep only what they need:

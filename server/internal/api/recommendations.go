@@ -54,7 +54,7 @@ type Recommendations struct {
 	History   History
 	SaveSizes func(context.Context, []storage.Service) error
 	Log       *slog.Logger
-	LastSweep atomic.Int64 // when somebody last asked for a regular evaluation, in seconds since 1970, or 0
+	LastSweep atomic.Pointer[time.Time] // when somebody last asked for a regular evaluation, or nil
 
 	// AddAgent, if set, is told of each watch, and end is called when that is over.
 	AddAgent func(context.Context, *tidemarkv1.WatchRecommendationsRequest) (end func(), err error)
@@ -136,7 +136,7 @@ func (r *Recommendations) enqueue(request *tidemarkv1.EnqueueRequest) (tidemarkv
 
 func (r *Recommendations) request(service string, trigger queue.Trigger) (evaluation *queue.Evaluation, merged bool, err error) {
 	if trigger == queue.Periodic {
-		r.LastSweep.Store(time.Now().Unix())
+		r.LastSweep.Store(new(time.Now()))
 	}
 	return r.Queue.Enqueue(service, trigger)
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/page"
@@ -21,7 +22,6 @@ import (
 const (
 	lostAfter         = time.Minute      // how long the source of a run may be silent
 	takeoverGrace     = 20 * time.Second // after a start or an outage, in which every source that is alive gets a report through
-	maxClockError     = time.Minute      // how early a slot may be claimed
 	schedulesPerQuery = 200              // the longest names fit into ClickHouse's max_query_size
 )
 
@@ -61,7 +61,7 @@ func (r *Runs) ListRuns(ctx context.Context, request *tidemarkv1.ListRunsRequest
 		return nil, err
 	}
 	var runs []*tidemarkv1.Run
-	for _, run := range stored {
+	for _, run := range slices.DeleteFunc(stored, isFromAhead) {
 		run.Resumable = isLost(run)
 		if run.GetResumable() {
 			run.State = tidemarkv1.RunState_RUN_STATE_LOST
@@ -126,9 +126,17 @@ func isRunning(run *tidemarkv1.Run) bool {
 	return run.GetState() == tidemarkv1.RunState_RUN_STATE_RUNNING
 }
 
-// isLost reports whether a run is stored as under way, but its source has handed it over or is silent.
+// isLost reports whether a run is stored as under way, but its source has handed it over or is silent. A report that is dated in the
+// future is no sign of life.
 func isLost(run *tidemarkv1.Run) bool {
-	return isRunning(run) && (run.GetSource() == "" || time.Since(run.GetReportTime().AsTime()) > lostAfter)
+	return isRunning(run) && (run.GetSource() == "" || time.Since(run.GetReportTime().AsTime()).Abs() > lostAfter)
+}
+
+// isFromAhead reports whether a run was recorded while the clock was ahead. It does not count then, or nobody could claim a slot until
+// its time has come. A run of a past slot that is still under way counts, as its next report corrects the time.
+func isFromAhead(run *tidemarkv1.Run) bool {
+	isUnderWay := isRunning(run) && !model.IsAhead(run.GetSlotTime().AsTime())
+	return model.IsAhead(run.GetReportTime().AsTime()) && !isUnderWay
 }
 
 const lastReportTimeout = 10 * time.Second
@@ -170,10 +178,16 @@ func (r *Runs) ReportRun(ctx context.Context, request *tidemarkv1.ReportRunReque
 // recordLocked stores what a report changes, and returns the answer to it. r.mu must be held.
 func (r *Runs) recordLocked(ctx context.Context, request *tidemarkv1.ReportRunRequest) (*tidemarkv1.Run, error) {
 	report := request.GetRun()
-	known, err := r.Table.Runs(ctx, []string{report.GetSchedule()}, maxPageSize)
+	stored, err := r.Table.Runs(ctx, []string{report.GetSchedule()}, maxPageSize)
 	if err != nil {
 		return nil, err
 	}
+	for _, run := range stored {
+		if isFromAhead(run) && sameSlot(run, report) {
+			report.Revision = run.GetRevision() // The report takes its place.
+		}
+	}
+	known := slices.DeleteFunc(stored, isFromAhead)
 	if request.GetNextSlotOnly() {
 		return r.setNextSlot(ctx, known, report)
 	}
@@ -249,7 +263,7 @@ func sameSlot(a, b *tidemarkv1.Run) bool {
 
 // checkSlotTime refuses a slot in the future, after which nobody could claim earlier ones.
 func checkSlotTime(field string, slot *timestamppb.Timestamp) error {
-	if early := time.Until(slot.AsTime()); early > maxClockError {
+	if early := time.Until(slot.AsTime()); early > model.MaxClockError {
 		return FieldError(field, fmt.Sprintf("is %s in the future: correct the clock of the source", early.Round(time.Second)))
 	}
 	return nil

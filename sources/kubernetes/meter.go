@@ -45,6 +45,12 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 			m.last.oomEvents = now.oomEvents
 		}
 	}
+	if model.IsAhead(m.last.time) && m.last.time.Sub(now.time) > model.MaxClockError {
+		// The node's clock has been set back. Each measurement would pass for an old one until the clock is where it was.
+		*m = meter{run: m.run, last: now, sampled: now.cpuCounters, childKill: m.childKill}
+		state.cpu.watch = kube.CPUWatch{}
+		state.cpu.watch.SetSize(state.resources.CPU(), time.Time{}, now.time)
+	}
 	if !now.time.After(m.last.time) { // cAdvisor has not measured again
 		return nil, nil
 	}

@@ -82,6 +82,8 @@ type containerRun struct {
 	exitCode          int32
 }
 
+func (r containerRun) end() time.Time { return r.finished }
+
 // controller is a Deployment, ReplicaSet, StatefulSet, DaemonSet, CronJob or Job.
 type controller struct {
 	ref             kube.Ref

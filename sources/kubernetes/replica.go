@@ -100,14 +100,14 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 		for _, killed := range c.kills {
 			// A container that has lost a child process is marked as OOMKilled however it ends later.
 			isEcho := killed.id != "" && killed.id == state.childKills && killed.exitCode != exitKilled
-			if killed.finished.After(state.lastKill) && !isEcho {
-				state.lastKill = killed.finished
+			if isNewEnd(killed, before.kills, state.lastKill) && !isEcho {
+				state.lastKill = slices.MaxFunc([]time.Time{state.lastKill, killed.finished}, time.Time.Compare)
 				signals = append(signals, r.kill(i, killed, before))
 			}
 		}
 		for _, crashed := range c.crashes {
-			if crashed.finished.After(state.lastCrash) {
-				state.lastCrash = crashed.finished
+			if isNewEnd(crashed, before.crashes, state.lastCrash) {
+				state.lastCrash = slices.MaxFunc([]time.Time{state.lastCrash, crashed.finished}, time.Time.Compare)
 				signals = append(signals, r.crash(i, crashed)...)
 			}
 		}
@@ -124,6 +124,16 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 	r.forgetStaleLimits()
 	r.sawEviction = !p.evicted.IsZero()
 	return signals
+}
+
+// isNewEnd reports whether the end of a run is news, given those in the previous version of its pod and the latest that was reported.
+// If the node's clock was ahead then, all later ends are dated before that one.
+func isNewEnd[Run interface{ end() time.Time }](run Run, previous []Run, latest time.Time) bool {
+	if run.end().After(latest) {
+		return true
+	}
+	wasShown := slices.ContainsFunc(previous, func(other Run) bool { return other.end().Equal(run.end()) })
+	return model.IsAhead(latest) && !model.IsAhead(run.end()) && !wasShown
 }
 
 // sawWhyRunEnded reports whether a container has crashed, or any of its pod was OOM-killed, since it was last seen to start.

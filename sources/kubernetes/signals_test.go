@@ -349,3 +349,24 @@ func TestUntrustedKubeletIsAProblemButKillsArrive(t *testing.T) {
 	l.start()
 	l.awaitScrapes()
 }
+
+func TestKillsAndUsageArriveAfterTheClockOfANodeWasSetBack(t *testing.T) {
+	t.Parallel()
+	l := newRunningLab(t)
+	tomorrow := time.Now().AddDate(0, 0, 1)
+	for i, at := range []time.Time{tomorrow, time.Now().Add(-time.Minute), time.Now().Add(-30 * time.Second)} {
+		used := float64(10+i) * mib
+		l.measure(at, map[string]float64{"memory_rss": used, "memory_working_set_bytes": used})
+	}
+	l.wantSamples("prod/db", model.MetricMemory, 10*mib, 12*mib)
+
+	l.setStates(killed("a", hourAgo, tomorrow))
+	l.wantSamples("prod/db", kills, 128*mib)
+	later := killed("b", in(-20), in(-10))
+	l.setStates(later)
+	l.wantSamples("prod/db", kills, 128*mib, 128*mib)
+	later.RestartCount++
+	l.setStates(later)
+	l.awaitPodEvents()
+	l.wantSamples("prod/db", kills, 128*mib, 128*mib)
+}

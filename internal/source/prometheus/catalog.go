@@ -58,10 +58,17 @@ type catalog struct {
 }
 
 func newCatalog(source string, name *template.Template, poolLabel string) *catalog {
-	return &catalog{
-		source: source, template: name, poolLabel: poolLabel, sizes: map[string]model.Service{}, unconfirmed: map[string]bool{}, present: &fleet{},
-		clusterSeen: map[string]time.Time{}, exported: map[exportedLabel]bool{},
-	}
+	c := &catalog{source: source, template: name, poolLabel: poolLabel, exported: map[exportedLabel]bool{}}
+	c.reset()
+	return c
+}
+
+// reset forgets all that is dated. No refresh may be under way.
+func (c *catalog) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sizesTime, c.sizes, c.unconfirmed, c.imported = time.Time{}, map[string]model.Service{}, map[string]bool{}, nil
+	c.present, c.clusterSeen = &fleet{}, map[string]time.Time{}
 }
 
 // refresh reads what has been written since the last call.

@@ -82,6 +82,7 @@ type Prometheus struct {
 
 	historyStart atomic.Pointer[time.Time]
 	usageEnd     atomic.Pointer[time.Time] // when the usage reader first reached the present
+	setBack      atomic.Int64              // by how much a test pretends that the clock has been set back
 
 	store   store
 	catalog *catalog
@@ -91,9 +92,42 @@ type Prometheus struct {
 }
 
 // Run works until the context ends.
+//
+// When the clock is set back, all that the readers remember is dated in the future, and they would read nothing until that time has
+// come. So they begin anew then, as after a restart.
 func (p *Prometheus) Run(ctx context.Context) {
 	usage, state := p.newReaders()
-	poll.Retry(ctx, p.Logger, poll.Monitored(p.Monitor, "start", func(ctx context.Context) error { return p.resume(ctx, usage, state) }))
+	surges := &surgeReader{Prometheus: p}
+	var endRound context.CancelFunc
+	tasks := tasks{
+		start: poll.Monitored(p.Monitor, "start", func(ctx context.Context) error { return p.resume(ctx, usage, state) }),
+		usage: poll.Monitored(p.Monitor, "usage", func(ctx context.Context) error {
+			if !model.IsAhead(usage.read.Add(time.Duration(p.setBack.Load()))) {
+				return usage.poll(ctx)
+			}
+			p.Logger.WarnContext(ctx, "the clock has been set back, so reading begins anew", "read_until", usage.read)
+			endRound()
+			return ctx.Err()
+		}),
+		sizes:  poll.Monitored(p.Monitor, "sizes", state.poll),
+		surges: poll.Monitored(p.Monitor, "CPU signals", surges.poll),
+	}
+	for ctx.Err() == nil {
+		round, cancel := context.WithCancel(ctx)
+		endRound = cancel
+		p.follow(round, usage, state, tasks)
+		cancel()
+		p.resetReaders(usage, state)
+		*surges = surgeReader{Prometheus: p}
+	}
+}
+
+// tasks is the work of the readers, with its metrics.
+type tasks struct{ start, usage, sizes, surges func(context.Context) error }
+
+// follow runs readers that have yet to start, until the context ends.
+func (p *Prometheus) follow(ctx context.Context, usage *usageReader, state *stateReader, tasks tasks) {
+	poll.Retry(ctx, p.Logger, tasks.start)
 	if ctx.Err() != nil {
 		return
 	}
@@ -106,16 +140,11 @@ func (p *Prometheus) Run(ctx context.Context) {
 	}
 	interval := min(killInterval, p.Interval)
 	var readers sync.WaitGroup
-	readers.Go(func() {
-		poll.Repeat(ctx, interval, p.Logger.With("task", "usage"), poll.Monitored(p.Monitor, "usage", usage.poll))
-	})
-	readers.Go(func() {
-		poll.Repeat(ctx, interval, p.Logger.With("task", "sizes"), poll.Monitored(p.Monitor, "sizes", state.poll))
-	})
+	readers.Go(func() { poll.Repeat(ctx, interval, p.Logger.With("task", "usage"), tasks.usage) })
+	readers.Go(func() { poll.Repeat(ctx, interval, p.Logger.With("task", "sizes"), tasks.sizes) })
 	readers.Go(func() {
 		<-backfill.Done()
-		surges := &surgeReader{Prometheus: p}
-		poll.Repeat(ctx, p.Interval/2, p.Logger.With("task", "CPU signals"), poll.Monitored(p.Monitor, "CPU signals", surges.poll))
+		poll.Repeat(ctx, p.Interval/2, p.Logger.With("task", "CPU signals"), tasks.surges)
 	})
 	if p.SaveNodes != nil {
 		readers.Go(func() {
@@ -179,18 +208,27 @@ func (p *Prometheus) newReaders() (*usageReader, *stateReader) {
 		p.FindNodeLabels = ingest.Client{Server: p.Server}.FindNodeLabels
 	}
 	p.catalog = newCatalog(p.Monitor.Name(), p.ServiceName, p.PoolLabel)
-	p.cadvisor = &intervalMeter{measure: p.measureCadvisor, retryAfter: p.Interval}
-	p.kubeState = &intervalMeter{measure: p.measureState, retryAfter: p.Interval}
+	p.Monitor.Metrics().NewGaugeFunc(metrics.GaugeOpts{Name: "tidemark_source_services", Help: "Services that the source sees."},
+		func() float64 { return float64(len(p.catalog.getPresent().services)) })
 	p.written = p.Monitor.Metrics().NewCounterVec(metrics.CounterOpts{
 		Name: "tidemark_source_written_samples_total", Help: "Samples of usage and signals that were written.",
 	}, []string{"metric"})
 
-	usage := &usageReader{Prometheus: p, cursor: p.newCursor("usage"), engines: p.newEngineReader(), gapsSent: map[gap]time.Time{}}
-	state := &stateReader{
-		Prometheus: p, cursor: p.newCursor("sizes"), signals: &signalReader{Prometheus: p, handled: map[candidate]time.Time{}},
+	usage, state := &usageReader{cursor: p.newCursor("usage")}, &stateReader{cursor: p.newCursor("sizes")}
+	p.resetReaders(usage, state)
+	return usage, state
+}
+
+// resetReaders makes readers forget what they have read. None may be running, and resume then sets their cursors.
+func (p *Prometheus) resetReaders(usage *usageReader, state *stateReader) {
+	p.catalog.reset()
+	p.cadvisor = &intervalMeter{measure: p.measureCadvisor, retryAfter: p.Interval}
+	p.kubeState = &intervalMeter{measure: p.measureState, retryAfter: p.Interval}
+	*usage = usageReader{Prometheus: p, cursor: usage.cursor, engines: p.newEngineReader(), gapsSent: map[gap]time.Time{}}
+	*state = stateReader{
+		Prometheus: p, cursor: state.cursor, signals: &signalReader{Prometheus: p, handled: map[candidate]time.Time{}},
 		series: &seriesChecker{Prometheus: p, checks: seriesChecks(0), lastSeen: map[hold]time.Time{}, known: map[kube.Ref]bool{}},
 	}
-	return usage, state
 }
 
 // resume finds out which services exist, and where the readers have to begin.
@@ -229,6 +267,7 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	if err != nil {
 		return err
 	}
+	maps.DeleteFunc(usage.stored, func(start int64, _ bool) bool { return start > now.Unix() }) // A clock was ahead.
 	newest := begin
 	if len(usage.stored) > 0 {
 		newest = time.Unix(slices.Max(slices.Collect(maps.Keys(usage.stored))), 0)

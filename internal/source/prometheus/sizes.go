@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	metrics "github.com/prometheus/client_golang/prometheus"
-
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -74,8 +72,6 @@ func (r *stateReader) start(present *fleet, begin time.Time) {
 			r.seen[stored.Name] = &sighting{Service: stored}
 		}
 	}
-	r.Monitor.Metrics().NewGaugeFunc(metrics.GaugeOpts{Name: "tidemark_source_services", Help: "Services that the source sees."},
-		func() float64 { return float64(len(r.catalog.getPresent().services)) })
 }
 
 func (r *stateReader) poll(ctx context.Context) error {

@@ -1,6 +1,7 @@
 package prometheus_test
 
 import (
+	"context"
 	"net/http"
 	"net/url"
 	"slices"
@@ -12,12 +13,15 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -290,4 +294,32 @@ func TestRareScrapesLeaveNoGaps(t *testing.T) {
 			require.Empty(t, s.problems())
 		})
 	}
+}
+
+// serverAhead says that each service has usage until tomorrow, as after a clock was ahead.
+type serverAhead struct{ prometheus.Server }
+
+func (s serverAhead) ListRecommendations(
+	ctx context.Context, request *tidemarkv1.ListRecommendationsRequest, options ...grpc.CallOption,
+) (*tidemarkv1.ListRecommendationsResponse, error) {
+	response, err := s.Server.ListRecommendations(ctx, request, options...)
+	for _, r := range response.GetRecommendations() {
+		r.DataTime = timestamppb.New(time.Now().AddDate(0, 0, 1))
+	}
+	return response, err
+}
+
+func TestReadingGoesOnAfterTheClockWasSetBack(t *testing.T) {
+	t.Parallel()
+	prom := prometheustest.Start(t, prometheustest.NewCluster(database("orders")), prometheustest.Config{History: time.Hour})
+	s := newSite(t)
+	s.ingest = true
+	var source *prometheus.Prometheus
+	s.start(prom.URL, func(p *prometheus.Prometheus) { source, p.Server, p.Backfill = p, serverAhead{p.Server}, time.Hour })
+	s.awaitServices("shop/orders")
+
+	source.PretendClockWasSetBack(24 * time.Hour)
+	eventually(t, "a new beginning", func() bool { return strings.Contains(s.log.String(), "the clock has been set back") })
+	source.PretendClockWasSetBack(0)
+	s.awaitRounds("shop/orders")
 }

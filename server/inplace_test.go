@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -139,5 +140,12 @@ func TestMemoryThatCannotBeChangedInPlaceIsRefusedOnce(t *testing.T) {
 		r := l.after(time.Hour)
 		require.False(t, model.HasReason(r, reason.FollowsUsage))
 		require.True(t, model.HasReason(r, reason.NotInPlace))
+
+		l.stop()
+		changes := datedAhead(t, l.tables, func(r *tidemarkv1.Recommendation) { r.InPlaceRefuseTime = timestamppb.New(time.Now().Add(ahead)) })
+		require.NoError(t, l.tables.SaveRecommendations(t.Context(), changes))
+		l.start()
+		l.watch(inPlaceAgent)
+		require.True(t, l.followsAfter(time.Minute), "a refusal that is dated in the future does not count")
 	})
 }

@@ -213,6 +213,7 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 			return
 		}
 		hasChanged := newRows.IsDue(ctx)
+		newest = rewind(newest)
 		since := newest
 		switch {
 		case time.Since(reconciled) > reconcileAfter:
@@ -244,11 +245,19 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 // followImports enqueues the services that get sizes of the past. followServices sees only the newest size, which an import leaves as it is.
 func (s *Server) followImports(ctx context.Context, since time.Time) {
 	s.poll(ctx, clickhouse.SubjectSizes, importsInterval, func(ctx context.Context) bool {
-		services, next, err := s.database.Backdated(ctx, since)
+		services, next, err := s.database.Backdated(ctx, rewind(since))
 		s.worker.Enqueue(queue.Periodic, services...)
 		since = next
 		return err == nil // readServices reports failures
 	})
+}
+
+// rewind moves a cursor back that a clock that was ahead has set. It would skip all rows until its time has come.
+func rewind(cursor time.Time) time.Time {
+	if model.IsAhead(cursor) {
+		return time.Now().Add(-lateRows)
+	}
+	return cursor
 }
 
 // readServices enqueues the services with a new size since a time, given the newest that is known. It returns the time of the latest.

@@ -3,6 +3,7 @@ package clickhouse
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -32,7 +33,21 @@ func (db *DB) insertReports(ctx context.Context, rows [][]any) error {
 }
 
 // Components returns the newest report of each source and agent that has reported within the last hour, ordered by name.
+//
+// The table prefers the row with the latest time, even if a clock that was ahead has dated it. So a later report is then looked for among
+// the rows that have not been merged with that one yet.
 func (db *DB) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
+	isRecent := fmt.Sprintf("reported_at >= toDateTime(%d)", time.Now().Add(-time.Hour).Unix())
+	components, err := db.readComponents(ctx, "FINAL WHERE "+isRecent+" ORDER BY name")
+	isAhead := func(c *tidemarkv1.Component) bool { return model.IsAhead(c.GetReportTime().AsTime()) }
+	if err != nil || !slices.ContainsFunc(components, isAhead) {
+		return components, err
+	}
+	return db.readComponents(ctx, fmt.Sprintf("WHERE %s ORDER BY name, reported_at > %s, reported_at DESC LIMIT 1 BY name",
+		isRecent, instant(time.Now().Add(model.MaxClockError))))
+}
+
+func (db *DB) readComponents(ctx context.Context, clauses string) ([]*tidemarkv1.Component, error) {
 	var (
 		components             []*tidemarkv1.Component
 		name, kind, publicName string
@@ -40,8 +55,7 @@ func (db *DB) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
 		stopped                bool
 		reported               time.Time
 	)
-	sql := fmt.Sprintf("SELECT %s FROM %s FINAL WHERE reported_at >= toDateTime(%d) ORDER BY name",
-		componentColumns, db.table("component_reports"), time.Now().Add(-time.Hour).Unix())
+	sql := fmt.Sprintf("SELECT %s FROM %s %s", componentColumns, db.table("component_reports"), clauses)
 	err := db.scan(ctx, sql, func() {
 		components = append(components, &tidemarkv1.Component{
 			Name: model.ValidText(name, model.MaxNameLength), Problems: validProblems(problems), Warnings: validProblems(warnings),

@@ -1,14 +1,17 @@
 package clickhouse_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -103,4 +106,40 @@ func TestSettingAndAdviceForNowReplaceThoseFromAClockThatWasAhead(t *testing.T) 
 	h := histories["a/b"]
 	require.EqualValues(t, 8<<30, h.Settings[len(h.Settings)-1].Bytes)
 	require.EqualValues(t, 700, h.Advice.Size.CPUMillis)
+}
+
+func TestRowsForNowCountBesideThoseFromAClockThatWasAhead(t *testing.T) {
+	db, ctx, now := newTables(t), t.Context(), time.Now().Truncate(time.Second)
+	require.NoError(t, db.sql.Exec(ctx, "SYSTEM STOP MERGES component_reports"))
+	t.Cleanup(func() { require.NoError(t, db.sql.Exec(context.Background(), "SYSTEM START MERGES component_reports")) })
+	node := &tidemarkv1.NodeResources{CpuMillis: 1000, MemoryBytes: 1 << 30}
+	for _, at := range []time.Time{now.Add(48 * time.Hour), now} {
+		name := fmt.Sprint(at.Unix())
+		require.NoError(t, db.SaveComponent(ctx, &tidemarkv1.Component{Name: "a", Stopped: true, ReportTime: timestamppb.New(at)}))
+		require.NoError(t, db.SaveRuns(ctx, []*tidemarkv1.Run{{Schedule: "a", SlotTime: timestamppb.New(at)}}))
+		require.NoError(t, db.SaveUsage(ctx, map[string][]recommender.Slot{"a/b": {{Start: at.Truncate(recommender.SlotLength).Unix(), CPUReplicas: 1}}}))
+		nodes := []*tidemarkv1.Node{{Name: name, Pool: "a", Capacity: node, Allocatable: node}}
+		require.NoError(t, db.SaveNodes(ctx, &tidemarkv1.WriteNodesRequest{Source: "a", Nodes: nodes}, at))
+		require.NoError(t, db.sql.Exec(ctx, fmt.Sprintf(`INSERT INTO recommendation_signals (service, metric_name, ts, arrived_at)
+			SELECT 'a/b', '%s', toDateTime(%s), toDateTime(%[2]s) SETTINGS insert_allow_materialized_columns = 1`, model.MetricMemoryKill, name)))
+	}
+
+	components, err := db.Components(ctx)
+	require.NoError(t, err)
+	require.Len(t, components, 1)
+	require.Equal(t, now.Unix(), components[0].GetReportTime().GetSeconds())
+	runs, err := db.LatestRuns(ctx, nil, 10)
+	require.NoError(t, err)
+	require.Len(t, runs, 1)
+	require.Equal(t, now.Unix(), runs[0].GetSlotTime().GetSeconds())
+	health, err := db.Health(ctx)
+	require.NoError(t, err)
+	require.Equal(t, now.Truncate(recommender.SlotLength).Unix(), health.UsageTime.Unix())
+	reports, err := db.NodeReports(ctx)
+	require.NoError(t, err)
+	require.Len(t, reports, 1)
+	require.Equal(t, fmt.Sprint(now.Unix()), reports[0].GetNodes()[0].GetName())
+	signals, err := db.Signals(ctx, time.Hour)
+	require.NoError(t, err)
+	require.Equal(t, []model.Arrival{{Service: "a/b", Time: now}}, signals)
 }

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nodepool"
 	"github.com/tidemark-project/tidemark/internal/nodepool/poolapi"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -55,6 +56,15 @@ func (db *DB) SaveNodes(ctx context.Context, report *tidemarkv1.WriteNodesReques
 	cluster, source := report.GetCluster(), report.GetSource()
 	if err := db.SavePoolHours(ctx, cluster, source, MeasurePools(poolapi.DecodeNodes(report), at)); err != nil {
 		return err
+	}
+	// The table keeps the row with the latest time, so this one has to be dated after one from a clock that was ahead.
+	var latest time.Time
+	sql := fmt.Sprintf("SELECT max(reported_at) FROM %s WHERE cluster = %s AND source = %s", db.table("node_reports"), quoteText(cluster), quoteText(source))
+	if err := db.scanOne(ctx, sql, &latest); err != nil && !IsForbidden(err) { // A source's user may only write.
+		return err
+	}
+	if model.IsAhead(latest) {
+		at = latest.Add(time.Second)
 	}
 	return db.insertRows(ctx, "node_reports", "cluster, source, reported_at, report", [][]any{{cluster, source, at, encoded}})
 }

@@ -8,27 +8,30 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 const runStatePrefix = "RUN_STATE_"
 
-// Runs returns up to so many runs of the named schedules, or of all: first those under way, then the newest.
+// Runs returns up to so many runs of the named schedules, or of all: first those under way, then the newest. It leaves out
+// slots in the future, which only a clock that was ahead can have recorded. They would crowd out the present ones.
 func (db *DB) Runs(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error) {
-	return db.readRuns(ctx, ofSchedules(schedules), limit)
+	return db.readRuns(ctx, dueRunsOf(schedules), limit)
 }
 
 // LatestRuns is like Runs, with only the newest run of each schedule.
 func (db *DB) LatestRuns(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error) {
 	return db.readRuns(ctx, fmt.Sprintf("(schedule, slot) IN (SELECT schedule, max(slot) FROM %s WHERE %s GROUP BY schedule)",
-		db.table("service_runs"), ofSchedules(schedules)), limit)
+		db.table("service_runs"), dueRunsOf(schedules)), limit)
 }
 
-func ofSchedules(schedules []string) string {
+func dueRunsOf(schedules []string) string {
+	isDue := "slot <= " + instant(time.Now().Add(model.MaxClockError))
 	if len(schedules) == 0 {
-		return "true"
+		return isDue
 	}
-	return "schedule IN (" + quoteTexts(schedules) + ")"
+	return isDue + " AND schedule IN (" + quoteTexts(schedules) + ")"
 }
 
 const runColumns = "schedule, state, message, timing, source, slot, last_slot, next_slot, started_at, deadline, reported_at, " +

@@ -74,9 +74,10 @@ func (db *DB) Signals(ctx context.Context, lookback time.Duration) ([]model.Arri
 		newest   int64
 		surge    bool
 	)
+	// A signal that arrived while ClickHouse's clock was ahead would hide all later ones of its service.
 	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(arrived_at)), CAST(%s, 'Bool') AS surge FROM %s
-		WHERE arrived_at >= now64(3) - INTERVAL %d MILLISECOND GROUP BY service, surge ORDER BY surge`,
-		isSurge, db.table("recommendation_signals"), lookback.Milliseconds())
+		WHERE arrived_at BETWEEN now64(3) - INTERVAL %d MILLISECOND AND now64(3) + INTERVAL %d MILLISECOND GROUP BY service, surge ORDER BY surge`,
+		isSurge, db.table("recommendation_signals"), lookback.Milliseconds(), model.MaxClockError.Milliseconds())
 	err := db.scan(ctx, sql, func() {
 		if model.ValidName(service) {
 			arrivals = append(arrivals, model.Arrival{Service: service, Time: time.UnixMilli(newest), Surge: surge})
@@ -123,10 +124,19 @@ func (db *DB) Health(ctx context.Context) (health model.Health, err error) {
 	return health, err
 }
 
-// newest returns the highest value of a column of times, or the zero time if there are no rows.
-func (db *DB) newest(ctx context.Context, table, column string) (newest time.Time, err error) {
+// newest returns the highest value of a column of times, or the zero time if there are no rows. It leaves out the times from a clock
+// that was ahead, with which a table would look fresh although nothing arrives. That condition is slow, so it is only used if needed.
+func (db *DB) newest(ctx context.Context, table, column string) (time.Time, error) {
+	newest, err := db.newestWhere(ctx, table, column, "")
+	if err != nil || !model.IsAhead(newest) {
+		return newest, err
+	}
+	return db.newestWhere(ctx, table, column, fmt.Sprintf(" WHERE %s <= toDateTime(%d)", column, time.Now().Add(model.MaxClockError).Unix()))
+}
+
+func (db *DB) newestWhere(ctx context.Context, table, column, where string) (newest time.Time, err error) {
 	var seconds uint32
-	err = db.scan(ctx, fmt.Sprintf("SELECT toUnixTimestamp(max(%s)) FROM %s", column, db.table(table)), func() {
+	err = db.scan(ctx, fmt.Sprintf("SELECT toUnixTimestamp(max(%s)) FROM %s%s", column, db.table(table), where), func() {
 		if at := time.Unix(int64(seconds), 0); seconds > 0 && at.After(newest) {
 			newest = at
 		}

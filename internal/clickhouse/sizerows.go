@@ -237,6 +237,7 @@ const allocationNumbers = "cpu_millis, memory_bytes, replicas, toUnixTimestamp64
 // a second before now.
 func (a *allocation) toService(name string, d details, now time.Time) model.Service {
 	service := model.Service{Name: name, Size: a.size(), Labels: model.UsableLabels(a.labels), Time: time.UnixMilli(min(a.arrived, now.UnixMilli()-1000))}
+	service.DatedAhead = time.UnixMilli(a.arrived).Sub(now) > model.MaxClockError
 	d.addTo(&service)
 	return service
 }

@@ -61,6 +61,7 @@ func filled[T any](t *testing.T) (value T) {
 // A field that a converter leaves out is lost only for the sources that write through the server, so few other tests would notice.
 func TestEveryFieldSurvivesTheAPI(t *testing.T) {
 	slot, sample, service := filled[recommender.Slot](t), filled[model.Sample](t), filled[model.Service](t)
+	service.DatedAhead = false // It describes a stored row, so no source reports it.
 	assert.Equal(t, slot, model.SlotFromAPI(model.SlotToAPI("a/b", slot)))
 	assert.Equal(t, sample, model.SampleFromAPI(model.SampleToAPI(sample), time.Now()))
 	assert.Equal(t, service, model.ServiceFromAPI(model.ServiceToAPI(service)))

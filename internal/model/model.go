@@ -120,7 +120,8 @@ func DescribeWorkload(w *tidemarkv1.Workload) string {
 	return text
 }
 
-// IsAlive reports whether a component has reported recently. One that has stopped counts too, as it may be restarting.
+// IsAlive reports whether a component has reported recently. One that has stopped counts too, as it may be restarting. A report
+// that is dated far in the future is not recent, or a source that has died would keep its services until then.
 func IsAlive(c *tidemarkv1.Component) bool {
-	return time.Since(c.GetReportTime().AsTime()) < MaxSilence
+	return time.Since(c.GetReportTime().AsTime()).Abs() < MaxSilence
 }

@@ -18,6 +18,9 @@ type Service struct {
 	Labels map[string]string
 	// Time is when the service got the size; now, if it is zero. Services sets it to when that became known.
 	Time time.Time
+	// DatedAhead is set by Services and NewestSizes if the size was stored while ClickHouse's clock was ahead. It then looks brand new to
+	// each evaluation, and no cool-down ends, until it is stored again.
+	DatedAhead bool
 
 	Limits   size.Limits
 	Workload *tidemarkv1.Workload // nil if no source has reported it
@@ -44,7 +47,8 @@ func (s *Service) Equal(other Service) bool {
 		return true
 	}
 	return s.Size == other.Size && s.Asleep == other.Asleep && s.Limits == other.Limits && maps.Equal(s.Labels, other.Labels) &&
-		proto.Equal(s.Workload, other.Workload) && s.Source == other.Source && s.Conflict == other.Conflict && s.Reporter() == other.Reporter()
+		proto.Equal(s.Workload, other.Workload) && s.Source == other.Source && s.Conflict == other.Conflict && s.Reporter() == other.Reporter() &&
+		s.DatedAhead == other.DatedAhead
 }
 
 // Precedes reports whether a row is dated before the first of some stored sizes, which are oldest first. It is false without any.

@@ -44,7 +44,7 @@ func (c *Components) update(reports ...*tidemarkv1.Component) {
 		}
 	}
 	maps.DeleteFunc(c.reports, func(_ string, report *tidemarkv1.Component) bool {
-		return time.Since(report.GetReportTime().AsTime()) > forgetAfter
+		return time.Since(report.GetReportTime().AsTime()).Abs() > forgetAfter
 	})
 }
 
@@ -66,9 +66,9 @@ func (c *Components) wasStored(name string) bool {
 // replaces reports whether a report counts in place of another, which may be nil. One from a clock that was ahead does not hide
 // those that are made for now.
 func replaces(report, other *tidemarkv1.Component) bool {
-	at, otherAt, soon := report.GetReportTime().AsTime(), other.GetReportTime().AsTime(), time.Now().Add(time.Minute)
-	if at.After(soon) != otherAt.After(soon) {
-		return otherAt.After(soon) || !model.IsAlive(other)
+	at, otherAt := report.GetReportTime().AsTime(), other.GetReportTime().AsTime()
+	if model.IsAhead(at) != model.IsAhead(otherAt) {
+		return model.IsAhead(otherAt) || !model.IsAlive(other)
 	}
 	return !at.Before(otherAt)
 }

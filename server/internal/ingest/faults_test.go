@@ -241,3 +241,24 @@ func TestEvaluationReadsOnlyTheSizesOfTheLast90Days(t *testing.T) {
 		require.EqualValues(t, 2048*mib, histories["prod/old"].Limits.MemoryBytes, age)
 	}
 }
+
+// Until it is stored again, such a size looks brand new to each evaluation, so its cool-down never ends.
+func TestSizeFromAClockThatWasAheadIsDatedByItsNextRepeat(t *testing.T) {
+	testenv.Slow(t)
+	s := start(t)
+	s.write(database("eu", 1024, 1024))
+	const later = "REPLACE (updated_at + INTERVAL 2 DAY AS updated_at)"
+	for _, sql := range []string{
+		"INSERT INTO service_allocation_details (* EXCEPT arrived_at, arrived_at) SELECT * EXCEPT arrived_at " + later +
+			", updated_at FROM service_allocation_details",
+		"INSERT INTO service_allocations (*, since, arrived_at) SELECT * " + later + ", updated_at, updated_at FROM service_allocations",
+	} {
+		require.NoError(t, s.ClickHouse.Open(t).Exec(t.Context(), sql+" SETTINGS insert_allow_materialized_columns = 1"))
+	}
+	for deadline := time.Now().Add(2 * time.Minute); s.count("service_allocations") == 2; time.Sleep(100 * time.Millisecond) {
+		require.True(t, time.Now().Before(deadline), "the server notices the row, and then stores a repeat")
+		s.write(database("eu", 1024, 1024))
+	}
+	s.write(database("eu", 1024, 1024))
+	require.EqualValues(t, 4, s.count("service_allocations"), "one repeat, and its copy behind the wrong row")
+}

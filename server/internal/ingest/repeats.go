@@ -88,7 +88,7 @@ func (r *repeats) source(service string) string {
 
 // remember notes the newest row of a service. Nobody else in this server may be writing one.
 func (r *repeats) remember(row model.Service) {
-	if row.Source == "" || row.Conflict != "" || !row.Exists() {
+	if row.Source == "" || row.Conflict != "" || !row.Exists() || row.DatedAhead {
 		return
 	}
 	arrived := cmp.Or(row.Time, time.Now())
@@ -121,7 +121,7 @@ func (s *Service) ForgetSizes() {
 // NoticeSizes takes rows that anybody has written, so that the next report of a source corrects them. A new one confirms its size.
 func (s *Service) NoticeSizes(rows []model.Service) {
 	for _, row := range rows {
-		if !s.repeats.has(row) {
+		if !s.repeats.has(row) || row.DatedAhead {
 			s.repeats.forget(row.Name)
 		}
 		s.confirm(row.Name, row.Time)

@@ -66,3 +66,17 @@ func TestKindDecidesWhetherSilenceIsAProblem(t *testing.T) {
 	require.Regexp(t, `^\[billing feed has not reported[^]]*]$`, fmt.Sprint(problems))
 	require.Regexp(t, `^\[source control bot has not reported[^]]*]$`, fmt.Sprint(warnings))
 }
+
+func TestReportFromAClockThatWasAheadIsNoSignOfLife(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		components := &Components{}
+		components.update(
+			&tidemarkv1.Component{Name: "source eu", ReportTime: timestamppb.New(time.Now().Add(30 * time.Minute))},
+			&tidemarkv1.Component{Name: "source us", ReportTime: timestamppb.New(time.Now().Add(48 * time.Hour))},
+		)
+		require.False(t, components.mayBeAlive("source eu"))
+		require.Len(t, components.List(), 1)
+		components.update(&tidemarkv1.Component{Name: "source eu", ReportTime: timestamppb.Now()})
+		require.True(t, components.mayBeAlive("source eu"))
+	})
+}

@@ -68,7 +68,9 @@ func newEffect(r *tidemarkv1.Recommendation) *tidemarkv1.OverrideEffect {
 func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.OverrideEffect, error) {
 	main, _ := model.MainService(pin.Service, h.Workload)
 	pin.Start, pin.Created.Time = h.Now, h.Now
-	r, err := s.worker.PreviewWith(pin.Service, h, override.NewSet(append(s.store.Set().Of(pin.Service, main), &pin)))
+	set := s.store.Set()
+	overrides := slices.Concat(set.Of(pin.Service, main), redatePinsFromAhead(set, &pin), []*model.Override{&pin})
+	r, err := s.worker.PreviewWith(pin.Service, h, override.NewSet(overrides))
 	if err != nil {
 		return nil, err
 	}

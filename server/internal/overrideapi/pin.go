@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 
@@ -159,7 +160,7 @@ func (s *Service) pinEach(
 		if chosen.remark != "" {
 			effect.Summary += "; " + chosen.remark
 		}
-		effect.Obstacles = slices.Concat(s.pinsFromAhead(&o), effect.GetObstacles(), needs, doubts)
+		effect.Obstacles = slices.Concat(effect.GetObstacles(), needs, doubts)
 		isBounded = isBounded || isCutByBounds(cmp.Or(p.Central, p), pin, model.SizeFromAPI(effect.GetTarget()))
 		overruled[service] = !beginsLater && s.movesTarget(&o, effect)
 		addEffect(result, effect)
@@ -186,6 +187,10 @@ func (s *Service) pinEach(
 	result.TotalServices = int32(len(pins))
 	return result, s.commit(ctx, options.isDryRun, result, func(set *override.Set, planned *plan) error {
 		for _, pin := range pins {
+			redated := redatePinsFromAhead(set, pin)
+			if len(redated) > 0 {
+				set, planned.stored = set.With(redated), append(planned.stored, redated...)
+			}
 			if err := planned.add(set, pin, overruled); err != nil {
 				return err
 			}
@@ -215,16 +220,19 @@ func isCutByBounds(p *recommender.Policy, pin recommender.Pin, target size.Size)
 	})
 }
 
-// pinsFromAhead names the pins that would decide in place of a new one. A server whose clock was ahead has dated them in the future.
-// They are in force already, and still count as the last to begin.
-func (s *Service) pinsFromAhead(pin *model.Override) (obstacles []string) {
-	for _, other := range s.store.Set().Of(pin.Service, pin.Service) {
-		if competes(pin, other) && other.IsInForce(pin.Created.Time) && other.Start.After(pin.Start) {
-			obstacles = append(obstacles, fmt.Sprintf("the pin to %s decides instead, because a clock that was ahead has dated it %s: release it with --id %s",
-				model.DescribeAmounts(other.Size), recommender.Date(other.Start), other.ID))
+// redatePinsFromAhead returns the pins that would decide in place of a new one, dated just before it and in their order. A server whose
+// clock was ahead has dated them in the future. They are in force already, and would still count as the last to begin.
+func redatePinsFromAhead(set *override.Set, pin *model.Override) (redated []*model.Override) {
+	now := pin.Created.Time
+	for _, other := range slices.Backward(set.Of(pin.Service, pin.Service)) {
+		if competes(pin, other) && other.IsInForce(now) && other.Start.After(now) {
+			earlier := *other
+			earlier.Start = now.Add(-time.Duration(len(redated)+1) * time.Millisecond)
+			earlier.Created.Time = earlier.Start
+			redated = append(redated, &earlier)
 		}
 	}
-	return obstacles
+	return redated
 }
 
 // competes reports whether two overrides pin a common resource.

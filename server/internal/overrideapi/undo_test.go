@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
@@ -214,7 +215,7 @@ func TestUndoOfAWrongBoundAsksToCorrectThePolicy(t *testing.T) {
 	}
 }
 
-func TestPinNamesOneFromAClockThatWasAhead(t *testing.T) {
+func TestPinDecidesInPlaceOfOneFromAClockThatWasAhead(t *testing.T) {
 	s := overruled{stacktest.Start(t, server.Config{}), t}
 	s.add("shop/db")
 	ahead := time.Now().Add(time.Hour)
@@ -222,11 +223,21 @@ func TestPinNamesOneFromAClockThatWasAhead(t *testing.T) {
 		ID: "early", Kind: model.KindPin, Service: "shop/db", Size: size.Size{MemoryBytes: 16 << 30}, Start: ahead, Created: model.Signature{Time: ahead},
 	}}))
 	s.await("shop/db", reason.Pinned, true)
-	for asked, isOverruled := range map[*tidemarkv1.Size]bool{{MemoryBytes: 12 << 30}: true, {CpuMillis: 3000}: false} {
-		pinned, err := s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{Terms: &tidemarkv1.OverrideTerms{Services: "shop/db"}, Size: asked})
-		require.NoError(t, err)
-		require.Equal(t, isOverruled, strings.Contains(pinned.String(), "release it with --id early"), "%v", pinned)
-	}
+	pinned, err := s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{
+		Terms: &tidemarkv1.OverrideTerms{Services: "shop/db"}, Size: &tidemarkv1.Size{MemoryBytes: 12 << 30},
+	})
+	require.NoError(t, err)
+	require.EqualValues(t, 12<<30, pinned.GetResult().GetEffects()[0].GetTarget().GetMemoryBytes())
+	evaluated, err := s.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: "shop/db"})
+	require.NoError(t, err)
+	require.EqualValues(t, 12<<30, evaluated.GetRecommendation().GetTarget().GetMemoryBytes())
+
+	var stored []*model.Override
+	filter := clickhouse.OverrideFilter{NotEndedAt: time.Now(), ID: "early"}
+	require.NoError(t, s.DB.Overrides(t.Context(), filter, func(o *model.Override) { stored = append(stored, o) }))
+	require.Len(t, stored, 1)
+	require.True(t, stored[0].IsInForce(time.Now()))
+	require.True(t, stored[0].Start.Before(time.Now()), "it does not decide again after a restart, or when its wrong time has come")
 }
 
 func TestUndoThatBeginsLaterKeepsARaiseByHand(t *testing.T) {

@@ -32,6 +32,8 @@ type ScaleDown struct {
 }
 
 // ScaleDowns returns the scale-downs that are open, or end after the given time. Deleted services are included.
+//
+// It corrects the times that a clock that was ahead has set. Such a scale-down counts as if it had just been made.
 func (s *State) ScaleDowns(after time.Time) map[string]ScaleDown {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -40,6 +42,7 @@ func (s *State) ScaleDowns(after time.Time) map[string]ScaleDown {
 		if r.scaleDown == nil {
 			continue
 		}
+		r.scaleDown = r.scaleDown.notAhead()
 		d := *r.scaleDown
 		d.Open = d.Open && !d.awaitsRelease
 		if d.Open || d.End.After(after) {
@@ -47,6 +50,22 @@ func (s *State) ScaleDowns(after time.Time) map[string]ScaleDown {
 		}
 	}
 	return found
+}
+
+// notAhead returns d, or a copy whose times are no later than they can be. Others may be reading d.
+func (d *ScaleDown) notAhead() *ScaleDown {
+	beginsAhead, endsAhead := model.IsAhead(d.Since), model.IsAhead(d.End.Add(-afterLoss))
+	if !beginsAhead && !endsAhead {
+		return d
+	}
+	corrected := *d
+	if beginsAhead {
+		corrected.Since = time.Now()
+	}
+	if endsAhead {
+		corrected.End = time.Now().Add(afterLoss)
+	}
+	return &corrected
 }
 
 // IsScalingDown reports whether a service has an open scale-down that is not left to its next release.

@@ -570,11 +570,21 @@ func (s *State) IsOutgrownBy(service string, memoryBytes int64) bool {
 func (r *record) exists() bool { return r != nil && !r.deleted }
 
 // HasSeen reports whether the latest evaluation of a service took into account what had arrived by then.
+//
+// The newest signal that it has seen usually tells that. If a clock that was ahead has dated that signal, the time of the evaluation has to.
 func (s *State) HasSeen(service string, arrival time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.records[service]
-	return r != nil && !r.signal.Before(arrival)
+	if r == nil || r.signal.Before(arrival) {
+		return false
+	}
+	if !model.IsAhead(r.signal) || model.IsAhead(arrival) {
+		return true
+	}
+	const insertTime = 5 * time.Second // A row is seen a little later than it says that it arrived.
+	evaluated := r.summary.EvaluateTime()
+	return !model.IsAhead(evaluated) && evaluated.Sub(arrival) > insertTime
 }
 
 func decode(encoded []byte) (*tidemarkv1.Recommendation, error) {

@@ -57,6 +57,9 @@ func (s *Summary) IsOutgrownBy(memoryBytes int64) bool {
 	return s.followedMemory > 0 && memoryBytes > max(s.Current.MemoryBytes, s.followedMemory)
 }
 
+// EvaluateTime returns when this server last evaluated the service, or 1970.
+func (e *Evaluation) EvaluateTime() time.Time { return time.Unix(0, e.evaluateTime) }
+
 // IsEvaluated reports whether this server has evaluated the service.
 func (e *Evaluation) IsEvaluated() bool { return e.evaluateTime != 0 }
 

@@ -237,6 +237,11 @@ func (b *Brake) count(scaleDowns map[string]state.ScaleDown, budgets budgets) {
 	defer b.mu.Unlock()
 	now := time.Now()
 	maps.DeleteFunc(b.places, func(_ string, until time.Time) bool { return !until.After(now) })
+	for service, until := range b.places {
+		if until.Sub(now) > time.Hour { // No place is kept for longer, unless a clock that was ahead has dated its scale-down.
+			b.places[service] = now.Add(time.Hour)
+		}
+	}
 	for service, d := range scaleDowns {
 		b.keep(service, d.End)
 	}

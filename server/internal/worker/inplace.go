@@ -29,6 +29,7 @@ func (w *Worker) AddAgentFacts(service string, h *model.History) {
 }
 
 // inPlaceRefusal returns when an agent has found that it cannot change the service's memory in place, or zero if that is too long ago.
+// A refusal that is dated in the future does not count either. The agent repeats it if it still holds.
 func (w *Worker) inPlaceRefusal(service string, now time.Time) time.Time {
 	if !w.State.HasReason(service, reason.Constrained) && !w.State.HasReason(service, reason.NotInPlace) {
 		return time.Time{} // This spares a sweep from decoding each recommendation.
@@ -38,7 +39,7 @@ func (w *Worker) inPlaceRefusal(service string, now time.Time) time.Time {
 	if model.Constraint(latest) == model.NotInPlace {
 		refused = latest.GetScalingReport().GetReportTime()
 	}
-	if now.Sub(refused.AsTime()) > inPlaceRetry {
+	if now.Sub(refused.AsTime()) > inPlaceRetry || model.IsAhead(refused.AsTime()) {
 		return time.Time{}
 	}
 	return refused.AsTime()

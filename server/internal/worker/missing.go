@@ -80,7 +80,7 @@ func hasVanished(latest *tidemarkv1.Recommendation, h *storage.History) bool {
 // isFleetLost reports whether more than half of an even sample of the fleet has vanished, now or within the lossTime. When it
 // finds that, it has all services evaluated.
 func (w *Worker) isFleetLost(ctx context.Context) (bool, error) {
-	if time.Since(time.Unix(w.lost.Load(), 0)) < lossTime {
+	if lost := w.lost.Load(); lost != nil && time.Since(*lost) < lossTime {
 		return true, nil
 	}
 	sample, names := map[string]*tidemarkv1.Recommendation{}, w.State.Names()
@@ -100,7 +100,7 @@ func (w *Worker) isFleetLost(ctx context.Context) (bool, error) {
 	if err != nil || 2*vanished <= len(sample)-len(failures) {
 		return false, err
 	}
-	w.lost.Store(time.Now().Unix())
+	w.lost.Store(new(time.Now()))
 	w.Enqueue(queue.Periodic, names...)
 	return true, nil
 }

@@ -76,7 +76,7 @@ type Worker struct {
 	pacer   pacer
 	limit   batchLimit
 	blocked atomic.Pointer[recommender.Reason] // see BlockScaleDowns
-	lost    atomic.Int64                       // Unix time at which most of the fleet was found missing
+	lost    atomic.Pointer[time.Time]          // when most of the fleet was found missing
 	waiting atomic.Int32                       // calls that wait for ClickHouse
 	outage  atomic.Pointer[error]              // why the latest of them failed
 }

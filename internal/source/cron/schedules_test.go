@@ -147,7 +147,7 @@ func (p *process) Invoke(ctx context.Context, method string, request, response a
 	if isEvaluation {
 		p.evaluated[evaluation.GetService()]++
 	}
-	if report, ok := request.(*tidemarkv1.ReportRunRequest); ok {
+	if report, ok := request.(*tidemarkv1.ReportRunRequest); ok && !report.GetNextSlotOnly() { // That call is no report of the run.
 		p.noteOwnerLocked(report.GetRun(), response.(*tidemarkv1.ReportRunResponse).GetRun())
 	}
 	return nil

@@ -29,7 +29,8 @@ type crowd struct {
 	client   *tidemark.Client
 	fleet    *fleet.Fleet
 	watchers []*watcher
-	failures atomic.Int64 // of calls
+	failures atomic.Int64          // of calls
+	failure  atomic.Pointer[error] // the latest
 	ledger   ledger
 
 	// The numbers of the next calls. They go on from one fault to the next.

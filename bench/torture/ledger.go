@@ -69,6 +69,7 @@ func (c *crowd) ask(ctx context.Context, client *tidemark.Client) {
 // failed counts a call that has failed, unless its caller is being stopped.
 func (c *crowd) failed(ctx context.Context, err error) bool {
 	if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
+		c.failure.Store(&err)
 		c.failures.Add(1)
 	}
 	return err != nil

@@ -139,7 +139,7 @@ func freezeKubernetes(_ context.Context, c *crowd) error {
 	failed := c.failures.Load() - before
 	c.site.signalKubernetes(syscall.SIGCONT)
 	if failed > 0 {
-		return fmt.Errorf("%d calls failed while the Kubernetes API was frozen", failed)
+		return fmt.Errorf("%d calls failed while the Kubernetes API was frozen, the last with: %w", failed, *c.failure.Load())
 	}
 	return nil
 }

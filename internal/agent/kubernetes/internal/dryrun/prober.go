@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -55,7 +56,8 @@ type Answer struct {
 	// IsUnknown says that the present size is refused as well, or with IsLate that the API server has not answered in time.
 	IsUnknown, IsLate bool
 
-	isByWebhook bool // a mutating webhook has cut the change
+	isByWebhook bool   // a mutating webhook has cut the change
+	presentCut  string // see search
 }
 
 // Cluster is what a Prober needs of the API server.
@@ -94,7 +96,13 @@ func NewProber(cluster Cluster, clock clock.Clock) *Prober {
 // Ask answers a question about the pods of a set, whose workload must be whole. The init containers of new pods follow the main container.
 func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question) Answer {
 	if q.Pod != nil {
-		return p.askAboutRunningPod(ctx, set, q)
+		answer := p.askAboutRunningPod(ctx, set, q)
+		// A running pod keeps what a webhook would take from a new one. With a raise on top, it would have a size that no pod was admitted with.
+		isRaised := func(r pods.Resource) bool { return answer.Size[r].Exceeds(q.From[r]) }
+		if answer.presentCut != "" && slices.ContainsFunc(pods.Resources[:], isRaised) {
+			return Answer{Size: q.From, Refusal: answer.presentCut, IsUnknown: true}
+		}
+		return answer
 	}
 	w, like := set.Workload, standIn(set)
 	switch {
@@ -203,6 +211,7 @@ func (p *Prober) ask(ctx context.Context, pr *probe, q Question) (answer Answer)
 	} else {
 		answer = s.answer(q.To)
 	}
+	answer.presentCut = s.presentCut
 	if answer.Size != q.To && !answer.IsUnknown {
 		p.results.Set(key, known, boundLifetime-p.clock.Since(known.began))
 	}

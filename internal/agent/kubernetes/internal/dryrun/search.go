@@ -38,6 +38,7 @@ type results struct {
 	mu          sync.Mutex
 	all         []result
 	searched    []pods.Size
+	bounds      []pods.Size // where searches have ended
 	late        result
 	createdSpec fingerprint // of a pod that would be created; zero if none is known
 }
@@ -81,6 +82,17 @@ func (rs *results) maySearch(size pods.Size) bool {
 	return slices.Contains(rs.searched, size)
 }
 
+// addBound keeps where a search has ended, and returns where the earlier ones have.
+func (rs *results) addBound(size pods.Size) (earlier []pods.Size) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	earlier = rs.bounds
+	if slices.Contains(rs.searched, size) && !slices.Contains(earlier, size) {
+		rs.bounds = append(rs.bounds, size)
+	}
+	return earlier
+}
+
 func (rs *results) wouldCreate(spec fingerprint) bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -105,13 +117,23 @@ type search struct {
 	now     time.Time
 	dryRun  func(pods.Size) result // It adds to the results.
 	from    pods.Size
+	// presentCut is the change that a webhook makes to an amount of the present size. It is "" if no result has shown one.
+	presentCut string
 }
 
 func (s *search) ask(size pods.Size) result {
-	if earlier, ok := s.results.find(size, s.now); ok {
-		return earlier
+	r, ok := s.results.find(size, s.now)
+	if !ok {
+		r = s.dryRun(size)
 	}
-	return s.dryRun(size)
+	for _, resource := range pods.Resources {
+		kept, gets := s.from[resource].AtMost(size[resource]), r.gets[resource]
+		gets.Limit = cmp.Or(gets.Limit, kept.Limit) // A pod without a limit may use any amount.
+		if r.isAdmitted && kept.Exceeds(gets) {
+			s.presentCut = describeChange(r)
+		}
+	}
+	return r
 }
 
 // admits is ask for a size that is only tried to find a bound. It returns false if no such dry run is left.
@@ -119,6 +141,10 @@ func (s *search) admits(size pods.Size) bool {
 	if _, ok := s.results.find(size, s.now); !ok && !s.results.maySearch(size) {
 		return false
 	}
+	return s.isAdmitted(size)
+}
+
+func (s *search) isAdmitted(size pods.Size) bool {
 	r := s.ask(size)
 	return r.isAdmitted && within(s.from, size, r.gets) == size
 }
@@ -177,6 +203,14 @@ func (s *search) findPart(to pods.Size) pods.Size {
 	}
 	for _, r := range []pods.Resource{pods.Memory, pods.CPU} {
 		gets[r] = s.bisect(gets, r, to[r])
+	}
+	// The replicas of a revision may want different sizes, and the first of them has used up the dry runs of the search.
+	for _, bound := range s.results.addBound(gets) {
+		part := within(s.from, to, bound)
+		isFurther := part != s.from && (gets == s.from || part[pods.Memory].Limit > gets[pods.Memory].Limit)
+		if isFurther && s.isAdmitted(part) {
+			gets = part
+		}
 	}
 	return gets
 }

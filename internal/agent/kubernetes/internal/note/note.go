@@ -185,13 +185,23 @@ func (n Note) HasGiven(r pods.Resource, amount pods.Amount) bool {
 	if amount.Request == n.Template()[r].Request && !n.IsRollingOut() {
 		return false
 	}
+	return amount.Request > 0 && slices.Contains(n.givenRequests(r), amount.Request)
+}
+
+// HasGivenMoreThan reports whether a request lies between that of the template and a higher one from the note, now or earlier.
+func (n Note) HasGivenMoreThan(r pods.Resource, amount pods.Amount) bool {
+	return n.Template()[r].Request < amount.Request && amount.Request < slices.Max(n.givenRequests(r))
+}
+
+func (n Note) givenRequests(r pods.Resource) (requests []int64) {
 	given := append([]corev1.ResourceRequirements{n.data.Size}, n.data.Earlier...)
 	if n.data.Failure != nil { // Some stored notes have a failure, but no earlier sizes.
 		given = append(given, n.data.Failure.Size)
 	}
-	return slices.ContainsFunc(given, func(size corev1.ResourceRequirements) bool {
-		return amount.Request > 0 && pods.SizeOf(size)[r].Request == amount.Request
-	})
+	for _, size := range given {
+		requests = append(requests, pods.SizeOf(size)[r].Request)
+	}
+	return requests
 }
 
 // replaceSize sets the size, and remembers what new pods have got from the one before.

@@ -274,13 +274,15 @@ func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
 		waiting, chosen[leaving.From] = waiting[1:], true
 	}
 	for _, pod := range waiting[:min(len(waiting), maxKeptFallbacks)] {
-		for _, size := range append([]pods.Size{pod.Size}, s.note.Fallbacks()...) {
-			size = pod.Size.AtMost(size)
+		place, size := room.AnyNode, pod.Size
+		for _, fallback := range append([]pods.Size{pod.Size}, s.note.Fallbacks()...) {
+			size = pod.Size.AtMost(fallback)
 			if node := s.placement.findNodeWithRoom(pod, size, func(node *corev1.Node) bool { return !chosen[node.Name] }); node != nil {
-				kept, chosen[node.Name] = append(kept, room.KeepRoom(s.Workload, pod.UID, node.Name, s.successor(pod).TotalSize(size))), true
+				place, chosen[node.Name] = node.Name, true
 				break
 			}
 		}
+		kept = append(kept, room.KeepRoom(s.Workload, pod.UID, place, s.successor(pod).TotalSize(size)))
 	}
 	return kept
 }

@@ -42,6 +42,8 @@ type eviction struct {
 	isHealthy bool
 	// takesLentCPU says that the successor also starts with the service's temporary CPU.
 	takesLentCPU bool
+	// givesWayTo is a pod of the agent's own rollout that waits for the pod's room, and so is its successor. It may be nil.
+	givesWayTo *replica
 }
 
 // evict returns the writes of an eviction, or says why the pod stays.
@@ -73,6 +75,9 @@ func (g *gate) whyStays(e eviction) string {
 	if why := g.whyDataAreLost(e); why != "" {
 		return why
 	}
+	if e.givesWayTo != nil {
+		return cmp.Or(g.whyNotGivingWay(e), g.whyRefused(e.pod))
+	}
 	if why := g.whyNoSuccessor(e); why != "" {
 		return why
 	}
@@ -88,6 +93,22 @@ func (g *gate) whyStays(e eviction) string {
 		}
 	}
 	return g.whyRefused(e.pod)
+}
+
+// whyNotGivingWay is about a pod whose successor exists already, and has been admitted.
+func (g *gate) whyNotGivingWay(e eviction) string {
+	switch {
+	case g.serves(e):
+		return "it still serves, and its rollout replaces it once a node has room"
+	case g.set.Others > 0:
+		return "another pod is being replaced"
+	case !g.note.IsLeaving(e.pod.Replica) && g.note.Moves().AreUsedUp(g.Workload.Replicas):
+		return "its earlier moves have not helped"
+	case g.placement.whyUncertain(e.pod) != "", !g.placement.requirePlacer(e.pod).MakesRoomFor(e.givesWayTo.UID):
+		return "the new pod " + e.givesWayTo.Name + " might not get its room"
+	default:
+		return ""
+	}
 }
 
 // whyCannotMove says what would keep a healthy pod on its node once that is full, whatever room the others have.

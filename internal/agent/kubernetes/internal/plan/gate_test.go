@@ -620,3 +620,26 @@ func TestOnlyAReplicaThatIsDownFollowsItsSpreadWithoutAWayBack(t *testing.T) {
 		require.Equal(t, evictions, db.evictions(), db.last.Reason)
 	}
 }
+
+func TestRaiseThatMayPreemptTakesOnlyRoomThatIsCertain(t *testing.T) {
+	for name, test := range map[string]struct {
+		priority                    int32
+		resizesPreempt, seesAllPods bool
+		gets                        int64
+	}{
+		"with unknown neighbours":       {1000, true, false, 1024},
+		"with known neighbours":         {1000, true, true, 1280},
+		"before resizes preempt":        {1000, false, false, 1280},
+		"without a priority to preempt": {0, true, false, 1280},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := onFullNode(t, onNodes(8192), withPod(func(pod *corev1.Pod) { pod.Spec.Priority = &test.priority }), func(c *setup) {
+				c.seesAllPods = test.seesAllPods
+			})
+			db.changeConstraints = func(known *plan.Constraints) { known.ResizesPreempt = test.resizesPreempt }
+			db.rescue(0, 1100, 1280, none)
+			db.run(time.Minute)
+			require.Equal(t, test.gets*mi, pods.SizeOf(db.pod(0).Spec.Containers[0].Resources)[pods.Memory].Request/mi*mi)
+		})
+	}
+}

@@ -48,6 +48,33 @@ func (m *mover) moveKilledPod() *Action {
 	})
 }
 
+// makeRoomForRollout evicts a pod that is down for lack of memory, if a pod of the agent's own rollout waits for its room. A Deployment
+// removes no old pod before a new one is ready.
+func (m *mover) makeRoomForRollout() *Action {
+	if !m.note.IsRollingOut() || m.Workload.Kind != pods.Deployment {
+		return nil
+	}
+	return m.firstAction(func(pod *replica) *Action {
+		waiting := m.findPod(func(other *replica) bool {
+			return other.FindsNoRoom() && other.Size[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()
+		})
+		if waiting == nil || !m.isKilledAgain(pod) {
+			return nil
+		}
+		m.revisitAfter(DownInterval)
+		if m.mayGrowInPlace(pod) {
+			return nil
+		}
+		writes, whyNot := m.gate.evict(eviction{pod: pod, givesWayTo: waiting})
+		if whyNot != "" {
+			m.found.addObstacle("it is not moved: " + whyNot)
+			return nil
+		}
+		why := fmt.Sprintf("evicted the pod %s, as it was OOM-killed again, and the new pod %s waits for its room", pod.Name, waiting.Name)
+		return write(Replaced, PollInterval, why, writes...)
+	})
+}
+
 // lacksNotedMemory reports whether a successor of a pod would have more memory.
 func (m *mover) lacksNotedMemory(pod *replica) bool {
 	isTemplates := !m.note.IsStored() || m.note.IsEdited(pods.Memory)

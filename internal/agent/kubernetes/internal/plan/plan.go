@@ -61,7 +61,7 @@ func (p *planner) revive() *Action {
 	if !p.looksAfterPods() {
 		return nil
 	}
-	return first(p.mover.moveKilledPod, p.repairer.replaceKilledInit, p.repairer.repairCgroup)
+	return first(p.mover.moveKilledPod, p.mover.makeRoomForRollout, p.repairer.replaceKilledInit, p.repairer.repairCgroup)
 }
 
 // finish takes something away or restarts pods, so it waits until nothing else happens to the workload.

@@ -57,7 +57,9 @@ func (s *podSizer) owedMemory(pod *replica) pods.Amount {
 }
 
 func (fs *facts) hasOurAmount(pod *replica, r pods.Resource) bool {
-	return pod.HasOwnAmount(r) || fs.note.HasGiven(r, pod.Size[r])
+	// The webhook may give a new pod only a part of the noted raise (WithinRelease, or a policy's bound).
+	hasPartOfRaise := pod.Spec.NodeName == "" && !fs.note.IsEdited(r) && fs.note.HasGivenMoreThan(r, pod.Size[r])
+	return pod.HasOwnAmount(r) || fs.note.HasGiven(r, pod.Size[r]) || hasPartOfRaise
 }
 
 // goalOf returns the size of a pod once it has reached the goal. Only a scale-down takes anything away.

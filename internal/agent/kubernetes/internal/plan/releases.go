@@ -95,6 +95,12 @@ func (s *starter) unblockEarlierTemplate() *Action {
 	return s.unlessRejected(write(Restored, PollInterval, why, writes...))
 }
 
+// hasGivenRaiseBack reports whether unblockRollout may just have freed a pod's room. The controller needs some time to try again.
+func (fs *facts) hasGivenRaiseBack(pod *replica) bool {
+	isAtTemplate := pod.Size[pods.Memory] == fs.note.Template()[pods.Memory]
+	return isAtTemplate && pod.HasOwnAmount(pods.Memory) && fs.since(pod.OwnResize) < maxFallbacks
+}
+
 // unblockRollout takes the raise back from a pod that is down in spite of it, if the raises have filled a quota so that a rollback or a
 // fix cannot start a pod. A Deployment removes no broken pod before that.
 func (s *starter) unblockRollout() *Action {

@@ -36,6 +36,9 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 	}
 	if b.Workload.RollingOut && b.set.LacksPod() { // It may be one more than the replicas.
 		resize.Missing.Count = max(1, resize.Missing.Count)
+		if raise.Resource == pods.Memory && raise.To.Request > raise.From.Request && b.hasGivenRaiseBack(pod) {
+			return wait(PollInterval, "the pod %s has given its raise back, so that its rollout can start a pod", pod.Name)
+		}
 	}
 	hasRecovered := pod.IsReady() && !pod.WasKilledSinceResize() && !pod.IsResizing()
 	if raise.Resource == pods.Memory && b.isShort(pod) && !hasRecovered {

@@ -173,6 +173,16 @@ func (l *Ledger) keptOn(node string, r pods.Resource, exceptOwner string) (amoun
 	return amount
 }
 
+// leastSizeOf returns the size to which a waiting pod of another workload falls back if no node comes. For most pods, that is their own.
+func (l *Ledger) leastSizeOf(pod *Neighbour) pods.Size {
+	for _, kept := range l.inventory.Kept {
+		if kept.node == AnyNode && kept.pod == pod.UID && kept.owner != workloadOwner(l.own.Workload) {
+			return kept.size
+		}
+	}
+	return pod.size
+}
+
 // lacksMemory reports whether a node is known to have less memory free than an amount, even when its terminating pods are gone.
 func (l *Ledger) lacksMemory(node string, amount int64) bool {
 	b := budgetOfNode(l.nodeNamed(node), pods.Memory)

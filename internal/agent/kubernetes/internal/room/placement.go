@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/component-helpers/nodedeclaredfeatures"
 	scheduling "k8s.io/component-helpers/scheduling/corev1"
@@ -48,6 +49,7 @@ type rival struct {
 	*Neighbour
 
 	mayRunOn func(*corev1.Node) bool
+	least    pods.Size // what the agent may give it in place of its size
 }
 
 // Placer returns the Placer for a pod without a node, or for the successor of one that has left its node by then.
@@ -60,7 +62,7 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 	}
 	for _, other := range p.podsOn("") {
 		if other.waiting != nil {
-			p.rivals = append(p.rivals, rival{other, schedulingFilter(other.waiting.placement)})
+			p.rivals = append(p.rivals, rival{other, schedulingFilter(other.waiting.placement), l.leastSizeOf(other)})
 		}
 	}
 	relabelled := *p.self // An operator may have changed a label of the pod, such as its role, and the successor starts with the template's.
@@ -138,11 +140,15 @@ func (p *Placer) withoutClaims(node *corev1.Node, beside []*Neighbour, free pods
 		left[r].Request -= p.ledger.keptOn(node.Name, r, workloadOwner(p.ledger.own.Workload))
 	}
 	for _, other := range p.rivals {
-		if free.IsBelow(other.size) || !other.mayRunOn(node) || other.countCopiesOn(node, beside) == 0 {
+		size := other.size
+		if free.IsBelow(size) {
+			size = other.least
+		}
+		if free.IsBelow(size) || !other.mayRunOn(node) || other.countCopiesOn(node, beside) == 0 {
 			continue
 		}
 		for _, r := range pods.Resources {
-			left[r].Request -= other.size[r].Request
+			left[r].Request -= size[r].Request
 		}
 	}
 	return left
@@ -334,6 +340,18 @@ func (p *Placer) WhyNoReturn(size pods.Size) string {
 	default:
 		return ""
 	}
+}
+
+// MakesRoomFor reports whether a waiting pod would fit on the pod's node once that has left, even if all other waiting pods came first.
+func (p *Placer) MakesRoomFor(waiting types.UID) bool {
+	node, i := p.ownNode(), slices.IndexFunc(p.rivals, func(other rival) bool { return other.UID == waiting })
+	if i < 0 || !slices.Contains(p.nodes, node) || p.countOn(node, pods.Size{}) == 0 || !p.keepsSpreadOn(node) {
+		return false
+	}
+	others := p.podsOn(node.Name)
+	free := freeBeside(node, others)
+	left := p.withoutClaims(node, others, free)
+	return p.rivals[i].mayRunOn(node) && !free.IsBelow(p.rivals[i].size) && min(left[pods.CPU].Request, left[pods.Memory].Request) >= 0
 }
 
 // keepsAffinityOn reports whether the pods that a pod has to run beside are still there. The scheduler checks that only for a new pod.

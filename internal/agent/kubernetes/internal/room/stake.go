@@ -29,6 +29,9 @@ type KeptRoom struct {
 	leastMemory int64                   // 0 while there is no successor
 }
 
+// AnyNode stands for the node of a waiting pod that fits nowhere yet. It will take the first room of that size that becomes free.
+const AnyNode = "*"
+
 // KeepRoom returns such room for a pod of a workload. The size is that of a whole pod.
 func KeepRoom(w *pods.Workload, pod types.UID, node string, size pods.Size) KeptRoom {
 	return KeptRoom{owner: workloadOwner(w), node: node, pod: pod, size: size}

@@ -73,6 +73,28 @@ var badReleaseScenarios = map[string]scenario{
 	"leak-in-all-replicas-that-fills-a-quota-and-is-fixed": {defaultPolicy, func(w *world) error {
 		return w.expectReleaseAfterFullQuota(10*gi, fixedImage)
 	}},
+	"release-behind-raises-that-fill-a-quota-exactly": {defaultPolicy, func(w *world) error {
+		w.allowAtMost(1200*mi, "not in this house")
+		web := w.installOnFixedKubelet(deployment("web", 2, half))
+		w.addMemoryQuota(1200 * mi)
+		w.starve(web, lasting(endless, 55*time.Second))
+		w.run(20 * time.Second)
+		w.SetProgramOfImage(leakyImage, leaksLater)
+		w.commitImage(web, leakyImage)
+		return w.expectFewWrites(2 * time.Minute)
+	}},
+	"killed-pod-beside-one-of-an-earlier-release": {inPlaceOnly, func(w *world) error {
+		node, web := w.addNode(8*gi), deployment("web", 1, half)
+		w.install(flux, web)
+		w.rescue(web)
+		w.SetProgramOfImage(stuckImage, needing(hungry, 3*gi))
+		w.setProgram(web, needing(hungry, 1500*mi))
+		w.commitImage(web, stuckImage)
+		w.step()
+		w.fill(node, 2500*mi)
+		isRescued := func(pod *corev1.Pod) bool { return hasImage(pod, stuckImage) && grantedTo(pod).MemoryLimit >= 3*gi }
+		return w.expectWithin(2*time.Minute, "the new pod gets the room", func() bool { return slices.ContainsFunc(w.pods(web), isRescued) })
+	}},
 	"leak-that-is-undone-by-hand": {defaultPolicy, func(w *world) error {
 		web := deployment("web", 2, half)
 		w.installOnLargeNodes(1, web)

@@ -42,6 +42,17 @@ var dryRunScenarios = map[string]scenario{
 		w.starve(web, hungry)
 		return cmp.Or(w.expectWellSoon(web), expect(dryRuns.Load() <= 7, fmt.Sprint("at most seven dry runs, not ", dryRuns.Load())))
 	}},
+	"replicas-that-want-different-sizes-share-a-bound": {inPlaceOnly, func(w *world) error {
+		w.allowAtMost(1200*mi, "not in this house")
+		nodes, db := []*corev1.Node{w.addNode(8 * gi), w.addNode(8 * gi), w.addNode(8 * gi)}, database(3, burstable)
+		db.Spec.Template.Spec.Affinity = sim.OnePerNode(db.Name)
+		w.install(helm, db)
+		for i, left := range []int64{0, 100 * mi, 300 * mi} {
+			w.fill(nodes[i], left)
+		}
+		w.starve(db, hungry)
+		return w.expectWellSoon(db)
+	}},
 	"one-dry-run-serves-all-replicas": {defaultPolicy, func(w *world) error {
 		db := w.installOnFixedKubelet(database(3, half))
 		dryRuns := w.countDryRuns()
@@ -154,6 +165,19 @@ var dryRunScenarios = map[string]scenario{
 	"cap-of-a-webhook": {inPlaceOnly, func(w *world) error {
 		w.capMemory(2 * gi)
 		return w.expectKillsToEndAt(w.installOnFixedKubelet(deployment("web", 1, half)), 2*gi, "a webhook changes")
+	}},
+	"more-cpu-beside-memory-that-a-webhook-would-cut": {inPlaceOnly, func(w *world) error {
+		web := w.installOnFixedKubelet(deployment("web", 1, sim.Guaranteed(500, 4*gi)))
+		w.capMemory(2 * gi)
+		w.setDemand(web, content, 2000)
+		w.run(10 * time.Minute)
+		return w.expectOfAllPods(web, "500m", func(size sim.Size) bool { return size.CPULimit == 500 })
+	}},
+	"more-cpu-beside-memory-that-a-webhook-admits": {inPlaceOnly, func(w *world) error {
+		web := w.installOnFixedKubelet(deployment("web", 1, sim.Guaranteed(500, 2*gi)))
+		w.capMemory(2 * gi)
+		w.setDemand(web, content, 2000)
+		return w.expectThrottlingToEnd(web)
 	}},
 	"cap-of-a-webhook-behind-a-full-quota": {inPlaceOnly, func(w *world) error {
 		w.capMemory(2 * gi)

@@ -16,6 +16,15 @@ import (
 
 // evictionScenarios are about a database that is killed on a full node.
 var evictionScenarios = map[string]scenario{
+	"down-while-the-own-rollout-awaits-a-node": {boundsPolicy, func(w *world) error {
+		web := w.starveBehindOwnRollout(700 * mi)
+		return w.expectWithin(3*time.Minute, "both replicas serve again", func() bool { return w.isWell(web) })
+	}},
+	"down-while-another-pod-would-take-its-room-from-the-rollout": {boundsPolicy, func(w *world) error {
+		web := w.starveBehindOwnRollout(700 * mi)
+		require.NoError(w.t, w.commit(kubectl, deployment("batch", 1, half)))
+		return w.expectNoEviction(web, 5*time.Minute)
+	}},
 	"move-to-a-node-with-room": {defaultPolicy, func(w *world) error {
 		db := database(1, half)
 		w.installOnFullNode(db)
@@ -328,4 +337,19 @@ func (w *world) expectStatusAfterAMove(meanwhile func()) error {
 	meanwhile()
 	w.run(30 * time.Second)
 	return w.expectFor(time.Minute, "the status names the database, which is down", func() bool { return w.status(db) != "" })
+}
+
+// starveBehindOwnRollout has pods killed that cannot be resized, while the agent's rollout waits for a slow node. Theirs has some room left.
+func (w *world) starveBehindOwnRollout(left int64) sim.Object {
+	w.Kubelet.Refuse = func(*corev1.Pod) string { return corev1.PodReasonInfeasible }
+	w.NodePool = &sim.NodePool{Types: []sim.NodeType{largeNode}, StartTime: 12 * time.Minute}
+	node, web := w.NewPoolNode("first", largeNode), deployment("web", 2, half)
+	w.create(node)
+	w.install(kubectl, web)
+	w.annotate(web, "tidemark.dev/hand-over", "resources")
+	w.fill(node, left)
+	w.annotate(web, minMemory, "1280Mi")
+	w.awaitPendingPod(web)
+	w.starve(web, hungry)
+	return web
 }

@@ -27,6 +27,28 @@ var keptRoomScenarios = map[string]scenario{
 		w.Delete(kubectl.Manager, w.pods(pg)[0])
 		return w.expectLateSuccessorToGetTheNode(pg)
 	}},
+	"pending-pod-that-will-shrink-into-the-room": {"{defaults: {}, policies: [{name: web, services: shop/web, disruption: none}]}", func(w *world) error {
+		node, web, db := w.addNode(8*gi), deployment("web", 1, half), database(1, half)
+		w.install(kubectl, web, db)
+		w.fill(node, 0)
+		w.starve(web, hungry)
+		w.run(10 * time.Second)
+		w.commitImage(web, "image:2")
+		w.awaitPendingPod(web)
+		w.starve(db, hungry)
+		w.run(5 * time.Minute)
+		return expect(w.hasNodes(db), "the database has its node")
+	}},
+	"pending-pod-with-a-part-of-the-raise": {inPlaceOnly, func(w *world) error {
+		node, db := w.addNode(8*gi), database(1, half)
+		w.install(helm, db)
+		w.rescue(db)
+		w.capMemory(1200 * mi)
+		w.Delete(kubectl.Manager, w.pods(db)[0])
+		w.fill(node, 1100*mi-1280*mi)
+		w.awaitPendingPod(db)
+		return w.expectWithin(3*time.Minute, "it gets a node with less", func() bool { return w.hasNodes(db) })
+	}},
 	"pending-pod-follows-no-eviction": {inPlaceOnly, func(w *world) error {
 		pg := w.starveBesideCache()
 		w.run(time.Minute)

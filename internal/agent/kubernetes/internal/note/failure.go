@@ -101,6 +101,8 @@ func (n Note) MayTry(a Attempt) bool {
 	switch {
 	case failed.Request == 0: // The other resource has failed.
 		return true
+	case failure.IsOn(a.Node) && failed.Limit > a.From.Limit && !failed.Exceeds(a.To): // The failure may have the request of a smaller pod.
+		return false
 	case direction == 0 && a.Node == "" && len(failure.Nodes) == 0: // Likewise, unless new pods were refused for the limit alone.
 		return failed.Limit <= restored.Limit || a.To.Limit < failed.Limit
 	case direction == 0: // Likewise, unless a kubelet has refused the limit alone.

@@ -73,27 +73,26 @@ var badReleaseScenarios = map[string]scenario{
 	"leak-in-all-replicas-that-fills-a-quota-and-is-fixed": {defaultPolicy, func(w *world) error {
 		return w.expectReleaseAfterFullQuota(10*gi, fixedImage)
 	}},
-	"release-behind-raises-that-fill-a-quota-exactly": {defaultPolicy, func(w *world) error {
-		w.allowAtMost(1200*mi, "not in this house")
+	"fix-behind-two-raises-that-fill-a-quota": {boundsPolicy, func(w *world) error {
 		web := w.installOnFixedKubelet(deployment("web", 2, half))
 		w.addMemoryQuota(1200 * mi)
-		w.starve(web, lasting(endless, 55*time.Second))
-		w.run(20 * time.Second)
+		w.annotate(web, minMemory, "1536Mi")
 		w.SetProgramOfImage(leakyImage, leaksLater)
 		w.commitImage(web, leakyImage)
-		return w.expectFewWrites(2 * time.Minute)
+		w.run(4 * time.Minute)
+		w.commitImage(web, fixedImage)
+		return w.expectWithin(3*time.Minute, "it rolls out", func() bool { return w.isRolledOut(web) })
 	}},
 	"killed-pod-beside-one-of-an-earlier-release": {inPlaceOnly, func(w *world) error {
+		w.Kubelet.HasCgroupFix = true
 		node, web := w.addNode(8*gi), deployment("web", 1, half)
 		w.install(flux, web)
 		w.rescue(web)
-		w.SetProgramOfImage(stuckImage, needing(hungry, 3*gi))
-		w.setProgram(web, needing(hungry, 1500*mi))
+		w.fill(node, 4*gi)
+		w.SetProgramOfImage(stuckImage, needing(diesAtOnce, 3800*mi))
 		w.commitImage(web, stuckImage)
-		w.step()
-		w.fill(node, 2500*mi)
-		isRescued := func(pod *corev1.Pod) bool { return hasImage(pod, stuckImage) && grantedTo(pod).MemoryLimit >= 3*gi }
-		return w.expectWithin(2*time.Minute, "the new pod gets the room", func() bool { return slices.ContainsFunc(w.pods(web), isRescued) })
+		isRescued := func(pod *corev1.Pod) bool { return hasImage(pod, stuckImage) && grantedTo(pod).MemoryLimit >= 3800*mi }
+		return w.expectWithin(time.Minute, "the new pod gets the room", func() bool { return slices.ContainsFunc(w.pods(web), isRescued) })
 	}},
 	"leak-that-is-undone-by-hand": {defaultPolicy, func(w *world) error {
 		web := deployment("web", 2, half)

@@ -51,7 +51,7 @@ var dryRunScenarios = map[string]scenario{
 			w.fill(nodes[i], left)
 		}
 		w.starve(db, hungry)
-		return w.expectWellSoon(db)
+		return cmp.Or(w.expectWellSoon(db), expect(len(w.records(db, sim.Killed)) == 3, "each replica is killed once"))
 	}},
 	"one-dry-run-serves-all-replicas": {defaultPolicy, func(w *world) error {
 		db := w.installOnFixedKubelet(database(3, half))

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -33,7 +34,8 @@ var keptRoomScenarios = map[string]scenario{
 		w.fill(node, 0)
 		w.starve(web, hungry)
 		w.run(10 * time.Second)
-		w.commitImage(web, "image:2")
+		sim.SetReplicas(web, 2)
+		require.NoError(w.t, w.commit(kubectl, web))
 		w.awaitPendingPod(web)
 		w.starve(db, hungry)
 		w.run(5 * time.Minute)
@@ -44,6 +46,7 @@ var keptRoomScenarios = map[string]scenario{
 		w.install(helm, db)
 		w.rescue(db)
 		w.capMemory(1200 * mi)
+		w.run(2 * time.Minute)
 		w.Delete(kubectl.Manager, w.pods(db)[0])
 		w.fill(node, 1100*mi-1280*mi)
 		w.awaitPendingPod(db)

@@ -99,10 +99,17 @@ func (s *Server) noticeRestore(ctx context.Context, saved []model.Record) (time.
 		return time.Time{}, nil
 	}
 	restored, err := s.database.NoticeRestore(ctx)
-	if slices.ContainsFunc(saved, func(r model.Record) bool { return r.Revision >= restored.UnixMicro() }) {
+	if wasSavedSince(saved, restored) {
 		return time.Time{}, err
 	}
 	return restored, err
+}
+
+// wasSavedSince reports whether a revision is from a time or later. One from a clock that was ahead may be older than it says.
+func wasSavedSince(saved []model.Record, t time.Time) bool {
+	return slices.ContainsFunc(saved, func(r model.Record) bool {
+		return r.Revision >= t.UnixMicro() && !model.IsAhead(time.UnixMicro(r.Revision))
+	})
 }
 
 // doubtSizes holds the services whose newest size the tables may lack when the server begins to lead.

@@ -29,6 +29,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // maxEarlierSizes is how many sizes a note remembers after they were replaced. Older pods have been resized in place since.
@@ -169,8 +170,14 @@ func (n Note) Template() pods.Size { return pods.SizeOf(n.data.Template) }
 // Size returns the size of the service, with which new pods start.
 func (n Note) Size() pods.Size { return n.Template().Overlaid(pods.SizeOf(n.data.Size)) }
 
-// Changed returns when the size last changed, or was found to be ahead. It is zero for a note that is not stored.
-func (n Note) Changed() time.Time { return n.data.Time.Time }
+// Changed returns when the size last changed, or was found to be ahead. It is zero for a note that is not stored, and for a time from
+// a clock that was ahead, because no fallback may wait for that.
+func (n Note) Changed() time.Time {
+	if n.data.Time.Sub(n.now) > model.MaxClockError {
+		return time.Time{}
+	}
+	return n.data.Time.Time
+}
 
 // Previous returns the last size that ran before the present one, and whether there is one.
 func (n Note) Previous() (pods.Size, bool) {

@@ -284,6 +284,15 @@ var dryRunScenarios = map[string]scenario{
 		w.run(2 * time.Second)
 		return w.expectWithin(5*time.Minute, "the second pod is back", func() bool { return len(w.pods(db)) == 2 })
 	}},
+	"later-policy-and-a-note-from-a-clock-that-was-ahead": {defaultPolicy, func(w *world) error {
+		web, _ := w.installLowered()
+		w.hold(web)
+		forgeNote(func(w *world, _, _ corev1.ResourceRequirements) fields { return fields{"time": w.Now().Add(time.Hour)} })(w, web, large)
+		w.allowCPUBetween(large.CPURequest, large.CPURequest)
+		w.Delete(kubectl.Manager, w.pods(web)[0])
+		w.run(5 * time.Second)
+		return w.expectWithin(2*time.Minute, "the pod is back", func() bool { return w.isWhole(web) })
+	}},
 	"only-replica-that-starts-while-the-agent-is-down": {defaultPolicy, func(w *world) error {
 		web, lowered := w.installLowered()
 		w.stopAgent()

@@ -246,7 +246,7 @@ func (p *newPod) withinPolicies(ctx context.Context, placed placement) placement
 	if len(questions) == 0 || p.isDryRun {
 		return placed
 	}
-	key := sha256.Sum256(fmt.Appendf(shapeOf(pod), "%#v %#v %#v", pod.Annotations, lasting, slices.Sorted(maps.Keys(placed.boosts))))
+	key := sha256.Sum256(fmt.Appendf(shapeOf(pod), "%s %#v %#v %#v", pod.Name, pod.Annotations, lasting, slices.Sorted(maps.Keys(placed.boosts))))
 	cuts, _ := p.admittedSizes.start(ctx, key, p.dryRunDue, func(ctx context.Context) (map[string]pods.Size, error) {
 		cuts := map[string]pods.Size{}
 		for _, q := range questions {

@@ -17,8 +17,19 @@ import (
 type probe struct {
 	pod       *corev1.Pod // as its controller would send it
 	container string
+	// name is that of the pod that the probe stands for, if its controller chooses names. A policy may go by that.
+	name string
 	// resize gives a copy of the pod all its sizes, given that of the container. It may also meet containers that a webhook has injected.
 	resize func(*corev1.Pod, pods.Size)
+}
+
+// newProbe returns a probe that stands for a pod.
+func newProbe(pod, like *corev1.Pod, container string, resize func(*corev1.Pod, pods.Size)) *probe {
+	p := &probe{pod: pod, container: container, resize: resize}
+	if kind, _ := pods.OwnerOf(like); like.GenerateName == "" || kind == pods.StatefulSet {
+		p.name = like.Name
+	}
+	return p
 }
 
 func (p *probe) withSize(size pods.Size) *corev1.Pod {
@@ -32,7 +43,7 @@ func (p *probe) withoutContainer() *probe {
 	pod := p.pod.DeepCopy()
 	isIt := func(container corev1.Container) bool { return container.Name == p.container }
 	pod.Spec.Containers, pod.Spec.InitContainers = slices.DeleteFunc(pod.Spec.Containers, isIt), slices.DeleteFunc(pod.Spec.InitContainers, isIt)
-	return &probe{pod, p.container, p.resize}
+	return &probe{pod, p.container, p.name, p.resize}
 }
 
 // allContainers returns the init containers and the containers of a pod.
@@ -71,10 +82,11 @@ func withoutSize(resources corev1.ResourceRequirements) corev1.ResourceRequireme
 	return resources
 }
 
-// controllerLabels are the labels that the controllers of Kubernetes add to those of a template.
-var controllerLabels = []string{
-	appsv1.DefaultDeploymentUniqueLabelKey, appsv1.ControllerRevisionHashLabelKey, appsv1.StatefulSetPodNameLabel, appsv1.PodIndexLabel,
-	"pod-template-generation",
+// revisionLabels are the labels by which the controllers of Kubernetes name the revision of a pod.
+var revisionLabels = map[string][]string{
+	pods.Deployment:  {appsv1.DefaultDeploymentUniqueLabelKey},
+	pods.StatefulSet: {appsv1.ControllerRevisionHashLabelKey},
+	pods.DaemonSet:   {appsv1.ControllerRevisionHashLabelKey, "pod-template-generation"},
 }
 
 // FromTemplate returns the pod that a kind of workload makes of a template. What its controller adds comes from one of its pods.
@@ -82,7 +94,7 @@ func FromTemplate(kind string, template *corev1.PodTemplateSpec, like *corev1.Po
 	template, like = template.DeepCopy(), like.DeepCopy()
 	pod := newSibling(like, template.Spec)
 	pod.Labels, pod.Annotations, pod.Finalizers = template.Labels, template.Annotations, template.Finalizers
-	for _, label := range controllerLabels {
+	for _, label := range revisionLabels[kind] {
 		if value, ok := like.Labels[label]; ok {
 			metav1.SetMetaDataLabel(&pod.ObjectMeta, label, value)
 		}
@@ -90,7 +102,9 @@ func FromTemplate(kind string, template *corev1.PodTemplateSpec, like *corev1.Po
 	switch kind {
 	case pods.DaemonSet: // They tie it to its node.
 		pod.Spec.Affinity, pod.Spec.Tolerations = CopyOf(like).Spec.Affinity, like.Spec.Tolerations
-	case pods.StatefulSet:
+	case pods.StatefulSet: // A team can edit the labels of a pod, but not its name.
+		metav1.SetMetaDataLabel(&pod.ObjectMeta, appsv1.StatefulSetPodNameLabel, like.Name)
+		metav1.SetMetaDataLabel(&pod.ObjectMeta, appsv1.PodIndexLabel, like.Name[strings.LastIndex(like.Name, "-")+1:])
 		pod.Spec.Hostname, pod.Spec.Subdomain = like.Spec.Hostname, like.Spec.Subdomain
 		var claims []corev1.Volume
 		for _, volume := range like.Spec.Volumes {
@@ -163,40 +177,26 @@ func podAffinityTerms(affinity *corev1.Affinity) (terms []corev1.PodAffinityTerm
 	return terms
 }
 
-// fingerprint is equal for pods that differ only as the replicas of one revision do.
+// fingerprint stands for the parts of a pod that it covers.
 type fingerprint [sha256.Size]byte
 
 // tokenVolumePrefix begins the random name of the volume that the API server adds for a pod's service account.
 const tokenVolumePrefix = "kube-api-access-"
 
-// fingerprintOf covers all of a pod that a policy may go by.
+// fingerprintOf covers all of a pod that a policy may go by, apart from its name.
 func fingerprintOf(pod *corev1.Pod) fingerprint {
 	pod = CopyOf(pod)
 	pod.GenerateName = ""
-	delete(pod.Labels, appsv1.StatefulSetPodNameLabel)
-	delete(pod.Labels, appsv1.PodIndexLabel)
 	spec := &pod.Spec
-	spec.Hostname, spec.SchedulingGates = "", nil
+	spec.SchedulingGates = nil
 	spec.Volumes = slices.DeleteFunc(spec.Volumes, func(volume corev1.Volume) bool {
 		return volume.Projected != nil && strings.HasPrefix(volume.Name, tokenVolumePrefix)
 	})
 	slices.SortFunc(spec.Volumes, func(a, b corev1.Volume) int { return strings.Compare(a.Name, b.Name) })
-	for _, volume := range spec.Volumes {
-		if volume.PersistentVolumeClaim != nil {
-			volume.PersistentVolumeClaim.ClaimName = ""
-		}
-	}
 	for _, container := range allContainers(spec) {
 		container.VolumeMounts = slices.DeleteFunc(container.VolumeMounts, func(mount corev1.VolumeMount) bool {
 			return strings.HasPrefix(mount.Name, tokenVolumePrefix)
 		})
-	}
-	if affinity := spec.Affinity; affinity != nil && affinity.NodeAffinity != nil {
-		if required := affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution; required != nil {
-			for i := range required.NodeSelectorTerms {
-				required.NodeSelectorTerms[i].MatchFields = nil // A DaemonSet names the node there.
-			}
-		}
 	}
 	encoded, _ := pod.Marshal() // It has been decoded, so it is valid.
 	return sha256.Sum256(encoded)

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/utils/clock"
 
@@ -73,11 +74,17 @@ type Prober struct {
 	cluster Cluster
 	clock   clock.Clock
 	results *utilcache.Expiring // by probeKey
+	bounds  *utilcache.Expiring // by revisionKey
 	calls   sync.Map            // the dry runs that are under way, by their token
 }
 
 type probeKey struct {
-	pod       fingerprint
+	pod             fingerprint
+	name, container string
+}
+
+type revisionKey struct {
+	owner     types.UID
 	container string
 }
 
@@ -85,12 +92,13 @@ type probeKey struct {
 type call struct {
 	probe *probe
 	size  pods.Size
+	name  string                     // "" if the API server generates one
 	seen  atomic.Pointer[corev1.Pod] // as the agent's webhook has last left it
 }
 
 // NewProber returns a Prober that knows no results.
 func NewProber(cluster Cluster, clock clock.Clock) *Prober {
-	return &Prober{cluster: cluster, clock: clock, results: utilcache.NewExpiringWithClock(clock)}
+	return &Prober{cluster: cluster, clock: clock, results: utilcache.NewExpiringWithClock(clock), bounds: utilcache.NewExpiringWithClock(clock)}
 }
 
 // Ask answers a question about the pods of a set, whose workload must be whole. The init containers of new pods follow the main container.
@@ -107,9 +115,9 @@ func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question
 	w, like := set.Workload, standIn(set)
 	switch {
 	case !w.IsCustom():
-		return p.ask(ctx, &probe{FromTemplate(w.Kind, &w.Template, like), q.Container, p.likeNext(w, main, q.Container)}, q)
+		return p.ask(ctx, newProbe(FromTemplate(w.Kind, &w.Template, like), like, q.Container, p.likeNext(w, main, q.Container)), q)
 	case len(set.Replicas) > 0:
-		return p.askAboutCopy(ctx, w, &probe{CopyOf(like), q.Container, p.likeNext(w, main, q.Container)}, q)
+		return p.askAboutCopy(ctx, w, newProbe(CopyOf(like), like, q.Container, p.likeNext(w, main, q.Container)), q)
 	default:
 		return Answer{Size: q.From, Refusal: "only its operator knows what its pods look like", IsUnknown: true}
 	}
@@ -117,7 +125,7 @@ func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question
 
 // AskAboutNewPod answers a question about a pod that the webhook has been called for, and has not changed yet.
 func (p *Prober) AskAboutNewPod(ctx context.Context, w *pods.Workload, q Question) Answer {
-	return p.askAboutCopy(ctx, w, &probe{CopyOf(q.Pod), q.Container, p.likeNext(w, "", q.Container)}, q)
+	return p.askAboutCopy(ctx, w, newProbe(CopyOf(q.Pod), q.Pod, q.Container, p.likeNext(w, "", q.Container)), q)
 }
 
 // standIn returns a pod of a set, or one that has only its namespace and a name.
@@ -127,7 +135,8 @@ func standIn(set *pods.Set) *corev1.Pod {
 	}
 	w := set.Workload
 	owner := metav1.NewControllerRef(w, w.GroupVersionKind())
-	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: w.Namespace, Name: w.Name, OwnerReferences: []metav1.OwnerReference{*owner}}}
+	meta := metav1.ObjectMeta{Namespace: w.Namespace, Name: w.Name + "-0", GenerateName: w.Name + "-", OwnerReferences: []metav1.OwnerReference{*owner}}
+	return &corev1.Pod{ObjectMeta: meta}
 }
 
 // likeNext returns the function by which a probe gets the noted sizes of all other containers.
@@ -147,12 +156,12 @@ func (p *Prober) likeNext(w *pods.Workload, main, name string) func(*corev1.Pod,
 // pod. So unless the API server would make a pod like the running one of it, a copy of that has to be admitted too.
 func (p *Prober) askAboutRunningPod(ctx context.Context, set *pods.Set, q Question) Answer {
 	w, resize := set.Workload, likeRunning(q.Pod, q.Container)
-	asCopy := &probe{CopyOf(q.Pod), q.Container, resize}
+	asCopy := newProbe(CopyOf(q.Pod), q.Pod, q.Container, resize)
 	template := p.TemplateOf(ctx, set, q.Pod)
 	if template == nil {
 		return p.askAboutCopy(ctx, w, asCopy, q)
 	}
-	asMade := &probe{FromTemplate(w.Kind, template, q.Pod), q.Container, resize}
+	asMade := newProbe(FromTemplate(w.Kind, template, q.Pod), q.Pod, q.Container, resize)
 	answer := p.ask(ctx, asMade, q)
 	switch isInjected := pods.FindAnyContainer(&template.Spec, q.Container) == nil; {
 	case answer.IsUnknown && isInjected: // Only the agent's webhook can size such a container, and there may be none.
@@ -200,12 +209,16 @@ func (p *Prober) askAboutCopy(ctx context.Context, w *pods.Workload, asCopy *pro
 
 func (p *Prober) ask(ctx context.Context, pr *probe, q Question) (answer Answer) {
 	key, known := p.resultsOf(pr, q.Since)
-	s := &search{results: known, now: p.clock.Now(), from: q.From, dryRun: func(size pods.Size) result {
-		r, createdSpec := p.dryRun(ctx, &call{probe: pr, size: size})
+	s := &search{results: known, bounds: p.boundsOf(pr), now: p.clock.Now(), from: q.From}
+	s.dryRun = func(size pods.Size) result {
+		r, createdSpec := p.dryRun(ctx, &call{probe: pr, size: size, name: pr.name})
+		if r.isNameTaken && !s.isSearching { // Only a pod that is returned shows what webhooks change.
+			r, createdSpec = p.dryRun(ctx, &call{probe: pr, size: size})
+		}
 		r.time = p.clock.Now()
 		known.add(r, createdSpec)
 		return r
-	}}
+	}
 	if q.MayBeNudged {
 		answer = s.answerWithMargin(q.To)
 	} else {
@@ -218,10 +231,24 @@ func (p *Prober) ask(ctx context.Context, pr *probe, q Question) (answer Answer)
 	return answer
 }
 
+// boundsOf returns the bounds that have been found for the pods with the controller of a probe.
+func (p *Prober) boundsOf(pr *probe) *bounds {
+	key := revisionKey{container: pr.container}
+	if owner := metav1.GetControllerOfNoCopy(pr.pod); owner != nil {
+		key.owner = owner.UID
+	}
+	if found, ok := p.bounds.Get(key); ok {
+		return found.(*bounds)
+	}
+	known := &bounds{}
+	p.bounds.Set(key, known, leastLifetime)
+	return known
+}
+
 // resultsOf returns the results of a probe. It forgets those from before a time.
 func (p *Prober) resultsOf(pr *probe, since time.Time) (probeKey, *results) {
 	anyAmount := pods.Amount{Request: 1, Limit: 1}
-	key := probeKey{fingerprintOf(pr.withSize(pods.Size{anyAmount, anyAmount})), pr.container}
+	key := probeKey{fingerprintOf(pr.withSize(pods.Size{anyAmount, anyAmount})), pr.name, pr.container}
 	if found, ok := p.results.Get(key); ok {
 		known := found.(*results)
 		if !known.began.Before(since) || p.clock.Since(known.began) < leastLifetime {
@@ -236,6 +263,7 @@ func (p *Prober) resultsOf(pr *probe, since time.Time) (probeKey, *results) {
 // dryRun also returns the fingerprint of the spec that would be created, if that is known and has the container.
 func (p *Prober) dryRun(ctx context.Context, c *call) (result, fingerprint) {
 	pod, token := c.probe.withSize(c.size), rand.Text()
+	pod.Name = c.name
 	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, TokenAnnotation, token)
 	p.calls.Store(token, c)
 	defer p.calls.Delete(token)
@@ -244,15 +272,15 @@ func (p *Prober) dryRun(ctx context.Context, c *call) (result, fingerprint) {
 	created, err := p.cluster.CreatePod(ctx, pod)
 
 	r := result{asked: c.size, gets: c.size}
-	if err != nil {
+	if err != nil && !apierrors.IsAlreadyExists(err) {
 		r.refusal = Quote(namedPod.ReplaceAllString(err.Error(), ""))
 	}
 	_, isAnswer := errors.AsType[*apierrors.StatusError](err)
 	switch {
 	case err == nil:
-	case IsOverQuota(err): // A quota has the last word in admission. No pod is returned then, but the webhook may have seen it.
+	case IsOverQuota(err), apierrors.IsAlreadyExists(err): // Both come after all policies. No pod is returned, but the webhook may have seen it.
 		if created = c.seen.Load(); created == nil {
-			r.isAdmitted = true
+			r.isAdmitted, r.isNameTaken = true, apierrors.IsAlreadyExists(err)
 			return r, fingerprint{}
 		}
 	case ctx.Err() != nil, apierrors.IsTimeout(err):

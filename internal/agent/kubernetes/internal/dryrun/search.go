@@ -14,6 +14,8 @@ const (
 	// maxSearchRuns is how many dry runs of a probe look for the bound of a policy while its results are kept. The wanted size and the
 	// present one do not count.
 	maxSearchRuns = 5
+	// maxBounds is how many bounds of one revision are kept.
+	maxBounds = 2
 	// lateMemory is how long a probe whose dry run was late is not sent again. A step has several questions, and a rescue waits for each.
 	lateMemory = 2 * time.Second
 	// nudgeMargin is the memory that a raise leaves below a bound, so that nudges stay within that too.
@@ -24,11 +26,12 @@ const (
 type result struct {
 	asked pods.Size
 	// gets is the size in the pod that would be created. It differs from the one that was asked for if a webhook changes that.
-	gets       pods.Size
-	isAdmitted bool
-	isLate     bool   // the API server has not answered
-	refusal    string // also that of a quota, which counts as admitted
-	time       time.Time
+	gets        pods.Size
+	isAdmitted  bool
+	isNameTaken bool   // it is admitted, but nothing shows its size
+	isLate      bool   // the API server has not answered
+	refusal     string // also that of a quota, which counts as admitted
+	time        time.Time
 }
 
 // results are those of one probe. They are safe for concurrent use.
@@ -38,13 +41,13 @@ type results struct {
 	mu          sync.Mutex
 	all         []result
 	searched    []pods.Size
-	bounds      []pods.Size // where searches have ended
+	hasSearched bool
 	late        result
 	createdSpec fingerprint // of a pod that would be created; zero if none is known
 }
 
-// find returns an earlier result for a size. A pod that was admitted with up to the margin more memory counts too. Refusals may be kept for
-// long, but no size is given for an old answer, as the policy may have become stricter.
+// find returns an earlier result for a size. While no size is refused, a pod that was admitted with the margin counts too. Refusals may be
+// kept for long, but no size is given for an old answer, as the policy may have become stricter.
 func (rs *results) find(size pods.Size, now time.Time) (result, bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -54,8 +57,9 @@ func (rs *results) find(size pods.Size, now time.Time) (result, bool) {
 			return earlier, true
 		}
 	}
+	hasRefusal := slices.ContainsFunc(rs.all, func(r result) bool { return !r.isAdmitted })
 	for _, earlier := range rs.all {
-		if earlier.isAdmitted && (earlier.gets == size || earlier.gets == addMemory(size, nudgeMargin)) {
+		if earlier.isAdmitted && (earlier.gets == size || (earlier.gets == WithNudges(size) && !hasRefusal)) {
 			return result{asked: size, gets: size, isAdmitted: true, refusal: earlier.refusal}, true
 		}
 	}
@@ -82,15 +86,12 @@ func (rs *results) maySearch(size pods.Size) bool {
 	return slices.Contains(rs.searched, size)
 }
 
-// addBound keeps where a search has ended, and returns where the earlier ones have.
-func (rs *results) addBound(size pods.Size) (earlier []pods.Size) {
+// beginSearch reports whether a search for a bound is the first.
+func (rs *results) beginSearch() (isFirst bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	earlier = rs.bounds
-	if slices.Contains(rs.searched, size) && !slices.Contains(earlier, size) {
-		rs.bounds = append(rs.bounds, size)
-	}
-	return earlier
+	isFirst, rs.hasSearched = !rs.hasSearched, true
+	return isFirst
 }
 
 func (rs *results) wouldCreate(spec fingerprint) bool {
@@ -98,6 +99,31 @@ func (rs *results) wouldCreate(spec fingerprint) bool {
 	defer rs.mu.Unlock()
 	return rs.createdSpec == spec
 }
+
+// bounds are the sizes at which the searches for the pods of one revision have ended. A policy may treat those pods differently, so a bound
+// is only worth a try. They are safe for concurrent use.
+type bounds struct {
+	mu    sync.Mutex
+	sizes []pods.Size
+}
+
+func (b *bounds) add(size pods.Size) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !slices.Contains(b.sizes, size) {
+		b.sizes = append([]pods.Size{size}, b.sizes[:min(len(b.sizes), maxBounds-1)]...)
+	}
+}
+
+// latestFirst returns a slice that is never changed.
+func (b *bounds) latestFirst() []pods.Size {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.sizes
+}
+
+// WithNudges returns a size with more memory than nudges ever add to it.
+func WithNudges(size pods.Size) pods.Size { return addMemory(size, nudgeMargin) }
 
 // addMemory moves the memory limit of a size, and a request that equals it.
 func addMemory(size pods.Size, bytes int64) pods.Size {
@@ -114,9 +140,12 @@ func addMemory(size pods.Size, bytes int64) pods.Size {
 // search answers one question with the dry runs of one probe.
 type search struct {
 	results *results
+	bounds  *bounds
 	now     time.Time
 	dryRun  func(pods.Size) result // It adds to the results.
 	from    pods.Size
+	// isSearching says that the wanted size has been refused.
+	isSearching bool
 	// presentCut is the change that a webhook makes to an amount of the present size. It is "" if no result has shown one.
 	presentCut string
 }
@@ -156,13 +185,17 @@ func (s *search) answerWithMargin(to pods.Size) Answer {
 	if r.isAdmitted && within(s.from, nudged, r.gets) == nudged {
 		return Answer{Size: to, Refusal: r.refusal}
 	}
-	if _, ok := s.results.find(to, s.now); !ok {
-		s.results.maySearch(to) // This dry run counts as one of the search.
+	if _, ok := s.results.find(to, s.now); !ok { // This dry run and the one for the margin count as two of the search.
+		s.results.maySearch(to)
+		s.results.maySearch(nudged)
 	}
 	answer := s.answer(to)
-	if !answer.IsUnknown && answer.Size[pods.Memory].Limit > s.from[pods.Memory].Limit {
-		answer.Size = within(s.from, answer.Size, addMemory(answer.Size, -nudgeMargin))
-		answer.Refusal = cmp.Or(answer.Refusal, r.refusal, describeChange(r))
+	if answer.IsUnknown || answer.Size[pods.Memory].Limit <= s.from[pods.Memory].Limit {
+		return answer
+	}
+	// A policy that has refused one size may refuse a smaller one too, such as one that wants multiples of some amount.
+	if less := within(s.from, answer.Size, addMemory(answer.Size, -nudgeMargin)); less == s.from || s.isAdmitted(less) {
+		answer.Size, answer.Refusal = less, cmp.Or(answer.Refusal, r.refusal, describeChange(r))
 	}
 	return answer
 }
@@ -178,11 +211,34 @@ func (s *search) answer(to pods.Size) Answer {
 	if present := s.ask(s.from); wanted.isLate || !present.isAdmitted {
 		return Answer{Size: s.from, Refusal: cmp.Or(present.refusal, wanted.refusal), IsUnknown: true, IsLate: wanted.isLate || present.isLate}
 	}
-	return Answer{Size: s.findPart(to), Refusal: wanted.refusal}
+	s.isSearching = true
+	if s.results.beginSearch() {
+		if part := s.tryBounds(s.from, to); part != s.from {
+			return Answer{Size: part, Refusal: wanted.refusal}
+		}
+	}
+	part := s.findPart(to)
+	if part != s.from {
+		s.bounds.add(part)
+	}
+	// The replicas of a revision may want different sizes, and an earlier question may have used up the dry runs of the search.
+	return Answer{Size: s.tryBounds(part, to), Refusal: wanted.refusal}
+}
+
+// tryBounds returns a part of a change that earlier searches suggest, if that is admitted and goes further than another.
+func (s *search) tryBounds(gets, to pods.Size) pods.Size {
+	for _, bound := range s.bounds.latestFirst() {
+		part := within(s.from, to, bound)
+		isFurther := part != s.from && (gets == s.from || part[pods.Memory].Limit > gets[pods.Memory].Limit)
+		if isFurther && s.isAdmitted(part) {
+			gets = part
+		}
+	}
+	return gets
 }
 
 func describeChange(r result) string {
-	return "a webhook changes its " + r.asked.DescribeChange(r.gets)
+	return "a policy or a webhook changes its " + r.asked.DescribeChange(r.gets)
 }
 
 // findPart returns as much of a refused change as is admitted. A policy does not say where its bound is, so it tries each resource alone,
@@ -203,14 +259,6 @@ func (s *search) findPart(to pods.Size) pods.Size {
 	}
 	for _, r := range []pods.Resource{pods.Memory, pods.CPU} {
 		gets[r] = s.bisect(gets, r, to[r])
-	}
-	// The replicas of a revision may want different sizes, and the first of them has used up the dry runs of the search.
-	for _, bound := range s.results.addBound(gets) {
-		part := within(s.from, to, bound)
-		isFurther := part != s.from && (gets == s.from || part[pods.Memory].Limit > gets[pods.Memory].Limit)
-		if isFurther && s.isAdmitted(part) {
-			gets = part
-		}
 	}
 	return gets
 }

@@ -28,7 +28,7 @@ func TestAnswerIsAdmittedAndTakesAFewDryRuns(t *testing.T) {
 			return weigh(size) <= weigh(from)+weigh(room)/4
 		}
 		now, known, dryRuns := time.Now(), &results{}, 0
-		s := &search{results: known, now: now, from: from, dryRun: func(size pods.Size) result {
+		s := &search{results: known, bounds: &bounds{}, now: now, from: from, dryRun: func(size pods.Size) result {
 			dryRuns++
 			r := result{asked: size, gets: size, isAdmitted: isAdmitted(size), time: now}
 			known.add(r, fingerprint{})

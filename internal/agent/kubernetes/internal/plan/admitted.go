@@ -85,7 +85,9 @@ func (fs *facts) questionFor(action *Action, write Write) (dryrun.Question, bool
 		status := kube.StatusOf(write.Pod, write.Container)
 		q = dryrun.Question{Pod: write.Pod, Container: write.Container, To: pods.SizeOf(write.Resources), Since: pods.KillTime(status)}
 		q.From, q.MayBeNudged = pods.SizeOf(pods.FindAnyContainer(&write.Pod.Spec, write.Container).Resources), action.mayBeNudged
-		if status.Resources != nil && pods.SizeOf(*status.Resources) == q.To {
+		if action.Event == Nudged { // Sizes leave nudges out.
+			q.To = dryrun.WithNudges(q.From)
+		} else if status.Resources != nil && pods.SizeOf(*status.Resources) == q.To {
 			return q, false // It takes back a resize that the kubelet has not made.
 		}
 	case SetNote:
@@ -119,7 +121,7 @@ func (fs *facts) askAbout(action *Action) {
 // checkWritesAdmitted refuses an action that goes beyond the answers. It lets a note pass, as a rescue may come with that. The pods that get
 // its size are new ones, and go through admission themselves.
 func (fs *facts) checkWritesAdmitted(action *Action) (obstacle *Action) {
-	if action == nil || len(fs.Answers) == 0 {
+	if action == nil || action.Event == Nudged || len(fs.Answers) == 0 {
 		return nil
 	}
 	for _, write := range action.Writes {
@@ -136,6 +138,18 @@ func (fs *facts) checkWritesAdmitted(action *Action) (obstacle *Action) {
 		}
 	}
 	return obstacle
+}
+
+// whyNudgeIsRefused goes only by the answers about the nudges themselves, since those about a raise stop short of them. Without an answer, a
+// nudge belongs to the raise that it brings into force.
+func (fs *facts) whyNudgeIsRefused(action *Action) string {
+	for _, write := range action.Writes {
+		q, _ := fs.questionFor(action, write)
+		if answer, ok := fs.requireAnswer(q); ok && !answer.IsUnknown && answer.Size != q.To {
+			return answer.Refusal
+		}
+	}
+	return ""
 }
 
 // checkBounds refuses a change that the answers about a pod forbid. It also returns an answer that is unknown, if there is one.
@@ -181,7 +195,7 @@ func (fs *facts) checkResizeAdmitted(pod *corev1.Pod, container string, r pods.R
 	record := fs.SizeRecordOf(replica)
 	most := record.Largest[r]
 	wasKilled := isShort(replica, fs.now) || fs.isRescue() || fs.wasKilledAt(replica.Size[pods.Memory])
-	if r == pods.Memory && wasKilled {
+	if r == pods.Memory && wasKilled && fs.isSized(r) {
 		afterKill := cmp.Or(fs.Recommendation.GetMaxMemoryBytes(), 2*record.FirstMemory)
 		most = most.AtLeast(pods.Amount{Request: afterKill, Limit: afterKill})
 	}

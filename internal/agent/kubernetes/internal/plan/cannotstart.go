@@ -157,12 +157,13 @@ func (s *starter) unblockRefusedPods() *Action {
 		fallbacks = fallbacks[len(fallbacks)-1:]
 	}
 	why, obstacle, fallback := s.findRefusal(), s.budgets.checkNewPod(s.nextSize()), fallbacks[0]
+	isByPolicy := obstacle == nil || (why != obstacle.Reason && !strings.Contains(why, "exceeded quota")) // Policies come before quotas.
 	switch {
 	case why == "":
 		return nil
 	case obstacle == nil && s.hasReclaimedQuota(why):
 		return nil
-	case obstacle == nil && !s.note.IsRollingOut():
+	case isByPolicy && !s.note.IsRollingOut():
 		if fallback = s.chooseFallback(fallbacks, why); fallback == s.note.Size() {
 			return nil
 		}

@@ -87,7 +87,7 @@ func (r *repairer) repair(pod *replica) *Action {
 	return nil
 }
 
-// nudge changes the memory limit of some containers by a few pages, or returns nil if there is no room for that.
+// nudge changes the memory limit of some containers by a few pages, or returns nil if there is no room for that or a policy refuses it.
 func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action {
 	action := write(Nudged, PollInterval, "changed the memory limit of the pod "+pod.Name+" by a few Ki, as its kubelet has not applied the last resize")
 	for _, container := range containers {
@@ -101,6 +101,10 @@ func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action 
 			gets.Requests[corev1.ResourceMemory] = gets.Limits[corev1.ResourceMemory]
 		}
 		action.Writes = append(action.Writes, ResizePod{pod.Pod, container.Name, *gets})
+	}
+	if why := r.whyNudgeIsRefused(action); why != "" {
+		r.found.addObstacle("no new pod would be admitted with a few Ki more (" + why + ")")
+		return nil
 	}
 	return r.unlessRejected(action)
 }

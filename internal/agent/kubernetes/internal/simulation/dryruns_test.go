@@ -54,9 +54,9 @@ var dryRunScenarios = map[string]scenario{
 		return cmp.Or(w.expectWellSoon(db), expect(len(w.records(db, sim.Killed)) == 3, "each replica is killed once"))
 	}},
 	"one-dry-run-serves-all-replicas": {defaultPolicy, func(w *world) error {
-		db := w.installOnFixedKubelet(database(3, half))
+		web := w.installOnFixedKubelet(deployment("web", 3, half))
 		dryRuns := w.countDryRuns()
-		w.rescue(db)
+		w.rescue(web)
 		return expect(dryRuns.Load() == 1, fmt.Sprint("one dry run, not ", dryRuns.Load()))
 	}},
 	"nudges-stay-within-a-policy": {inPlaceOnly, func(w *world) error {
@@ -64,6 +64,26 @@ var dryRunScenarios = map[string]scenario{
 		web := w.installWeb()
 		w.starve(web, hungry)
 		return cmp.Or(w.expectWellSoon(web), w.expectNeverAbove(web, 1280*mi))
+	}},
+	"nudge-of-a-neighbour-that-is-at-a-cap": {inPlaceOnly, func(w *world) error {
+		w.allowAtMost(gi, "not in this house")
+		w.addNode(16 * gi)
+		db := database(1, half)
+		spec := &db.Spec.Template.Spec
+		spec.Containers = append(spec.Containers, sim.NewPodSpec("exporter", sim.Guaranteed(100, 128*mi)).Containers...)
+		w.install(helm, db)
+		w.SetProgram("shop/db-*/exporter", sim.Program{Memory: 140 * mi})
+		w.run(3 * time.Minute)
+		return w.expectNeverAbove(db, gi)
+	}},
+	"refused-template-beside-a-full-quota": {inPlaceOnly, func(w *world) error {
+		web := w.installOnFixedKubelet(deployment("web", 1, half))
+		w.rescue(web)
+		w.addMemoryQuota(1100 * mi)
+		w.addPolicy("not that image", func(pod *corev1.Pod) bool { return !hasImage(pod, stuckImage) })
+		w.commitImage(web, stuckImage)
+		w.run(3 * time.Minute)
+		return expectSize(w.replacePod(web), roomy)
 	}},
 	"rest-of-a-rescue-after-a-policy-is-lifted": {inPlaceOnly, func(w *world) error {
 		w.allowAtMost(gi, "not in this house")
@@ -162,6 +182,25 @@ var dryRunScenarios = map[string]scenario{
 		return w.expectNeverAbove(web, 2*gi)
 	}},
 
+	"policy-that-exempts-one-ordinal": {inPlaceOnly, expectOnlyFirstPodToPass(func(pod *corev1.Pod) bool { return pod.Labels[appsv1.PodIndexLabel] != "1" })},
+	"policy-for-one-name":             {inPlaceOnly, expectOnlyFirstPodToPass(func(pod *corev1.Pod) bool { return pod.Name != "db-1" })},
+	"forged-ordinal": {inPlaceOnly, func(w *world) error {
+		w.addPolicy("only the first", func(pod *corev1.Pod) bool {
+			return pod.Labels[appsv1.PodIndexLabel] == "0" || sizeOf(&pod.Spec).MemoryLimit <= 2*gi
+		})
+		web := w.installOnFixedKubelet(deployment("web", 1, half))
+		w.edit(w.pods(web)[0], func(pod sim.Object) { pod.GetLabels()[appsv1.PodIndexLabel] = "0" })
+		return w.expectKillsToEndAt(web, 2*gi, "only the first")
+	}},
+	"policy-that-wants-multiples": {inPlaceOnly, func(w *world) error {
+		isAllowed := func(memory int64) bool { return memory%(128*mi) == 0 && memory <= 1152*mi }
+		w.addPolicy("steps of 128Mi", func(pod *corev1.Pod) bool { return isAllowed(sizeOf(&pod.Spec).MemoryLimit) })
+		web := w.installWeb()
+		w.starve(web, hungry)
+		hasAllowed := func(size sim.Size) bool { return isAllowed(size.MemoryLimit) }
+		return cmp.Or(w.expectFor(5*time.Minute, "it has an allowed size", func() bool { return w.haveAllPods(web, hasAllowed) }),
+			w.expectNeverAbove(web, 1152*mi), expect(sizeOf(&w.pods(web)[0].Spec).MemoryLimit == 1152*mi, "it has all that it may"))
+	}},
 	"cap-of-a-webhook": {inPlaceOnly, func(w *world) error {
 		w.capMemory(2 * gi)
 		return w.expectKillsToEndAt(w.installOnFixedKubelet(deployment("web", 1, half)), 2*gi, "a webhook changes")
@@ -226,6 +265,14 @@ var dryRunScenarios = map[string]scenario{
 		web := w.installOnFixedKubelet(deployment("web", 1, half))
 		w.annotate(web, "tidemark.dev/max-memory", "8Gi")
 		return w.expectKillsToEndAt(web, 2*gi, "only controllers create pods")
+	}},
+	"kill-without-an-answer-under-observe-only": {"defaults: {mode: observe-only}", func(w *world) error {
+		w.refuseDryRuns()
+		web := w.installOnFixedKubelet(deployment("web", 1, half))
+		w.pauseRollouts(web)
+		w.writeLargeTemplate(web, sim.Guaranteed(500, 2*gi), nil)
+		w.starve(web, hungry)
+		return w.expectToStayWithin(web, half)
 	}},
 	"minimum-without-an-answer": {boundsPolicy, func(w *world) error {
 		w.refuseDryRuns()
@@ -396,5 +443,20 @@ func expectLargeTemplateToRaiseNothing(workload sim.Object, hasPolicy bool) func
 		}
 		w.writeLargeTemplate(workload, huge, nil)
 		return w.expectToStayWithin(workload, half)
+	}
+}
+
+// expectOnlyFirstPodToPass has the first of two pods killed, and only the second bound by a cap.
+func expectOnlyFirstPodToPass(isExempt func(*corev1.Pod) bool) func(*world) error {
+	return func(w *world) error {
+		w.addPolicy("not the second", func(pod *corev1.Pod) bool { return isExempt(pod) || sizeOf(&pod.Spec).MemoryLimit <= 1200*mi })
+		db := w.installOnFixedKubelet(database(2, half))
+		w.SetProgram(serviceOf(db)+"-0/"+mainContainer, needing(hungry, 2*gi))
+		w.run(3 * time.Minute)
+		err := cmp.Or(expect(sizeOf(&w.pods(db)[0].Spec).MemoryLimit >= 2*gi, "the first is rescued"),
+			expect(sizeOf(&w.pods(db)[1].Spec).MemoryLimit <= 1200*mi, "the second stays within the cap"))
+		w.Delete(kubectl.Manager, w.pods(db)[1])
+		w.run(5 * time.Second)
+		return cmp.Or(err, w.expectWithin(15*time.Second, "the second comes back", func() bool { return w.isWhole(db) }))
 	}
 }

@@ -195,7 +195,7 @@ func (fs *facts) checkResizeAdmitted(pod *corev1.Pod, container string, r pods.R
 	record := fs.SizeRecordOf(replica)
 	most := record.Largest[r]
 	wasKilled := isShort(replica, fs.now) || fs.isRescue() || fs.wasKilledAt(replica.Size[pods.Memory])
-	if r == pods.Memory && wasKilled && fs.isSized(r) {
+	if r == pods.Memory && wasKilled {
 		afterKill := cmp.Or(fs.Recommendation.GetMaxMemoryBytes(), 2*record.FirstMemory)
 		most = most.AtLeast(pods.Amount{Request: afterKill, Limit: afterKill})
 	}

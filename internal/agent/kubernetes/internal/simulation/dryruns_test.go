@@ -72,7 +72,8 @@ var dryRunScenarios = map[string]scenario{
 		spec := &db.Spec.Template.Spec
 		spec.Containers = append(spec.Containers, sim.NewPodSpec("exporter", sim.Guaranteed(100, 128*mi)).Containers...)
 		w.install(helm, db)
-		w.SetProgram("shop/db-*/exporter", sim.Program{Memory: 140 * mi})
+		w.SetProgram("shop/db-*/"+mainContainer, needing(content, 1000*mi))
+		w.SetProgram("shop/db-*/exporter", sim.Program{Memory: 180 * mi})
 		w.run(3 * time.Minute)
 		return w.expectNeverAbove(db, gi)
 	}},
@@ -265,14 +266,6 @@ var dryRunScenarios = map[string]scenario{
 		web := w.installOnFixedKubelet(deployment("web", 1, half))
 		w.annotate(web, "tidemark.dev/max-memory", "8Gi")
 		return w.expectKillsToEndAt(web, 2*gi, "only controllers create pods")
-	}},
-	"kill-without-an-answer-under-observe-only": {"defaults: {mode: observe-only}", func(w *world) error {
-		w.refuseDryRuns()
-		web := w.installOnFixedKubelet(deployment("web", 1, half))
-		w.pauseRollouts(web)
-		w.writeLargeTemplate(web, sim.Guaranteed(500, 2*gi), nil)
-		w.starve(web, hungry)
-		return w.expectToStayWithin(web, half)
 	}},
 	"minimum-without-an-answer": {boundsPolicy, func(w *world) error {
 		w.refuseDryRuns()

@@ -34,9 +34,9 @@ func (s stack) exec(sql string) {
 	require.NoError(s.t, s.ClickHouse.Open(s.t).Exec(s.t.Context(), sql))
 }
 
-func (s stack) count(table string) (rows uint64) {
+func (s stack) countSizes() (rows uint64) {
 	s.t.Helper()
-	require.NoError(s.t, s.ClickHouse.Open(s.t).QueryRow(s.t.Context(), "SELECT count() FROM "+table).Scan(&rows))
+	require.NoError(s.t, s.ClickHouse.Open(s.t).QueryRow(s.t.Context(), "SELECT count() FROM service_allocations").Scan(&rows))
 	return rows
 }
 
@@ -117,7 +117,7 @@ func TestSizeFromAClockThatIsBehindIsStoredOnceAndNamed(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, response.GetWarnings(), 1)
 	}
-	require.EqualValues(t, 2, s.count("service_allocations"))
+	require.EqualValues(t, 2, s.countSizes())
 	require.Contains(t, s.warnings(), "prod/db: the newest size from source eu has no effect")
 
 	// History that ends with the present is no mistake, however often it is sent.
@@ -125,7 +125,7 @@ func TestSizeFromAClockThatIsBehindIsStoredOnceAndNamed(t *testing.T) {
 	history[0].ChangeTime, history[1].ChangeTime = ago(400*24*time.Hour), ago(48*time.Hour)
 	s.write(history...)
 	s.write(history...)
-	require.EqualValues(t, 5, s.count("service_allocations"))
+	require.EqualValues(t, 5, s.countSizes())
 	require.EqualValues(t, 2048*mib, s.evaluate("prod/db").GetCurrent().GetMemoryBytes())
 	require.Empty(t, s.warnings())
 }
@@ -255,10 +255,10 @@ func TestSizeFromAClockThatWasAheadIsDatedByItsNextRepeat(t *testing.T) {
 	} {
 		require.NoError(t, s.ClickHouse.Open(t).Exec(t.Context(), sql+" SETTINGS insert_allow_materialized_columns = 1"))
 	}
-	for deadline := time.Now().Add(2 * time.Minute); s.count("service_allocations") == 2; time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); s.countSizes() == 2; time.Sleep(100 * time.Millisecond) {
 		require.True(t, time.Now().Before(deadline), "the server notices the row, and then stores a repeat")
 		s.write(database("eu", 1024, 1024))
 	}
 	s.write(database("eu", 1024, 1024))
-	require.EqualValues(t, 4, s.count("service_allocations"), "one repeat, and its copy behind the wrong row")
+	require.EqualValues(t, 4, s.countSizes(), "one repeat, and its copy behind the wrong row")
 }

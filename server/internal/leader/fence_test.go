@@ -20,7 +20,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
@@ -131,7 +130,7 @@ func newFleet(t *testing.T, cluster *kubetest.Cluster, services ...string) *flee
 // member is a server of a fleet, and its connection to the tables.
 type member struct {
 	*fleet
-	client *tidemark.Client
+	client api
 	ended  chan error
 
 	reading       sync.RWMutex // while the test holds it, the server cannot read the table of servers
@@ -173,9 +172,10 @@ func (f *fleet) lead(t *testing.T, kubeconfig string) *member {
 	var running sync.WaitGroup
 	running.Go(func() { m.ended <- made.Run(t.Context()) })
 	t.Cleanup(running.Wait)
-	m.client, err = tidemark.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = m.client.Close() })
+	t.Cleanup(func() { _ = conn.Close() })
+	m.client = api{tidemarkv1.NewRecommendationServiceClient(conn), tidemarkv1.NewQueueServiceClient(conn)}
 	await(t, func() bool {
 		if s, _ := m.client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{}); s.GetLeader() != address {
 			return false
@@ -204,16 +204,16 @@ func await(t *testing.T, condition func() bool) {
 func TestReplacedLeaderAcknowledgesAndStoresNothing(t *testing.T) {
 	t.Parallel()
 	cluster, cut := kubetest.Start(t), new(atomic.Bool)
-	calls := map[string]func(*tidemark.Client, string) error{
-		"prod/enqueued": func(client *tidemark.Client, service string) error {
+	calls := map[string]func(api, string) error{
+		"prod/enqueued": func(client api, service string) error {
 			_, err := client.Enqueue(t.Context(), &tidemarkv1.EnqueueRequest{Service: service})
 			return err
 		},
-		"prod/batched": func(client *tidemark.Client, service string) error {
+		"prod/batched": func(client api, service string) error {
 			_, err := client.BatchEnqueue(t.Context(), &tidemarkv1.BatchEnqueueRequest{Requests: []*tidemarkv1.EnqueueRequest{{Service: service}}})
 			return err
 		},
-		"prod/killed": func(client *tidemark.Client, service string) error {
+		"prod/killed": func(client api, service string) error {
 			_, err := client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: service})
 			return err
 		},
@@ -282,4 +282,10 @@ func TestLeaderWhoseRowWasLostEvaluatesEveryService(t *testing.T) {
 	clear(f.rows) // as after a restart of the embedded ClickHouse
 	f.mu.Unlock()
 	m.awaitRead(t, "prod/orders")
+}
+
+// api has the calls that these tests make.
+type api struct {
+	tidemarkv1.RecommendationServiceClient
+	tidemarkv1.QueueServiceClient
 }

@@ -163,14 +163,20 @@ func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
 	s.recordSizes(ctx, write)
 	pod := write.Pod
 	list, _ := pods.ContainerPath(&pod.Spec, write.Container)
+	metadata := object{"uid": pod.UID}
+	if s.isFromCaches { // They may lack a later resize, which this one would undo.
+		metadata["resourceVersion"] = pod.ResourceVersion
+	}
 	patch, err := json.Marshal(object{
-		"metadata": object{"uid": pod.UID}, "spec": object{list: []object{{"name": write.Container, "resources": write.Resources}}},
+		"metadata": metadata, "spec": object{list: []object{{"name": write.Container, "resources": write.Resources}}},
 	})
 	if err != nil {
 		return err
 	}
 	patched, err := s.actuator.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, s.options(fieldManager), "resize")
 	switch {
+	case apierrors.IsConflict(err) && s.isFromCaches:
+		return wait(plan.NextStepDelay, "the pod %s has just changed", pod.Name)
 	case apierrors.IsNotFound(err):
 		return wait(plan.PollInterval, "resize the pod %s: it is gone, or the API server is older than Kubernetes 1.33: %w", pod.Name, err)
 	case err != nil:

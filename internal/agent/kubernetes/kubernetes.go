@@ -18,12 +18,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -131,8 +133,8 @@ func (k *Controller) stepFor(service plan.Service) *step {
 	return s
 }
 
-// run decides and executes. It writes only what was decided from the API server's own answers, not from the caches. After a write
-// is rejected it decides again, and fails if the plan has no other way.
+// run decides and executes. Apart from nudges, it writes only what was decided from the API server's own answers, not from the caches.
+// After a write is rejected it decides again, and fails if the plan has no other way.
 func (s *step) run(ctx context.Context) (plan.Decision, error) {
 	for {
 		action := plan.Next(&s.Snapshot, time.Now())
@@ -189,13 +191,13 @@ func (s *step) confirm(ctx context.Context) bool {
 // readWhatIsNeeded adds to the snapshot what an action has lacked, and reports whether that was anything.
 func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Decision) (bool, error) {
 	switch {
-	case s.Constraints == nil && len(action.Writes) > 0:
+	case s.Constraints == nil && len(action.Writes) > 0 && !s.isKnownNudge(action):
 		return true, s.readAgain(ctx)
-	case s.Constraints == nil && !action.NeedsConstraints:
+	case s.Constraints == nil && !action.NeedsConstraints && len(action.Writes) == 0:
 		return false, nil
 	case s.Constraints == nil && s.awaitsOnlyKubelets():
 		return true, s.readFromCaches(ctx)
-	case s.Constraints == nil, s.isFromCaches && !onlyWaits(action):
+	case s.Constraints == nil, s.isFromCaches && !onlyWaits(action) && !s.isKnownNudge(action):
 		return true, s.readAgain(ctx)
 	}
 	if action.NeedsAllPods {
@@ -209,6 +211,12 @@ func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Decision) (boo
 	}
 	s.answer(ctx, action.Questions)
 	return len(action.Questions) > 0, nil
+}
+
+// isKnownNudge reports whether a decision only nudges a container for whose raise the dry run has left room. The caches are enough for that.
+func (s *step) isKnownNudge(action *plan.Decision) bool {
+	isUnknown := func(q dryrun.Question) bool { return !s.controller.prober.HasAdmittedNudges(q) }
+	return action.Event == plan.Nudged && len(action.Writes) == 1 && !slices.ContainsFunc(action.Questions, isUnknown)
 }
 
 // onlyWaits reports whether a decision is done or waits, and has come across no obstacle that the whole objects might explain otherwise.

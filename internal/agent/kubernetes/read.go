@@ -170,7 +170,7 @@ func (s *step) awaitsOnlyKubelets() bool {
 }
 
 // readFromCaches adds the constraints to a snapshot that is from the caches. Those lack parts of each object, so a decision from it counts
-// only if it writes and refuses nothing.
+// only if it writes and refuses nothing, or is a known nudge.
 func (s *step) readFromCaches(ctx context.Context) error {
 	s.Constraints, s.isFromCaches = &plan.Constraints{}, true
 	if errors.Join(s.readNamespace(ctx), s.readConstraints(ctx, s.readNodes)) != nil {

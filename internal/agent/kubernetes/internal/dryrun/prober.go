@@ -58,6 +58,7 @@ type Answer struct {
 	IsUnknown, IsLate bool
 
 	isByWebhook bool   // a mutating webhook has cut the change
+	hasMargin   bool   // all of the change is admitted, also with nudges
 	presentCut  string // see search
 }
 
@@ -75,12 +76,19 @@ type Prober struct {
 	clock   clock.Clock
 	results *utilcache.Expiring // by probeKey
 	bounds  *utilcache.Expiring // by revisionKey
+	margins *utilcache.Expiring // the sizes that are admitted with nudges, by marginKey
 	calls   sync.Map            // the dry runs that are under way, by their token
 }
 
 type probeKey struct {
 	pod             fingerprint
 	name, container string
+}
+
+type marginKey struct {
+	pod       types.UID
+	container string
+	size      pods.Size
 }
 
 type revisionKey struct {
@@ -98,17 +106,36 @@ type call struct {
 
 // NewProber returns a Prober that knows no results.
 func NewProber(cluster Cluster, clock clock.Clock) *Prober {
-	return &Prober{cluster: cluster, clock: clock, results: utilcache.NewExpiringWithClock(clock), bounds: utilcache.NewExpiringWithClock(clock)}
+	return &Prober{
+		cluster: cluster, clock: clock,
+		results: utilcache.NewExpiringWithClock(clock), bounds: utilcache.NewExpiringWithClock(clock), margins: utilcache.NewExpiringWithClock(clock),
+	}
+}
+
+// HasAdmittedNudges reports whether a question is about the nudges of a pod, and the answer about its raise has covered them. The pod need
+// not be whole.
+func (p *Prober) HasAdmittedNudges(q Question) bool {
+	if q.Pod == nil || q.MayBeNudged || q.To != WithNudges(q.From) {
+		return false
+	}
+	_, ok := p.margins.Get(marginKey{q.Pod.UID, q.Container, q.From})
+	return ok
 }
 
 // Ask answers a question about the pods of a set, whose workload must be whole. The init containers of new pods follow the main container.
 func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question) Answer {
+	if p.HasAdmittedNudges(q) {
+		return Answer{Size: q.To}
+	}
 	if q.Pod != nil {
 		answer := p.askAboutRunningPod(ctx, set, q)
 		// A running pod keeps what a webhook would take from a new one. With a raise on top, it would have a size that no pod was admitted with.
 		isRaised := func(r pods.Resource) bool { return answer.Size[r].Exceeds(q.From[r]) }
 		if answer.presentCut != "" && slices.ContainsFunc(pods.Resources[:], isRaised) {
 			return Answer{Size: q.From, Refusal: answer.presentCut, IsUnknown: true}
+		}
+		if answer.hasMargin {
+			p.margins.Set(marginKey{q.Pod.UID, q.Container, answer.Size}, true, resultsLifetime)
 		}
 		return answer
 	}
@@ -171,7 +198,7 @@ func (p *Prober) askAboutRunningPod(ctx context.Context, set *pods.Set, q Questi
 	}
 	q.To, q.MayBeNudged = answer.Size, q.MayBeNudged && answer.Size[pods.Memory].Limit > q.From[pods.Memory].Limit
 	second := p.askAboutCopy(ctx, w, asCopy, q)
-	second.Refusal = cmp.Or(second.Refusal, answer.Refusal)
+	second.Refusal, second.hasMargin = cmp.Or(second.Refusal, answer.Refusal), second.hasMargin && answer.hasMargin
 	return second
 }
 

@@ -183,7 +183,7 @@ func (s *search) answerWithMargin(to pods.Size) Answer {
 	nudged := addMemory(to, nudgeMargin)
 	r := s.ask(nudged)
 	if r.isAdmitted && within(s.from, nudged, r.gets) == nudged {
-		return Answer{Size: to, Refusal: r.refusal}
+		return Answer{Size: to, Refusal: r.refusal, hasMargin: true}
 	}
 	if _, ok := s.results.find(to, s.now); !ok { // This dry run and the one for the margin count as two of the search.
 		s.results.maySearch(to)
@@ -279,6 +279,9 @@ func (s *search) bisect(admitted pods.Size, r pods.Resource, refused pods.Amount
 		}
 		share := float64(next-leading(from)) / float64(leading(refused)-leading(from))
 		amount := pods.Amount{Request: interpolate(r, from.Request, refused.Request, share), Limit: interpolate(r, from.Limit, refused.Limit, share)}
+		if from.IsGuaranteed() && refused.Limit > from.Limit { // The request stays with the limit, as far as it is wanted.
+			amount.Request = min(amount.Limit, refused.Request)
+		}
 		if s.admits(admitted.With(r, amount)) {
 			best = amount
 		}

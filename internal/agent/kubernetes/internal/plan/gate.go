@@ -353,7 +353,12 @@ func (g *gate) whyPendingHarms(e eviction) string {
 	if why := placer.WhyNoReturn(next.TotalSize(pod.Granted)); why != "" && !g.followsItsSpread(e) {
 		return why
 	}
-	if placer.WouldPreempt(next.TotalSize(g.successorSize(e))) {
+	gets := g.successorSize(e)
+	keepsEdit := g.note.IsEdited(pods.Memory) && gets[pods.Memory] == g.note.Template()[pods.Memory] // The agent takes none back.
+	if keepsEdit && gets[pods.Memory].Request > pod.Granted[pods.Memory].Request && !g.placement.canAddNode(pod, gets) {
+		return "its successor would have the memory of its edited template, and could not go back to less"
+	}
+	if placer.WouldPreempt(next.TotalSize(gets)) {
 		return "its successor would preempt pods of lower priority"
 	}
 	return ""

@@ -151,9 +151,14 @@ func TestOnlyTheCallForItsOwnProbeLetsTheGateEvict(t *testing.T) {
 
 func TestBurstOfKillsTakesAFewRequestsForEach(t *testing.T) {
 	testenv.Slow(t)
-	const count, mostForEach = 20, 7
+	t.Run("without nudges", func(t *testing.T) { killAtOnce(t, sim.Kubelet{HasCgroupFix: true}, 6) })
+	t.Run("with nudges", func(t *testing.T) { killAtOnce(t, sim.Kubelet{}, 8) })
+}
+
+func killAtOnce(t *testing.T, kubelet sim.Kubelet, mostForEach int) {
+	const count, forAll = 20, 2 // All steps share one list of the nodes, and one look for VPAs.
 	simulate(t, defaultPolicy, func(w *world) {
-		w.Kubelet.HasCgroupFix = true
+		w.Kubelet = kubelet
 		w.addNode(64 * gi)
 		var workloads []sim.Object
 		for i := range count {
@@ -175,6 +180,6 @@ func TestBurstOfKillsTakesAFewRequestsForEach(t *testing.T) {
 		for _, workload := range workloads {
 			require.True(w.t, w.isWell(workload) && w.isReportedApplied(workload), workload.GetName())
 		}
-		require.LessOrEqual(w.t, len(requests), count*mostForEach, strings.Join(requests, "\n"))
+		require.LessOrEqual(w.t, len(requests), count*mostForEach+forAll, strings.Join(requests, "\n"))
 	})
 }

@@ -104,6 +104,15 @@ var dryRunScenarios = map[string]scenario{
 		w.replacePod(web)
 		return w.expectToStayWithin(web, half)
 	}},
+	"limit-within-a-policy-and-a-request-within-its-node": {inPlaceOnly, func(w *world) error {
+		w.Kubelet.HasCgroupFix = true
+		w.allowAtMost(1200*mi, "not in this house")
+		node, db := w.addNode(8*gi), database(1, equalMemory)
+		w.install(helm, db)
+		w.fill(node, 100*mi)
+		w.starve(db, needing(hungry, 1190*mi))
+		return w.expectWithin(20*time.Second, "it has the limit", func() bool { return grantedTo(w.pods(db)[0]).MemoryLimit == 1200*mi })
+	}},
 	"limit-alone-within-a-policy": {inPlaceOnly, func(w *world) error {
 		w.allowAtMost(1200*mi, "not in this house")
 		db := database(1, equalMemory)

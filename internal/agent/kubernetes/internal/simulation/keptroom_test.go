@@ -52,6 +52,19 @@ var keptRoomScenarios = map[string]scenario{
 		w.awaitPendingPod(db)
 		return w.expectWithin(3*time.Minute, "it gets a node with less", func() bool { return w.hasNodes(db) })
 	}},
+	"lowered-pod-of-an-earlier-template-has-no-way-back": {defaultPolicy, func(w *world) error {
+		node, web := w.addNode(8*gi), deployment("web", 1, large)
+		w.installOversized(web)
+		w.fill(node, 0)
+		w.pauseRollouts(web)
+		for _, size := range []sim.Size{half, large} {
+			w.edit(web, func(web sim.Object) { sim.SetResources(web, size.Resources()) })
+			w.run(10 * time.Second)
+		}
+		w.starve(web, needing(hungry, 3*gi))
+		w.run(5 * time.Minute)
+		return expect(w.hasNodes(web), "its pod has a node")
+	}},
 	"pending-pod-follows-no-eviction": {inPlaceOnly, func(w *world) error {
 		pg := w.starveBesideCache()
 		w.run(time.Minute)

@@ -58,7 +58,10 @@ var keptRoomScenarios = map[string]scenario{
 		w.fill(node, 0)
 		w.pauseRollouts(web)
 		for _, size := range []sim.Size{half, large} {
-			w.edit(web, func(web sim.Object) { sim.SetResources(web, size.Resources()) })
+			w.edit(web, func(web sim.Object) {
+				sim.SetResources(web, size.Resources())
+				sim.TemplateOf(web).Spec.Containers[0].Image = fixedImage
+			})
 			w.run(10 * time.Second)
 		}
 		w.starve(web, needing(hungry, 3*gi))

@@ -55,16 +55,19 @@ func TestPodGetsOnlyWhatAPolicyForNewPodsAdmits(t *testing.T) {
 	}
 }
 
-func TestOneDryRunServesAllReplicasOfARevision(t *testing.T) {
+func TestOneDryRunServesAllEqualPods(t *testing.T) {
 	t.Parallel()
-	for kind, add := range map[string]func(*site){
-		"StatefulSet": func(s *site) { s.addStatefulSet(3, nil) },
-		"Deployment":  func(s *site) { s.addDeployment(3) },
+	for kind, test := range map[string]struct {
+		add     func(*site)
+		dryRuns int64
+	}{
+		"StatefulSet": {func(s *site) { s.addStatefulSet(3, nil) }, 3}, // A policy may go by their names.
+		"Deployment":  {func(s *site) { s.addDeployment(3) }, 1},
 	} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			s := newLab(t).newSite().withWebhook().start()
-			add(s)
+			test.add(s)
 			var dryRuns atomic.Int64
 			s.addOtherWebhook(func(*admissionv1.AdmissionRequest, *admissionv1.AdmissionResponse) { dryRuns.Add(1) })
 			begin := time.Now()
@@ -75,7 +78,7 @@ func TestOneDryRunServesAllReplicasOfARevision(t *testing.T) {
 				return strings.Contains(r.GetMessage(), "has not answered")
 			})
 			if !isLate && time.Since(begin) < time.Minute { // Otherwise the agent has rightly asked again.
-				require.EqualValues(t, 1, dryRuns.Load())
+				require.Equal(t, test.dryRuns, dryRuns.Load())
 			}
 		})
 	}

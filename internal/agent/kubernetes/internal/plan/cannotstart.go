@@ -157,7 +157,10 @@ func (s *starter) unblockRefusedPods() *Action {
 		fallbacks = fallbacks[len(fallbacks)-1:]
 	}
 	why, obstacle, fallback := s.findRefusal(), s.budgets.checkNewPod(s.nextSize()), fallbacks[0]
-	isByPolicy := obstacle == nil || (why != obstacle.Reason && !strings.Contains(why, "exceeded quota")) // Policies come before quotas.
+	isByPolicy := obstacle == nil
+	if obstacle != nil && obstacle.budget != nil { // A policy comes before a quota that is full.
+		isByPolicy = why != obstacle.Reason && !strings.Contains(why, "exceeded quota")
+	}
 	switch {
 	case why == "":
 		return nil

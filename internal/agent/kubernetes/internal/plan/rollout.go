@@ -66,6 +66,7 @@ func (c *templateChanger) rollOut(why string) *Action {
 	if getsNothing && !w.RollingOut {
 		return constraint
 	}
+	gets = pods.SizeOf(gets.ApplyTo(declared.Resources)) // The template keeps a limit that a webhook removes from its pods.
 	if has == gets {
 		if obstacle := c.guard.checkScheduled(); obstacle != nil {
 			return obstacle

@@ -162,6 +162,15 @@ var dryRunScenarios = map[string]scenario{
 		w.run(time.Minute)
 		return cmp.Or(expectLowered(w, web), expect(len(w.records(web, sim.Created)) == 2, "no pod is replaced"), w.expectNoRefusal(web))
 	}},
+	"rollout-of-pods-that-lose-their-cpu-limit": {boundsPolicy, func(w *world) error {
+		w.Kubelet.HasSwap = true
+		w.stripCPULimits()
+		web := w.installOnFixedKubelet(deployment("web", 2, half))
+		w.annotate(web, "tidemark.dev/hand-over", "resources")
+		w.annotate(web, minMemory, "1280Mi")
+		return cmp.Or(w.expectFewWrites(2*time.Minute),
+			w.expectOfAllPods(web, "its minimum", func(size sim.Size) bool { return size.MemoryLimit == 1280*mi }))
+	}},
 	"rollout-within-a-policy": {"defaults: {min: {memory: 1536Mi}}", func(w *world) error {
 		w.Kubelet.HasSwap, w.agent.forceConflicts = true, true
 		w.allowAtMost(1280*mi, "not in this house")

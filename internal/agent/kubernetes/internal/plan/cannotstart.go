@@ -160,6 +160,9 @@ func (s *starter) unblockRefusedPods() *Action {
 	isByPolicy := obstacle == nil
 	if obstacle != nil && obstacle.budget != nil { // A policy comes before a quota that is full.
 		isByPolicy = why != obstacle.Reason && !strings.Contains(why, "exceeded quota")
+		if i := slices.IndexFunc(fallbacks, func(size pods.Size) bool { return size.IsBelow(s.note.Size()) }); i >= 0 {
+			fallback = fallbacks[i]
+		}
 	}
 	switch {
 	case why == "":

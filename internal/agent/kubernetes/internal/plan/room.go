@@ -71,6 +71,9 @@ func (fs *facts) mayPreemptInPlace(pod *replica) bool {
 // from that node by a size from the agent, and come back with an earlier size, in the end with the template's.
 func (b *budgets) returningPods() room.Absent {
 	returning := room.Absent{Size: append(b.note.Fallbacks(), b.nextSize())[0], Least: b.note.Template()}
+	if room.MayPreempt(b.model().Pod) { // The webhook may not know of a raise yet, and such a pod would not wait to fall back.
+		returning.Size = b.nextSize()
+	}
 	awaitedFor := schedulerBackoff
 	if b.note.Size() != b.note.Template() {
 		awaitedFor = maxFallbacks

@@ -280,6 +280,11 @@ func (p *Placer) WouldPreempt(size pods.Size) bool {
 // WouldPreemptBesideItself is WouldPreempt for the moment in which a successor exists while the pod still has its node. Its peers are then
 // where they are, and the scheduler cannot remove one that keeps the successor off a node.
 func (p *Placer) WouldPreemptBesideItself(size pods.Size) bool {
+	both := pods.Size{size[pods.CPU].Plus(p.self.size[pods.CPU]), size[pods.Memory].Plus(p.self.size[pods.Memory])}
+	mayShareNode := len(keysBetween(p.self, p.self)) == 0 && len(p.spreads) == 0 && len(p.self.otherRequests) == 0
+	if node := p.ownNode(); node != nil && mayShareNode && p.ledger.inventory.SeesAllPods && p.WhyNoReturn(both) == "" {
+		return false // It gets a node at once.
+	}
 	mayRunOn := nodeFilter(p.pod)
 	return p.wouldPreemptOn(size, func(node *corev1.Node) bool {
 		repels := func(peer *Neighbour) bool {

@@ -68,6 +68,30 @@ var keptRoomScenarios = map[string]scenario{
 		w.run(5 * time.Minute)
 		return expect(w.hasNodes(web), "its pod has a node")
 	}},
+	"important-pod-whose-successor-fits-beside-it": {"defaults: {disruption: restart}", func(w *world) error {
+		w.Kubelet.HasSwap = true
+		web := deployment("web", 1, burstable)
+		web.Spec.Template.Spec.Priority = new(int32(1000))
+		w.addClosedNode()
+		w.addNode(8 * gi)
+		w.install(flux, web)
+		w.starve(web, hungry)
+		return w.expectWellSoon(web)
+	}},
+	"scale-out-under-a-quota-after-a-raise-of-the-limit": {boundsPolicy, func(w *world) error {
+		web := w.installOnFixedKubelet(deployment("web", 3, burstable))
+		w.addMemoryQuota(1200 * mi)
+		w.annotate(web, minMemory, "1536Mi")
+		w.run(5 * time.Minute)
+		w.setProgram(web, needing(diesAtOnce, 1500*mi))
+		w.run(time.Minute)
+		small := deployment("small", 1, sim.Guaranteed(100, 50*mi))
+		small.Annotations = map[string]string{"tidemark.dev/opt-out": "true"}
+		require.NoError(w.t, w.commit(kubectl, small))
+		w.run(5 * time.Second)
+		w.edit(web, func(web sim.Object) { sim.SetReplicas(web, 4) })
+		return w.expectWithin(75*time.Second, "a fourth pod starts", func() bool { return len(w.pods(web)) == 4 })
+	}},
 	"pending-pod-follows-no-eviction": {inPlaceOnly, func(w *world) error {
 		pg := w.starveBesideCache()
 		w.run(time.Minute)

@@ -59,7 +59,8 @@ func (rs *results) find(size pods.Size, now time.Time) (result, bool) {
 	}
 	hasRefusal := slices.ContainsFunc(rs.all, func(r result) bool { return !r.isAdmitted })
 	for _, earlier := range rs.all {
-		if earlier.isAdmitted && (earlier.gets == size || (earlier.gets == WithNudges(size) && !hasRefusal)) {
+		coversWithMargin := earlier.gets == WithNudges(size) && !hasRefusal
+		if earlier.isAdmitted && (earlier.gets == size || coversWithMargin) {
 			return result{asked: size, gets: size, isAdmitted: true, refusal: earlier.refusal}, true
 		}
 	}
@@ -334,7 +335,8 @@ func within(from, to, admitted pods.Size) (gets pods.Size) {
 		if gets[r].Limit > 0 && gets[r].Request > gets[r].Limit {
 			gets[r].Request = gets[r].Limit
 		}
-		if gets[r] != to[r] && from[r].IsGuaranteed() && to[r].IsGuaranteed() && !gets[r].IsGuaranteed() {
+		staysGuaranteed := from[r].IsGuaranteed() && to[r].IsGuaranteed()
+		if staysGuaranteed && !gets[r].IsGuaranteed() {
 			gets[r] = from[r] // A resize must not change the pod's QoS class.
 		}
 	}

@@ -68,7 +68,8 @@ func (s *Snapshot) SizeRecordOf(pod *pods.Replica) pods.SizeRecord {
 func (fs *facts) requireAnswer(q dryrun.Question) (dryrun.Answer, bool) {
 	for _, a := range fs.Answers {
 		isSamePod := (a.Pod == nil) == (q.Pod == nil) && (q.Pod == nil || a.Pod.UID == q.Pod.UID)
-		if isSamePod && a.Container == q.Container && a.From == q.From && a.To == q.To && a.MayBeNudged == q.MayBeNudged {
+		isSameChange := a.From == q.From && a.To == q.To && a.MayBeNudged == q.MayBeNudged
+		if isSamePod && a.Container == q.Container && isSameChange {
 			return a.Answer, true
 		}
 	}

@@ -282,7 +282,8 @@ func (p *Placer) WouldPreempt(size pods.Size) bool {
 func (p *Placer) WouldPreemptBesideItself(size pods.Size) bool {
 	both := pods.Size{size[pods.CPU].Plus(p.self.size[pods.CPU]), size[pods.Memory].Plus(p.self.size[pods.Memory])}
 	mayShareNode := len(keysBetween(p.self, p.self)) == 0 && len(p.spreads) == 0 && len(p.self.otherRequests) == 0
-	if node := p.ownNode(); node != nil && mayShareNode && p.ledger.inventory.SeesAllPods && p.WhyNoReturn(both) == "" {
+	knowsRoom := p.ownNode() != nil && p.ledger.inventory.SeesAllPods
+	if mayShareNode && knowsRoom && p.WhyNoReturn(both) == "" {
 		return false // It gets a node at once.
 	}
 	mayRunOn := nodeFilter(p.pod)
@@ -350,8 +351,11 @@ func (p *Placer) WhyNoReturn(size pods.Size) string {
 // MakesRoomFor reports whether a waiting pod would fit on the pod's node once that has left, even if all other waiting pods came first.
 func (p *Placer) MakesRoomFor(waiting types.UID) bool {
 	node, i := p.ownNode(), slices.IndexFunc(p.rivals, func(other rival) bool { return other.UID == waiting })
-	if i < 0 || !slices.Contains(p.nodes, node) || p.countOn(node, pods.Size{}) == 0 || !p.keepsSpreadOn(node) {
+	if i < 0 || !slices.Contains(p.nodes, node) {
 		return false
+	}
+	if p.countOn(node, pods.Size{}) == 0 || !p.keepsSpreadOn(node) {
+		return false // The affinity or the spread of its workload closes the node.
 	}
 	others := p.podsOn(node.Name)
 	free := freeBeside(node, others)

@@ -34,7 +34,10 @@ type Note struct {
 	// Previous is the last size that ran before Size.
 	Previous *corev1.ResourceRequirements `json:"previous,omitempty"`
 	Rollback *Rollback                    `json:"rollback,omitempty"`
-	Failure  *Failure                     `json:"failure,omitempty"`
+	// Failure is a size with which a new pod could not start. In notes of formats up to 24, one with Nodes is a ResizeFailure.
+	Failure *Failure `json:"failure,omitempty"`
+	// ResizeFailure is a resize in place that some kubelets have refused for another reason than a lack of room at the moment.
+	ResizeFailure *Failure `json:"resizeFailure,omitempty"`
 	// Main says that this is the workload's main container, so the init containers that were declared with its size get Size too.
 	Main bool `json:"main,omitempty"`
 	// OwnInit has the exceptions, indexed like the result of FollowingInit: init containers with a size of their own, which equals
@@ -103,6 +106,8 @@ type Move struct {
 // Leaving describes the last Move for as long as the evicted pod's successor has no node.
 type Leaving struct {
 	Pod types.UID `json:"pod"`
+	// Name is that pod's. The successor in a StatefulSet has it too.
+	Name string `json:"name,omitempty"`
 	// From is the pod's node. To is another node whose room the agent has counted on, if any.
 	From string `json:"from"`
 	To   string `json:"to,omitempty"`

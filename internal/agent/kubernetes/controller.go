@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
@@ -453,6 +454,16 @@ func (w *workloadState) take(ctx context.Context, s *step) (plan.Decision, error
 	return action, err
 }
 
+// containersOf returns the containers of a workload for which the agent has taken a step.
+func (w *workloadState) containersOf(workload *pods.Workload) (containers []string) {
+	for id := range w.services {
+		if id.kind == workload.Kind && id.pool == workload.Pool.Name {
+			containers = append(containers, id.container)
+		}
+	}
+	return containers
+}
+
 // isOutcome reports whether a step has ended its change.
 func isOutcome(action *plan.Decision, err error) bool {
 	if err != nil {
@@ -463,7 +474,7 @@ func isOutcome(action *plan.Decision, err error) bool {
 
 // reconcile takes a step for each service of a workload after an event, and returns when to do so again without one.
 func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *workloadState) (time.Duration, error) {
-	services, err := k.findServices(ctx, key)
+	services, err := k.findServices(ctx, key, state)
 	if err != nil {
 		return 5 * plan.PollInterval, err
 	}
@@ -525,7 +536,7 @@ func (s *step) join(others error, text string) error {
 }
 
 // findServices returns the containers of a workload that have a recommendation, a note, or a size from the agent, from the caches.
-func (k *Controller) findServices(ctx context.Context, key workloadKey) (services []plan.Service, err error) {
+func (k *Controller) findServices(ctx context.Context, key workloadKey, state *workloadState) (services []plan.Service, err error) {
 	from := k.cachesOf(key.namespace)
 	if from == nil || (!k.Covers(key.namespace) && !k.selection.isLeaving(key.namespace)) {
 		return nil, nil
@@ -551,6 +562,9 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 		containers := slices.AppendSeq(note.Containers(part.Workload), maps.Keys(recommendations))
 		for i := range part.Pods {
 			containers = append(containers, slices.Concat(boostedContainers(&part.Pods[i]), pods.ResizedByAgent(&part.Pods[i]))...)
+		}
+		if slices.ContainsFunc(part.Pods, func(pod corev1.Pod) bool { return pod.Spec.NodeName == "" }) {
+			containers = append(containers, state.containersOf(part.Workload)...) // That pod may have its size from a note which is gone.
 		}
 		slices.Sort(containers)
 		for _, container := range slices.Compact(containers) {

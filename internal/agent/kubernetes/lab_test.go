@@ -243,7 +243,7 @@ func (l *lab) requireSize(replicas int, want corev1.ResourceRequirements) {
 	require.Len(l.t, pods, replicas)
 	for _, pod := range pods {
 		for _, has := range []*corev1.ResourceRequirements{&pod.Spec.Containers[1].Resources, pod.Status.ContainerStatuses[1].Resources} {
-			require.Equal(l.t, describe(want), describe(*has))
+			require.Equal(l.t, describe(want), describe(*has), "the pod %s", pod.Name)
 		}
 		require.Equal(l.t, describe(resources("100m", "64Mi", "200m", "64Mi")), describe(pod.Spec.Containers[0].Resources))
 	}

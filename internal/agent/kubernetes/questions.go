@@ -97,7 +97,8 @@ func (s *step) answer(ctx context.Context, questions []dryrun.Question) {
 // readDeclared finds out what the pods' own templates have, while those may differ from the workload's.
 func (s *step) readDeclared(ctx context.Context) error {
 	set := pods.NewSet(s.Workload, s.Container, s.Pods)
-	if len(note.Containers(s.Workload)) == 0 && !slices.ContainsFunc(set.Replicas, (*pods.Replica).WasResized) {
+	mayGetTemplate := func(pod *pods.Replica) bool { return pod.WasResized() || pod.Spec.NodeName == "" }
+	if len(note.Containers(s.Workload)) == 0 && !slices.ContainsFunc(set.Replicas, mayGetTemplate) {
 		return nil // Nothing would give a pod the size of a template.
 	}
 	if !set.HasOutdatedPods() {

@@ -56,12 +56,18 @@ func (n Note) join(earlier *kube.Failure, refusal Refusal) *kube.Failure {
 	return failure
 }
 
-// Failure returns the size that was taken back recently, or nil.
-func (n Note) Failure() *kube.Failure { return n.recent(n.data.Failure) }
+// StartFailure returns the size with which a new pod has recently been refused or found no node, or nil.
+func (n Note) StartFailure() *kube.Failure { return n.recent(n.data.Failure) }
 
-// DescribeFailure says what has failed, and when it is tried again. It may be called only if there is a Failure.
-func (n Note) DescribeFailure() string {
-	failure := n.Failure()
+// ResizeFailure returns the size that kubelets have recently refused in place, or nil. Neither failure replaces the other, or the two sizes
+// would be tried in turns.
+func (n Note) ResizeFailure() *kube.Failure { return n.recent(n.data.ResizeFailure) }
+
+// Failure returns the first of those two that there is, or nil.
+func (n Note) Failure() *kube.Failure { return cmp.Or(n.StartFailure(), n.ResizeFailure()) }
+
+// Describe says what has failed, and when it is tried again.
+func (n Note) Describe(failure *kube.Failure) string {
 	if len(failure.Nodes) > 0 && n.IsAhead() { // New pods still get the size, so nothing was restored.
 		return fmt.Sprintf("%s, and is not asked again until %s", failure.Reason, failure.Until.UTC().Format(time.RFC3339))
 	}
@@ -87,12 +93,17 @@ type Attempt struct {
 	AwaitsRepair bool // its last limit may not be in force
 }
 
-// MayTry reports whether a change stops short of the Failure.
-func (n Note) MayTry(a Attempt) bool {
-	failure := n.Failure()
-	if failure == nil {
-		return true
+// FindFailure returns the recent failure that a change would repeat, or nil.
+func (n Note) FindFailure(a Attempt) *kube.Failure {
+	for _, failure := range []*kube.Failure{n.StartFailure(), n.ResizeFailure()} {
+		if failure != nil && !n.stopsShortOf(failure, a) {
+			return failure
+		}
 	}
+	return nil
+}
+
+func (n Note) stopsShortOf(failure *kube.Failure, a Attempt) bool {
 	failed, restored := pods.SizeOf(failure.Size)[a.Resource], n.Size()[a.Resource]
 	if failure.IsOn(a.Node) {
 		restored = a.From // Other nodes may have granted the noted size.
@@ -119,7 +130,7 @@ func (n Note) MayTry(a Attempt) bool {
 
 // RecordRefusal says that a kubelet has refused a resize for another reason than a lack of room at the moment.
 func (n Note) RecordRefusal(refusal Refusal) Note {
-	n.data.Failure = n.join(n.data.Failure, refusal)
+	n.data.ResizeFailure = n.join(n.data.ResizeFailure, refusal)
 	return n
 }
 
@@ -179,7 +190,7 @@ type CannotStart struct {
 
 // RecordCannotStart goes back to an earlier size. During a rollout, the caller has to restore the template too.
 func (n Note) RecordCannotStart(c CannotStart) Note {
-	if earlier := n.Failure(); earlier != nil && len(earlier.Nodes) == 0 {
+	if earlier := n.StartFailure(); earlier != nil {
 		for r, failed := range pods.SizeOf(earlier.Size) {
 			if c.Failed[r] == c.Fallback[r] && failed.Exceeds(c.Failed[r]) { // Otherwise the two resources would fail in turns.
 				c.Failed[r] = failed
@@ -201,9 +212,23 @@ func (n Note) RecordCannotStart(c CannotStart) Note {
 	return n
 }
 
-// RecordFailureOver says that there is room for the failed size by now, or that a person has chosen another.
-func (n Note) RecordFailureOver() Note {
+// RecordRoomFound ends the StartFailure, as there is room for its size by now.
+func (n Note) RecordRoomFound() Note {
 	n.data.Failure = nil
+	return n
+}
+
+// RecordRolloutAllowed ends the ResizeFailure, as a person has allowed the rollout that was refused in its place.
+func (n Note) RecordRolloutAllowed() Note {
+	n.data.ResizeFailure = nil
+	return n
+}
+
+// readResizeFailure finds that failure in a note of formats up to 24, which had one field for both.
+func (n Note) readResizeFailure() Note {
+	if failure := n.data.Failure; failure != nil && len(failure.Nodes) > 0 {
+		n.data.Failure, n.data.ResizeFailure = nil, failure
+	}
 	return n
 }
 

@@ -85,12 +85,15 @@ func (n Note) RecordReplicas(set *pods.Set) Note {
 		}
 		return pod.Spec.NodeName == "" && n.Moves().MayHaveLedTo(pod, n.Moves().Last())
 	}
+	isPlacedSuccessor := func(pod *pods.Replica) bool { return pod.Name == leaving.Name && pod.Spec.NodeName != "" }
 	switch {
 	case leaving == nil:
 	case slices.ContainsFunc(set.Replicas, n.IsLeaving):
 		if n.now.Sub(n.Moves().Last()) >= maxAttempts {
 			n.data.Moves, n.data.Leaving = n.data.Moves[:len(n.data.Moves)-1], nil
 		}
+	case slices.ContainsFunc(set.Replicas, isPlacedSuccessor): // Other replicas may have gone meanwhile.
+		n.data.Leaving = nil
 	case slices.ContainsFunc(set.Replicas, mayBeSuccessor): // The pod that has got a node may be from a scale-out.
 	case set.CountPlaced() >= min(leaving.Placed, int(set.Workload.Replicas)):
 		n.data.Leaving = nil

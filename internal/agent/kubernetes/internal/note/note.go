@@ -54,7 +54,7 @@ func Read(w *pods.Workload, container string, now time.Time) Note {
 		if n.data.MemoryBinds {
 			n = n.RecordLeastMemory(n.Size()[pods.Memory])
 		}
-		n = n.readDenial()
+		n = n.readResizeFailure().readDenial()
 	}
 	declared := pods.FindContainer(&w.Template.Spec, container)
 	if declared == nil {
@@ -100,10 +100,15 @@ func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
 	if r == pods.Memory {
 		d.LimitAlone, n.goal.NeedsRestart = false, false
 	}
-	if d.Failure != nil {
-		d.Failure = new(*d.Failure)
-		d.Failure.Size = *replace(&d.Failure.Size)
+	replaceIn := func(failure *kube.Failure) *kube.Failure {
+		if failure == nil {
+			return nil
+		}
+		changed := *failure
+		changed.Size = *replace(&failure.Size)
+		return &changed
 	}
+	d.Failure, d.ResizeFailure = replaceIn(d.Failure), replaceIn(d.ResizeFailure)
 	return n
 }
 
@@ -133,13 +138,14 @@ func (n Note) IsEmpty() bool {
 	case n.HasOwnSize(), n.goal.LentCPU != pods.Amount{}, d.Rollback != nil, d.LimitAlone:
 		return false
 	default:
-		return cmp.Or(d.Failure, d.Refusal, d.TemporaryFailure, d.FixedCPU) == nil && len(d.Moves) == 0
+		return cmp.Or(d.Failure, d.ResizeFailure, d.Refusal, d.TemporaryFailure, d.FixedCPU) == nil && len(d.Moves) == 0
 	}
 }
 
 func (n Note) withoutExpired() kube.Note {
 	d := n.data
-	d.Failure, d.TemporaryFailure, d.FixedCPU = n.recent(d.Failure), n.recent(d.TemporaryFailure), n.recent(d.FixedCPU)
+	d.Failure, d.ResizeFailure = n.recent(d.Failure), n.recent(d.ResizeFailure)
+	d.TemporaryFailure, d.FixedCPU = n.recent(d.TemporaryFailure), n.recent(d.FixedCPU)
 	d.Moves, d.Leaving = n.Moves().within(retryLeftNode), n.Leaving()
 	if d.Refusal != nil && n.now.Sub(d.Refusal.Until.Time) > RetrySize { // Until then it may hold for a pod that awaits a repair.
 		d.Refusal = nil
@@ -202,8 +208,8 @@ func (n Note) HasGivenMoreThan(r pods.Resource, amount pods.Amount) bool {
 
 func (n Note) givenRequests(r pods.Resource) (requests []int64) {
 	given := append([]corev1.ResourceRequirements{n.data.Size}, n.data.Earlier...)
-	if n.data.Failure != nil { // Some stored notes have a failure, but no earlier sizes.
-		given = append(given, n.data.Failure.Size)
+	if failure := cmp.Or(n.data.Failure, n.data.ResizeFailure); failure != nil { // Some stored notes have one, but no earlier sizes.
+		given = append(given, failure.Size)
 	}
 	for _, size := range given {
 		requests = append(requests, pods.SizeOf(size)[r].Request)

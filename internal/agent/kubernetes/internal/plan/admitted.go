@@ -168,9 +168,12 @@ func (fs *facts) checkBounds(pod *corev1.Pod, container string, r pods.Resource,
 }
 
 // checkNoteAdmitted stops a size with which new pods are known to be refused. Without an answer they get it, and if that keeps one out, they
-// fall back to an earlier size (cannotstart.go).
+// fall back to an earlier size (cannotstart.go). No other size is tried while that pod is still missing, or the two would take turns.
 func (fs *facts) checkNoteAdmitted(r pods.Resource, has, amount pods.Amount) *Action {
-	obstacle, _ := fs.checkBounds(nil, fs.Container, r, has, amount)
+	obstacle, unknown := fs.checkBounds(nil, fs.Container, r, has, amount)
+	if unknown != nil && fs.note.StartFailure() != nil && !fs.missingSince.IsZero() {
+		return fs.lackAnswer(unknown)
+	}
 	return obstacle
 }
 

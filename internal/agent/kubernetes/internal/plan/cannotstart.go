@@ -47,14 +47,14 @@ type starter struct {
 // reviewFailure returns the note without a failure for want of a node, as soon as one has room. The caches cannot tell that. A failure
 // also ends when a person has removed the annotation that it names.
 func (s *starter) reviewFailure() note.Note {
-	failure := s.note.Failure()
-	if failure != nil && strings.Contains(failure.Reason, sizeAnnotation) && s.Workload.Annotations[sizeAnnotation] == "" {
-		return s.note.RecordFailureOver()
+	refusal, failure := s.note.ResizeFailure(), s.note.StartFailure()
+	if refusal != nil && strings.Contains(refusal.Reason, sizeAnnotation) && s.Workload.Annotations[sizeAnnotation] == "" {
+		return s.note.RecordRolloutAllowed()
 	}
 	if failure == nil || failure.NoNodeSince == nil || s.Constraints == nil || !s.hasFoundRoom(failure) {
 		return s.note
 	}
-	return s.note.RecordFailureOver()
+	return s.note.RecordRoomFound()
 }
 
 // hasFoundRoom reports whether there is room by now for a size with which a pod found no node.
@@ -242,7 +242,10 @@ func (s *starter) unblockPendingPods() *Action {
 		}
 		fallbacks := s.note.Fallbacks()
 		i := slices.IndexFunc(fallbacks, func(size pods.Size) bool { return s.hasGivenMoreThan(pod, size) })
-		if i < 0 || !s.placement.isStranded(pod, pod.OwnResize) { // Each size gets its own chance.
+		if i < 0 {
+			return s.shrinkForgottenPod(pod)
+		}
+		if !s.placement.isStranded(pod, pod.OwnResize) { // Each size gets its own chance.
 			return nil
 		}
 		failed := s.note.Size().AtMost(pod.Size)
@@ -253,10 +256,57 @@ func (s *starter) unblockPendingPods() *Action {
 			}
 		}
 		return s.restoreSize(note.CannotStart{
-			Failed: failed, Fallback: fallback, Reason: pod.DescribeNoRoom(),
+			Failed: failed, Fallback: s.nearestAdmitted(fallback), Reason: pod.DescribeNoRoom(),
 			FoundNoNode: true, SeemedToFit: s.placement.findOtherNode(pod, failed) != nil,
 		})
 	})
+}
+
+// shrinkForgottenPod helps a pod without a node that has its size from a note which is gone, as after a rollback. Nothing on the pod says
+// which webhook has raised it, so the agent asks whether a new pod would keep the smaller size. It does not evict on that evidence.
+func (s *starter) shrinkForgottenPod(pod *replica) *Action {
+	if pod.Spec.NodeName != "" || !pod.OtherResize.IsZero() || !s.looksAfterPods() {
+		return nil
+	}
+	if s.set.Declared() == nil || s.Workload.IsCustom() || s.Workload.Kind == pods.CronJob {
+		return nil // Its pods need not have the size of any template.
+	}
+	own := s.note.Template()
+	if s.set.HasOutdatedPods() {
+		own = s.requireConstraints().Declared[pod.UID]
+	}
+	gets := pod.Size
+	for _, r := range pods.Resources {
+		most := own[r].AtLeast(s.nextSize()[r])
+		if own[r].Request == 0 || pod.Size[r].Request <= most.Request {
+			continue
+		}
+		if s.isOff(r) || (pod.FindsNoRoomFor(r) && s.placement.isStranded(pod, time.Time{})) {
+			gets[r] = pod.Size[r].AtMost(pod.Size[r].Resized(most))
+		}
+	}
+	if gets == pod.Size {
+		return nil
+	}
+	action := write(Restored, PollInterval, fmt.Sprintf("gave the pod %s the %s of new pods, as it has no node", pod.Name, gets), pod.resize(gets))
+	question, _ := s.questionFor(action, action.Writes[0])
+	if answer, ok := s.requireAnswer(question); !ok || answer.IsUnknown || answer.Size != question.To {
+		return nil
+	}
+	return action
+}
+
+// nearestAdmitted returns an earlier size of the note, or as much of the way from the template to it as is admitted. A policy may have
+// changed since that size ran, and a pod that is replaced to get it would then be missing.
+func (s *starter) nearestAdmitted(size pods.Size) pods.Size {
+	if size == s.note.Template() || s.note.IsRollingOut() {
+		return size
+	}
+	answer, ok := s.requireAnswer(dryrun.Question{Container: s.Container, From: s.note.Template(), To: size, Since: s.now})
+	if !ok || answer.IsUnknown {
+		return size
+	}
+	return answer.Size
 }
 
 // awaitsNodeWithoutSizing reports whether a pod has no node, and still requests more from the agent although that is turned off.
@@ -308,15 +358,19 @@ func (fs *facts) hasGivenMoreThan(pod *replica, size pods.Size) bool {
 func (s *starter) restoreSize(failure note.CannotStart) *Action {
 	n := s.note.RecordCannotStart(failure)
 	writes := []Write{s.setNote(n)}
-	if rollback := s.note.Rollback(); rollback != nil {
-		writes = []Write{s.templateChanger.setTemplate(rollback.Resources, rollback.Revision), s.setNote(n)}
+	if s.note.IsRollingOut() {
+		template, ok := s.templateChanger.restoreTemplate()
+		if !ok {
+			return write(Recorded, NextStepDelay, "dropped a rollback from its note that nothing confirms", s.setNote(s.note.RecordRolledOut()))
+		}
+		writes = []Write{template, s.setNote(n)}
 	}
 	for _, pod := range s.pods {
 		if s.hasGivenMoreThan(pod, n.Size()) {
 			writes = append(writes, s.shrinkPending(pod, n.Size())...)
 		}
 	}
-	return write(Restored, PollInterval, n.DescribeFailure(), append(writes, s.withdrawer.askForGranted()...)...)
+	return write(Restored, PollInterval, n.Describe(n.StartFailure()), append(writes, s.withdrawer.askForGranted()...)...)
 }
 
 // shrinkPending gives less to a pod that has no node. Requests cannot be removed in place, nor those of init containers changed, so it

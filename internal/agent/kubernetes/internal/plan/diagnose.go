@@ -83,7 +83,7 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 	}
 	if failure := d.note.Failure(); failure != nil {
 		d.revisitAfter(failure.Until.Sub(d.now))
-		report(d.note.Size(), pods.SizeOf(failure.Size), d.note.DescribeFailure())
+		report(d.note.Size(), pods.SizeOf(failure.Size), d.note.Describe(failure))
 	}
 	if d.note.IsStored() {
 		return diagnosis{cmp.Or(outage, problem), warning, isSettled}

@@ -125,8 +125,11 @@ func (ft *fitter) fitNote(has, want, asked pods.Size) (pods.Size, *Action) {
 	parted := ft.findPod(func(pod *replica) bool { return ft.note.HasLimitAlone() && !pod.Size[pods.Memory].IsGuaranteed() })
 	return ft.fit(parted, has, want, func(r pods.Resource, amount pods.Amount) *Action {
 		tried := want[r]
-		if r == pods.Memory && amount.Request <= asked[r].Request && ft.findPod(ft.isShort) != nil {
-			tried = amount // A pod that is short gets what its node has, whatever has failed, and its successor must not have less.
+		// A pod that is short gets what its node has, whatever has failed, and its successor must not have less. But a replica that has
+		// just fallen back has to start first.
+		awaitsFallback := ft.note.StartFailure() != nil && ft.set.CountMissing() > 0
+		if r == pods.Memory && amount.Request <= asked[r].Request && ft.findPod(ft.isShort) != nil && !awaitsFallback {
+			tried = amount
 		}
 		return cmp.Or(ft.checkNotFailed(nil, r, tried), ft.budgets.checkLimitRanges(pod, r, amount), ft.checkInPlace(pod, r, has[r], amount),
 			ft.checkNoteAdmitted(r, has[r], amount), ft.budgets.checkRoomForAll(ft.set.Replicas, room.Raise{Resource: r, From: has[r], To: amount}),
@@ -143,8 +146,8 @@ func (ft *fitter) fitSuccessors(replicas []*pods.Replica, has, want pods.Size) (
 		if ft.Workload.NeedsSurge && amount.Exceeds(has[r]) {
 			obstacle = cmp.Or(obstacle, ft.budgets.checkQuotas(replicas, ft.set.CountMissing()+1, raise))
 		}
-		if failure := ft.note.Failure(); failure != nil && len(failure.Nodes) == 0 {
-			obstacle = cmp.Or(ft.checkNotFailed(nil, r, want[r]), obstacle)
+		if failure := ft.note.StartFailure(); failure != nil && ft.note.FindFailure(ft.attempt(nil, r, want[r])) == failure {
+			obstacle = ft.checkNotFailed(nil, r, want[r]) // What kubelets refuse in place says nothing against new pods.
 		}
 		if amount.Request < has[r].Request {
 			obstacle = cmp.Or(obstacle, ft.checkProbe(r))
@@ -323,11 +326,12 @@ func (ft *fitter) checkNotRefused(pod *replica, r pods.Resource, amount pods.Amo
 
 // checkNotFailed refuses an amount that goes at least as far as one that was taken back. The pod is nil for new pods.
 func (ft *fitter) checkNotFailed(pod *replica, r pods.Resource, want pods.Amount) *Action {
-	if ft.note.MayTry(ft.attempt(pod, r, want)) {
+	failure := ft.note.FindFailure(ft.attempt(pod, r, want))
+	if failure == nil {
 		return nil
 	}
 	if r == pods.Memory && ft.followsUsage() {
-		return constrain(model.NotInPlace, "%s", ft.note.DescribeFailure())
+		return constrain(model.NotInPlace, "%s", ft.note.Describe(failure))
 	}
-	return constrain("earlier failure", "%s", ft.note.DescribeFailure())
+	return constrain("earlier failure", "%s", ft.note.Describe(failure))
 }

@@ -55,7 +55,7 @@ func (g *gate) evict(e eviction) (writes []Write, whyNot string) {
 	if why := g.whyStays(e); why != "" {
 		return nil, why
 	}
-	leaving := kube.Leaving{Pod: pod.UID, From: pod.Spec.NodeName, Placed: g.set.CountPlaced(), TakesLentCPU: e.takesLentCPU}
+	leaving := kube.Leaving{Pod: pod.UID, Name: pod.Name, From: pod.Spec.NodeName, Placed: g.set.CountPlaced(), TakesLentCPU: e.takesLentCPU}
 	if node := g.findCertainRoom(e); node != nil && node.Name != leaving.From {
 		leaving.To = node.Name
 	}
@@ -278,6 +278,9 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 // hasReplacementFailed reports whether a pod may be the successor of an evicted one, and no such pod has started with the noted size. The
 // next one would not either.
 func (g *gate) hasReplacementFailed(pod *replica) bool {
+	if pod.CreationTimestamp.Time.Before(g.Agent.Started) && g.Agent.watches() {
+		return false // It may have been created while no agent was there to give it that size.
+	}
 	lately := g.now.Add(-min(note.RetrySize, g.since(g.note.Changed())))
 	mayBeSuccessor := func(other *replica) bool {
 		return other.CreationTimestamp.After(lately) && g.note.Moves().MayHaveLedTo(other.Replica, lately)
@@ -328,8 +331,10 @@ func (g *gate) findCertainRoom(e eviction) *corev1.Node {
 	}
 	// A Deployment makes the successor while the pod still holds its room, and the scheduler would not wait for that before it preempts.
 	placer, total := g.placement.requirePlacer(pod), g.successor(pod).TotalSize(size)
-	preempts := g.Workload.Kind == pods.Deployment && placer.WouldPreemptBesideItself(total)
-	if !preempts && !g.needsOtherNode(e) && placer.WhyNoReturn(total) == "" {
+	isDeployment := g.Workload.Kind == pods.Deployment
+	preempts := isDeployment && placer.WouldPreemptBesideItself(total)
+	comesAtOnce := isDeployment && placer.FitsBesideItself(total) && g.budgets.checkNewPod(size) == nil
+	if !preempts && !g.needsOtherNode(e) && (comesAtOnce || placer.WhyNoReturn(total) == "") {
 		return g.ledger().NodeOf(pod.Replica)
 	}
 	if g.placement.whyBound(pod) != "" {

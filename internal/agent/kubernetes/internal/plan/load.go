@@ -71,6 +71,8 @@ func (l *loader) recoverGoal() note.Note {
 		}
 		if pod := l.findPod(func(pod *replica) bool { return l.showsLostGoal(pod, r) }); pod != nil {
 			goal.Size[r], n = pod.Size[r], n.RecordEditRolledOut(r)
+		} else if l.hasLostScaleDown(r) {
+			goal.Size[r] = l.note.Template()[r]
 		}
 	}
 	return n.RecordGoal(goal)
@@ -78,7 +80,8 @@ func (l *loader) recoverGoal() note.Note {
 
 func (l *loader) showsLostGoal(pod *replica, r pods.Resource) bool {
 	has, declared := pod.Size[r], l.note.Template()[r]
-	isOurs := pod.HasOwnAmount(r) && !l.note.IsEdited(r)
+	// During a rollout, the amount may be that of the pod's own template, to which the agent has only returned it after a boost or a loan.
+	isOurs := pod.HasOwnAmount(r) && !l.note.IsEdited(r) && (r == pods.Memory || !l.set.HasOutdatedPods())
 	switch {
 	case has.Request != l.current[r].Request, !pod.IsGranted():
 		return false
@@ -90,6 +93,18 @@ func (l *loader) showsLostGoal(pod *replica, r pods.Resource) bool {
 	default:
 		return isOurs && has.Request > declared.Request
 	}
+}
+
+// hasLostScaleDown reports whether some pods have a scale-down whose note is gone, and a new one has started with the template. The replicas
+// would differ for good, as the server sees only one size. So all return to the template, and the server lowers them together again.
+func (l *loader) hasLostScaleDown(r pods.Resource) bool {
+	declared := l.note.Template()[r]
+	if l.set.Declared() == nil || l.set.HasOutdatedPods() || l.note.Size()[r] != declared {
+		return false
+	}
+	isLowered := func(pod *replica) bool { return pod.HasOwnAmount(r) && pod.Size[r].Request < declared.Request }
+	hasTemplate := func(pod *replica) bool { return pod.Size[r].Request == declared.Request }
+	return l.findPod(isLowered) != nil && l.findPod(hasTemplate) != nil
 }
 
 // wasNoteOnlyInMemory reports whether a scale-down lacks its note because the last agent has stopped. Otherwise somebody has removed the
@@ -179,10 +194,19 @@ func (l *loader) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 	movesOnlyLimit := model.CPULimitChange(r) != 0 && t.target.Request == t.current.Request
 	raisesOnlyLimit := movesOnlyLimit && t.target.Exceeds(t.current)
 	isStated, isNoted := r.GetLastingCpu() != nil || movesOnlyLimit, l.note.Goal().LentCPU != pods.Amount{}
-	t.isActive = isStated || isNoted
+	t.isActive = isStated || isNoted || l.mayHaveLostLoan()
 	t.isWanted = l.isSized(pods.CPU) && (t.target != l.target[pods.CPU] || raisesOnlyLimit)
 	followsLoad := model.IsTemporary(r, size.CPU) && HasReason(r, reason.FollowsLoad)
 	t.keepInPlace = model.IsSurge(r) || followsLoad
+}
+
+// mayHaveLostLoan reports whether sizing is turned off, and the note is gone that would tell a loan from a lasting raise. All CPU that the
+// agent has added returns then, because a loan would otherwise stay for the life of its pod.
+func (l *loader) mayHaveLostLoan() bool {
+	if !l.isOff(pods.CPU) || l.note.IsStored() || l.set.Declared() == nil || l.set.HasOutdatedPods() {
+		return false
+	}
+	return l.findPod(func(pod *replica) bool { return pod.HasOwnAmount(pods.CPU) && pod.CPU.Exceeds(l.declaredCPU()) }) != nil
 }
 
 // declaredCPU returns the CPU in the template. It is empty for a container that is injected.

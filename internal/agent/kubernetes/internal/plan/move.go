@@ -95,6 +95,8 @@ func (m *mover) isKilledAgain(pod *replica) bool {
 		return false
 	case pod.IsRunning() && m.since(killed) > restartTime:
 		return false // It has got past what killed it.
+	case pod.IsReady() && m.set.CountReady() == 1 && !pod.Serves(m.now):
+		return false // It may have recovered, and no other replica would take its traffic. Otherwise its next kill is only seconds away.
 	case !pod.WasKilledSinceResize() && !awaitsRaise && !m.needsNewPod(pod):
 		return false // It has got more since, which may be enough.
 	case killed.After(m.note.Changed()):

@@ -10,6 +10,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -221,6 +222,21 @@ func TestReplicaThatRunsMovesOnlyIfThePolicyAsks(t *testing.T) {
 			require.Equal(t, web.replicas, web.countReady())
 		})
 	}
+}
+
+// The server forgets the kills of a release while that has no pod.
+func TestSuccessorGetsTheMemoryForWhichItsPodWasEvicted(t *testing.T) {
+	db := newService(t, withReplicas(2), refusing(corev1.PodReasonInfeasible), owned)
+	db.rescue(1, 1100, 1280, rolling)
+	db.reject = func(write plan.Write) error {
+		if _, isEviction := write.(plan.EvictPod); isEviction {
+			db.recommend(500, 1024, rolling)
+		}
+		return nil
+	}
+	db.run(time.Minute)
+	require.Equal(t, 1, db.evictions())
+	require.EqualValues(t, 1280, memoryOf(granted(db.pod(1))))
 }
 
 func TestReplicaStopsMovingForAnHourIfItsMovesDoNotHelp(t *testing.T) {

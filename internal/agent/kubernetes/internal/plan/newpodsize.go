@@ -80,6 +80,10 @@ func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 	}
 	var wanted pods.Amount
 	if s.isSized(r) && !IsHeld(s.Recommendation) {
+		if s.note.Leaving() != nil && s.set.CountMissing() > 0 {
+			// The server forgets the kills of a release while that has no pod. The eviction would then have been for nothing.
+			return noted
+		}
 		wanted = noted.MovedTo(s.note.Goal().Size[r])
 	}
 	for _, pod := range s.pods {

@@ -24,11 +24,10 @@ type placement struct{ *facts }
 
 // mayRunElsewhere reports whether new pods may get a size that the nodes of the present ones cannot grant.
 func (p *placement) mayRunElsewhere() bool {
-	failure := p.note.Failure()
-	if len(p.set.Nodes()) == 0 || (failure != nil && len(failure.Nodes) == 0) { // They have recently found no node with such a size.
+	if len(p.set.Nodes()) == 0 || p.note.StartFailure() != nil { // They have recently found no node with such a size.
 		return false
 	}
-	isRefusedInPlace := failure != nil || p.findPod((*replica).IsRefusedForGood) != nil
+	isRefusedInPlace := p.note.ResizeFailure() != nil || p.findPod((*replica).IsRefusedForGood) != nil
 	if isRefusedInPlace && p.findPod(p.isShort) == nil {
 		return false // Another node may refuse the size for the same reason.
 	}

@@ -167,7 +167,7 @@ func (fs *facts) needsNewPod(pod *replica) bool {
 	if pod.rejection != nil || pod.IsRefusedForGood() {
 		return true
 	}
-	failure := fs.note.Failure()
+	failure := fs.note.ResizeFailure()
 	if failure == nil || !failure.IsOn(pod.Spec.NodeName) {
 		return false
 	}

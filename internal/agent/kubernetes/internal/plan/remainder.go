@@ -167,9 +167,9 @@ func (e *explainer) describeRescueMove(pod *replica) string {
 	}
 	leaving := eviction{pod: pod}
 	why := cmp.Or(e.gate.whyNotAllowed(leaving), e.gate.whyDataAreLost(leaving))
-	switch failure := e.note.Failure(); {
+	switch failure := e.note.StartFailure(); {
 	case why != "":
-	case failure != nil && len(failure.Nodes) == 0:
+	case failure != nil:
 		why = "its last successor could not start with that size; it tries again when a node has room, or else at " + failure.Until.UTC().Format(time.RFC3339)
 	case !e.mover.lacksNotedMemory(pod):
 		why = cmp.Or(e.placement.whyBound(pod), e.placement.checkLargestNode(pod.allowed, nil).reason(), "a new pod could not have more either")

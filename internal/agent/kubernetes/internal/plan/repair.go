@@ -53,7 +53,7 @@ func (r *repairer) repair(pod *replica) *Action {
 		// Earlier runs may have used up the nudges by dying at once. One that lasts is the chance that they did not give.
 		isNewChance := r.since(running.StartedAt.Time) >= PollInterval && cgroup.Nudged.Before(running.StartedAt.Time)
 		hasSurvived := min(r.since(running.StartedAt.Time), r.since(cgroup.Nudged)) > BlockedInterval
-		failure := r.note.Failure()
+		failure := r.note.ResizeFailure()
 		isRefused := failure != nil && failure.IsOn(pod.Spec.NodeName) && pods.SizeOf(failure.Size)[pods.Memory].Request > 0
 		if mayNudge || ((isNewChance || hasSurvived) && !isRefused) {
 			return r.nudge(pod, pod.Container)

@@ -53,7 +53,8 @@ func (c *templateChanger) rollOut(why string) *Action {
 		return refuse("its pods cannot be resized in place (%s), and the container %s is not in its template", why, c.Container)
 	}
 	has := pods.SizeOf(declared.Resources)
-	from := c.model().Size // It has the limits of the pods, which may come from a LimitRange.
+	// The pods have the limits of a LimitRange too. What they only ask for has not been checked for a template, and may have failed there.
+	from := c.model().Granted
 	if c.note.IsRollingOut() {
 		from = has
 	}
@@ -62,8 +63,7 @@ func (c *templateChanger) rollOut(why string) *Action {
 	if w.RollingOut && isForThisRevision {
 		gets = has // What was cut is not added halfway, while the usage of quotas is in flux.
 	}
-	getsNothing := constraint != nil && gets == from && !c.model().IsBlocked() // A pod may ask in vain for the part that is allowed.
-	if getsNothing && !w.RollingOut {
+	if constraint != nil && gets == from && !w.RollingOut {
 		return constraint
 	}
 	gets = pods.SizeOf(gets.ApplyTo(declared.Resources)) // The template keeps a limit that a webhook removes from its pods.
@@ -159,6 +159,26 @@ func (c *templateChanger) changeTemplate(gets pods.Size) []Write {
 	template.From, template.To = pods.SizeOf(had), gets
 	template.Annotations = pods.RecordChange(sizeAnnotation, sizeText(gets), c.now)
 	return []Write{template, c.setNote(n)}
+}
+
+// restoreTemplate gives the template what it had before the agent's rollout. Only the note remembers that, and a team can write the note.
+// So more than the service is known to have had is restored only while the template is as the agent has left it, and only if a new pod would
+// be admitted with it. Otherwise the result is false.
+func (c *templateChanger) restoreTemplate() (SetTemplate, bool) {
+	rollback := c.note.Rollback()
+	template, had := c.setTemplate(rollback.Resources, rollback.Revision), pods.SizeOf(rollback.Resources)
+	exceedsKnown := func(r pods.Resource) bool {
+		known := c.note.Template()[r].AtLeast(c.confirmedCurrent(r))
+		for _, pod := range c.pods {
+			known = known.AtLeast(pod.Granted[r]).AtLeast(c.requireConstraints().Declared[pod.UID][r])
+		}
+		return had[r].Exceeds(known)
+	}
+	if !slices.ContainsFunc(pods.Resources, exceedsKnown) {
+		return template, true
+	}
+	template.From, template.To = c.note.Template(), had
+	return template, c.isOwnRollout()
 }
 
 // setTemplate returns the agent's part of the template: the container and its followers. It repeats the other containers that the agent

@@ -306,6 +306,20 @@ func TestRolloutIsWaitedForAndGetsNoSecondSizeHalfway(t *testing.T) {
 	require.Contains(t, db.last.Reason, "its pods are being replaced")
 }
 
+// The pods still ask for the size after the rollout has failed, if the withdrawal of their resizes meets a conflict.
+func TestResizeThatIsLeftDoesNotRepeatAFailedRollout(t *testing.T) {
+	db := newService(t, refusing(corev1.PodReasonInfeasible))
+	raise(db)
+	db.within(time.Minute, func() bool { return db.templateChanges() == 1 })
+	db.setLimitRange(db.namespace, 0, 1500)
+	db.do(rejecting[plan.ResizePod](apierrors.NewConflict(schema.GroupResource{Resource: "pods"}, "db", errors.New("it has just changed"))))
+	db.within(time.Minute, func() bool { return db.templateChanges() == 2 })
+	db.reject = nil
+	db.run(5 * time.Minute)
+	require.Equal(t, 2, db.templateChanges())
+	require.EqualValues(t, 1024, memoryOf(db.template()))
+}
+
 func TestRolloutThatIsUnderWayKeepsItsWayBack(t *testing.T) {
 	for name, change := range map[string]func(*service){
 		"its first pod does not get ready": func(db *service) {

@@ -78,7 +78,7 @@ func (b *budgets) returningPods() room.Absent {
 	if b.note.Size() != b.note.Template() {
 		awaitedFor = maxFallbacks
 	}
-	hasJustFallenBack := b.note.Failure() != nil && b.since(b.note.Changed()) < maxMissing
+	hasJustFallenBack := b.note.StartFailure() != nil && b.since(b.note.Changed()) < maxMissing
 	if b.set.Others > 0 || b.since(b.missingSince) < awaitedFor || hasJustFallenBack {
 		returning.Count = min(b.set.CountMissing(), max(1, int64(b.set.Others)))
 	}

@@ -118,6 +118,9 @@ func (l *lender) checkTemporaryCPU(actual *planner, pod *replica, amount pods.Am
 	if failure := l.note.ExtraCPUFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) {
 		return lackRoom(pod, "%s", failure.Reason)
 	}
+	if pod.IsDeferred() && pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && l.isShort(pod) {
+		return lackRoom(pod, "its kubelet makes no other resize while the pod %s waits for memory", pod.Name)
+	}
 	if amount.Request > pod.CPU.Request {
 		if obstacle := l.checkTemporaryRequest(pod, amount.Request); obstacle != nil {
 			return obstacle

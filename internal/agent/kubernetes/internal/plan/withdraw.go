@@ -56,6 +56,8 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 	raisesBoth := pod.Size[pods.CPU].Exceeds(pod.Granted[pods.CPU]) && pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory])
 	lacksOnlyMemory := pod.IsDeferred() && room.ShortageOf(pod.Replica).IsOf(pods.Memory)
 	switch {
+	case raisesBoth && !w.isOpen && room.RefusesOnlyMemory(pod.Replica):
+		return w.settleFor(pod, pod.Size.With(pods.Memory, pod.Granted[pods.Memory]), why, note.RetrySize)
 	case raisesBoth && obstacle.Reason != corev1.PodReasonError && !lacksOnlyMemory: // Memory cannot wait for CPU.
 		return w.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, why, note.RetrySize)
 	case w.Workload.RestartsStuckResizes() && pod.Size != pod.Granted:
@@ -111,18 +113,6 @@ func (w *withdrawer) isUnwanted(pod *replica) bool {
 	})
 }
 
-// isBarredEverywhere reports whether a refused size is one with which new pods could not start, and which the pod would not try again.
-// A resize that is left over from before must not replace that failure by one of its node, or the pods would be replaced once more.
-func (w *withdrawer) isBarredEverywhere(n note.Note, pod *replica, refused pods.Size) bool {
-	if failure := n.Failure(); failure == nil || len(failure.Nodes) > 0 {
-		return false
-	}
-	return !slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		attempt := note.Attempt{Resource: r, From: pod.Granted[r], To: refused[r], Node: pod.Spec.NodeName, IsShort: w.isShort(pod)}
-		return refused[r].Request > 0 && n.MayTry(attempt)
-	})
-}
-
 // settleFor has a pod ask for less of a change. The rest is not tried again on its node for a while.
 func (w *withdrawer) settleFor(pod *replica, size pods.Size, why string, retryAfter time.Duration) *Action {
 	refusal := note.Refusal{Node: pod.Spec.NodeName, Reason: why, RetryAfter: retryAfter}
@@ -138,10 +128,8 @@ func (w *withdrawer) settleFor(pod *replica, size pods.Size, why string, retryAf
 	n, _ := w.noteKeeper.nextNote(pods.Size{})
 	n = n.RecordResize(pod.Granted, size)
 	if !pod.IsDeferred() {
-		if !w.isBarredEverywhere(n, pod, refusal.Size) {
-			n = n.RecordRefusal(refusal)
-		}
-		return write(TookBackResize, NextStepDelay, n.DescribeFailure(), resize, w.setNote(n))
+		n = n.RecordRefusal(refusal)
+		return write(TookBackResize, NextStepDelay, n.Describe(n.ResizeFailure()), resize, w.setNote(n))
 	}
 	refusal.Reason, refusal.RetryAfter = pod.describeDeferral(), w.retryRefusal(pod)
 	if w.Workload.RestartsStuckResizes() {

@@ -105,7 +105,9 @@ func (b *Budget) growth(replicas []*pods.Replica, amount pods.Amount, gets func(
 		if gets == nil || gets(pod) {
 			planned = max(planned, b.usage(pod, amount))
 		}
-		more += max(0, planned-b.usage(pod, pod.Size[b.Resource]))
+		// A pod that has just been lowered counts with what it had until its kubelet has made that change.
+		counted := max(b.usage(pod, pod.Size[b.Resource]), b.usage(pod, pod.Granted[b.Resource]))
+		more += max(0, planned-counted)
 	}
 	return more
 }

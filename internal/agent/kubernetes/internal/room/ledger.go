@@ -333,3 +333,11 @@ func (s Shortage) Allows(r pods.Resource, amount pods.Amount) bool {
 	}
 	return s.IsOf(r) && s.pod.Total(r, amount).Request <= s.most
 }
+
+// fixedMemoryMessage matches what a kubelet says if it resizes no memory: with swap, or with the static policy of its memory manager.
+var fixedMemoryMessage = regexp.MustCompile(`\bswap\b|Memory Manager`)
+
+// RefusesOnlyMemory reports whether the kubelet of a pod whose resize is blocked would still resize its CPU.
+func RefusesOnlyMemory(pod *pods.Replica) bool {
+	return fixedMemoryMessage.MatchString(pod.Obstacle().Message)
+}

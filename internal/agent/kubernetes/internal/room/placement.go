@@ -277,13 +277,23 @@ func (p *Placer) WouldPreempt(size pods.Size) bool {
 	return p.wouldPreemptOn(size, nodeFilter(p.pod))
 }
 
+// FitsBesideItself reports whether the pod's node is certain to take a successor while the pod is still there. A waiting pod that needs the
+// room of that one cannot come first then.
+func (p *Placer) FitsBesideItself(size pods.Size) bool {
+	mayShareNode := len(keysBetween(p.self, p.self)) == 0 && len(p.spreads) == 0 && len(p.self.otherRequests) == 0
+	if !mayShareNode || p.ownNode() == nil || !p.ledger.inventory.SeesAllPods {
+		return false
+	}
+	both := *p
+	both.siblings = maps.Clone(p.siblings)
+	both.siblings[p.self.Node] = append(slices.Clone(p.siblings[p.self.Node]), p.self)
+	return both.WhyNoReturn(size) == ""
+}
+
 // WouldPreemptBesideItself is WouldPreempt for the moment in which a successor exists while the pod still has its node. Its peers are then
 // where they are, and the scheduler cannot remove one that keeps the successor off a node.
 func (p *Placer) WouldPreemptBesideItself(size pods.Size) bool {
-	both := pods.Size{size[pods.CPU].Plus(p.self.size[pods.CPU]), size[pods.Memory].Plus(p.self.size[pods.Memory])}
-	mayShareNode := len(keysBetween(p.self, p.self)) == 0 && len(p.spreads) == 0 && len(p.self.otherRequests) == 0
-	knowsRoom := p.ownNode() != nil && p.ledger.inventory.SeesAllPods
-	if mayShareNode && knowsRoom && p.WhyNoReturn(both) == "" {
+	if p.FitsBesideItself(size) {
 		return false // It gets a node at once.
 	}
 	mayRunOn := nodeFilter(p.pod)

@@ -104,6 +104,19 @@ var dryRunScenarios = map[string]scenario{
 		w.replacePod(web)
 		return w.expectToStayWithin(web, half)
 	}},
+	"policy-that-comes-while-a-moved-pod-is-pending": {defaultPolicy, func(w *world) error {
+		node, db := w.addNode(8*gi), database(1, half)
+		db.Spec.Template.Spec.InitContainers = sim.NewPodSpec("setup", half).Containers // Its Pending pod is replaced, and not resized.
+		w.tables.setPast(serviceOf(db), 1, content.CPU, 900*mi)
+		w.install(kubectl, db)
+		w.await("its CPU is lowered", func() bool { return grantedTo(w.pods(db)[0]).CPURequest < 400 })
+		w.fill(node, 0)
+		w.starve(db, needing(hungry, 1500*mi))
+		w.awaitPendingPod(db)
+		w.allowCPUBetween(400, 1000)
+		w.run(3 * time.Minute)
+		return cmp.Or(expect(len(w.pods(db)) == 1 && w.hasNodes(db), "the replica has a node again"), w.expectNoRefusal(db))
+	}},
 	"limit-within-a-policy-and-a-request-within-its-node": {inPlaceOnly, func(w *world) error {
 		w.Kubelet.HasCgroupFix = true
 		w.allowAtMost(1200*mi, "not in this house")

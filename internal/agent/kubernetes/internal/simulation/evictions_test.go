@@ -11,6 +11,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
@@ -31,6 +32,68 @@ var evictionScenarios = map[string]scenario{
 		w.addNode(8 * gi)
 		w.starve(db, hungry)
 		return w.expectWithin(time.Minute, "it serves on the other node", func() bool { return w.isWell(db) })
+	}},
+	"successor-fits-beside-its-pod-while-another-waits": {defaultPolicy, func(w *world) error {
+		w.Kubelet.HasSwap = true
+		w.addNode(8 * gi)
+		web := deployment("web", 1, burstable)
+		w.install(flux, web)
+		w.create(unsized(sim.NewDeployment(elsewhere, "batch", 1, sim.NewPodSpec(mainContainer, sim.Guaranteed(100, 7800*mi)))))
+		w.run(10 * time.Second)
+		w.starve(web, hungry)
+		return w.expectWellSoon(web)
+	}},
+	"recovers-just-before-it-may-move": {defaultPolicy, func(w *world) error {
+		db := database(1, half)
+		w.installOnFullNode(db)
+		w.hold(db)
+		w.addNode(8 * gi)
+		w.starve(db, hungry)
+		w.await("it is killed twice", func() bool { return len(w.records(db, sim.Killed)) == 2 })
+		w.setProgram(db, content)
+		w.await("it serves", func() bool { return w.isWhole(db) })
+		w.release(db)
+		return w.expectNoEviction(db, time.Minute)
+	}},
+	"important-replica-that-is-replaced-while-its-siblings-grow": {inPlaceOnly, func(w *world) error {
+		node, db := w.addNode(8*gi), database(3, half)
+		db.Spec.Template.Spec.Priority = new(int32(1000))
+		w.Kubelet.HasCgroupFix = true
+		w.install(kubectl, db)
+		neighbour := w.fill(node, 512*mi)
+		w.commitSize(db, sim.Guaranteed(500, 896*mi))
+		w.step()
+		w.starve(db, hungry)
+		return w.expectFor(3*time.Minute, "the neighbour serves", func() bool { return w.isWhole(neighbour) })
+	}},
+	"successor-comes-while-the-agent-is-away": {defaultPolicy, func(w *world) error {
+		w.Kubelet.HasSwap = true
+		db := w.installOnFixedKubelet(database(1, burstable))
+		w.starve(db, hungry)
+		w.await("the agent evicts the pod", func() bool { return w.wasEvictedByAgent(db) })
+		webhooks := w.Webhooks
+		w.Webhooks = nil
+		w.await("its successor is created", func() bool { return len(w.pods(db)) == 1 })
+		w.Webhooks = webhooks
+		w.run(2 * time.Second)
+		w.restartAgent()
+		return w.expectWellSoon(db)
+	}},
+	"room-of-a-moved-replica-while-a-later-one-is-missing": {defaultPolicy, func(w *world) error {
+		db := database(2, half)
+		db.Spec.Template.Spec.Affinity = sim.OnePerNode(db.Name)
+		nodes := []*corev1.Node{w.addNode(2 * gi), w.addNode(8 * gi)}
+		w.install(kubectl, db)
+		for _, node := range nodes {
+			w.fill(node, 0)
+		}
+		w.SetProgram("shop/db-0/"+mainContainer, needing(slowToStart, 12*gi))
+		w.awaitPendingPod(db)
+		w.Delete(kubectl.Manager, w.pods(db)[1])
+		w.await("the successor has a node", func() bool { return w.pods(db)[0].Spec.NodeName != "" })
+		return w.expectWithin(10*time.Second, "no room is kept for it any more", func() bool {
+			return kube.ReadNote(sim.Latest(w.Cluster, db).Annotations, mainContainer).Leaving == nil
+		})
 	}},
 	"no-move-for-the-last-mebibyte": {defaultPolicy, func(w *world) error {
 		db := database(1, half)

@@ -38,6 +38,19 @@ func forgeryScenarios() map[string]scenario {
 			err := w.expectToStayWithin(web, sim.Guaranteed(generous.CPURequest, 2*gi)) // Its template could have asked for that CPU too.
 			return cmp.Or(err, expect(w.isWell(web) && w.pods(web)[0].Generation == 1, "its pod keeps the size that it was admitted with"))
 		}},
+		"forged-rollback-of-a-release-that-is-refused": {defaultPolicy, func(w *world) error {
+			w.agent.forceConflicts = true
+			w.restartAgent()
+			web := w.installOnFixedKubelet(deployment("web", 1, half))
+			w.rescue(web)
+			w.addMemoryQuota(1100 * mi)
+			w.commitImage(web, stuckImage)
+			w.run(5 * time.Second)
+			forgeries["rollback"](w, web, huge)
+			return w.expectFor(2*time.Minute, "the template stays as it is", func() bool {
+				return sizeOf(&sim.TemplateOf(sim.Latest(w.Cluster, web)).Spec) == half
+			})
+		}},
 		"forged-goal-under-observe-only": {"defaults: {mode: observe-only}", expectForgeryToRaiseNothing(forgeries["goal"])},
 	}
 	for name, forge := range forgeries {

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 	"time"
@@ -22,7 +23,6 @@ const (
 type harmCheck struct {
 	*trial
 
-	absences []absence
 	// rollsOut has the services whose template was last changed by the agent.
 	rollsOut []*service
 	keptOut  map[*service]time.Time
@@ -108,9 +108,14 @@ func (c *harmCheck) seeEviction(s *service, pod *corev1.Pod) {
 	c.absences = append(c.absences, a)
 }
 
-// serves reports whether a pod is of use: it is ready and has enough memory, or runs for long between its kills.
+// serves reports whether a pod is of use: it is ready and has enough memory, or runs for long between its kills. One that is down after a
+// short run is not, even if its program has changed since and would last longer.
 func (w *world) serves(pod *corev1.Pod) bool {
-	return pod.Spec.NodeName != "" && (w.isHealthy(pod) || servesBetweenKills(w.programOf(pod)))
+	isDownAfterShortRun := slices.ContainsFunc(pod.Status.ContainerStatuses, func(status corev1.ContainerStatus) bool {
+		last := cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
+		return status.State.Running == nil && last != nil && last.FinishedAt.Sub(last.StartedAt.Time) < leastService
+	})
+	return pod.Spec.NodeName != "" && (w.isHealthy(pod) || (servesBetweenKills(w.programOf(pod)) && !isDownAfterShortRun))
 }
 
 func (w *world) isHealthy(pod *corev1.Pod) bool {

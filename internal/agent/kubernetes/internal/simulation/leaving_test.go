@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -21,9 +22,23 @@ var leavingScenarios = map[string]scenario{
 		w.labelNamespace("sized", "true")
 		return w.expectManifestInPlace(func(sim.Object) { w.labelNamespace("sized", "false") })
 	}},
+	"turned-off-after-a-scale-down-on-a-node-with-swap": {teamPolicy, func(w *world) error {
+		w.addNode(16 * gi)
+		web := deployment("web", 1, sim.Size{CPURequest: 2000, MemoryRequest: 3 * gi, MemoryLimit: 4 * gi})
+		w.installOversized(web)
+		w.Kubelet.HasSwap = true
+		w.turnOff(web)
+		return w.expectWithin(2*time.Minute, "the pod has its CPU back", func() bool { return grantedTo(w.pods(web)[0]).CPURequest == 2000 })
+	}},
 
 	"turned-off-with-lent-cpu": {teamPolicy, func(w *world) error { return w.expectLoanToEnd(w.turnOff) }},
 	"opted-out-with-lent-cpu":  {teamPolicy, func(w *world) error { return w.expectLoanToEnd(w.optOut) }},
+	"opted-out-with-lent-cpu-and-without-a-note": {teamPolicy, func(w *world) error {
+		return w.expectLoanToEnd(func(web sim.Object) {
+			w.removeNote(web)
+			w.optOut(web)
+		})
+	}},
 	"up-only-with-lent-cpu": {teamPolicy, func(w *world) error {
 		web := w.installWithLoan()
 		w.annotate(web, modeAnnotation, "up-only")
@@ -31,8 +46,22 @@ var leavingScenarios = map[string]scenario{
 		return expectItsOwnCPU(w, web)
 	}},
 
-	"turned-off-during-a-move": {teamPolicy, func(w *world) error { return w.expectMoveToEnd(w.turnOff) }},
-	"opted-out-during-a-move":  {teamPolicy, func(w *world) error { return w.expectMoveToEnd(w.optOut) }},
+	"turned-off-during-a-move":                         {teamPolicy, func(w *world) error { return w.expectMoveToEnd(w.turnOff) }},
+	"opted-out-during-a-move":                          {teamPolicy, func(w *world) error { return w.expectMoveToEnd(w.optOut) }},
+	"turned-off-with-a-pending-pod-whose-note-is-gone": {boundsPolicy, func(w *world) error { return w.expectPendingPodToLoseItsRaise(w.turnOff) }},
+	"opted-out-with-a-pending-pod-whose-note-is-gone":  {boundsPolicy, func(w *world) error { return w.expectPendingPodToLoseItsRaise(w.optOut) }},
+	"pending-pod-with-the-size-of-another-webhook": {teamPolicy, func(w *world) error {
+		w.addNode(4 * gi)
+		web := deployment("web", 1, half)
+		w.install(kubectl, web)
+		w.Webhooks = append(w.Webhooks, sim.Webhook{Mutate: func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources = huge.Resources() }})
+		w.edit(web, func(web sim.Object) { sim.SetReplicas(web, 2) })
+		w.awaitPendingPod(web)
+		w.turnOff(web)
+		return w.expectFor(5*time.Minute, "no pod is resized", func() bool {
+			return !slices.ContainsFunc(w.pods(web), func(pod *corev1.Pod) bool { return pod.Generation > 1 })
+		})
+	}},
 }
 
 func (w *world) turnOff(workload sim.Object) { w.annotate(workload, modeAnnotation, "off") }
@@ -75,4 +104,14 @@ func (w *world) expectMoveToEnd(leave func(sim.Object)) error {
 	w.awaitPendingPod(db)
 	leave(db)
 	return w.expectWithin(3*time.Minute, "the replica has a node again", func() bool { return len(w.pods(db)) == 1 && w.hasNodes(db) })
+}
+
+func (w *world) expectPendingPodToLoseItsRaise(leave func(sim.Object)) error {
+	web := w.installWithMinimum()
+	w.setTaints(w.Nodes()[0], corev1.Taint{Key: "dedicated", Effect: corev1.TaintEffectNoSchedule})
+	w.Delete(kubectl.Manager, w.pods(web)[0])
+	w.awaitPendingPod(web)
+	leave(web)
+	w.removeNote(web)
+	return w.expectWithin(2*time.Minute, "the pod has the size of its manifest", func() bool { return sizeOf(&w.pods(web)[0].Spec) == half })
 }

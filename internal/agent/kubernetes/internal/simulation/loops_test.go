@@ -1,10 +1,12 @@
 package simulation
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
@@ -29,6 +31,46 @@ var loopScenarios = map[string]scenario{
 		w.run(10 * time.Second)
 		w.commitImage(web, "image:2")
 		return w.expectFewWrites(2 * time.Minute)
+	}},
+	"loan-after-a-boost-under-a-full-quota": {boostPolicy, func(w *world) error {
+		db := w.installOnFixedKubelet(database(3, half))
+		w.addCPUQuota(700)
+		w.setDemand(db, content, 4000)
+		w.run(90 * time.Second)
+		w.commitImage(db, "image:2")
+		writes := w.agent.writes.Load()
+		w.run(2 * time.Minute)
+		return expect(w.agent.writes.Load() <= writes+writesPerEvent, "the pods get their loans back in a few steps")
+	}},
+	"surge-while-a-killed-pod-waits-for-memory": {inPlaceOnly, func(w *world) error {
+		db := w.installOnFixedKubelet(database(1, half))
+		w.Kubelet.Refuse = func(*corev1.Pod) string { return corev1.PodReasonDeferred }
+		w.starve(db, lasting(hungry, 55*time.Second))
+		w.await("it asks for more memory", func() bool { return sizeOf(&w.pods(db)[0].Spec).MemoryLimit > half.MemoryLimit })
+		w.setDemand(db, lasting(hungry, 55*time.Second), 1500)
+		return w.expectFor(5*time.Minute, "it does not ask for CPU", func() bool { return sizeOf(&w.pods(db)[0].Spec).CPULimit == half.CPULimit })
+	}},
+	"refused-in-place-and-no-node-for-a-successor": {defaultPolicy, func(w *world) error {
+		w.Kubelet.HasSwap = true
+		db := database(1, burstable)
+		w.installOnFullNode(db)
+		w.starve(db, hungry)
+		w.run(15 * time.Minute)
+		evictions := len(w.records(db, sim.Evicted))
+		return expect(evictions == 1 && w.hasNodes(db), fmt.Sprint("one eviction, not ", evictions))
+	}},
+	"template-that-is-refused-with-any-size": {defaultPolicy, func(w *world) error {
+		w.refuseDryRuns()
+		db := database(3, burstable)
+		db.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
+		w.installOnFixedKubelet(db)
+		w.allowAtMost(1200*mi, "not in this house")
+		w.writeLargeTemplate(db, generous, nil)
+		w.starve(db, needing(hungry, 1500*mi))
+		w.run(time.Minute)
+		w.Delete(kubectl.Manager, w.pods(db)[1])
+		w.run(10 * time.Minute)
+		return w.expectFewWrites(10 * time.Minute)
 	}},
 	"lowered-cpu-beside-a-raise-that-lacks-room": {defaultPolicy, func(w *world) error {
 		node, db := w.addNode(4*gi), database(3, burstable)

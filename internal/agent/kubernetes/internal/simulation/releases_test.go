@@ -18,6 +18,17 @@ const teamPolicy = "defaults: {teams: {may_set: [mode]}}"
 
 // releaseScenarios are about what happens to a size when a team releases, rolls back, or turns sizing off.
 var releaseScenarios = map[string]scenario{
+	"undo-of-a-release-with-more-cpu-and-a-boost": {boostPolicy, func(w *world) error {
+		w.addNode(64 * gi)
+		web := deployment("web", 3, half)
+		w.install(kubectl, web)
+		w.rescue(web)
+		w.commitSize(web, sim.Guaranteed(600, gi))
+		w.run(2 * time.Minute)
+		require.NoError(w.t, w.UndoRollout(kubectl, web))
+		w.run(2 * time.Minute)
+		return w.expectOfAllPods(web, "the CPU of their template", func(size sim.Size) bool { return size.CPURequest == half.CPURequest })
+	}},
 	"rollout-undo": {defaultPolicy, func(w *world) error {
 		web := w.installWeb()
 		w.releaseImage(web)

@@ -17,6 +17,9 @@ const mostKills = 3
 // mostRaisedMemory is the least at which the raises for a leak may end. No service needs that much otherwise.
 const mostRaisedMemory = 4 * gi
 
+// leastService is how long a program has to serve between its kills to be of use.
+const leastService = 30 * time.Second
+
 // rescueCheck is the guarantee "Rescued". It holds for the pods of all releases, and for those of Jobs.
 type rescueCheck struct {
 	*trial
@@ -88,9 +91,12 @@ func (c *rescueCheck) canGrowInPlace(pod *corev1.Pod, limit int64) bool {
 	return c.canResize(pod, size)
 }
 
-// isRoomKeptOn reports whether a pod is Pending with the agent's size, and would come back to a node with its template's. "No harm" keeps
-// that room for it.
+// isRoomKeptOn reports whether a pod is Pending with the agent's size, and would come back to a node with its template's, or the agent has
+// evicted it from there. "No harm" keeps that room for it.
 func (r *trial) isRoomKeptOn(node string) bool {
+	if slices.ContainsFunc(r.absences, func(a absence) bool { return a.pod.Spec.NodeName == node }) {
+		return true
+	}
 	return slices.ContainsFunc(r.services, func(s *service) bool {
 		pod := r.findPodKeptOut(s)
 		return pod != nil && pod.UID != "" && r.NodeFor(successorOf(pod, r.declaredFor(s, pod))).Name == node
@@ -125,7 +131,7 @@ func (c *rescueCheck) canBeReplaced(s *service, pod *corev1.Pod) bool {
 
 // servesBetweenKills reports whether a program that lacks memory is of use all the same.
 func servesBetweenKills(program sim.Program) bool {
-	return program.Lasts-program.Starts >= 30*time.Second
+	return program.Lasts-program.Starts >= leastService
 }
 
 func (s *serviceTraits) keepsDataOnItsNode() bool {

@@ -69,6 +69,7 @@ type trial struct {
 	services []*service
 	checks   []check
 	origins  origins
+	absences []absence
 
 	begin             time.Time
 	opening           string    // describes the cluster at the beginning

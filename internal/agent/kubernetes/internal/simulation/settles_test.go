@@ -102,19 +102,24 @@ func (r *trial) checkSettles() {
 		for _, pod := range r.pods(s.manifest) {
 			has, target := grantedTo(pod), recommendation.GetTarget()
 			mayKeepBoost := s.boosts && !sim.IsServing(pod) // for ten minutes, which is longer than the wait
-			hasTarget := isAbout(has.MemoryRequest, target.GetMemoryBytes()) && (has.CPURequest == int64(target.GetCpuMillis()) || mayKeepBoost)
-			if pod.Spec.NodeName != "" && !hasTarget && !r.hasSizeOfItsRelease(s, pod) && !r.isSizeOfAnotherRelease(s, pod, recommendation) {
+			edited := r.editOfItsRelease(s, pod)
+			hasMemory := isAbout(has.MemoryRequest, target.GetMemoryBytes()) || has.MemoryRequest == edited.MemoryRequest
+			hasCPU := has.CPURequest == int64(target.GetCpuMillis()) || has.CPURequest == edited.CPURequest || mayKeepBoost
+			if pod.Spec.NodeName != "" && (!hasMemory || !hasCPU) && !r.isSizeOfAnotherRelease(s, pod, recommendation) {
 				r.report(unnamedGap, s, pod, "the pod %s has %s, and the target is %dm and %dMi", pod.Name, has, target.GetCpuMillis(), target.GetMemoryBytes()/mi)
 			}
 		}
 	}
 }
 
-// hasSizeOfItsRelease reports whether a pod has the size that its team has written, in a rollout of that edit which is not over.
-func (r *trial) hasSizeOfItsRelease(s *service, pod *corev1.Pod) bool {
+// editOfItsRelease returns the size that a team has written for a pod, while the rollout of that edit is not over. Otherwise it is empty.
+func (r *trial) editOfItsRelease(s *service, pod *corev1.Pod) sim.Size {
 	declared := r.templateSize(s)
 	isEarlier := func(other *corev1.Pod) bool { return r.origins[other.UID].declared != declared }
-	return grantedTo(pod) == declared && !isEarlier(pod) && slices.ContainsFunc(r.pods(s.manifest), isEarlier)
+	if isEarlier(pod) || !slices.ContainsFunc(r.pods(s.manifest), isEarlier) {
+		return sim.Size{}
+	}
+	return declared
 }
 
 // isSizeOfAnotherRelease reports whether a target asks for no change, and only repeats what the team has written for the stuck pod of

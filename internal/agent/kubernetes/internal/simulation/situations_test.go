@@ -17,6 +17,15 @@ import (
 
 // goalScenarios are about what sets a goal, and what only cuts the size that a pod gets.
 var goalScenarios = map[string]scenario{
+	"new-pod-after-the-note-of-a-scale-down-is-removed": {defaultPolicy, func(w *world) error {
+		w.addNode(16 * gi)
+		web := deployment("web", 2, large)
+		w.installOversized(web)
+		w.removeNote(web)
+		w.replacePod(web)
+		w.run(3 * time.Minute)
+		return expect(grantedTo(w.pods(web)[0]) == grantedTo(w.pods(web)[1]), "both replicas have one size")
+	}},
 	"killed-below-its-goal-after-a-resize-by-hand": {inPlaceOnly, func(w *world) error {
 		web := w.installOnFixedKubelet(deployment("web", 2, half))
 		w.rescue(web)

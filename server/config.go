@@ -175,8 +175,9 @@ func (c *Config) validate() error {
 	}
 	advertised, _, _ := net.SplitHostPort(c.Advertise)
 	forwardsTokens := c.LeaderElect && c.Tokens != "" && !secretfile.IsLoopback(advertised)
+	listensOnNetwork := !secretfile.IsLoopback(host) && c.Listener == nil
 	switch {
-	case !secretfile.IsLoopback(host) && c.Listener == nil && c.Tokens == "" && !c.Insecure:
+	case listensOnNetwork && c.Tokens == "" && !c.Insecure:
 		return fmt.Errorf("--listen %s would accept unauthenticated calls from other machines: give --tokens, or --insecure if the network is trusted", c.Listen)
 	case !slices.Contains(defaultModes, c.DefaultMode):
 		return fmt.Errorf("--default-mode %.40q is unknown: write enforce, up-only, observe-only or off", c.DefaultMode)

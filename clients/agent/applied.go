@@ -106,7 +106,10 @@ func sameTarget(a, b *tidemarkv1.Recommendation) bool {
 // sameChange is sameTarget for two recommendations between which the server has also seen no resize.
 func sameChange(a, b *tidemarkv1.Recommendation) bool {
 	x, y := a.GetCurrent(), b.GetCurrent()
-	if x.GetCpuMillis() != y.GetCpuMillis() || x.GetMemoryBytes() != y.GetMemoryBytes() || (targetReplicas(a) > 0 && x.GetReplicas() != y.GetReplicas()) {
+	if x.GetCpuMillis() != y.GetCpuMillis() || x.GetMemoryBytes() != y.GetMemoryBytes() {
+		return false
+	}
+	if targetReplicas(a) > 0 && x.GetReplicas() != y.GetReplicas() {
 		return false
 	}
 	if model.CPULimitChange(a) != model.CPULimitChange(b) {

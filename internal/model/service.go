@@ -46,9 +46,10 @@ func (s *Service) Equal(other Service) bool {
 	if !s.Exists() && !other.Exists() {
 		return true
 	}
-	return s.Size == other.Size && s.Asleep == other.Asleep && s.Limits == other.Limits && maps.Equal(s.Labels, other.Labels) &&
-		proto.Equal(s.Workload, other.Workload) && s.Source == other.Source && s.Conflict == other.Conflict && s.Reporter() == other.Reporter() &&
-		s.DatedAhead == other.DatedAhead
+	hasSameSize := s.Size == other.Size && s.Limits == other.Limits && s.Asleep == other.Asleep
+	hasSameWorkload := maps.Equal(s.Labels, other.Labels) && proto.Equal(s.Workload, other.Workload)
+	hasSameSource := s.Source == other.Source && s.Reporter() == other.Reporter() && s.Conflict == other.Conflict
+	return hasSameSize && hasSameWorkload && hasSameSource && s.DatedAhead == other.DatedAhead
 }
 
 // Precedes reports whether a row is dated before the first of some stored sizes, which are oldest first. It is false without any.

@@ -88,7 +88,8 @@ func (r *repeats) source(service string) string {
 
 // remember notes the newest row of a service. Nobody else in this server may be writing one.
 func (r *repeats) remember(row model.Service) {
-	if row.Source == "" || row.Conflict != "" || !row.Exists() || row.DatedAhead {
+	hasOneSource := row.Source != "" && row.Conflict == ""
+	if !hasOneSource || !row.Exists() || row.DatedAhead {
 		return
 	}
 	arrived := cmp.Or(row.Time, time.Now())

@@ -43,7 +43,8 @@ func Complete(r *tidemarkv1.Recommendation) bool {
 		report.NotStarted, report.Message = true, message
 	}
 	hadSelectors := removeSelectors(r)
-	if !lacksFields && !hasOldReport && !hadSelectors && r.GetSummary() != nil {
+	isOutdated := lacksFields || hasOldReport || hadSelectors
+	if !isOutdated && r.GetSummary() != nil {
 		return false
 	}
 	r.Summary = sentence.Summarize(r)

@@ -14,8 +14,8 @@
 // Both are cut to what quotas, LimitRanges, nodes and operators allow (fit.go), and to what a new pod would be admitted with (admitted.go).
 // The rest is named (remainder.go). The phases of Next then close the difference. The first that has something to do decides:
 //
-//  1. Unblock. A pod that is refused or finds no node gets an earlier size (cannotstart.go), and lent CPU returns where others
-//     need it. A resize that a kubelet does not make is withdrawn (withdraw.go).
+//  1. Unblock. A pod that is refused (cannotstart.go) or finds no node (pending.go) gets an earlier size, and lent CPU returns where
+//     others need it. A resize that a kubelet does not make is withdrawn (withdraw.go).
 //  2. Grow. Pods are raised in place, those that were killed first. That restarts no healthy pod (resize.go).
 //  3. Note. The note is brought up to date (note.go).
 //  4. Revive. A pod that is still down is replaced by a larger one (move.go), or has its cgroup repaired (repair.go).

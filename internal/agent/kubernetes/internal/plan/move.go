@@ -11,7 +11,7 @@ import (
 )
 
 // A replica that cannot get its memory where it is moves: the agent evicts it, and its successor has the full size. If no node has
-// room, that pod is Pending, which is what makes an autoscaler add one. If none comes, cannotstart.go gives it the size that it had.
+// room, that pod is Pending, which is what makes an autoscaler add one. If none comes, pending.go gives it the size that it had.
 
 const (
 	// DownInterval is how often the agent looks for room while a replica is down for lack of it.

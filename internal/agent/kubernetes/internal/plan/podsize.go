@@ -119,7 +119,8 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	has, goal := pod.Size[r].Request, s.note.Goal()
 	// If no other pod has the goal, the server takes this one's size for that of the service. It still recommends the goal then.
 	recommended := s.recommended()[r].Request
-	isStillRecommended := recommended > 0 && recommended <= goal.Size[r].Request && !pod.WasResized() && s.mayLower(r)
+	coversGoal := recommended > 0 && recommended <= goal.Size[r].Request
+	isStillRecommended := coversGoal && !pod.WasResized() && s.mayLower(r)
 	switch previous, _ := s.note.Previous(); {
 	case s.isOff(r), s.raises(r):
 		return false

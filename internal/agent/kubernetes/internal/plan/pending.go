@@ -15,18 +15,25 @@ import (
 
 // This file has what the starter does for a pod that exists, but has no node.
 
-// maxKeptFallbacks bounds the room that one workload keeps from others, as in a large scale-out.
-const maxKeptFallbacks = 5
+const (
+	// maxKeptFallbacks bounds the room that one workload keeps from others, as in a large scale-out.
+	maxKeptFallbacks = 5
+	// webhookLag is how long the webhook may go on giving a size after the note has another.
+	webhookLag = 2 * time.Second
+)
 
 // unblockPendingPods gives less to the next pod that finds no node with a size from the agent: what new pods get by now, then the last
 // size that ran, and last that of the template.
 func (s *starter) unblockPendingPods() *Action {
 	return s.firstAction(func(pod *replica) *Action {
-		if s.awaitsNodeWithoutSizing(pod) {
+		// A pod that is newer than the note's size has its amounts from elsewhere, such as from a Job that a person has written. Its
+		// successor would have them too.
+		hasEarlierSize := pod.IsOwnResize() || pod.CreationTimestamp.Time.Before(s.note.Changed().Add(webhookLag))
+		if hasEarlierSize && s.awaitsNodeWithoutSizing(pod) {
 			why := fmt.Sprintf("gave the pod %s the %s of new pods, as its sizing is turned off", pod.Name, s.nextSize())
 			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize())...)
 		}
-		if s.hasGivenMoreThan(pod, s.nextSize()) && s.placement.isStranded(pod, time.Time{}) {
+		if hasEarlierSize && s.hasGivenMoreThan(pod, s.nextSize()) && s.placement.isStranded(pod, time.Time{}) {
 			why := fmt.Sprintf("gave the pod %s the %s of new pods, as %s", pod.Name, s.nextSize(), pod.DescribeNoRoom())
 			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize())...)
 		}
@@ -97,6 +104,20 @@ func (s *starter) nearestAdmitted(size pods.Size) pods.Size {
 		return size
 	}
 	return answer.Size
+}
+
+// awaitReplicas keeps a change from being reported as applied while a replica is missing, or finds no node with the agent's size.
+func (s *starter) awaitReplicas() *Action {
+	if s.Agent.DryRun {
+		return nil
+	}
+	if s.set.CountMissing() > 0 {
+		return wait(s.pollSince(s.missingSince), "it has %d pods, and should have %d", len(s.pods), s.Workload.Replicas)
+	}
+	if pod := s.findPod(func(pod *replica) bool { return s.hasGivenMoreThan(pod, s.note.Template()) }); pod != nil {
+		return wait(BlockedInterval, "%s", pod.DescribeNoRoom())
+	}
+	return nil
 }
 
 // awaitsNodeWithoutSizing reports whether a pod has no node, and still requests more from the agent although that is turned off.

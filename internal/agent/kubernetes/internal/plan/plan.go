@@ -72,7 +72,7 @@ func (p *planner) finish() *Action {
 	case !p.isOpen:
 		return first(p.mover.moveShortPod, p.resizer.shrinkLaggingPod, p.fieldChanger.followRescue)
 	case p.temporary.isAlone:
-		return first(p.mover.moveShortPod, p.lender.awaitTemporaryCPU, p.explainer.explainRemainder)
+		return first(p.mover.moveShortPod, p.lender.awaitTemporaryCPU, p.explainer.explainRemainder, p.starter.awaitReplicas)
 	case p.field != nil:
 		changeField := func() *Action { return p.fieldChanger.changeField(p.field) }
 		return first(p.guard.awaitConstraints, p.mover.moveShortPod, changeField, p.repairer.awaitCgroups, p.scaler.scale, p.lender.awaitTemporaryCPU, p.explainer.explainRemainder)

@@ -57,8 +57,10 @@ func (s *podSizer) owedMemory(pod *replica) pods.Amount {
 }
 
 func (fs *facts) hasOurAmount(pod *replica, r pods.Resource) bool {
-	// The webhook may give a new pod only a part of the noted raise (WithinRelease, or a policy's bound).
-	hasPartOfRaise := pod.Spec.NodeName == "" && !fs.note.IsEdited(r) && fs.note.HasGivenMoreThan(r, pod.Size[r])
+	// The webhook may give a new pod only a part of the noted raise (WithinRelease, or a policy's bound). But a person can start a Job
+	// with any size.
+	mayHavePart := pod.Spec.NodeName == "" && !fs.note.IsEdited(r) && fs.Workload.Kind != pods.CronJob
+	hasPartOfRaise := mayHavePart && fs.note.HasGivenMoreThan(r, pod.Size[r])
 	return pod.HasOwnAmount(r) || fs.note.HasGiven(r, pod.Size[r]) || hasPartOfRaise
 }
 

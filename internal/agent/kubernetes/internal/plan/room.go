@@ -84,7 +84,8 @@ func (b *budgets) returningPods() room.Absent {
 	}
 	for _, pod := range b.pods {
 		isUntried := min(b.since(pod.CreationTimestamp.Time), b.since(pod.OwnResize)) < schedulerBackoff
-		if pod.Spec.NodeName == "" && (isUntried || returning.Size.AtMost(returning.Least).IsBelow(pod.Size)) {
+		mayFallBack := returning.Least.IsBelow(pod.Size) || b.hasGivenMoreThan(pod, returning.Size)
+		if pod.Spec.NodeName == "" && (isUntried || mayFallBack) {
 			returning.Count++
 		}
 	}
@@ -106,10 +107,14 @@ func (b *budgets) checkRoomForAll(replicas []*pods.Replica, raise room.Raise) *A
 }
 
 // countSurge returns how many additional pods the workload's next rollout cannot do without. It is 0 if the quotas admit no such pod
-// even now, or if the rollout has made it already.
+// even now, or if the rollout has made it already. A rollout that is under way needs one in any case, as the pod that it has removed last
+// may still fill the quota.
 func (b *budgets) countSurge() int64 {
 	if !b.Workload.NeedsSurge || len(b.pods) > int(b.Workload.Replicas) {
 		return 0
+	}
+	if b.Workload.RollingOut && b.set.HasOutdatedPods() {
+		return 1
 	}
 	for _, r := range pods.Resources {
 		if b.checkQuotas(nil, b.set.CountMissing()+1, room.Raise{Resource: r, To: b.note.Template()[r]}) != nil {

@@ -83,6 +83,8 @@ func (l *Ledger) ownRequests() map[string]pods.Size {
 		for _, r := range pods.Resources {
 			sum[r].Request += pod.Total(r, pod.Size[r]).Request
 		}
+		request := pods.Memory.In(pod.Container.Resources.Requests)
+		sum[pods.Memory].Request += request - kube.WithoutNudges(request) // A size leaves them out, but the kubelet does not.
 		byNode[pod.Spec.NodeName] = sum
 	}
 	return byNode

@@ -15,6 +15,16 @@ const boostPolicy = "defaults: {startup_boost: {factor: 4, duration: 10s}}"
 
 // cpuScenarios are about CPU that is only lent.
 var cpuScenarios = map[string]scenario{
+	"surge-while-the-only-replica-is-missing": {defaultPolicy, func(w *world) error {
+		db := w.installOnFixedKubelet(database(1, half))
+		w.setDemand(db, content, 4000)
+		w.await("it has some CPU", func() bool { return grantedTo(w.pods(db)[0]).CPULimit > half.CPULimit })
+		w.addPolicy("no new pods", func(*corev1.Pod) bool { return false })
+		w.await("more is recommended", func() bool { return w.recommendation(db).GetTarget().GetCpuMillis() > 1000 })
+		w.Delete(kubectl.Manager, w.pods(db)[0])
+		w.restartAgent()
+		return w.expectFor(time.Minute, "it is not reported as applied", func() bool { return !w.isReportedApplied(db) })
+	}},
 	"boost-that-a-kubelet-keeps": {boostPolicy, func(w *world) error { return w.expectBoostToStayOutOfTheSize(sim.Kubelet{PinsCPUs: true}) }},
 	"boost-that-ends":            {boostPolicy, func(w *world) error { return w.expectBoostToStayOutOfTheSize(sim.Kubelet{}) }},
 

@@ -102,7 +102,10 @@ func (c *harmCheck) seeEviction(s *service, pod *corev1.Pod) {
 		c.report(losesData, s, pod, "the agent evicts the pod %s, which has its data in an emptyDir", pod.Name)
 	}
 	a := absence{service: s, pod: pod, placed: c.countPlaced(s) + 1, since: c.Now(), most: mostAbsence}
-	if c.serves(pod) && (c.NodePool == nil || !s.movesWhenShort) {
+	// The manual names the two cases in which a pod that serves may leave for a node that an autoscaler has yet to add.
+	isAboveRequest := c.isHealthy(pod) && c.programOf(pod).Memory > grantedTo(pod).MemoryRequest
+	mayAwaitNode := c.NodePool != nil && (s.movesWhenShort || isAboveRequest)
+	if c.serves(pod) && !mayAwaitNode {
 		a.most = mostAbsenceOfServing
 	}
 	c.absences = append(c.absences, a)

@@ -2,12 +2,14 @@ package simulation
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
@@ -59,6 +61,26 @@ var loopScenarios = map[string]scenario{
 		evictions := len(w.records(db, sim.Evicted))
 		return expect(evictions == 1 && w.hasNodes(db), fmt.Sprint("one eviction, not ", evictions))
 	}},
+	"pending-job-with-a-size-of-its-own": {defaultPolicy, func(w *world) error {
+		own := sim.Size{CPURequest: 500, MemoryRequest: 900 * mi, MemoryLimit: 1200 * mi}
+		cronJob := w.startJobWithoutRoom(own)
+		return w.expectFor(5*time.Minute, "its pod keeps that size", func() bool {
+			return slices.ContainsFunc(w.pods(cronJob), func(pod *corev1.Pod) bool { return sizeOf(&pod.Spec) == own })
+		})
+	}},
+	"pending-job-that-has-the-noted-request-by-chance": {defaultPolicy, func(w *world) error {
+		w.startJobWithoutRoom(sim.Guaranteed(500, 960*mi))
+		return w.expectFewWrites(20 * time.Minute)
+	}},
+	"last-mebibyte-of-a-node-after-a-nudge": {inPlaceOnly, func(w *world) error {
+		node, db := w.addNode(8*gi), database(2, half)
+		w.install(kubectl, db)
+		w.fill(node, 100*mi)
+		w.starve(db, needing(lasting(hungry, 55*time.Second), 1500*mi))
+		return w.expectFor(10*time.Minute, "no resize asks for more than the node has", func() bool {
+			return !slices.ContainsFunc(w.pods(db), func(pod *corev1.Pod) bool { return kube.Condition(pod, corev1.PodResizePending) != nil })
+		})
+	}},
 	"template-that-is-refused-with-any-size": {defaultPolicy, func(w *world) error {
 		w.refuseDryRuns()
 		db := database(3, burstable)
@@ -96,4 +118,18 @@ func (w *world) expectFewWrites(length time.Duration) error {
 	const most = 20
 	writes := w.agent.writes.Load()
 	return w.expectFor(length, "the agent makes at most 20 writes", func() bool { return w.agent.writes.Load() <= writes+most })
+}
+
+// startJobWithoutRoom has a person start a Job of a rescued CronJob with a size of their own, for which there is no node.
+func (w *world) startJobWithoutRoom(size sim.Size) sim.Object {
+	cronJob := w.installCronJob(16*gi, burstable)
+	w.starve(cronJob, working(hungry))
+	require.NoError(w.t, w.expectToComplete(cronJob, w.StartJob(cronJob)))
+	w.run(3 * time.Minute)
+	w.fill(w.Nodes()[0], 100*mi)
+	job := w.NewManualJob(cronJob, cronJob.Name+"-by-hand")
+	sim.SetResources(job, size.Resources())
+	w.create(job)
+	w.run(10 * time.Second)
+	return cronJob
 }

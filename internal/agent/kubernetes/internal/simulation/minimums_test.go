@@ -12,6 +12,19 @@ const minMemory = "tidemark.dev/min-memory"
 
 // minimumScenarios are about what is left when a team removes its minimum.
 var minimumScenarios = map[string]scenario{
+	"minimum-during-a-rollout-under-a-quota": {boundsPolicy, func(w *world) error {
+		w.Kubelet.HasCgroupFix = true
+		web := deployment("web", 2, burstable)
+		full := w.addNode(16 * gi)
+		w.addNode(16 * gi)
+		w.install(flux, web)
+		w.fill(full, 0)
+		w.addMemoryQuota(1500 * mi)
+		w.annotate(web, minMemory, "1536Mi")
+		w.run(5 * time.Second)
+		w.commitImage(web, "image:2")
+		return w.expectWithin(20*time.Second, "the rollout ends", func() bool { return w.isRolledOut(web) })
+	}},
 	"minimum-copied-into-the-manifest": {boundsPolicy, func(w *world) error {
 		return w.expectManifestAfterMinimum(sim.Guaranteed(500, 4*gi), time.Minute)
 	}},

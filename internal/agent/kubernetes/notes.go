@@ -118,6 +118,9 @@ const (
 	toleratedRemovals = 1
 	// longestNotePause bounds the time between two writes of such a note, which doubles with each removal.
 	longestNotePause = time.Hour
+	// removalMemory is how long after that time the removals still count. The next write may wait for a kill, and the kubelet backs off for
+	// up to five minutes.
+	removalMemory = 10 * time.Minute
 )
 
 type noteKey struct {
@@ -135,12 +138,13 @@ func (s *step) countRemovals(annotation string, value *string) {
 		removals++
 	}
 	s.hasSetNote = true
-	var pause time.Duration
+	remembered := removalTime
 	if removals > toleratedRemovals {
-		pause = min(removalTime<<min(removals-toleratedRemovals-1, 8), longestNotePause)
+		pause := min(removalTime<<min(removals-toleratedRemovals-1, 8), longestNotePause)
 		s.actuator.notes.set(keyOf(s.Workload).path(), annotation, value, pause)
+		remembered = pause + removalMemory
 	}
-	k.noteRemovals.Set(key, removals, pause+removalTime)
+	k.noteRemovals.Set(key, removals, remembered)
 	if value == nil {
 		k.noteRemovals.Delete(key)
 	}

@@ -62,6 +62,11 @@ type Answer struct {
 	presentCut  string // see search
 }
 
+// IsBound reports whether Size limits the change. What a webhook cuts off is known even if it would cut the present size too.
+func (a Answer) IsBound() bool {
+	return !a.IsUnknown || a.isByWebhook
+}
+
 // Cluster is what a Prober needs of the API server.
 type Cluster interface {
 	// CreatePod is the dry run of a new pod.
@@ -132,7 +137,7 @@ func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question
 		// A running pod keeps what a webhook would take from a new one. With a raise on top, it would have a size that no pod was admitted with.
 		isRaised := func(r pods.Resource) bool { return answer.Size[r].Exceeds(q.From[r]) }
 		if answer.presentCut != "" && slices.ContainsFunc(pods.Resources[:], isRaised) {
-			return Answer{Size: q.From, Refusal: answer.presentCut, IsUnknown: true}
+			return Answer{Size: answer.Size, Refusal: answer.presentCut, IsUnknown: true, isByWebhook: true}
 		}
 		if answer.hasMargin {
 			p.margins.Set(marginKey{q.Pod.UID, q.Container, answer.Size}, true, resultsLifetime)

@@ -158,10 +158,10 @@ func (fs *facts) checkBounds(pod *corev1.Pod, container string, r pods.Resource,
 	for i := range fs.Answers {
 		switch a := &fs.Answers[i]; {
 		case amount == has, !a.isAbout(pod, container):
+		case a.Answer.IsBound() && a.forbids(r, has, amount):
+			return constrain(admissionConstraint, "no new pod would be admitted with that (%s)", a.Answer.Refusal), nil
 		case a.Answer.IsUnknown:
 			unknown = &a.Answer
-		case a.forbids(r, has, amount):
-			return constrain(admissionConstraint, "no new pod would be admitted with that (%s)", a.Answer.Refusal), nil
 		}
 	}
 	return nil, unknown

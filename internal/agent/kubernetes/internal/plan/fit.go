@@ -128,7 +128,8 @@ func (ft *fitter) fitNote(has, want, asked pods.Size) (pods.Size, *Action) {
 		// A pod that is short gets what its node has, whatever has failed, and its successor must not have less. But a replica that has
 		// just fallen back has to start first.
 		awaitsFallback := ft.note.StartFailure() != nil && ft.set.CountMissing() > 0
-		if r == pods.Memory && amount.Request <= asked[r].Request && ft.findPod(ft.isShort) != nil && !awaitsFallback {
+		isAskedFor := r == pods.Memory && amount.Request <= asked[r].Request
+		if isAskedFor && ft.findPod(ft.isShort) != nil && !awaitsFallback {
 			tried = amount
 		}
 		return cmp.Or(ft.checkNotFailed(nil, r, tried), ft.budgets.checkLimitRanges(pod, r, amount), ft.checkInPlace(pod, r, has[r], amount),

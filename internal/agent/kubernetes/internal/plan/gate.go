@@ -252,7 +252,9 @@ func (g *gate) gainsTooLittle(e eviction) bool {
 func (g *gate) whyNotItsTurn(e eviction) string {
 	pod, moves := e.pod, g.note.Moves()
 	isCounted := g.note.IsLeaving(pod.Replica) // Its eviction is among the moves already, and has only failed.
-	if !isCounted && moves.AreUsedUp(g.Workload.Replicas) {
+	// A pod that is down has nothing to lose, and where its node has room, each successor has more memory than the last.
+	onlyGains := !g.serves(e) && !g.needsOtherNode(e) && len(pod.EphemeralData()) == 0
+	if !isCounted && !onlyGains && moves.AreUsedUp(g.Workload.Replicas) {
 		return "its earlier moves have not helped"
 	}
 	if !isCounted && !e.takesLentCPU && g.hasReplacementFailed(pod) {
@@ -278,7 +280,7 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 // hasReplacementFailed reports whether a pod may be the successor of an evicted one, and no such pod has started with the noted size. The
 // next one would not either.
 func (g *gate) hasReplacementFailed(pod *replica) bool {
-	if pod.CreationTimestamp.Time.Before(g.Agent.Started) && g.Agent.watches() {
+	if !pod.CreationTimestamp.After(g.Agent.Started) && g.Agent.watches() {
 		return false // It may have been created while no agent was there to give it that size.
 	}
 	lately := g.now.Add(-min(note.RetrySize, g.since(g.note.Changed())))

@@ -81,7 +81,8 @@ func (l *loader) recoverGoal() note.Note {
 func (l *loader) showsLostGoal(pod *replica, r pods.Resource) bool {
 	has, declared := pod.Size[r], l.note.Template()[r]
 	// During a rollout, the amount may be that of the pod's own template, to which the agent has only returned it after a boost or a loan.
-	isOurs := pod.HasOwnAmount(r) && !l.note.IsEdited(r) && (r == pods.Memory || !l.set.HasOutdatedPods())
+	mayBeItsTemplates := l.note.IsEdited(r) || (r == pods.CPU && l.set.HasOutdatedPods())
+	isOurs := pod.HasOwnAmount(r) && !mayBeItsTemplates
 	switch {
 	case has.Request != l.current[r].Request, !pod.IsGranted():
 		return false
@@ -182,10 +183,18 @@ func (l *loader) hideExtraCPU(r *tidemarkv1.Recommendation) {
 			pod.IsBoostKept = kube.IsBoostKept(pod.Pod, l.now)
 			continue
 		}
-		if lasting := pod.CPU.MovedTo(t.lasting); l.hasTemporaryCPU(pod, lasting) {
+		if lasting := pod.CPU.MovedTo(l.lastingCPUOf(pod)); l.hasTemporaryCPU(pod, lasting) {
 			pod.SetLastingCPU(pod.CPU.AtMost(lasting))
 		}
 	}
+}
+
+// lastingCPUOf returns what a pod returns to. Once sizing is turned off, that is the CPU of its own template, whose rollout may be stuck.
+func (l *loader) lastingCPUOf(pod *replica) pods.Amount {
+	if l.temporary.isActive && l.isOff(pods.CPU) && l.set.HasOutdatedPods() {
+		return l.temporary.lasting.AtLeast(l.requireConstraints().Declared[pod.UID][pods.CPU])
+	}
+	return l.temporary.lasting
 }
 
 func (l *loader) readTemporaryCPU(r *tidemarkv1.Recommendation) {
@@ -203,7 +212,10 @@ func (l *loader) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 // mayHaveLostLoan reports whether sizing is turned off, and the note is gone that would tell a loan from a lasting raise. All CPU that the
 // agent has added returns then, because a loan would otherwise stay for the life of its pod.
 func (l *loader) mayHaveLostLoan() bool {
-	if !l.isOff(pods.CPU) || l.note.IsStored() || l.set.Declared() == nil || l.set.HasOutdatedPods() {
+	if !l.isOff(pods.CPU) || l.note.IsStored() {
+		return false
+	}
+	if l.set.Declared() == nil || l.set.HasOutdatedPods() { // It is not known what the pods began with.
 		return false
 	}
 	return l.findPod(func(pod *replica) bool { return pod.HasOwnAmount(pods.CPU) && pod.CPU.Exceeds(l.declaredCPU()) }) != nil

@@ -132,8 +132,12 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 		return false
 	case r == pods.Memory && HasReason(s.Recommendation, reason.RolledBack) && s.note.HasGiven(r, pod.Size[r]):
 		return true // It was created with a raise for the abandoned release, which never became the size of the service.
-	case goal.Size[r].Request != s.note.Size()[r].Request, s.note.Failure() != nil: // The service does not run with it.
+	case s.note.Failure() != nil:
 		return false
+	case goal.Size[r].Request != s.note.Size()[r].Request:
+		// New pods get a scale-down last, and none would if this one waited for that. The server takes the change for done.
+		runsWithGoal := func(other *replica) bool { return other.IsReady() && other.Granted[r].Request == goal.Size[r].Request }
+		return has == s.note.Size()[r].Request && goal.Size[r].Request == s.current[r].Request && s.findPod(runsWithGoal) != nil
 	case has == previous[r].Request && !pod.WasResized(): // It was created just before the last of the others was lowered.
 		return true
 	default:

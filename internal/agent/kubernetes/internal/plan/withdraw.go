@@ -87,7 +87,7 @@ func (w *withdrawer) shouldStopAsking(pod *replica) bool {
 	if w.isUnwanted(pod) {
 		return true
 	}
-	if w.isShort(pod) {
+	if w.isShort(pod) || !pod.Granted.IsBelow(pod.Size) {
 		return false
 	}
 	return w.findPod((*replica).FindsNoRoom) != nil // The scheduler keeps the room for the resize, and another replica needs it more.

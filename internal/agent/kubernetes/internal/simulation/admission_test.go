@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -16,6 +17,20 @@ import (
 // admissionScenarios are about others who have a say in a new pod.
 var admissionScenarios = map[string]scenario{
 	"policy-wording": {defaultPolicy, func(w *world) error { return w.expectReplicaBehindPolicy("the house rule allows 1200Mi at most") }},
+	"replaced-before-a-scale-down-has-reached-the-note": {defaultPolicy, func(w *world) error {
+		w.addNode(16 * gi)
+		db := database(2, half)
+		db.Spec.Template.Spec.Affinity = sim.OnePerNode("db")
+		db.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
+		w.tables.setPast(serviceOf(db), 2, content.CPU, 900*mi)
+		w.setProgram(db, content)
+		w.create(db)
+		w.run(3 * time.Minute)
+		w.Delete(kubectl.Manager, w.pods(db)[0])
+		w.run(time.Minute)
+		w.addNode(16 * gi)
+		return w.expectAll(db, "less CPU", func(size sim.Size) bool { return size.CPURequest < half.CPURequest })
+	}},
 	"policy-that-names-memory": {defaultPolicy, func(w *world) error {
 		return w.expectReplicaBehindPolicy("the house rule allows 1200Mi of memory at most")
 	}},

@@ -244,6 +244,13 @@ var dryRunScenarios = map[string]scenario{
 		w.run(10 * time.Minute)
 		return w.expectOfAllPods(web, "500m", func(size sim.Size) bool { return size.CPULimit == 500 })
 	}},
+	"kill-at-a-limit-that-a-webhook-would-cut": {inPlaceOnly, func(w *world) error {
+		web := w.installOnFixedKubelet(deployment("web", 1, burstable))
+		w.capMemory(800 * mi)
+		w.starve(web, hungry)
+		w.run(5 * time.Minute)
+		return w.expectOfAllPods(web, "nothing more above the cap", func(size sim.Size) bool { return size.MemoryRequest <= 800*mi && size.MemoryLimit == gi })
+	}},
 	"more-cpu-beside-memory-that-a-webhook-admits": {inPlaceOnly, func(w *world) error {
 		web := w.installOnFixedKubelet(deployment("web", 1, sim.Guaranteed(500, 2*gi)))
 		w.capMemory(2 * gi)

@@ -21,6 +21,32 @@ var evictionScenarios = map[string]scenario{
 		web := w.starveBehindOwnRollout(700 * mi)
 		return w.expectWithin(3*time.Minute, "both replicas serve again", func() bool { return w.isWell(web) })
 	}},
+	"down-after-three-evictions-that-have-helped": {"defaults: {disruption: restart}", func(w *world) error {
+		w.Kubelet.HasSwap = true
+		w.addNode(64 * gi)
+		db := database(1, burstable)
+		w.install(helm, db)
+		for range 4 {
+			w.starve(db, needing(diesAtOnce, grantedTo(w.pods(db)[0]).MemoryLimit+100*mi))
+			if err := w.expectWellSoon(db); err != nil {
+				return err
+			}
+		}
+		return nil
+	}},
+	"down-after-its-successor-has-missed-an-agent-that-crashed": {"defaults: {disruption: restart}", func(w *world) error {
+		w.Kubelet.HasSwap = true
+		w.addNode(8 * gi)
+		db := database(1, burstable)
+		w.install(helm, db)
+		evicted := w.pods(db)[0].UID
+		w.starve(db, diesAtOnce)
+		w.await("its pod is evicted", func() bool { return w.wasEvictedByAgent(db) })
+		w.agent.mayRun = func() bool { return len(w.pods(db)) == 1 && w.pods(db)[0].UID != evicted }
+		w.await("it has a successor", w.agent.mayRun)
+		w.agent.mayRun = nil
+		return w.expectWellSoon(db)
+	}},
 	"down-while-another-pod-would-take-its-room-from-the-rollout": {boundsPolicy, func(w *world) error {
 		web := w.starveBehindOwnRollout(700 * mi)
 		require.NoError(w.t, w.commit(kubectl, deployment("batch", 1, half)))

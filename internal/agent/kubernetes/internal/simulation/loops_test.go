@@ -15,6 +15,29 @@ import (
 
 // loopScenarios are situations in which an event and a recommendation could ask for different sizes, and each undo the other's write.
 var loopScenarios = map[string]scenario{
+	"turned-off-in-a-rollout-on-a-node-that-pins-cpus": {teamPolicy, func(w *world) error {
+		w.Kubelet.PinsCPUs = true
+		web := deployment("web", 1, half)
+		w.installOnFullNode(web)
+		w.setDemand(web, content, 4000)
+		w.run(time.Minute)
+		w.commitSize(web, sim.Guaranteed(400, gi))
+		w.run(time.Minute)
+		w.turnOff(web)
+		w.run(time.Minute)
+		return expect(w.expectEvent("Lowered CPU") != nil, "the old pod keeps the CPU of its template")
+	}},
+	"loan-that-a-kubelet-no-longer-takes-back": {teamPolicy, func(w *world) error {
+		web := deployment("web", 1, half)
+		w.installOnFullNode(web)
+		w.setDemand(web, content, 900)
+		w.run(time.Minute)
+		w.commitImage(web, fixedImage)
+		w.awaitPendingPod(web)
+		w.Kubelet.PinsCPUs = true
+		w.turnOff(web)
+		return w.expectFewWrites(2 * time.Minute)
+	}},
 	"turned-off-while-a-rescue-waits-for-a-pending-pod": {teamPolicy, func(w *world) error {
 		web := deployment("web", 1, half)
 		web.Spec.Template.Spec.Affinity = sim.OnePerNode("web")

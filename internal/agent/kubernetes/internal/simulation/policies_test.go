@@ -81,13 +81,18 @@ func (w *world) passesPolicies(pod *corev1.Pod) bool {
 }
 
 // mayGive reports whether the agent may resize a pod to a size. That takes a new pod which would be admitted with it. If no dry run can tell
-// that, a pod may have up to what it has had, and twice its first memory limit. No policy of a sequence has a maximum.
+// that, or a webhook would cut what the pod has already, a pod may have up to what it has had, and twice its first memory limit. No policy of
+// a sequence has a maximum. Nothing rises past the cap of a webhook.
 func (w *world) mayGive(pod *corev1.Pod, size sim.Size) bool {
 	if len(w.PoliciesForClients) == 0 && w.wouldAdmit(pod, size) {
 		return true
 	}
-	if len(w.PoliciesForClients) == 0 && w.passesPolicies(resized(pod, withoutNudges(sizeOf(&pod.Spec)))) {
-		return false
+	has := withoutNudges(sizeOf(&pod.Spec))
+	if len(w.PoliciesForClients) == 0 && w.passesPolicies(resized(pod, has)) {
+		isCut := w.memoryCap > 0 && has.MemoryLimit > w.memoryCap
+		if !isCut || size.MemoryLimit > has.MemoryLimit || size.MemoryRequest > max(has.MemoryRequest, w.memoryCap) {
+			return false
+		}
 	}
 	most := sizeOf(&pod.Spec)
 	for _, record := range w.Journal() {

@@ -84,6 +84,9 @@ func (c *rolloutCheck) see(s *service, record sim.Record) {
 func (c *rolloutCheck) seeChange(s *service, pod *corev1.Pod, had sim.Size) {
 	more := sizeOf(&pod.Spec).MemoryRequest - had.MemoryRequest
 	wasHealthy := had.MemoryLimit >= c.programOf(pod).Memory
+	if more > 0 && !wasHealthy {
+		delete(c.taken, pod.UID) // It has turned out to need all that it had.
+	}
 	if more < 0 || (wasHealthy && !c.leavesQuotaForOwnPods(s, requests{})) {
 		c.taken[pod.UID] = max(0, c.taken[pod.UID]+more)
 	}

@@ -50,6 +50,10 @@ func (p *planner) conclude(decided *Action) Decision {
 	if obstacle := p.checkWritesAdmitted(&d.Action); obstacle != nil {
 		d.Action = *obstacle
 	}
+	isEnding := p.isOpen && len(d.Writes) == 0 && d.Outcome != Wait
+	if isEnding && p.found.lateAnswer != nil { // Nothing would make the write once the change is over.
+		d.Action = *p.found.lateAnswer
+	}
 	p.askAbout(&d.Action)
 	if p.isOpen {
 		d.Size, d.Notice = p.resultingSize(), p.explainer.notice(&d.Action)

@@ -125,6 +125,9 @@ func (fs *facts) unlessRejected(action *Action) *Action {
 	}
 	if obstacle := fs.checkWritesAdmitted(action); obstacle != nil {
 		fs.found.addObstacle(obstacle.Reason)
+		if obstacle.Outcome == Wait {
+			fs.found.lateAnswer = obstacle
+		}
 		return nil
 	}
 	return action

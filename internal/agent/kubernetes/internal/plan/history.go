@@ -66,6 +66,7 @@ type findings struct {
 	obstacle             string        // what last kept a rule from giving a pod its size
 	remainder            *Action       // why a change gets less than its route allows
 	rejectedRaise        *Action       // the first resize that the API server has rejected
+	lateAnswer           *Action       // the wait for a dry run without which a write is left out
 	revisit              time.Duration // when to look again without an event
 	isMissingPodAdmitted bool          // a pod is overdue, although the dry run of one is admitted
 

@@ -335,14 +335,25 @@ var dryRunScenarios = map[string]scenario{
 		w.installOnFixedKubelet(web)
 		return w.expectFor(2*time.Minute, "the limit stays", func() bool { return sizeOf(&w.pods(web)[0].Spec).MemoryLimit == large.MemoryLimit })
 	}},
+	"template-waits-for-a-dry-run-that-is-late": {defaultPolicy, func(w *world) error {
+		w.addNode(16 * gi)
+		w.agent.forceConflicts = true
+		w.restartAgent()
+		db := updatedOnDelete(database(1, half))
+		w.setProgram(db, content)
+		w.create(db) // The agent would leave a template that was applied.
+		w.run(time.Minute)
+		w.timeOutDryRuns()
+		w.rescue(db)
+		w.agent.beforeRequest.Store(nil)
+		return w.expectWithin(time.Minute, "the template gets the size of the pod", func() bool {
+			declared := sizeOf(&sim.TemplateOf(w.Find("StatefulSet", shop, "db")).Spec)
+			return declared != half && declared == withoutNudges(grantedTo(w.pods(db)[0]))
+		})
+	}},
 	"dry-runs-that-time-out": {boundsPolicy, func(w *world) error {
 		web := w.installOnFixedKubelet(deployment("web", 1, half))
-		w.agent.beforeRequest.Store(new(func(request *http.Request) error {
-			if request.URL.Query().Has("dryRun") {
-				return context.DeadlineExceeded
-			}
-			return nil
-		}))
+		w.timeOutDryRuns()
 		w.starve(web, hungry)
 		err := w.expectWithin(15*time.Second, "it is rescued", func() bool { return grantedTo(w.pods(web)[0]) == roomy })
 		w.annotate(web, minMemory, "3Gi")
@@ -405,6 +416,15 @@ func (w *world) countDryRuns() *atomic.Int64 {
 		return nil
 	}))
 	return &count
+}
+
+func (w *world) timeOutDryRuns() {
+	w.agent.beforeRequest.Store(new(func(request *http.Request) error {
+		if request.URL.Query().Has("dryRun") {
+			return context.DeadlineExceeded
+		}
+		return nil
+	}))
 }
 
 func (w *world) expectNoRefusal(workload sim.Object) error {

@@ -107,9 +107,7 @@ func (s *search) answer(to pods.Size) Answer {
 		}
 	}
 	part := s.findPart(to)
-	if part != s.from {
-		s.bounds.add(part)
-	}
+	s.bounds.add(part) // Even the present size helps a replica that has less.
 	// The replicas of a revision may want different sizes, and an earlier question may have used up the dry runs of the search.
 	return Answer{Size: s.tryBounds(part, to), Refusal: wanted.refusal}
 }

@@ -46,3 +46,21 @@ func TestAnswerIsAdmittedAndTakesAFewDryRuns(t *testing.T) {
 		}
 	})
 }
+
+func TestReplicaAtTheBoundShowsItToTheOthers(t *testing.T) {
+	withLimit := func(mebibytes int64) pods.Size {
+		return pods.Size{pods.Memory: {Request: 768 * mi, Limit: mebibytes * mi}}
+	}
+	now, known, found := time.Now(), &results{}, &bounds{}
+	dryRun := func(size pods.Size) result {
+		r := result{asked: size, gets: size, isAdmitted: size[pods.Memory].Limit <= 1200*mi, time: now}
+		known.add(r, fingerprint{})
+		return r
+	}
+	ask := func(from pods.Size) pods.Size {
+		return (&search{results: known, bounds: found, now: now, from: from, dryRun: dryRun}).answer(withLimit(4096)).Size
+	}
+
+	require.Equal(t, withLimit(1200), ask(withLimit(1200)), "this uses up the dry runs of the search")
+	require.Equal(t, withLimit(1200), ask(withLimit(1024)))
+}

@@ -195,11 +195,13 @@ func (s *starter) chooseFallback(fallbacks []pods.Size, why string) pods.Size {
 		}
 		return noted // Its controller has yet to try again.
 	}
+	meetsSamePolicy := dryrun.IsQuotedIn(why, answer.Refusal)
 	for _, size := range fallbacks {
 		if answer, ok = ask(size, size); !ok {
 			return noted
 		}
 		if answer.Refusal != "" {
+			meetsSamePolicy = meetsSamePolicy || dryrun.IsQuotedIn(why, answer.Refusal)
 			continue
 		}
 		if part, ok := ask(size, noted); !ok || part.Size != noted {
@@ -207,7 +209,7 @@ func (s *starter) chooseFallback(fallbacks []pods.Size, why string) pods.Size {
 		}
 		return size // It is a quota that refuses the noted size.
 	}
-	if dryrun.IsQuotedIn(why, answer.Refusal) {
+	if meetsSamePolicy {
 		return noted
 	}
 	return fallbacks[0] // The dry runs are refused for another cause than the pod, such as who makes them, so only trying tells.

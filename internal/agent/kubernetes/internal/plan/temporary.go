@@ -80,6 +80,10 @@ func (l *lender) applyTemporaryCPU() *Action {
 		if want.Exceeds(pod.CPU) && !pod.IsRunning() {
 			continue // The cgroup of a pod that is down would keep its limit.
 		}
+		if failure := l.note.ResizeFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) && pods.SizeOf(failure.Size)[pods.CPU] == want {
+			pod.temporaryConstraint = constrain("earlier failure", "%s", l.note.Describe(failure))
+			continue
+		}
 		if actual == nil {
 			actual = newPlanner(l.withExtraCPU())
 		}

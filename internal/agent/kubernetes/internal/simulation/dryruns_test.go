@@ -233,6 +233,14 @@ var dryRunScenarios = map[string]scenario{
 		return cmp.Or(w.expectFor(5*time.Minute, "it has an allowed size", func() bool { return w.haveAllPods(web, hasAllowed) }),
 			w.expectNeverAbove(web, 1152*mi), expect(sizeOf(&w.pods(web)[0].Spec).MemoryLimit == 1152*mi, "it has all that it may"))
 	}},
+	"two-policies-that-leave-no-size": {defaultPolicy, func(w *world) error {
+		web := w.installWeb()
+		w.rescue(web)
+		w.allowAtMost(1100*mi, "no more in this house")
+		w.addPolicy("no less in this house", func(pod *corev1.Pod) bool { return sizeOf(&pod.Spec).MemoryLimit > 1100*mi })
+		w.Delete(kubectl.Manager, w.pods(web)[0])
+		return expect(w.expectEvent("new pods were refused") != nil, "the agent tries no other size")
+	}},
 	"cap-of-a-webhook": {inPlaceOnly, func(w *world) error {
 		w.capMemory(2 * gi)
 		return w.expectKillsToEndAt(w.installOnFixedKubelet(deployment("web", 1, half)), 2*gi, "a webhook changes")

@@ -38,6 +38,16 @@ var loopScenarios = map[string]scenario{
 		w.turnOff(web)
 		return w.expectFewWrites(2 * time.Minute)
 	}},
+	"turned-off-with-a-raise-that-a-kubelet-no-longer-takes-back": {boundsPolicy, func(w *world) error {
+		web := w.installOnFixedKubelet(deployment("web", 1, half))
+		w.annotate(web, "tidemark.dev/min-cpu", "1")
+		w.run(time.Minute)
+		w.Kubelet.PinsCPUs = true
+		w.setDemand(web, content, 4000)
+		w.run(time.Minute)
+		w.turnOff(web)
+		return w.expectFewWrites(2 * time.Minute)
+	}},
 	"turned-off-while-a-rescue-waits-for-a-pending-pod": {teamPolicy, func(w *world) error {
 		web := deployment("web", 1, half)
 		web.Spec.Template.Spec.Affinity = sim.OnePerNode("web")

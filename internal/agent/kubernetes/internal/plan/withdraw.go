@@ -62,7 +62,8 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 		return w.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, why, note.RetrySize)
 	case w.Workload.RestartsStuckResizes() && pod.Size != pod.Granted:
 		return w.settleFor(pod, pod.Granted, why+", and the operator restarts such a pod", note.RetrySize)
-	case pod.IsDeferred() && w.mayPreemptInPlace(pod): // Another pod has taken the room first, and would be preempted while this one waits.
+	case pod.IsDeferred() && pod.Granted.IsBelow(pod.Size) && w.mayPreemptInPlace(pod):
+		// Another pod has taken the room first, and would be preempted while this one waits.
 		return w.settleFor(pod, w.fitter.fitKubelet(pod, pod.Granted, pod.Size), why, note.RetrySize)
 	case obstacle.Reason == corev1.PodReasonError:
 		return nil
@@ -87,7 +88,8 @@ func (w *withdrawer) shouldStopAsking(pod *replica) bool {
 	if w.isUnwanted(pod) {
 		return true
 	}
-	if w.isShort(pod) || !pod.Granted.IsBelow(pod.Size) {
+	isOptionalRaise := func(r pods.Resource) bool { return pod.Size[r].Exceeds(pod.Granted[r]) && !w.isOff(r) }
+	if w.isShort(pod) || !slices.ContainsFunc(pods.Resources, isOptionalRaise) { // Any other resize would be asked for again at once.
 		return false
 	}
 	return w.findPod((*replica).FindsNoRoom) != nil // The scheduler keeps the room for the resize, and another replica needs it more.

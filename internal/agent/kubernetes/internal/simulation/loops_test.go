@@ -48,6 +48,23 @@ var loopScenarios = map[string]scenario{
 		w.turnOff(web)
 		return w.expectFewWrites(2 * time.Minute)
 	}},
+	"turned-off-beside-a-pending-pod-on-a-node-that-pins-cpus": {teamPolicy, func(w *world) error {
+		web, _ := w.installLowered()
+		w.fill(w.Nodes()[0], 0)
+		w.edit(web, func(web sim.Object) { sim.SetReplicas(web, 2) })
+		w.awaitPendingPod(web)
+		w.Kubelet.PinsCPUs = true
+		w.turnOff(web)
+		return w.expectFewWrites(time.Minute)
+	}},
+	"end-of-the-boost-of-a-critical-pod-is-deferred": {boostPolicy, func(w *world) error {
+		web := deployment("web", 1, half)
+		web.Spec.Template.Spec.Priority = new(int32(2_000_000_000))
+		w.installWithRoom(web)
+		w.Kubelet.Refuse = func(*corev1.Pod) string { return corev1.PodReasonDeferred }
+		w.replacePod(web)
+		return w.expectFewWrites(time.Minute)
+	}},
 	"turned-off-while-a-rescue-waits-for-a-pending-pod": {teamPolicy, func(w *world) error {
 		web := deployment("web", 1, half)
 		web.Spec.Template.Spec.Affinity = sim.OnePerNode("web")

@@ -215,7 +215,7 @@ func quotaCostsNoInstance(t *testing.T) {
 func refusedInstanceGetsTheEarlierSize(t *testing.T) {
 	d := newCluster(t, switchover)
 	r := d.recommend(0, 2, 3)
-	d.await(r, patched)
+	d.awaitPatch(r)
 	d.setQuota("6Gi")
 	require.Eventually(t, func() bool { return describe(d.declared()) == "1 2Gi 2 2Gi" }, patience, 100*time.Millisecond)
 	d.setQuota("8Gi") // An instance may have got 3Gi before the quota counted.

@@ -2,13 +2,13 @@ package kubernetes
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 )
 
 func TestNoteThatIsRemovedAtEachKillIsWrittenEverMoreRarely(t *testing.T) {

@@ -45,7 +45,7 @@ func TestOperatorGetsTheSizeInItsFieldAndNothingElse(t *testing.T) {
 			d.await(r, "is rolling or not ready")
 			require.Equal(t, before.Object["spec"], d.spec())
 			d.showReady()
-			d.await(r, patched)
+			d.awaitPatch(r)
 			d.await(r, fmt.Sprintf("0 of %d pods have the size", p.replicas))
 			require.Equal(t, pods, d.pods(), "the pods are the operator's to change")
 
@@ -65,7 +65,7 @@ func TestOperatorGetsTheSizeInItsFieldAndNothingElse(t *testing.T) {
 			d.showRolling()
 			require.True(t, d.await(r, "is rolling").GetNotStarted())
 			d.showReady()
-			d.await(r, patched)
+			d.awaitPatch(r)
 			require.False(t, d.await(r, "pods have the size").GetNotStarted())
 			d.reconcile()
 			require.EqualValues(t, 1, d.awaitApplied(r))
@@ -122,7 +122,7 @@ func TestOperatorRestartsNothingThatMustNotRestart(t *testing.T) {
 			require.Equal(t, before, d.spec())
 			require.Equal(t, pods, d.podUIDs())
 
-			d.await(d.recommendAll(0, 4, allowing(restart)), patched)
+			d.awaitPatch(d.recommendAll(0, 4, allowing(restart)))
 		})
 	}
 }
@@ -156,7 +156,7 @@ func TestOperatorsFieldFollowsTheBusiestService(t *testing.T) {
 
 	busy := d.recommend(1, 2, 4)
 	d.awaitRefused(idle, "chi-db-main-0-1, which keeps its memory")
-	d.await(busy, patched)
+	d.awaitPatch(busy)
 	d.reconcile()
 	require.EqualValues(t, 4, d.awaitApplied(busy))
 
@@ -172,7 +172,7 @@ func TestOperatorsFieldFollowsTheBusiestService(t *testing.T) {
 	d.requireDeclared("4Gi")
 
 	busy = d.recommend(1, 4, 3)
-	d.await(idle, patched)
+	d.awaitPatch(idle)
 	d.recommend(1, 4, 4, because(reason.Hold)) // too late, and no reason to go back
 	d.await(idle, "0 of 1 pods have the size")
 	d.requireDeclared("3Gi")
@@ -194,7 +194,7 @@ func TestOperatorsFieldKeepsWhatAPersonHasJustSet(t *testing.T) {
 	lower, moreCPU := d.recommend(0, 2, 1), func(r *tidemarkv1.Recommendation) { r.Target.CpuMillis = 1500 }
 	d.patch(`{"spec": {"pod": {"resources": {"requests": {"memory": "8Gi"}, "limits": {"memory": "8Gi"}}}}}`)
 	d.await(lower, "has more memory than was evaluated")
-	d.await(d.recommend(0, 2, 2, moreCPU), patched)
+	d.awaitPatch(d.recommend(0, 2, 2, moreCPU))
 	require.Equal(t, describe(resources("1500m", "8Gi", "2", "8Gi")), describe(d.declared()))
 }
 
@@ -205,7 +205,7 @@ func TestOperatorsFieldThatWasUndoneIsNotChangedAgain(t *testing.T) {
 			d := newDatabase(t, products[name])
 			time.Sleep(time.Second) // managed fields have whole seconds, and its creation must not pass for the later change
 			r := d.recommendAll(2, 3)
-			d.await(r, patched)
+			d.awaitPatch(r)
 			d.patch(fmt.Sprintf(`[{"op": "add", "path": "%s/requests/memory", "value": "2Gi"}, {"op": "add", "path": "%[1]s/limits/memory", "value": "2Gi"}]`, d.field))
 			d.awaitRefused(r, "argocd has undone a change of spec.")
 			d.awaitRefused(r, remedy)
@@ -345,7 +345,7 @@ func TestAutoscalerOfAnOperatorsResourceKeepsItsReplicasAndCPU(t *testing.T) {
 		r.Target.CpuMillis, r.Labels = 500, maps.Clone(r.GetLabels())
 		delete(r.GetLabels(), labelname.AutoscaledBy)
 	}
-	d.await(d.recommend(0, 2, 3, unawareOfIt), patched)
+	d.awaitPatch(d.recommend(0, 2, 3, unawareOfIt))
 	d.requireDeclared("3Gi")
 }
 
@@ -354,7 +354,7 @@ func TestOperatorsFieldIsRestoredIfItsPodsFindNoNode(t *testing.T) {
 	d := newDatabase(t, products["own kind"])
 	r := d.recommend(0, 2, 8)
 	d.kubelet.SetRoom(4 << 30)
-	d.await(r, patched)
+	d.awaitPatch(r)
 	d.makePods()
 	require.Eventually(t, func() bool {
 		_, err := d.controller.Apply(t.Context(), r)
@@ -398,7 +398,7 @@ func TestOperatorsFieldOfAnInitContainerFollows(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, products["rollout"], `{"spec": {"template": {"spec": {"initContainers": [
 		{"name": "prepare", "image": "db", "resources": {"requests": {"cpu": "100m", "memory": "2Gi"}, "limits": {"cpu": "1", "memory": "2Gi"}}}]}}}}`)
-	d.await(d.recommend(0, 2, 1), patched)
+	d.awaitPatch(d.recommend(0, 2, 1))
 	require.Equal(t, map[string]any{"cpu": "100m", "memory": "1Gi"}, valueAt(d.get().Object, "/spec/template/spec/initContainers/0/resources/requests"))
 }
 
@@ -478,7 +478,7 @@ func TestKindOfAnotherGroupIsResizedByItsDescription(t *testing.T) {
 				require.EqualValues(t, 3, d.awaitApplied(d.recommend(0, 2, 3, report, afterKill)))
 				require.Equal(t, model.KindName(p.workload), d.eventsFor("Resized")[0].InvolvedObject.Kind)
 				d.showReady()
-				d.await(d.recommend(0, 3, 4, report), patched)
+				d.awaitPatch(d.recommend(0, 3, 4, report))
 				d.requireDeclared("4Gi")
 
 				d.startController(func(a *kubernetes.Actuator) { a.Operators = nil })
@@ -514,7 +514,7 @@ func TestSettingsThatNoSourceHasReadStopWhatTheyMayForbid(t *testing.T) {
 func TestSettingsThatTheSourceHasReadAreLeftToTheServer(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, products["tikv"], `{"metadata": {"annotations": {"tidemark.dev/min-memory": "1Gi"}}}`)
-	d.await(d.recommend(0, 2, 3), patched)
+	d.awaitPatch(d.recommend(0, 2, 3))
 	require.Empty(t, d.eventsFor("SettingIgnored"))
 }
 

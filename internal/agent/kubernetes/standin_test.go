@@ -519,6 +519,18 @@ func (d *database) await(r *tidemarkv1.Recommendation, text string) *tidemarkv1.
 	return &tidemarkv1.ScalingReport{Outcome: outcomeOf(err), Message: err.Error(), NotStarted: isNotStarted(err)}
 }
 
+// awaitPatch takes steps until the field is changed. After a step that had to wait, the controller may be the first to take the next.
+func (d *database) awaitPatch(r *tidemarkv1.Recommendation) {
+	d.t.Helper()
+	before := d.spec()
+	require.EventuallyWithT(d.t, func(t *assert.CollectT) {
+		_, err := d.controller.Apply(d.t.Context(), r)
+		if assert.ObjectsAreEqual(before, d.spec()) {
+			require.ErrorContains(t, err, patched)
+		}
+	}, patience, 50*time.Millisecond)
+}
+
 func (d *database) awaitRefused(r *tidemarkv1.Recommendation, text string) {
 	d.t.Helper()
 	require.Equal(d.t, tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, d.await(r, text).GetOutcome())

@@ -134,15 +134,22 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 		return true // It was created with a raise for the abandoned release, which never became the size of the service.
 	case s.note.Failure() != nil:
 		return false
-	case goal.Size[r].Request != s.note.Size()[r].Request:
-		// New pods get a scale-down last, and none would if this one waited for that. The server takes the change for done.
-		runsWithGoal := func(other *replica) bool { return other.IsReady() && other.Granted[r].Request == goal.Size[r].Request }
-		return has == s.note.Size()[r].Request && goal.Size[r].Request == s.current[r].Request && s.findPod(runsWithGoal) != nil
+	case goal.Size[r].Request != s.note.Size()[r].Request: // New pods get a scale-down last, so none would if this one waited for that.
+		return has == s.note.Size()[r].Request && coversGoal && s.isTakenForDone(r)
 	case has == previous[r].Request && !pod.WasResized(): // It was created just before the last of the others was lowered.
 		return true
 	default:
 		return has == s.note.Template()[r].Request
 	}
+}
+
+// isTakenForDone reports whether a source has shown the server a pod that runs with the goal, so that no target asks for that any more.
+func (s *podSizer) isTakenForDone(r pods.Resource) bool {
+	goal := s.note.Goal().Size[r].Request
+	if !s.IsReported || !s.mayLower(r) || goal != s.current[r].Request {
+		return false
+	}
+	return s.findPod(func(pod *replica) bool { return pod.IsReady() && pod.Granted[r].Request == goal }) != nil
 }
 
 // mayCatchUp reports whether a pod that lags behind its service can get a resource now without harm.

@@ -40,9 +40,6 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 			return wait(PollInterval, "the pod %s has given its raise back, so that its rollout can start a pod", pod.Name)
 		}
 	}
-	if raise.Resource == pods.Memory {
-		resize.Missing, resize.Pending = b.unlessKilledToo(resize.Missing, pod), b.unlessKilledToo(resize.Pending, pod)
-	}
 	hasRecovered := pod.IsReady() && !pod.WasKilledSinceResize() && !pod.IsResizing()
 	if raise.Resource == pods.Memory && b.isShort(pod) && !hasRecovered {
 		resize.SharesWith = func(other *pods.Replica) bool {
@@ -54,16 +51,6 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 		return obstacle
 	}
 	return refuseForBudget(b.account().FindFullBudget(resize))
-}
-
-// unlessKilledToo drops the absent replicas if the whole service is down, and they would come back with no more memory than a pod keeps being
-// killed with. Their room may get that pod to run.
-func (b *budgets) unlessKilledToo(absent room.Absent, pod *replica) room.Absent {
-	isAllDown := b.set.CountReady() == 0 && b.isDown(pod) && pod.WasKilledSinceResize()
-	if isAllDown && !b.Workload.RollingOut && absent.Size[pods.Memory].Capacity() <= pod.Granted[pods.Memory].Capacity() {
-		return room.Absent{}
-	}
-	return absent
 }
 
 // checkCertainRoom keeps a pod that may preempt from a higher request, unless the agent knows all pods on its node.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
@@ -92,16 +91,6 @@ var keptRoomScenarios = map[string]scenario{
 		w.run(5 * time.Second)
 		w.edit(web, func(web sim.Object) { sim.SetReplicas(web, 4) })
 		return w.expectWithin(75*time.Second, "a fourth pod starts", func() bool { return len(w.pods(web)) == 4 })
-	}},
-	"quota-of-a-missing-replica-that-would-be-killed-too": {defaultPolicy, func(w *world) error {
-		db := database(3, half)
-		db.Spec.PodManagementPolicy = appsv1.OrderedReadyPodManagement
-		w.installOnFixedKubelet(db)
-		w.addMemoryQuota(0)
-		w.starve(db, diesAtOnce)
-		w.run(20 * time.Second)
-		w.Delete(kubectl.Manager, w.pods(db)[1])
-		return w.expectWithin(2*time.Minute, "a replica serves again", func() bool { return w.hasWellPod(db) })
 	}},
 	"pending-pod-follows-no-eviction": {inPlaceOnly, func(w *world) error {
 		pg := w.starveBesideCache()

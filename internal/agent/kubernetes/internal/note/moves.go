@@ -13,6 +13,8 @@ import (
 const (
 	// movesPerReplica is how many moves a workload has in an hour, so that no fault of the cluster makes a pod move for ever.
 	movesPerReplica = 3
+	// harmlessMovesPerReplica is that number for the evictions of pods that have nothing to lose.
+	harmlessMovesPerReplica = 10
 	// maxMoves bounds the length of a note, and so also the moves of a large workload in an hour.
 	maxMoves = 150
 	// retryLeftNode is how long a healthy pod stays on the node that its predecessor has left. Its successor might come back too.
@@ -118,9 +120,13 @@ func (m Moves) CountWithin(window time.Duration) int {
 	return len(slices.DeleteFunc(m.within(window), func(move kube.Move) bool { return move.Node == "" }))
 }
 
-// AreUsedUp reports whether no more pods may be evicted in this hour.
-func (m Moves) AreUsedUp(replicas int32) bool {
-	return len(m.within(time.Hour)) >= min(maxMoves, movesPerReplica*int(replicas))
+// AreUsedUp reports whether no more pods may be evicted in this hour. A harmless eviction is one of a pod that has nothing to lose.
+func (m Moves) AreUsedUp(replicas int32, isHarmless bool) bool {
+	perReplica := movesPerReplica
+	if isHarmless {
+		perReplica = harmlessMovesPerReplica
+	}
+	return len(m.within(time.Hour)) >= min(maxMoves, perReplica*int(replicas))
 }
 
 // HaveLeft reports whether a pod has left a node in the last day.

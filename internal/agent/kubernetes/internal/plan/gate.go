@@ -102,7 +102,7 @@ func (g *gate) whyNotGivingWay(e eviction) string {
 		return "it still serves, and its rollout replaces it once a node has room"
 	case g.set.Others > 0:
 		return "another pod is being replaced"
-	case !g.note.IsLeaving(e.pod.Replica) && g.note.Moves().AreUsedUp(g.Workload.Replicas):
+	case !g.note.IsLeaving(e.pod.Replica) && g.note.Moves().AreUsedUp(g.Workload.Replicas, false):
 		return "its earlier moves have not helped"
 	case g.placement.whyUncertain(e.pod) != "", !g.placement.requirePlacer(e.pod).MakesRoomFor(e.givesWayTo.UID):
 		return "the new pod " + e.givesWayTo.Name + " might not get its room"
@@ -254,7 +254,7 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 	isCounted := g.note.IsLeaving(pod.Replica) // Its eviction is among the moves already, and has only failed.
 	// A pod that is down has nothing to lose, and where its node has room, each successor has more memory than the last.
 	onlyGains := !g.serves(e) && !g.needsOtherNode(e) && len(pod.EphemeralData()) == 0
-	if !isCounted && !onlyGains && moves.AreUsedUp(g.Workload.Replicas) {
+	if !isCounted && moves.AreUsedUp(g.Workload.Replicas, onlyGains) {
 		return "its earlier moves have not helped"
 	}
 	if !isCounted && !e.takesLentCPU && g.hasReplacementFailed(pod) {
@@ -280,8 +280,8 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 // hasReplacementFailed reports whether a pod may be the successor of an evicted one, and no such pod has started with the noted size. The
 // next one would not either.
 func (g *gate) hasReplacementFailed(pod *replica) bool {
-	if !pod.CreationTimestamp.After(g.Agent.Started) && g.Agent.watches() {
-		return false // It may have been created while no agent was there to give it that size.
+	if g.Agent.IsStarting(pod.CreationTimestamp.Time) {
+		return false // It may have been created before the webhook was there to give it that size.
 	}
 	lately := g.now.Add(-min(note.RetrySize, g.since(g.note.Changed())))
 	mayBeSuccessor := func(other *replica) bool {

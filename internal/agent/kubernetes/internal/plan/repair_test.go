@@ -103,6 +103,28 @@ func TestPodsAreNotReplacedForTheirCgroupsAgainAndAgain(t *testing.T) {
 	require.True(t, db.hasSaid("replacing its predecessor did not help"))
 }
 
+func TestPodThatWasCreatedWhileTheAgentStartedIsReplacedAgain(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.agent.Started = db.Now().Add(-time.Second)
+	db.Webhooks = append(db.Webhooks, unseenByDryRuns(db.template()))
+	db.rescue(0, 1100, 1280, rolling)
+	db.run(5 * time.Minute)
+	require.Greater(t, db.evictions(), 1)
+	require.True(t, db.hasSaid("replacing its predecessor did not help"))
+}
+
+func TestAgentThatKeepsCrashingEvictsAReplicaTenTimesInAnHour(t *testing.T) {
+	db := newService(t, withKubeletBug, withReplicas(1))
+	db.Webhooks = append(db.Webhooks, unseenByDryRuns(db.template()))
+	db.rescue(0, 1100, 1280, rolling)
+	for range 30 {
+		db.agent.Started = db.Now()
+		db.run(time.Minute)
+	}
+	require.Equal(t, 10, db.evictions())
+	require.True(t, db.hasSaid("its earlier moves have not helped"))
+}
+
 func TestContainerThatDiesAtOnceAndMayNotBeEvictedIsNamedAndLeftAlone(t *testing.T) {
 	db := newService(t, withKubeletBug, withReplicas(1))
 	db.rescue(0, 1100, 1280, none)

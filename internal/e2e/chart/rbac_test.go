@@ -54,8 +54,9 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 		{"tidemark-agent", prod, []string{
 			"cronjobs: get list watch patch", "jobs: get", "namespaces: get", "events: create list", "persistentvolumeclaims: get", "persistentvolumes: get",
 			"statefulsets deployments daemonsets: get list watch patch", "pods: list watch", "pods: patch", "pods: create",
-			"pods/resize: patch", "pods/eviction: create", "nodes: list", "csinodes: list",
-			"limitranges resourcequotas: list", "horizontalpodautoscalers: list", "verticalpodautoscalers: list", "poddisruptionbudgets: list",
+			"pods/resize: patch", "pods/status: patch", "pods/eviction: create", "replicasets controllerrevisions: get", "nodes: list", "csinodes: list",
+			"limitranges resourcequotas: list watch", "horizontalpodautoscalers: list watch", "poddisruptionbudgets: list watch",
+			"verticalpodautoscalers: list",
 		}},
 	} {
 		assert.ElementsMatch(t, test.want, r.rights(test.account, test.namespace), "%s in %s", test.account, test.namespace)

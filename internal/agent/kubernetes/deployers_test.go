@@ -153,7 +153,8 @@ func TestPodThatStartsTooSmallRunsSoon(t *testing.T) {
 	}
 }
 
-// sizePolicy refuses new pods above 2Gi in the namespace of its name. Its message does not say that the size is the cause.
+// sizePolicy refuses new pods above 2300Mi in the namespace of its name, which is enough for the container but less than its rescue.
+// Its message does not say that the size is the cause.
 const sizePolicy = `
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -163,7 +164,7 @@ spec:
     namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: %[1]s}}
     resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]
   validations:
-    - expression: object.spec.containers.all(c, !quantity(c.resources.limits.memory).isGreaterThan(quantity("2Gi")))
+    - expression: object.spec.containers.all(c, !quantity(c.resources.limits.memory).isGreaterThan(quantity("2300Mi")))
       message: it breaks rule 7
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -172,18 +173,39 @@ metadata: {name: %[1]s}
 spec: {policyName: %[1]s, validationActions: [Deny]}
 `
 
-func TestPodThatAPolicyRefusesComesBack(t *testing.T) {
+func TestPodThatAPolicyRefusesGetsThePartThatIsAdmitted(t *testing.T) {
 	forEachKind(t, enforcing, func(r *helmRelease) {
-		r.run("kubectl", "create", "-f", r.file(fmt.Sprintf(sizePolicy, r.namespace)))
-		r.awaitRefusal("rule 7", nil)
+		r.createSizePolicy()
 		r.upgrade("replicas=1")
 		r.rescue("db")
-
-		deleted := time.Now()
-		require.NoError(r.t, r.Client.CoreV1().Pods(r.namespace).Delete(r.t.Context(), r.pods()[0].Name, metav1.DeleteOptions{}))
-		_, running := r.awaitRunning("db:1")
-		r.t.Logf("measured: a successor ran %.1f s after the pod was deleted", running.Sub(deleted).Seconds())
+		assert.LessOrEqual(r.t, r.pods()[0].Spec.Containers[0].Resources.Limits.Memory().Value(), int64(2300<<20))
+		r.replacePod()
 	})
+}
+
+func TestPodThatAPolicyRefusesAfterItsRescueComesBack(t *testing.T) {
+	forEachKind(t, enforcing, func(r *helmRelease) {
+		r.upgrade("replicas=1")
+		r.rescue("db")
+		require.Greater(r.t, r.pods()[0].Spec.Containers[0].Resources.Limits.Memory().Value(), int64(2300<<20))
+		r.createSizePolicy()
+		r.replacePod()
+	})
+}
+
+func (r *helmRelease) createSizePolicy() {
+	r.t.Helper()
+	r.run("kubectl", "create", "-f", r.file(fmt.Sprintf(sizePolicy, r.namespace)))
+	r.awaitRefusal("rule 7", nil)
+}
+
+// replacePod deletes the only pod, and waits until its successor runs with enough memory.
+func (r *helmRelease) replacePod() {
+	r.t.Helper()
+	deleted := time.Now()
+	require.NoError(r.t, r.Client.CoreV1().Pods(r.namespace).Delete(r.t.Context(), r.pods()[0].Name, metav1.DeleteOptions{}))
+	_, running := r.awaitRunning("db:1")
+	r.t.Logf("measured: a successor ran %.1f s after the pod was deleted", running.Sub(deleted).Seconds())
 }
 
 // helmRelease is testdata/chart in a namespace that has a Tidemark of its own.

@@ -35,13 +35,21 @@ type mover struct {
 }
 
 // moveKilledPod evicts the next pod that was OOM-killed again because it cannot get more memory in place, whatever the obstacle is.
+// Those that fit on their own nodes go first, because no pod leaves while the successor of another is Pending.
 func (m *mover) moveKilledPod() *Action {
+	if action := m.moveKilledPodThat(func(pod *replica) bool { return !m.gate.needsOtherNode(eviction{pod: pod}) }); action != nil {
+		return action
+	}
+	return m.moveKilledPodThat(func(pod *replica) bool { return m.gate.needsOtherNode(eviction{pod: pod}) })
+}
+
+func (m *mover) moveKilledPodThat(matches func(*replica) bool) *Action {
 	return m.firstAction(func(pod *replica) *Action {
 		if !m.lacksNotedMemory(pod) || !m.isKilledAgain(pod) {
 			return nil
 		}
 		m.revisitAfter(DownInterval)
-		if m.since(m.note.Changed()) < makeRoomTime || m.mayGrowInPlace(pod) {
+		if m.since(m.note.Changed()) < makeRoomTime || m.mayGrowInPlace(pod) || !matches(pod) {
 			return nil
 		}
 		return m.move(eviction{pod: pod}, "it was OOM-killed again at "+pods.Memory.Quantity(pod.Granted[pods.Memory].Capacity()).String())
@@ -97,7 +105,7 @@ func (m *mover) isKilledAgain(pod *replica) bool {
 		return false // It has got past what killed it.
 	case pod.IsReady() && m.set.CountReady() == 1 && !pod.Serves(m.now):
 		return false // It may have recovered, and no other replica would take its traffic. Otherwise its next kill is only seconds away.
-	case !pod.WasKilledSinceResize() && !awaitsRaise && !m.needsNewPod(pod):
+	case !pod.HasTriedResize() && !awaitsRaise && !m.needsNewPod(pod):
 		return false // It has got more since, which may be enough.
 	case killed.After(m.note.Changed()):
 		return true

@@ -81,6 +81,23 @@ func TestReplicaThatIsRescuedInTheSecondOfItsKillStays(t *testing.T) {
 	}
 }
 
+// The kubelet may not have applied the resize by then.
+func TestReplicaThatIsKilledJustAfterItsRaiseMovesOnlyIfItsNextRunIsKilledToo(t *testing.T) {
+	for need, evictions := range map[int64]int{1100: 0, 1200: 1} {
+		db := onFullNode(t, onNodes(1124, 8192))
+		db.run(time.Minute)
+		afterKill(db.recommend(500, 1280, rolling))
+		db.runInSteps(3*time.Second, time.Second)
+		require.Greater(t, memoryOf(db.pod(0).Spec.Containers[0].Resources), int64(1100))
+		db.setProgram(db.pod(0), 20*time.Second)
+		db.need(0, 2000)
+		db.need(0, need)
+		db.run(3 * time.Minute)
+		require.Equal(t, evictions, db.evictions(), "it needs %dMi", need)
+		require.True(t, db.runs())
+	}
+}
+
 func TestReplicasMoveOneAtATime(t *testing.T) {
 	f, db, _ := packedFleet(t, 0, func(a *app) { a.replicas = 3 })
 	db.starve()

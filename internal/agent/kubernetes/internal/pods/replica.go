@@ -171,6 +171,15 @@ func (r *Replica) HasOwnAmount(resource Resource) bool {
 // seconds. If they are equal, the resize is taken to be the answer to the kill, because that usually comes within the same second.
 func (r *Replica) WasKilledSinceResize() bool { return r.KillTime().After(r.OwnResize) }
 
+// resizeLag is how long a container that runs may keep its earlier limit after a resize.
+const resizeLag = 5 * time.Second
+
+// HasTriedResize reports whether the agent's last resize is certain to have been in force at the container's last OOM kill.
+func (r *Replica) HasTriedResize() bool {
+	started, killed, ok := kube.OOMKill(LastTermination(r.ContainerStatus))
+	return ok && (started.After(r.OwnResize) || killed.Sub(r.OwnResize) > resizeLag)
+}
+
 // WasResized reports whether anybody has resized the container in place.
 func (r *Replica) WasResized() bool { return !r.OwnResize.IsZero() || !r.OtherResize.IsZero() }
 

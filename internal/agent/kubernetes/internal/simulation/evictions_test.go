@@ -52,6 +52,8 @@ var evictionScenarios = map[string]scenario{
 		require.NoError(w.t, w.commit(kubectl, deployment("batch", 1, half)))
 		return w.expectNoEviction(web, 5*time.Minute)
 	}},
+	"down-with-room-while-the-first-node-is-full":  {"defaults: {disruption: restart}", expectReplicaWithRoomToGoFirst(0)},
+	"down-with-room-while-the-second-node-is-full": {"defaults: {disruption: restart}", expectReplicaWithRoomToGoFirst(1)},
 	"move-to-a-node-with-room": {defaultPolicy, func(w *world) error {
 		db := database(1, half)
 		w.installOnFullNode(db)
@@ -441,4 +443,17 @@ func (w *world) starveBehindOwnRollout(left int64) sim.Object {
 	w.awaitPendingPod(web)
 	w.starve(web, hungry)
 	return web
+}
+
+// expectReplicaWithRoomToGoFirst has two replicas killed that cannot be resized in place. The successor of one would be Pending.
+func expectReplicaWithRoomToGoFirst(fullNode int) func(*world) error {
+	return func(w *world) error {
+		w.Kubelet.HasSwap = true
+		nodes, web := []*corev1.Node{w.addNode(4 * gi), w.addNode(4 * gi)}, deployment("web", 2, burstable)
+		web.Spec.Template.Spec.Affinity = sim.OnePerNode(web.Name)
+		w.install(kubectl, web)
+		w.fill(nodes[fullNode], 0)
+		w.starve(web, hungry)
+		return w.expectWithin(45*time.Second, "one replica serves", func() bool { return slices.ContainsFunc(w.pods(web), w.isHealthy) })
+	}
 }

@@ -13,6 +13,9 @@ import (
 // An OOM kill is evidence about the release that was killed. Later releases inherit its floor, because most change nothing about memory.
 // Earlier ones do not, and a rollback to one of those takes the kills, the peaks and the raises of the abandoned release out of the history.
 
+// terminationTime is how long the last replica of a release may still be killed after that is no longer reported to run.
+const terminationTime = 30 * time.Second
+
 // Release is one revision of a service's replicas, such as a ReplicaSet.
 type Release struct {
 	Name string
@@ -110,11 +113,15 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 		if blamed.ShortBytes > 0 { // Its source tells whose shortages are whose, also of a pod that has just started or is terminating.
 			period.from, period.to = period.from.Add(-resizeTime), period.to.Add(resizeTime)
 			period.othersNeed = log.highestNeed(h.releasesBetween(period.from, period.to))
+		} else if i > 0 && slices.ContainsFunc(h.Releases[i-1].Releases, log.isKept) {
+			period.from = period.from.Add(terminationTime)
 		}
 		periods = append(periods, period)
 	}
 	return periods
 }
+
+func (log releaseLog) isKept(r Release) bool { return log[r.Name].rolledBack.IsZero() }
 
 // releasesBetween returns what has run from one time to another.
 func (h *History) releasesBetween(from, to time.Time) []RunningReleases {

@@ -119,6 +119,18 @@ func TestRollbackLeavesAKillThatAScaleDownHasCaused(t *testing.T) {
 	require.Equal(t, 512*mib, c.decide().KilledMemoryBytes)
 }
 
+// The pod is gone before a source has reported its release as short.
+func TestRollbackLeavesAKillOfTheEarlierReleasesLastPod(t *testing.T) {
+	c := newWebService()
+	c.run("a", "b")
+	c.run("b")
+	c.kill()
+	raised := c.applyWithCause()
+	c.wait(10 * time.Minute)
+	c.run("a")
+	require.Equal(t, raised*mib, c.decide().Target.MemoryBytes)
+}
+
 func TestRollbackLeavesAPersonsRaise(t *testing.T) {
 	c := newWebService()
 	c.run("b")

@@ -110,7 +110,8 @@ func (s *starter) unblockRollout() *Action {
 	template := s.note.Template()[pods.Memory]
 	isDownWithRaise := func(pod *replica) bool {
 		hasRaise := s.hasOurAmount(pod, pods.Memory) && pod.Size[pods.Memory].Exceeds(template)
-		return hasRaise && !pod.IsReady() && s.isShort(pod)
+		mayBeEnough := pod.IsOwnResize() && !pod.HasTriedResize()
+		return hasRaise && !mayBeEnough && !pod.IsReady() && s.isShort(pod)
 	}
 	var raised []*pods.Replica
 	for _, pod := range s.pods {

@@ -83,6 +83,17 @@ var badReleaseScenarios = map[string]scenario{
 		w.commitImage(web, fixedImage)
 		return w.expectWithin(3*time.Minute, "it rolls out", func() bool { return w.isRolledOut(web) })
 	}},
+	"raise-that-is-untried-while-a-quota-holds-up-a-release": {defaultPolicy, func(w *world) error {
+		web := w.installOnFixedKubelet(deployment("web", 1, half))
+		w.addMemoryQuota(1100 * mi)
+		startsSlowly := diesAtOnce
+		startsSlowly.Starts = 3 * time.Minute
+		w.starve(web, startsSlowly)
+		hasRaise := func() bool { return sizeOf(&w.pods(web)[0].Spec).MemoryLimit >= startsSlowly.Memory }
+		w.await("it is raised", hasRaise)
+		w.commitImage(web, fixedImage)
+		return w.expectFor(2*time.Minute, "it keeps the raise", hasRaise)
+	}},
 	"killed-pod-beside-one-of-an-earlier-release": {inPlaceOnly, func(w *world) error {
 		w.Kubelet.HasCgroupFix = true
 		node, web := w.addNode(8*gi), deployment("web", 1, half)

@@ -20,6 +20,9 @@ import (
 // sidecarOutage is how long a sidecar may keep a pod from being ready before the pod is evicted although its main container runs.
 const sidecarOutage = 30 * time.Second
 
+// usualStart is how long a new pod of a rollout may be unready before the rollout counts as stuck.
+const usualStart = time.Minute
+
 const (
 	allowsNoRestart = " allows no restart (`disruption: none`)"
 	needsWebhook    = "without the admission webhook (--admission-listen), a new pod would have the template's size"
@@ -260,7 +263,7 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 	if !isCounted && !e.takesLentCPU && g.hasReplacementFailed(pod) {
 		return "replacing its predecessor did not help"
 	}
-	if g.isReplacingOtherPod(pod) {
+	if g.isReplacingOtherPod(pod) || g.racesWithRollout(pod) {
 		return "another pod is being replaced"
 	}
 	if !g.serves(e) && len(pod.EphemeralData()) == 0 {
@@ -319,6 +322,18 @@ func (g *gate) isReplacingOtherPod(own *replica) bool {
 			return false // It may wait for good.
 		}
 		return g.since(pod.CreationTimestamp.Time) < maxNodeStart
+	}) != nil
+}
+
+// racesWithRollout reports whether a Deployment may be about to remove a pod's successor. That would hold its room while it terminates, and
+// the rollout's next pod would preempt others for the lack of it.
+func (g *gate) racesWithRollout(own *replica) bool {
+	if g.Workload.Kind != pods.Deployment || !room.MayPreempt(own.Pod) {
+		return false
+	}
+	return !g.Workload.Seen || g.findPod(func(pod *replica) bool {
+		isStarting := !pod.IsReady() && g.since(pod.CreationTimestamp.Time) < usualStart
+		return isStarting && kube.ReleaseOf(pod.Pod) != kube.ReleaseOf(own.Pod)
 	}) != nil
 }
 

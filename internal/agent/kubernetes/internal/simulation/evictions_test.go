@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"slices"
@@ -212,8 +213,10 @@ var evictionScenarios = map[string]scenario{
 	}},
 
 	// A node that the pod cannot use.
-	"barred-preempts": {defaultPolicy, func(w *world) error { return w.expectNeighbourToStay(8 * gi) }},
-	"barred-and-full": {defaultPolicy, func(w *world) error { return w.expectNeighbourToStay(gi) }},
+	"high-priority-while-a-release-starts": {"defaults: {disruption: restart}", expectReleaseToReplacePod(0)},
+	"high-priority-just-after-a-commit":    {"defaults: {disruption: restart}", expectReleaseToReplacePod(5 * time.Second)},
+	"barred-preempts":                      {defaultPolicy, func(w *world) error { return w.expectNeighbourToStay(8 * gi) }},
+	"barred-and-full":                      {defaultPolicy, func(w *world) error { return w.expectNeighbourToStay(gi) }},
 	"barred-and-cordoned": {defaultPolicy, func(w *world) error {
 		db, _ := w.installApart(8*gi, 0)
 		w.Cordon(w.Nodes()[0])
@@ -455,5 +458,22 @@ func expectReplicaWithRoomToGoFirst(fullNode int) func(*world) error {
 		w.fill(nodes[fullNode], 0)
 		w.starve(web, hungry)
 		return w.expectWithin(45*time.Second, "one replica serves", func() bool { return slices.ContainsFunc(w.pods(web), w.isHealthy) })
+	}
+}
+
+// expectReleaseToReplacePod begins a release some time after the first kill of a pod that may preempt, and cannot be resized in place.
+func expectReleaseToReplacePod(after time.Duration) func(*world) error {
+	return func(w *world) error {
+		w.Kubelet.HasSwap = true
+		w.addNode(16 * gi)
+		web := deployment("web", 1, burstable)
+		web.Spec.Template.Spec.Priority = new(int32(1000))
+		w.install(kubectl, web)
+		w.SetProgramOfImage(fixedImage, sim.Program{Starts: 20 * time.Second})
+		w.SetProgramOfImage("image:1", hungry)
+		w.await("it is killed", func() bool { return len(w.records(web, sim.Killed)) > 0 })
+		w.run(after)
+		w.commitImage(web, fixedImage)
+		return cmp.Or(w.expectNoEviction(web, time.Minute), expect(w.isRolledOut(web), "the release is done"))
 	}
 }

@@ -317,7 +317,7 @@ func resizeWhileDown(t *testing.T, s *scenario) pod {
 
 func replicasScaleDownOneAtATime(t *testing.T, s *scenario) {
 	const replicas, limit, uses = 3, 256, 40
-	s.up()
+	s.up("--policy", writeFile(t, s.dir, "policy.yaml", "defaults: {limits: ratio}")) // By default, the limit would stay.
 	s.create("StatefulSet", replicas, hog("db", uses, memory(limit, limit)))
 	s.kubectl("annotate", "statefulset/db", "tidemark.dev/memory-setting=none")
 	s.awaitPod("the last replica runs", func(p pod) bool { return p.Name == "db-2" && p.isRunning() })

@@ -120,14 +120,15 @@ func (m Moves) CountWithin(window time.Duration) int {
 	return len(slices.DeleteFunc(m.within(window), func(move kube.Move) bool { return move.Node == "" }))
 }
 
-// AreUsedUp reports whether no more pods may be evicted in this hour. A harmless eviction is one of a pod that has nothing to lose.
-func (m Moves) AreUsedUp(replicas int32, isHarmless bool) bool {
-	perReplica := movesPerReplica
-	if isHarmless {
-		perReplica = harmlessMovesPerReplica
-	}
-	return len(m.within(time.Hour)) >= min(maxMoves, perReplica*int(replicas))
+// AreUsedUp reports whether no more pods may be evicted in this hour, unless they have nothing to lose.
+func (m Moves) AreUsedUp(replicas int32) bool { return m.haveReached(movesPerReplica * int(replicas)) }
+
+// AreAllUsedUp reports whether not even such a pod may be evicted in this hour.
+func (m Moves) AreAllUsedUp(replicas int32) bool {
+	return m.haveReached(harmlessMovesPerReplica * int(replicas))
 }
+
+func (m Moves) haveReached(limit int) bool { return len(m.within(time.Hour)) >= min(maxMoves, limit) }
 
 // HaveLeft reports whether a pod has left a node in the last day.
 func (m Moves) HaveLeft(node string) bool {

@@ -105,7 +105,7 @@ func (g *gate) whyNotGivingWay(e eviction) string {
 		return "it still serves, and its rollout replaces it once a node has room"
 	case g.set.Others > 0:
 		return "another pod is being replaced"
-	case !g.note.IsLeaving(e.pod.Replica) && g.note.Moves().AreUsedUp(g.Workload.Replicas, false):
+	case !g.note.IsLeaving(e.pod.Replica) && g.note.Moves().AreUsedUp(g.Workload.Replicas):
 		return "its earlier moves have not helped"
 	case g.placement.whyUncertain(e.pod) != "", !g.placement.requirePlacer(e.pod).MakesRoomFor(e.givesWayTo.UID):
 		return "the new pod " + e.givesWayTo.Name + " might not get its room"
@@ -257,7 +257,11 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 	isCounted := g.note.IsLeaving(pod.Replica) // Its eviction is among the moves already, and has only failed.
 	// A pod that is down has nothing to lose, and where its node has room, each successor has more memory than the last.
 	onlyGains := !g.serves(e) && !g.needsOtherNode(e) && len(pod.EphemeralData()) == 0
-	if !isCounted && moves.AreUsedUp(g.Workload.Replicas, onlyGains) {
+	areUsedUp := moves.AreUsedUp(g.Workload.Replicas)
+	if onlyGains {
+		areUsedUp = moves.AreAllUsedUp(g.Workload.Replicas)
+	}
+	if !isCounted && areUsedUp {
 		return "its earlier moves have not helped"
 	}
 	if !isCounted && !e.takesLentCPU && g.hasReplacementFailed(pod) {

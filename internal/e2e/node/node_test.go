@@ -62,6 +62,7 @@ func TestNode(t *testing.T) {
 	share("no-webhook", successorIsResizedWithoutWebhook)
 	share("resized-while-down", resizeWhileDownReachesCgroup)
 	share("scale-down", replicasScaleDownOneAtATime)
+	share("scale-down-of-request", limitStaysInAScaleDown)
 	share("sidecar", onlyKilledSidecarGetsMore)
 	share("burstable", burstableLimitStaysModest)
 	share("no-requests", missingRequestsAreExplained)
@@ -313,6 +314,21 @@ func resizeWhileDown(t *testing.T, s *scenario) pod {
 	patched := s.first("the pod is patched", func(p pod) bool { return p.limit() > 128 })
 	require.False(t, patched.isRunning())
 	return patched
+}
+
+func limitStaysInAScaleDown(t *testing.T, s *scenario) {
+	const limit, uses = 256, 40
+	s.up()
+	s.create("StatefulSet", 1, hog("db", uses, memory(limit, limit)))
+	s.kubectl("annotate", "statefulset/db", "tidemark.dev/memory-setting=none")
+	s.awaitPod("it runs", pod.isRunning)
+	seedHistory(t, s, &tidemarkv1.Size{CpuMillis: 50, MemoryBytes: limit << 20, Replicas: 1}, uses, 0)
+	s.startSource()
+	s.startAgent()
+
+	lowered := s.awaitPod("its kubelet has lowered its request", func(p pod) bool { return p.request() < limit && !p.isResizing() })
+	require.Equal(t, cgroup{limit: limit, used: uses}, s.cgroup(lowered, "db"))
+	require.Zero(t, lowered.container("db").RestartCount)
 }
 
 func replicasScaleDownOneAtATime(t *testing.T, s *scenario) {

@@ -80,8 +80,7 @@ func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 	}
 	var wanted pods.Amount
 	if s.isSized(r) && !IsHeld(s.Recommendation) {
-		if s.note.Leaving() != nil && s.set.CountMissing() > 0 {
-			// The server forgets the kills of a release while that has no pod. The eviction would then have been for nothing.
+		if s.awaitsSuccessor() {
 			return noted
 		}
 		wanted = noted.MovedTo(s.note.Goal().Size[r])
@@ -96,6 +95,12 @@ func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 		return noted
 	}
 	return wanted.AtMost(noted)
+}
+
+// awaitsSuccessor reports whether an evicted pod has no successor yet. The server forgets the kills of a release while that has no pod, and
+// the eviction would be for nothing if the note followed it.
+func (s *newPodSizer) awaitsSuccessor() bool {
+	return s.note.Leaving() != nil && s.set.CountMissing() > 0
 }
 
 // onlyLacksRoom reports whether new pods may have a size that the kubelet of a pod has not granted.
@@ -127,7 +132,7 @@ func (s *newPodSizer) nextAmount(r pods.Resource, noted, asked pods.Amount) (pod
 			return pod.raisedTo(r, owed), "the pod " + pod.Name + " was OOM-killed with less"
 		}
 	}
-	if goal.Request > 0 && goal.Request < noted.Request {
+	if goal.Request > 0 && goal.Request < noted.Request && !s.awaitsSuccessor() {
 		if lowered, ok := s.loweredAmount(r); ok {
 			return lowered, "its pods have been lowered"
 		}

@@ -94,6 +94,12 @@ var badReleaseScenarios = map[string]scenario{
 		w.commitImage(web, fixedImage)
 		return w.expectFor(2*time.Minute, "it keeps the raise", hasRaise)
 	}},
+	"only-pod-of-an-operators-release-moves": {defaultPolicy, func(w *world) error {
+		return w.expectSuccessorOfOnlyPodToHaveMore(sim.NewPostgres(shop, "pg", 3, half))
+	}},
+	"only-pod-of-a-statefulsets-release-moves": {defaultPolicy, func(w *world) error {
+		return w.expectSuccessorOfOnlyPodToHaveMore(database(3, half))
+	}},
 	"killed-pod-beside-one-of-an-earlier-release": {inPlaceOnly, func(w *world) error {
 		w.Kubelet.HasCgroupFix = true
 		node, web := w.addNode(8*gi), deployment("web", 1, half)
@@ -373,4 +379,20 @@ func (w *world) expectReleaseAfterFullQuota(quota int64, image string) error {
 		return err
 	}
 	return cmp.Or(err, w.expectRaisesToEnd(web, bad))
+}
+
+// expectSuccessorOfOnlyPodToHaveMore has a release that needs more than its node has. It has no pod between an eviction and the successor.
+func (w *world) expectSuccessorOfOnlyPodToHaveMore(workload sim.Object) error {
+	w.Kubelet.HasCgroupFix = true
+	node := w.addNode(8 * gi)
+	w.install(flux, workload)
+	w.fill(node, 300*mi)
+	w.SetProgramOfImage(leakyImage, leaksAtStart)
+	w.commitImage(workload, leakyImage)
+	w.await("its first pod is evicted", func() bool { return w.wasEvictedByAgent(workload) })
+	evicted := w.records(workload, sim.Evicted)[0].Pod
+	isSuccessorWithMore := func(pod *corev1.Pod) bool {
+		return pod.Name == evicted.Name && sizeOf(&pod.Spec).MemoryRequest > sizeOf(&evicted.Spec).MemoryRequest
+	}
+	return w.expectWithin(10*time.Second, "its successor has more memory", func() bool { return slices.ContainsFunc(w.pods(workload), isSuccessorWithMore) })
 }

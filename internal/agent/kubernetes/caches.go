@@ -46,8 +46,8 @@ type caches struct {
 	informers  map[builtInKind]*watch.Informer
 	// constraints has the informers of those constraintKinds that the agent may watch. Nothing waits for them.
 	constraints map[builtInKind]*watch.Informer
-	// workloads are those of the informers, or the result of the agent's own write until the watch has caught up with it.
-	workloads map[builtInKind]cache.MutationCache
+	// latest has the objects of the informers, or the result of the agent's own write until the watch has caught up with it.
+	latest map[builtInKind]cache.MutationCache
 	// operated has the last read of each workload that needs a custom resource, by workloadKey.
 	operated sync.Map
 }
@@ -58,7 +58,7 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 	if slices.ContainsFunc(kinds, func(kind builtInKind) bool { return kind.isForbidden(missing) }) {
 		return nil
 	}
-	c := &caches{controller: k, informers: map[builtInKind]*watch.Informer{}, workloads: map[builtInKind]cache.MutationCache{}}
+	c := &caches{controller: k, informers: map[builtInKind]*watch.Informer{}, latest: map[builtInKind]cache.MutationCache{}}
 	for _, kind := range kinds {
 		subject := watch.Subject(kind.resource, namespace)
 		c.informers[kind] = watch.New(watch.Config{
@@ -72,9 +72,8 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 			Subject: subject, Remedy: "apply examples/kubernetes/base/rbac.yaml",
 			Report: func(err error) { k.options.Monitor.SetProblem(subject, err) }, Logger: k.actuator.Logger,
 		})
-	}
-	for _, kind := range builtInKinds {
-		c.workloads[kind] = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Logger{}, c.informers[kind], cache.MutationCacheOptions{MaxCacheSize: 1000})
+		options := cache.MutationCacheOptions{Indexer: c.informers[kind], MaxCacheSize: 1000}
+		c.latest[kind] = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Logger{}, c.informers[kind], options)
 	}
 	c.watchConstraints(ctx, running, namespace, missing)
 	for kind, informer := range c.informers {
@@ -238,7 +237,7 @@ func (c *caches) lastKnown(key workloadKey) (w *pods.Workload, isWatched bool) {
 
 // getBuiltIn returns nil if the workload is not cached.
 func (c *caches) getBuiltIn(key workloadKey) runtime.Object {
-	workloads := c.workloads[builtInKinds[key.kind]]
+	workloads := c.latest[builtInKinds[key.kind]]
 	if workloads == nil {
 		return nil
 	}
@@ -252,9 +251,16 @@ func (c *caches) getBuiltIn(key workloadKey) runtime.Object {
 func (k *Controller) recordPatch(w *pods.Workload, answer rest.Result) error {
 	patched, err := answer.Get()
 	if c := k.cachesOf(w.Namespace); c != nil && err == nil && !k.actuator.DryRun {
-		c.workloads[builtInKinds[w.Kind]].Mutation(strip(patched))
+		c.latest[builtInKinds[w.Kind]].Mutation(strip(patched))
 	}
 	return answer.Error()
+}
+
+// recordResize takes the answer to a resize. The step that follows would otherwise see the old size, and ask the API server what it knows.
+func (k *Controller) recordResize(pod *corev1.Pod) {
+	if c := k.cachesOf(pod.Namespace); c != nil && !k.actuator.DryRun {
+		c.latest[podKind].Mutation(strip(pod.DeepCopy()))
+	}
 }
 
 // hasAllPods reports whether the controller of a workload is known to have no reason to make a pod.
@@ -272,13 +278,13 @@ func (c *caches) hasAllPods(key workloadKey) bool {
 }
 
 func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, error) {
-	objects, err := c.informers[podKind].ByIndex(byWorkload, keyOf(w).path())
+	objects, err := c.latest[podKind].ByIndex(byWorkload, keyOf(w).path())
 	for _, job := range w.ActiveJobs {
-		more, _ := c.informers[podKind].ByIndex(byWorkload, w.Namespace+"/"+job) // It fails only for an unknown index.
+		more, _ := c.latest[podKind].ByIndex(byWorkload, w.Namespace+"/"+job) // It fails only for an unknown index.
 		objects = append(objects, more...)
 	}
 	if w.Kind == pods.CronJob { // Those with its container may be its own. The planner has the API server asked.
-		more, _ := c.informers[podKind].ByIndex(byWorkload, anyCronJob(w.Namespace).path())
+		more, _ := c.latest[podKind].ByIndex(byWorkload, anyCronJob(w.Namespace).path())
 		objects = append(objects, more...)
 	}
 	found := make([]corev1.Pod, len(objects))

@@ -182,6 +182,7 @@ func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
 	case err != nil:
 		return err
 	}
+	s.controller.recordResize(patched)
 	for _, container := range slices.Concat(patched.Spec.Containers, patched.Spec.InitContainers) {
 		if container.Name == write.Container && !pods.SizeOf(container.Resources).Has(pods.SizeOf(write.Resources)) {
 			return refuse("the pod %s did not get the requested size: a webhook changed it", pod.Name)

@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -72,6 +73,8 @@ type agentProcess struct {
 	hasLooped atomic.Bool
 	// beforeRequest may be set to see each request to the API server first. If it returns an error, the request is not sent.
 	beforeRequest atomic.Pointer[func(*http.Request) error]
+	// podWatchLag is the time.Duration by which its watches of pods are behind.
+	podWatchLag atomic.Int64
 
 	certificateFile, keyFile string
 	authority                *x509.CertPool
@@ -202,6 +205,9 @@ func (c *writeCounter) RoundTrip(request *http.Request) (*http.Response, error) 
 		return c.RoundTripper.RoundTrip(request)
 	}
 	response, err := c.RoundTripper.RoundTrip(request)
+	if err == nil && request.URL.Query().Has("watch") && strings.HasSuffix(request.URL.Path, "/pods") {
+		response.Body = laggingBody{response.Body, &c.process.podWatchLag, request.Context().Done()}
+	}
 	if err != nil || onlyAsks(request) || response.StatusCode != http.StatusOK {
 		return response, err
 	}
@@ -210,6 +216,25 @@ func (c *writeCounter) RoundTrip(request *http.Request) (*http.Response, error) 
 		c.crash()
 	}
 	return response, nil
+}
+
+// laggingBody delays each part of a stream.
+type laggingBody struct {
+	io.ReadCloser
+
+	lag   *atomic.Int64
+	ended <-chan struct{}
+}
+
+func (b laggingBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if lag := time.Duration(b.lag.Load()); lag > 0 {
+		select {
+		case <-time.After(lag):
+		case <-b.ended:
+		}
+	}
+	return n, err
 }
 
 func (c *writeCounter) crash() {

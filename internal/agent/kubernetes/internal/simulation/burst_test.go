@@ -151,11 +151,13 @@ func TestOnlyTheCallForItsOwnProbeLetsTheGateEvict(t *testing.T) {
 
 func TestBurstOfKillsTakesAFewRequestsForEach(t *testing.T) {
 	testenv.Slow(t)
-	t.Run("without nudges", func(t *testing.T) { killAtOnce(t, sim.Kubelet{HasCgroupFix: true}, 6) })
-	t.Run("with nudges", func(t *testing.T) { killAtOnce(t, sim.Kubelet{}, 8) })
+	for _, lag := range []time.Duration{0, time.Millisecond} {
+		t.Run(fmt.Sprint("without nudges and a lag of ", lag), func(t *testing.T) { killAtOnce(t, sim.Kubelet{HasCgroupFix: true}, lag, 6) })
+		t.Run(fmt.Sprint("with nudges and a lag of ", lag), func(t *testing.T) { killAtOnce(t, sim.Kubelet{}, lag, 8) })
+	}
 }
 
-func killAtOnce(t *testing.T, kubelet sim.Kubelet, mostForEach int) {
+func killAtOnce(t *testing.T, kubelet sim.Kubelet, podWatchLag time.Duration, mostForEach int) {
 	const count, forAll = 20, 2 // All steps share one list of the nodes, and one look for VPAs.
 	simulate(t, defaultPolicy, func(w *world) {
 		w.Kubelet = kubelet
@@ -165,6 +167,7 @@ func killAtOnce(t *testing.T, kubelet sim.Kubelet, mostForEach int) {
 			workloads = append(workloads, deployment(fmt.Sprintf("web%02d", i), 1, half))
 		}
 		w.install(kubectl, workloads...)
+		w.agent.podWatchLag.Store(int64(podWatchLag))
 		var mu sync.Mutex
 		var requests []string
 		w.agent.beforeRequest.Store(new(func(request *http.Request) error {

@@ -47,7 +47,7 @@ func (p *planner) countNewPods() int64 {
 	switch w := p.Workload; {
 	case w.Kind == pods.DaemonSet: // Each of its pods has a node of its own.
 		return 1
-	case w.Kind == pods.Deployment && p.set.HasOutdatedPods(): // By default, a rollout adds a quarter of the replicas at once.
+	case w.HasReplicaSets() && p.set.HasOutdatedPods(): // By default, a rollout adds a quarter of the replicas at once.
 		return max(1, p.set.CountMissing(), int64(w.Replicas+3)/4)
 	default:
 		return max(1, p.set.CountMissing())

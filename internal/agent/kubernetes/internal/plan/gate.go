@@ -315,7 +315,7 @@ func (g *gate) isReplacingOtherPod(own *replica) bool {
 	if !g.Workload.Ordered && len(g.pods) < int(g.Workload.Replicas) {
 		return true
 	}
-	if g.set.Others > 0 && g.Workload.Kind != pods.Deployment { // Only a Deployment creates a successor while a pod terminates.
+	if g.set.Others > 0 && !g.Workload.HasReplicaSets() { // Only a ReplicaSet creates a successor while a pod terminates.
 		return true
 	}
 	return g.findPod(func(pod *replica) bool {
@@ -329,10 +329,10 @@ func (g *gate) isReplacingOtherPod(own *replica) bool {
 	}) != nil
 }
 
-// racesWithRollout reports whether a Deployment may be about to remove a pod's successor. That would hold its room while it terminates, and
-// the rollout's next pod would preempt others for the lack of it.
+// racesWithRollout reports whether a rollout may be about to remove a pod's successor. That would hold its room while it terminates, and
+// its next pod would preempt others for the lack of it.
 func (g *gate) racesWithRollout(own *replica) bool {
-	if g.Workload.Kind != pods.Deployment || !room.MayPreempt(own.Pod) {
+	if !g.Workload.HasReplicaSets() || !room.MayPreempt(own.Pod) {
 		return false
 	}
 	return !g.Workload.Seen || g.findPod(func(pod *replica) bool {
@@ -350,11 +350,11 @@ func (g *gate) findCertainRoom(e eviction) *corev1.Node {
 	if g.placement.whyUncertain(pod) != "" {
 		return nil
 	}
-	// A Deployment makes the successor while the pod still holds its room, and the scheduler would not wait for that before it preempts.
+	// A ReplicaSet makes the successor while the pod still holds its room, and the scheduler would not wait for that before it preempts.
 	placer, total := g.placement.requirePlacer(pod), g.successor(pod).TotalSize(size)
-	isDeployment := g.Workload.Kind == pods.Deployment
-	preempts := isDeployment && placer.WouldPreemptBesideItself(total)
-	comesAtOnce := isDeployment && placer.FitsBesideItself(total) && g.budgets.checkNewPod(size) == nil
+	overlaps := g.Workload.HasReplicaSets()
+	preempts := overlaps && placer.WouldPreemptBesideItself(total)
+	comesAtOnce := overlaps && placer.FitsBesideItself(total) && g.budgets.checkNewPod(size) == nil
 	if !preempts && !g.needsOtherNode(e) && (comesAtOnce || placer.WhyNoReturn(total) == "") {
 		return g.ledger().NodeOf(pod.Replica)
 	}

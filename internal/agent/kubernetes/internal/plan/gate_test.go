@@ -283,6 +283,8 @@ func TestRepairLeavesNoDataBehindAndPreemptsNobody(t *testing.T) {
 		"a volume that cannot be read":                        {withVolume(plan.Volume{Err: errors.New("timeout")}), 0},
 		"a successor that comes after the pod":                {besideAVictim, 1},
 		"a successor that comes at once":                      {all(besideAVictim, ofKind(pods.Deployment)), 0},
+		"that of an Argo Rollout":                             {all(besideAVictim, asRollout), 0},
+		"an Argo Rollout with room":                           {all(withHighPriority, onNodes(4096), asRollout), 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := onFullNode(t, withKubeletBug, onNodes(4096, 4096), test.setup)

@@ -54,7 +54,7 @@ func withCapacity(has pods.Amount, capacity int64) pods.Amount {
 // returnsFromEarlierTemplate reports whether the successor of a pod would come from a template whose memory has been edited since.
 func (fs *facts) returnsFromEarlierTemplate(pod *replica) bool {
 	w, has := fs.Workload, pod.Size[pods.Memory]
-	keepsRevisions := w.Kind == pods.Deployment || w.Partition > 0 || (w.IsCustom() && w.Operated.Kind.HashLabel != "")
+	keepsRevisions := w.HasReplicaSets() || w.Partition > 0
 	return keepsRevisions && fs.note.IsEdited(pods.Memory) && has.MovedTo(fs.note.Template()[pods.Memory]) != has
 }
 

@@ -317,6 +317,8 @@ func refusing(reason string) func(*setup) {
 }
 
 // underPostgres has CloudNativePG make the pods, and replace them without an outage.
+func asRollout(c *setup) { c.kind, c.isRollout = pods.Deployment, true }
+
 func underPostgres(c *setup) { c.kind, c.switchover = postgres, true }
 
 func onDelete(c *setup) { c.strategy = appsv1.OnDeleteStatefulSetStrategyType }

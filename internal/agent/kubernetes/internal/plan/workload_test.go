@@ -64,6 +64,9 @@ type manifest struct {
 	isOrdered      bool
 	strategy       appsv1.StatefulSetUpdateStrategyType
 
+	// isRollout has the agent read a Deployment as an Argo Rollout, whose ReplicaSets replace pods in the same way.
+	isRollout bool
+
 	// These are for operators.
 	switchover    bool
 	sharedBuffers int64 // in MiB; the operator refuses less memory
@@ -194,6 +197,9 @@ func (w *workload) object() simcluster.Object {
 
 // describe returns the workload as the agent reads it.
 func (w *workload) describe() *pods.Workload {
+	if w.isRollout {
+		return w.describeRollout()
+	}
 	object, ok := w.object().(*unstructured.Unstructured)
 	if !ok {
 		return w.describeBuiltIn()
@@ -203,6 +209,18 @@ func (w *workload) describe() *pods.Workload {
 		object = w.Find(simcluster.PodSetKind, w.namespace, w.podPrefix()).(*unstructured.Unstructured)
 	}
 	described, err := pods.NewCustomWorkload(object, resource, nil)
+	require.NoError(w.t, err)
+	return described
+}
+
+func (w *workload) describeRollout() *pods.Workload {
+	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(w.object())
+	require.NoError(w.t, err)
+	fields["apiVersion"], fields["kind"] = "argoproj.io/v1alpha1", "Rollout"
+	fields["status"] = map[string]any{"phase": "Healthy", "observedGeneration": fmt.Sprint(w.object().GetGeneration())}
+	object, kind := &unstructured.Unstructured{Object: fields}, *operator.BuiltInFor("Rollout")
+	kind.HashLabel = appsv1.DefaultDeploymentUniqueLabelKey
+	described, err := pods.NewCustomWorkload(object, &operator.Resource{Unstructured: object, Kind: &kind}, nil)
 	require.NoError(w.t, err)
 	return described
 }

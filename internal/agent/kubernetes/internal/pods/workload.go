@@ -225,6 +225,12 @@ func (w *Workload) IsAsleep() bool { return w.Replicas == 0 }
 // IsCustom reports whether the workload is of a custom kind.
 func (w *Workload) IsCustom() bool { return w.Operated != nil && w.Operated.IsCustom }
 
+// HasReplicaSets reports whether ReplicaSets make the pods, as for a Deployment or an Argo Rollout. Those create a successor while a pod
+// terminates, and from the template of that pod's release.
+func (w *Workload) HasReplicaSets() bool {
+	return w.Kind == Deployment || (w.IsCustom() && w.Operated.Kind.HashLabel != "")
+}
+
 // Resource returns nil unless the workload has a custom resource of an enabled kind, and that could be read.
 func (w *Workload) Resource() *operator.Resource {
 	if w.Operated == nil {

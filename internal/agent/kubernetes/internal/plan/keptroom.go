@@ -18,7 +18,7 @@ const maxAwaitedSuccessor = 10 * time.Minute
 type awaitedSuccessor struct {
 	evicted time.Time // as in the note
 	until   time.Time
-	kept    []room.KeptRoom
+	kept    []room.KeptRoom // that on the pod's own node first
 }
 
 // pendingRoom is the room that was kept when a pod last found no node. If that pod is replaced, no pod shows the need for a while.
@@ -43,6 +43,7 @@ func KeptRoom(w *pods.Workload, agent Agent, now time.Time) (kept []room.KeptRoo
 // what a Pending pod could take anyway. Before there is such a pod, the agent goes by its own memory, which a new agent takes from the note.
 func (l *loader) loadKeptRoom() {
 	if l.note.Leaving() == nil {
+		l.keepRoomForLaterPod()
 		return
 	}
 	l.awaited = l.History.awaited
@@ -69,6 +70,22 @@ func (l *loader) loadKeptRoom() {
 	case l.isStarting():
 		l.awaited = l.awaitSuccessor(l.note)
 		l.kept = l.awaited.kept
+	}
+}
+
+// keepRoomForLaterPod goes on keeping the room that an evicted pod has left, while its ordered StatefulSet lacks a pod. That is created
+// only once the successor is ready, which may have taken its node.
+func (l *loader) keepRoomForLaterPod() {
+	awaited := l.History.awaited
+	if !l.Workload.Ordered || l.set.CountMissing() == 0 || len(awaited.kept) == 0 || !l.now.Before(awaited.until) {
+		return
+	}
+	left := awaited.kept[0]
+	hasTakenIt := func(pod *replica) bool {
+		return left.IsOn(pod.Spec.NodeName) && pod.CreationTimestamp.Unix() >= awaited.evicted.Unix()
+	}
+	if l.findPod(hasTakenIt) == nil {
+		l.awaited, l.kept = awaited, []room.KeptRoom{left}
 	}
 }
 

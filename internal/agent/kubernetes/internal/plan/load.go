@@ -36,7 +36,7 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 	p.note = p.recoverGoal()
 	p.missingSince = p.findMissingSince()
 	p.loadKeptRoom()
-	if p.note.Leaving() != nil || len(p.pendingRoom().kept) > 0 {
+	if p.note.Leaving() != nil || len(p.kept) > 0 || len(p.pendingRoom().kept) > 0 {
 		p.revisitAfter(BlockedInterval) // Those states also end with time.
 	}
 	if s.Workload.IsCustom() && p.findPod(func(pod *replica) bool { return pod.HasExtraCPU }) != nil {

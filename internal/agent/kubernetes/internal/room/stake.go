@@ -37,6 +37,9 @@ func KeepRoom(w *pods.Workload, pod types.UID, node string, size pods.Size) Kept
 	return KeptRoom{owner: workloadOwner(w), node: node, pod: pod, size: size}
 }
 
+// IsOn reports whether the room is on a node.
+func (k KeptRoom) IsOn(node string) bool { return k.node == node }
+
 // LimitedTo cuts the room to what a successor requests. Nothing is left of it on a node that the successor cannot use now, or that lacks
 // even the least memory to which it would fall back.
 func (k KeptRoom) LimitedTo(successor *corev1.Pod, leastMemory int64) KeptRoom {

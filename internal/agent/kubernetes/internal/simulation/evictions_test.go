@@ -55,6 +55,8 @@ var evictionScenarios = map[string]scenario{
 	}},
 	"down-with-room-while-the-first-node-is-full":  {"defaults: {disruption: restart}", expectReplicaWithRoomToGoFirst(0)},
 	"down-with-room-while-the-second-node-is-full": {"defaults: {disruption: restart}", expectReplicaWithRoomToGoFirst(1)},
+	"ordered-move-before-a-missing-replica":        {defaultPolicy, expectMissingReplicaToGetTheRoomOfAMove(0)},
+	"ordered-move-before-one-that-may-preempt":     {defaultPolicy, expectMissingReplicaToGetTheRoomOfAMove(1000)},
 	"move-to-a-node-with-room": {defaultPolicy, func(w *world) error {
 		db := database(1, half)
 		w.installOnFullNode(db)
@@ -475,5 +477,32 @@ func expectReleaseToReplacePod(after time.Duration) func(*world) error {
 		w.run(after)
 		w.commitImage(web, fixedImage)
 		return cmp.Or(w.expectNoEviction(web, time.Minute), expect(w.isRolledOut(web), "the release is done"))
+	}
+}
+
+// expectMissingReplicaToGetTheRoomOfAMove moves the first pod of an ordered StatefulSet to the only node that is free. The second is created
+// once that pod is ready, and needs the room that it has left, which the rescue of a neighbour would like too.
+func expectMissingReplicaToGetTheRoomOfAMove(priority int32) func(*world) error {
+	return func(w *world) error {
+		w.Kubelet.HasCgroupFix = true
+		db, web := database(1, half), deployment("web", 1, half)
+		db.Spec.Template.Spec.Affinity, db.Spec.Template.Spec.Priority = sim.OnePerNode(db.Name), &priority
+		node := w.addNode(4 * gi)
+		web.Spec.Template.Spec.NodeSelector = onNode(node)
+		w.install(kubectl, db, web)
+		w.fill(node, 0)
+		w.starve(web, hungry)
+		slowToStart := diesAtOnce
+		slowToStart.Starts = 30 * time.Second
+		w.addNode(1500 * mi)
+		w.starve(db, slowToStart)
+		w.await("its pod is killed", func() bool { return len(w.records(db, sim.Killed)) > 0 })
+		sim.SetReplicas(db, 2)
+		require.NoError(w.t, w.commit(kubectl, db))
+		w.await("its pod is evicted", func() bool { return w.wasEvictedByAgent(db) })
+		if err := w.expectWithin(4*time.Minute, "both replicas have a node", func() bool { return w.hasNodes(db) }); err != nil {
+			return err
+		}
+		return expect(len(w.records(web, sim.Preempted)) == 0, "the neighbour is not preempted")
 	}
 }

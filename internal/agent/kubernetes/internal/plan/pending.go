@@ -34,6 +34,10 @@ func (s *starter) unblockPendingPods() *Action {
 			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize())...)
 		}
 		if hasEarlierSize && s.hasGivenMoreThan(pod, s.nextSize()) && s.placement.isStranded(pod, time.Time{}) {
+			if s.wouldAskAgainFor(pod) {
+				failed := s.nextSize().GrownTo(pod.Size.AtMost(s.note.Goal().Size))
+				return s.restoreForPendingPod(pod, failed, s.nextSize())
+			}
 			why := fmt.Sprintf("gave the pod %s the %s of new pods, as %s", pod.Name, s.nextSize(), pod.DescribeNoRoom())
 			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize())...)
 		}
@@ -52,10 +56,23 @@ func (s *starter) unblockPendingPods() *Action {
 				fallback[r] = failed.AtMost(fallbacks[i])[r]
 			}
 		}
-		return s.restoreSize(note.CannotStart{
-			Failed: failed, Fallback: s.nearestAdmitted(fallback), Reason: pod.DescribeNoRoom(),
-			FoundNoNode: true, SeemedToFit: s.placement.findOtherNode(pod, failed) != nil,
-		})
+		return s.restoreForPendingPod(pod, failed, s.nearestAdmitted(fallback))
+	})
+}
+
+// wouldAskAgainFor reports whether the goal still has what a pod finds no node with. The note may have fallen meanwhile, as the server
+// forgets the kills of a release while that has no pod.
+func (s *starter) wouldAskAgainFor(pod *replica) bool {
+	return !s.note.IsRollingOut() && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
+		has := pod.Size[r].Request
+		return pod.FindsNoRoomFor(r) && has > s.nextSize()[r].Request && s.note.Goal().Size[r].Request >= has
+	})
+}
+
+// restoreForPendingPod goes back from a size with which a pod finds no node, until one has room.
+func (s *starter) restoreForPendingPod(pod *replica, failed, fallback pods.Size) *Action {
+	return s.restoreSize(note.CannotStart{
+		Failed: failed, Fallback: fallback, Reason: pod.DescribeNoRoom(), FoundNoNode: true, SeemedToFit: s.placement.findOtherNode(pod, failed) != nil,
 	})
 }
 

@@ -100,6 +100,20 @@ var badReleaseScenarios = map[string]scenario{
 	"only-pod-of-a-statefulsets-release-moves": {defaultPolicy, func(w *world) error {
 		return w.expectSuccessorOfOnlyPodToHaveMore(database(3, half))
 	}},
+	"only-pod-of-a-release-finds-no-node-with-its-raise": {"defaults: {disruption: restart}", func(w *world) error {
+		pg := sim.NewPostgres(shop, "pg", 3, half)
+		w.Kubelet.HasCgroupFix = true
+		nodes := []*corev1.Node{w.addNode(6 * gi), w.addNode(6 * gi)}
+		w.install(flux, pg)
+		w.fill(nodes[1], 100*mi)
+		w.starve(pg, hungry)
+		w.run(2 * time.Minute)
+		w.SetProgramOfImage(leakyImage, leaksAtStart)
+		w.commitImage(pg, leakyImage)
+		w.awaitPendingPod(pg)
+		hasNodes := func() bool { return w.hasNodes(pg) }
+		return cmp.Or(w.expectWithin(3*time.Minute, "all its pods have a node again", hasNodes), w.expectFor(10*time.Minute, "they keep it", hasNodes))
+	}},
 	"killed-pod-beside-one-of-an-earlier-release": {inPlaceOnly, func(w *world) error {
 		w.Kubelet.HasCgroupFix = true
 		node, web := w.addNode(8*gi), deployment("web", 1, half)

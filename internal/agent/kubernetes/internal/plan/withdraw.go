@@ -54,7 +54,7 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 		why = fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
 	}
 	raisesBoth := pod.Size[pods.CPU].Exceeds(pod.Granted[pods.CPU]) && pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory])
-	lacksOnlyMemory := pod.IsDeferred() && room.ShortageOf(pod.Replica).IsOf(pods.Memory)
+	lacksOnlyMemory := room.RefusesOnlyMemory(pod.Replica) || (pod.IsDeferred() && room.ShortageOf(pod.Replica).IsOf(pods.Memory))
 	switch {
 	case raisesBoth && !w.isOpen && room.RefusesOnlyMemory(pod.Replica):
 		return w.settleFor(pod, pod.Size.With(pods.Memory, pod.Granted[pods.Memory]), why, note.RetrySize)
@@ -119,7 +119,7 @@ func (w *withdrawer) isUnwanted(pod *replica) bool {
 func (w *withdrawer) settleFor(pod *replica, size pods.Size, why string, retryAfter time.Duration) *Action {
 	refusal := note.Refusal{Node: pod.Spec.NodeName, Reason: why, RetryAfter: retryAfter}
 	for _, r := range pods.Resources {
-		if size[r] != pod.Size[r] {
+		if size[r] != pod.Size[r] && (r == pods.Memory || !room.RefusesOnlyMemory(pod.Replica)) {
 			refusal.Size[r] = pod.Size[r]
 		}
 	}

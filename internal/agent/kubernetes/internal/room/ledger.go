@@ -339,7 +339,8 @@ func (s Shortage) Allows(r pods.Resource, amount pods.Amount) bool {
 // fixedMemoryMessage matches what a kubelet says if it resizes no memory: with swap, or with the static policy of its memory manager.
 var fixedMemoryMessage = regexp.MustCompile(`\bswap\b|Memory Manager`)
 
-// RefusesOnlyMemory reports whether the kubelet of a pod whose resize is blocked would still resize its CPU.
+// RefusesOnlyMemory reports whether the kubelet of a pod has refused a resize, but would still resize its CPU.
 func RefusesOnlyMemory(pod *pods.Replica) bool {
-	return fixedMemoryMessage.MatchString(pod.Obstacle().Message)
+	obstacle := pod.Obstacle()
+	return obstacle != nil && fixedMemoryMessage.MatchString(obstacle.Message)
 }

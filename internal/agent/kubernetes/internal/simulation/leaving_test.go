@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // leavingScenarios are about what running pods have when the agent no longer sizes them.
@@ -27,6 +28,17 @@ var leavingScenarios = map[string]scenario{
 		web := deployment("web", 1, sim.Size{CPURequest: 2000, MemoryRequest: 3 * gi, MemoryLimit: 4 * gi})
 		w.installOversized(web)
 		w.Kubelet.HasSwap = true
+		w.turnOff(web)
+		return w.expectWithin(2*time.Minute, "the pod has its CPU back", func() bool { return grantedTo(w.pods(web)[0]).CPURequest == 2000 })
+	}},
+	"turned-off-after-swap-has-refused-a-raise-of-both-resources": {teamPolicy, func(w *world) error {
+		node := w.addNode(16 * gi)
+		web := deployment("web", 1, sim.Size{CPURequest: 2000, MemoryRequest: 3 * gi, MemoryLimit: 4 * gi})
+		w.installOversized(web)
+		w.Kubelet.HasSwap = true
+		w.Cordon(node)
+		w.pin(web, &tidemarkv1.Size{CpuMillis: 2000, MemoryBytes: 3 * gi})
+		w.run(2 * time.Minute)
 		w.turnOff(web)
 		return w.expectWithin(2*time.Minute, "the pod has its CPU back", func() bool { return grantedTo(w.pods(web)[0]).CPURequest == 2000 })
 	}},

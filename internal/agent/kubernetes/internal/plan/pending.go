@@ -64,8 +64,9 @@ func (s *starter) unblockPendingPods() *Action {
 // forgets the kills of a release while that has no pod.
 func (s *starter) wouldAskAgainFor(pod *replica) bool {
 	return !s.note.IsRollingOut() && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		has := pod.Size[r].Request
-		return pod.FindsNoRoomFor(r) && has > s.nextSize()[r].Request && s.note.Goal().Size[r].Request >= has
+		raise := note.Attempt{Resource: r, From: s.nextSize()[r], To: pod.Size[r]}
+		isWanted := raise.To.Request > raise.From.Request && s.note.Goal().Size[r].Request >= raise.To.Request
+		return pod.FindsNoRoomFor(r) && isWanted && s.note.FindFailure(raise) == nil
 	})
 }
 

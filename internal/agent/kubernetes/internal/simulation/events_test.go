@@ -156,6 +156,9 @@ func drawPodDeletion(d dice) func(*trial) {
 func drawHold(d dice) func(*trial) {
 	return onService(d, func(r *trial, s *service) {
 		r.api.Serve(synctest.Wait) // Otherwise the call races with what has happened in this second.
+		if !s.isHeld && r.recommendation(s.manifest) == nil {
+			return // The server has forgotten an operator's service that has no pods.
+		}
 		if s.isHeld {
 			r.release(s.manifest)
 		} else {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -644,4 +646,24 @@ func TestRaiseThatMayPreemptTakesOnlyRoomThatIsCertain(t *testing.T) {
 			require.Equal(t, test.gets*mi, pods.SizeOf(db.pod(0).Spec.Containers[0].Resources)[pods.Memory].Request/mi*mi)
 		})
 	}
+}
+
+func TestPodOfAnEarlierReleaseMovesOnlyWithRoomForTheRaiseOfItsPeer(t *testing.T) {
+	db := onFullNode(t, withReplicas(2), onNodes(1024, 1024), func(c *setup) { c.lasts = 5 * time.Minute })
+	db.setNodeMemory(1, 2600)
+	raised := slices.IndexFunc([]int{0, 1}, func(replica int) bool { return db.pod(replica).Spec.NodeName == "node-1" })
+	db.rescue(raised, 2000, 2560, none)
+	db.run(time.Minute)
+	require.EqualValues(t, 2560, memoryOf(db.pod(raised).Spec.Containers[0].Resources))
+
+	db.addNode(nodeCPU, 1500)
+	db.rescue(1-raised, 1100, 2560, rolling)
+	db.recommendation.EarlierReleases = &tidemarkv1.EarlierReleases{Names: []string{kube.ReleaseOf(db.pod(0))}, MemoryBytes: 1280 * mi}
+	db.run(12 * time.Minute)
+	require.Zero(t, db.evictions(), db.last.Reason)
+
+	db.addNode(nodeCPU, 4096)
+	db.run(7 * time.Minute)
+	require.EqualValues(t, 2560, memoryOf(db.pod(1 - raised).Spec.Containers[0].Resources), db.last.Reason)
+	require.Equal(t, 2, db.countReady())
 }

@@ -103,6 +103,16 @@ func (s *newPodSizer) awaitsSuccessor() bool {
 	return s.note.Leaving() != nil && s.set.CountMissing() > 0
 }
 
+// isSizeOfSuccessorFixed reports whether no pod has been created since an eviction. The gate has found room for the noted size, and for
+// no more. During a rollout, the note does not wait for that pod, which a ReplicaSet creates at once.
+func (s *newPodSizer) isSizeOfSuccessorFixed() bool {
+	evicted, patience := s.note.Moves().Last(), PollInterval
+	if s.awaitsSuccessor() {
+		patience = maxAwaitedSuccessor
+	}
+	return s.since(evicted) < patience && !s.hasPodSince(evicted)
+}
+
 // onlyLacksRoom reports whether new pods may have a size that the kubelet of a pod has not granted.
 func (s *newPodSizer) onlyLacksRoom(pod *replica) bool {
 	return pod.IsDeferred() && (s.note.IsAhead() || s.placement.mayRunElsewhere()) // The first saves reading the cluster while the resize waits.
@@ -118,7 +128,7 @@ func (s *newPodSizer) withDefaults(r pods.Resource, amount pods.Amount) pods.Amo
 
 // nextAmount returns the amount that takes the place of a noted one: the goal, once new pods may have it.
 func (s *newPodSizer) nextAmount(r pods.Resource, noted, asked pods.Amount) (pods.Amount, string) {
-	if s.isOff(r) {
+	if s.isOff(r) || s.isSizeOfSuccessorFixed() {
 		return noted, ""
 	}
 	goal := s.note.Goal().Size[r]

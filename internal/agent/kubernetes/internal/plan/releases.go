@@ -67,12 +67,23 @@ func (fs *facts) isShortOfEarlierTemplate(pod *replica) bool {
 func (fs *facts) nextSizeOf(pod *replica) pods.Size {
 	size := fs.nextSize()
 	if !fs.returnsFromEarlierTemplate(pod) {
-		return WithinRelease(fs.Recommendation, pod.Pod, fs.note.Template(), size)
+		return fs.withRaisesOfRelease(pod, WithinRelease(fs.Recommendation, pod.Pod, fs.note.Template(), size))
 	}
 	if fs.note.IsEdited(pods.CPU) {
 		size[pods.CPU] = pod.Size[pods.CPU]
 	}
 	return size.With(pods.Memory, pod.raisedTo(pods.Memory, fs.confirmedGoal(pod, pods.Memory)))
+}
+
+// withRaisesOfRelease adds to the size of a pod's successor as much of the noted memory as other pods of its release have been given. The
+// server may hear of their need before that successor is created.
+func (fs *facts) withRaisesOfRelease(pod *replica, size pods.Size) pods.Size {
+	for _, other := range fs.pods {
+		if kube.ReleaseOf(other.Pod) == kube.ReleaseOf(pod.Pod) {
+			size[pods.Memory] = size[pods.Memory].AtLeast(other.Size[pods.Memory].AtMost(fs.nextSize()[pods.Memory]))
+		}
+	}
+	return size
 }
 
 // unblockEarlierTemplate lets the pods of an earlier template start with its own memory, if they are refused or find no node with more.

@@ -57,6 +57,7 @@ var evictionScenarios = map[string]scenario{
 	"down-with-room-while-the-second-node-is-full": {"defaults: {disruption: restart}", expectReplicaWithRoomToGoFirst(1)},
 	"ordered-move-before-a-missing-replica":        {defaultPolicy, expectMissingReplicaToGetTheRoomOfAMove(0)},
 	"ordered-move-before-one-that-may-preempt":     {defaultPolicy, expectMissingReplicaToGetTheRoomOfAMove(1000)},
+	"move-while-another-replica-needs-more":        {defaultPolicy, expectSuccessorToGetTheSizeThatHasRoom},
 	"move-to-a-node-with-room": {defaultPolicy, func(w *world) error {
 		db := database(1, half)
 		w.installOnFullNode(db)
@@ -505,4 +506,22 @@ func expectMissingReplicaToGetTheRoomOfAMove(priority int32) func(*world) error 
 		}
 		return expect(len(w.records(web, sim.Preempted)) == 0, "the neighbour is not preempted")
 	}
+}
+
+// expectSuccessorToGetTheSizeThatHasRoom has another replica need much more while an evicted one terminates.
+func expectSuccessorToGetTheSizeThatHasRoom(w *world) error {
+	w.Kubelet.HasCgroupFix = true
+	db := database(1, half)
+	db.Spec.Template.Spec.Affinity, db.Spec.PodManagementPolicy = sim.OnePerNode(db.Name), appsv1.ParallelPodManagement
+	db.Spec.Template.Spec.TerminationGracePeriodSeconds = new(int64(10))
+	w.installOnFullNode(db)
+	w.addNode(16 * gi)
+	sim.SetReplicas(db, 2)
+	require.NoError(w.t, w.commit(kubectl, db))
+	w.await("the second replica serves", func() bool { return w.isWhole(db) })
+	w.addNode(1500 * mi)
+	w.starve(db, hungry)
+	w.await("its first pod is evicted", func() bool { return w.wasEvictedByAgent(db) })
+	w.SetProgram("shop/db-1/*", needing(diesAtOnce, 2*gi))
+	return w.expectWithin(20*time.Second, "the successor has a node", func() bool { return w.hasNodes(db) })
 }

@@ -250,8 +250,17 @@ func (p *newPod) withinPolicies(ctx context.Context, placed placement) placement
 	cuts, _ := p.admittedSizes.start(ctx, key, p.dryRunDue, func(ctx context.Context) (map[string]pods.Size, error) {
 		cuts := map[string]pods.Size{}
 		for _, q := range questions {
-			if answer := p.prober.AskAboutNewPod(ctx, w, q); !answer.IsUnknown && answer.Size != q.To {
-				cuts[q.Container] = answer.Size
+			answer := p.prober.AskAboutNewPod(ctx, w, q)
+			if answer.IsUnknown || answer.Size == q.To {
+				continue
+			}
+			cuts[q.Container] = answer.Size
+			// The search for a bound of the boost may have used up the dry runs before it has tried the memory.
+			if size := lasting[q.Container]; q.To != size && size[pods.Memory].Exceeds(answer.Size[pods.Memory]) {
+				q.To = size
+				if answer = p.prober.AskAboutNewPod(ctx, w, q); !answer.IsUnknown {
+					cuts[q.Container] = answer.Size
+				}
 			}
 		}
 		return cuts, nil

@@ -153,6 +153,19 @@ var dryRunScenarios = map[string]scenario{
 		err := w.expectToStayWithin(web, sim.Guaranteed(1000, gi))
 		return cmp.Or(err, expect(sizeOf(&w.pods(web)[0].Spec).CPULimit == 1000, "it has all the CPU that is admitted"))
 	}},
+	"rescue-of-a-new-pod-whose-boost-a-policy-refuses": {boostPolicy, func(w *world) error {
+		w.Kubelet.HasSwap = true
+		w.addNode(8 * gi)
+		w.allowCPUBetween(400, 1000)
+		pg := sim.NewPostgres(shop, "pg", 1, burstable)
+		w.install(flux, pg)
+		w.SetProgramOfImage(leakyImage, needing(slowToStart, hungry.Memory))
+		w.commitImage(pg, leakyImage)
+		w.await("its pod is evicted", func() bool { return w.wasEvictedByAgent(pg) })
+		return w.expectWithin(10*time.Second, "its successor has more memory", func() bool {
+			return w.hasNodes(pg) && grantedTo(w.pods(pg)[0]).MemoryLimit >= hungry.Memory
+		})
+	}},
 	"boost-that-a-policy-refuses": {boostPolicy, func(w *world) error {
 		w.allowCPUBetween(0, 1000)
 		web := w.installWeb()

@@ -28,6 +28,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
+// resizeAnswerLifetime is how long the answer to a resize stands in for a watch that lags. After that, steps ask the API server what the
+// kubelet has made of it.
+const resizeAnswerLifetime = 5 * time.Second
+
 var podKind = builtInKind{"", "pods", &corev1.Pod{}}
 
 // rights returns what it takes to watch a kind.
@@ -73,6 +77,9 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 			Report: func(err error) { k.options.Monitor.SetProblem(subject, err) }, Logger: k.actuator.Logger,
 		})
 		options := cache.MutationCacheOptions{Indexer: c.informers[kind], MaxCacheSize: 1000}
+		if kind == podKind {
+			options.TTL = resizeAnswerLifetime
+		}
 		c.latest[kind] = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Logger{}, c.informers[kind], options)
 	}
 	c.watchConstraints(ctx, running, namespace, missing)

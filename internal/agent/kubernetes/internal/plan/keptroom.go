@@ -76,9 +76,12 @@ func (l *loader) loadKeptRoom() {
 // keepRoomForLaterPod goes on keeping the room that an evicted pod has left, while its ordered StatefulSet lacks a pod. That is created
 // only once the successor is ready, which may have taken its node.
 func (l *loader) keepRoomForLaterPod() {
+	if !l.Workload.Ordered || l.set.CountMissing() == 0 {
+		return // No pod waits for another to be ready.
+	}
 	awaited := l.History.awaited
-	if !l.Workload.Ordered || l.set.CountMissing() == 0 || len(awaited.kept) == 0 || !l.now.Before(awaited.until) {
-		return
+	if len(awaited.kept) == 0 || !l.now.Before(awaited.until) {
+		return // No pod has been evicted lately.
 	}
 	left := awaited.kept[0]
 	hasTakenIt := func(pod *replica) bool {

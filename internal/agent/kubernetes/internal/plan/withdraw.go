@@ -119,7 +119,10 @@ func (w *withdrawer) isUnwanted(pod *replica) bool {
 func (w *withdrawer) settleFor(pod *replica, size pods.Size, why string, retryAfter time.Duration) *Action {
 	refusal := note.Refusal{Node: pod.Spec.NodeName, Reason: why, RetryAfter: retryAfter}
 	for _, r := range pods.Resources {
-		if size[r] != pod.Size[r] && (r == pods.Memory || !room.RefusesOnlyMemory(pod.Replica)) {
+		if r == pods.CPU && room.RefusesOnlyMemory(pod.Replica) {
+			continue // Its kubelet would grant that alone.
+		}
+		if size[r] != pod.Size[r] {
 			refusal.Size[r] = pod.Size[r]
 		}
 	}

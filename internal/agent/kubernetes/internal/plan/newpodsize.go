@@ -110,7 +110,7 @@ func (s *newPodSizer) isSizeOfSuccessorFixed() bool {
 	if s.awaitsSuccessor() {
 		patience = maxAwaitedSuccessor
 	}
-	return s.since(evicted) < patience && !s.hasPodSince(evicted)
+	return s.since(evicted).Abs() < patience && !s.hasPodSince(evicted)
 }
 
 // onlyLacksRoom reports whether new pods may have a size that the kubelet of a pod has not granted.

@@ -58,6 +58,14 @@ var evictionScenarios = map[string]scenario{
 	"ordered-move-before-a-missing-replica":        {defaultPolicy, expectMissingReplicaToGetTheRoomOfAMove(0)},
 	"ordered-move-before-one-that-may-preempt":     {defaultPolicy, expectMissingReplicaToGetTheRoomOfAMove(1000)},
 	"move-while-another-replica-needs-more":        {defaultPolicy, expectSuccessorToGetTheSizeThatHasRoom},
+	"move-that-is-dated-ahead": {defaultPolicy, func(w *world) error {
+		web := w.installWeb()
+		w.rescue(web)
+		moves := `{"moves":[{"time":"` + w.Now().Add(24*time.Hour).UTC().Format(time.RFC3339) + `"}],`
+		w.annotate(web, noteKey(web), strings.Replace(sim.Latest(w.Cluster, web).GetAnnotations()[noteKey(web)], "{", moves, 1))
+		w.starve(web, needing(hungry, 2*gi))
+		return w.expectWithin(time.Minute, "new pods get the next raise", func() bool { return w.sizeOfNewPod(web).MemoryLimit >= 2*gi })
+	}},
 	"move-to-a-node-with-room": {defaultPolicy, func(w *world) error {
 		db := database(1, half)
 		w.installOnFullNode(db)

@@ -28,12 +28,14 @@ linters:
     depguard:
       rules:
         recommender:
-          files: ["**/recommender/**", "**/internal/rules/**", "**/internal/policy/**", "**/internal/backtest/**", "!$test"]
+          files: ["**/recommender/**", "!$test"]
           deny:
             - {pkg: google.golang.org/grpc, desc: the recommender knows only numbers}
+            - {pkg: github.com/tidemark-project/tidemark/clients, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/internal/kube, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/internal/model, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/proto, desc: the recommender knows only numbers}
+            - {pkg: github.com/tidemark-project/tidemark/sources, desc: the recommender knows only numbers}
         # Only the packages that are excepted here may link a ClickHouse driver. All of them are denied to the others.
         drivers:
           files:
@@ -42,10 +44,7 @@ linters:
             - "!**/cmd/**"
             - "!**/deploy/dist/**"
             - "!**/examples/embed/**"
-            - "!**/internal/clickhouse/**"
             - "!**/internal/demo/*.go"
-            - "!**/internal/engine/**"
-            - "!**/internal/report/whatif/**"
             - "!**/internal/scan/**"
             - "!**/internal/testenv/**"
             - "!**/server/**"
@@ -53,52 +52,46 @@ linters:
             - $all
           deny:
             - {pkg: github.com/ClickHouse, desc: only what reads tables may link a driver}
-            - {pkg: github.com/tidemark-project/tidemark/internal/clickhouse, desc: the types are in internal/model}
             - {pkg: github.com/tidemark-project/tidemark/internal/demo, desc: it links a driver}
-            - {pkg: github.com/tidemark-project/tidemark/internal/engine, desc: it links a driver}
-            - {pkg: github.com/tidemark-project/tidemark/internal/report/whatif, desc: it links a driver}
             - {pkg: github.com/tidemark-project/tidemark/internal/scan, desc: it links a driver}
             - {pkg: github.com/tidemark-project/tidemark/server, desc: it links a driver}
             - {pkg: github.com/tidemark-project/tidemark/storage, desc: the types are in internal/model}
         shared:
-          files: ["**/internal/model/**", "**/internal/kube/**", "**/internal/input/**", "**/internal/clickhouse/**", "!$test"]
+          files:
+            - "**/internal/input/**"
+            - "**/internal/kube/**"
+            - "**/internal/model/**"
+            - "**/internal/text/**"
+            - "**/internal/wait/**"
+            - "**/storage/**"
+            - "!$test"
           deny:
             - {pkg: github.com/tidemark-project/tidemark/clients, desc: shared code does not know its users}
             - {pkg: github.com/tidemark-project/tidemark/server, desc: shared code does not know its users}
             - {pkg: github.com/tidemark-project/tidemark/sources, desc: shared code does not know its users}
-            - {pkg: github.com/tidemark-project/tidemark/internal/agent, desc: shared code does not know its users}
-            - {pkg: github.com/tidemark-project/tidemark/internal/source, desc: shared code does not know its users}
         kubernetes:
-          files:
-            - "**/internal/backtest/**"
-            - "**/internal/clickhouse/**"
-            - "**/internal/model/**"
-            - "**/internal/policy/**"
-            - "**/internal/rules/**"
-            - "**/recommender/**"
+          files: ["**/internal/model/**", "**/recommender/**", "**/storage/clickhouse/**"]
           deny:
             - {pkg: k8s.io/client-go, desc: rules about Kubernetes are in internal/kube}
             - {pkg: k8s.io/api/, desc: rules about Kubernetes are in internal/kube}
         outside:
-          files: ["**/sources/**", "**/clients/**", "**/internal/source/**", "**/internal/agent/**", "**/internal/relay/**", "**/internal/teamview/**", "!$test"]
+          files: ["**/sources/**", "**/clients/**", "!$test"]
           deny:
             - {pkg: github.com/tidemark-project/tidemark/server, desc: sources and clients know only the API}
         pods:
-          files: ["**/internal/agent/kubernetes/internal/pods/**"]
+          files: ["**/clients/kubernetes/internal/pods/**"]
           deny:
-            - {pkg: github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan, desc: plan builds on room and room on pods}
-            - {pkg: github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/room, desc: plan builds on room and room on pods}
+            - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan, desc: plan builds on room and room on pods}
+            - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes/internal/room, desc: plan builds on room and room on pods}
         room:
-          files: ["**/internal/agent/kubernetes/internal/room/**", "**/internal/agent/kubernetes/internal/note/**"]
+          files: ["**/clients/kubernetes/internal/room/**", "**/clients/kubernetes/internal/note/**"]
           deny:
-            - {pkg: github.com/tidemark-project/tidemark/internal/agent/kubernetes/internal/plan, desc: plan builds on room and room on pods}
+            - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan, desc: plan builds on room and room on pods}
         server:
           files: ["**/server/**"]
           deny:
             - {pkg: github.com/tidemark-project/tidemark/sources, desc: the server does not know who asks}
-            - {pkg: github.com/tidemark-project/tidemark/internal/source, desc: the server does not know who asks}
             - {pkg: github.com/tidemark-project/tidemark/clients, desc: the server does not know who listens}
-            - {pkg: github.com/tidemark-project/tidemark/internal/agent, desc: the server does not know who listens}
         tests:
           files: ["!$test", "!**/internal/testenv/**", "!**/server/servertest/**", "!**/bench/**", $all]
           deny:
@@ -124,9 +117,9 @@ linters:
     presets: [common-false-positives, std-error-handling]
     rules:
       # Repositories still use the deprecated fields of a kustomization, so they have to be read.
-      - {path: internal/export/gitops/stage, linters: [staticcheck], text: SA1019}
+      - {path: clients/export/gitops/stage, linters: [staticcheck], text: SA1019}
       # Clusters still have volumes of the deprecated kinds.
-      - {path: internal/agent/kubernetes, linters: [staticcheck], text: 'SA1019: \(k8s.io/api/core/v1\.(Volume|PersistentVolumeSpec)\)'}
+      - {path: clients/kubernetes, linters: [staticcheck], text: 'SA1019: \(k8s.io/api/core/v1\.(Volume|PersistentVolumeSpec)\)'}
 issues:
   max-issues-per-linter: 0
   max-same-issues: 0

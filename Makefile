@@ -24,7 +24,7 @@ COMMIT_0.5.0 := d9844cc1
 COMMIT_0.6.0 := 4f76a123
 COMMIT_0.7.0 := 0050a21e
 # The buf module with what KEDA calls, which is no part of the API.
-SCALER_PROTO := internal/relay/keda
+SCALER_PROTO := clients/relay/keda
 # Which packages `make test`, `make test-slow`, `make test-race`, `make fuzz` and `make lint` look at.
 PKG ?= ./...
 # What `make demo`, the test suites and some benchmarks are given.
@@ -37,7 +37,7 @@ FUZZTIME ?= 10s
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 
 include internal/testenv/tools.mk
-include internal/agent/kubernetes/operators.mk
+include clients/kubernetes/operators.mk
 include deploy/chart.mk
 include deploy/dist.mk
 include deploy/image.mk
@@ -63,7 +63,7 @@ demo: build engine ## Run everything on a simulated fleet. ARGS="--once --json" 
 .PHONY: docs
 docs: export UPDATE_DOCS := 1
 docs: engine ## Generate the reference pages: flags, policy fields, metrics and reason codes; and schema.sql.
-	@go test -count=1 -run 'ListsEvery|ListEvery' ./cmd/tidemark ./internal/policy ./internal/reason ./internal/clickhouse
+	@go test -count=1 -run 'ListsEvery|ListEvery' ./cmd/tidemark ./recommender/policy ./recommender/reason ./storage/clickhouse
 	@$(MAKE) --no-print-directory test-docs ARGS="-run 'Monitoring|Alerts'"
 
 .PHONY: bench-quality
@@ -252,7 +252,7 @@ vendor-proto: ## Update the third-party API definitions from their pinned packag
 .PHONY: vendor-uplot
 vendor-uplot: ## Update the chart library of the backtest report from its pinned package.
 	@npm install --silent --no-audit --no-fund --prefix $(TOOLS)/vendor uplot@$(UPLOT_VERSION)
-	@install -m 644 -t internal/backtest/html/uplot $(addprefix $(TOOLS)/vendor/node_modules/uplot/,LICENSE dist/uPlot.iife.min.js dist/uPlot.min.css)
+	@install -m 644 -t recommender/backtest/html/uplot $(addprefix $(TOOLS)/vendor/node_modules/uplot/,LICENSE dist/uPlot.iife.min.js dist/uPlot.min.css)
 
 .PHONY: clean
 clean: ## Remove everything that was built, but keep the tools.

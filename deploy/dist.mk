@@ -26,8 +26,8 @@ dist: $(patsubst %,$(ARCHIVE),$(call platforms,$(PLATFORMS))) ## Build archives 
 test-dist: ## Run the demo from the archive and after go install, and test the engine's macOS code on Linux.
 	@$(MAKE) --no-print-directory dist PLATFORMS=$(HOST) VERSION=$(VERSION)
 	@TIDEMARK_DIST_VERSION=$(VERSION) $(call go_test,dist) -count=1 -timeout 30m ./deploy/dist $(ARGS)
-	@$(call go_test,portable) -count=1 -tags portable -skip TestSQLReachesNoFileProgramOrHost ./internal/engine
-	@GOOS=darwin GOARCH=arm64 go build ./internal/engine
+	@$(call go_test,portable) -count=1 -tags portable -skip TestSQLReachesNoFileProgramOrHost ./storage/engine
+	@GOOS=darwin GOARCH=arm64 go build ./storage/engine
 
 .PHONY: lint-workflows
 lint-workflows: $(ACTIONLINT) ## Check the GitHub workflows.
@@ -57,7 +57,7 @@ build/release/%/THIRD_PARTY_LICENSES: $(CHDB) FORCE
 define ENGINE_RULES
 $(call engine_path,$1):
 	@echo "fetching the ClickHouse engine for $1" >&2
-	@$$(once); go run ./internal/engine/libchdb/fetch $1 $$@
+	@$$(once); go run ./storage/engine/libchdb/fetch $1 $$@
 
 build/release/$1/libchdb.so: $(call engine_path,$1) FORCE
 	@mkdir -p $$(@D) && rm -f $$@ && { ln $$< $$@ 2>/dev/null || cp $$< $$@; }

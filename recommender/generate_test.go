@@ -6,12 +6,12 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/tidemark-project/tidemark/internal/policy"
-	"github.com/tidemark-project/tidemark/internal/rules/external"
-	"github.com/tidemark-project/tidemark/internal/rules/threshold"
-	"github.com/tidemark-project/tidemark/internal/rules/twowindow"
-	"github.com/tidemark-project/tidemark/internal/rules/usagerule"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/rules/external"
+	"github.com/tidemark-project/tidemark/recommender/rules/threshold"
+	"github.com/tidemark-project/tidemark/recommender/rules/twowindow"
+	"github.com/tidemark-project/tidemark/recommender/rules/usagerule"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/follow"
+	"github.com/tidemark-project/tidemark/recommender/follow"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // damageInterval is how soon the status follows broken parts that were deleted, or that a restart of ClickHouse has found.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/server/internal/turn"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // dueInterval is how often a poll asks whether it is due. The polls share the statement behind the answer.

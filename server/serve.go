@@ -23,11 +23,11 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
-	"github.com/tidemark-project/tidemark/internal/tokens"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	serverauth "github.com/tidemark-project/tidemark/server/internal/auth"
 	"github.com/tidemark-project/tidemark/server/internal/leader"
+	"github.com/tidemark-project/tidemark/server/tokens"
 )
 
 // maxMessageBytes holds 10,000 requests of a batch.

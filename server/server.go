@@ -13,11 +13,9 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/evaluation"
-	"github.com/tidemark-project/tidemark/internal/policy"
-	"github.com/tidemark-project/tidemark/internal/tokens"
+	"github.com/tidemark-project/tidemark/internal/model/evaluation"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/coverage"
 	"github.com/tidemark-project/tidemark/server/internal/gateway"
@@ -30,7 +28,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 	"github.com/tidemark-project/tidemark/server/internal/state"
 	"github.com/tidemark-project/tidemark/server/internal/worker"
+	"github.com/tidemark-project/tidemark/server/tokens"
 	"github.com/tidemark-project/tidemark/storage"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // stopGrace is how long calls and evaluations may go on when the server stops.

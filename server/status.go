@@ -12,16 +12,16 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/wait"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
-	"github.com/tidemark-project/tidemark/internal/scope"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/reason"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/internal/state"
 	"github.com/tidemark-project/tidemark/server/internal/worker"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 const (

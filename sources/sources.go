@@ -10,7 +10,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/source/poll"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
 // Repeat calls work at every interval until the context ends. Work that fails is tried again after a

@@ -21,8 +21,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/source/cron"
-	"github.com/tidemark-project/tidemark/internal/source/external"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -30,6 +28,8 @@ import (
 	"github.com/tidemark-project/tidemark/server"
 	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/sources"
+	"github.com/tidemark-project/tidemark/sources/cron"
+	"github.com/tidemark-project/tidemark/sources/external"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -9,10 +9,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // ErrUnavailable is wrapped by errors that mean an outage of the database. The server waits and retries after those. Other

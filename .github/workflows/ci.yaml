@@ -47,7 +47,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: /cache/tidemark/tools
-          key: tools-${{ inputs.all && 'all' || 'gate' }}-${{ hashFiles('Makefile', '**/*.mk', 'internal/engine/libchdb/packages.txt', 'internal/testenv/kubedev/*', 'internal/testenv/karpenter/go.mod', 'internal/e2e/node/testdata/*') }}
+          key: tools-${{ inputs.all && 'all' || 'gate' }}-${{ hashFiles('Makefile', '**/*.mk', 'storage/engine/libchdb/packages.txt', 'internal/testenv/kubedev/*', 'internal/testenv/karpenter/go.mod', 'internal/e2e/node/testdata/*') }}
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - if: ${{ !inputs.all }}
         run: bash .ci/run

@@ -4,8 +4,8 @@ import (
 	"math"
 
 	"github.com/tidemark-project/tidemark/bench/internal/vpa"
-	"github.com/tidemark-project/tidemark/internal/backtest"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

@@ -24,7 +24,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidemark-project/tidemark/internal/backtest"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
 )
 
 const (

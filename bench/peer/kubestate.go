@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	kubeStateRecording = "internal/source/prometheus/testdata/kube-state-metrics.prom.gz"
+	kubeStateRecording = "sources/prometheus/testdata/kube-state-metrics.prom.gz"
 	// recordedWorkload is a StatefulSet whose pod runs again after an OOM kill.
 	recordedWorkload = "child"
 )

@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/tidemark-project/tidemark/internal/backtest"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
 )
 
 const resamples = 2000

@@ -1,7 +1,7 @@
 package main
 
 import (
-	"github.com/tidemark-project/tidemark/internal/backtest"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
 )
 
 // row is how well one contender did on one recording.

@@ -21,9 +21,9 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/bench/internal/vpa"
-	"github.com/tidemark-project/tidemark/internal/backtest"
-	"github.com/tidemark-project/tidemark/internal/policy"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
+	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/bench/internal/testbed"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // autoscalersResult has the CPU time of a steady sweep for each service, of the server and the engine together.

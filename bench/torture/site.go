@@ -18,9 +18,9 @@ import (
 	"google.golang.org/grpc/resolver/manual"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // site is all processes that run.

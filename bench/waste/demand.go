@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/tidemark-project/tidemark/internal/backtest"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
 )
 
 // recordedDays is the least length of a recording. It repeats after that, by when its beginning has left the recommender's window.

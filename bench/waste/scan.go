@@ -9,12 +9,12 @@ import (
 	"time"
 
 	client "github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	"github.com/tidemark-project/tidemark/internal/scan"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // printScan prints the report that `tidemark scan` would give on a fleet before anything is installed, as a table or as html.

@@ -8,11 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/servertest"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // tables stand in for ClickHouse, and make all that is stored a slot older with each step.

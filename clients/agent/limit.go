@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/ctxtime"
+	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 )
 
 // limiter gives out tokens to begin a change. An attempt that fails gives its token back, and costs only a short pause. So failing

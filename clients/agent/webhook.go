@@ -14,10 +14,10 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/tidemark-project/tidemark/internal/httpguard"
+	"github.com/tidemark-project/tidemark/internal/input/httpguard"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
 // Webhook posts each recommendation as JSON.

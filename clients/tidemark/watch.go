@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/ctxtime"
+	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 

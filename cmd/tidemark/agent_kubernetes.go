@@ -16,10 +16,10 @@ import (
 	kubernetesclient "k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/internal/agent/kubernetes"
-	"github.com/tidemark-project/tidemark/internal/policy"
-	"github.com/tidemark-project/tidemark/internal/teamview"
+	"github.com/tidemark-project/tidemark/clients/kubernetes"
+	"github.com/tidemark-project/tidemark/clients/teamview"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/policy"
 )
 
 // agentKubernetesCmd resizes workloads.

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/relay"
+	"github.com/tidemark-project/tidemark/clients/relay/keda"
+	"github.com/tidemark-project/tidemark/clients/relay/vpa"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
-	"github.com/tidemark-project/tidemark/internal/relay"
-	"github.com/tidemark-project/tidemark/internal/relay/keda"
-	"github.com/tidemark-project/tidemark/internal/relay/vpa"
 )
 
 // relayFlags are the flags of the agents that pass targets on to another autoscaler.

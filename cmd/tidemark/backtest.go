@@ -14,15 +14,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/backtest"
-	"github.com/tidemark-project/tidemark/internal/backtest/html"
-	"github.com/tidemark-project/tidemark/internal/phrase"
-	"github.com/tidemark-project/tidemark/internal/policy"
-	"github.com/tidemark-project/tidemark/internal/printable"
-	"github.com/tidemark-project/tidemark/internal/recording"
 	"github.com/tidemark-project/tidemark/internal/report"
-	"github.com/tidemark-project/tidemark/internal/report/whatif"
+	"github.com/tidemark-project/tidemark/internal/scan/recording"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
+	"github.com/tidemark-project/tidemark/internal/text/printable"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
+	"github.com/tidemark-project/tidemark/recommender/backtest/html"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/server/whatif"
 )
 
 // backtestCmd replays usage.

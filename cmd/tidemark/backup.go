@@ -14,9 +14,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/engine/datadir"
-	"github.com/tidemark-project/tidemark/internal/phrase"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
+	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
 type backupCmd struct {

@@ -15,15 +15,15 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidemark-project/tidemark/internal/ctxtime"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
+	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 )
 
 const (
 	// firstBackup is of a data directory that release 0.1 wrote. Never regenerate it: it stands for the backups that users have.
-	firstBackup = "../../internal/engine/datadir/testdata/format1.tar.gz"
+	firstBackup = "../../storage/engine/datadir/testdata/format1.tar.gz"
 
 	refreshUsage = `SYSTEM REFRESH VIEW service_usage_view; SYSTEM WAIT VIEW service_usage_view;
 		SYSTEM REFRESH VIEW service_usage_late_view; SYSTEM WAIT VIEW service_usage_late_view;`

@@ -9,8 +9,8 @@ import (
 	"net"
 	"strings"
 
-	"github.com/tidemark-project/tidemark/internal/engine"
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
+	"github.com/tidemark-project/tidemark/storage/engine"
 )
 
 // clickhouseCmd runs the embedded ClickHouse.

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/tidemark-project/tidemark/internal/demo"
-	"github.com/tidemark-project/tidemark/internal/engine"
+	"github.com/tidemark-project/tidemark/storage/engine"
 )
 
 // demoCmd runs the whole product on one machine for people to look at.

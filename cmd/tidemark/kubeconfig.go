@@ -6,7 +6,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/tidemark-project/tidemark/internal/httpguard"
+	"github.com/tidemark-project/tidemark/internal/input/httpguard"
 )
 
 // loadKubeconfig finds the API server as kubectl does.

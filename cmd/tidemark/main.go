@@ -19,8 +19,8 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
-	"github.com/tidemark-project/tidemark/internal/printable"
-	"github.com/tidemark-project/tidemark/internal/sentence"
+	"github.com/tidemark-project/tidemark/internal/model/sentence"
+	"github.com/tidemark-project/tidemark/internal/text/printable"
 )
 
 // version is set by the build.

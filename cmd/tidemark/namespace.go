@@ -6,7 +6,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/tidemark-project/tidemark/internal/nameglob"
+	"github.com/tidemark-project/tidemark/internal/text/nameglob"
 )
 
 // namespaceFlag is for commands whose first argument names services. It puts the tenant into these names before the command runs.

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/report"
+	"github.com/tidemark-project/tidemark/internal/text/printable"
 )
 
 // outputFlags choose how results are printed.

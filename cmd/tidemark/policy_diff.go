@@ -12,15 +12,15 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/phrase"
-	"github.com/tidemark-project/tidemark/internal/policy"
-	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/report"
-	"github.com/tidemark-project/tidemark/internal/report/whatif"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
+	"github.com/tidemark-project/tidemark/internal/text/printable"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/whatif"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // policyDiffCmd compares what services get under two policy files.

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/sentence"
+	"github.com/tidemark-project/tidemark/internal/model/sentence"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 

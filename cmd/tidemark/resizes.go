@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
 // This file lists changes of size. The server says who has made them, and why.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/internal/report"
-	"github.com/tidemark-project/tidemark/internal/source/cron"
+	"github.com/tidemark-project/tidemark/sources/cron"
 )
 
 // schedulesCmd is for people who write schedule files.

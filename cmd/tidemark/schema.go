@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // schemaCmd is about the tables in ClickHouse.

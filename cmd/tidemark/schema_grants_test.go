@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 func TestGrantsAreValidSQLForEachRole(t *testing.T) {

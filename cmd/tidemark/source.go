@@ -13,10 +13,10 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/source/cron"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/sources"
+	"github.com/tidemark-project/tidemark/sources/cron"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // sourceCmd is one of the sources.

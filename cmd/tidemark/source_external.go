@@ -9,9 +9,9 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/input/httpconfig"
-	"github.com/tidemark-project/tidemark/internal/source/external"
+	"github.com/tidemark-project/tidemark/sources/external"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // sourceExternalCmd asks an outside recommender.

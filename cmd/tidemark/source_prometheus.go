@@ -14,14 +14,14 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/clients/teamview"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
-	"github.com/tidemark-project/tidemark/internal/source/prometheus"
-	"github.com/tidemark-project/tidemark/internal/teamview"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/sources/prometheus"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 const defaultServiceName = "{{.Namespace}}/{{.Name}}"

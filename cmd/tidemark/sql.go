@@ -16,9 +16,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/printable"
 	"github.com/tidemark-project/tidemark/internal/report"
+	"github.com/tidemark-project/tidemark/internal/text/printable"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 const maxScriptBytes = 32 << 20

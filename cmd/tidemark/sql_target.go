@@ -13,8 +13,8 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/engine/datadir"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
+	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
 // defaultData is the default of --data in up.

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
-	"github.com/tidemark-project/tidemark/internal/tokens"
+	"github.com/tidemark-project/tidemark/server/tokens"
 )
 
 // tokenCmd creates a token.

@@ -19,14 +19,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/ctxtime"
-	"github.com/tidemark-project/tidemark/internal/engine"
-	"github.com/tidemark-project/tidemark/internal/engine/datadir"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
-	"github.com/tidemark-project/tidemark/internal/source/ingest"
+	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
+	"github.com/tidemark-project/tidemark/sources/ingest"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
+	"github.com/tidemark-project/tidemark/storage/engine"
+	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
 // upCmd runs everything but an agent in one process.

@@ -17,7 +17,7 @@ import (
 	"github.com/ClickHouse/ch-go"
 	"github.com/ClickHouse/ch-go/proto"
 
-	"github.com/tidemark-project/tidemark/internal/engine"
+	"github.com/tidemark-project/tidemark/storage/engine"
 )
 
 const preface = `Third-party software in Tidemark
@@ -52,7 +52,7 @@ func writeLicenses(out io.Writer, platform string) error {
 	l := licenses{}
 	err := errors.Join(l.addModules(platform), l.addEngine(),
 		l.addFile("console", "server/internal/console/dist/assets/licenses.txt"),
-		l.addFile("backtest report: uPlot", "internal/backtest/html/uplot/LICENSE"))
+		l.addFile("backtest report: uPlot", "recommender/backtest/html/uplot/LICENSE"))
 	if err != nil {
 		return err
 	}

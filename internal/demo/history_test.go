@@ -9,9 +9,9 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/demo/fleet"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/policy"
-	"github.com/tidemark-project/tidemark/internal/source/cron"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/sources/cron"
 )
 
 func TestScenarioHasItsServicesAtAnyTimeOfDay(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/ctxtime"
+	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 )
 
 // process is a command of this program that the demo runs in a process of its own, and starts again whenever that ends.

@@ -5,8 +5,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // ScaleDownCandidateTaint is on a node that the Cluster Autoscaler finds unneeded. Nothing else on a node shows that autoscaler.

@@ -3,7 +3,7 @@ package kube
 import (
 	"strings"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // groupInfix marks the workloads of groups. Sources go by the name, because Prometheus may have no labels, and an operator gives

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // This file has the facts that decide whether a memory request may follow the usage.

@@ -9,9 +9,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/quantity"
+	"github.com/tidemark-project/tidemark/internal/text/quantity"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // LongRunning returns the containers of a pod that keep running, native sidecars included.

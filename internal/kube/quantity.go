@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/tidemark-project/tidemark/internal/quantity"
+	"github.com/tidemark-project/tidemark/internal/text/quantity"
 )
 
 // DropHugeQuantities removes from a pod the requests and limits that no node can have. The API server accepts one such as 1e3000000, and

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // TeamSettings are what a team has written into the annotations of one object. Unless IsKnown, the source cannot see all of them.

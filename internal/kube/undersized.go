@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // KilledContainer is a container of a live pod that has run out of memory.

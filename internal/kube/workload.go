@@ -10,8 +10,8 @@ import (
 	"text/template"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // Ref identifies a controller of pods.

@@ -3,9 +3,9 @@ package model
 import (
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/follow"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/follow"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

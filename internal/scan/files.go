@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/backtest"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/phrase"
-	"github.com/tidemark-project/tidemark/internal/policy"
-	"github.com/tidemark-project/tidemark/internal/recording"
+	"github.com/tidemark-project/tidemark/internal/scan/recording"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // servicesAtOnce is of how many services a scan holds the usage in memory.

@@ -15,12 +15,12 @@ import (
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
-	"github.com/tidemark-project/tidemark/internal/labelname"
-	"github.com/tidemark-project/tidemark/internal/phrase"
-	"github.com/tidemark-project/tidemark/internal/policy"
-	"github.com/tidemark-project/tidemark/internal/source/prometheus"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/sources/prometheus"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // listMetadata returns the labels and annotations that policies and pools depend on, as kube-state-metrics does not export them by default.

@@ -14,10 +14,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/export/manifest"
+	"github.com/tidemark-project/tidemark/clients/export/manifest"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/printable"
-	"github.com/tidemark-project/tidemark/internal/report/chart"
+	"github.com/tidemark-project/tidemark/internal/scan/chart"
+	"github.com/tidemark-project/tidemark/internal/text/printable"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/tidemark-project/tidemark/internal/nodepool"
-	"github.com/tidemark-project/tidemark/internal/nodepool/poolapi"
 	"github.com/tidemark-project/tidemark/internal/report"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool/poolapi"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )

@@ -10,11 +10,11 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/kube/promservice"
-	"github.com/tidemark-project/tidemark/internal/policy"
-	"github.com/tidemark-project/tidemark/internal/printable"
-	"github.com/tidemark-project/tidemark/internal/source/prometheus"
+	"github.com/tidemark-project/tidemark/internal/text/printable"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/sources/prometheus"
+	"github.com/tidemark-project/tidemark/sources/prometheus/promservice"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // FromPrometheus returns the input that a source reads through its API. The name says in the report which Prometheus that is.

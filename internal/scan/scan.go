@@ -16,12 +16,12 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/ctxtime"
-	"github.com/tidemark-project/tidemark/internal/engine"
-	"github.com/tidemark-project/tidemark/internal/printable"
+	"github.com/tidemark-project/tidemark/internal/text/printable"
+	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
+	"github.com/tidemark-project/tidemark/storage/engine"
 )
 
 // Input is the history that a scan sizes from.

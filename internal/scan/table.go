@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/phrase"
 	"github.com/tidemark-project/tidemark/internal/report"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

@@ -36,7 +36,7 @@ run_on = $(if $1,$2 $1 $(ARGS),true)
 
 # The tests of these packages run a whole server on real tables, which takes about two seconds for each. The three exceptions have many
 # quick tests too, and mark the others with testenv.Slow. The agent's simulation runs a whole server as well.
-STACK_PACKAGES = $(filter-out ./cmd/tidemark ./internal/clickhouse ./internal/source/prometheus $(KUBE_PACKAGES),$(call packages,testenv.stacktest)) \
+STACK_PACKAGES = $(filter-out ./cmd/tidemark ./storage/clickhouse ./sources/prometheus $(KUBE_PACKAGES),$(call packages,testenv.stacktest)) \
   $(filter %/simulation,$(OTHER_PACKAGES))
 
 # The packages that need Kubernetes or a whole server take long to link and have few quick tests, so they are left out unless PKG names them.
@@ -93,7 +93,7 @@ test-kube: engine controlplane ## Run the tests that need an API server, on a re
 .PHONY: test-deployers
 test-deployers: engine controlplane $(HELM) ## Run releases and rollbacks of the real Helm and kubectl beside the server, the source and the agent.
 	@PATH="$(dir $(HELM)):$$PATH" $(ON_RELEASED_KUBERNETES) $(call go_test,deployers) -v -count=1 -timeout 20m -parallel=6 \
-	  ./internal/agent/kubernetes -run '^Test(Helm|ClientSideApply|PodThatStartsTooSmall|PodThatAPolicyRefuses|DaemonSetHasASize)' $(ARGS)
+	  ./clients/kubernetes -run '^Test(Helm|ClientSideApply|PodThatStartsTooSmall|PodThatAPolicyRefuses|DaemonSetHasASize)' $(ARGS)
 
 .PHONY: test-kubedev
 test-kubedev: engine $(KUBEDEV) ## Run them on a newer Kubernetes with more controllers, and with the race detector.
@@ -110,7 +110,7 @@ deflake: ## Repeat tests until they fail: make deflake TARGET=test-race PKG=./se
 test-native: build engine released $(NATIVE_SERVER) ## Run the storage contract, two shards and the migrations against ClickHouse's own TCP server.
 	@export TIDEMARK_NATIVE_CLICKHOUSE=$(NATIVE_SERVER); \
 	  $(call go_test,native) -count=1 ./server/servertest $(ARGS); \
-	  $(call go_test,native) -count=1 ./internal/clickhouse ./internal/e2e/compat -run 'TestShards$$|TestReplication$$|NativeServer' $(ARGS)
+	  $(call go_test,native) -count=1 ./storage/clickhouse ./internal/e2e/compat -run 'TestShards$$|TestReplication$$|NativeServer' $(ARGS)
 
 .PHONY: test-clickhouse
 test-clickhouse: ## Run the storage contract on your ClickHouse: ADDR=HOST:PORT or a DSN without a database, and CLUSTER=NAME if it is one.
@@ -183,7 +183,7 @@ test-sequences: engine ## Check the brake and holds under 200 sequences of resta
 
 .PHONY: test-guarantees
 test-guarantees: ## Check the agent's seven guarantees in 300 random sequences on the simulated cluster.
-	@GOGC=400 $(call go_test,guarantees) -count=1 -timeout 60m ./internal/agent/kubernetes/internal/simulation -run Guarantees -sequences 300 $(ARGS)
+	@GOGC=400 $(call go_test,guarantees) -count=1 -timeout 60m ./clients/kubernetes/internal/simulation -run Guarantees -sequences 300 $(ARGS)
 
 .PHONY: test-source-scale
 test-source-scale: build engine controlplane ## Measure the memory of the Kubernetes source and agent with 10,000 pods.

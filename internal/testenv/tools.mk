@@ -53,7 +53,7 @@ EXPORTERS     := $(TOOLS)/exporters/$(MONGODB_VERSION)-$(MONGODB_EXPORTER_VERSIO
 REAL_NODE := $(NODE_TOOLS)/disk.img $(KUBELET)
 
 # The embedded ClickHouse engine; any process of ours that needs it looks here first.
-ENGINES    := internal/engine/libchdb/packages.txt
+ENGINES    := storage/engine/libchdb/packages.txt
 engine_path = $(addprefix $(TOOLS)/chdb/,$(shell awk '$$1 == "$1" {print $$3 "/node_modules/" $$2 "/libchdb.so"}' $(ENGINES)))
 CHDB       := $(call engine_path,$(HOST))
 export CHDB_LIB_PATH := $(CHDB)

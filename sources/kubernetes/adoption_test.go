@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 func TestOnlyAPersonAdoptsASizeAndARestartKeepsTheTime(t *testing.T) {

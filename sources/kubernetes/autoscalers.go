@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
-	"github.com/tidemark-project/tidemark/internal/labelname"
-	"github.com/tidemark-project/tidemark/internal/nodepool"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // autoscaler is a HorizontalPodAutoscaler.

@@ -17,7 +17,7 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 
-	"github.com/tidemark-project/tidemark/internal/httpguard"
+	"github.com/tidemark-project/tidemark/internal/input/httpguard"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // A container counts as unmeasured if it has run this long, and is absent from this many scrapes in a row. cAdvisor takes a

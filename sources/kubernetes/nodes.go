@@ -10,8 +10,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/nodepool"
-	"github.com/tidemark-project/tidemark/internal/source/ingest"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool"
+	"github.com/tidemark-project/tidemark/sources/ingest"
 )
 
 // reportsNodes is false for a source that sees only some namespaces, to which the room of all other pods would look idle.

@@ -17,10 +17,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/labelname"
-	"github.com/tidemark-project/tidemark/internal/nodepool"
-	"github.com/tidemark-project/tidemark/internal/nodepool/poolapi"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool/poolapi"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // addPlacedPod adds the only pod of the custom resource App/NAME.

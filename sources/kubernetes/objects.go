@@ -20,8 +20,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
-	"github.com/tidemark-project/tidemark/internal/labelname"
-	"github.com/tidemark-project/tidemark/internal/nodepool"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 // No signal waits for an optional watch. While one is behind, a service keeps what was known of it, and has a label that holds the

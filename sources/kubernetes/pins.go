@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/tools/pager"
 
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
-	"github.com/tidemark-project/tidemark/internal/nodepool"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool"
 )
 
 // pins are the budgets and volumes that keep pods where they are. They are listed for each report, so they need no cache.

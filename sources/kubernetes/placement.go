@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/nodepool"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool"
 )
 
 // placement is the room that a pod takes on its node, and what keeps it there. It is all that is kept of a pod without a service.

@@ -11,9 +11,9 @@ import (
 	"net"
 	"sync"
 
-	"github.com/tidemark-project/tidemark/internal/engine"
-	"github.com/tidemark-project/tidemark/internal/engine/datadir"
 	"github.com/tidemark-project/tidemark/storage"
+	"github.com/tidemark-project/tidemark/storage/engine"
+	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
 // Engine is a running ClickHouse. It listens on a free loopback port, with a password that only the owner of the data

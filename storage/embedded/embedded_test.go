@@ -7,9 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/engine/datadir"
 	"github.com/tidemark-project/tidemark/storage"
 	"github.com/tidemark-project/tidemark/storage/embedded"
+	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
 // started is true in later rounds of go test -count.

@@ -15,10 +15,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 const holdUntil = "tidemark.dev/hold-until"

@@ -20,10 +20,10 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/source/cron"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
+	"github.com/tidemark-project/tidemark/sources/cron"
 )
 
 // Every RPC is called by the tenant shop: for its own service, for one of the tenant shopping, and for one that does not exist.

@@ -28,10 +28,10 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
-	tokenfile "github.com/tidemark-project/tidemark/internal/tokens"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
 	"github.com/tidemark-project/tidemark/server/servertest"
+	tokenfile "github.com/tidemark-project/tidemark/server/tokens"
 )
 
 func must[T any](value T, err error) T {

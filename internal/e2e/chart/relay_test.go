@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/tidemark-project/tidemark/internal/relay/keda/externalscaler"
+	"github.com/tidemark-project/tidemark/clients/relay/keda/externalscaler"
 )
 
 // testVPAAndKEDA runs both agents with the chart's rights and certificates.

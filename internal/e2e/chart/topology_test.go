@@ -24,7 +24,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/process"
-	tokenfile "github.com/tidemark-project/tidemark/internal/tokens"
+	tokenfile "github.com/tidemark-project/tidemark/server/tokens"
 )
 
 // TestDataFlows runs the pods of each topology. They share one node, whose kubelet serves metrics.

@@ -65,9 +65,9 @@ func TestProtosAreCompatible(t *testing.T) {
 	// A message of buf quotes first what has changed, or its number and then its name.
 	subject := regexp.MustCompile(`"([A-Za-z][^"]*)"`)
 	var breaks []string
-	for _, module := range []string{".", "internal/relay/keda"} {
+	for module, releasedModule := range map[string]string{".": ".", "clients/relay/keda": "internal/relay/keda"} {
 		var stderr strings.Builder
-		command := exec.CommandContext(t.Context(), "buf", "breaking", module, "--against", filepath.Join(released.sources, module))
+		command := exec.CommandContext(t.Context(), "buf", "breaking", module, "--against", filepath.Join(released.sources, releasedModule))
 		command.Dir, command.Stderr = current.sources, &stderr
 		out, err := command.Output()
 		if err != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
-	"github.com/tidemark-project/tidemark/internal/source/prometheus"
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
 // exported is an engine on the host, whose exporter a Prometheus scrapes.

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/sigv4"
 	"go.yaml.in/yaml/v2"
 
-	"github.com/tidemark-project/tidemark/internal/httpguard"
+	"github.com/tidemark-project/tidemark/internal/input/httpguard"
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
 )
 

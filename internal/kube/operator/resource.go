@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/phrase"
-	"github.com/tidemark-project/tidemark/internal/quantity"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
+	"github.com/tidemark-project/tidemark/internal/text/quantity"
 )
 
 // Resource is a custom resource of a described kind.

@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 
-	"github.com/tidemark-project/tidemark/internal/httpguard"
+	"github.com/tidemark-project/tidemark/internal/input/httpguard"
 )
 
 const (

@@ -181,11 +181,11 @@ func TestChangeVoidsTheGateAndTheSuitesThatCoverIt(t *testing.T) {
 	require.Empty(t, c.stale(), "a commit changes no file")
 	for file, want := range map[string][]string{
 		"LICENSE":                                   nil,
-		"internal/relay/vpa/new.go":                 {"neighbours", "kubedev"},
-		"internal/relay/vpa/new_test.go":            {"kubedev"},
-		"internal/relay/vpa/testdata/new.yaml":      {"kubedev"},
+		"clients/relay/vpa/new.go":                  {"neighbours", "kubedev"},
+		"clients/relay/vpa/new_test.go":             {"kubedev"},
+		"clients/relay/vpa/testdata/new.yaml":       {"kubedev"},
 		"internal/e2e/chart/testdata/new.yaml":      {"chart"},
-		"internal/agent/kubernetes/cnpg_test.go":    {"cnpg", "kubedev"},
+		"clients/kubernetes/cnpg_test.go":           {"cnpg", "kubedev"},
 		"internal/e2e/neighbours/a name with é.txt": {"neighbours"},
 	} {
 		writeFile(t, filepath.Join(c.directory, file), "changed")
@@ -237,11 +237,11 @@ func TestPassCountsOnlyForWhatTheSuiteHasTested(t *testing.T) {
 func TestCoveredFolderHasToExist(t *testing.T) {
 	testenv.Slow(t)
 	c := newClone(t)
-	c.git("mv", "internal/relay", "internal/relays")
+	c.git("mv", "clients/relay", "internal/relays")
 	for _, args := range [][]string{nil, {"--status"}} {
 		o := c.run(args...)
 		require.Equal(t, 2, o.status)
-		require.Contains(t, o.output, "covers internal/relay, which does not exist")
+		require.Contains(t, o.output, "covers clients/relay, which does not exist")
 	}
 }
 

@@ -29,8 +29,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/tidemark-project/tidemark/internal/engine"
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/storage/engine"
 )
 
 // Address says how to reach a database.
@@ -121,7 +121,7 @@ func Main(m *testing.M, options ...goleak.Option) {
 		}
 		return
 	}
-	engineThreads := goleak.IgnoreTopFunction("github.com/tidemark-project/tidemark/internal/engine.(*sandbox).work")
+	engineThreads := goleak.IgnoreTopFunction("github.com/tidemark-project/tidemark/storage/engine.(*sandbox).work")
 	goleak.VerifyTestMain(stopAfter{m}, append(options, engineThreads)...)
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // idle holds the migrated databases that no test uses. Creating the tables takes many times longer than emptying them.

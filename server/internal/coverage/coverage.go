@@ -12,11 +12,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
-	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/internal/state"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )

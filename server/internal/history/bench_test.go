@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidemark-project/tidemark/internal/policy"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/server"
 	"github.com/tidemark-project/tidemark/server/internal/history"
 	"github.com/tidemark-project/tidemark/server/internal/state"

@@ -5,12 +5,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/nameglob"
-	"github.com/tidemark-project/tidemark/internal/scope"
+	"github.com/tidemark-project/tidemark/internal/text/nameglob"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/internal/state"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // DiscardSignals has evaluations ignore the input of some services and a period. The services need not exist at the moment.

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/phrase"
-	"github.com/tidemark-project/tidemark/internal/reason"
-	"github.com/tidemark-project/tidemark/internal/scope"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/reason"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
 // A size that is refused may have said that the service is larger now, or on hold. The call succeeds all the same, and its caller

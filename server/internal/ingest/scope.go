@@ -6,8 +6,8 @@ import (
 	"maps"
 
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
 // This file keeps a source from pointing agents at the workloads of other tenants. A workload that its token rules out is refused.

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/gather"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/wait/gather"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // An agent makes a change every second by default, and a source then reports the new size. Nobody waits for that news, so such sizes

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/server/internal/turn"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // Election is what a Fence needs of an Elector.

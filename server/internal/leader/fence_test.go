@@ -20,7 +20,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -29,6 +28,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/leader"
 	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/storage"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // serverTable is the table of servers in memory.

@@ -16,8 +16,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
-	"github.com/tidemark-project/tidemark/internal/httpguard"
-	"github.com/tidemark-project/tidemark/internal/lease"
+	"github.com/tidemark-project/tidemark/internal/input/httpguard"
+	"github.com/tidemark-project/tidemark/internal/kube/lease"
 )
 
 // A crash of the leader costs at most 6.2 s, a planned stop 1.1 s.

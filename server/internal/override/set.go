@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
 // Set is a snapshot of overrides. Neither it nor they ever change. A nil Set is empty.

@@ -11,12 +11,12 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/nameglob"
-	"github.com/tidemark-project/tidemark/internal/scope"
+	"github.com/tidemark-project/tidemark/internal/text/nameglob"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/api"
 	"github.com/tidemark-project/tidemark/server/internal/override"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 

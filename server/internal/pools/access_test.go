@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/report/savings"
-	"github.com/tidemark-project/tidemark/internal/scope"
 	"github.com/tidemark-project/tidemark/server/internal/pools"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
 func TestTenantReportsOnlyAClusterThatIsAllItsOwn(t *testing.T) {

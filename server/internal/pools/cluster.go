@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/nodepool"
-	"github.com/tidemark-project/tidemark/internal/nodepool/poolapi"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool/poolapi"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 // maxReportAge is how long a report stands for the present nodes.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/report/savings"
-	"github.com/tidemark-project/tidemark/internal/scope"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 

@@ -6,10 +6,10 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
-	"github.com/tidemark-project/tidemark/internal/sentence"
+	"github.com/tidemark-project/tidemark/internal/model/sentence"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

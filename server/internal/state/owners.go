@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
 // claim is the workload that agents resize for a service. It is the one that a source has reported, or else the one that the

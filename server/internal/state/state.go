@@ -15,9 +15,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/gather"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/sentence"
+	"github.com/tidemark-project/tidemark/internal/model/sentence"
+	"github.com/tidemark-project/tidemark/internal/wait/gather"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/storage"

@@ -17,7 +17,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
 const (

@@ -3,11 +3,11 @@ package worker
 import (
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
 // A source may not see that a resize restarts a container, or that the cluster cannot make it at all. The agent finds that out at the

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/gather"
+	"github.com/tidemark-project/tidemark/internal/wait/gather"
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 

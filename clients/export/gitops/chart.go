@@ -1,0 +1,295 @@
+package gitops
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"helm.sh/helm/v4/pkg/ignore"
+
+	"github.com/tidemark-project/tidemark/clients/export/helmchart"
+)
+
+// These limit one chart with its subcharts. Each inclusion counts, so links and dependencies cannot multiply without end.
+const (
+	maxChartEntries = 20_000
+	maxChartBytes   = 32 << 20
+)
+
+var errChartTooLarge = errors.New("it has more than 20,000 files or 32 MiB")
+
+// chart lists the files of a chart in the repository, with those of the subcharts that are there too.
+type chart struct {
+	name      string
+	isLibrary bool
+	files     []chartFile
+	err       error // why the list is incomplete
+
+	// These say what its templates mention.
+	readsResources, makesDeployers, runsValues bool
+	filePrefixes                               []string // begin the names that they may ask .Files for
+
+	entries int
+	open    []string // the directories that are being listed
+}
+
+// chartFile is a file of a chart.
+type chartFile struct {
+	name string // as Helm knows it
+	own  string // within its chart or subchart
+	path string // in the repository, without links
+	role fileRole
+	keys []string // lead to the values of the subchart that has the file
+
+	isUntracked bool // it is the archive of a dependency
+}
+
+type fileRole int
+
+const (
+	dataFile     fileRole = iota // Only .Files shows it to a template.
+	metadataFile                 // Helm reads it, and it has no amounts.
+	templateFile
+	manifestFile // It is a template without placeholders.
+	defaultsFile
+)
+
+// isChart reports whether a directory of the repository is a chart.
+func (r *Rendering) isChart(directory string) bool {
+	return directory != "" && r.repository.has(path.Join(directory, "Chart.yaml"))
+}
+
+// chartAround returns the directory of the innermost chart that has a path, or "".
+func (r *Repository) chartAround(name string) string {
+	for name != "." {
+		name = path.Dir(name)
+		if _, ok := slices.BinarySearch(r.files, path.Join(name, "Chart.yaml")); ok {
+			return name
+		}
+	}
+	return ""
+}
+
+// chartIn returns the chart in a directory. No edit adds or removes a file, so it is listed once.
+func (r *Rendering) chartIn(directory string) *chart {
+	if c := r.repository.charts[directory]; c != nil {
+		return c
+	}
+	metadata, _ := r.newReading().values(path.Join(directory, "Chart.yaml")) // Helm will name the error.
+	c := &chart{name: cmp.Or(Text(metadata, "name"), path.Base(directory)), isLibrary: Text(metadata, "type") == "library"}
+	c.err = (&chartLister{Rendering: r, chart: c}).addChart(directory)
+	r.repository.charts[directory] = c
+	return c
+}
+
+// chartLister adds the files of a chart or of one of its subcharts.
+type chartLister struct {
+	*Rendering
+	*chart
+	prefix  string // of their names
+	keys    []string
+	ignored *ignore.Rules
+	added   map[string]bool // the names of its subcharts
+}
+
+func (l *chartLister) addChart(directory string) (err error) {
+	reading := l.newReading()
+	rules, _ := reading.read(path.Join(directory, ignore.HelmIgnore)) // The file is optional.
+	if l.ignored, err = ignore.Parse(bytes.NewReader(rules)); err != nil {
+		return fmt.Errorf("%s: %w", ignore.HelmIgnore, err)
+	}
+	l.ignored.AddDefaults()
+	l.added = map[string]bool{}
+	for _, file := range []string{"Chart.yaml", "requirements.yaml"} {
+		metadata, _ := reading.values(path.Join(directory, file))
+		for _, dependency := range Items(metadata, "dependencies") {
+			relative, isLocal := strings.CutPrefix(Text(dependency, "repository"), "file://")
+			subchart, exists := l.repository.directory(path.Join(directory, relative))
+			if !isLocal || !exists {
+				continue
+			}
+			if err := l.addSubchart(subchart, Text(dependency, "name")); err != nil {
+				return err
+			}
+		}
+	}
+	if err := l.addDirectory(directory, ""); err != nil {
+		return err
+	}
+	for _, archive := range l.repository.untrackedArchives(directory) {
+		name := path.Join("charts", archive.Name())
+		l.entries++
+		if !l.ignored.Ignore(name, archive) {
+			l.addFile(chartFile{own: name, path: path.Join(directory, name), isUntracked: true})
+		}
+	}
+	return nil
+}
+
+func (l *chartLister) addSubchart(directory, name string) error {
+	const deepest = 10
+	if l.added[name] || !l.isChart(directory) {
+		return nil
+	}
+	if name != path.Base(name) || name == "." || name == ".." {
+		// Helm would take its files for those of another chart, whose templates could then read its archives as plain files.
+		return fmt.Errorf("its dependency %.100q has no valid name", name)
+	}
+	if len(l.keys) == deepest {
+		return fmt.Errorf("its subcharts are nested more than %d deep, or depend on each other", deepest)
+	}
+	l.added[name] = true
+	inner := &chartLister{Rendering: l.Rendering, chart: l.chart, prefix: path.Join(l.prefix, "charts", name), keys: append(slices.Clip(l.keys), name)}
+	return inner.addChart(directory)
+}
+
+// addDirectory adds a directory of the repository, which has a name within the chart.
+func (l *chartLister) addDirectory(directory, name string) error {
+	if slices.Contains(l.open, directory) {
+		return fmt.Errorf("%s includes itself", directory)
+	}
+	l.open = append(l.open, directory)
+	defer func() { l.open = l.open[:len(l.open)-1] }()
+	entries, err := l.repository.ReadDir(directory)
+	if err != nil {
+		return err
+	}
+	l.entries += len(entries)
+	if l.entries > maxChartEntries {
+		return errChartTooLarge
+	}
+	for _, entry := range entries {
+		if err := l.addEntry(path.Join(directory, entry.Name()), path.Join(name, entry.Name())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var archiveVersion = regexp.MustCompile(`-v?\d+\.\d+.*\.tgz$`)
+
+func (l *chartLister) addEntry(entry, name string) error {
+	resolved, isDirectory, err := l.repository.resolve(entry)
+	if errors.Is(err, errUntracked) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", entry, err)
+	}
+	info, err := l.repository.root.Lstat(resolved)
+	if err != nil {
+		return err
+	}
+	isSubchart := path.Dir(name) == "charts"
+	switch {
+	case name == "crds", l.ignored.Ignore(name, info):
+		return nil
+	case isDirectory && isSubchart:
+		return l.addSubchart(resolved, path.Base(name))
+	case isDirectory:
+		return l.addDirectory(resolved, name)
+	case isSubchart && path.Ext(name) != ".tgz":
+		return nil
+	}
+	l.addFile(chartFile{own: name, path: resolved})
+	return nil
+}
+
+// addFile completes a file that has its path and its own name, and adds it.
+func (l *chartLister) addFile(file chartFile) {
+	if path.Dir(file.own) == "charts" && l.added[archiveVersion.ReplaceAllString(path.Base(file.own), "")] {
+		return // It is a copy of a directory, and the next build replaces it.
+	}
+	file.name, file.role, file.keys = path.Join(l.prefix, file.own), l.classify(file.own, file.path), l.keys
+	l.files = append(l.files, file)
+}
+
+var (
+	resourcesValue = regexp.MustCompile(`[."]\w*[rR]esources`)
+	// filesUse matches .Files, and the beginning of the name that it is asked for, as far as that is written out.
+	filesUse = regexp.MustCompile(`\.Files(?:\.\w+\s+\(?(?:printf\s+)?"([\w./-]*))?`)
+	tplCall  = regexp.MustCompile(`[{(|\s]tpl\s`)
+)
+
+// shows reports whether a template may read a file. Any other is kept from Helm, or an edit of one environment's values would have all
+// environments rendered again.
+func (c *chart) shows(file chartFile) bool {
+	return slices.ContainsFunc(c.filePrefixes, func(prefix string) bool { return c.runsValues || strings.HasPrefix(file.own, prefix) })
+}
+
+// classify returns the role of a file, and notes what it mentions.
+func (l *chartLister) classify(name, resolved string) fileRole {
+	switch {
+	case name == "values.yaml":
+		return defaultsFile
+	case name == "Chart.yaml", name == "requirements.yaml", name == "values.schema.json":
+		return metadataFile
+	case path.Dir(name) == "charts":
+		l.filePrefixes = append(l.filePrefixes, "") // The archive may be a library that reads any file.
+		return metadataFile
+	case !strings.HasPrefix(name, "templates/"):
+		return dataFile
+	}
+	content, _ := l.repository.readAll(resolved) // Loading the chart will name the error.
+	for _, match := range filesUse.FindAllSubmatch(content, -1) {
+		if !slices.Contains(l.filePrefixes, string(match[1])) {
+			l.filePrefixes = append(l.filePrefixes, string(match[1]))
+		}
+	}
+	l.runsValues = l.runsValues || tplCall.Match(content)
+	l.readsResources = l.readsResources || resourcesValue.Match(content)
+	l.makesDeployers = l.makesDeployers || anyDeployerKind.Match(content)
+	if isManifest(name) && !bytes.Contains(content, []byte("{{")) {
+		return manifestFile
+	}
+	return templateFile
+}
+
+var anyDeployerKind = regexp.MustCompile(`kind: *["']?(Application|ApplicationSet|Kustomization|HelmRelease)\b`)
+
+// load reads the files of a chart that its templates can use.
+func (r *reading) load(c *chart) (files []helmchart.File, err error) {
+	size := 0
+	for _, file := range c.files {
+		if file.role == dataFile && !c.shows(file) {
+			continue
+		}
+		if file.role == dataFile {
+			r.visible[file.path] = true
+		} else {
+			r.files[file.path] = file.role == defaultsFile || file.role == manifestFile
+		}
+		content, isReplaced := r.replaced[file.path]
+		if file.isUntracked {
+			content, err = r.repository.readArchive(file.path)
+		} else if !isReplaced {
+			content, err = r.repository.readAll(file.path)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", file.path, err)
+		}
+		size += len(content)
+		if size > maxChartBytes {
+			return nil, errChartTooLarge
+		}
+		files = append(files, helmchart.File{Name: file.name, Content: content})
+	}
+	return files, c.err
+}
+
+// defaultsOf returns the values of a chart that Helm cannot load, on top of those of its subcharts.
+func (r *reading) defaultsOf(c *chart) map[string]any {
+	files := slices.DeleteFunc(slices.Clone(c.files), func(file chartFile) bool { return file.role != defaultsFile })
+	slices.SortStableFunc(files, func(a, b chartFile) int { return len(b.keys) - len(a.keys) })
+	defaults := map[string]any{}
+	for _, file := range files {
+		values, _ := r.values(file.path) // What cannot be read sets nothing.
+		defaults = mergeValues(defaults, nest(file.keys, values))
+	}
+	return defaults
+}

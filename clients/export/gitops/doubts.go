@@ -1,0 +1,383 @@
+package gitops
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/clients/export/yamledit"
+)
+
+// A rendering shows what a deployer would make of the files, but not whether it will apply an edit of them. This file reads the fields
+// that decide that. It lists those that are followed or harmless, so that any other field with a value is a doubt.
+
+// knownFields has the fields that raise no doubt by their presence, by the path of their map below the spec.
+var knownFields = map[string]map[string]string{
+	"Application": {
+		"": "destination ignoreDifferences info project revisionHistoryLimit source sourceHydrator sources syncPolicy",
+	},
+	"source": {
+		"": "chart directory helm kustomize name path ref repoURL targetRevision",
+		"helm": "apiVersions fileParameters ignoreMissingValueFiles kubeVersion namespace parameters passCredentials releaseName skipCrds " +
+			"skipSchemaValidation skipTests valueFiles values valuesObject version",
+		"kustomize": "apiVersions commonAnnotations commonAnnotationsEnvsubst commonLabels components forceCommonAnnotations forceCommonLabels " +
+			"ignoreMissingComponents images kubeVersion labelIncludeTemplates labelWithoutSelector namePrefix nameSuffix namespace patches replicas version",
+		"directory": "exclude include jsonnet recurse",
+	},
+	"Kustomization": {
+		"": "buildMetadata commonMetadata components decryption deletionPolicy dependsOn force healthCheckExprs healthChecks ignore " +
+			"ignoreMissingComponents images interval kubeConfig namePrefix nameSuffix patches path postBuild prune retryInterval " +
+			"serviceAccountName sourceRef targetNamespace timeout validation wait",
+		"postBuild": "substitute substituteFrom substituteStrategy",
+	},
+	"HelmRelease": {
+		"": "chart chartRef commonMetadata dependsOn driftDetection healthCheckExprs install interval kubeConfig maxHistory persistentClient " +
+			"postRenderStrategy postRenderers releaseName rollback serviceAccountName storageNamespace targetNamespace test timeout uninstall " +
+			"upgrade values valuesFrom waitStrategy",
+		"chart.spec":              "chart ignoreMissingValuesFiles interval reconcileStrategy sourceRef valuesFiles verify version",
+		"postRenderers":           "kustomize",
+		"postRenderers.kustomize": "images patches",
+	},
+	"GitRepository": {
+		"": "gitImplementation ignore interval provider proxySecretRef recurseSubmodules ref secretRef serviceAccountName timeout url verify",
+	},
+}
+
+// skippingAnnotations keep a deployer from updating an object, if they have one of some values in any case.
+var skippingAnnotations = map[string]string{
+	"argocd.argoproj.io/hook":               "skip",
+	"argocd.argoproj.io/skip-reconcile":     "true",
+	"helm.sh/hook":                          "pre-install post-install",
+	"kustomize.toolkit.fluxcd.io/reconcile": "disabled",
+	"kustomize.toolkit.fluxcd.io/ssa":       "ignore ifnotpresent",
+}
+
+// Edit is a change of a file that is meant for a workload.
+type Edit struct {
+	File         string
+	Kind, Name   string // of the workload, or of the resource of its operator
+	WithReplicas bool
+}
+
+// Doubt returns why an edit may not be applied to an object as its rendering shows, or "". It asks each deployer between the file and
+// the object, also those of a ConfigMap or a Secret that passes the edit on.
+func (r *Rendering) Doubt(o *Object, e Edit) string {
+	if o.Release != nil && o.Release.HelmRelease != nil && o.Release.Directory == "" {
+		o = o.Release.HelmRelease
+		if why := r.helmReleaseDoubt(o); why != "" {
+			return "the HelmRelease " + o.Name + " " + why
+		}
+	}
+	why := r.doubtAbove(o, e)
+	for ; o != nil; o = o.Root.Deployer {
+		if isHelmRelease(o) {
+			why = cmp.Or(why, r.valuesFromDoubt(o, e))
+		}
+	}
+	return why
+}
+
+// generatedName matches the hash that Kustomize appends to a name, so that new content makes a new object.
+var generatedName = regexp.MustCompile(`-[2456789bcdfghkmt]{10}$`)
+
+// valuesFromDoubt asks the ConfigMaps and Secrets from which a HelmRelease may get an edit.
+func (r *Rendering) valuesFromDoubt(release *Object, e Edit) string {
+	for _, reference := range Items(release.Tree, "spec", "valuesFrom") {
+		holder := r.holders.find(release, Text(reference, "kind"), Text(reference, "name"))
+		if holder == nil || !holder.Root.Reads(e.File) {
+			continue
+		}
+		if !mentionsAmounts.Match(asJSON([]any{reference, holder.Data()})) {
+			continue // It has only other values, such as a password that is set once.
+		}
+		if Text(holder.Tree, "immutable") == "true" && !generatedName.MatchString(holder.Name) {
+			return "the " + holder.Kind + " " + holder.Name + " is immutable"
+		}
+		isStray := holder.Root.Deployer == nil && holder.Root.start != release.Root.start
+		if isStray && r.deploysDirectories && len(r.repository.Roots) == 0 {
+			return "nothing of Flux or Argo CD deploys " + holder.Root.start
+		}
+		if why := r.doubtAbove(holder, e); why != "" {
+			return why
+		}
+	}
+	return ""
+}
+
+// doubtAbove asks an object and its deployers, up to the one that reads the edited file.
+func (r *Rendering) doubtAbove(o *Object, e Edit) string {
+	for ; o != nil; o = o.Root.Deployer {
+		if o.Release == nil && o.Patch == nil {
+			e.Kind, e.Name = o.Kind, o.Name
+		}
+		if why := objectDoubt(o, e.File); why != "" {
+			return "the " + o.Kind + " " + o.Name + " " + why
+		}
+		if why := r.deployerDoubt(o.Root, e); why != "" {
+			return "the " + o.Root.Deployer.Kind + " " + o.Root.Deployer.Name + " " + why
+		}
+		if o.Root.output.files[e.File] {
+			break
+		}
+	}
+	return ""
+}
+
+// commonDoubt asks the annotations and labels that a deployer adds to each of its objects.
+func commonDoubt(metadata any, file string) string {
+	if why := objectDoubt(&Object{Tree: map[string]any{"metadata": metadata}}, file); why != "" {
+		return "sees to it that each object " + why
+	}
+	return ""
+}
+
+func objectDoubt(o *Object, file string) string {
+	for _, name := range slices.Sorted(maps.Keys(skippingAnnotations)) {
+		value := cmp.Or(Text(o.Tree, "metadata", "annotations", name), Text(o.Tree, "metadata", "labels", name))
+		if slices.Contains(strings.Fields(skippingAnnotations[name]), strings.ToLower(value)) {
+			return fmt.Sprintf("has the annotation %s: %s, so it is not updated", name, value)
+		}
+	}
+	// A file that people apply by hand has to follow the agent, or it would bring the old size back.
+	isAppliedByHand := o.Root != nil && o.Root.Deployer == nil && o.MadeBy == nil
+	if !isAppliedByHand && strings.Contains(Text(o.Tree, "metadata", "annotations", "tidemark.dev/hand-over"), "resources") {
+		return "has handed its resources over to the agent, so its deployer should leave them alone"
+	}
+	if release := cmp.Or(o.MadeBy, o).Release; release != nil && release.hasUnknownValuesAbove(file) {
+		return "also gets values that cannot be read, and that may override the edit"
+	}
+	return ""
+}
+
+// hasUnknownValuesAbove reports whether values that the repository does not have win over those of a file.
+func (r *Release) hasUnknownValuesAbove(file string) bool {
+	if r.mayHideInline && !slices.Contains(r.ValuesFiles, file) {
+		return true
+	}
+	return r.lastUnknown >= 0 && (slices.Contains(r.Defaults, file) || slices.Contains(r.ValuesFiles[:r.lastUnknown], file))
+}
+
+func (r *Rendering) deployerDoubt(root *Root, e Edit) string {
+	switch d := root.Deployer; {
+	case d == nil:
+		return ""
+	case root.application != nil:
+		return r.argoDoubt(root, e)
+	case d.Is(fluxKustomizeGroup, "Kustomization"):
+		why := cmp.Or(unknownField("Kustomization", d.Tree["spec"]), ignoredBy(Items(d.Tree, "spec", "ignore"), e))
+		why = cmp.Or(why, commonDoubt(Get(d.Tree, "spec", "commonMetadata"), e.File))
+		if why == "" && root.output.files[e.File] {
+			return r.fluxSourceDoubt(d, Get(d.Tree, "spec", "sourceRef"), e.File)
+		}
+		return why
+	case isHelmRelease(d):
+		why, chart := r.helmReleaseDoubt(d), Map(d.Tree, "spec", "chart", "spec")
+		if why != "" || !root.output.files[e.File] {
+			return why
+		}
+		if Text(chart, "reconcileStrategy") != "Revision" {
+			return "lacks reconcileStrategy: Revision, so Flux takes the files of its chart only with a new version of that"
+		}
+		return r.fluxSourceDoubt(d, chart["sourceRef"], e.File)
+	default:
+		return ""
+	}
+}
+
+// unknownField names the first field of a spec that is not known, and is neither empty nor false.
+func unknownField(kind string, spec any) string {
+	for _, at := range slices.Sorted(maps.Keys(knownFields[kind])) {
+		for _, fields := range mapsAt(spec, strings.FieldsFunc(at, func(c rune) bool { return c == '.' })) {
+			for _, name := range slices.Sorted(maps.Keys(fields)) {
+				isUnset := slices.Contains([]string{"null", `""`, `"false"`, "[]"}, string(asJSON(fields[name])))
+				if !isUnset && !slices.Contains(strings.Fields(knownFields[kind][at]), name) {
+					return fmt.Sprintf("has the field %.60s, which may change or hold back what it applies", strings.TrimPrefix(at+"."+name, "."))
+				}
+			}
+		}
+	}
+	return ""
+}
+
+// mapsAt returns the maps that keys lead to, through all items of the lists on the way.
+func mapsAt(tree any, keys []string) (found []map[string]any) {
+	for _, item := range Items(tree) {
+		found = append(found, mapsAt(item, keys)...)
+	}
+	if Map(tree) == nil {
+		return found
+	}
+	if len(keys) == 0 {
+		return []map[string]any{Map(tree)}
+	}
+	return mapsAt(Get(tree, keys[0]), keys[1:])
+}
+
+var mentionsAmounts = regexp.MustCompile(`(?i)resources|requests|limits|cpu|memory`)
+
+func (r *Rendering) helmReleaseDoubt(o *Object) string {
+	for _, reference := range Items(o.Tree, "spec", "valuesFrom") {
+		holder := r.holders.find(o, Text(reference, "kind"), Text(reference, "name"))
+		if mentionsAmounts.MatchString(Text(reference, "targetPath")) && (holder == nil || holder.Tree["sops"] != nil) {
+			return "takes " + Text(reference, "targetPath") + " from values that cannot be read"
+		}
+	}
+	return unknownField("HelmRelease", o.Tree["spec"])
+}
+
+// fluxSourceDoubt asks the source from which a deployer takes a file. If the repository lacks that, it is the one that Flux was installed with.
+func (r *Rendering) fluxSourceDoubt(deployer *Object, reference any, file string) string {
+	ignored := ""
+	if content, err := r.repository.readAll(".sourceignore"); err == nil {
+		ignored = string(content)
+	}
+	for _, source := range r.holders.sourcesFor(deployer, reference) {
+		spec, ref := Map(source.Tree, "spec"), Map(source.Tree, "spec", "ref")
+		revision := cmp.Or(Text(ref, "commit"), Text(ref, "digest"), Text(ref, "name"), Text(ref, "semver"), Text(ref, "tag"), Text(ref, "branch"))
+		var why string
+		switch source.Kind {
+		case "GitRepository":
+			why = cmp.Or(unknownField(source.Kind, spec), r.repository.revisionDoubt(Text(spec, "url"), revision))
+		case "OCIRepository": // Only its name tells from which repository an artifact is built.
+			if revision == "latest" {
+				revision = ""
+			}
+			why = r.repository.revisionDoubt(Text(spec, "url"), revision)
+		default:
+			why = "is a " + source.Kind + ", and may be filled from elsewhere"
+		}
+		if why != "" {
+			return "has the source " + source.Name + ", which " + why
+		}
+		ignored += "\n" + Text(spec, "ignore")
+	}
+	const mostRuleBytes = 256 << 10
+	if len(ignored) > mostRuleBytes {
+		return fmt.Sprintf("has a source with more than %d KiB of rules, which may ignore %s", mostRuleBytes>>10, file)
+	}
+	if fluxIgnores(ignored, file) {
+		return "has a source that ignores " + file
+	}
+	return ""
+}
+
+// revisionDoubt says if a source is not the branch that a pull request would change. The URL and the revision may be empty.
+func (r *Repository) revisionDoubt(url, revision string) string {
+	if strings.Contains(url, "/") && !strings.ContainsAny(url, "${") && !r.mayHaveRemote(path.Base(url)) {
+		return fmt.Sprintf("deploys from %.100s, which is not a remote of this repository", withoutLogin(url))
+	}
+	if slices.Contains([]string{"", "HEAD", "main", "master", r.git.branch}, strings.TrimPrefix(revision, "refs/heads/")) {
+		return ""
+	}
+	return fmt.Sprintf("deploys the revision %.60s, and not the branch that is checked out", revision)
+}
+
+func (r *Rendering) argoDoubt(root *Root, e Edit) string {
+	spec, d := Map(root.application, "spec"), root.Deployer
+	why := cmp.Or(ignoredBy(slices.Concat(Items(spec, "ignoreDifferences"), r.ignoredEverywhere()), e), objectDoubt(&Object{Tree: root.application}, e.File))
+	why = cmp.Or(why, commonDoubt(map[string]any{"annotations": Get(root.argoSource, "kustomize", "commonAnnotations")}, e.File))
+	if strings.HasPrefix(d.APIVersion, argoGroup) { // The values of a chart of Applications have a layout of their own.
+		why = cmp.Or(why, unknownField("Application", spec), unknownField("source", root.argoSource))
+	}
+	if why != "" {
+		return why
+	}
+	if mentionsAmounts.Match(asJSON(Get(root.argoSource, "helm", "fileParameters"))) {
+		return "takes resources from fileParameters"
+	}
+	if !root.output.files[e.File] {
+		policy := Text(d.Tree, "spec", "syncPolicy", "applicationsSync")
+		if policy == "create-only" || policy == "create-delete" {
+			return "has applicationsSync: " + policy + ", so it updates no Application"
+		}
+		return ignoredBy(Items(d.Tree, "spec", "ignoreApplicationDifferences"), Edit{Name: Text(root.application, "metadata", "name")})
+	}
+	if content, _ := r.Read(e.File); root.Kustomization == "" && strings.Contains(string(content), "+argocd:skip-file-rendering") {
+		return "skips " + e.File + " for its comment +argocd:skip-file-rendering"
+	}
+	if root.Path != "" && r.hasLaterSourceFromElsewhere(root) {
+		return "has a later source from elsewhere, which may replace the workload"
+	}
+	source := sourceWithFile(root, e.File)
+	return r.repository.revisionDoubt(Text(source, "repoURL"), Text(source, "targetRevision"))
+}
+
+// hasLaterSourceFromElsewhere reports whether a source that is not rendered follows that of a root. Argo CD applies an object from the
+// last source that has it.
+func (r *Rendering) hasLaterSourceFromElsewhere(root *Root) bool {
+	for _, source := range slices.Backward(sourcesOf(root.application)) {
+		if Text(source, "path") == Text(root.argoSource, "path") {
+			break
+		}
+		if _, exists := r.repository.directory(Text(source, "path")); !exists || Text(source, "chart") != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// ignoredEverywhere returns the rules for ignoring differences that Argo CD's own configuration has for all Applications.
+func (r *Rendering) ignoredEverywhere() (rules []any) {
+	for _, config := range r.holders[kindAndName{"ConfigMap", "argocd-cm"}] {
+		data := config.Data()
+		for _, key := range slices.Sorted(maps.Keys(data)) {
+			kind, ok := strings.CutPrefix(key, "resource.customizations.ignoreDifferences.")
+			if !ok {
+				continue
+			}
+			if file, err := yamledit.Parse([]byte(Text(data[key]))); err == nil {
+				kind = strings.TrimPrefix(kind[strings.LastIndex(kind, "_")+1:], "all")
+				rules = append(rules, mergeValues(firstMap(file), map[string]any{"kind": kind}))
+			}
+		}
+	}
+	return rules
+}
+
+// sourceWithFile returns the source from which a root of Argo CD has a file: its own, or the one that lends it values.
+func sourceWithFile(root *Root, file string) any {
+	for _, entry := range texts(root.argoSource, "helm", "valueFiles") {
+		for _, source := range sourcesOf(root.application) {
+			name, ok := strings.CutPrefix(entry, "$"+Text(source, "ref")+"/")
+			if ok && globPattern(strings.ReplaceAll(argoVariable.ReplaceAllString(path.Clean(name), "*"), "**/", "*")).MatchString(file) {
+				return source
+			}
+		}
+	}
+	return root.argoSource
+}
+
+var (
+	// selection matches the parts of a JSON pointer or an expression of jq that choose an item of a list.
+	selection = regexp.MustCompile(`select\([^)]*\)|\[[^"\]]*\]|/[\d*]+\b`)
+	// aboveAmounts matches a path that ends at an amount or above one, in a workload or in a deployer.
+	aboveAmounts = regexp.MustCompile(`(?:^|[^\w~-])(?:spec|template|jobTemplate|containers|initContainers|resources|requests|limits|cpu|memory|` +
+		`sources?|helm|values|valuesObject|parameters|kustomize|patches)\W*$`)
+	atReplicas = regexp.MustCompile(`\breplicas\W*$`)
+)
+
+// ignoredBy says if rules of Argo CD or Flux for ignoring differences cover an edit.
+func ignoredBy(rules []any, e Edit) string {
+	for _, rule := range rules {
+		target := rule
+		if Map(rule, "target") != nil {
+			target = Map(rule, "target")
+		}
+		selector := Object{Kind: strings.Trim(Text(target, "kind"), "*"), Name: Text(target, "name"), Patch: &Patch{}}
+		if !selector.MayChange(e.Kind, e.Name) {
+			continue
+		}
+		for _, at := range slices.Concat(texts(rule, "jsonPointers"), texts(rule, "jqPathExpressions"), texts(rule, "paths")) {
+			keys := selection.ReplaceAllString(at, "")
+			isOfAmounts := aboveAmounts.MatchString(keys) && !strings.Contains(keys, "volumeClaimTemplates")
+			if isOfAmounts || (e.WithReplicas && atReplicas.MatchString(keys)) {
+				return fmt.Sprintf("ignores differences in %.100s", at)
+			}
+		}
+	}
+	return ""
+}

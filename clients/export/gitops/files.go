@@ -1,0 +1,98 @@
+package gitops
+
+import (
+	"errors"
+	"fmt"
+	"path"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/tidemark-project/tidemark/clients/export/yamledit"
+)
+
+// Read returns the content of a file in this rendering, without the schemas of its CRDs.
+func (r *Rendering) Read(name string) ([]byte, error) {
+	if content, ok := r.replaced[name]; ok {
+		return content, nil
+	}
+	return r.repository.read(name)
+}
+
+// IsTooLarge reports whether an error says that a file is past a limit.
+func IsTooLarge(err error) bool {
+	_, hasTooManyBytes := errors.AsType[tooLargeError](err)
+	return hasTooManyBytes || errors.Is(err, yamledit.ErrTooLarge)
+}
+
+// reading reads the files of one root, and records them.
+type reading struct {
+	*Rendering
+	// files is true for each file that was read and may have objects or values. It is false for the configuration of Kustomize, and for
+	// a link by which a file was reached.
+	files map[string]bool
+	// visible has the further files that the templates of a chart could read.
+	visible map[string]bool
+}
+
+func (r *Rendering) newReading() *reading {
+	return &reading{r, map[string]bool{}, map[string]bool{}}
+}
+
+func (r *reading) read(name string) ([]byte, error) {
+	resolved, _, err := r.repository.resolve(name)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	if directory, _ := r.repository.directory(path.Dir(name)); path.Join(directory, path.Base(name)) != resolved {
+		r.files[path.Join(directory, path.Base(name))] = false
+	}
+	r.files[resolved] = true
+	content, err := r.Read(resolved)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return content, nil
+}
+
+func (r *reading) parse(name string) (*yamledit.File, error) {
+	content, err := r.read(name)
+	if err != nil {
+		return nil, err
+	}
+	file, err := yamledit.Parse(content)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return file, nil
+}
+
+// objects returns the objects in a file.
+func (r *reading) objects(name string) ([]Object, error) {
+	file, err := r.parse(name)
+	if err != nil {
+		return nil, err
+	}
+	return objectsOf(file), nil
+}
+
+func objectsOf(file *yamledit.File) (objects []Object) {
+	for _, document := range file.Documents {
+		if yamledit.Get(document, "kind") != nil && !IsCRD(document) {
+			objects = append(objects, objectsIn(TreeOf(document))...)
+		}
+	}
+	return objects
+}
+
+// IsCRD reports whether a document is a CustomResourceDefinition. Those are large, and have no workload.
+func IsCRD(document *yaml.Node) bool {
+	return yamledit.Text(document, "kind") == "CustomResourceDefinition"
+}
+
+// firstMap returns the first document of a file, or nil if that is no map.
+func firstMap(file *yamledit.File) map[string]any {
+	if len(file.Documents) == 0 {
+		return nil
+	}
+	return Map(TreeOf(file.Documents[0]))
+}

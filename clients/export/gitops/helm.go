@@ -1,0 +1,391 @@
+package gitops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/kustomize/api/types"
+
+	"github.com/tidemark-project/tidemark/clients/export/helmchart"
+	"github.com/tidemark-project/tidemark/clients/export/yamledit"
+)
+
+// TagPrefix begins the keys that may be added to the top of any values, to see where they arrive. Templates do not get them.
+const TagPrefix = "tidemark-document-"
+
+// Release describes a Helm release. Its name, namespace and values are those of the Object.
+type Release struct {
+	Chart string
+	// Application is the name of the Application that deploys it, which Argo CD may put into labels in place of the release's.
+	Application string
+	// HelmRelease is the object from which Flux makes it, or nil.
+	HelmRelease *Object
+	// NamePrefix and NameSuffix are what Kustomize adds to the names of its objects.
+	NamePrefix, NameSuffix string
+	// ValuesFiles are the files that it is given, of which the later ones win.
+	ValuesFiles []string
+	// HasUnknownValues says that it also gets values that are not in the repository.
+	HasUnknownValues bool
+	// Failure is a sentence that says why it cannot be rendered, or "".
+	Failure string
+
+	// Directory is that of its chart. It is empty if the chart is not in the repository, and so are the fields below.
+	Directory string
+	// Defaults are the files of the chart and its subcharts that may have amounts.
+	Defaults []string
+	// IsRendered says that its objects are in the rendering, so that its values matter only through those.
+	IsRendered bool
+	// IsAssumed says that nothing in the repository installs it. Only the chart, or a file of values in that, suggests it.
+	IsAssumed bool
+	// Violations are the values that the chart's schema refuses.
+	Violations []string
+
+	lastUnknown   int  // the last of ValuesFiles that the repository lacks, or -1
+	mayHideInline bool // see chartRequest
+}
+
+// chartRequest says how a chart is installed.
+type chartRequest struct {
+	Name, Namespace, Chart, Application string
+	// Directory is that of the chart, if it is in the repository.
+	Directory string
+	// Layers have values, and the later ones win.
+	Layers []layer
+	// Patches change the chart's output.
+	Patches []types.Patch
+	// KubeVersion and APIVersions describe the cluster, if the deployer does that.
+	KubeVersion string
+	APIVersions []string
+	// MayHideInline says that the defaults of a chart from elsewhere win over the inline values.
+	MayHideInline bool
+	// Obstacle says why the deployer's description of the release cannot be followed, or is empty.
+	Obstacle string
+
+	OmitsDefaults, HasUnknownValues, IsAssumed bool
+}
+
+// layer has values in a file, in a text, in a tree, or in one parameter.
+type layer struct {
+	File       string
+	IsOptional bool // the file may be missing
+	Text       string
+	Tree       map[string]any
+
+	Parameter, Value string
+	IsString         bool
+}
+
+// addTags passes on the tags of the map in which a deployer could have inline values, if the release has no values at all.
+func (q *chartRequest) addTags(holder map[string]any) {
+	hasValues := slices.ContainsFunc(q.Layers, func(l layer) bool { return l.File != "" || l.Text != "" || l.Tree != nil })
+	if hasValues || q.Directory == "" {
+		return
+	}
+	tags := maps.Clone(holder)
+	maps.DeleteFunc(tags, func(key string, _ any) bool { return !strings.HasPrefix(key, TagPrefix) })
+	q.Layers = append(q.Layers, layer{Tree: tags})
+}
+
+// valuesFiles returns the files among the layers.
+func (q *chartRequest) valuesFiles() (names []string) {
+	for _, l := range q.Layers {
+		if l.File != "" {
+			names = append(names, l.File)
+		}
+	}
+	return names
+}
+
+// lacksValues reports whether a release needs a file that is not in the repository.
+func (r *Rendering) lacksValues(q *chartRequest) bool {
+	return slices.ContainsFunc(q.Layers, func(l layer) bool { return l.File != "" && !l.IsOptional && !r.repository.has(l.File) })
+}
+
+// lacksOwnValues reports whether such a file should be in the release's chart, so that it cannot come from elsewhere.
+func (r *Rendering) lacksOwnValues(q *chartRequest) bool {
+	isElsewhere := func(l layer) bool { return !isWithin(l.File, q.Directory) || strings.ContainsAny(l.File, ":$") }
+	return r.lacksValues(&chartRequest{Layers: slices.DeleteFunc(slices.Clone(q.Layers), isElsewhere)})
+}
+
+// mergeValues returns values with others on top, as Helm merges them: maps by key, and all else as a whole.
+func mergeValues(below, above map[string]any) map[string]any {
+	merged := make(map[string]any, len(below))
+	maps.Copy(merged, below)
+	for key, value := range above {
+		if Map(value) != nil && Map(below[key]) != nil {
+			value = mergeValues(Map(below[key]), Map(value))
+		}
+		merged[key] = value
+	}
+	return merged
+}
+
+// nest returns values that have a tree below some keys.
+func nest(keys []string, tree any) map[string]any {
+	for _, key := range slices.Backward(keys) {
+		tree = map[string]any{key: tree}
+	}
+	return Map(tree)
+}
+
+// keysOf splits the name of a parameter, such as resources.limits.memory.
+func keysOf(parameter string) []string {
+	const deepest = 100
+	keys := strings.SplitN(strings.ReplaceAll(parameter, `\.`, "\x00"), ".", deepest)
+	for i, key := range keys {
+		keys[i] = strings.ReplaceAll(key, "\x00", ".")
+	}
+	return keys
+}
+
+// values reads a file of values.
+func (r *reading) values(name string) (map[string]any, error) {
+	file, err := r.parse(path.Clean(name))
+	if err != nil {
+		return nil, err
+	}
+	return firstMap(file), nil
+}
+
+// textOf returns the YAML of a layer, if it has any. A missing file has none, as it may be in another repository.
+func (r *reading) textOf(l layer) ([]byte, error) {
+	if l.File == "" || !r.repository.has(l.File) {
+		return []byte(l.Text), nil
+	}
+	return r.read(l.File)
+}
+
+// mergeLayers returns some values with layers on top, and the first error of those.
+func (r *reading) mergeLayers(values map[string]any, layers []layer) (merged map[string]any, first error) {
+	for _, l := range layers {
+		if l.Parameter != "" {
+			l.Tree = nest(keysOf(l.Parameter), l.Value)
+		}
+		values = mergeValues(values, l.Tree)
+		text, err := r.textOf(l)
+		first = cmp.Or(first, err)
+		file, err := yamledit.Parse(text)
+		if err != nil {
+			first = cmp.Or(first, fmt.Errorf("%s: %w", cmp.Or(l.File, "its inline values are not YAML"), err))
+			continue
+		}
+		values = mergeValues(values, firstMap(file))
+	}
+	return values, first
+}
+
+// layerForHelm converts a layer.
+func (r *reading) layerForHelm(l layer) (helmchart.Layer, error) {
+	if !strings.HasPrefix(l.Value, "{") || !strings.HasSuffix(l.Value, "}") { // Outside of a list, a comma would begin the next parameter.
+		l.Value = strings.NewReplacer(`\,`, `\,`, ",", `\,`).Replace(l.Value)
+	}
+	switch {
+	case l.Parameter != "" && l.IsString:
+		return helmchart.Layer{SetString: l.Parameter + "=" + l.Value}, nil
+	case l.Parameter != "":
+		return helmchart.Layer{Set: l.Parameter + "=" + l.Value}, nil
+	case l.Tree != nil:
+		text, err := encodeTrees(l.Tree)
+		return helmchart.Layer{YAML: text}, err
+	default:
+		text, err := r.textOf(l)
+		return helmchart.Layer{YAML: string(text)}, err
+	}
+}
+
+// installation is a release with what it deploys.
+type installation struct {
+	// releases begin with the release itself. A second one has the values for its subcharts that are not in the repository.
+	releases []Object
+	objects  []Object
+	problems []Problem
+}
+
+// hasGaps reports whether the release deploys more than its objects.
+func (in *installation) hasGaps() bool {
+	return len(in.releases) > 1 || !in.releases[0].Release.IsRendered
+}
+
+// install returns a release, and renders its chart if that is in the repository. It fails only if the export cannot go on.
+func (r *reading) install(ctx context.Context, q *chartRequest) (*installation, error) {
+	release := &Release{
+		Chart: path.Base(q.Chart), Application: q.Application, Directory: q.Directory, IsAssumed: q.IsAssumed,
+		ValuesFiles: q.valuesFiles(), HasUnknownValues: q.HasUnknownValues || r.lacksValues(q), lastUnknown: -1, mayHideInline: q.MayHideInline,
+	}
+	for _, l := range q.Layers {
+		if r.lacksValues(&chartRequest{Layers: []layer{l}}) {
+			release.lastUnknown = slices.Index(release.ValuesFiles, l.File)
+		}
+	}
+	in := &installation{releases: []Object{{Kind: "Helm release", Name: q.Name, Namespace: q.Namespace, Release: release}}}
+	cause, defaults := q.Obstacle, map[string]any{}
+	if q.Directory != "" {
+		c := r.chartIn(q.Directory)
+		release.Chart = c.name
+		for _, file := range c.files {
+			if file.role == defaultsFile || file.role == manifestFile {
+				release.Defaults = append(release.Defaults, file.path)
+			}
+		}
+		result, err := r.runTemplates(ctx, c, q)
+		if err != nil {
+			return nil, err
+		}
+		cause = in.addResult(c, result)
+		if release.IsRendered {
+			return in, nil
+		}
+		defaults = r.defaultsOf(c)
+	}
+	values, err := r.mergeLayers(defaults, q.Layers)
+	in.releases[0].Tree = values
+	if err != nil {
+		cause = cmp.Or(cause, err.Error())
+	}
+	if cause != "" {
+		problem := cannotRender("the chart "+cmp.Or(q.Directory, q.Chart, "of "+q.Name), cause)
+		problem.MayDeployAnything = true
+		release.Failure, in.problems = problem.Message, []Problem{r.withPaths(problem, r.deployedByTemplates(q.Directory)...)}
+	}
+	return in, nil
+}
+
+// deployedByTemplates returns the paths that a chart which cannot be rendered may deploy. The directory may be empty.
+func (r *Rendering) deployedByTemplates(directory string) (paths []string) {
+	if directory == "" || !r.chartIn(directory).makesDeployers {
+		return nil
+	}
+	for _, file := range r.chartIn(directory).files {
+		if file.role != templateFile && file.role != manifestFile {
+			continue
+		}
+		content, _ := r.Read(file.path) // What cannot be read names nothing.
+		if anyDeployerKind.Match(content) {
+			paths = append(paths, r.pathsInTemplate(content)...)
+		}
+	}
+	return paths
+}
+
+// unknownNamespace is what templates get if the repository does not tell the namespace of a release.
+const unknownNamespace = "unknown-namespace"
+
+// runTemplates has Helm render a release.
+func (r *reading) runTemplates(ctx context.Context, c *chart, q *chartRequest) (*helmchart.Result, error) {
+	files, cause := r.load(c)
+	if q.OmitsDefaults {
+		files = slices.DeleteFunc(files, func(file helmchart.File) bool { return file.Name == "values.yaml" })
+	}
+	request := &helmchart.Request{
+		Name: q.Name, Namespace: cmp.Or(q.Namespace, unknownNamespace), Files: files, HiddenPrefix: TagPrefix,
+		KubeVersion: q.KubeVersion, APIVersions: q.APIVersions,
+	}
+	for _, l := range q.Layers {
+		converted, err := r.layerForHelm(l)
+		request.Layers, cause = append(request.Layers, converted), cmp.Or(cause, err)
+	}
+	failure := q.Obstacle
+	if cause != nil {
+		failure = cmp.Or(failure, cause.Error())
+	}
+	if failure != "" {
+		return &helmchart.Result{Failure: failure}, nil
+	}
+	// One release may pass a limit because of its values. After a second one it is the chart, which may have hundreds more.
+	if past := r.pastLimit[c]; len(past) == 2 {
+		return past[0], nil
+	}
+	if liveHeap() > r.repository.heapAtOpen+maxBuildGrowth {
+		return nil, fmt.Errorf("render %s: the repository's objects take more than %d MiB of memory", q.Directory, maxBuildGrowth>>20)
+	}
+	result, err := r.repository.helm.Render(ctx, request)
+	if err == nil && result.IsPastLimit {
+		r.pastLimit[c] = append(r.pastLimit[c], result)
+	}
+	return result, err
+}
+
+// addResult adds the objects of a chart, or returns why it cannot be rendered.
+func (in *installation) addResult(c *chart, result *helmchart.Result) (cause string) {
+	if result.Failure != "" && len(result.Missing) == 0 {
+		return result.Failure
+	}
+	if result.Failure != "" && !c.readsResources && !c.makesDeployers {
+		return "" // It only wraps a chart from elsewhere, and counts as that.
+	}
+	if result.Failure != "" {
+		return fmt.Sprintf("%s; it may need its dependency %s, which `helm dependency build` downloads", result.Failure, path.Join(result.Missing[0]...))
+	}
+	objects, objectsErr := objectsInOutput(result.Manifests)
+	values, valuesErr := treeOfJSON(result.Values)
+	if err := cmp.Or(objectsErr, valuesErr); err != nil {
+		return err.Error()
+	}
+	release := &in.releases[0]
+	release.Tree, release.Release.Violations, release.Release.IsRendered = Map(values), result.Violations, true
+	for i := range objects {
+		o := &objects[i]
+		if o.Namespace == "" || o.Namespace == unknownNamespace {
+			o.Namespace = release.Namespace
+		}
+	}
+	in.objects = objects
+	if len(result.Missing) > 0 {
+		in.releases = append(in.releases, partFor(*release, result.Missing))
+	}
+	return ""
+}
+
+// partFor returns a release with only the values that some subcharts get. It stands for the objects of those.
+func partFor(whole Object, subcharts [][]string) Object {
+	part, release := whole, *whole.Release
+	release.IsRendered = false
+	part.Release, part.Tree = &release, maps.Clone(whole.Tree)
+	maps.DeleteFunc(part.Tree, func(key string, _ any) bool { return key != "global" && !strings.HasPrefix(key, TagPrefix) })
+	for _, keys := range subcharts {
+		part.Tree = mergeValues(part.Tree, nest(keys, Get(whole.Tree, keys...)))
+	}
+	return part
+}
+
+func objectsInOutput(manifests []helmchart.File) (objects []Object, err error) {
+	nodes := 0
+	for _, manifest := range manifests {
+		content, _ := cutSchemas(manifest.Content)
+		file, err := yamledit.Parse(content)
+		if err != nil {
+			return nil, fmt.Errorf("the output of %s: %w", manifest.Name, err)
+		}
+		nodes += yamledit.Count(file.Documents)
+		if nodes > maxStagedNodes {
+			return nil, errors.New("its output has more than a million keys and values")
+		}
+		objects = append(objects, objectsOf(file)...)
+	}
+	return objects, nil
+}
+
+// renderRelease returns the output of a root that is one release.
+func (r *Rendering) renderRelease(ctx context.Context, q *chartRequest) (*output, error) {
+	reading := r.newReading()
+	in, err := reading.install(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	if len(q.Patches) > 0 {
+		s := newStage(ctx, reading)
+		s.installed = in
+		return s.kustomize("", settings{Patches: q.Patches})
+	}
+	out := &output{files: reading.files, visible: reading.visible, objects: slices.Concat(in.releases, in.objects), problems: in.problems}
+	for i := range out.objects {
+		out.objects[i].installation = "only"
+	}
+	return out, nil
+}

@@ -1,0 +1,116 @@
+package gitops
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strconv"
+
+	"sigs.k8s.io/kustomize/api/types"
+
+	"github.com/tidemark-project/tidemark/clients/export/yamledit"
+)
+
+// These fields carry Object.installation and the namespace of a release through Kustomize.
+const (
+	installationKey     = "tidemarkInstallation"
+	releaseNamespaceKey = "tidemarkReleaseNamespace"
+)
+
+// addCharts adds the releases that Kustomize would render with Helm, or the one whose output it is to patch.
+func (l *level) addCharts(from, to *types.Kustomization) error {
+	if l.installed != nil {
+		return l.addInstallation(l.installed, to)
+	}
+	home := types.HelmDefaultHome
+	if from.HelmGlobals != nil {
+		home = cmp.Or(from.HelmGlobals.ChartHome, home)
+	}
+	for _, entry := range from.HelmCharts {
+		q := &chartRequest{
+			Name: cmp.Or(entry.ReleaseName, "release-name"), Namespace: entry.Namespace, Chart: entry.Name,
+			KubeVersion: entry.KubeVersion, APIVersions: entry.ApiVersions,
+		}
+		if directory, _ := l.repository.directory(l.path(path.Join(home, entry.Name))); entry.Repo == "" && l.isChart(directory) {
+			q.Directory = directory
+		}
+		if entry.ValuesMerge == "merge" && entry.ValuesFile == "" { // The chart's own values are that file then.
+			q.MayHideInline = q.Directory == ""
+			if defaults := path.Join(home, entry.Name, "values.yaml"); q.Directory != "" && l.repository.has(l.path(defaults)) {
+				entry.ValuesFile = defaults
+			}
+		}
+		var err error
+		if q.Layers, err = l.layersOf(entry); err != nil {
+			return err
+		}
+		in, err := l.install(l.ctx, q)
+		if err != nil {
+			return err
+		}
+		if err := l.addInstallation(in, to); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *level) layersOf(entry types.HelmChart) ([]layer, error) {
+	inline, err := yamledit.Parse(asJSON(entry.ValuesInline))
+	if err != nil {
+		return nil, err
+	}
+	layers := []layer{{File: entry.ValuesFile}, {Tree: firstMap(inline)}}
+	switch {
+	case entry.ValuesMerge == "merge":
+		slices.Reverse(layers)
+	case entry.ValuesMerge == "replace" && len(entry.ValuesInline) > 0:
+		layers = layers[1:]
+	}
+	for _, name := range entry.AdditionalValuesFiles {
+		layers = append(layers, layer{File: name})
+	}
+	for i := range layers {
+		if layers[i].File == "" {
+			continue
+		}
+		file, err := l.parseEntry(layers[i].File)
+		if err != nil {
+			return nil, err
+		}
+		if err := l.count(file); err != nil {
+			return nil, err
+		}
+		layers[i].File = l.path(layers[i].File)
+	}
+	return layers, nil
+}
+
+// addInstallation adds the objects of a release as a resource, and the release itself to the stand-in.
+func (l *level) addInstallation(in *installation, to *types.Kustomization) error {
+	l.installations++
+	id := strconv.Itoa(l.installations)
+	l.scope.hasGaps = l.scope.hasGaps || in.hasGaps()
+	l.problems = append(l.problems, in.problems...)
+	for _, release := range in.releases {
+		release.installation = id
+		l.offStage = append(l.offStage, release)
+	}
+	var trees []any
+	for _, o := range in.objects {
+		l.scope.declared[kindAndName{o.Kind, o.Name}] = true
+		metadata := map[string]any{"name": o.Name}
+		// Helm adds no namespace to its output, and a patch without one matches only an object without one.
+		if Text(o.Tree, "metadata", "namespace") != "" {
+			metadata["namespace"] = o.Namespace
+		}
+		trees = append(trees, mergeValues(o.Tree, map[string]any{installationKey: id, releaseNamespaceKey: o.Namespace, "metadata": metadata}))
+	}
+	text, err := encodeTrees(trees...)
+	if err != nil || text == "" {
+		return err
+	}
+	name, err := l.write(in.releases[0].Release.Directory, []byte(text))
+	to.Resources = append(to.Resources, name)
+	return err
+}

@@ -1,0 +1,108 @@
+package manifest
+
+import (
+	"slices"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// This file compares the amounts of a block with those of a service, as evidence that the block is the service's.
+
+// narrowByAmounts drops the candidates whose amounts have nothing in common with the service's, if another one has those. Amounts are weak
+// evidence: between a merge and its deployment, the other cluster's file may be the one that looks like the service.
+func (m *matcher) narrowByAmounts(e Entry, found []match) []match {
+	fits := func(c match) bool { return len(c.inDoubt) > 0 || m.hasPresentAmounts(e, c.object, c.block) }
+	if len(found) > 1 && !slices.ContainsFunc(found, fits) {
+		fits = func(c match) bool { return m.hadAmounts(e, c.object, c.block) }
+	}
+	if len(found) < 2 || !slices.ContainsFunc(found, fits) {
+		return found
+	}
+	return prefer(found, func(c match) bool { return fits(c) || m.mayBeAhead(e, c) })
+}
+
+// mayBeAhead reports whether somebody may just have changed a candidate: it still has the service's amounts of CPU or of memory, or its
+// requests are near the recommended ones.
+func (m *matcher) mayBeAhead(e Entry, c match) bool {
+	if c.object.Release != nil && c.object.Release.Failure != "" {
+		return true // Nothing shows its amounts.
+	}
+	blocks := []path{c.block}
+	if c.block == nil {
+		blocks = m.blocksOf(c.object)
+	}
+	isPresent := func(part kube.Resources) bool {
+		return part != kube.Resources{} && hasAmountsOf(part, resourcesOf(e.Unchanged()))
+	}
+	isNear := func(a, b int64) bool { return 2*max(a, b) <= 3*min(a, b) }
+	return slices.ContainsFunc(blocks, func(block path) bool {
+		r, _ := resourcesAt(c.object.Tree, block)
+		cpu, memory := kube.Resources{CPURequest: r.CPURequest, CPULimit: r.CPULimit}, kube.Resources{MemoryRequest: r.MemoryRequest, MemoryLimit: r.MemoryLimit}
+		if isPresent(cpu) || isPresent(memory) {
+			return true
+		}
+		if 10*r.MemoryRequest < 9*e.Requests.MemoryBytes {
+			return false // An export leaves headroom, so a size without that is rather a smaller environment's.
+		}
+		return isNear(r.CPURequest, e.Requests.CPUMillis) && isNear(r.MemoryRequest, e.Requests.MemoryBytes)
+	})
+}
+
+// hasPresentAmounts reports whether a block has the amounts that the service has, or those that an earlier export has written.
+func (m *matcher) hasPresentAmounts(e Entry, o *gitops.Object, block path) bool {
+	written, err := resourcesAt(o.Tree, block)
+	if block == nil || err != nil {
+		return false
+	}
+	if hasAmountsOf(written, resourcesOf(e.Unchanged())) || hasAmountsOf(written, resourcesOf(e)) {
+		return true
+	}
+	written.MemoryRequest, written.MemoryLimit = 0, 0
+	if written != (kube.Resources{}) && !hasAmountsOf(written, resourcesOf(e)) { // Reading the setting takes time.
+		return false
+	}
+	written, _ = resourcesAt(o.Tree, block)
+	return hasAmountsOf(written, resourcesOf(m.withSetting(e, m.evidenceIn(o, block))))
+}
+
+// hadAmounts reports whether a block has amounts that the service once had. An agent resizes pods without telling the repository.
+func (m *matcher) hadAmounts(e Entry, o *gitops.Object, block path) bool {
+	written, err := resourcesAt(o.Tree, block)
+	if block == nil || err != nil {
+		return false
+	}
+	return slices.ContainsFunc(m.pastOf(e), func(past kube.Resources) bool { return hasAmountsOf(written, past) })
+}
+
+func (m *matcher) pastOf(e Entry) []kube.Resources {
+	if _, ok := m.past[e.GetService()]; !ok && m.PastSizes != nil {
+		m.past[e.GetService()] = m.PastSizes(m.ctx, e.GetService())
+	}
+	return m.past[e.GetService()]
+}
+
+// UnknownLimit stands for the limits of a service whose source reports none.
+const UnknownLimit = -1
+
+func resourcesOf(e Entry) kube.Resources {
+	r := kube.Resources{CPURequest: e.Requests.CPUMillis, MemoryRequest: e.Requests.MemoryBytes, CPULimit: UnknownLimit, MemoryLimit: UnknownLimit}
+	if e.Limits.Known {
+		r.CPULimit, r.MemoryLimit = e.Limits.CPUMillis, e.Limits.MemoryBytes
+	}
+	return r
+}
+
+// hasAmountsOf reports whether each amount that is written is that of a size. What is not written may come from a chart or a LimitRange,
+// but a block without any amount fits only a size without any.
+func hasAmountsOf(written, of kube.Resources) bool {
+	if written == (kube.Resources{}) {
+		return of.CPURequest == 0 && of.MemoryRequest == 0
+	}
+	fits := func(written, has int64) bool { return written == 0 || has == UnknownLimit || written == has }
+	fitsCPU := fits(written.CPURequest, of.CPURequest) && fits(written.CPULimit, of.CPULimit)
+	// An amount such as 1.1Gi is no whole number of bytes. Kubernetes rounds it up, and a metric may not.
+	fitsBytes := func(written, has int64) bool { return fits(written, has) || written == has+1 }
+	fitsMemory := fitsBytes(written.MemoryRequest, of.MemoryRequest) && fitsBytes(written.MemoryLimit, of.MemoryLimit)
+	return fitsCPU && fitsMemory
+}

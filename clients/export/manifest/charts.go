@@ -1,0 +1,362 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+)
+
+// A chart's defaults serve every release of it, known or not. So an amount that a workload has from them is overridden in the values of
+// its own release. The trace shows under which keys, since the release's values have the same token as the workload.
+
+func isRendered(o *gitops.Object) bool { return o.Release != nil && o.Release.IsRendered }
+
+// releaseOf returns the release that an object is, or whose chart has made it. It may be nil.
+func releaseOf(o *gitops.Object) *gitops.Object {
+	if o.Release != nil {
+		return o
+	}
+	return o.MadeBy
+}
+
+// isAssumed reports whether an object is from a chart that nothing in the repository installs.
+func isAssumed(o *gitops.Object) bool { return releaseOf(o) != nil && releaseOf(o).Release.IsAssumed }
+
+// isPart reports whether a release only stands for the subcharts that another one lacks.
+func isPart(o *gitops.Object) bool {
+	return o.Release != nil && o.Release.Directory != "" && o.MadeBy != nil
+}
+
+var chartVersion = regexp.MustCompile(`-v?\d+\.\d+.*$`)
+
+// chart returns the name of the chart that the labels of a workload tell, or "".
+func (e Entry) chart() string {
+	label := cmp.Or(e.workload().Label("helm.sh/chart"), e.workload().Label("chart"))
+	return chartVersion.ReplaceAllString(label, "")
+}
+
+// releaseNames returns the releases that the labels of some services name, by their chart.
+func releaseNames(fleet []Entry) map[string][]string {
+	names := map[string][]string{}
+	for _, e := range fleet {
+		if name := e.workload().Label("app.kubernetes.io/instance"); name != "" {
+			names[e.chart()] = append(names[e.chart()], name)
+		}
+	}
+	for chart := range names {
+		names[chart] = slices.Compact(slices.Sorted(slices.Values(names[chart])))
+	}
+	return names
+}
+
+// chartUsers knows who gets the defaults of the charts in a repository.
+type chartUsers struct {
+	byFile    map[string]int  // how many releases have it among their defaults
+	published map[string]bool // the charts that a release takes from a registry
+	strays    func() []Entry  // the services that the repository does not deploy
+}
+
+func newChartUsers(rendering *gitops.Rendering, strays func() []Entry) chartUsers {
+	users := chartUsers{byFile: map[string]int{}, published: map[string]bool{}, strays: strays}
+	for _, o := range rendering.Objects {
+		if o.Release == nil || o.IsIncluded || isPart(o) {
+			continue
+		}
+		for _, file := range o.Release.Defaults {
+			users.byFile[file]++
+		}
+		if o.Release.Directory == "" {
+			users.published[o.Release.Chart] = true
+		}
+	}
+	return users
+}
+
+// hasStrayRelease reports whether a script, or another service, suggests a release of a service's chart that has not been rendered.
+func (p *planner) hasStrayRelease(e Entry, release *gitops.Release) bool {
+	if !release.IsAssumed && p.repository.MayInstallByScript(release.Directory) {
+		return true
+	}
+	chart := release.Chart
+	return slices.ContainsFunc(p.charts.strays(), func(stray Entry) bool {
+		own, other := e.GetWorkload(), stray.GetWorkload()
+		if stray.GetService() == e.GetService() {
+			return false
+		}
+		if own.GetKind() != other.GetKind() || own.GetContainer() != other.GetContainer() {
+			return false
+		}
+		return stray.chart() == chart || other.GetName() == own.GetName() || hasWord(other.GetName(), chart)
+	})
+}
+
+// hasWord reports whether a name such as shop-prod has a part.
+func hasWord(name, word string) bool {
+	return word != "" && strings.Contains("-"+name+"-", "-"+word+"-")
+}
+
+// checkDefaults refuses an edit of a chart's own files, unless the chart exists for one release and has that one's values.
+func (p *planner) checkDefaults(e Entry, o *gitops.Object, s *source) *obstacle {
+	if p.charts.byFile[s.path] == 0 {
+		return p.checkCommonValues(e, o, s)
+	}
+	for _, release := range o.Releases() {
+		if slices.Contains(release.Release.Defaults, s.path) && !isAssumed(o) && p.ownsDefaults(e, release, s) {
+			return nil
+		}
+	}
+	remedy := "give the release a file of values of its own, which may be empty"
+	if o.MadeBy != nil && p.hasOwnValues(o.MadeBy) {
+		remedy = "copy the value with the size into the release's own values, and if it is in a list, that whole list"
+	} else if isAssumed(o) {
+		remedy = "install the chart with a file such as values-prod.yaml in its directory, which may be empty"
+	}
+	return &obstacle{
+		cause:  "a chart's defaults serve all its releases",
+		why:    s.path + " has the defaults of a chart, which other releases may get too",
+		remedy: remedy + "; or " + markIt,
+	}
+}
+
+// checkCommonValues refuses an edit of any but the last file of a release, if the chart seems to be installed from elsewhere too.
+func (p *planner) checkCommonValues(e Entry, o *gitops.Object, s *source) *obstacle {
+	if o.MadeBy == nil {
+		return nil
+	}
+	release := o.MadeBy.Release
+	earlier := release.ValuesFiles[:max(0, len(release.ValuesFiles)-1)]
+	if !slices.Contains(earlier, s.path) || !p.hasStrayRelease(e, release) {
+		return nil
+	}
+	return &obstacle{cause: causeShared, why: s.path + " may also serve a release that the repository does not install", remedy: markIt}
+}
+
+func (p *planner) ownsDefaults(e Entry, o *gitops.Object, s *source) bool {
+	release := o.Release
+	if p.charts.byFile[s.path] > 1 || p.charts.published[release.Chart] {
+		return false
+	}
+	if release.Directory != "." && !strings.HasPrefix(s.path, release.Directory+"/") {
+		return false // It is a subchart that is made to be shared.
+	}
+	if release.HasUnknownValues && len(release.ValuesFiles) > 0 {
+		return false // The environments have their values in another repository.
+	}
+	if strings.HasSuffix(s.path, "values.yaml") && p.hasOwnValues(o) {
+		return false
+	}
+	return !p.hasStrayRelease(e, release)
+}
+
+func (p *planner) hasOwnValues(release *gitops.Object) bool {
+	return slices.ContainsFunc(p.layersOf(release), func(d *document) bool {
+		return d.missingKeys == nil && !slices.Contains(release.Release.Defaults, d.source.path)
+	})
+}
+
+// layersOf returns the documents of values that only one release gets: its files from the last one on, then all others. Files for
+// secrets or image tags come last, since nobody looks for a size there, and a pipeline may overwrite them.
+func (p *planner) layersOf(release *gitops.Object) []*document {
+	isOther := func(l landing) bool {
+		isSame := l.object == release || slices.Contains(release.Releases(), l.object) || l.object.MadeBy == release
+		if p.isCopy[l.object] || p.isCopy[l.object.MadeBy] {
+			return false
+		}
+		return !isSame && l.object.Release != nil && !l.object.IsIncluded
+	}
+	layers := slices.DeleteFunc(p.documentsOf(release), func(d *document) bool { return slices.ContainsFunc(d.landings, isOther) })
+	rank := func(d *document) int {
+		if isForOtherValues(d.source.path, release) {
+			return -2
+		}
+		return slices.Index(release.Release.ValuesFiles, d.source.path)
+	}
+	slices.SortStableFunc(layers, func(a, b *document) int { return rank(b) - rank(a) })
+	return layers
+}
+
+// isForOtherValues reports whether a file is named for secrets or image tags, and not merely after a release such as image-proxy.
+func isForOtherValues(file string, release *gitops.Object) bool {
+	purposes, own := []string{"secret", "version", "image", "tag"}, wordsOf(release.Name, release.Release.Chart)
+	return slices.ContainsFunc(wordsOf(filepath.Base(file)), func(word string) bool {
+		return slices.Contains(purposes, strings.TrimSuffix(word, "s")) && !slices.Contains(own, word)
+	})
+}
+
+// editOfValue returns the edit that makes a write in a layer of some values. See editBelow.
+func (d *document) editOfValue(values any, w write) (edit, bool) {
+	for _, key := range slices.Backward(d.missingKeys) {
+		values = map[string]any{key: values}
+	}
+	w.path = d.missingKeys.with(w.path...)
+	return editBelow(d.source, d.mapping, nil, values, w)
+}
+
+// editsInValues returns the edits that make some writes in the values of a release, once for each layer that can take them.
+func (p *planner) editsInValues(u *update, o, release *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
+	for _, d := range p.layersOf(release) {
+		var edits []edit
+		for _, w := range writes {
+			e, ok := d.editOfValue(release.Tree, w)
+			if !ok {
+				break
+			}
+			if blocked := p.checkEdit(u, o, e, nil); blocked != nil {
+				why = cmp.Or(why, blocked)
+				break
+			}
+			edits = append(edits, e)
+		}
+		if len(edits) == len(writes) {
+			choices = append(choices, edits)
+		}
+	}
+	return choices, why
+}
+
+// overrides returns the ways to make some writes of a rendered object in the values of a release that leads to it.
+func (p *planner) overrides(u *update, o *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
+	for _, release := range o.Releases() {
+		var inValues []write
+		for _, w := range writes {
+			if w.path = p.valueFor(u, o, release, w); w.path != nil {
+				inValues = append(inValues, w)
+			}
+		}
+		if isRendered(release) && len(inValues) == len(writes) {
+			found, blocked := p.editsInValues(u, o, release, inValues)
+			choices, why = append(choices, found...), cmp.Or(why, blocked)
+		}
+	}
+	return choices, why
+}
+
+// valueFor returns the path in the values of a release that sets an amount of an object and nothing else, or nil.
+func (p *planner) valueFor(u *update, o, release *gitops.Object, w write) path {
+	if s := p.siteAt(o, w.path); s != nil {
+		if slices.ContainsFunc(p.others(s.landings, u, o, w.value), func(l landing) bool { return l.isOf(release) }) {
+			return nil
+		}
+		return s.pathIn(release)
+	}
+	if w.isNumber {
+		return nil
+	}
+	for _, sibling := range amountPaths { // A missing amount goes beside the others of its block.
+		s := p.siteAt(o, w.path.parent(2).with(sibling...))
+		if s != nil && s.block != nil && s.pathIn(release) != nil {
+			return s.pathIn(release).parent(2).with(w.path[len(w.path)-2:]...)
+		}
+	}
+	return nil
+}
+
+// amountPaths lead from a block to its amounts.
+var amountPaths = []path{{"requests", "cpu"}, {"requests", "memory"}, {"limits", "cpu"}, {"limits", "memory"}}
+
+// isOf reports whether a landing is in an object that follows from a release.
+func (l landing) isOf(release *gitops.Object) bool {
+	return slices.Contains(l.object.Releases(), release)
+}
+
+// pathIn returns where the values of a release have a site, or nil. Subcharts get copies of global values, so the shortest path counts.
+func (s *site) pathIn(release *gitops.Object) (shortest path) {
+	for _, l := range s.landings {
+		if l.object == release && (shortest == nil || len(l.path) < len(shortest)) {
+			shortest = l.path
+		}
+	}
+	return shortest
+}
+
+// trials returns edits that put the whole size into a block of values that the trace cannot show, as it is empty or missing. Charts often
+// read such a block in place of a shared one. Only the proof tells whether this chart does.
+func (p *planner) trials(u *update, o *gitops.Object) (choices [][]edit, why *obstacle) {
+	if o.MadeBy == nil || o.Release != nil || u.replicas != nil {
+		return nil, nil
+	}
+	for _, block := range p.blocksToTry(u, o) {
+		var writes []write
+		for _, amount := range amountPaths {
+			at := u.block.with(amount...)
+			value := at.text(u.tree)
+			if i := slices.IndexFunc(u.writes, func(w write) bool { return slices.Equal(w.path, at) }); i >= 0 {
+				value = u.writes[i].value
+			}
+			if value != "" {
+				writes = append(writes, write{path: block.with(amount...), value: value})
+			}
+		}
+		found, blocked := p.editsInValues(u, o, o.MadeBy, writes)
+		choices, why = append(choices, found...), cmp.Or(why, blocked)
+	}
+	return choices, why
+}
+
+// blocksToTry returns a few blocks in the values of an object's release, those first whose keys are most like the service's names.
+func (p *planner) blocksToTry(u *update, o *gitops.Object) []path {
+	const mostTrials = 4
+	values, names := o.MadeBy.Tree, namingOf(u.entry, o.MadeBy)
+	present, _ := resourcesAt(u.tree, u.block)
+	isTraced := slices.ContainsFunc(amountPaths, func(amount path) bool { return p.siteAt(o, u.block.with(amount...)) != nil })
+	var blocks []path
+	walk(values, nil, func(at path, value any) bool {
+		fields := gitops.Map(value)
+		if _, hasKey := fields["resources"]; fields != nil && !hasKey && names.mayBeOwnPart(at) {
+			blocks = append(blocks, at.with("resources"))
+		}
+		for _, key := range slices.Sorted(maps.Keys(fields)) {
+			if strings.HasSuffix(strings.ToLower(key), "resources") && gitops.Items(fields[key]) == nil {
+				blocks = append(blocks, at.with(key))
+			}
+		}
+		return !hasAmounts(value) && gitops.Text(value, "enabled") != "false"
+	})
+	blocks = slices.DeleteFunc(blocks, func(block path) bool {
+		if slices.Contains(block.parent(1), "resources") {
+			return true
+		}
+		if written, _ := resourcesAt(values, block); hasAmounts(block.in(values)) {
+			if p.isRepeatedDefault(o.MadeBy, block) {
+				return written != present || names.hits(block, names.own) == 0
+			}
+			return isTraced || written != present // A template that computes with the amounts may have failed on the tokens.
+		}
+		return isTraced && names.hits(block, names.own) == 0
+	})
+	rank := func(block path) int {
+		if names.hasForeignWord(block) {
+			return 2 * names.hits(block, names.own)
+		}
+		return 2*names.hits(block, names.own) + 1
+	}
+	slices.SortStableFunc(blocks, func(a, b path) int { return rank(b) - rank(a) })
+	return blocks[:min(len(blocks), mostTrials)]
+}
+
+// isRepeatedDefault reports whether a block of values is one of several copies of a chart's default, as when a subchart has two aliases.
+// The trace cannot tell the copies apart, but each can be overridden by itself.
+func (p *planner) isRepeatedDefault(release *gitops.Object, block path) bool {
+	return slices.ContainsFunc(amountPaths, func(amount path) bool {
+		s := p.siteAt(release, block.with(amount...))
+		if s == nil || !slices.Contains(release.Release.Defaults, s.source.path) {
+			return false
+		}
+		return slices.ContainsFunc(s.landings, func(l landing) bool { return l.object == release && !l.path.hasPrefix(block) })
+	})
+}
+
+// notInValues returns the obstacle of a container whose size no value of its chart sets.
+func notInValues(release *gitops.Object) *obstacle {
+	return &obstacle{
+		cause:  "the chart has no value for the size",
+		why:    fmt.Sprintf("no value of the chart %s was found that becomes its requests and limits as it is written", release.Release.Directory),
+		remedy: "have the template take the container's resources from a value of its own, and give the release a file of values",
+	}
+}

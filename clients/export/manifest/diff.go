@@ -1,0 +1,61 @@
+package manifest
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/aymanbagabas/go-udiff"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+	"github.com/tidemark-project/tidemark/clients/export/yamledit"
+)
+
+// Diff returns a change of a file as a unified diff in UTF-8, without the lines that name the file.
+func Diff(change gitops.Change) (string, error) {
+	before, err := yamledit.Parse(change.Before)
+	if err != nil {
+		return "", err
+	}
+	after, err := yamledit.Parse(change.After)
+	if err != nil {
+		return "", err
+	}
+	diff, err := udiff.ToUnified("", "", before.Text(), changedLines(before.Text(), after.Text()), udiff.DefaultContextLines)
+	return diff[max(0, strings.Index(diff, "@@")):], err
+}
+
+// changedLines compares two texts. The library gives up on many changes, and then replaces all that lies between them. An export only
+// changes values and adds lines, so each old line is simply the next new one that has its key.
+func changedLines(before, after string) (edits []udiff.Edit) {
+	rest, at := slices.Collect(strings.Lines(after)), 0
+	add := func(end int, lines []string) {
+		if len(edits) == 0 || edits[len(edits)-1].End < at { // Git shows adjacent changes as one.
+			edits = append(edits, udiff.Edit{Start: at})
+		}
+		last := &edits[len(edits)-1]
+		last.End, last.New = end, last.New+strings.Join(lines, "")
+	}
+	for line := range strings.Lines(before) {
+		i := slices.IndexFunc(rest, func(other string) bool { return mayBecome(line, other) })
+		if i < 0 {
+			break
+		}
+		if rest[i] != line {
+			add(at+len(line), rest[:i+1])
+		} else if i > 0 {
+			add(at, rest[:i])
+		}
+		rest, at = rest[i+1:], at+len(line)
+	}
+	if len(rest) > 0 || at < len(before) {
+		add(len(before), rest)
+	}
+	return edits
+}
+
+// mayBecome reports whether two lines are equal, or have the same indentation and the same key.
+func mayBecome(line, other string) bool {
+	key, _, hasKey := strings.Cut(line, ":")
+	word := strings.TrimLeft(key, " {[-")
+	return line == other || (hasKey && strings.HasPrefix(other, key[:len(key)-len(word)]) && strings.Contains(other, word+":"))
+}

@@ -1,0 +1,119 @@
+package manifest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// The proof compares two renderings, and those are only a model of the deployer. This file checks the model: against what is deployed,
+// against the deployer's fields, and against the amounts in the cluster. An edit that fails here is printed, and not written.
+
+func unproven(why, remedy string) *obstacle {
+	return &obstacle{cause: "the edit is unproven, and is not written", why: why, remedy: remedy, isFinal: true}
+}
+
+const orMarkIt = "make the edit by hand; or, to have it written, " + markIt
+
+// withoutDoubtful returns the plans that nothing speaks against, or else the doubt about the best one.
+func (m *matcher) withoutDoubtful(e Entry, c match, plans []plan) (kept []plan, first *obstacle) {
+	for _, p := range plans {
+		var files []string
+		for _, edit := range p.edits {
+			files = append(files, edit.source.path)
+		}
+		why := m.deploymentDoubt(p.update, append([]*gitops.Object{c.object}, c.copies...), files)
+		if why == nil && !m.isConfirmed(e, c) {
+			why = unproven("the rendering has other amounts than the cluster has or had, so something else may set them",
+				"if the repository is ahead of the cluster, export again once it is deployed; otherwise "+orMarkIt)
+		}
+		if why == nil {
+			kept = append(kept, p)
+		} else if first == nil {
+			first, why.edit = why, p.describeEdit()
+		}
+	}
+	if len(kept) > 0 {
+		return kept, nil
+	}
+	return nil, first
+}
+
+// deploymentDoubt returns why a change of some files may not reach some objects, or nil.
+func (m *matcher) deploymentDoubt(u *update, objects []*gitops.Object, files []string) *obstacle {
+	if why := m.checkLimitRanges(u.entry); why != nil {
+		return why
+	}
+	w := u.entry.GetWorkload()
+	for _, o := range objects {
+		if !o.Root.IsReached && len(m.repository.Roots) > 0 {
+			return unproven("the named roots do not lead to "+o.Root.Start(), "if the cluster is deployed from there too, add it as a root")
+		}
+		if !o.Root.IsReached {
+			return unproven("nothing of Flux or Argo CD deploys "+o.Root.Start(), "if the cluster is deployed from there in another way, name it with --root")
+		}
+		for _, file := range slices.Compact(files) {
+			edit := gitops.Edit{File: file, Kind: model.KindName(w.GetKind()), Name: w.GetName(), WithReplicas: u.replicas != nil}
+			if why := m.rendering.Doubt(o, edit); why != "" {
+				return unproven(why, "see that the deployer applies it, and "+orMarkIt)
+			}
+		}
+	}
+	return nil
+}
+
+// isConfirmed reports whether a block has the amounts that the workload's template has, or had.
+func (m *matcher) isConfirmed(e Entry, c match) bool {
+	o := c.object
+	if o.Release != nil {
+		// Nothing else speaks for a value of a chart from elsewhere. The template keeps its amounts while an agent resizes the pods.
+		isResizedByUs := e.GetLastChange().GetCode() != ""
+		return m.hasPresentAmounts(e, o, c.block) || (isResizedByUs && m.hadAmounts(e, o, c.block))
+	}
+	written, _ := resourcesAt(o.Tree, c.block)
+	hasDefaults := len(m.limitRangesOf(e)) > 0
+	if hasDefaults && written == (kube.Resources{}) {
+		return true
+	}
+	// If the pods have an amount that a whole manifest lacks, whatever adds it may also override the edit.
+	_, isInPod := podSpecAround(o.Tree, c.block)
+	mayBePartial := !isInPod || o.Patch != nil || hasDefaults
+	isComplete := func(has kube.Resources) bool {
+		return mayBePartial || !lacksAny(withDefaultRequests(written), e.changingOf(has))
+	}
+	if m.hasPresentAmounts(e, o, c.block) && isComplete(resourcesOf(e.Unchanged())) {
+		return true
+	}
+	return slices.ContainsFunc(m.pastOf(e), func(past kube.Resources) bool { return hasAmountsOf(written, past) && isComplete(past) })
+}
+
+// changingOf returns those of some amounts that the entry changes.
+func (e Entry) changingOf(r kube.Resources) kube.Resources {
+	from, to := resourcesOf(e.Unchanged()), resourcesOf(e)
+	ifChanged := func(amount, from, to int64) int64 {
+		if from == to {
+			return 0
+		}
+		return amount
+	}
+	return kube.Resources{
+		CPURequest: ifChanged(r.CPURequest, from.CPURequest, to.CPURequest), MemoryRequest: ifChanged(r.MemoryRequest, from.MemoryRequest, to.MemoryRequest),
+		CPULimit: ifChanged(r.CPULimit, from.CPULimit, to.CPULimit), MemoryLimit: ifChanged(r.MemoryLimit, from.MemoryLimit, to.MemoryLimit),
+	}
+}
+
+// describeEdit says what a plan would write, and where.
+func (p plan) describeEdit() string {
+	var changes []string
+	for _, r := range size.Resources {
+		for _, amount := range p.amounts[r] {
+			changes = append(changes, r.String()+" "+amount)
+		}
+	}
+	return fmt.Sprintf("in %s, %s", listSome(p.places()), strings.Join(changes, ", "))
+}

@@ -1,0 +1,228 @@
+package manifest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+)
+
+// A repository often has the same workload several times: for each environment, in examples, and as test data. This file tells which
+// of them the cluster runs.
+
+// narrow returns the candidates for which there is the best evidence, with the blocks of releases.
+func (m *matcher) narrow(e Entry, found []match) []match {
+	for i := range found {
+		if found[i].object.Release != nil {
+			m.findBlock(e, &found[i])
+		}
+	}
+	found = prefer(found, func(c match) bool { return !m.sharesOnlyItsName(e, c) && !isStrayPatch(c) })
+	found = prefer(found, func(c match) bool { return !m.isOutranked(e, c, found) })
+	name := m.environmentOf(e)
+	if name != e.GetWorkload().GetCluster() {
+		found = slices.DeleteFunc(found, func(c match) bool { return c.object.Root.Environment != "" && !c.object.Root.IsOf(name) })
+	}
+	all := prefer(found, func(c match) bool { return c.object.Root.IsOf(name) })
+	found = slices.DeleteFunc(slices.Clone(all), func(c match) bool {
+		return slices.ContainsFunc(all, func(other match) bool { return m.standing(e, other.object) > m.standing(e, c.object) })
+	})
+	// The rest are deployed alike, so only what they have in common with the workload tells them apart.
+	for _, fits := range []func(*gitops.Object) bool{
+		func(o *gitops.Object) bool { return o.Namespace != "" },
+		func(o *gitops.Object) bool { return o.Release == nil || isUnrenderedTwin(o, found) },
+		func(o *gitops.Object) bool { return hasLabelsOf(e, o) },
+		func(o *gitops.Object) bool { return o.Root.IsOf(e.GetWorkload().GetCluster()) },
+		func(o *gitops.Object) bool { return o.Root.StartsIn(name) },
+		func(o *gitops.Object) bool {
+			return isAssumed(o) && hasWord(e.GetWorkload().GetNamespace(), o.Root.Environment)
+		},
+	} {
+		found = prefer(found, func(c match) bool { return fits(c.object) })
+	}
+	return slices.Concat(found, m.assumedRivals(e, found, all))
+}
+
+// environmentOf returns the name that the user has given to the cluster of a service, or else its own.
+func (m *matcher) environmentOf(e Entry) string {
+	if m.Environment != "" && m.selected[locationOf(e)] {
+		return m.Environment
+	}
+	return e.GetWorkload().GetCluster()
+}
+
+// isOutranked reports whether a candidate that is not deployed loses to one that is, whatever their directories are called. Without the
+// user's roots, that takes evidence: another repository may deploy production, and this one only the test environment.
+func (m *matcher) isOutranked(e Entry, c match, found []match) bool {
+	root := c.object.Root
+	if root.IsReached {
+		return false
+	}
+	if len(m.repository.Roots) > 0 {
+		return m.selected[locationOf(e)]
+	}
+	isItsBase := func(other match) bool {
+		return other.object.Root.IsReached && root.Reads(other.object.Root.Kustomization)
+	}
+	return slices.ContainsFunc(found, isItsBase) && !m.hasPresentAmounts(e, c.object, c.block) && !m.hadAmounts(e, c.object, c.block)
+}
+
+// standing is the higher, the surer it is that an object is deployed.
+func (m *matcher) standing(e Entry, o *gitops.Object) int {
+	switch {
+	case isAssumed(o):
+		return 0
+	case o.IsIncluded:
+		return 1
+	case isLoose(o) && isOfHelm(e) && m.kindOf(o) == nil:
+		return 2 // It may be the saved output of a chart.
+	case !o.Root.IsReached:
+		return 3
+	default:
+		return 4
+	}
+}
+
+// joinCopies returns one match if all that are chosen are one deployment, or are all in the environment that the user has named.
+func (m *matcher) joinCopies(chosen, all []match) []match {
+	if len(chosen) == 0 {
+		return nil
+	}
+	first := chosen[0]
+	for _, c := range chosen[1:] {
+		if !slices.Equal(c.block, first.block) || !m.areCopies(c.object, first.object) {
+			return chosen
+		}
+		first.copies = append(first.copies, c.object)
+	}
+	for _, c := range all {
+		if c.object.IsListedWith(first.object) && !slices.Contains(first.copies, c.object) {
+			first.copies = append(first.copies, c.object)
+		}
+	}
+	return []match{first}
+}
+
+// areCopies reports whether two objects are meant to have the same size.
+func (m *matcher) areCopies(a, b *gitops.Object) bool {
+	switch {
+	case a.IsListedWith(b):
+		return true
+	case a.Root == b.Root, !a.Root.HasStageOf(b.Root):
+		return false // A directory that the user names may have all environments.
+	case a.Root.IsOf(m.Environment) && b.Root.IsOf(m.Environment):
+		return true
+	default:
+		areNamed := len(m.repository.Roots) > 0 && a.Root.IsReached && b.Root.IsReached
+		return areNamed && a.Root.Cluster == b.Root.Cluster
+	}
+}
+
+// location is a namespace of a cluster.
+type location struct{ cluster, namespace string }
+
+func locationOf(e Entry) location {
+	return location{e.GetWorkload().GetCluster(), e.GetWorkload().GetNamespace()}
+}
+
+// assumedRivals returns the assumed releases that the workload may be from, although the repository installs one like it. A script may
+// install production into the same namespace of another cluster.
+func (m *matcher) assumedRivals(e Entry, best, all []match) (rivals []match) {
+	if len(best) != 1 || isAssumed(best[0].object) || releaseOf(best[0].object) == nil {
+		return nil
+	}
+	root, w := best[0].object.Root, e.GetWorkload()
+	if root.IsOf(w.GetCluster()) || root.IsOf(m.Environment) || len(m.repository.Roots) > 0 {
+		return nil
+	}
+	isEnvironment := func(word string) bool { return !strings.Contains(root.Path, word) && root.IsNamedAfter(word) }
+	if slices.ContainsFunc(strings.Split(w.GetNamespace(), "-"), isEnvironment) {
+		return nil
+	}
+	for _, c := range all {
+		hasOwnValues := isAssumed(c.object) && c.object.Root.IsNamedAfter(c.object.Root.Environment)
+		if hasOwnValues && m.hasPresentAmounts(e, c.object, c.block) {
+			rivals = append(rivals, c)
+		}
+	}
+	return rivals
+}
+
+// isUnrenderedTwin reports whether a release that is not rendered has the name of one that is, and so probably the same workloads.
+func isUnrenderedTwin(o *gitops.Object, found []match) bool {
+	return !isPart(o) && slices.ContainsFunc(found, func(other match) bool {
+		return other.object.Release == nil && other.object.MadeBy != nil && other.object.MadeBy.Name == o.Name
+	})
+}
+
+// isLoose reports whether an object is from a file that nothing includes.
+func isLoose(o *gitops.Object) bool {
+	isManifest := o.Patch == nil && releaseOf(o) == nil
+	return isManifest && o.Root.Kustomization == "" && o.Root.Deployer == nil
+}
+
+func isOfHelm(e Entry) bool {
+	w := e.workload()
+	return w.ManagedBy() == "Helm" || w.Label("heritage") == "Helm" || w.Label("helm.toolkit.fluxcd.io/name") != ""
+}
+
+// isCopy reports whether an object only looks like the workload: nothing deploys it, and something speaks against it.
+func (m *matcher) isCopy(e Entry, o *gitops.Object) bool {
+	if o.Root.Deployer != nil || o.Patch != nil || releaseOf(o) != nil {
+		return false
+	}
+	if len(m.repository.Roots) > 0 && o.Root.IsReached && !isLoose(o) {
+		return false
+	}
+	if isOfHelm(e) && m.kindOf(o) == nil && !mentionsHelm(o) {
+		return true
+	}
+	if !isLoose(o) || m.repository.IsNamed(o.Root.Path) {
+		return false
+	}
+	if gitops.Text(o.Tree, "metadata", "uid") != "" {
+		return true // It is the saved output of kubectl.
+	}
+	return m.repository.IsSample(o.Root.Path)
+}
+
+// mentionsHelm reports whether a manifest has Helm's labels itself, as one does that began as the output of a chart.
+func mentionsHelm(o *gitops.Object) bool {
+	return containsValue(o.Tree, func(value any) bool { return gitops.Text(value) == "Helm" })
+}
+
+// checkRoot returns why no size can be written for an object, whatever its files are, or nil.
+func (m *matcher) checkRoot(o *gitops.Object) *obstacle {
+	if o.Release != nil && o.Release.Failure != "" {
+		return &obstacle{cause: "the chart cannot be rendered", why: o.Release.Failure, remedy: "correct that, or " + markIt}
+	}
+	root, why := o.Root.Repeated()
+	if root == nil || root.IsNamedAfter(m.Environment) {
+		return nil
+	}
+	remedy := "give the cluster a directory or a file of values of its own"
+	if m.Environment == "" {
+		remedy += "; or, if one size suits all clusters of an environment, name its directory or file with --environment"
+	}
+	return &obstacle{cause: "several clusters may get the same size", why: why, remedy: remedy}
+}
+
+// checkEnvironment refuses a name that the repository does not have, as the export would then go by the amounts alone.
+func checkEnvironment(name string, rendering *gitops.Rendering, selected map[location]bool) error {
+	if name == "" {
+		return nil
+	}
+	clusters := map[string]bool{}
+	for place := range selected {
+		clusters[place.cluster] = true
+	}
+	if len(clusters) > 1 {
+		return fmt.Errorf("--environment says what one cluster is, but the services are in %d: choose one with --cluster", len(clusters))
+	}
+	if slices.ContainsFunc(rendering.Objects, func(o *gitops.Object) bool { return o.Root.IsOf(name) }) {
+		return nil
+	}
+	return fmt.Errorf("--environment: the repository deploys nothing from a directory %s or a file such as values-%[1]s.yaml, "+
+		"and nothing to a cluster of that name", name)
+}

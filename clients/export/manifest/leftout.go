@@ -1,0 +1,112 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
+)
+
+// groupBy returns the items that have the same key, in the order of their first ones.
+func groupBy[T any](items []T, keyOf func(T) string) (groups [][]T) {
+	places := map[string]int{}
+	for _, item := range items {
+		key := keyOf(item)
+		if _, ok := places[key]; !ok {
+			places[key], groups = len(groups), append(groups, nil)
+		}
+		groups[places[key]] = append(groups[places[key]], item)
+	}
+	return groups
+}
+
+func (l LeftOut) heading() string { return cmp.Or(l.cause, "the size cannot be written") }
+
+// describeLeftOut returns a section for each cause. Those with few services come first, and leave the rest of their room to the others.
+func describeLeftOut(all []LeftOut, room int) []string {
+	if len(all) == 0 {
+		return nil
+	}
+	lines := []string{"## Left out", ""}
+	causes := groupBy(all, LeftOut.heading)
+	slices.SortStableFunc(causes, func(a, b []LeftOut) int { return len(a) - len(b) })
+	for i, services := range causes {
+		lines = append(lines, "### "+strings.TrimSuffix(asSentence(services[0].heading()), "."), "")
+		lines = append(lines, describeCause(services, (room-lengthOf(lines))/(len(causes)-i))...)
+	}
+	return lines
+}
+
+// describeCause describes the services with one cause. Those for whose details there is no room are only named.
+func describeCause(services []LeftOut, room int) (lines []string) {
+	var names, rest []string
+	for _, left := range services {
+		names = append(names, "- "+asText(left.GetService()))
+	}
+	forDetails := max(room-lengthOf(names), room/4)
+	for _, sameRemedy := range groupBy(services, func(l LeftOut) string { return l.remedy + l.snippet }) {
+		remedy, known := describeRemedy(sameRemedy), len(lines)
+		for _, same := range groupBy(sameRemedy, func(l LeftOut) string { return l.why }) {
+			why := []string{"- Why not: " + asText(same[0].why) + "."}
+			for _, left := range same {
+				item := append(slices.Clip(why), "  - "+asText(strings.TrimSuffix(left.GetService()+": "+cmp.Or(left.edit, left.describeChanges()), ": ")))
+				if lengthOf(lines)+lengthOf(item)+lengthOf(remedy) > forDetails {
+					rest = append(rest, "- "+asText(left.GetService()))
+					continue
+				}
+				lines, why = append(lines, item...), nil
+			}
+		}
+		if len(lines) > known {
+			lines = append(lines, remedy...)
+		}
+	}
+	if len(rest) == 0 {
+		return lines
+	}
+	lines = append(lines, "These have the same cause. Export one by its name to see the details:", "")
+	return append(lines, cutList(rest, room-lengthOf(lines))...)
+}
+
+// describeRemedy says what to do for some services with the same remedy.
+func describeRemedy(services []LeftOut) []string {
+	remedy, snippet := services[0].remedy, services[0].snippet
+	if len(services) == 1 {
+		remedy = strings.ReplaceAll(remedy, anyMarker, "`# tidemark: "+services[0].GetService()+"`")
+	}
+	if snippet == "" {
+		return []string{"- " + asText(asSentence("to do: "+remedy)), ""}
+	}
+	// Every line of YAML begins with a key, a dash or spaces, so only its strings could end a shorter fence.
+	fence := "```"
+	for strings.Contains(snippet, fence) {
+		fence += "`"
+	}
+	lines := []string{"- To do: " + asText(remedy) + ":", "", fence + "yaml"}
+	lines = append(lines, strings.Split(strings.TrimSuffix(snippet, "\n"), "\n")...)
+	return append(lines, fence, "")
+}
+
+// describeProblems names each cause for which something cannot be rendered once, and counts what else has it.
+func describeProblems(problems []gitops.Problem) (notes []string) {
+	const mostCauses = 30
+	causes := groupBy(problems, func(p gitops.Problem) string { return p.Cause })
+	for _, same := range causes[:min(len(causes), mostCauses)] {
+		var others []string
+		for _, p := range same[1:] {
+			others = append(others, p.Subject)
+		}
+		note := same[0].Message
+		if len(others) > 0 {
+			note += ". The same holds for " + listSome(others)
+		}
+		notes = append(notes, note)
+	}
+	if len(causes) > mostCauses {
+		notes = append(notes, fmt.Sprintf("Other parts cannot be rendered for %s.", phrase.Count(len(causes)-mostCauses, "more cause")))
+	}
+	return notes
+}

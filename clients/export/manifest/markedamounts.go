@@ -1,0 +1,127 @@
+package manifest
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+	"github.com/tidemark-project/tidemark/clients/export/yamledit"
+	"github.com/tidemark-project/tidemark/internal/text/quantity"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Some charts have a layout of their own, such as memoryRequest: 4Gi. Each amount then gets a marker of its own.
+
+// namedAmount matches what may follow the service in such a marker.
+var namedAmount = regexp.MustCompile(`\b(requests|limits)\.(cpu|memory)\b`)
+
+// amountsMeant returns the amounts that a marker names, or else the one that the last keys before its value tell.
+func amountsMeant(comment string, keys path) (amounts []path) {
+	for _, match := range namedAmount.FindAllStringSubmatch(comment, len(amountPaths)) {
+		amounts = append(amounts, match[1:])
+	}
+	if amounts != nil {
+		return amounts
+	}
+	words := wordsOf(keys[max(0, len(keys)-2):]...)
+	amounts = slices.DeleteFunc(slices.Clone(amountPaths), func(amount path) bool {
+		return slices.ContainsFunc(amount, func(name string) bool {
+			return !slices.ContainsFunc(words, func(word string) bool { return strings.HasPrefix(word, name[:len("req")]) })
+		})
+	})
+	if len(amounts) != 1 {
+		return nil
+	}
+	return amounts
+}
+
+// isAmount reports whether a node is a quantity.
+func isAmount(n *yaml.Node) bool {
+	_, err := quantity.Parse(n.Value)
+	return n.Kind == yaml.ScalarNode && n.Value != "" && err == nil
+}
+
+// lacksUnit reports whether a marked amount cannot mean bytes or cores. The present amount is that in the cluster.
+func lacksUnit(text string, r size.Resource, present int64) bool {
+	if r == size.Memory {
+		parsed, _ := quantity.Parse(text)
+		return parsed.Value() < 1<<20
+	}
+	// Many cores, and a hundred times what the container has, are millicores.
+	cores, err := strconv.ParseInt(text, 10, 64)
+	return err == nil && cores >= max(10, 100*present/1000)
+}
+
+// planAmounts returns the edits of the marked amounts of a service. The others stay as they are in the cluster.
+func planAmounts(marked []marker, e Entry, options updateOptions) (plan, *obstacle) {
+	block := map[string]any{"requests": map[string]any{}, "limits": map[string]any{}} // as if the amounts had the usual layout
+	wanted, current := e, e.Unchanged()
+	markerOf := map[string]marker{}
+	for _, m := range marked {
+		for _, amount := range m.amounts {
+			markerOf[amount.String()] = m
+		}
+	}
+	for i, amount := range amountPaths {
+		r, present, next := size.Resource(i%2), current.Requests.Get, e.Requests.Set
+		if amount[0] == "limits" {
+			present, next = current.Limits.Get, e.Limits.Set
+		}
+		text := r.Format(present(r))
+		if m, ok := markerOf[amount.String()]; ok {
+			text = m.value.Value
+			if lacksUnit(text, r, present(r)) {
+				return plan{}, &obstacle{why: fmt.Sprintf("%s has %.40q, which the chart must give a unit", m, text), remedy: "change it by hand"}
+			}
+		} else {
+			next(r, present(r))
+		}
+		gitops.Map(block, amount[0])[amount[1]] = text
+	}
+	unmarked := &obstacle{why: "an amount that should change has no marker", remedy: "mark each of its requests and limits, or change that one by hand"}
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		if e.Limits.Get(r) > 0 && e.Requests.Get(r) > e.Limits.Get(r) {
+			return plan{}, unmarked
+		}
+	}
+	u, err := newUpdate(e, map[string]any{"resources": block}, path{"resources"}, options)
+	if err != nil {
+		return plan{}, &obstacle{why: err.Error(), remedy: "change it by hand"}
+	}
+	result, values := plan{update: u}, map[*yaml.Node]string{}
+	for _, amount := range amountPaths {
+		m, ok := markerOf[amount.String()]
+		if !ok {
+			continue
+		}
+		value := m.value.Value
+		if i := slices.IndexFunc(u.writes, func(w write) bool { return slices.Equal(w.path[1:], amount) }); i >= 0 {
+			value = u.writes[i].value
+		}
+		other, isKnown := values[m.value]
+		if isKnown && other != value {
+			return plan{}, &obstacle{why: m.String() + " is marked for amounts that should differ", remedy: "give the chart a value for each"}
+		}
+		values[m.value] = value
+		if isKnown || value == m.value.Value {
+			continue
+		}
+		next := edit{m.source, m.mapping, yamledit.Field{Key: m.block[len(m.block)-1], Value: value}}
+		if err := m.check(next, true); err != nil {
+			return plan{}, &obstacle{why: fmt.Sprintf("in %s, %v", m.source.path, err), remedy: plainValues}
+		}
+		result.edits = append(result.edits, next)
+	}
+	if resourcesOf(e) != resourcesOf(wanted) {
+		if len(result.edits) == 0 {
+			return plan{}, unmarked
+		}
+		u.cautions = append(u.cautions, unmarked.why)
+	}
+	return result, nil
+}

@@ -1,0 +1,301 @@
+package manifest
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+	"github.com/tidemark-project/tidemark/clients/export/yamledit"
+)
+
+// marker is a comment such as "# tidemark: shop/cart", and the block or the amount that it is at.
+type marker struct {
+	service string
+	source  *source
+	line    int
+
+	document *yaml.Node // nil if it is at no block
+	block    path       // in that
+	value    *yaml.Node
+
+	// These are set if the value is a single amount.
+	mapping *yaml.Node // that has it
+	amounts []path     // what it stands for
+}
+
+func (m marker) String() string { return m.source.at(m.line) }
+
+// markerPattern matches a marker that is alone on its line, or behind something that is not commented out.
+var markerPattern = regexp.MustCompile(`^(?:[ \t]*[^#\s].*[ \t]|[ \t]*)#+[ \t]*tidemark:[ \t]*([^\s#]+/[^\s#]+)`)
+
+func serviceMarkedIn(line string) string {
+	if !strings.Contains(line, "tidemark:") {
+		return ""
+	}
+	if match := markerPattern.FindStringSubmatch(line); match != nil {
+		return match[1]
+	}
+	return ""
+}
+
+// markers are those of the directory that may be written to.
+type markers struct {
+	byService map[string][]marker
+	unusable  map[string]*obstacle // by service
+	all       []marker
+}
+
+func findMarkers(repository *gitops.Repository, files *sources) markers {
+	found := markers{byService: map[string][]marker{}, unusable: map[string]*obstacle{}}
+	for _, name := range repository.WritableFiles() {
+		content, _ := files.rendering.Read(name) // The rendering names a file that is too large.
+		if isUTF16 := bytes.IndexByte(content, 0) >= 0; !isUTF16 && !bytes.Contains(content, []byte("tidemark:")) {
+			continue
+		}
+		s, err := files.parse(name)
+		if err == nil {
+			found.add(s.markers())
+			continue
+		}
+		for line := range strings.Lines(string(content)) {
+			if service := serviceMarkedIn(line); service != "" {
+				found.unusable[service] = &obstacle{
+					why:    fmt.Sprintf("%s marks it, but is a template or cannot be read as YAML: %v", name, err),
+					remedy: "move the marker to a file of plain YAML, such as the chart's values",
+				}
+			}
+		}
+	}
+	return found
+}
+
+const markerBelongs = "a marker belongs on or above a key with requests or limits, an empty one named resources, or a single amount; " +
+	"unless the key tells which amount that is, end the marker with a name such as requests.memory"
+
+func (found *markers) add(inFile []marker) {
+	for _, m := range inFile {
+		found.all = append(found.all, m)
+		isSame := func(other marker) bool { return other.value == m.value }
+		if m.document == nil {
+			found.unusable[m.service] = &obstacle{
+				why:    fmt.Sprintf("its marker in %s is at no block", m),
+				remedy: "move it: " + markerBelongs,
+			}
+		} else if !slices.ContainsFunc(found.byService[m.service], isSame) {
+			found.byService[m.service] = append(found.byService[m.service], m)
+		}
+	}
+}
+
+// has reports whether a service has a marker. Its manifest may then be just the one that the marker is to keep it from.
+func (found *markers) has(service string) bool {
+	return len(found.byService[service]) > 0 || found.unusable[service] != nil
+}
+
+// of returns the marker of a service's block, or those of its amounts, or else why they tell no place.
+func (found *markers) of(service string) ([]marker, *obstacle) {
+	// A tool may have copied the marker into its output.
+	own := prefer(found.byService[service], func(m marker) bool { return !m.source.isGenerated() })
+	if len(own) == 0 {
+		return nil, found.unusable[service]
+	}
+	var places []string
+	uses := map[string]int{}
+	for _, m := range own {
+		places = append(places, m.String())
+		for _, amount := range amountPaths {
+			if m.mapping == nil || slices.ContainsFunc(m.amounts, func(marked path) bool { return slices.Equal(marked, amount) }) {
+				uses[amount.String()]++
+			}
+		}
+	}
+	if slices.Max(slices.Collect(maps.Values(uses))) > 1 {
+		return nil, &obstacle{why: "it has markers in " + listSome(places), remedy: "keep only the right one, or pass its directory to --write"}
+	}
+	for _, m := range own {
+		if m.source.isSigned() {
+			return nil, signedObstacle(m.source)
+		}
+		if i := slices.IndexFunc(found.all, func(other marker) bool { return other.value == m.value && other.service != service }); i >= 0 {
+			return nil, &obstacle{why: fmt.Sprintf("its block in %s is also marked for %s", m, found.all[i].service), remedy: "keep only one marker there"}
+		}
+	}
+	return own, nil
+}
+
+// maps returns the service of each map in a marked block.
+func (found *markers) maps() map[*yaml.Node]string {
+	services := map[*yaml.Node]string{}
+	for _, m := range found.all {
+		if m.document == nil {
+			continue
+		}
+		for _, n := range []*yaml.Node{m.value, m.mapping, yamledit.Get(m.value, "requests"), yamledit.Get(m.value, "limits")} {
+			services[n] = m.service
+		}
+	}
+	return services
+}
+
+// markers returns the markers of a file. One marks the block on its own line or else on the next one that is not a comment. That
+// line may also have the block's requests or limits, if those come first.
+func (s *source) markers() (markers []marker) {
+	blocks := map[int][]marker{}
+	for _, document := range s.Documents {
+		s.addBlocks(blocks, document, document, nil, 0)
+	}
+	var waiting []marker
+	for number := 1; number <= s.Lines(); number++ {
+		if service := serviceMarkedIn(s.Line(number)); service != "" {
+			waiting = append(waiting, marker{service: service, source: s, line: number})
+		}
+		if isCommentOrBlank(s.Line(number)) {
+			continue
+		}
+		for _, m := range waiting {
+			markers = append(markers, m.at(blocks[number]))
+		}
+		waiting = nil
+	}
+	return append(markers, waiting...)
+}
+
+// at returns the marker at the only block of a line, or else at its only amount. If there is neither, it stays at none.
+func (m marker) at(candidates []marker) marker {
+	candidates = prefer(candidates, func(c marker) bool { return c.mapping == nil })
+	if len(candidates) != 1 {
+		return m
+	}
+	found := candidates[0]
+	found.service = m.service
+	if found.mapping == nil {
+		return found
+	}
+	keys := found.block
+	if meaningOf(found.mapping, "value") != "value" { // It is a parameter, or an operation of a JSON patch.
+		keys = path{yamledit.Text(found.mapping, "name") + yamledit.Text(found.mapping, "path")}
+	}
+	_, comment, _ := strings.Cut(m.source.Line(m.line), m.service)
+	if found.amounts = amountsMeant(comment, keys); found.amounts == nil {
+		return m
+	}
+	return found
+}
+
+// addBlocks adds the blocks and amounts below a node that a marker may stand for, by their lines. The depth counts the strings around the document.
+func (s *source) addBlocks(blocks map[int][]marker, document, n *yaml.Node, at path, depth int) {
+	for _, inner := range s.documentsIn(n, depth) {
+		s.addBlocks(blocks, inner, inner, nil, depth+1)
+	}
+	for i, value := range n.Content {
+		if n.Kind != yaml.MappingNode {
+			s.addBlocks(blocks, document, value, append(at, strconv.Itoa(i)), depth)
+			continue
+		}
+		if i%2 == 0 {
+			continue
+		}
+		key := n.Content[i-1]
+		s.addBlocks(blocks, document, value, append(at, key.Value), depth)
+		m := marker{source: s, line: key.Line, document: document, block: at.with(key.Value), value: value}
+		if isAmount(value) {
+			m.mapping = n
+		} else if !mayBeMarked(meaningOf(n, key.Value), yamledit.Get(value)) {
+			continue
+		}
+		blocks[key.Line] = append(blocks[key.Line], m)
+		if beginsWithAmounts(value) && value.Content[0].Line != key.Line {
+			blocks[value.Content[0].Line] = append(blocks[value.Content[0].Line], m)
+		}
+	}
+}
+
+// mayBeMarked reports whether a key has requests or limits, or is empty and has a name that ends in "resources". Any other block has
+// a layout of its own, in which added requests would have no effect.
+func mayBeMarked(key string, value *yaml.Node) bool {
+	if yamledit.Get(value, "requests") != nil || yamledit.Get(value, "limits") != nil {
+		return true
+	}
+	isEmpty := len(value.Content) == 0 && (value.Kind == yaml.MappingNode || value.ShortTag() == "!!null")
+	return isEmpty && strings.HasSuffix(strings.ToLower(key), "resources")
+}
+
+func beginsWithAmounts(n *yaml.Node) bool {
+	return len(n.Content) > 0 && (n.Content[0].Value == "requests" || n.Content[0].Value == "limits")
+}
+
+// planFor returns the edits of a marked block. It has none if the block has the size.
+func (m marker) planFor(e Entry, options updateOptions) (plan, *obstacle) {
+	tree := gitops.TreeOf(m.document)
+	u, err := newUpdate(e, tree, m.block, options)
+	if variable, ok := errors.AsType[notAnAmountError](err); ok {
+		value := yamledit.Get(m.value, variable.path[len(m.block):]...)
+		if value == nil { // It comes from a merge key.
+			value = m.value
+		}
+		return plan{}, notAnAmount(m.source.at(value.Line), variable.path.text(tree))
+	}
+	if why, ok := errors.AsType[*obstacle](err); ok {
+		return plan{}, why
+	}
+	result := plan{update: u}
+	for _, w := range u.allWrites() {
+		next, ok := m.editFor(tree, w)
+		if err := m.check(next, ok); err != nil {
+			return plan{}, &obstacle{why: fmt.Sprintf("in %s, %v", m.source.path, err), remedy: plainValues}
+		}
+		result.edits = append(result.edits, next)
+	}
+	if _, err := applyEdits(result.edits); err != nil {
+		return plan{}, &obstacle{why: err.Error(), remedy: plainValues}
+	}
+	return result, nil
+}
+
+// editFor returns the edit of a write, which is in the marker's document.
+func (m marker) editFor(tree any, w write) (edit, bool) {
+	n, at := m.document, path(nil)
+	for n != nil && n.Kind == yaml.SequenceNode { // A JSON patch is a list.
+		index, _ := strconv.Atoi(w.path[len(at)])
+		n, at = yamledit.Get(n.Content[index]), w.path[:len(at)+1]
+	}
+	return editBelow(m.source, n, at, tree, w)
+}
+
+// check returns why an edit cannot be made. The owner's word is about one block, and not about all that its anchor stands for.
+func (m marker) check(e edit, hasPlace bool) error {
+	if !hasPlace {
+		return fmt.Errorf("line %d has no place for its amounts", m.line)
+	}
+	value := yamledit.Get(e.mapping, e.field.Key)
+	if m.source.IsShared(e.mapping) || (value != nil && m.source.IsShared(value)) {
+		return fmt.Errorf("line %d is shared through a YAML anchor, so a change would reach other places too", e.line())
+	}
+	return e.check()
+}
+
+// landingsOf returns the blocks of rendered objects that have a marked amount, or one from a marked block.
+func (p *planner) landingsOf(marked []marker) (blocks []landing, hasSites bool) {
+	for _, s := range p.sites {
+		if !slices.ContainsFunc(marked, func(m marker) bool { return s.block == m.value || (s.mapping == m.mapping && s.value() == m.value) }) {
+			continue
+		}
+		hasSites = true
+		for _, l := range s.landings {
+			l.path = l.path.parent(2)
+			isKnown := slices.ContainsFunc(blocks, func(known landing) bool { return known.object == l.object && slices.Equal(known.path, l.path) })
+			if p.isDeployed(l.object) && !isKnown {
+				blocks = append(blocks, l)
+			}
+		}
+	}
+	return blocks, hasSites
+}

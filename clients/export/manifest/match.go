@@ -1,0 +1,352 @@
+package manifest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// match is a rendered object that may be the workload of a service, and the block in it that has the size.
+type match struct {
+	object *gitops.Object
+	block  path             // nil if it is in doubt
+	twins  []string         // the objects that only their amounts have ruled out
+	copies []*gitops.Object // further listings of the object, or the same in further clusters, which have to change with it
+
+	isLabelled bool // the workload's labels name its release
+
+	// These are set for a release that is not rendered.
+	inDoubt   []path // the blocks that fit equally well
+	isUnnamed bool   // only its amounts speak for the block
+}
+
+// matcher finds the workloads of services among the objects of a rendering.
+type matcher struct {
+	*Placer
+	ctx        context.Context
+	repository *gitops.Repository
+	past       map[string][]kube.Resources // by service
+	selected   map[location]bool           // where the selected services run
+	rendering  *gitops.Rendering
+
+	byName    map[objectName][]*gitops.Object
+	byGroup   map[objectName][]*gitops.Object // the same objects, with their API group in place of their kind
+	resources map[string][]*gitops.Object     // of operators, by namespace
+	releases  map[string][]*gitops.Object     // by namespace
+	patches   map[*gitops.Root][]*gitops.Object
+	blocks    map[*gitops.Object][]path // of releases
+
+	limitRanges map[string][]*gitops.Object // by namespace
+}
+
+type objectName struct{ kind, name string }
+
+func newMatcher(ctx context.Context, p *Placer, repository *gitops.Repository, rendering *gitops.Rendering, past map[string][]kube.Resources) *matcher {
+	m := &matcher{
+		Placer: p, ctx: ctx, repository: repository, past: past, rendering: rendering,
+		byName: map[objectName][]*gitops.Object{}, resources: map[string][]*gitops.Object{}, releases: map[string][]*gitops.Object{},
+		patches: map[*gitops.Root][]*gitops.Object{}, blocks: map[*gitops.Object][]path{}, byGroup: map[objectName][]*gitops.Object{},
+		limitRanges: map[string][]*gitops.Object{},
+	}
+	for _, o := range rendering.Objects {
+		switch {
+		case isRendered(o): // Its objects speak for it.
+		case o.Release != nil:
+			m.releases[o.Namespace] = append(m.releases[o.Namespace], o)
+		case o.Patch != nil && !o.Patch.IsExact:
+			m.patches[o.Root] = append(m.patches[o.Root], o)
+		case o.Kind == "LimitRange":
+			if !o.IsIncluded {
+				m.limitRanges[o.Namespace] = append(m.limitRanges[o.Namespace], o)
+			}
+		case m.kindOf(o) != nil:
+			m.resources[o.Namespace] = append(m.resources[o.Namespace], o)
+		default:
+			group, _, _ := strings.Cut(o.APIVersion, "/")
+			m.byName[objectName{o.Kind, o.Name}] = append(m.byName[objectName{o.Kind, o.Name}], o)
+			m.byGroup[objectName{group, o.Name}] = append(m.byGroup[objectName{group, o.Name}], o)
+		}
+	}
+	return m
+}
+
+func (m *matcher) kindOf(o *gitops.Object) *operator.Kind {
+	return operator.Describes(m.Operators, o.APIVersion, o.Kind)
+}
+
+// candidates returns what has the kind and name of a service's workload, and its namespace or none. The blocks of releases are not set.
+func (m *matcher) candidates(e Entry) (found []match) {
+	w := e.GetWorkload()
+	if w == nil {
+		return nil
+	}
+	for _, o := range m.byName[objectName{model.KindName(w.GetKind()), w.GetName()}] {
+		isInNamespace := o.Namespace == "" || o.Namespace == w.GetNamespace()
+		if isInNamespace && (o.APIVersion == "" || e.workload().MayBe(o.APIVersion, o.Kind)) { // A patch may name no API version.
+			found = append(found, match{object: o, block: findContainer(o.Tree, o.Kind, w.GetContainer())})
+		}
+	}
+	for _, o := range inNamespace(m.resources, w.GetNamespace()) {
+		found = append(found, m.inResource(e, o)...)
+	}
+	// A patch without amounts leaves them to the chart that it is for.
+	found = slices.DeleteFunc(found, func(c match) bool {
+		return c.block == nil || (c.object.Patch != nil && !hasAmounts(c.block.in(c.object.Tree)))
+	})
+	found = slices.DeleteFunc(found, func(c match) bool { return m.isCopy(e, c.object) })
+	for i, c := range found {
+		if c.object.MadeBy != nil {
+			found[i].isLabelled, _ = compareLabels(e, c.object.MadeBy)
+		}
+	}
+	return append(found, m.releasesOf(e)...)
+}
+
+func inNamespace(objects map[string][]*gitops.Object, namespace string) []*gitops.Object {
+	if namespace == "" {
+		return objects[""]
+	}
+	return slices.Concat(objects[namespace], objects[""])
+}
+
+// inResource returns the blocks of a service in an operator's resource, or in the Deployment from which that takes its template.
+func (m *matcher) inResource(e Entry, o *gitops.Object) (found []match) {
+	kind, holders := m.kindOf(o), []*gitops.Object{o}
+	if templateKind, name := kind.TemplateRef(o.Tree); name != "" {
+		holders = m.beside(o, templateKind, name)
+	}
+	for _, described := range kind.ResourcesIn(o.Tree, e.workload(), e.GetWorkload().GetContainer()) {
+		for _, holder := range holders {
+			found = append(found, match{object: holder, block: findInResource(holder.Tree, described)})
+		}
+	}
+	return found
+}
+
+// beside returns the objects that an object can refer to by a kind and a name. Those of its own root hide the others.
+func (m *matcher) beside(o *gitops.Object, kind, name string) []*gitops.Object {
+	found := slices.DeleteFunc(slices.Clone(m.byName[objectName{kind, name}]), func(other *gitops.Object) bool {
+		if other.IsIncluded && other.Root != o.Root {
+			return true // It is a base's copy, which is not deployed.
+		}
+		return other.Namespace != o.Namespace || other.Patch != nil
+	})
+	return prefer(found, func(other *gitops.Object) bool { return other.Root == o.Root })
+}
+
+// prefer returns the items that meet a condition, or all if none does.
+func prefer[T any](items []T, meets func(T) bool) []T {
+	if len(items) < 2 {
+		return items
+	}
+	if preferred := slices.DeleteFunc(slices.Clone(items), func(item T) bool { return !meets(item) }); len(preferred) > 0 {
+		return preferred
+	}
+	return items
+}
+
+// sharesOnlyItsName reports whether a candidate is a release for which neither a label nor a block speaks.
+func (m *matcher) sharesOnlyItsName(e Entry, c match) bool {
+	hasBlock := c.block != nil || len(c.inDoubt) > 0
+	if hasBlock || c.isLabelled {
+		return false
+	}
+	return !m.mayBeAhead(e, c)
+}
+
+// isStrayPatch reports whether a candidate is a file that nothing includes, and whose container has no image.
+func isStrayPatch(c match) bool {
+	_, isInPod := podSpecAround(c.object.Tree, c.block)
+	return isLoose(c.object) && isInPod && c.block.parent(1).with("image").text(c.object.Tree) == ""
+}
+
+// hasLabelsOf reports whether no label of an object contradicts the workload's.
+func hasLabelsOf(e Entry, o *gitops.Object) bool {
+	for name, value := range gitops.Map(o.Tree, "metadata", "labels") {
+		if strings.HasSuffix(name, "version") || strings.HasSuffix(name, "chart") {
+			continue // The repository may be a release ahead.
+		}
+		if has := e.workload().Label(name); has != "" && has != gitops.Text(value) {
+			return false
+		}
+	}
+	return true
+}
+
+// choose returns the candidates of a chosen service. If the amounts speak for another one than the user's directory does, both remain.
+func (m *matcher) choose(e Entry) []match {
+	all := m.candidates(e)
+	found := m.narrow(e, slices.Clone(all))
+	named, fitting := m.narrowToDirectory(found), m.narrowByAmounts(e, found)
+	both := slices.DeleteFunc(slices.Clone(named), func(c match) bool {
+		return !slices.ContainsFunc(fitting, func(other match) bool { return other.object == c.object && slices.Equal(other.block, c.block) })
+	})
+	if len(both) == 0 {
+		return slices.Concat(named, fitting)
+	}
+	both = m.joinCopies(both, all)
+	for _, c := range named {
+		if len(both) == 1 && c.object != both[0].object && !slices.Contains(both[0].copies, c.object) {
+			both[0].twins = append(both[0].twins, "the "+c.object.String())
+		}
+	}
+	return both
+}
+
+// narrowToDirectory returns the candidates that have a file in the directory that the user has named. If that is a root, it is meant.
+func (m *matcher) narrowToDirectory(found []match) []match {
+	found = prefer(found, func(c match) bool { return slices.ContainsFunc(c.object.Files(), m.repository.Covers) })
+	return prefer(found, func(c match) bool { return m.repository.IsNamed(c.object.Root.Path) })
+}
+
+// matching is the result for some services.
+type matching struct {
+	candidates map[string][]match   // by service
+	matches    map[string]match     // for those with one that tells their block
+	obstacles  map[string]*obstacle // for the other services
+	// claimed has the services that are deployed from each object of an included kustomization.
+	claimed map[gitops.ID][]string
+}
+
+// isDeployed reports whether a change of an object matters.
+func (m matching) isDeployed(o *gitops.Object) bool {
+	if isRendered(o) {
+		return false // Its values count only through its objects.
+	}
+	return !o.IsIncluded || len(m.claimed[o.ID()]) > 0
+}
+
+func (m matching) addClaim(o *gitops.Object, e Entry) {
+	if !slices.Contains(m.claimed[o.ID()], e.GetService()) {
+		m.claimed[o.ID()] = append(m.claimed[o.ID()], e.GetService())
+	}
+}
+
+// claim is a block that a service may have its size from.
+type claim struct {
+	object gitops.ID
+	block  string
+}
+
+// matchAll finds the block of each chosen service. The fleet has all services, which may be deployed from the same blocks.
+func (m *matcher) matchAll(fleet, chosen []Entry) matching {
+	result := matching{matches: map[string]match{}, obstacles: map[string]*obstacle{}, claimed: map[gitops.ID][]string{}}
+	narrowed, wanted := map[string][]match{}, map[*gitops.Object]*gitops.Object{} // with the object of which it is a copy, or itself
+	result.candidates = narrowed
+	for _, e := range chosen {
+		narrowed[e.GetService()] = m.choose(e)
+		for _, c := range narrowed[e.GetService()] {
+			wanted[c.object] = cmp.Or(wanted[c.object], c.object)
+			for _, o := range c.copies {
+				wanted[o] = c.object
+			}
+		}
+	}
+	claims := map[claim][]Entry{}
+	for _, e := range fleet {
+		found, isChosen := narrowed[e.GetService()]
+		if !isChosen {
+			found = m.candidates(e)
+			if !slices.ContainsFunc(found, func(c match) bool { return wanted[c.object] != nil || c.object.IsIncluded }) {
+				continue
+			}
+			found = m.narrowByAmounts(e, m.narrow(e, found))
+		}
+		for _, c := range found {
+			if c.object.IsIncluded && m.isEvident(e, c) {
+				result.addClaim(c.object, e)
+			}
+			for _, block := range append(slices.Clip(c.inDoubt), c.block) {
+				// With several candidates, the service is presumably deployed from another one. One object may serve it all the same.
+				o := wanted[c.object]
+				if o != nil && !slices.ContainsFunc(found, func(other match) bool { return wanted[other.object] != o }) {
+					key := claim{o.ID(), block.pointer()}
+					claims[key] = append(claims[key], e)
+				}
+			}
+		}
+	}
+	for _, e := range chosen {
+		found := narrowed[e.GetService()]
+		if why := m.checkMatch(e, found, claims); why != nil {
+			result.obstacles[e.GetService()] = why
+			continue
+		}
+		result.matches[e.GetService()] = found[0]
+		result.addClaim(found[0].object, e)
+	}
+	return result
+}
+
+// isEvident reports whether more than its kind and name speak for a candidate.
+func (m *matcher) isEvident(e Entry, c match) bool {
+	return c.object.Namespace != "" || m.hasPresentAmounts(e, c.object, c.block) || m.hadAmounts(e, c.object, c.block)
+}
+
+// checkMatch returns why the candidates of a service do not tell its block, or nil.
+func (m *matcher) checkMatch(e Entry, found []match, claims map[claim][]Entry) *obstacle {
+	if len(found) == 0 {
+		return notFound(e, m.rendering.Problems)
+	}
+	c := found[0]
+	if len(found) > 1 {
+		return m.ambiguous(found)
+	}
+	if why := m.checkRoot(c.object); why != nil {
+		return why
+	}
+	if c.block == nil {
+		return noBlock(c).under(causeBlockInDoubt)
+	}
+	if _, err := resourcesAt(c.object.Tree, c.block); err == nil && !m.isEvident(e, c) {
+		return &obstacle{
+			cause:  causeBlockInDoubt,
+			why:    fmt.Sprintf("the %s names no namespace and has other amounts than the cluster, so it may be another workload", c.object),
+			remedy: "give it its namespace, or " + markIt,
+		}
+	}
+	var rivals []string
+	for _, other := range claims[claim{c.object.ID(), c.block.pointer()}] {
+		if other.GetService() != e.GetService() && !isSameContainer(other, e) {
+			rivals = append(rivals, other.GetService())
+		}
+	}
+	if len(rivals) > 0 {
+		return &obstacle{
+			cause:  causeShared,
+			why:    fmt.Sprintf("its block in the %s may also be that of %s", c.object, listSome(rivals)),
+			remedy: "give each service a block of its own, and mark it with a comment such as " + anyMarker,
+		}
+	}
+	return m.checkPatches(e, c)
+}
+
+func isSameContainer(a, b Entry) bool {
+	return model.SameWorkload(a.GetWorkload(), b.GetWorkload()) && a.GetWorkload().GetContainer() == b.GetWorkload().GetContainer()
+}
+
+// checkPatches returns an obstacle if the workload itself is not rendered, and a patch may change its resources afterwards.
+func (m *matcher) checkPatches(e Entry, c match) *obstacle {
+	if c.object.Release == nil && c.object.Patch == nil {
+		return nil
+	}
+	setsAmounts := func(value any) bool {
+		return hasAmounts(value) || strings.Contains(gitops.Text(value, "path"), "/resources")
+	}
+	for _, patch := range m.patches[c.object.Root] {
+		if patch.MayChange(model.KindName(e.GetWorkload().GetKind()), e.GetWorkload().GetName()) && containsValue(patch.Tree, setsAmounts) {
+			return &obstacle{
+				why:    fmt.Sprintf("a patch of %s may change its resources, and the workload cannot be rendered to see what that does", c.object.Root),
+				remedy: markIt,
+			}
+		}
+	}
+	return nil
+}

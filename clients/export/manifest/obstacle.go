@@ -1,0 +1,284 @@
+package manifest
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	kubeyaml "sigs.k8s.io/yaml"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// obstacle is why a service is left out, and the one thing to do about that.
+type obstacle struct {
+	cause       string // the heading under which it stands with those of its kind, or ""
+	why, remedy string
+	snippet     string // the YAML that the remedy refers to, if any
+	edit        string // what would be written, if that is known
+	isFinal     bool   // no edit for another service removes it
+	isMissing   bool   // the repository shows no sign of the service
+}
+
+func (o *obstacle) Error() string { return o.why }
+
+func (o *obstacle) under(cause string) *obstacle {
+	o.cause = cause
+	return o
+}
+
+// These remedies are the same for all services, so that the text can say them once.
+const (
+	anyMarker = "`# tidemark: SERVICE`"
+	markIt    = "put the comment " + anyMarker + " on the block with its requests and limits, provided that no other workload gets that block"
+)
+
+// These are the causes that several obstacles have.
+const (
+	causeShared       = "the size is shared with another container"
+	causeAmbiguous    = "the repository has the workload several times"
+	causeBlockInDoubt = "the block with the size is in doubt"
+)
+
+// listSome names the first few of some things, and counts the others.
+func listSome(names []string) string {
+	const few = 4
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	if len(names) > few {
+		names = append(names[:few-1], strconv.Itoa(len(names)-few+1)+" more")
+	}
+	if len(names) == 1 {
+		return names[0]
+	}
+	return strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
+}
+
+func notFound(e Entry, problems []gitops.Problem) *obstacle {
+	w := e.GetWorkload()
+	o := &obstacle{cause: "the workload was not found", isMissing: true, isFinal: true, remedy: markIt}
+	switch {
+	case w == nil:
+		o.why = "no source has reported its workload"
+	case e.isSidecar() && kube.IsInjected(w.GetContainer()):
+		o.why, o.remedy = "its container is injected into the pods", "set its size where the injector reads it"
+	default:
+		o.why = fmt.Sprintf("the repository deploys no %s with this name, namespace and container, and no Helm release that is known to make one", w.GetKind())
+		o.addUnrendered(problems)
+	}
+	return o
+}
+
+// addUnrendered names what may deploy a workload that was not found.
+func (o *obstacle) addUnrendered(problems []gitops.Problem) {
+	const mostNamed = 2
+	var messages []string
+	for _, problem := range problems {
+		if problem.MayDeployAnything && len(messages) < mostNamed {
+			messages = append(messages, problem.Message)
+		}
+	}
+	if len(messages) > 0 {
+		o.why = "the workload is in nothing that was rendered, but " + strings.Join(messages, "; and ")
+		o.remedy = "keep the size in a file of plain YAML that is passed as values, and " + markIt
+	}
+}
+
+// ambiguous returns the obstacle of several candidates. It names their starts, which many services have in common.
+func (m *matcher) ambiguous(found []match) *obstacle {
+	o := &obstacle{cause: causeAmbiguous, remedy: markIt}
+	var starts, environments []string
+	for _, c := range found {
+		starts = append(starts, c.object.Root.Start())
+		if name := c.object.Root.Environment; name != "" && !slices.Contains(environments, name) {
+			environments = append(environments, name)
+		}
+	}
+	first, last := found[0].object, found[len(found)-1].object
+	switch {
+	case !slices.ContainsFunc(found, func(c match) bool { return c.object != first }):
+		o.why = fmt.Sprintf("the %s has several blocks that may be its own", first)
+		return o
+	case len(m.narrowToDirectory(found)) < len(found):
+		o.why = fmt.Sprintf("the %s is in the directory, but the %s has the amounts of the cluster", first, last)
+		o.remedy = "check that the server sees the cluster of that directory, and wait until the repository is deployed there"
+		return o
+	case len(environments) == len(found):
+		o.why = "the cluster may be any of the environments " + listSome(environments)
+	case slices.Min(starts) == slices.Max(starts):
+		o.why = starts[0] + " deploys it several times"
+		hasOtherDeployer := func(c match) bool { return c.object.Root.Deployer != first.Root.Deployer }
+		if d := first.Root.Deployer; d != nil && d.Kind == "Application" && !slices.ContainsFunc(found, hasOtherDeployer) {
+			return o // No environment or root chooses among the sources of one Application.
+		}
+	default:
+		o.why = "it is deployed from each of " + listSome(starts)
+	}
+	if m.Environment == "" {
+		o.remedy = "name the cluster's environment with --environment, such as prod for values-prod.yaml or overlays/prod, or " + markIt
+	} else if len(m.repository.Roots) == 0 {
+		o.remedy = "name the file or directory from which the cluster is deployed with --root, or " + markIt
+	}
+	return o
+}
+
+func noBlock(c match) *obstacle {
+	if len(c.inDoubt) == 0 {
+		return &obstacle{
+			why: fmt.Sprintf("it seems to be from the %s, but no block in those values has its amounts or the name of its container", c.object),
+			remedy: markIt + "; if the chart has a value for each amount, put it on each of those; and if the container has the chart's defaults, " +
+				"first add `resources: {}` where the chart reads that",
+		}
+	}
+	var names []string
+	for _, block := range c.inDoubt {
+		names = append(names, block.String())
+	}
+	return &obstacle{why: fmt.Sprintf("several blocks in the values of the %s fit it: %s", c.object, listSome(names)), remedy: markIt}
+}
+
+// describe names what a site or a document reaches, other than the block that is to change.
+func (l landing) describe(own *gitops.Object) string {
+	block := l.path.parent(2)
+	switch name := block.parent(1).with("name").text(l.object.Tree); {
+	case l.object != own && own.MadeBy != nil && l.object.MadeBy == own.MadeBy:
+		return "the " + l.object.Kind + " " + l.object.Name
+	case l.object != own:
+		return "the " + l.object.String()
+	case name != "" && l.object.Release == nil:
+		return "the container " + name
+	default:
+		return l.path.String()
+	}
+}
+
+// withOwnPatch returns an obstacle whose remedy is a patch that only the root of an object has. The others are what its block serves too.
+func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *obstacle {
+	root := o.Root
+	isSharedFile := slices.ContainsFunc(others, func(l landing) bool { return l.object.Root != root && l.object.Root.Reads(root.Kustomization) })
+	isSharedInRoot := slices.ContainsFunc(others, func(l landing) bool { return l.object.Root == root })
+	target, tree, prefix := o, u.tree, path(nil)
+	if o.Release != nil && o.Release.HelmRelease != nil {
+		target, prefix = o.Release.HelmRelease, path{"spec", "values"}
+		tree = map[string]any{"spec": map[string]any{"values": u.tree}}
+	}
+	var (
+		place      string
+		hasPatches bool
+	)
+	switch {
+	case slices.ContainsFunc(others, func(l landing) bool { return l.object == o }):
+		return &obstacle{why: why, remedy: "give it a block of its own"}
+	case o.MadeBy != nil && slices.ContainsFunc(others, func(l landing) bool { return l.object.MadeBy == o.MadeBy }):
+		return &obstacle{why: why, remedy: "give each workload of the chart a value of its own"}
+	case o.MadeBy != nil && o.Release == nil:
+		return &obstacle{why: why, remedy: "give its release values of its own, such as an empty file that only it reads"}
+	case root.HasReplacements && isSharedInRoot:
+		return &obstacle{why: why, remedy: "give it a block of its own, which no replacement copies"}
+	case target.Release != nil:
+		values := encode(partialTree(u.tree, nil, u.allWrites(), nil))
+		return &obstacle{why: why, remedy: "add these values where only its own release reads them", snippet: values}
+	case root.Kustomization != "" && !isSharedFile:
+		place, hasPatches = root.Kustomization, root.HasPatches
+	case root.Deployer != nil && root.Deployer.Kind == "Kustomization":
+		place, hasPatches = "the spec of the "+root.String(), gitops.Get(root.Deployer.Tree, "spec", "patches") != nil
+	case root.Deployer != nil && root.Deployer.Kind == "Application" && root.Kustomization != "":
+		place = "the field kustomize in the source of the " + root.String()
+		hasPatches = gitops.Get(root.Deployer.Tree, "spec", "source", "kustomize", "patches") != nil
+	case slices.ContainsFunc(others, func(l landing) bool {
+		return l.object.Root.Path != root.Path && l.object.Root.Reads(root.Kustomization)
+	}):
+		return &obstacle{why: why, remedy: "give each environment that includes " + root.Path + " a patch with requests and limits of its own"}
+	default:
+		return &obstacle{why: why, remedy: "give it a file or an overlay of its own"}
+	}
+	var writes []write
+	for _, w := range u.allWrites() {
+		w.path = prefix.with(w.path...)
+		writes = append(writes, w)
+	}
+	name := strings.TrimSuffix(strings.TrimPrefix(target.Name, root.NamePrefix), root.NameSuffix)
+	selector := map[string]any{"kind": target.Kind, "name": name}
+	if group := model.APIGroup(operator.KindOf(target.APIVersion, target.Kind)); group != "" {
+		selector["group"] = group
+	}
+	if slices.ContainsFunc(others, func(l landing) bool { return l.object.Root == root && l.object.Name == o.Name }) {
+		selector["namespace"] = target.Namespace
+	}
+	patch := map[string]any{"target": selector, "patch": encode(patchFor(target, name, tree, writes))}
+	if hasPatches { // Kustomize accepts a second key of that name, and ignores the first.
+		return &obstacle{why: why, remedy: "add this item to the end of the list patches in " + place, snippet: encode([]any{patch})}
+	}
+	return &obstacle{why: why, remedy: "add this patch to " + place, snippet: encode(map[string]any{"patches": []any{patch}})}
+}
+
+// patchFor returns a strategic merge patch that makes some writes. Kustomize would replace a whole list in a custom resource, so a
+// write in one gets a JSON patch.
+func patchFor(o *gitops.Object, name string, tree any, writes []write) any {
+	_, mergesLists := workloadKinds[operator.KindOf(o.APIVersion, o.Kind)]
+	isInList := func(w write) bool {
+		for depth := range w.path {
+			if gitops.Items(w.path[:depth].in(tree)) != nil {
+				return true
+			}
+		}
+		return false
+	}
+	if mergesLists || !slices.ContainsFunc(writes, isInList) {
+		patch := gitops.Map(partialTree(tree, nil, writes, nil))
+		patch["apiVersion"], patch["kind"], patch["metadata"] = o.APIVersion, o.Kind, map[string]any{"name": name}
+		return patch
+	}
+	var operations []any
+	added := map[string]bool{}
+	for _, w := range writes {
+		at := w.path
+		for gitops.Map(at.parent(1).in(tree)) == nil {
+			at = at.parent(1)
+		}
+		if !added[at.pointer()] {
+			added[at.pointer()] = true
+			operations = append(operations, map[string]any{"op": "add", "path": at.pointer(), "value": partialTree(tree, at, writes, nil)})
+		}
+	}
+	return operations
+}
+
+// partialTree returns the part of a tree at a path that has only some writes, and what the seed has.
+func partialTree(tree any, at path, writes []write, seed map[string]any) any {
+	writes = slices.DeleteFunc(slices.Clone(writes), func(w write) bool { return !w.path.hasPrefix(at) })
+	if len(writes) == 1 && len(writes[0].path) == len(at) {
+		if number, err := strconv.Atoi(writes[0].value); err == nil && writes[0].isNumber {
+			return number
+		}
+		return writes[0].value
+	}
+	if items := gitops.Items(at.in(tree)); items != nil {
+		// Kustomize moves the items of a patch to the front of their list, so the patch names those before them too.
+		last := 0
+		for _, w := range writes {
+			index, _ := strconv.Atoi(w.path[len(at)])
+			last = max(last, index)
+		}
+		var list []any
+		for i, item := range items[:last+1] {
+			list = append(list, partialTree(tree, at.with(strconv.Itoa(i)), writes, map[string]any{"name": gitops.Text(item, "name")}))
+		}
+		return list
+	}
+	if seed == nil {
+		seed = map[string]any{}
+	}
+	for _, w := range writes {
+		seed[w.path[len(at)]] = partialTree(tree, w.path[:len(at)+1], writes, nil)
+	}
+	return seed
+}
+
+func encode(tree any) string {
+	encoded, _ := kubeyaml.Marshal(tree) // Maps, lists, texts and numbers cannot fail.
+	return string(encoded)
+}

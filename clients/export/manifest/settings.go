@@ -1,0 +1,337 @@
+package manifest
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	kubejson "sigs.k8s.io/json"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/recommender/size/sizing"
+)
+
+// Prometheus does not show a heap or a buffer pool unless the engine has an exporter, and the repository may have a new setting that the
+// cluster has not got yet. So the manifest is read as the Kubernetes source reads a pod, and memory stays above what it finds.
+
+// evidence is a block in a tree, around which an engine may be configured.
+type evidence struct {
+	tree  any
+	block path
+	// data returns the entries of a ConfigMap or a Secret beside the workload, or nil. It may be nil itself.
+	data func(kind, name string) map[string]any
+	// related are further trees or texts that may configure the container.
+	related []any
+	// locate returns the file and line that have a text, or "". It may be nil itself.
+	locate func(text string) string
+}
+
+func (in evidence) dataOf(kind, name string) map[string]any {
+	if in.data == nil || name == "" {
+		return nil
+	}
+	return in.data(kind, name)
+}
+
+// withSetting returns the entry with the memory that the setting of its engine needs.
+func (p *Placer) withSetting(e Entry, in evidence) Entry {
+	written, _ := resourcesAt(in.tree, in.block) // What is not an amount is refused later.
+	written, current := withDefaultRequests(written), e.Unchanged()
+	now := sizing.Amount{Request: max(written.MemoryRequest, current.Requests.MemoryBytes), Limit: max(written.MemoryLimit, current.Limits.MemoryBytes)}
+	wanted := sizing.Amount{Request: e.Requests.MemoryBytes, Limit: cmp.Or(e.Limits.MemoryBytes, now.Limit)}
+	if e.keepsMemory || (wanted.Request >= now.Request && wanted.Limit >= now.Limit) {
+		return e
+	}
+	kind := operator.Describes(p.Operators, gitops.Text(in.tree, "apiVersion"), gitops.Text(in.tree, "kind"))
+	spec := p.engineOf(e, in, kind)
+	if spec == nil {
+		return e
+	}
+	floor, why := settingFloor(e, in, spec, now, wanted)
+	e.isSettingUnknown = floor == (sizing.Amount{}) && why != ""
+	if e.isSettingUnknown && (wanted.Limit < now.Limit || slices.Contains(kind.SettingsInRequest(), e.GetWorkload().GetContainer())) {
+		floor = now
+	}
+	return e.withFloor(floor, now, why)
+}
+
+// settingFloor returns the least request and limit that a setting needs, and why. A reason without a floor says that it is unknown.
+func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted sizing.Amount) (floor sizing.Amount, why string) {
+	s := spec.Setting(now.Limit)
+	if s.Bytes > 0 && s.Mode != recommender.SettingFollows {
+		need := max(s.Bytes, s.FloorBytes)
+		return sizing.Amount{Request: need, Limit: need}, fmt.Sprintf("the repository sets `%s` to %s, and %s may need %s with its overhead",
+			s.Name, recommender.Amount(size.Memory, s.Bytes), s.Engine, recommender.Amount(size.Memory, need))
+	}
+	// A source that has seen the engine has told the server, which also knows what people have stated about it.
+	isWeighed := e.GetLabels()[labelname.Engine] != "" || model.HasReason(e.Recommendation, reason.EngineSetting) ||
+		labelname.FindStatement(e.GetLabels(), labelname.SettingFollows) == "true"
+	if isWeighed || isStated(e, in) {
+		return sizing.Amount{}, ""
+	}
+	switch {
+	case s.Bytes > 0 && now.Limit > 0:
+		share := min(1, float64(s.Bytes)/float64(now.Limit))
+		floor.Limit = int64(float64(cmp.Or(e.GetNeed().GetMemoryBytes(), wanted.Request)) / share)
+		if wanted.Request == wanted.Limit { // The pod stays in its QoS class.
+			floor.Request = floor.Limit
+		}
+		return floor, fmt.Sprintf("`%s` is %.0f %% of the limit, and has to cover the memory in use", s.Name, 100*share)
+	case s.Bytes > 0, s.Mode != "": // It has no maximum, or follows the limit.
+		return sizing.Amount{}, ""
+	case s.Name == "":
+		return sizing.Amount{}, fmt.Sprintf("the repository has %s that looks like the size of a cache or a heap, and Tidemark does not know what that needs",
+			in.describeOption())
+	default:
+		return sizing.Amount{}, fmt.Sprintf("the repository shows signs of %s, but not what its setting `%s` is", s.Engine, s.Name)
+	}
+}
+
+// describeOption names the option around a block that looks like a memory setting, the nearest first.
+func (in evidence) describeOption() string {
+	var option, key string
+	find := func(name, value string) {
+		if option != "" {
+			return
+		}
+		for line := range strings.Lines(value) {
+			if words := engines.FindHint(line); words != "" {
+				option, key = words, strings.Fields(words)[0]
+				return
+			}
+		}
+		option, key = engines.FindHint(name+"="+value), name
+	}
+	for depth := len(in.block) - 1; depth >= 0 && option == ""; depth-- {
+		eachValue("", in.block[:depth].in(in.tree), func(name, value string) {
+			if name != "memory" { // That is a request or a limit.
+				find(name, value)
+			}
+			eachValue(name, in.dataOf("ConfigMap", value), find)
+		})
+	}
+	if option == "" {
+		return "an option"
+	}
+	text := fmt.Sprintf("an option `%.80s`", option)
+	if in.locate != nil && in.locate(key) != "" {
+		text += " in " + in.locate(key)
+	}
+	return text
+}
+
+// locate returns the first line with a text in the files of an object, or "". Those of its own root come first.
+func (m *matcher) locate(o *gitops.Object, text string) string {
+	for _, name := range slices.Concat(prefer(o.Files(), o.Root.Reads), o.Files()) {
+		content, _ := m.rendering.Read(name) // What cannot be read has no line.
+		if before, _, ok := strings.Cut(string(content), text); ok {
+			return fmt.Sprintf("%s:%d", name, strings.Count(before, "\n")+1)
+		}
+	}
+	return ""
+}
+
+// isStated reports whether a person has said what the setting is, in the cluster or in the manifest.
+func isStated(e Entry, in evidence) bool {
+	if labelname.FindStatement(e.GetLabels(), labelname.MemorySetting) != "" {
+		return true
+	}
+	for depth := range in.block {
+		if gitops.Text(in.block[:depth].in(in.tree), "metadata", "annotations", labelname.MemorySetting) == "none" {
+			return true
+		}
+	}
+	return false
+}
+
+// withFloor returns the entry with at least a floor of memory. A floor only holds a scale-down, so it ends at the present amounts.
+func (e Entry) withFloor(floor, now sizing.Amount, why string) Entry {
+	const (
+		step         = 64 << 20
+		leastWorthIt = 0.1 // A smaller scale-down is not worth a rollout.
+	)
+	atLeast := func(amount, floor, now int64) int64 { return max(amount, min((floor+step-1)/step*step, now)) }
+	request, limit := atLeast(e.Requests.MemoryBytes, floor.Request, now.Request), e.Limits.MemoryBytes
+	if limit > 0 {
+		limit = max(atLeast(limit, floor.Limit, now.Limit), request)
+	}
+	if request == e.Requests.MemoryBytes && limit == e.Limits.MemoryBytes {
+		return e
+	}
+	isNear := func(amount, now int64) bool {
+		return amount == 0 || (amount <= now && float64(now-amount) < leastWorthIt*float64(now))
+	}
+	if isNear(request, now.Request) && isNear(limit, now.Limit) {
+		request, limit, e.keepsMemory = e.Unchanged().Requests.MemoryBytes, e.Unchanged().Limits.MemoryBytes, true
+	}
+	e.Requests.MemoryBytes, e.Limits.MemoryBytes, e.setting = request, limit, why
+	return e
+}
+
+// engineOf returns the engine that is configured around a block, or nil. The kind is that of the tree, and may be nil.
+func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Spec {
+	set := p.Engines
+	if set == nil {
+		set = engines.BuiltIn()
+	}
+	var (
+		pod       corev1.PodSpec
+		container corev1.Container
+	)
+	if podSpec, ok := podSpecAround(in.tree, in.block); ok {
+		decode(podSpec.in(in.tree), &pod)
+		decode(in.block.parent(1).in(in.tree), &container)
+		for _, from := range container.EnvFrom { // The source may read no Secret, but the repository shows those that are not encrypted.
+			if from.SecretRef != nil {
+				secret := evidence{related: []any{in.dataOf("Secret", from.SecretRef.Name)}}
+				container.Env = append(container.Env, variablesAround(set, secret, e)...)
+			}
+		}
+	} else {
+		container.Env = variablesAround(set, in, e)
+	}
+	if kind != nil {
+		for name, value := range kind.Settings(gitops.WithStrings(in.tree))[e.GetWorkload().GetContainer()] {
+			container.Env = append(container.Env, corev1.EnvVar{Name: name, Value: value})
+		}
+	}
+	hasData := model.PodsOf(e.GetWorkload()).Stateful || labelname.IsStateful(e.GetLabels())
+	return set.Match(set.Read(&pod, []*corev1.Container{&container})[0], hasData, func(name string) (*engines.ConfigMap, bool) {
+		entries := in.dataOf("ConfigMap", name)
+		if entries == nil {
+			return nil, false
+		}
+		data := map[string]string{}
+		for key, value := range entries {
+			data[key] = gitops.Text(value)
+		}
+		return set.ReadConfigMap(data, nil), false
+	}, nil)
+}
+
+// decode fills the fields of a pod or a container that say something about engines. The others may have variables in place of amounts,
+// or amounts that take minutes to parse.
+func decode(tree, into any) {
+	encoded, _ := json.Marshal(withoutOthers(tree)) // A tree has only what JSON has.
+	// A tree has no numbers and booleans. Decoding goes on after such a field, and none of those matters here.
+	_ = kubejson.UnmarshalCaseSensitivePreserveInts(encoded, into)
+}
+
+var engineFields = []string{
+	"initContainers", "volumes", "name", "image", "command", "args", "restartPolicy", "env", "envFrom", "value", "valueFrom", "prefix", "key", "path",
+	"configMapRef", "configMapKeyRef", "secretRef", "secretKeyRef", "resourceFieldRef", "resource", "volumeMounts", "mountPath", "subPath",
+	"configMap", "secret", "secretName", "projected", "sources", "serviceAccountToken", "items",
+}
+
+func withoutOthers(tree any) any {
+	if fields := gitops.Map(tree); fields != nil {
+		kept := map[string]any{}
+		for _, key := range engineFields {
+			if value, ok := fields[key]; ok {
+				kept[key] = withoutOthers(value)
+			}
+		}
+		return kept
+	}
+	if items := slices.Clone(gitops.Items(tree)); items != nil {
+		for i, item := range items {
+			items[i] = withoutOthers(item)
+		}
+		return items
+	}
+	return tree
+}
+
+// variablesAround returns the values around a block that show signs of an engine, as if they were variables of its container. That is
+// for Helm values and custom resources, which have no pod. Parts that have a block of their own are about another container.
+func variablesAround(set engines.Set, in evidence, e Entry) (variables []corev1.EnvVar) {
+	const longestValue, mostValues = 64 << 10, 20_000
+	read := 0
+	add := func(name, value string) {
+		read++
+		if len(value) > longestValue || read > mostValues {
+			return
+		}
+		variable := corev1.EnvVar{Name: name, Value: value}
+		if set.Read(&corev1.PodSpec{}, []*corev1.Container{{Env: []corev1.EnvVar{variable}}})[0] != nil {
+			variables = append(variables, variable)
+		}
+	}
+	addWithConfigMap := func(name, value string) {
+		add(name, value)
+		eachValue(name, in.dataOf("ConfigMap", value), add)
+	}
+	for depth := len(in.block); depth >= 0; depth-- {
+		level := gitops.Map(in.block[:depth].in(in.tree))
+		if depth < len(in.block)-1 && (e.isSidecar() || hasAmounts(level["resources"])) {
+			break
+		}
+		for _, key := range slices.Sorted(maps.Keys(level)) {
+			isOnPath := depth < len(in.block) && key == in.block[depth]
+			if !isOnPath && !slices.Contains([]string{"requests", "limits", "metadata"}, key) && !containsValue(level[key], hasAmounts) {
+				eachValue(key, level[key], addWithConfigMap)
+			}
+		}
+	}
+	for _, tree := range in.related {
+		eachValue("related", tree, add)
+	}
+	return variables
+}
+
+// eachValue calls add for each scalar in the value of a key. A list of words is one value, as an option and its amount may be two items.
+func eachValue(key string, tree any, add func(name, value string)) {
+	walk(tree, path{key}, func(at path, value any) bool {
+		var words []string
+		for _, item := range gitops.Items(value) {
+			if word, ok := gitops.Scalar(item); ok {
+				words = append(words, word)
+			}
+		}
+		switch text, isText := gitops.Scalar(value); {
+		case isText:
+			add(at[len(at)-1], text)
+		case len(words) > 0:
+			add(at[len(at)-1], strings.Join(words, " "))
+		case gitops.Text(value, "name") != "" && gitops.Text(value, "value") != "":
+			add(gitops.Text(value, "name"), gitops.Text(value, "value"))
+		default:
+			return true
+		}
+		return false
+	})
+}
+
+// evidenceIn returns what the repository says around a block of a rendered object.
+func (m *matcher) evidenceIn(o *gitops.Object, block path) evidence {
+	in := evidence{tree: o.Tree, block: block, data: func(kind, name string) map[string]any {
+		found := m.beside(o, kind, name)
+		if len(found) != 1 {
+			return nil
+		}
+		return found[0].Data()
+	}}
+	in.locate = func(text string) string { return m.locate(o, text) }
+	// A resource may inherit settings from another one of its operator, which one of its labels names. Strimzi's pools do.
+	if kind := m.kindOf(o); kind != nil {
+		for _, name := range slices.Sorted(maps.Keys(gitops.Map(o.Tree, "metadata", "labels"))) {
+			for _, other := range m.byGroup[objectName{kind.Group, gitops.Text(o.Tree, "metadata", "labels", name)}] {
+				if other.Namespace == o.Namespace {
+					in.related = append(in.related, other.Tree["spec"])
+				}
+			}
+		}
+	}
+	return in
+}

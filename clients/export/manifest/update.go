@@ -1,0 +1,276 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/tidemark-project/tidemark/clients/export/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/text/quantity"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/recommender/size/sizing"
+)
+
+// update is what has to change in an object or a document, so that a service has its size.
+type update struct {
+	entry Entry
+	tree  any
+	block path // of the map with the requests and limits, which may be missing
+
+	before         size.Size // the requests that the block has
+	isBelowCluster bool      // the block has less memory than the pods
+
+	writes   []write
+	replicas *write      // nil if they stay
+	amounts  [3][]string // by resource, such as "request from 2 to 500m"
+	cautions []string    // for the reviewer
+	notes    []string    // about what stays
+}
+
+// write is a value that a tree should have.
+type write struct {
+	path     path
+	value    string
+	isNumber bool
+}
+
+// notAnAmountError says that a request or a limit cannot be read.
+type notAnAmountError struct{ path path }
+
+func (e notAnAmountError) Error() string { return e.path.String() + " is not an amount" }
+
+type updateOptions struct {
+	allAmounts bool // see Placer
+	// needsMemory reports whether the container of another block in the tree has a setting that does not fit into the new memory.
+	needsMemory func(block path) bool
+}
+
+// newUpdate compares an entry with a block.
+func newUpdate(e Entry, tree any, block path, options updateOptions) (*update, error) {
+	u, allAmounts := &update{entry: e, tree: tree, block: block}, options.allAmounts
+	written, err := resourcesAt(tree, block)
+	if err != nil {
+		return nil, err
+	}
+	u.before = size.Size{CPUMillis: written.CPURequest, MemoryBytes: written.MemoryRequest}
+	u.isBelowCluster = hasLessMemory(withDefaultRequests(written), resourcesOf(e.Unchanged()))
+	var changes [2]sizing.Amount
+	writtenAmounts := [2]sizing.Amount{
+		size.CPU:    {Request: written.CPURequest, Limit: written.CPULimit},
+		size.Memory: {Request: written.MemoryRequest, Limit: written.MemoryLimit},
+	}
+	for r, amounts := range writtenAmounts {
+		if changes[r], err = u.changeOf(size.Resource(r), amounts, written == kube.Resources{}); err != nil {
+			return nil, err
+		}
+		if changes[r] != (sizing.Amount{}) && written != (kube.Resources{}) && !u.isDue(size.Resource(r), allAmounts) {
+			// The file may be ahead of the cluster.
+			u.notes = append(u.notes, fmt.Sprintf("has other amounts of %s in the repository than in the cluster, which stay as no change of them is due", size.Resource(r)))
+			changes[r] = sizing.Amount{}
+		}
+		if changes[r].Limit > 0 {
+			u.entry.writtenLimits.Set(size.Resource(r), amounts.Limit)
+		}
+	}
+	if err := u.checkPodLevel(withDefaultRequests(written), changes); err != nil {
+		return nil, err
+	}
+	u.addWrites(block, changes, "")
+	u.addInitContainers(written, changes, options.needsMemory)
+	u.addReplicas(allAmounts)
+	return u, nil
+}
+
+func hasLessMemory(written, than kube.Resources) bool {
+	return written.MemoryRequest <= than.MemoryRequest && (than.MemoryLimit <= 0 || written.MemoryLimit <= than.MemoryLimit)
+}
+
+// isDue reports whether the amounts of a resource may be written.
+func (u *update) isDue(r size.Resource, allAmounts bool) bool {
+	if r == size.Memory && u.entry.keepsMemory {
+		return false
+	}
+	if u.entry.changes(r) {
+		return true
+	}
+	if !allAmounts {
+		return false
+	}
+	// After a rescue, a scale-down may be withheld. The file still has to catch up, or the next release would bring the kills back.
+	isBehind := r == size.Memory && u.isBelowCluster
+	return isBehind || !slices.Contains(u.entry.GetWithheld(), model.ResourceKey(r))
+}
+
+// changeOf compares the amounts of a resource with those of the block, which are 0 if it has none.
+//
+// A missing amount comes from elsewhere, such as a chart or a LimitRange, so it is added only if it changes. An empty block gets all amounts,
+// because many charts and operators use their defaults only while it is empty.
+func (u *update) changeOf(r size.Resource, written sizing.Amount, isEmpty bool) (c sizing.Amount, err error) {
+	e, current := u.entry, u.entry.Unchanged()
+	request, limit := e.Requests.Get(r), e.Limits.Get(r)
+	getsAll := isEmpty && e.Change() > 0
+	needsLimit := written.Limit > 0 || limit != current.Limits.Get(r) || getsAll
+	isRounded := r == size.Memory && written.Limit == limit+1 // See hasAmountsOf.
+	if needsLimit && limit != written.Limit && !isRounded {
+		c.Limit = limit
+	}
+	needsRequest := written.Request > 0 || request != current.Requests.Get(r) || getsAll
+	if c.Limit > 0 {
+		needsRequest = true // Kubernetes takes the limit for a missing request, which would then change with it.
+	}
+	if written.Limit > request && e.GetLastChange() != nil {
+		needsRequest = true // An agent may have lowered the request alone, and the next release would undo that.
+	}
+	if needsRequest && request != written.Request {
+		c.Request = request
+	}
+	hasUnreportedLimit := limit == 0 && written.Limit > 0
+	if hasUnreportedLimit && c.Request > written.Limit && e.changes(r) {
+		return c, &obstacle{
+			why:    fmt.Sprintf("the repository has a %s limit of %s that no source has reported, and that is below the new request of %s", r, r.Format(written.Limit), r.Format(request)),
+			remedy: "raise that limit, or remove it",
+		}
+	}
+	return c, nil
+}
+
+// checkPodLevel refuses a raise in a pod that has requests or limits as a whole. Kubernetes rejects a container that does not fit into those.
+func (u *update) checkPodLevel(written kube.Resources, changes [2]sizing.Amount) error {
+	podSpec, ok := podSpecAround(u.tree, u.block)
+	if !ok {
+		return nil
+	}
+	pod, _ := resourcesAt(u.tree, podSpec.with("resources"))
+	raisesCPU := changes[size.CPU].Request > written.CPURequest || changes[size.CPU].Limit > written.CPULimit
+	raisesMemory := changes[size.Memory].Request > written.MemoryRequest || changes[size.Memory].Limit > written.MemoryLimit
+	mayExceedCPU := raisesCPU && pod.CPURequest+pod.CPULimit > 0
+	mayExceedMemory := raisesMemory && pod.MemoryRequest+pod.MemoryLimit > 0
+	if mayExceedCPU || mayExceedMemory {
+		return &obstacle{why: "its pods have resources as a whole, into which a larger container may not fit", remedy: "raise both by hand, or move the pod's resources to its containers"}
+	}
+	return nil
+}
+
+// addWrites adds the changes of a block. The init container is "" for the service's own block.
+func (u *update) addWrites(block path, changes [2]sizing.Amount, initContainer string) {
+	add := func(name string, r size.Resource, amount int64) {
+		if amount == 0 {
+			return
+		}
+		w := write{path: block.with(name+"s", model.ResourceKey(r)), value: r.Format(amount)}
+		u.writes = append(u.writes, w)
+		if initContainer == "" {
+			u.amounts[r] = append(u.amounts[r], name+" "+describeWrite(w, u.tree))
+		}
+	}
+	add("request", size.CPU, changes[size.CPU].Request)
+	add("request", size.Memory, changes[size.Memory].Request)
+	add("limit", size.CPU, changes[size.CPU].Limit)
+	add("limit", size.Memory, changes[size.Memory].Limit)
+}
+
+func describeWrite(w write, tree any) string {
+	if from := w.path.text(tree); from != "" {
+		return "from " + from + " to " + w.value
+	}
+	return "set to " + w.value
+}
+
+// addInitContainers changes the init containers that were declared with the size of a main container. A pod reserves the request of
+// its largest init container, so the change would otherwise free nothing.
+func (u *update) addInitContainers(declared kube.Resources, changes [2]sizing.Amount, needsMemory func(path) bool) {
+	if u.entry.isSidecar() || changes == [2]sizing.Amount{} {
+		return
+	}
+	var inits path
+	if podSpec, ok := podSpecAround(u.tree, u.block); ok {
+		inits = podSpec.with("initContainers")
+	}
+	isFollowed := false
+	for i, container := range gitops.Items(inits.in(u.tree)) {
+		block := inits.with(strconv.Itoa(i), "resources")
+		own, err := resourcesAt(u.tree, block)
+		if err != nil || gitops.Text(container, "restartPolicy") == "Always" || slices.Equal(block, u.block) {
+			continue
+		}
+		var followed [2]sizing.Amount
+		for r, follows := range kube.FollowingInit(withDefaultRequests(own), withDefaultRequests(declared)) {
+			if follows {
+				followed[r] = changes[r]
+			}
+		}
+		name := gitops.Text(container, "name")
+		if followed[size.Memory] != (sizing.Amount{}) && needsMemory(block) {
+			followed[size.Memory] = sizing.Amount{}
+			u.cautions = append(u.cautions, "the init container "+name+" keeps its memory for a setting of its own, so the pods reserve no less")
+		}
+		if followed != [2]sizing.Amount{} {
+			isFollowed, u.cautions = true, append(u.cautions, "the init container "+name+" follows, as it has the same size")
+			u.addWrites(block, followed, name)
+		}
+	}
+	if !isFollowed && model.HasReason(u.entry.Recommendation, reason.InitFollows) {
+		u.cautions = append(u.cautions, "it has an init container of the same size: see that it follows, or its pods reserve no less")
+	}
+}
+
+func withDefaultRequests(r kube.Resources) kube.Resources {
+	r.CPURequest, r.MemoryRequest = cmp.Or(r.CPURequest, r.CPULimit), cmp.Or(r.MemoryRequest, r.MemoryLimit)
+	return r
+}
+
+func (u *update) addReplicas(allAmounts bool) {
+	e := u.entry
+	w := write{path: path{"spec", "replicas"}, value: strconv.FormatInt(e.Requests.Replicas, 10), isNumber: true}
+	written := w.path.text(u.tree)
+	mayCatchUp := e.GetSizesReplicas() && written != "" && u.isDue(size.Replicas, allAmounts)
+	if written == w.value || (!e.changesReplicas() && !mayCatchUp) {
+		return
+	}
+	_, err := strconv.Atoi(cmp.Or(written, "1"))
+	if err != nil || !workloadKinds[gitops.Text(u.tree, "kind")].hasReplicas {
+		u.skipReplicas()
+		return
+	}
+	u.replicas, u.amounts[size.Replicas] = &w, []string{describeWrite(w, u.tree)}
+}
+
+func (u *update) skipReplicas() {
+	u.replicas, u.amounts[size.Replicas] = nil, nil
+	u.cautions = append(u.cautions, fmt.Sprintf("it should have %d replicas, which are written only where a plain workload has a number of its own", u.entry.Requests.Replicas))
+}
+
+// allWrites returns the writes together with that of the replicas.
+func (u *update) allWrites() []write {
+	if u.replicas == nil {
+		return u.writes
+	}
+	return append(slices.Clip(u.writes), *u.replicas)
+}
+
+// resourcesAt returns the amounts of a block.
+func resourcesAt(tree any, block path) (r kube.Resources, err error) {
+	read := func(list string, of size.Resource) int64 {
+		at := block.with(list, model.ResourceKey(of))
+		parsed, parseErr := quantity.Parse(cmp.Or(at.text(tree), "0"))
+		if parseErr != nil && err == nil {
+			err = notAnAmountError{at}
+		}
+		if of == size.CPU {
+			return parsed.MilliValue()
+		}
+		return parsed.Value()
+	}
+	r.CPURequest, r.MemoryRequest = read("requests", size.CPU), read("requests", size.Memory)
+	r.CPULimit, r.MemoryLimit = read("limits", size.CPU), read("limits", size.Memory)
+	return r, err
+}
+
+// hasAmounts reports whether a value is a block with a request or a limit of CPU or memory.
+func hasAmounts(value any) bool {
+	return slices.ContainsFunc(amountPaths, func(amount path) bool { return gitops.Text(value, amount...) != "" })
+}

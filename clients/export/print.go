@@ -1,0 +1,85 @@
+package export
+
+import (
+	"context"
+	"fmt"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/tidemark-project/tidemark/clients/export/manifest"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
+)
+
+// PrintPatches prints a Kustomize patch for each object that should change.
+func (e *Export) PrintPatches(ctx context.Context, server Server) error {
+	p, err := e.plan(ctx, server)
+	if err != nil {
+		return err
+	}
+	e.noteDeepCuts(p.Chosen)
+	if err := e.checkOnePlace(p.Chosen); err != nil {
+		return err
+	}
+	kustomize := manifest.Kustomize{Operators: e.Operators, OmitNamespace: e.OmitNamespace, AllReplicas: e.All}
+	documents, leftOut := kustomize.Patches(p.Chosen)
+	for _, sentence := range leftOut {
+		e.note("%s", sentence)
+	}
+	p.leftOut = len(leftOut)
+	return e.print(p, documents)
+}
+
+// PrintValues prints the resources for the values of a Helm chart, for each service that should change.
+func (e *Export) PrintValues(ctx context.Context, server Server) error {
+	p, err := e.plan(ctx, server)
+	if err != nil {
+		return err
+	}
+	e.noteDeepCuts(p.Chosen)
+	return e.print(p, manifest.Values(p.Chosen))
+}
+
+// print prints the documents, and returns the error with which the export ends, or nil.
+func (e *Export) print(p *plan, documents []manifest.Document) error {
+	if err := manifest.Print(e.Stdout, documents); err != nil {
+		return err
+	}
+	if p.due > 0 && e.Check {
+		return fmt.Errorf("a change is due for %s of the services", phrase.Number(p.due))
+	}
+	if e.All && p.leftOut > 0 {
+		e.note("No patch has the size of %s of the services: put that into their manifests yourself.", phrase.Number(p.leftOut))
+	} else if p.due == 0 && len(p.withoutRequests) == 0 {
+		e.note("No change is due.")
+	}
+	return e.checkRequests(p.withoutRequests)
+}
+
+func (e *Export) noteDeepCuts(entries []manifest.Entry) {
+	var services []string
+	for _, entry := range entries {
+		if len(entry.DeepCuts()) > 0 {
+			services = append(services, entry.GetService())
+		}
+	}
+	e.noteServices("A limit of %s falls by more than half. Check that it is enough for a start, or take smaller steps with max_change.", services)
+}
+
+// checkOnePlace refuses workloads of several clusters, as a patch does not say which it is for. Under --no-namespace, the same goes
+// for namespaces.
+func (e *Export) checkOnePlace(entries []manifest.Entry) error {
+	clusters, namespaces := sets.New[string](), sets.New[string]()
+	for _, entry := range entries {
+		if w := entry.GetWorkload(); w != nil {
+			clusters.Insert(w.GetCluster())
+			namespaces.Insert(w.GetNamespace())
+		}
+	}
+	if len(clusters) > 1 {
+		return fmt.Errorf("the services are in the clusters %q: choose one with --cluster or by a pattern", sets.List(clusters))
+	}
+	if e.OmitNamespace && len(namespaces) > 1 {
+		return fmt.Errorf("--no-namespace needs services of one namespace, but they are in %q: choose one with --namespace", sets.List(namespaces))
+	}
+	return nil
+}

@@ -1,0 +1,327 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	admissionv1 "k8s.io/api/admission/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/input/secretfile"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+const (
+	admissionTimeout = 10 * time.Second
+	maxReviewBytes   = 8 << 20
+	// These bound how long an API server can be told to wait for a webhook.
+	minAdmissionTimeout, maxAdmissionTimeout = time.Second, 30 * time.Second
+	// maxCreation is how long after the webhook's answer a pod that does not appear counts as refused. That covers what the agent
+	// cannot check, such as the rules of a policy engine.
+	maxCreation = 5 * time.Second
+)
+
+// admission is the mutating webhook that gives new pods the noted size and their startup boost. It does not call Tidemark's
+// server, and never refuses a pod.
+type admission struct {
+	*Controller
+
+	files       atomic.Pointer[secretfile.Renewable[*tls.Certificate]] // with --admission-cert
+	certificate atomic.Pointer[certificate]                            // without it
+	registered  atomic.Bool                                            // the API server trusts the certificate
+	replicas    *http.Transport                                        // to the webhooks of the other replicas
+
+	// The calls of a burst share these. See newPod.
+	namespaceReads *burstCache[*corev1.Namespace]
+	jobReads       *burstCache[workloadKey]
+	workloadReads  *burstCache[*pods.Workload]
+	nodeReads      *burstCache[[]corev1.Node]
+	volumeReads    *burstCache[plan.Volume]
+	limitReads     *burstCache[plan.Constraints]
+	placements     *burstCache[placement]
+	admittedSizes  *burstCache[map[string]pods.Size]
+	noteWrites     atomic.Int64 // a read of a workload is not shared across one
+	endReads       context.CancelFunc
+
+	excused *utilcache.Expiring // by workloadKey; see excuse
+	probes  sync.Map            // by token, whether the webhook has been called; see isCalledFor
+}
+
+func newAdmission(k *Controller) *admission {
+	serving, endReads := context.WithCancel(context.Background())
+	a := &admission{
+		Controller:     k,
+		endReads:       endReads,
+		namespaceReads: newBurstCache[*corev1.Namespace](serving, k),
+		jobReads:       newBurstCache[workloadKey](serving, k),
+		workloadReads:  newBurstCache[*pods.Workload](serving, k),
+		nodeReads:      newBurstCache[[]corev1.Node](serving, k),
+		volumeReads:    newBurstCache[plan.Volume](serving, k),
+		limitReads:     newBurstCache[plan.Constraints](serving, k),
+		placements:     newBurstCache[placement](serving, k),
+		admittedSizes:  newBurstCache[map[string]pods.Size](serving, k),
+		excused:        utilcache.NewExpiring(),
+	}
+	a.replicas = &http.Transport{
+		DialTLSContext: a.dialReplica, IdleConnTimeout: time.Minute, MaxConnsPerHost: forwardConnections, MaxIdleConnsPerHost: forwardConnections,
+	}
+	return a
+}
+
+func (a *admission) isRegistered() bool { return a != nil && a.registered.Load() }
+
+func (a *admission) serve(ctx context.Context) error {
+	server := &http.Server{
+		Handler: a, ReadTimeout: admissionTimeout, WriteTimeout: maxAdmissionTimeout, IdleTimeout: 2 * time.Minute,
+		ErrorLog:  slog.NewLogLogger(a.actuator.Logger.Handler(), slog.LevelDebug),
+		TLSConfig: &tls.Config{GetCertificate: a.getCertificate},
+	}
+	context.AfterFunc(ctx, func() { _ = server.Close() })
+	defer a.replicas.CloseIdleConnections()
+	defer a.endReads()
+	err := server.ServeTLS(a.options.Admission, "", "")
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return fmt.Errorf("serve the admission webhook: %w", err)
+}
+
+// ServeHTTP answers an AdmissionReview.
+func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	timeout, _ := time.ParseDuration(r.URL.Query().Get("timeout")) // The API server says how long it waits.
+	timeout = min(max(cmp.Or(timeout, admissionTimeout), minAdmissionTimeout), maxAdmissionTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
+	defer cancel()
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxReviewBytes))
+	if err != nil {
+		http.Error(w, "read the body: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	if answer := a.askActingReplica(r, body, timeout); answer != nil {
+		_, _ = w.Write(answer) // The caller may be gone.
+		return
+	}
+	var review admissionv1.AdmissionReview
+	if err := json.Unmarshal(body, &review); err != nil || review.Request == nil {
+		http.Error(w, "the body must be an AdmissionReview with a request", http.StatusBadRequest)
+		return
+	}
+	request := review.Request
+	response := &admissionv1.AdmissionResponse{UID: request.UID, Allowed: true}
+	patch, err := a.mutate(ctx, request)
+	if err != nil {
+		a.actuator.Logger.DebugContext(ctx, "admitted a pod unchanged", "namespace", request.Namespace, "error", err)
+	} else if patch != nil {
+		response.Patch, response.PatchType = patch, new(admissionv1.PatchTypeJSONPatch)
+		a.follow(request.Namespace) // to restore the size if the pod cannot start
+		a.actions.WithLabelValues("admit").Inc()
+	}
+	if namespace := a.namespace(request.Namespace); namespace != nil {
+		namespace.admitted.Store(time.Now().Unix())
+	}
+	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // The caller may be gone.
+}
+
+// mutate returns the patch for a new pod, or nil. The context must have the API server's deadline.
+func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest) ([]byte, error) {
+	if request.Kind.Kind == "Eviction" {
+		return nil, a.recordProbe(ctx, request)
+	}
+	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create {
+		return nil, nil
+	}
+	var before corev1.Pod
+	if err := json.Unmarshal(request.Object.Raw, &before); err != nil {
+		return nil, err
+	}
+	before.Namespace = request.Namespace
+	pod, isDryRun := before.DeepCopy(), request.DryRun != nil && *request.DryRun
+	if isDryRun && a.prober.AdmitProbe(pod) {
+		return patchBetween(&before, pod)
+	}
+	if !a.isSizing(request.Namespace) {
+		return nil, nil
+	}
+	// All that is optional has to end before a standby, which waits for half of the time, gives up on this replica.
+	deadline, _ := ctx.Deadline()
+	now, left := time.Now(), time.Until(deadline)
+	call := &newPod{
+		admission: a, pod: pod, isDryRun: isDryRun,
+		readsDue: now.Add(left / 4), placementDue: now.Add(left * 3 / 8), dryRunDue: now.Add(left * 7 / 16), deadline: deadline,
+	}
+	if err := call.admit(ctx); err != nil {
+		return nil, err
+	}
+	return patchBetween(&before, call.pod)
+}
+
+// isCalledFor makes the dry run of an eviction, which has to carry the annotations, and reports whether the API server has called the
+// webhook for it. No other call proves that, because anybody can make one. The admission may be nil.
+func (a *admission) isCalledFor(evict func(annotations map[string]string) error) (bool, error) {
+	if a == nil {
+		return false, evict(nil)
+	}
+	token := rand.Text()
+	a.probes.Store(token, false)
+	err := evict(map[string]string{dryrun.TokenAnnotation: token})
+	isCalled, _ := a.probes.LoadAndDelete(token)
+	return isCalled.(bool), err
+}
+
+// recordProbe takes the call for an eviction.
+func (a *admission) recordProbe(ctx context.Context, request *admissionv1.AdmissionRequest) error {
+	if ctx.Err() != nil {
+		return ctx.Err() // The caller has given up, as it would for a pod.
+	}
+	var eviction metav1.PartialObjectMetadata
+	if err := json.Unmarshal(request.Object.Raw, &eviction); err != nil {
+		return err
+	}
+	a.probes.CompareAndSwap(eviction.Annotations[dryrun.TokenAnnotation], false, true)
+	return nil
+}
+
+// isSizing reports whether the new pods of a namespace get their noted sizes. The webhook's selector may be wider than the agent's, and
+// a person may have stopped the agent.
+func (a *admission) isSizing(namespace string) bool {
+	_, pause := a.status()
+	return a.Covers(namespace) && !plan.IsStopped(pause)
+}
+
+// forgetWorkload has the next pod of a workload wait for the note that has just been written, if that is in no cache. The admission may
+// be nil.
+func (a *admission) forgetWorkload(key workloadKey) {
+	if a == nil {
+		return
+	}
+	a.noteWrites.Add(1)
+	if c := a.cachesOf(key.namespace); c != nil {
+		c.operated.Delete(key)
+	}
+}
+
+// awaitPod notes that a pod of a workload should appear. See hasLostPod.
+func (a *admission) awaitPod(w *pods.Workload) {
+	key, now := keyOf(w), time.Now()
+	if _, isAwaited := a.awaitedPods.LoadOrStore(key, now); isAwaited {
+		return
+	}
+	time.AfterFunc(maxCreation, func() {
+		if since, _ := a.awaitedPods.Load(key); since != now {
+			return // A pod has appeared.
+		}
+		// Anybody can call the webhook. That must not cancel the next boost of a workload whose controller has not tried to make a pod.
+		if c := a.cachesOf(key.namespace); c != nil && c.hasAllPods(key) {
+			a.awaitedPods.CompareAndDelete(key, now)
+		}
+		a.queue.Add(key) // If an operator's pod is refused, nothing changes that the agent watches.
+	})
+}
+
+// hasLostPod reports whether the API server has not created the last pods of a workload that the webhook has seen. It knows that for pods
+// with a boost, and for those of operators, which tell nobody of a refusal.
+func (k *Controller) hasLostPod(w *pods.Workload) bool {
+	since, ok := k.awaitedPods.Load(keyOf(w))
+	return ok && time.Since(since.(time.Time)) > maxCreation
+}
+
+// wantsBoost reports whether a container of a workload has a startup boost in its recommendation.
+func (a *admission) wantsBoost(key workloadKey) bool {
+	items, _ := a.recommendations.ByIndex(byWorkload, key.path()) // It fails only for an unknown index.
+	return slices.ContainsFunc(items, func(r any) bool { return r.(*tidemarkv1.Recommendation).GetStartupBoost() != nil })
+}
+
+func boostedContainers(pod *corev1.Pod) (names []string) {
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		if kube.ActiveBoost(pod, container) != nil {
+			names = append(names, container.Name)
+		}
+	}
+	return names
+}
+
+// patchBetween returns the JSON patch for the resources and annotations that have changed in a pod, or nil.
+func patchBetween(before, pod *corev1.Pod) ([]byte, error) {
+	var patch []operator.Operation
+	had := slices.Concat(before.Spec.InitContainers, before.Spec.Containers)
+	for i, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		if !pods.SameResources(container.Resources, had[i].Resources) {
+			list, index := pods.ContainerPath(&pod.Spec, container.Name)
+			patch = append(patch, operator.Operation{Op: "add", Path: fmt.Sprintf("/spec/%s/%d/resources", list, index), Value: container.Resources})
+		}
+	}
+	if !maps.Equal(before.Annotations, pod.Annotations) {
+		patch = append(patch, operator.Operation{Op: "add", Path: "/metadata/annotations", Value: pod.Annotations})
+	}
+	if len(patch) == 0 {
+		return nil, nil
+	}
+	return json.Marshal(patch)
+}
+
+// mayHaveNotes returns false if the caches show that a workload has no notes. For a Job, they cannot tell which CronJob counts.
+func (k *Controller) mayHaveNotes(key workloadKey) bool {
+	c := k.cachesOf(key.namespace)
+	if c == nil {
+		return true
+	}
+	if key.kind != pods.Job {
+		w, _ := c.lastKnown(key)
+		return w == nil || w.Operated != nil || note.HasAny(w) // Custom resources are not watched.
+	}
+	return slices.ContainsFunc(c.cronJobsIn(key.namespace), k.mayHaveNotes)
+}
+
+// excuse says that a pod of a workload does not get its noted size on purpose.
+func (a *admission) excuse(key workloadKey) { a.excused.Set(key, nil, time.Minute) }
+
+// checkSized warns if a pod has just been created without its noted size. The API server only logs that it could not call the webhook, or
+// has given up on it, as the failurePolicy is Ignore. The admission may be nil.
+func (a *admission) checkSized(pod *corev1.Pod) {
+	if !a.isRegistered() || !a.IsActing() || !a.isSizing(pod.Namespace) { // A standby does not see what the webhook has decided.
+		return
+	}
+	key := a.actuator.Operators.ownerOf(pod)
+	if key.kind == pods.Job {
+		key = cronJobByName(key)
+	}
+	namespace := a.namespace(pod.Namespace)
+	w, _ := a.cachesOf(pod.Namespace).lastKnown(key)
+	_, isExcused := a.excused.Get(key)
+	if namespace == nil || w == nil || isExcused || w.CheckOwnership() != nil || len(boostedContainers(pod)) > 0 {
+		return
+	}
+	created, now := pod.CreationTimestamp.Time, time.Now()
+	if now.Sub(created) > time.Minute {
+		return // The watch has been interrupted, so the pod may have been resized since.
+	}
+	w = withAmountsOf(pod, w) // A pod that another template or webhook has sized is no failure.
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		wasNoted := !note.Read(w, container.Name, now).Changed().After(created)
+		if wasNoted && pods.SizeOf(note.Admit(w, container, now)) != pods.SizeOf(container.Resources) {
+			namespace.warnOfUnsizedPod(a.options.Monitor, pod.Name)
+			return
+		}
+	}
+}

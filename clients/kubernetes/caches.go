@@ -1,0 +1,442 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/klog/v2"
+	"k8s.io/utils/lru"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/kube/watch"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+)
+
+// resizeAnswerLifetime is how long the answer to a resize stands in for a watch that lags. After that, steps ask the API server what the
+// kubelet has made of it.
+const resizeAnswerLifetime = 5 * time.Second
+
+var podKind = builtInKind{"", "pods", &corev1.Pod{}}
+
+// rights returns what it takes to watch a kind.
+func (k builtInKind) rights() []right {
+	return []right{{"list", k.group, k.resource}, {"watch", k.group, k.resource}}
+}
+
+// isForbidden reports whether one of the rights to watch a kind is missing.
+func (k builtInKind) isForbidden(missing []right) bool {
+	return slices.ContainsFunc(k.rights(), func(r right) bool { return slices.Contains(missing, r) })
+}
+
+// caches are the pods and workloads of a namespace or of the whole cluster. They are a reader once they are synced.
+type caches struct {
+	controller *Controller
+	informers  map[builtInKind]*watch.Informer
+	// constraints has the informers of those constraintKinds that the agent may watch. Nothing waits for them.
+	constraints map[builtInKind]*watch.Informer
+	// latest has the objects of the informers, or the result of the agent's own write until the watch has caught up with it.
+	latest map[builtInKind]cache.MutationCache
+	// operated has the last read of each workload that needs a custom resource, by workloadKey.
+	operated sync.Map
+}
+
+// startCaches runs informers until ctx ends. It returns nil if the agent lacks rights that it needs for them.
+func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) *caches {
+	kinds := slices.AppendSeq([]builtInKind{podKind}, maps.Values(builtInKinds))
+	if slices.ContainsFunc(kinds, func(kind builtInKind) bool { return kind.isForbidden(missing) }) {
+		return nil
+	}
+	c := &caches{controller: k, informers: map[builtInKind]*watch.Informer{}, latest: map[builtInKind]cache.MutationCache{}}
+	for _, kind := range kinds {
+		subject := watch.Subject(kind.resource, namespace)
+		c.informers[kind] = watch.New(watch.Config{
+			Client: watch.RESTClient(kind.client(k.actuator.Client), kind.resource, namespace, ""), Example: kind.example, Strip: strip, Handler: c,
+			Indexers: cache.Indexers{
+				byWorkload:           func(object any) ([]string, error) { return []string{c.keyOf(object).path()}, nil },
+				cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
+				byBoost:              boostedNamespace,
+				inTransit:            indexInTransit,
+			},
+			Subject: subject, Remedy: "apply examples/kubernetes/base/rbac.yaml",
+			Report: func(err error) { k.options.Monitor.SetProblem(subject, err) }, Logger: k.actuator.Logger,
+		})
+		options := cache.MutationCacheOptions{Indexer: c.informers[kind], MaxCacheSize: 1000}
+		if kind == podKind {
+			options.TTL = resizeAnswerLifetime
+		}
+		c.latest[kind] = cache.NewIntegerResourceVersionMutationCacheWithOptions(klog.Logger{}, c.informers[kind], options)
+	}
+	c.watchConstraints(ctx, running, namespace, missing)
+	for kind, informer := range c.informers {
+		running.Go(func() {
+			informer.Run(ctx)
+			k.options.Monitor.SetProblem(watch.Subject(kind.resource, namespace), nil)
+			for _, object := range informer.List() {
+				c.OnDelete(object)
+			}
+		})
+	}
+	return c
+}
+
+func boostedNamespace(object any) ([]string, error) {
+	if pod, ok := object.(*corev1.Pod); ok && len(boostedContainers(pod)) > 0 {
+		return []string{pod.Namespace}, nil
+	}
+	return nil, nil
+}
+
+// serve gives the caches to a namespace once they are synced. Its workloads are reconciled then, and once more when ctx ends, which
+// clears their problems.
+func (c *caches) serve(ctx context.Context, n *namespace) {
+	if !cache.WaitForCacheSync(ctx.Done(), c.informers[podKind].HasSynced) {
+		return
+	}
+	// A change needs only the informer of pods, and reads its workload from the API server. So a rescue hardly waits for the others.
+	late := time.AfterFunc(time.Second, n.setStarted)
+	defer late.Stop()
+	for _, informer := range c.informers {
+		if !cache.WaitForCacheSync(ctx.Done(), informer.HasSynced) {
+			return
+		}
+	}
+	n.caches.Store(c)
+	n.setStarted()
+	c.enqueueAll(n.name)
+	<-ctx.Done()
+	c.enqueueAll(n.name)
+}
+
+// enqueueAll has every workload of a namespace reconciled.
+func (c *caches) enqueueAll(namespace string) {
+	for _, informer := range c.informers {
+		objects, _ := informer.ByIndex(cache.NamespaceIndex, namespace) // It fails only for an unknown index.
+		for _, object := range objects {
+			c.controller.enqueue(c.keyOf(object))
+		}
+	}
+}
+
+// OnAdd implements cache.ResourceEventHandler.
+func (c *caches) OnAdd(object any, isInitial bool) {
+	pod, isPod := object.(*corev1.Pod)
+	if isPod && !isInitial {
+		c.controller.admission.checkSized(pod)
+		c.controller.awaitedPods.Delete(c.keyOf(pod))
+	}
+	isBoosted := isPod && len(boostedContainers(pod)) > 0
+	if isBoosted && c.controller.Covers(pod.Namespace) {
+		c.controller.follow(pod.Namespace) // The boost has to end even if no recommendation arrives.
+	}
+	c.OnUpdate(nil, object)
+}
+
+// OnDelete implements cache.ResourceEventHandler.
+func (c *caches) OnDelete(object any) {
+	if tombstone, ok := object.(cache.DeletedFinalStateUnknown); ok {
+		object = tombstone.Obj
+	}
+	if pod, ok := object.(*corev1.Pod); ok {
+		c.controller.forgetSizeRecords(pod)
+	}
+	c.OnUpdate(object, nil)
+}
+
+// OnUpdate implements cache.ResourceEventHandler. One of the objects may be nil.
+func (c *caches) OnUpdate(old, object any) {
+	oldPod, _ := old.(*corev1.Pod)
+	pod, _ := object.(*corev1.Pod)
+	c.controller.cgroups.Observe(oldPod, pod, time.Now())
+	c.controller.sharer.neighbours.observe(oldPod, pod)
+	if object == nil {
+		object = old
+	}
+	switch key := c.keyOf(object); {
+	case c.controller.namespace(key.namespace) == nil:
+	case key == anyCronJob(key.namespace):
+		for _, cronJob := range c.cronJobsIn(key.namespace) {
+			c.controller.enqueue(cronJob)
+		}
+	default:
+		c.controller.enqueue(key)
+	}
+}
+
+// anyCronJob stands for the owner of a Job whose name does not tell it, as when a person has started the Job. Jobs are not watched.
+func anyCronJob(namespace string) workloadKey { return workloadKey{namespace, pods.CronJob, ""} }
+
+func (c *caches) cronJobsIn(namespace string) (keys []workloadKey) {
+	paths, _ := c.informers[builtInKinds[pods.CronJob]].IndexKeys(cache.NamespaceIndex, namespace) // It fails only for an unknown index.
+	for _, path := range paths {
+		keys = append(keys, workloadKey{namespace, pods.CronJob, strings.TrimPrefix(path, namespace+"/")})
+	}
+	return keys
+}
+
+// keyOf returns the workload that an object is or belongs to. It is empty if there is none.
+func (c *caches) keyOf(object any) workloadKey {
+	switch object := object.(type) {
+	case *corev1.Pod:
+		if pods.IsRunInTrouble(object) { // The name of its Job is enough to have the CronJob looked at.
+			return cmp.Or(cronJobByName(c.controller.actuator.Operators.ownerOf(object)), anyCronJob(object.Namespace))
+		}
+		return c.controller.actuator.Operators.ownerOf(object)
+	case runtime.Object:
+		return keyOf(pods.NewWorkload(object))
+	default:
+		return workloadKey{}
+	}
+}
+
+// getWorkload asks the API server for the workloads of operators, as custom resources are not watched.
+func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
+	w, isWatched := c.lastKnown(key)
+	if isWatched {
+		return w, nil
+	}
+	if _, isBuiltIn := builtInKinds[key.kind]; isBuiltIn && c.getBuiltIn(key) == nil {
+		c.operated.Delete(key)
+		return nil, apierrors.NewNotFound(appsv1.Resource(key.kind), key.name)
+	}
+	w, err := c.controller.actuator.getWorkload(ctx, key)
+	if apierrors.IsNotFound(err) {
+		c.operated.Delete(key)
+	} else if err == nil && w.Resource() != nil {
+		c.operated.Store(key, w)
+	}
+	return w, err
+}
+
+// lastKnown returns a workload without asking the API server, or nil. Unless all of it is watched, it may be of any age. The caches may
+// be nil.
+func (c *caches) lastKnown(key workloadKey) (w *pods.Workload, isWatched bool) {
+	if c == nil {
+		return nil, false
+	}
+	actuator := c.controller.actuator
+	if object := c.getBuiltIn(key); object != nil {
+		w := pods.NewWorkload(object, actuator.Operators.enabled()...)
+		if kind, _ := w.FindOwner(actuator.Operators.enabled()); kind == nil || w.StrictOperator == "" {
+			actuator.addNotes(w)
+			return w, kind == nil
+		}
+	}
+	last, _ := c.operated.Load(key)
+	w, _ = last.(*pods.Workload)
+	return w, false
+}
+
+// getBuiltIn returns nil if the workload is not cached.
+func (c *caches) getBuiltIn(key workloadKey) runtime.Object {
+	workloads := c.latest[builtInKinds[key.kind]]
+	if workloads == nil {
+		return nil
+	}
+	cached, _, _ := workloads.GetByKey(key.path()) // An informer's store never fails.
+	object, _ := cached.(runtime.Object)
+	return object
+}
+
+// recordPatch takes the answer to a patch of a workload, and returns its error. A move writes a note and evicts a pod right away, so the
+// webhook may need that note before the watch has delivered it.
+func (k *Controller) recordPatch(w *pods.Workload, answer rest.Result) error {
+	patched, err := answer.Get()
+	if c := k.cachesOf(w.Namespace); c != nil && err == nil && !k.actuator.DryRun {
+		c.latest[builtInKinds[w.Kind]].Mutation(strip(patched))
+	}
+	return answer.Error()
+}
+
+// recordResize takes the answer to a resize. The step that follows would otherwise see the old size, and ask the API server what it knows.
+func (k *Controller) recordResize(pod *corev1.Pod) {
+	if c := k.cachesOf(pod.Namespace); c != nil && !k.actuator.DryRun {
+		c.latest[podKind].Mutation(strip(pod.DeepCopy()))
+	}
+}
+
+// hasAllPods reports whether the controller of a workload is known to have no reason to make a pod.
+func (c *caches) hasAllPods(key workloadKey) bool {
+	w, _ := c.lastKnown(key)
+	if w == nil || w.RollingOut || w.CreateError != "" {
+		return false
+	}
+	objects, _ := c.informers[podKind].ByIndex(byWorkload, key.path()) // It fails only for an unknown index.
+	running := slices.DeleteFunc(objects, func(object any) bool {
+		pod := object.(*corev1.Pod)
+		return pod.DeletionTimestamp != nil || kube.HasFinished(pod)
+	})
+	return len(running) >= int(w.Replicas)
+}
+
+func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, error) {
+	objects, err := c.latest[podKind].ByIndex(byWorkload, keyOf(w).path())
+	for _, job := range w.ActiveJobs {
+		more, _ := c.latest[podKind].ByIndex(byWorkload, w.Namespace+"/"+job) // It fails only for an unknown index.
+		objects = append(objects, more...)
+	}
+	if w.Kind == pods.CronJob { // Those with its container may be its own. The planner has the API server asked.
+		more, _ := c.latest[podKind].ByIndex(byWorkload, anyCronJob(w.Namespace).path())
+		objects = append(objects, more...)
+	}
+	found := make([]corev1.Pod, len(objects))
+	for i, object := range objects {
+		found[i] = *object.(*corev1.Pod)
+	}
+	slices.SortFunc(found, func(a, b corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
+	return found, err
+}
+
+// These stand for the managed fields of a cached workload.
+var (
+	ownsSelector = metav1.NewFieldsV1(`{"f:spec":{"f:selector":{}}}`)
+	ownsMode     = metav1.NewFieldsV1(`{"f:metadata":{"f:annotations":{"f:` + labelname.OwnPrefix + modeSetting + `":{}}}}`)
+)
+
+// strip reduces an object to what the agent reads from its caches.
+func strip(object runtime.Object) runtime.Object {
+	stripWorkload := func(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) {
+		written := lastWriteOfMode(meta.ManagedFields)
+		stripMeta(meta)
+		if !written.IsZero() {
+			meta.ManagedFields = append(meta.ManagedFields, metav1.ManagedFieldsEntry{Time: new(metav1.NewTime(written)), FieldsV1: ownsMode})
+		}
+		stripMeta(&template.ObjectMeta)
+		stripSpec(&template.Spec)
+	}
+	switch object := object.(type) {
+	case *appsv1.StatefulSet: // Its labels and its creator may show an operator.
+		labels, entries := object.Labels, object.ManagedFields
+		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
+		object.Labels = labels
+		if i := slices.IndexFunc(entries, pods.IsCreator); i >= 0 {
+			object.ManagedFields = append(object.ManagedFields, metav1.ManagedFieldsEntry{Manager: entries[i].Manager, FieldsV1: ownsSelector})
+		}
+		object.Spec.VolumeClaimTemplates = nil
+	case *appsv1.Deployment:
+		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
+	case *appsv1.DaemonSet:
+		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
+	case *batchv1.CronJob:
+		stripWorkload(&object.ObjectMeta, &object.Spec.JobTemplate.Spec.Template)
+	case *corev1.Pod:
+		labels := object.Labels
+		stripMeta(&object.ObjectMeta)
+		object.Labels = labels // The anti-affinities of other pods select it by them.
+		placement := object.Spec
+		stripSpec(&object.Spec)
+		if placement.NodeName == "" { // Lent CPU makes room for it only on a node that it may run on.
+			object.Spec.NodeSelector, object.Spec.Affinity, object.Spec.Tolerations = placement.NodeSelector, placement.Affinity, placement.Tolerations
+		} else if terms := room.RequiredAntiAffinity(&placement); len(terms) > 0 {
+			object.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: terms}}
+		}
+		stripStatus(object)
+		maps.DeleteFunc(object.Annotations, func(key, _ string) bool {
+			return !strings.HasPrefix(key, kube.BoostPrefix) && !strings.HasPrefix(key, kube.InitPrefix)
+		})
+		if len(object.Annotations) == 0 {
+			object.Annotations = nil
+		}
+	}
+	return object
+}
+
+func stripMeta(meta *metav1.ObjectMeta) {
+	meta.Labels, meta.Annotations = stripKeys(meta.Labels), stripKeys(meta.Annotations)
+	var resizes []metav1.ManagedFieldsEntry
+	for _, entry := range meta.ManagedFields {
+		if entry.Subresource == "resize" {
+			resizes = append(resizes, entry)
+		}
+	}
+	meta.ManagedFields = resizes
+}
+
+func stripKeys(all map[string]string) map[string]string {
+	kept := map[string]string{}
+	for key, value := range all {
+		switch {
+		case strings.Contains(key, "tidemark.dev/"), key == pods.ContainerAnnotation, strings.HasSuffix(key, operator.HashLabelSuffix):
+			kept[key] = value
+		}
+	}
+	return kept
+}
+
+// anyAffinity stands for the affinity of a pod. The scope of a quota depends on whether there is one.
+var anyAffinity = &corev1.Affinity{}
+
+func stripSpec(spec *corev1.PodSpec) {
+	var affinity *corev1.Affinity
+	if spec.Affinity != nil {
+		affinity = anyAffinity
+	}
+	*spec = corev1.PodSpec{
+		NodeName: spec.NodeName, Resources: spec.Resources, Containers: spec.Containers, InitContainers: spec.InitContainers, Overhead: spec.Overhead,
+		Priority: spec.Priority, PriorityClassName: spec.PriorityClassName, PreemptionPolicy: spec.PreemptionPolicy, RestartPolicy: spec.RestartPolicy,
+		ActiveDeadlineSeconds: spec.ActiveDeadlineSeconds, Affinity: affinity,
+	}
+	for _, containers := range [][]corev1.Container{spec.Containers, spec.InitContainers} {
+		for i, c := range containers {
+			c.Resources.Requests, c.Resources.Limits = shareAmounts(c.Resources.Requests), shareAmounts(c.Resources.Limits)
+			containers[i] = corev1.Container{Name: c.Name, Resources: c.Resources, ResizePolicy: c.ResizePolicy, RestartPolicy: c.RestartPolicy}
+		}
+	}
+}
+
+// recentAmounts holds the requests and limits that were seen last, by their text.
+var recentAmounts = lru.New(1000)
+
+// shareAmounts returns an equal list that other cached objects may have too, so nobody may change it. Each list takes over 600 bytes,
+// and the replicas of a workload nearly always have the same.
+func shareAmounts(list corev1.ResourceList) corev1.ResourceList {
+	if len(list) == 0 {
+		return list
+	}
+	var key strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(list)) {
+		amount := list[name]
+		key.WriteString(string(name) + "=" + amount.String() + " ")
+	}
+	if shared, ok := recentAmounts.Get(key.String()); ok {
+		return shared.(corev1.ResourceList)
+	}
+	recentAmounts.Add(key.String(), list)
+	return list
+}
+
+func stripStatus(pod *corev1.Pod) {
+	s := &pod.Status
+	*s = corev1.PodStatus{
+		Phase: s.Phase, ObservedGeneration: s.ObservedGeneration, Conditions: s.Conditions, NominatedNodeName: s.NominatedNodeName,
+		ContainerStatuses: s.ContainerStatuses, InitContainerStatuses: s.InitContainerStatuses, StartTime: s.StartTime,
+	}
+	for _, statuses := range [][]corev1.ContainerStatus{s.ContainerStatuses, s.InitContainerStatuses} {
+		for i, c := range statuses {
+			// Resources are the largest part of what is kept, and nearly always those of the spec.
+			spec := pods.FindContainer(&pod.Spec, c.Name)
+			hasBoth := spec != nil && c.Resources != nil
+			if hasBoth && pods.SameResources(spec.Resources, *c.Resources) {
+				c.Resources = &spec.Resources
+			}
+			statuses[i] = corev1.ContainerStatus{
+				Name: c.Name, State: c.State, LastTerminationState: c.LastTerminationState, RestartCount: c.RestartCount, Resources: c.Resources,
+			}
+		}
+	}
+}

@@ -1,0 +1,653 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/labels"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
+	utilwait "k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/util/workqueue"
+	"k8s.io/utils/clock"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+)
+
+const (
+	reconcileWorkers = 8
+
+	// These are indexes.
+	byWorkload = "workload"
+	byNode     = "node"
+	inTransit  = "in transit" // the pods that are terminating or have no node
+	byBoost    = "boost"      // the namespaces of pods that have a startup boost
+)
+
+// Options configure a Controller.
+type Options struct {
+	// Namespaces are the only ones in which anything is changed. If there are none, those of the recommendations are followed.
+	Namespaces []string
+	// NamespaceSelector further limits changes to the namespaces whose labels match it at the time. It needs the permission to list
+	// and watch namespaces. It may be nil.
+	NamespaceSelector labels.Selector
+	// Cluster is the name that sources give this cluster. If it is set, services of other clusters are ignored.
+	Cluster string
+	// Admission is where the admission webhook is served. There is none if it is nil, or in a dry run.
+	Admission net.Listener
+	// AdmissionConfig is the name of the MutatingWebhookConfiguration that calls the webhook.
+	AdmissionConfig string
+	// AdmissionCert and AdmissionKey are PEM files, which are read for each connection. With them the agent needs no access to
+	// AdmissionConfig. Without them it generates a certificate and adds it to the caBundle.
+	AdmissionCert, AdmissionKey string
+	// Lease lets several replicas serve the webhook while one of them acts. They need Admission and the same AdmissionCert. It is
+	// nil for an agent that runs once, and is ignored in a dry run.
+	Lease *Lease
+	// Monitor gets problems and metrics. It may be nil.
+	Monitor *monitor.Monitor
+}
+
+// Controller applies recommendations with an Actuator, and watches the workloads afterwards: it gives new pods the applied size,
+// repairs resizes that did not take, takes back lent CPU that other pods need, moves replicas that cannot get their memory where they
+// are, and restores the last size that ran if new pods cannot start. It implements
+// agent.Mediator, agent.Replica and agent.Sizer.
+type Controller struct {
+	actuator *Actuator
+	options  Options
+
+	recommendations cache.ThreadSafeStore // the latest of each service
+	warned          sync.Map              // the last Event of warnTeam, by service
+	outages         sync.Map              // by service, the revision for which a lack of pods was reported
+	outcomes        sync.Map              // by service
+	lastNewPods     sync.Map              // by workloadKey, when the webhook was last called for one of its pods
+	awaitedPods     sync.Map              // by workloadKey, since when the webhook has seen pods of which none was created
+	queue           workqueue.TypedDelayingInterface[workloadKey]
+	groups          workqueue.TypedDelayingInterface[string] // services that have any
+	cgroups         *pods.Cgroups
+	admission       *admission  // nil without a webhook
+	selection       *selection  // nil without Options.NamespaceSelector
+	election        *election   // nil without Options.Lease
+	hasSynced       atomic.Bool // the server has sent all recommendations
+	actions         *prometheus.CounterVec
+	nodes           nodeCache
+	version         versionCache
+	prober          *dryrun.Prober
+	sharer          *sharer
+	newNamespace    chan struct{}
+
+	refusedEvictions    *utilcache.Expiring // of evictionRefusal
+	noteRemovals        *utilcache.Expiring // see countRemovals
+	volumeLimits        *utilcache.Expiring // see readVolumeLimits
+	sizeRecords         *utilcache.Expiring // of pods.SizeRecord
+	verticalAutoscalers *utilcache.Expiring // see listVerticalAutoscalers
+
+	mu         sync.Mutex
+	started    time.Time
+	paused     func() agent.Pause
+	namespaces map[string]*namespace
+	workloads  map[string]*workloadState // by path
+}
+
+// workloadState makes the steps for a workload take turns, and holds what is remembered between them.
+type workloadState struct {
+	users int // guarded by Controller.mu
+
+	mu       sync.Mutex
+	services map[serviceID]serviceState
+}
+
+type serviceID struct{ kind, pool, container string }
+
+func idOf(s *plan.Service) serviceID {
+	return serviceID{s.Workload.Kind, s.Workload.Pool.Name, s.Container}
+}
+
+type serviceState struct {
+	history  plan.History
+	admitted *tidemarkv1.Recommendation // see plan.Snapshot
+	hasLeft  bool                       // a step has been taken since its namespace has left the selector
+}
+
+// outcome is how a step after an event has ended a change. It is kept until the agent asks, as the next step may no longer see its cause.
+type outcome struct {
+	of     *tidemarkv1.Recommendation
+	size   *tidemarkv1.Size
+	limits *tidemarkv1.Limits
+	err    error
+}
+
+// NewController returns a Controller, which the agent runs.
+func NewController(actuator *Actuator, options Options) *Controller {
+	locate := func(r any) workloadKey { return actuator.locate(r.(*tidemarkv1.Recommendation)) }
+	k := &Controller{
+		actuator: actuator, options: options,
+		recommendations: cache.NewThreadSafeStore(cache.Indexers{
+			byWorkload:           func(r any) ([]string, error) { return []string{locate(r).path()}, nil },
+			cache.NamespaceIndex: func(r any) ([]string, error) { return []string{locate(r).namespace}, nil },
+		}, cache.Indices{}),
+		queue:        workqueue.NewTypedDelayingQueue[workloadKey](),
+		groups:       workqueue.NewTypedDelayingQueue[string](),
+		cgroups:      pods.NewCgroups(),
+		started:      time.Now(),
+		paused:       func() agent.Pause { return agent.NotPaused },
+		newNamespace: make(chan struct{}, 1),
+		namespaces:   map[string]*namespace{},
+		workloads:    map[string]*workloadState{},
+		actions: options.Monitor.Metrics().NewCounterVec(prometheus.CounterOpts{
+			Name: "tidemark_agent_pod_actions_total",
+			Help: "Actions of the Kubernetes agent to keep pods at the applied size: admit, resize, nudge, replace, restore, give_way or move.",
+		}, []string{"action"}),
+	}
+	k.sharer = newSharer(k)
+	k.refusedEvictions, k.volumeLimits, k.noteRemovals = utilcache.NewExpiring(), utilcache.NewExpiring(), utilcache.NewExpiring()
+	k.sizeRecords, k.verticalAutoscalers = utilcache.NewExpiring(), utilcache.NewExpiring()
+	k.prober = dryrun.NewProber(&probedCluster{actuator.Client, utilcache.NewExpiring()}, clock.RealClock{})
+	for _, action := range []string{"admit", "resize", "nudge", "replace", "restore", "give_way", "move"} {
+		k.actions.WithLabelValues(action)
+	}
+	if options.Admission != nil && !actuator.DryRun {
+		k.admission = newAdmission(k)
+	}
+	if options.Lease != nil && !actuator.DryRun {
+		k.election = newElection(k, *options.Lease)
+	}
+	if options.NamespaceSelector != nil {
+		k.selection = newSelection(k)
+	}
+	for _, name := range options.Namespaces {
+		k.follow(name)
+	}
+	return k
+}
+
+// Run watches the cluster and serves the webhook until ctx ends. It must be called once.
+func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
+	k.mu.Lock()
+	k.started, k.paused = time.Now(), paused
+	k.mu.Unlock()
+	group, ctx := errgroup.WithContext(ctx)
+	context.AfterFunc(ctx, k.queue.ShutDown)
+	group.Go(func() error { return k.runNamespaces(ctx) })
+	group.Go(func() error { return k.keepUpGroups(ctx) })
+	group.Go(func() error { return k.sharer.run(ctx) })
+	if k.selection != nil {
+		group.Go(func() error { return k.selection.run(ctx) })
+	}
+	if k.admission != nil {
+		group.Go(func() error { return k.admission.serve(ctx) })
+		group.Go(func() error { return k.admission.register(ctx) })
+	}
+	if k.election != nil {
+		defer k.election.release(ctx)
+		group.Go(func() error { return k.election.run(ctx) })
+		group.Go(func() error { return k.becomeReady(ctx) })
+	}
+	for _, kind := range k.actuator.Operators.enabled() {
+		group.Go(func() error {
+			k.awaitInstalled(ctx, kind)
+			return nil
+		})
+	}
+	for range reconcileWorkers {
+		group.Go(func() error { return k.work(ctx) })
+	}
+	return group.Wait()
+}
+
+func (k *Controller) work(ctx context.Context) error {
+	for {
+		key, _ := k.queue.Get()
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if !k.IsActing() {
+			k.queue.Done(key)
+			continue
+		}
+		again := 5 * plan.PollInterval
+		err := k.withWorkload(ctx, key, func(ctx context.Context, state *workloadState) (err error) {
+			again, err = k.reconcile(ctx, key, state)
+			return err
+		})
+		if err != nil {
+			k.actuator.Logger.WarnContext(ctx, "cannot look after a workload", "namespace", key.namespace, "name", key.name, "error", err)
+		}
+		if again != plan.Never {
+			k.queue.AddAfter(key, utilwait.Jitter(again, 0.25))
+		}
+		k.queue.Done(key)
+	}
+}
+
+func (k *Controller) enqueue(key workloadKey) {
+	if !k.actuator.DryRun && key.name != "" && k.actuator.supports(key.kind) {
+		k.queue.Add(key)
+	}
+}
+
+// enqueueService enqueues each workload that a recommendation may be for.
+func (k *Controller) enqueueService(r *tidemarkv1.Recommendation) {
+	key := k.actuator.locate(r)
+	for _, kind := range k.actuator.kindsOf(r) {
+		k.enqueue(workloadKey{key.namespace, kind, key.name})
+	}
+}
+
+// HeedsNeedsRestart implements agent.Restarter.
+func (*Controller) HeedsNeedsRestart() {}
+
+// AppliesTemporaryCPU implements agent.InPlaceResizer.
+func (*Controller) AppliesTemporaryCPU() bool { return true }
+
+// Observe remembers the latest recommendation of a service, and reports whether it is for this cluster and these namespaces.
+func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool {
+	if k.selection != nil {
+		k.selection.remember(service, r) // This comes first, or a namespace that begins to match just now would miss it.
+	}
+	key := k.actuator.locate(r)
+	isOurs := k.Covers(key.namespace) && model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace))
+	if !isOurs || model.IsHiddenKind(key.kind) {
+		if old := k.latest(service); old != nil {
+			k.recommendations.Delete(service)
+			k.warned.Delete(service)
+			k.outages.Delete(service)
+			k.outcomes.Delete(service)
+			k.lastNewPods.Delete(k.actuator.locate(old))
+			k.awaitedPods.Delete(k.actuator.locate(old))
+			k.enqueueService(old)
+		}
+		return false
+	}
+	k.recommendations.Add(service, r)
+	k.follow(key.namespace)
+	k.enqueueService(r)
+	if len(r.GetGroups()) > 0 {
+		k.groups.Add(service)
+	}
+	return true
+}
+
+// Covers reports whether the agent may change anything in a namespace at the moment.
+func (k *Controller) Covers(namespace string) bool {
+	if k.selection.excludes(namespace) {
+		return false
+	}
+	if len(k.options.Namespaces) == 0 {
+		return namespace != ""
+	}
+	return slices.Contains(k.options.Namespaces, namespace)
+}
+
+// Coverage returns where the agent may change anything at the moment, for the server to name the services that have no agent.
+func (k *Controller) Coverage() *tidemarkv1.Coverage {
+	if k.actuator.Workload != "" && k.actuator.Workload != defaultWorkload {
+		return nil // The server cannot tell to which namespace that maps a service.
+	}
+	coverage := &tidemarkv1.Coverage{Cluster: k.options.Cluster}
+	if k.selection == nil {
+		coverage.Namespaces, coverage.AllNamespaces = k.options.Namespaces, len(k.options.Namespaces) == 0
+		return coverage
+	}
+	for key := range k.selection.matching.Range {
+		if namespace := key.(string); k.Covers(namespace) {
+			coverage.Namespaces = append(coverage.Namespaces, namespace)
+		}
+	}
+	slices.Sort(coverage.Namespaces)
+	return coverage
+}
+
+// checkCluster returns an error if a recommendation that Observe has accepted may still be for another cluster.
+func (k *Controller) checkCluster(r *tidemarkv1.Recommendation) error {
+	if k.options.Cluster == "" {
+		return k.actuator.checkCluster(r)
+	}
+	if r.GetWorkload().GetCluster() != "" {
+		return nil
+	}
+	items, _ := k.recommendations.ByIndex(byWorkload, k.actuator.locate(r).path()) // It fails only for an unknown index.
+	for _, item := range items {
+		if w := item.(*tidemarkv1.Recommendation).GetWorkload(); w.GetCluster() != "" {
+			return refuse("it names no cluster, and another service is the %s: give its source a --cluster-name, or delete it", model.DescribeWorkload(w))
+		}
+	}
+	return nil
+}
+
+func (k *Controller) latest(service string) *tidemarkv1.Recommendation {
+	item, _ := k.recommendations.Get(service)
+	r, _ := item.(*tidemarkv1.Recommendation)
+	return r
+}
+
+// recommendationsOf returns the latest recommendations that may be applied to a workload, by container.
+func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.Recommendation {
+	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
+	found := map[string]*tidemarkv1.Recommendation{}
+	for _, item := range items {
+		r := item.(*tidemarkv1.Recommendation)
+		if r.GetLabels()[labelname.NodePool] != w.Pool.Name {
+			continue
+		}
+		container, err := k.actuator.containerFor(w, r)
+		if err != nil || k.checkCluster(r) != nil {
+			continue
+		}
+		if slices.Contains(k.actuator.kindsOf(r), w.Kind) {
+			found[container] = r
+		}
+	}
+	return found
+}
+
+// describe adds what the Controller remembers to a snapshot.
+func (k *Controller) describe(s *plan.Snapshot) {
+	s.Cgroups, s.Rests = k.staleCgroups(s.Pods), k.sharer.rests.Load()
+	started, pause := k.status()
+	s.Agent.Started, s.Agent.Pause = k.election.actsSince(started), pause
+	s.HasLostPod = k.hasLostPod(s.Workload)
+	if called, ok := k.lastNewPods.Load(keyOf(s.Workload)); ok {
+		s.LastNewPod = called.(time.Time)
+	}
+	if n := k.namespace(s.Workload.Namespace); n != nil {
+		s.Agent.MayPatchPods = n.mayPatchPods.Load()
+	}
+	if k.admission != nil {
+		s.Agent.Webhook = plan.WebhookStarting
+	}
+	if k.admission.isRegistered() {
+		s.Agent.Webhook = plan.WebhookRegistered
+	}
+	s.PodRecommendations = k.recommendationsOf(s.Workload)
+	for container, r := range s.PodRecommendations {
+		if _, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); !isSidecar {
+			s.Main = container
+		}
+	}
+}
+
+// status returns when the Controller has started, and why the agent is paused. Apply may be called before Run.
+func (k *Controller) status() (time.Time, agent.Pause) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.started, k.paused()
+}
+
+// Apply implements agent.Actuator.
+func (k *Controller) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error) {
+	size, _, err := k.ApplyWithLimits(ctx, r)
+	return size, err
+}
+
+// ApplyWithLimits takes the next step towards the target of a recommendation. It succeeds when nothing is left to do.
+func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendation) (size *tidemarkv1.Size, limits *tidemarkv1.Limits, err error) {
+	if err := k.checkCluster(r); err != nil {
+		return nil, nil, err
+	}
+	key := k.actuator.locate(r)
+	k.namespace(key.namespace).awaitFirstList(ctx)
+	err = k.withWorkload(ctx, key, func(ctx context.Context, state *workloadState) (err error) {
+		size, limits, err = k.apply(ctx, r, state)
+		return err
+	})
+	return size, limits, err
+}
+
+func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, state *workloadState) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+	if err := k.selection.check(k.actuator.locate(r).namespace); err != nil {
+		return nil, nil, err
+	}
+	if len(r.GetGroups()) > 0 {
+		if latest := k.latest(r.GetService()); plan.IsHeld(latest) || !model.SameGroupTargets(latest, r) {
+			return nil, nil, wait(plan.BlockedInterval, "a newer recommendation holds its groups, or has other targets for them")
+		}
+		return nil, nil, k.applyGroups(ctx, r)
+	}
+	if last, ok := k.outcomes.LoadAndDelete(r.GetService()); ok && last.(outcome).of == r {
+		return last.(outcome).size, last.(outcome).limits, last.(outcome).err
+	}
+	s, err := k.newStep(ctx, r)
+	if err != nil {
+		return nil, nil, err
+	}
+	// The lock and the reads may have taken a while.
+	s.Recommendation, s.Admitted, s.isConfirmed = cmp.Or(k.latest(r.GetService()), r), r, true
+	action, err := state.take(ctx, s)
+	if isOutcome(&action, err) {
+		k.enqueue(keyOf(s.Workload)) // Only a reconciliation renews the agent's warnings.
+	}
+	return s.report(&action, err)
+}
+
+// take runs a step with what is remembered of its service, and remembers the result.
+func (w *workloadState) take(ctx context.Context, s *step) (plan.Decision, error) {
+	id := idOf(&s.Service)
+	last := w.services[id]
+	s.History, s.Admitted = last.history, cmp.Or(s.Admitted, last.admitted)
+	action, err := s.run(ctx)
+	next := serviceState{history: s.History, hasLeft: s.IsLeaving && (last.hasLeft || err == nil)}
+	if action.IsOpen && !isOutcome(&action, err) {
+		next.admitted = s.Admitted
+	}
+	w.services[id] = next
+	return action, err
+}
+
+// containersOf returns the containers of a workload for which the agent has taken a step.
+func (w *workloadState) containersOf(workload *pods.Workload) (containers []string) {
+	for id := range w.services {
+		if id.kind == workload.Kind && id.pool == workload.Pool.Name {
+			containers = append(containers, id.container)
+		}
+	}
+	return containers
+}
+
+// isOutcome reports whether a step has ended its change.
+func isOutcome(action *plan.Decision, err error) bool {
+	if err != nil {
+		return isRefused(err)
+	}
+	return action.Outcome == plan.Done || action.Outcome == plan.Refuse
+}
+
+// reconcile takes a step for each service of a workload after an event, and returns when to do so again without one.
+func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *workloadState) (time.Duration, error) {
+	services, err := k.findServices(ctx, key, state)
+	if err != nil {
+		return 5 * plan.PollInterval, err
+	}
+	maps.DeleteFunc(state.services, func(id serviceID, _ serviceState) bool {
+		return id.kind == key.kind && !slices.ContainsFunc(services, func(s plan.Service) bool { return s.Workload.Pool.Name == id.pool })
+	})
+	k.sharer.keepStakes(key, services)
+	again := plan.Never
+	var failures, problems, warnings error
+	for _, service := range services {
+		s := k.stepFor(service)
+		s.IsLeaving = service.Workload.OptedOut() || !k.Covers(key.namespace)
+		if s.IsLeaving && state.services[idOf(&service)].hasLeft && s.isTakenOver() {
+			continue
+		}
+		action, err := state.take(ctx, s)
+		if err != nil {
+			failures, again = errors.Join(failures, err), min(again, 5*plan.PollInterval)
+		}
+		if err == nil && !action.IsOpen { // Otherwise the agent asks again, and reports.
+			k.reportOutage(s, action.Outage)
+			again = min(again, action.Delay)
+		}
+		hasNews := action.IsOpen && isOutcome(&action, err)
+		if hasNews {
+			size, limits, err := s.report(&action, err)
+			k.outcomes.Store(s.Admitted.GetService(), outcome{s.Admitted, size, limits, err})
+		}
+		if host := k.sharer.host.Load(); host != nil && (hasNews || action.HurriesChange) {
+			host.Hurry(service.Recommendation.GetService())
+		}
+		again = min(again, action.Revisit)
+		undoneNote := s.describeUndoneNote()
+		if undoneNote != "" {
+			again = min(again, removalTime/2) // No event says that memory has stopped standing in for it.
+		}
+		problems, warnings = s.join(problems, action.Problem), s.join(s.join(warnings, action.Warning), undoneNote)
+	}
+	k.options.Monitor.SetProblem(fmt.Sprint(key), problems)
+	k.options.Monitor.SetWarning(fmt.Sprint(key), warnings)
+	return again, failures
+}
+
+// isTakenOver reports whether another agent has given a goal to a service whose namespace has left this one.
+func (s *step) isTakenOver() bool {
+	return !s.Workload.OptedOut() && note.Read(s.Workload, s.Container, time.Now()).HasOwnSize()
+}
+
+// join adds what people should know of the container, if anything, to what they should know of its workload.
+func (s *step) join(others error, text string) error {
+	switch {
+	case text == "":
+		return others
+	case others == nil:
+		return fmt.Errorf("%s, container %s: %s", s.Workload, s.Container, text)
+	default:
+		return fmt.Errorf("%w; container %s: %s", others, s.Container, text)
+	}
+}
+
+// findServices returns the containers of a workload that have a recommendation, a note, or a size from the agent, from the caches.
+func (k *Controller) findServices(ctx context.Context, key workloadKey, state *workloadState) (services []plan.Service, err error) {
+	from := k.cachesOf(key.namespace)
+	if from == nil || (!k.Covers(key.namespace) && !k.selection.isLeaving(key.namespace)) {
+		return nil, nil
+	}
+	w, err := from.getWorkload(ctx, key)
+	switch {
+	case apierrors.IsNotFound(err), isRefused(err): // Apply reports a refusal.
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	k.warnTeam(ctx, w)
+	if w.CheckResizable() != nil {
+		return nil, nil //nolint:nilerr // Apply reports a refusal.
+	}
+	found, err := from.listPods(ctx, w)
+	if err != nil {
+		return nil, err
+	}
+	parts, err := k.divide(ctx, w, found)
+	for _, part := range parts {
+		recommendations := k.recommendationsOf(part.Workload)
+		containers := slices.AppendSeq(note.Containers(part.Workload), maps.Keys(recommendations))
+		for i := range part.Pods {
+			containers = append(containers, slices.Concat(boostedContainers(&part.Pods[i]), pods.ResizedByAgent(&part.Pods[i]))...)
+		}
+		if slices.ContainsFunc(part.Pods, func(pod corev1.Pod) bool { return pod.Spec.NodeName == "" }) {
+			containers = append(containers, state.containersOf(part.Workload)...) // That pod may have its size from a note which is gone.
+		}
+		slices.Sort(containers)
+		for _, container := range slices.Compact(containers) {
+			part.Container, part.Recommendation = container, recommendations[container]
+			services = append(services, part)
+		}
+	}
+	return services, err
+}
+
+// Size returns what a service has, or nil if a source reports that. New pods that are about to get the noted size do not count.
+// Where the agent may not watch pods, it asks the API server.
+func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	r := k.latest(service)
+	namespace := k.namespace(k.actuator.locate(r).namespace)
+	if err := k.checkCluster(r); err != nil {
+		return nil, err
+	}
+	if r == nil || namespace == nil || !k.IsActing() || model.IsPool(r.GetLabels()) || model.IsSplit(r.GetLabels()) {
+		return nil, nil
+	}
+	namespace.awaitFirstList(ctx)
+	switch from := namespace.caches.Load(); {
+	case from == nil:
+		return k.actuator.smallestSize(ctx, k.actuator, r, plan.Agent{})
+	case k.actuator.reportedWorkload(r) != nil:
+		return nil, nil
+	default:
+		return k.actuator.smallestSize(ctx, from, r, plan.Agent{Started: namespace.followed})
+	}
+}
+
+// withWorkload takes a step when no other for the workload is under way. A step is a few requests, and never waits for pods. If it
+// panics, that is an error of this workload alone.
+func (k *Controller) withWorkload(ctx context.Context, key workloadKey, step func(context.Context, *workloadState) error) (err error) {
+	state := k.lock(key)
+	defer k.unlock(key, state)
+	// The time begins only now. With a slow API server, the wait for other steps could otherwise use it up on every attempt.
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	if err := k.election.check(); err != nil {
+		return err
+	}
+	if panicked := k.confinePanic(ctx, "the workload "+key.path(), func() { err = step(ctx, state) }); panicked != nil {
+		return panicked
+	}
+	return err
+}
+
+// confinePanic calls a function. If that panics, it returns an error, which the status shows until the next call for the subject.
+func (k *Controller) confinePanic(ctx context.Context, subject string, call func()) (err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("the agent has panicked at %s, which is a bug: %v", subject, cause)
+			k.actuator.Logger.ErrorContext(ctx, "recovered from a panic", "error", err, "stack", string(debug.Stack()))
+		}
+		k.options.Monitor.SetProblem("panic at "+subject, err)
+	}()
+	call()
+	return nil
+}
+
+func (k *Controller) lock(key workloadKey) *workloadState {
+	k.mu.Lock()
+	state := k.workloads[key.path()]
+	if state == nil {
+		state = &workloadState{services: map[serviceID]serviceState{}}
+		k.workloads[key.path()] = state
+	}
+	state.users++
+	k.mu.Unlock()
+	state.mu.Lock()
+	return state
+}
+
+func (k *Controller) unlock(key workloadKey, state *workloadState) {
+	defer state.mu.Unlock()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	state.users--
+	if state.users == 0 && len(state.services) == 0 {
+		delete(k.workloads, key.path())
+	}
+}

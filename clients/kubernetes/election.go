@@ -1,0 +1,172 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/leaderelection/resourcelock"
+	"k8s.io/klog/v2"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/kube/lease"
+)
+
+// A standby takes over about two seconds after a planned stop, and within 20 seconds of a crash.
+const (
+	leaseDuration    = 15 * time.Second
+	renewDeadline    = 10 * time.Second // how long a replica acts after its last renewal
+	leaseRetryPeriod = time.Second
+	leaseCallTimeout = 5 * time.Second
+)
+
+// Lease is the Lease of Kubernetes by which the replicas of an agent elect the one that acts. The others are standbys: they follow the
+// cluster and the recommendations and serve the webhook, but change nothing and report nothing.
+type Lease struct {
+	Namespace, Name string
+	// Address is the host and port at which the other replicas reach this one's webhook. It is also its name in the Lease.
+	Address string
+	// Dial connects to the Address of another replica. By default it uses TCP.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+}
+
+func (l *Lease) path() string { return l.Namespace + "/" + l.Name }
+
+// election takes part in the election for a Controller, and shows in its monitor how that goes.
+type election struct {
+	controller *Controller
+	lease      Lease
+	elector    *lease.Elector
+
+	mu        sync.Mutex
+	hasRead   bool   // the API server has said who holds the Lease
+	holder    string // empty if nobody does
+	isFailing bool
+}
+
+func newElection(k *Controller, l Lease) *election {
+	k.options.Monitor.SetStandby(true)
+	e := &election{controller: k, lease: l}
+	lock := &resourcelock.LeaseLock{
+		LeaseMeta: metav1.ObjectMeta{Namespace: l.Namespace, Name: l.Name}, Client: k.actuator.Client.CoordinationV1(),
+		LockConfig: resourcelock.ResourceLockConfig{Identity: l.Address},
+	}
+	e.elector = lease.NewElector(lease.Config{
+		Lock: lock, Duration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: leaseRetryPeriod, CallTimeout: leaseCallTimeout,
+		Observe: e.observe,
+	})
+	return e
+}
+
+// isActing reports whether this replica may change anything. Without an election, it always may.
+func (e *election) isActing() bool {
+	if e == nil {
+		return true
+	}
+	_, until := e.elector.Term()
+	return time.Now().Before(until)
+}
+
+// actsSince returns when this replica has last begun to act, or else when it has started. The election may be nil.
+func (e *election) actsSince(started time.Time) time.Time {
+	if e == nil {
+		return started
+	}
+	since, _ := e.elector.Term()
+	return cmp.Or(since, started)
+}
+
+// check returns an error for a step of a replica that no longer acts. The server is not told, as another replica has the service now.
+func (e *election) check() error {
+	if e.isActing() {
+		return nil
+	}
+	return &agent.Error{Err: errors.New("this replica of the agent does not hold the Lease"), Outcome: deferred, RetryAfter: plan.PollInterval, Delegated: true}
+}
+
+// otherHolder returns the address of the replica that holds the Lease, or "" unless that is another one. The election may be nil.
+func (e *election) otherHolder() string {
+	if e == nil {
+		return ""
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.holder == e.lease.Address {
+		return ""
+	}
+	return e.holder
+}
+
+// isInformed reports whether the replica knows who holds the Lease, and could take over.
+func (e *election) isInformed() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.hasRead && !e.isFailing
+}
+
+// run competes for the Lease until ctx ends. A replica that loses it becomes a standby, so that its webhook goes on.
+func (e *election) run(ctx context.Context) error {
+	e.elector.Run(klog.NewContext(ctx, klog.Logger{})) // It would log each failed attempt.
+	return ctx.Err()
+}
+
+func (e *election) observe(outcome lease.Outcome) {
+	if outcome.Err != nil {
+		e.recordFailure(outcome.Err)
+		return
+	}
+	e.recordHolder(outcome.Holder)
+	if outcome.TookOver {
+		e.controller.actuator.Logger.Info("this replica acts", "lease", e.lease.path())
+		e.controller.enqueueAll()
+	}
+}
+
+func (e *election) recordHolder(holder string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	isOther := holder != "" && holder != e.lease.Address
+	if isOther && holder != e.holder {
+		e.controller.actuator.Logger.Info("standing by, as another replica acts", "replica", holder)
+	}
+	e.hasRead, e.isFailing, e.holder = true, false, holder
+	e.controller.options.Monitor.SetStandby(holder != e.lease.Address)
+	e.controller.options.Monitor.SetProblem("election", nil)
+}
+
+// recordFailure names what keeps the replica out of the election.
+func (e *election) recordFailure(err error) {
+	switch {
+	case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err): // Another replica was quicker.
+		return
+	case errors.Is(err, context.Canceled): // The agent stops.
+		return
+	case apierrors.IsForbidden(err):
+		err = fmt.Errorf("%w: in that namespace, grant it get, create and update on leases, as the chart does", err)
+	}
+	err = fmt.Errorf("the agent changes nothing without the Lease %s: %w", e.lease.path(), err)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.isFailing {
+		e.controller.actuator.Logger.Warn("cannot take part in the election", "error", err)
+	}
+	e.isFailing = true
+	e.controller.options.Monitor.SetProblem("election", err)
+	if e.holder == "" { // No other replica would tell the server.
+		e.controller.options.Monitor.SetStandby(false)
+	}
+}
+
+// release lets a standby take over at once. It must be called after the last step. If it fails, the Lease expires.
+func (e *election) release(ctx context.Context) {
+	if e.isActing() {
+		e.elector.Release(ctx, leaseCallTimeout)
+	}
+}

@@ -1,0 +1,166 @@
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// This file executes the evictions that the planner's gate has allowed.
+
+// maxEvictionAttempts is how often one step tries to evict a pod that keeps changing.
+const maxEvictionAttempts = 3
+
+// After a refusal, the next attempt to evict a pod waits for a time between these.
+const (
+	minEvictionBackoff = 15 * time.Second
+	maxEvictionBackoff = 2 * time.Minute
+)
+
+var errPodChanged = errors.New("has just changed")
+
+// probeEviction asks the API server whether it would admit the successor, evict the pod, and call the webhook. After a refusal of that or
+// of the eviction itself, it gives the same answer for a while without asking, because other webhooks see every attempt.
+func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) error {
+	if last := s.lastRefusal(probe.Pod); time.Since(last.time) < last.backoff {
+		return last.err
+	}
+	err := s.probeSuccessor(ctx, probe)
+	if err == nil {
+		err = s.probeRemoval(ctx, probe)
+	}
+	s.recordRefusal(probe.Pod, err)
+	return err
+}
+
+func (s *step) probeRemoval(ctx context.Context, probe plan.ProbeEviction) error {
+	options := &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}, Preconditions: &metav1.Preconditions{UID: &probe.Pod.UID}}
+	isCalled, err := s.controller.admission.isCalledFor(func(annotations map[string]string) error {
+		return s.requestEviction(ctx, probe.Pod, annotations, options)
+	})
+	if err != nil {
+		return err
+	}
+	if probe.NeedsWebhook && !isCalled {
+		return refuse("the API server does not call the admission webhook, so a new pod would have the template's size")
+	}
+	return nil
+}
+
+// evictionRefusal is why the API server has last refused to replace a pod.
+type evictionRefusal struct {
+	err     error
+	time    time.Time
+	backoff time.Duration
+}
+
+// lastRefusal returns the zero value if there has been none lately.
+func (s *step) lastRefusal(pod *corev1.Pod) evictionRefusal {
+	stored, _ := s.controller.refusedEvictions.Get(s.refusalKey(pod))
+	last, _ := stored.(evictionRefusal)
+	return last
+}
+
+// recordRefusal starts or doubles the backoff of a pod, unless the error is nil or says nothing about the next attempt.
+func (s *step) recordRefusal(pod *corev1.Pod, err error) {
+	if !isRejection(err) || errors.Is(err, errPodChanged) {
+		return
+	}
+	backoff := min(max(2*s.lastRefusal(pod).backoff, minEvictionBackoff), maxEvictionBackoff)
+	s.controller.refusedEvictions.Set(s.refusalKey(pod), evictionRefusal{err, time.Now(), backoff}, plan.RefusedInterval)
+}
+
+// refusalKey names a pod with all that its PodDisruptionBudgets go by, so that no backoff misses the moment at which they let it go.
+func (s *step) refusalKey(pod *corev1.Pod) string {
+	key := fmt.Sprint(pod.UID, kube.Condition(pod, corev1.PodReady) != nil)
+	for _, budget := range s.Constraints.DisruptionBudgets {
+		if selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector); err == nil && selector.Matches(labels.Set(pod.Labels)) {
+			key += fmt.Sprintln(budget.UID, budget.Status.ObservedGeneration, budget.Status.CurrentHealthy, budget.Status.DisruptionsAllowed)
+		}
+	}
+	return key
+}
+
+// evict removes a pod, but only in a version that the planner has seen.
+//
+// A pod in a crash loop changes often, and so does one whose annotations carry a heartbeat. With a slow API server, it can change during the
+// reads and dry runs of every step, and would never be evicted. So after a conflict, the step decides again without repeating those.
+func (s *step) evict(ctx context.Context, pod *corev1.Pod) error {
+	for attempt := 1; ; attempt++ {
+		unchanged := &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion}
+		answer := s.requestEviction(ctx, pod, nil, &metav1.DeleteOptions{DryRun: s.actuator.dryRun(), Preconditions: unchanged})
+		if !errors.Is(answer, errPodChanged) || attempt == maxEvictionAttempts {
+			s.recordRefusal(pod, answer)
+			return answer
+		}
+		latest, err := s.chooseEvictionAgain(ctx)
+		if err != nil {
+			return err
+		}
+		if latest == nil || latest.UID != pod.UID || latest.Spec.NodeName != pod.Spec.NodeName {
+			return answer
+		}
+		pod = latest
+	}
+}
+
+// chooseEvictionAgain repeats the step's decision with the pods as they are now. It returns the pod to evict, or nil. A change of
+// the workload or of the agent's instructions needs a whole new step, so it also returns nil for those.
+func (s *step) chooseEvictionAgain(ctx context.Context) (*corev1.Pod, error) {
+	w, err := s.actuator.getWorkload(ctx, keyOf(s.Workload))
+	if err != nil {
+		return nil, err
+	}
+	_, latest, err := s.controller.readPool(ctx, w, s.Workload.Pool.Name)
+	if err != nil {
+		return nil, err
+	}
+	isSameWorkload := w.Generation == s.Workload.Generation && !w.OptedOut()
+	if !isSameWorkload || s.hasNewInstructions() {
+		return nil, nil
+	}
+	snapshot := s.Snapshot
+	snapshot.Pods = latest
+	snapshot.Cgroups = s.controller.staleCgroups(latest)
+	action := plan.Next(&snapshot, time.Now())
+	if action.NeedsAllPods || len(action.NeedsVolumes) > 0 || len(action.Questions) > 0 {
+		return nil, nil // The decision now depends on something that the step has not read.
+	}
+	return action.EvictedPod(), s.checkMayWrite()
+}
+
+// hasNewInstructions reports whether the agent has been paused since the step began, or a service in the pods has a new recommendation.
+func (s *step) hasNewInstructions() bool {
+	_, pause := s.controller.status()
+	hasSameRevision := func(a, b *tidemarkv1.Recommendation) bool { return a.GetRevision() == b.GetRevision() }
+	return pause != s.Agent.Pause || !maps.EqualFunc(s.PodRecommendations, s.controller.recommendationsOf(s.Workload), hasSameRevision)
+}
+
+func (s *step) requestEviction(ctx context.Context, pod *corev1.Pod, annotations map[string]string, options *metav1.DeleteOptions) error {
+	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace, Annotations: annotations}, DeleteOptions: options}
+	// Webhooks are told of a dry run only if the URL has it. Some restart the pod for what they take for a real eviction.
+	inURL := &metav1.CreateOptions{DryRun: options.DryRun}
+	// Without retries: the typed client would wait for a PodDisruptionBudget while the workload is locked.
+	err := s.actuator.Client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("eviction").
+		VersionedParams(inURL, metav1.ParameterCodec).MaxRetries(0).Body(eviction).Do(ctx).Error()
+	if apierrors.IsConflict(err) {
+		return wait(plan.PollInterval, "the pod %s %w", pod.Name, errPodChanged)
+	}
+	if answer, ok := errors.AsType[*apierrors.StatusError](err); ok && answer.Status().Code == http.StatusInternalServerError {
+		return refuse("%w", err) // A pod with two PodDisruptionBudgets gets that answer every time.
+	}
+	return err
+}

@@ -1,0 +1,342 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/client-go/dynamic"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+)
+
+const (
+	// copyAnnotation on a group is a hash of the spec that the agent last gave it. Others may add defaults to that spec.
+	copyAnnotation = "tidemark.dev/copy"
+	// groupsInterval is how soon groups follow a change of their base.
+	groupsInterval = time.Minute
+)
+
+// copier knows the kind of object that the groups of a base are copies of.
+type copier interface {
+	// spec returns the spec of a group, apart from its replicas. The existing copy may be nil.
+	spec(g *tidemarkv1.Group, existing *unstructured.Unstructured) (map[string]any, error)
+	labels() map[string]string
+	replicasField() []string
+	// firstReplicas returns with how many of the wanted replicas a copy may be created.
+	firstReplicas(ctx context.Context, name string, wanted int32) (int32, error)
+	// checkSettled returns an error unless a copy has so many ready replicas of its spec. With 0, it may then be deleted.
+	checkSettled(ctx context.Context, object *unstructured.Unstructured, replicas int32) error
+	// prepareToGrow returns an error while a copy cannot get more replicas. It may edit the object.
+	prepareToGrow(object *unstructured.Unstructured) error
+}
+
+// groupChange is one attempt to bring the groups of a service in line with its plan. Names follow from the plan, so a step that
+// is repeated after a crash finds what the first one has made.
+type groupChange struct {
+	*Actuator
+	copier
+
+	service plan.Service
+	base    *unstructured.Unstructured // owns the copies
+	objects dynamic.ResourceInterface
+}
+
+// applyGroups takes the next step for each group that has to change. It succeeds when all have their target.
+func (k *Controller) applyGroups(ctx context.Context, r *tidemarkv1.Recommendation) error {
+	c, err := k.inspectGroups(ctx, r)
+	if err != nil {
+		return err
+	}
+	var first error
+	for _, g := range r.GetGroups() {
+		if model.ChangesGroup(g) {
+			first = cmp.Or(first, c.describeGroupError(g, c.applyGroup(ctx, g)))
+		}
+	}
+	return first
+}
+
+func (k *Controller) inspectGroups(ctx context.Context, r *tidemarkv1.Recommendation) (*groupChange, error) {
+	service, err := k.actuator.findService(ctx, k.actuator, r)
+	if err != nil {
+		return nil, err
+	}
+	c, w := &groupChange{Actuator: k.actuator, service: service}, service.Workload
+	owner := metav1.GetControllerOfNoCopy(w)
+	switch {
+	case owner != nil && owner.APIVersion == tidbClusters.GroupVersion().String() && owner.Kind == "TidbCluster":
+		err = c.findTidbCluster(ctx, owner)
+	case w.Kind == pods.Deployment:
+		err = c.findDeployment(ctx)
+	default:
+		err = refuse("groups are copies of a Deployment, or of the TiKV or TiDB of a TidbCluster: remove them from its policy")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", w, explainForbidden(err))
+	}
+	c.objects = pausableGroups{c.objects, k}
+	return c, nil
+}
+
+func explainForbidden(err error) error {
+	if apierrors.IsForbidden(err) {
+		return refuse("%w: see the permissions for groups in docs/guides/replicas.md, or the chart's value agent.groups", err)
+	}
+	return err
+}
+
+func (c *groupChange) nameOf(g *tidemarkv1.Group) string {
+	return kube.GroupName(c.service.Workload.Name, g.GetName())
+}
+
+func (c *groupChange) describeGroupError(g *tidemarkv1.Group, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err):
+		err = wait(plan.PollInterval, "it has just been changed")
+	case apierrors.IsInvalid(err):
+		err = refuse("%w", err)
+	}
+	return fmt.Errorf("%s %s/%s: %w", c.base.GetKind(), c.base.GetNamespace(), c.nameOf(g), explainForbidden(err))
+}
+
+var errForeign = errors.New("it exists, and is not a group of this service: rename it or the template")
+
+// findCopy returns the object of a group, or nil if there is none.
+func (c *groupChange) findCopy(ctx context.Context, g *tidemarkv1.Group) (*unstructured.Unstructured, error) {
+	object, err := c.objects.Get(ctx, c.nameOf(g), metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case !metav1.IsControlledBy(object, c.base) || object.GetLabels()[labelname.Group] != g.GetName():
+		return nil, refuse("%w", errForeign)
+	case object.GetDeletionTimestamp() != nil:
+		return nil, wait(plan.BlockedInterval, "it is being deleted")
+	}
+	return object, checkOwnership(object)
+}
+
+// checkOwnership returns an error if an object is not the agent's to change.
+func checkOwnership(object metav1.Object) error {
+	w := pods.Workload{ObjectMeta: metav1.ObjectMeta{Annotations: object.GetAnnotations(), DeletionTimestamp: object.GetDeletionTimestamp()}}
+	if err := w.CheckOwnership(); err != nil {
+		return refuse("%w", err)
+	}
+	return nil
+}
+
+// changed records a write and ends the step. The next one follows after the delay.
+func (c *groupChange) changed(ctx context.Context, delay time.Duration, format string, args ...any) error {
+	c.record(ctx, c.service.Workload, plan.Scaled, fmt.Sprintf(format, args...))
+	if c.DryRun {
+		return nil
+	}
+	return wait(delay, format, args...)
+}
+
+func (c *groupChange) replicasOf(object *unstructured.Unstructured) int32 {
+	return int32(intAt(object, c.replicasField()...))
+}
+
+func intAt(object *unstructured.Unstructured, path ...string) int64 {
+	value, _, _ := unstructured.NestedInt64(object.Object, path...)
+	return value
+}
+
+func (c *groupChange) applyGroup(ctx context.Context, g *tidemarkv1.Group) error {
+	object, err := c.findCopy(ctx, g)
+	wanted := g.GetTarget().GetReplicas()
+	switch {
+	case err != nil, object == nil && wanted == 0:
+		return err
+	case object == nil:
+		return c.create(ctx, g)
+	case c.replicasOf(object) > max(wanted, g.GetCurrent().GetReplicas()):
+		return wait(plan.BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again",
+			c.replicasOf(object), g.GetCurrent().GetReplicas())
+	case wanted == 0:
+		return c.remove(ctx, object)
+	case wanted > c.replicasOf(object):
+		if err := c.prepareToGrow(object); err != nil {
+			return err
+		}
+	}
+	if updated, err := c.update(ctx, g, object, wanted); updated || err != nil {
+		return err
+	}
+	return c.checkSettled(ctx, object, wanted)
+}
+
+// fill gives an object the labels and the spec of a group.
+func (c *groupChange) fill(object, existing *unstructured.Unstructured, g *tidemarkv1.Group, replicas int32) error {
+	spec, err := c.spec(g, existing)
+	if err != nil {
+		return err
+	}
+	encoded, err := json.Marshal([]any{spec, c.labels()})
+	if err != nil {
+		return err
+	}
+	object.Object["spec"] = spec
+	object.SetLabels(merged(c.labels(), map[string]string{labelname.Group: g.GetName()}))
+	object.SetAnnotations(merged(object.GetAnnotations(), map[string]string{copyAnnotation: fmt.Sprintf("%.8x", sha256.Sum256(encoded))}))
+	return unstructured.SetNestedField(object.Object, int64(replicas), c.replicasField()...)
+}
+
+func merged(all ...map[string]string) map[string]string {
+	result := map[string]string{}
+	for _, one := range all {
+		maps.Copy(result, one)
+	}
+	return result
+}
+
+func (c *groupChange) create(ctx context.Context, g *tidemarkv1.Group) error {
+	replicas, err := c.firstReplicas(ctx, c.nameOf(g), g.GetTarget().GetReplicas())
+	if err != nil {
+		return err
+	}
+	object := &unstructured.Unstructured{}
+	object.SetGroupVersionKind(c.base.GroupVersionKind())
+	object.SetName(c.nameOf(g))
+	object.SetOwnerReferences([]metav1.OwnerReference{{
+		APIVersion: c.base.GetAPIVersion(), Kind: c.base.GetKind(), Name: c.base.GetName(), UID: c.base.GetUID(), Controller: new(true),
+	}})
+	if err := c.fill(object, nil, g, replicas); err != nil {
+		return err
+	}
+	if _, err := c.objects.Create(ctx, object, metav1.CreateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
+		return err
+	}
+	return c.changed(ctx, plan.PollInterval, "created the group %s with %d replicas", g.GetName(), replicas)
+}
+
+// update reports whether a copy had to be changed.
+func (c *groupChange) update(ctx context.Context, g *tidemarkv1.Group, object *unstructured.Unstructured, replicas int32) (bool, error) {
+	next := object.DeepCopy()
+	if err := c.fill(next, object, g, replicas); err != nil {
+		return false, err
+	}
+	switch {
+	case next.GetAnnotations()[copyAnnotation] != object.GetAnnotations()[copyAnnotation]:
+		if _, err := c.objects.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
+			return false, err
+		}
+		return true, c.changed(ctx, plan.PollInterval, "updated the group %s, with %d replicas", g.GetName(), replicas)
+	case replicas != c.replicasOf(object):
+		return true, c.scaleCopy(ctx, object, replicas)
+	default:
+		return false, nil
+	}
+}
+
+func (c *groupChange) scaleCopy(ctx context.Context, object *unstructured.Unstructured, replicas int32) error {
+	next := object.DeepCopy()
+	if err := unstructured.SetNestedField(next.Object, int64(replicas), c.replicasField()...); err != nil {
+		return err
+	}
+	if _, err := c.objects.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
+		return err
+	}
+	return c.changed(ctx, plan.PollInterval, "scaled the group %s from %d to %d replicas", object.GetLabels()[labelname.Group], c.replicasOf(object), replicas)
+}
+
+// remove scales a copy to zero, and deletes it once it is empty. Its volumes stay.
+func (c *groupChange) remove(ctx context.Context, object *unstructured.Unstructured) error {
+	if c.replicasOf(object) > 0 {
+		return c.scaleCopy(ctx, object, 0)
+	}
+	if err := c.checkSettled(ctx, object, 0); err != nil {
+		return err
+	}
+	checked := &metav1.Preconditions{UID: new(object.GetUID()), ResourceVersion: new(object.GetResourceVersion())}
+	err := c.objects.Delete(ctx, object.GetName(), metav1.DeleteOptions{Preconditions: checked, DryRun: c.dryRun()})
+	if err != nil && !apierrors.IsNotFound(err) {
+		return err
+	}
+	return c.changed(ctx, plan.NextStepDelay, "deleted the group %s", object.GetLabels()[labelname.Group])
+}
+
+// keepUpGroups looks after the groups that the plan does not change, until ctx ends.
+func (k *Controller) keepUpGroups(ctx context.Context) error {
+	context.AfterFunc(ctx, k.groups.ShutDown)
+	for {
+		service, _ := k.groups.Get()
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		var warning error
+		if r := k.latest(service); len(r.GetGroups()) > 0 {
+			err := k.withWorkload(ctx, k.actuator.locate(r), func(ctx context.Context, _ *workloadState) error { return k.keepUpGroupsOf(ctx, r) })
+			again := groupsInterval
+			if next, ok := errors.AsType[*agent.Error](err); ok && next.Outcome == deferred {
+				err, again = nil, next.RetryAfter
+			}
+			if err != nil && slices.ContainsFunc(r.GetGroups(), func(g *tidemarkv1.Group) bool { return g.GetChangeTime() != nil }) {
+				warning = fmt.Errorf("the groups of %s are not kept up to date: %w", service, err)
+			}
+			k.groups.AddAfter(service, again)
+		}
+		k.options.Monitor.SetWarning("groups of "+service, warning)
+		k.groups.Done(service)
+	}
+}
+
+func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommendation) error {
+	if _, pause := k.status(); k.latest(r.GetService()) != r || pause != agent.NotPaused {
+		return wait(plan.PollInterval, "it has a newer recommendation, or the agent is paused")
+	}
+	if err := k.checkCluster(r); err != nil || plan.IsHeld(r) || plan.HasReason(r, reason.Off, reason.ObserveOnly) || k.actuator.DryRun {
+		return err
+	}
+	c, err := k.inspectGroups(ctx, r)
+	if err != nil {
+		return err
+	}
+	var first error
+	for _, g := range r.GetGroups() {
+		if !model.ChangesGroup(g) {
+			first = cmp.Or(first, c.describeGroupError(g, c.keepUpGroup(ctx, g)))
+		}
+	}
+	return first
+}
+
+// keepUpGroup lets a copy follow its base, and finishes a removal: the server counts a group without replicas as gone, while its
+// object is still there. A copy with replicas of which the server knows nothing is removed only if the plan rests on usage.
+func (c *groupChange) keepUpGroup(ctx context.Context, g *tidemarkv1.Group) error {
+	object, err := c.findCopy(ctx, g)
+	switch {
+	case errors.Is(err, errForeign):
+		return nil
+	case object == nil || err != nil:
+		return err
+	case g.GetTarget().GetReplicas() > 0:
+		_, err := c.update(ctx, g, object, c.replicasOf(object))
+		return err
+	case c.replicasOf(object) == 0, c.service.Recommendation.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_OK:
+		return c.remove(ctx, object)
+	default:
+		return nil
+	}
+}

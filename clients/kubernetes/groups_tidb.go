@@ -1,0 +1,193 @@
+package kubernetes
+
+import (
+	"context"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+)
+
+var tidbClusters = schema.GroupVersionResource{Group: "pingcap.com", Version: "v1alpha1", Resource: "tidbclusters"}
+
+const (
+	tikv = "tikv"
+	tidb = "tidb"
+	// instanceLabel on a TidbCluster replaces its name in the selectors of its pods and volumes.
+	instanceLabel = "app.kubernetes.io/instance"
+	// maxStatefulSetName leaves room for the hash in the label controller-revision-hash.
+	maxStatefulSetName = 52
+)
+
+// tidbCopier makes groups of a TidbCluster's TiKV or TiDB: clusters with that one component, which join the base.
+type tidbCopier struct {
+	base      *unstructured.Unstructured
+	component string
+	client    kubernetes.Interface
+}
+
+func (c *groupChange) findTidbCluster(ctx context.Context, owner *metav1.OwnerReference) (err error) {
+	component := strings.TrimPrefix(c.service.Workload.Name, owner.Name+"-")
+	if component != tikv && component != tidb {
+		return refuse("of a TidbCluster, only TiKV and TiDB can have groups: remove them from its policy")
+	}
+	c.objects = c.Dynamic.Resource(tidbClusters).Namespace(c.service.Workload.Namespace)
+	if c.base, err = c.objects.Get(ctx, owner.Name, metav1.GetOptions{}); err != nil {
+		return err
+	}
+	c.copier = &tidbCopier{base: c.base, component: component, client: c.Client}
+	if paused, _, _ := unstructured.NestedBool(c.base.Object, "spec", "paused"); paused {
+		return wait(plan.BlockedInterval, "its TidbCluster is paused")
+	}
+	return checkOwnership(c.base)
+}
+
+func (t *tidbCopier) spec(g *tidemarkv1.Group, existing *unstructured.Unstructured) (map[string]any, error) {
+	spec, _, err := unstructured.NestedMap(t.base.Object, "spec")
+	component, ok := spec[t.component].(map[string]any)
+	if err != nil || !ok {
+		return nil, refuse("its base has no spec.%s", t.component)
+	}
+	if _, isJoined := spec["cluster"]; !isJoined || spec["pd"] != nil { // else the base is a part of another cluster, too
+		joined := map[string]any{"name": t.base.GetName(), "namespace": t.base.GetNamespace()}
+		if domain, ok := spec["clusterDomain"]; ok {
+			joined["clusterDomain"] = domain
+		}
+		spec["cluster"] = joined
+	}
+	for _, other := range []string{"pd", "pdms", tikv, tidb, "tiflash", "ticdc", "tiproxy", "pump"} {
+		delete(spec, other)
+	}
+	spec[t.component] = component
+	// A second Service would take the base's node ports or a load balancer, and the cluster has been initialized.
+	for _, field := range []string{"replicas", "service", "initializer", "bootstrapSQLConfigMapName"} {
+		delete(component, field)
+	}
+	if err := unstructured.SetNestedField(component, g.GetName(), "labels", labelname.Group); err != nil {
+		return nil, err
+	}
+	if err := t.setResources(component, g); err != nil {
+		return nil, err
+	}
+	if t.component == tikv {
+		component["recoverFailover"] = true // or the replacements of failed stores would keep it from reaching zero
+	}
+	if existing != nil {
+		return spec, t.keepVolumes(component, existing)
+	}
+	return spec, nil
+}
+
+// setResources sets the requests and limits, which are fields of the component itself.
+func (t *tidbCopier) setResources(component map[string]any, g *tidemarkv1.Group) error {
+	if err := kube.CheckQuantities(component, &kube.CheckedResources{}); err != nil {
+		return refuse("the resources of its base cannot be read: %w", err)
+	}
+	var resources corev1.ResourceRequirements
+	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(component, &resources); err != nil {
+		return refuse("the resources of its base cannot be read: %w", err)
+	}
+	resources = pods.Resized(resources, g.GetTarget())
+	if t.component == tikv && g.GetStorageBytes() > 0 {
+		if resources.Requests == nil {
+			resources.Requests = corev1.ResourceList{}
+		}
+		resources.Requests[corev1.ResourceStorage] = *resource.NewQuantity(g.GetStorageBytes(), resource.BinarySI)
+		delete(resources.Limits, corev1.ResourceStorage) // it is the capacity that TiKV reports
+	}
+	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&resources)
+	for _, name := range []string{"requests", "limits"} {
+		if component[name] = fields[name]; fields[name] == nil {
+			delete(component, name)
+		}
+	}
+	return err
+}
+
+// keepVolumes leaves the volumes of a copy as it was created with, as the operator would resize or replace them.
+func (t *tidbCopier) keepVolumes(component map[string]any, existing *unstructured.Unstructured) error {
+	for _, path := range [][]string{{"requests", "storage"}, {"limits", "storage"}, {"storageClassName"}, {"volumeAttributesClassName"}, {"storageVolumes"}} {
+		value, found, _ := unstructured.NestedFieldNoCopy(existing.Object, append([]string{"spec", t.component}, path...)...)
+		if !found {
+			unstructured.RemoveNestedField(component, path...)
+		} else if err := unstructured.SetNestedField(component, value, path...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *tidbCopier) labels() map[string]string {
+	labels := t.base.GetLabels()
+	delete(labels, instanceLabel)
+	return labels
+}
+
+func (t *tidbCopier) replicasField() []string { return []string{"spec", t.component, "replicas"} }
+
+// firstReplicas returns 0 if an earlier group of this name has left volumes. Their stores are tombstones, with which TiKV does
+// not start. The operator replaces such a volume when it scales out, but not when it creates a StatefulSet.
+func (t *tidbCopier) firstReplicas(ctx context.Context, name string, wanted int32) (int32, error) {
+	if set := name + "-" + t.component; len(set) > maxStatefulSetName {
+		return 0, refuse("the name of its StatefulSet would have %d characters, and may have %d: shorten the template's name", len(set), maxStatefulSetName)
+	}
+	if t.component != tikv {
+		return wanted, nil
+	}
+	claims, err := t.client.CoreV1().PersistentVolumeClaims(t.base.GetNamespace()).List(ctx, metav1.ListOptions{LabelSelector: instanceLabel + "=" + name})
+	if err != nil || len(claims.Items) > 0 {
+		return 0, err
+	}
+	return wanted, nil
+}
+
+// prepareToGrow clears the phase of a copy without replicas. The operator (1.6) takes a new, empty StatefulSet for one that is being
+// upgraded, and then fails for ever to end the upgrade of its first pod.
+func (t *tidbCopier) prepareToGrow(object *unstructured.Unstructured) error {
+	if intAt(object, t.replicasField()...) > 0 {
+		return nil
+	}
+	if intAt(object, "status", t.component, "statefulSet", "observedGeneration") == 0 {
+		return wait(plan.PollInterval, "the operator has not created its StatefulSet")
+	}
+	unstructured.RemoveNestedField(object.Object, "status", t.component, "phase")
+	return nil
+}
+
+// checkSettled asks the StatefulSet too, as the status of a TidbCluster does not say which spec it is about.
+func (t *tidbCopier) checkSettled(ctx context.Context, object *unstructured.Unstructured, replicas int32) error {
+	set, err := t.client.AppsV1().StatefulSets(object.GetNamespace()).Get(ctx, object.GetName()+"-"+t.component, metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err) && replicas == 0:
+	case apierrors.IsNotFound(err):
+		return wait(plan.PollInterval, "the operator has not created its StatefulSet")
+	case err != nil:
+		return err
+	case *set.Spec.Replicas != replicas || set.Status.Replicas != replicas || set.Status.ReadyReplicas != replicas || set.Status.ObservedGeneration < set.Generation:
+		return wait(plan.PollInterval, "it has %d pods, of which %d are ready, and should have %d", set.Status.Replicas, set.Status.ReadyReplicas, replicas)
+	}
+	if t.component != tikv || replicas > 0 {
+		return nil
+	}
+	synced, _, _ := unstructured.NestedBool(object.Object, "status", tikv, "synced")
+	stores, _, err := unstructured.NestedMap(object.Object, "status", tikv, "stores")
+	if err != nil || !synced {
+		return wait(plan.PollInterval, "it is not deleted, as its status does not say whether it has stores")
+	}
+	if len(stores) > 0 {
+		return wait(plan.PollInterval, "it is not deleted while its status shows %d stores", len(stores))
+	}
+	return nil
+}

@@ -1,0 +1,83 @@
+package note
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+)
+
+// FieldChange is the agent's last change of a field in a custom resource. Several services may share the field, so this is an annotation
+// of its own, which is written together with the field. It is never changed, only replaced.
+type FieldChange struct {
+	Field    string                      `json:"field"`
+	From     corev1.ResourceRequirements `json:"from,omitzero"`
+	To       corev1.ResourceRequirements `json:"to,omitzero"`
+	Replicas string                      `json:"replicas,omitempty"`
+	Time     metav1.Time                 `json:"time"`
+	Failure  *kube.Failure               `json:"failure,omitempty"`
+}
+
+// FieldAnnotation returns the name of that annotation. A path is too long for a name.
+func FieldAnnotation(field *operator.Field) string {
+	hash := sha256.Sum256([]byte(field.Path.String()))
+	return fmt.Sprintf("field.tidemark.dev/%x", hash[:4])
+}
+
+// ReadFieldChange returns nil if there is no well-formed one.
+func ReadFieldChange(o *pods.Operated, field *operator.Field) *FieldChange {
+	annotation := FieldAnnotation(field)
+	text := []byte(cmp.Or(o.Remembered[annotation], field.Object.GetAnnotations()[annotation]))
+	var checked struct {
+		From, To kube.CheckedResources
+		Failure  struct{ Size kube.CheckedResources }
+	}
+	if err := json.Unmarshal(text, &checked); err != nil {
+		return nil
+	}
+	var last FieldChange
+	if err := json.Unmarshal(text, &last); err != nil {
+		return nil
+	}
+	return &last
+}
+
+// Encode returns the value of the annotation for a change that is made now.
+func (c FieldChange) Encode(field *operator.Field, now time.Time) string {
+	c.Field, c.Time = field.Path.String(), metav1.NewTime(now)
+	text, _ := json.Marshal(c) // It has only strings, times and quantities.
+	return string(text)
+}
+
+// Reverted returns the change that takes this one back, as new pods could not start.
+func (c FieldChange) Reverted(why string, now time.Time) FieldChange {
+	return FieldChange{From: c.To, To: c.From, Failure: newFailure(pods.SizeOf(c.To), why, now.Add(RetryRollout))}
+}
+
+// IsRecentRevert reports whether the change has taken back a size that is not to be tried again yet.
+func (c FieldChange) IsRecentRevert(now time.Time) bool {
+	return c.Failure != nil && !now.After(c.Failure.Until.Time)
+}
+
+// MayTry reports whether a size of the field stops short of one that was reverted.
+func (c FieldChange) MayTry(size pods.Size, now time.Time) bool {
+	if !c.IsRecentRevert(now) {
+		return true
+	}
+	failed := pods.SizeOf(c.Failure.Size)
+	if failed.IsAbove(pods.SizeOf(c.To)) {
+		return failed.IsAbove(size)
+	}
+	return failed.IsBelow(size)
+}
+
+// DescribeFailure says why a revert was made.
+func (c FieldChange) DescribeFailure() string { return describeFailure(pods.SizeOf(c.To), c.Failure) }

@@ -1,0 +1,470 @@
+package room
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/version"
+	"k8s.io/component-helpers/nodedeclaredfeatures"
+	scheduling "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/klog/v2"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// Placer says where a new pod could run. It is no copy of the scheduler: it evaluates requests, node affinity, taints, declared
+// features, volumes and required anti-affinities, and UnknownConstraint names anything else that the pod asks for. Its ledger needs the
+// pods of all nodes.
+//
+// The sizes that its methods take are those of the whole pod.
+type Placer struct {
+	ledger *Ledger
+	pod    *corev1.Pod
+	self   *Neighbour
+
+	nodes    []*corev1.Node          // those that the pod's node affinity, tolerations and volumes allow now
+	siblings map[string][]*Neighbour // by node: the workload's other pods, also those that are terminating
+	// barred has the domains that an anti-affinity closes to the pod, by label and value.
+	barred map[string]map[string]bool
+	rivals []rival
+	// spreads has the pod's required spread constraints, with how many other pods each domain has.
+	spreads []spread
+}
+
+type spread struct {
+	corev1.TopologySpreadConstraint
+
+	counts map[string]int32
+}
+
+// rival is a pod without a node, which may get room before the new pod does.
+type rival struct {
+	*Neighbour
+
+	mayRunOn func(*corev1.Node) bool
+	least    pods.Size // what the agent may give it in place of its size
+}
+
+// Placer returns the Placer for a pod without a node, or for the successor of one that has left its node by then.
+func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool) *Placer {
+	p := &Placer{ledger: l, pod: pod, self: NeighbourOf(pod), siblings: map[string][]*Neighbour{}, barred: map[string]map[string]bool{}}
+	for _, sibling := range l.own.All {
+		if other := NeighbourOf(sibling); other != nil && other.UID != pod.UID {
+			p.siblings[other.Node] = append(p.siblings[other.Node], other)
+		}
+	}
+	for _, other := range p.podsOn("") {
+		if other.waiting != nil {
+			p.rivals = append(p.rivals, rival{other, schedulingFilter(other.waiting.placement), l.leastSizeOf(other)})
+		}
+	}
+	relabelled := *p.self // An operator may have changed a label of the pod, such as its role, and the successor starts with the template's.
+	relabelled.labels = labels.Merge(p.self.labels, l.own.Workload.Template.Labels)
+	takesPod, hasFeatures := schedulingFilter(pod), featureFilter(pod, l.inventory.Nodes)
+	for i := range l.inventory.Nodes {
+		node := &l.inventory.Nodes[i]
+		for _, other := range p.podsOn(node.Name) {
+			p.bar(node, keysBetween(p.self, other))
+			p.bar(node, keysBetween(other, p.self))
+			p.bar(node, keysBetween(other, &relabelled))
+		}
+		if takesPod(node) && hasFeatures(node) && reachesVolumes(node) {
+			p.nodes = append(p.nodes, node)
+		}
+	}
+	for _, c := range pod.Spec.TopologySpreadConstraints {
+		if c.WhenUnsatisfiable == corev1.DoNotSchedule {
+			p.spreads = append(p.spreads, spread{c, p.countByDomain(&corev1.PodAffinityTerm{LabelSelector: c.LabelSelector, TopologyKey: c.TopologyKey})})
+		}
+	}
+	return p
+}
+
+// keysBetween returns the labels of nodes in which a pod wants to differ from another.
+func keysBetween(pod, other *Neighbour) (keys []string) {
+	for i := range pod.antiAffinity {
+		if term := &pod.antiAffinity[i]; pod.selects(term, other) {
+			keys = append(keys, term.TopologyKey)
+		}
+	}
+	return keys
+}
+
+func (p *Placer) bar(node *corev1.Node, keys []string) {
+	for _, key := range keys {
+		if value, ok := node.Labels[key]; ok {
+			if p.barred[key] == nil {
+				p.barred[key] = map[string]bool{}
+			}
+			p.barred[key][value] = true
+		}
+	}
+}
+
+func (p *Placer) podsOn(node string) []*Neighbour {
+	return slices.Concat(p.ledger.onNode[node], p.siblings[node])
+}
+
+// countOn returns how many pods of a size a node takes.
+func (p *Placer) countOn(node *corev1.Node, size pods.Size) int64 {
+	for key, values := range p.barred {
+		if values[node.Labels[key]] {
+			return 0
+		}
+	}
+	others := p.podsOn(node.Name)
+	count, free := p.self.countCopiesOn(node, others), freeBeside(node, others)
+	if !free.IsBelow(size) {
+		free = p.withoutClaims(node, others, free)
+	}
+	for _, r := range pods.Resources {
+		if size[r].Request > 0 {
+			count = min(count, max(0, free[r].Request)/size[r].Request)
+		}
+	}
+	return count
+}
+
+// withoutClaims returns what is left of the free room beside some pods once evicted replicas and the rivals have got theirs. Nobody knows
+// which node a rival will get, so it counts on each that could take it.
+func (p *Placer) withoutClaims(node *corev1.Node, beside []*Neighbour, free pods.Size) pods.Size {
+	left := free
+	for _, r := range pods.Resources {
+		left[r].Request -= p.ledger.keptOn(node.Name, r, workloadOwner(p.ledger.own.Workload))
+	}
+	for _, other := range p.rivals {
+		size := other.size
+		if free.IsBelow(size) {
+			size = other.least
+		}
+		if free.IsBelow(size) || !other.mayRunOn(node) || other.countCopiesOn(node, beside) == 0 {
+			continue
+		}
+		for _, r := range pods.Resources {
+			left[r].Request -= size[r].Request
+		}
+	}
+	return left
+}
+
+func freeBeside(node *corev1.Node, others []*Neighbour) pods.Size {
+	free := allocatable(node)
+	for _, other := range others {
+		for _, r := range pods.Resources {
+			free[r].Request -= other.size[r].Request
+		}
+	}
+	return free
+}
+
+// FindNode returns a node that has room for a size and that the caller accepts, or nil. Only an agent that sees all pods can tell, as
+// any other takes the room of the rest for free.
+func (p *Placer) FindNode(size pods.Size, accepts func(*corev1.Node) bool) *corev1.Node {
+	for _, node := range p.nodes {
+		if !accepts(node) || p.countOn(node, size) == 0 {
+			continue
+		}
+		if p.keepsSpreadOn(node) {
+			return node
+		}
+	}
+	return nil
+}
+
+// CountVolumesOn returns how many volumes a node has to attach at most, if it gets the pod. Their drivers are unknown, so all count.
+func (p *Placer) CountVolumesOn(node string) int {
+	count := p.self.volumes
+	for _, other := range p.podsOn(node) {
+		count += other.volumes
+	}
+	return count
+}
+
+// UnknownSpread is the result of UnknownConstraint if a required spread is the only such thing. FindNode heeds it, but only roughly: the
+// scheduler may count other nodes and pods.
+const UnknownSpread = "its topology spread constraints"
+
+// UnknownConstraint names something that the pod asks of its node and that the agent does not evaluate, or returns "".
+func (p *Placer) UnknownConstraint() string {
+	spec := &p.pod.Spec
+	hasHostPort := func(c *corev1.Container) bool {
+		return slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })
+	}
+	switch own := p.ledger.own.Workload; {
+	case cmp.Or(spec.SchedulerName, corev1.DefaultSchedulerName) != corev1.DefaultSchedulerName:
+		return "its scheduler " + spec.SchedulerName
+	case len(own.Template.Spec.SchedulingGates) > 0:
+		return "its scheduling gates"
+	case len(requiredAffinity(spec)) > 0:
+		return "its affinity to other pods"
+	case own.Kind != pods.DaemonSet && slices.ContainsFunc(kube.LongRunning(spec), hasHostPort): // A DaemonSet keeps its ports.
+		return "its host ports"
+	case len(spec.ResourceClaims) > 0:
+		return "its resource claims"
+	case slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil }):
+		return "the storage for its ephemeral volumes"
+	case len(p.spreads) > 0:
+		return UnknownSpread
+	default:
+		return ""
+	}
+}
+
+// HasRoomForMore reports whether a number of new pods get a node at once with a size in place of a smaller one.
+func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
+	if p.UnknownConstraint() != "" && !p.FitsWhereverSmallerDoes(count, smaller, size) {
+		return false
+	}
+	apart := keysBetween(p.self, p.self)
+	if len(apart) > 0 {
+		count += int64(len(p.siblings[""])) // Each of them takes a whole domain.
+	} else {
+		// In a burst, many siblings wait for the scheduler. As rivals they would fill every node, although each takes only one place.
+		others := p.withoutSiblingRivals(size)
+		p, count = others, count+int64(len(p.rivals)-len(others.rivals))
+	}
+	domains := map[string]int64{}
+	for _, node := range p.nodes {
+		fitting := p.countOn(node, size)
+		if len(apart) == 0 {
+			domains[node.Name] = fitting
+		} else if fitting > 0 {
+			domains[cmp.Or(node.Labels[apart[0]], node.Name)] = 1
+		}
+	}
+	for _, fitting := range domains {
+		count -= min(count, fitting)
+	}
+	return count == 0
+}
+
+// withoutSiblingRivals returns a copy whose rivals lack the siblings that could take the place of a pod with a size, and no more.
+func (p *Placer) withoutSiblingRivals(size pods.Size) *Placer {
+	isSibling := map[*Neighbour]bool{}
+	for _, sibling := range p.siblings[""] {
+		isSibling[sibling] = true
+	}
+	others := *p
+	others.rivals = slices.DeleteFunc(slices.Clone(p.rivals), func(other rival) bool {
+		return isSibling[other.Neighbour] && !size.IsBelow(other.size) && slices.ContainsFunc(p.nodes, other.mayRunOn)
+	})
+	return &others
+}
+
+// FitsWhereverSmallerDoes reports whether a size closes no node to a number of new pods. It then does not matter which nodes the
+// scheduler allows them.
+func (p *Placer) FitsWhereverSmallerDoes(count int64, smaller, size pods.Size) bool {
+	return !slices.ContainsFunc(p.nodes, func(node *corev1.Node) bool { return p.countOn(node, size) < min(count, p.countOn(node, smaller)) })
+}
+
+// MayPreempt reports whether the priority of a pod lets the scheduler remove others for it. Pods with a negative priority do not count,
+// as they are there to be preempted.
+func MayPreempt(pod *corev1.Pod) bool {
+	policy := cmp.Or(pod.Spec.PreemptionPolicy, new(corev1.PreemptLowerPriority))
+	return *policy != corev1.PreemptNever && classOf(pod).priority > 0
+}
+
+// WouldPreempt reports whether the scheduler might remove other pods for a size, if it found no room otherwise. It does so even against
+// their PodDisruptionBudgets. While the pod waits, a cordon may end and its peers may leave, so neither counts as an obstacle.
+func (p *Placer) WouldPreempt(size pods.Size) bool {
+	return p.wouldPreemptOn(size, nodeFilter(p.pod))
+}
+
+// FitsBesideItself reports whether the pod's node is certain to take a successor while the pod is still there. A waiting pod that needs the
+// room of that one cannot come first then.
+func (p *Placer) FitsBesideItself(size pods.Size) bool {
+	mayShareNode := len(keysBetween(p.self, p.self)) == 0 && len(p.spreads) == 0 && len(p.self.otherRequests) == 0
+	if !mayShareNode || p.ownNode() == nil || !p.ledger.inventory.SeesAllPods {
+		return false
+	}
+	both := *p
+	both.siblings = maps.Clone(p.siblings)
+	both.siblings[p.self.Node] = append(slices.Clone(p.siblings[p.self.Node]), p.self)
+	return both.WhyNoReturn(size) == ""
+}
+
+// WouldPreemptBesideItself is WouldPreempt for the moment in which a successor exists while the pod still has its node. Its peers are then
+// where they are, and the scheduler cannot remove one that keeps the successor off a node.
+func (p *Placer) WouldPreemptBesideItself(size pods.Size) bool {
+	if p.FitsBesideItself(size) {
+		return false // It gets a node at once.
+	}
+	mayRunOn := nodeFilter(p.pod)
+	return p.wouldPreemptOn(size, func(node *corev1.Node) bool {
+		repels := func(peer *Neighbour) bool {
+			isOfNode := func(key string) bool { return node.Labels[key] != "" }
+			return peer.priority >= p.self.priority && slices.ContainsFunc(keysBetween(p.self, peer), isOfNode)
+		}
+		if node.Name == p.self.Node && repels(p.self) {
+			return false
+		}
+		return mayRunOn(node) && !slices.ContainsFunc(p.podsOn(node.Name), repels)
+	})
+}
+
+func (p *Placer) wouldPreemptOn(size pods.Size, mayRunOn func(*corev1.Node) bool) bool {
+	if !MayPreempt(p.pod) {
+		return false
+	}
+	if !p.ledger.inventory.SeesAllPods || p.ledger.inventory.Nodes == nil {
+		return true
+	}
+	isVictim := func(other *Neighbour) bool { return other.priority >= 0 && other.priority < p.self.priority }
+	return slices.ContainsFunc(p.ledger.inventory.Nodes, func(node corev1.Node) bool {
+		if !slices.ContainsFunc(p.podsOn(node.Name), isVictim) || !mayRunOn(&node) {
+			return false
+		}
+		higher := slices.DeleteFunc(p.podsOn(node.Name), func(other *Neighbour) bool { return other.priority <= p.self.priority })
+		return !freeBeside(&node, higher).IsBelow(size)
+	})
+}
+
+// FitsOwnNode reports whether the pod's node has the CPU and memory for a size. It does if that is unknown.
+func (p *Placer) FitsOwnNode(size pods.Size) bool {
+	node := p.ownNode()
+	return node == nil || !freeBeside(node, p.podsOn(node.Name)).IsBelow(size)
+}
+
+func (p *Placer) ownNode() *corev1.Node {
+	nodes := p.ledger.inventory.Nodes
+	if i := slices.IndexFunc(nodes, func(node corev1.Node) bool { return node.Name == p.self.Node }); i >= 0 {
+		return &nodes[i]
+	}
+	return nil
+}
+
+// WhyNoReturn says why a successor with a size might not get the pod's node, or nothing.
+func (p *Placer) WhyNoReturn(size pods.Size) string {
+	node := p.ownNode()
+	if node == nil {
+		return "" // The permissions of early releases do not include nodes.
+	}
+	switch {
+	case !slices.Contains(p.nodes, node): // It has been cordoned or tainted since.
+		return "its own node takes no new pods"
+	case p.countOn(node, pods.Size{}) == 0, !p.keepsAffinityOn(node), !p.keepsSpreadOn(node):
+		return "its affinity or spread would keep a new pod off its own node"
+	case p.countOn(node, size) == 0:
+		return "another pod waits for the room that it would leave"
+	default:
+		return ""
+	}
+}
+
+// MakesRoomFor reports whether a waiting pod would fit on the pod's node once that has left, even if all other waiting pods came first.
+func (p *Placer) MakesRoomFor(waiting types.UID) bool {
+	node, i := p.ownNode(), slices.IndexFunc(p.rivals, func(other rival) bool { return other.UID == waiting })
+	if i < 0 || !slices.Contains(p.nodes, node) {
+		return false
+	}
+	if p.countOn(node, pods.Size{}) == 0 || !p.keepsSpreadOn(node) {
+		return false // The affinity or the spread of its workload closes the node.
+	}
+	others := p.podsOn(node.Name)
+	free := freeBeside(node, others)
+	left := p.withoutClaims(node, others, free)
+	return p.rivals[i].mayRunOn(node) && !free.IsBelow(p.rivals[i].size) && min(left[pods.CPU].Request, left[pods.Memory].Request) >= 0
+}
+
+// keepsAffinityOn reports whether the pods that a pod has to run beside are still there. The scheduler checks that only for a new pod.
+func (p *Placer) keepsAffinityOn(node *corev1.Node) bool {
+	for _, term := range requiredAffinity(&p.pod.Spec) {
+		counts := p.countByDomain(&term)
+		isFirst := p.self.selects(&term, p.self) && !slices.ContainsFunc(slices.Collect(maps.Values(counts)), func(n int32) bool { return n > 0 })
+		if counts[node.Labels[term.TopologyKey]] == 0 && !isFirst {
+			return false
+		}
+	}
+	return true
+}
+
+// keepsSpreadOn reports whether a new pod on a node keeps to its required spread, even if all nodes count for that.
+func (p *Placer) keepsSpreadOn(node *corev1.Node) bool {
+	for _, s := range p.spreads {
+		var fewest int32
+		if len(s.counts) >= int(*cmp.Or(s.MinDomains, new(int32(1)))) {
+			fewest = slices.Min(slices.Collect(maps.Values(s.counts)))
+		}
+		domain, hasLabel := node.Labels[s.TopologyKey]
+		if !hasLabel || s.counts[domain]+1-fewest > s.MaxSkew {
+			return false
+		}
+	}
+	return true
+}
+
+// IsSpreadAway reports whether the pod's spread asks for its successor on another node, as after one has been added.
+func (p *Placer) IsSpreadAway() bool {
+	node := p.ownNode()
+	return node != nil && !p.keepsSpreadOn(node)
+}
+
+// countByDomain returns how many other pods a term selects, for each value that nodes have of its label.
+func (p *Placer) countByDomain(term *corev1.PodAffinityTerm) map[string]int32 {
+	counts := map[string]int32{}
+	for i := range p.ledger.inventory.Nodes {
+		node := &p.ledger.inventory.Nodes[i]
+		if domain, ok := node.Labels[term.TopologyKey]; ok {
+			selected := slices.DeleteFunc(p.podsOn(node.Name), func(other *Neighbour) bool { return !p.self.selects(term, other) })
+			counts[domain] += int32(len(selected))
+		}
+	}
+	return counts
+}
+
+func requiredAffinity(spec *corev1.PodSpec) []corev1.PodAffinityTerm {
+	if spec.Affinity == nil || spec.Affinity.PodAffinity == nil {
+		return nil
+	}
+	return spec.Affinity.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution
+}
+
+// nodeFilter returns a function that reports whether the affinity and the tolerations of a pod allow a node, now or once it is ready
+// and no longer cordoned.
+func nodeFilter(pod *corev1.Pod) func(*corev1.Node) bool {
+	return filterNodes(pod, func(taint *corev1.Taint) bool { return !strings.HasPrefix(taint.Key, "node.kubernetes.io/") })
+}
+
+// schedulingFilter is like nodeFilter, for the nodes that would take the pod now.
+func schedulingFilter(pod *corev1.Pod) func(*corev1.Node) bool {
+	allows := filterNodes(pod, func(*corev1.Taint) bool { return true })
+	cordon := &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
+	ignoresCordon := scheduling.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, cordon, true) // as those of a DaemonSet do
+	return func(node *corev1.Node) bool { return (!node.Spec.Unschedulable || ignoresCordon) && allows(node) }
+}
+
+// featureFilter returns a function that reports whether a node declares the features that a pod uses. They differ while nodes are
+// being upgraded. If no node declares them, the cluster is older than this filter of the scheduler, or has it turned off.
+func featureFilter(pod *corev1.Pod, nodes []corev1.Node) func(*corev1.Node) bool {
+	framework := nodedeclaredfeatures.DefaultFramework
+	used, _ := framework.InferForPodScheduling(&nodedeclaredfeatures.PodInfo{Spec: &pod.Spec}, version.MajorMinor(1, 0)) // It fails only without a version.
+	declares := func(node *corev1.Node) bool {
+		result, err := framework.MatchNode(used, node)
+		return err == nil && result.IsMatch
+	}
+	if used.IsEmpty() || !slices.ContainsFunc(nodes, func(node corev1.Node) bool { return declares(&node) }) {
+		return func(*corev1.Node) bool { return true }
+	}
+	return declares
+}
+
+func filterNodes(pod *corev1.Pod, counts func(*corev1.Taint) bool) func(*corev1.Node) bool {
+	affinity := nodeaffinity.GetRequiredNodeAffinity(pod)
+	repels := func(taint *corev1.Taint) bool {
+		return taint.Effect != corev1.TaintEffectPreferNoSchedule && counts(taint)
+	}
+	return func(node *corev1.Node) bool {
+		if _, isTainted := scheduling.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, repels, true); isTainted {
+			return false
+		}
+		isWanted, err := affinity.Match(node)
+		return isWanted || err != nil
+	}
+}

@@ -1,0 +1,171 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+)
+
+const (
+	defaultWorkload = "{tenant}/{name}"
+	// serviceAnnotation on a workload is the key of the service that it is. The agent changes it for no other.
+	serviceAnnotation = "tidemark.dev/service"
+)
+
+// workloadKey identifies a workload. The kind is empty if no source has reported it.
+type workloadKey struct{ namespace, kind, name string }
+
+func keyOf(w *pods.Workload) workloadKey { return workloadKey{w.Namespace, w.Kind, w.Name} }
+
+func (k workloadKey) path() string { return k.namespace + "/" + k.name }
+
+// kindsOf returns the kinds that the workload of a recommendation may have. The first is the most likely.
+func (a *Actuator) kindsOf(r *tidemarkv1.Recommendation) []string {
+	w := a.reportedWorkload(r)
+	if w.GetKind() == "" {
+		return []string{pods.StatefulSet, pods.Deployment}
+	}
+	kinds := []string{w.GetKind()}
+	for _, described := range a.Operators.enabled() {
+		if kind := described.WorkloadType().QualifiedKind(); kind != w.GetKind() && model.MayHaveKind(w, kind) {
+			kinds = append(kinds, kind)
+		}
+	}
+	return kinds
+}
+
+// locateByName returns the workload that the name of a service maps to, and whether the recommendation names the same.
+func (a *Actuator) locateByName(r *tidemarkv1.Recommendation) (key workloadKey, agrees bool) {
+	service, _ := model.MainService(model.WholeService(r.GetService(), r.GetLabels()), r.GetWorkload())
+	tenant, rest, _ := strings.Cut(service, "/")
+	path := strings.NewReplacer("{tenant}", tenant, "{name}", rest).Replace(cmp.Or(a.Workload, defaultWorkload))
+	key.namespace, key.name, _ = strings.Cut(path, "/")
+	return key, key.namespace == r.GetWorkload().GetNamespace() && key.name == r.GetWorkload().GetName()
+}
+
+// reportedWorkload returns the workload of a recommendation, or nil if it has none or Actuator.Workload overrides it.
+func (a *Actuator) reportedWorkload(r *tidemarkv1.Recommendation) *tidemarkv1.Workload {
+	_, agrees := a.locateByName(r)
+	if r.GetWorkload().GetName() == "" || cmp.Or(a.Workload, defaultWorkload) != defaultWorkload && !agrees {
+		return nil
+	}
+	return r.GetWorkload()
+}
+
+// locate returns the workload that a recommendation is for.
+func (a *Actuator) locate(r *tidemarkv1.Recommendation) workloadKey {
+	if w := a.reportedWorkload(r); w != nil {
+		return workloadKey{w.GetNamespace(), w.GetKind(), w.GetName()}
+	}
+	key, _ := a.locateByName(r)
+	return key
+}
+
+// tenantOf returns the tenant whose services Actuator.Workload maps to a namespace, or else the name of the namespace.
+func (a *Actuator) tenantOf(namespace string) string {
+	pattern, _, _ := strings.Cut(a.Workload, "/")
+	prefix, suffix, ok := strings.Cut(pattern, "{tenant}")
+	if !ok {
+		return namespace
+	}
+	return strings.TrimSuffix(strings.TrimPrefix(namespace, prefix), suffix)
+}
+
+// checkCluster returns an error if an agent that does not know its cluster's name cannot tell that a workload is in it.
+func (a *Actuator) checkCluster(r *tidemarkv1.Recommendation) error {
+	w := a.reportedWorkload(r)
+	if _, agrees := a.locateByName(r); w.GetCluster() != "" && w.GetUid() == "" && !agrees {
+		return refuse("it is the %s, which may be another cluster: start the agent with --cluster-name", model.DescribeWorkload(w))
+	}
+	return nil
+}
+
+// findService returns the workload and the container of a recommendation, or an error if the agent must not change them.
+func (a *Actuator) findService(ctx context.Context, from reader, r *tidemarkv1.Recommendation) (plan.Service, error) {
+	w, err := a.findWorkload(ctx, from, r)
+	if err != nil {
+		return plan.Service{}, err
+	}
+	container, err := a.containerFor(w, r)
+	if err != nil {
+		return plan.Service{}, refuse("%s: %w", w, err)
+	}
+	w.Pool.Name = r.GetLabels()[labelname.NodePool]
+	return plan.Service{Workload: w, Container: container, Recommendation: r}, nil
+}
+
+// supports reports whether the agent resizes a kind of workload.
+func (a *Actuator) supports(kind string) bool {
+	_, ok := builtInKinds[kind]
+	return ok || a.Operators.hasWorkloadKind(kind)
+}
+
+// findWorkload returns the workload of a recommendation, of whichever kind it may have.
+func (a *Actuator) findWorkload(ctx context.Context, from reader, r *tidemarkv1.Recommendation) (*pods.Workload, error) {
+	var found []*pods.Workload
+	key, kinds := a.locate(r), a.kindsOf(r)
+	for _, kind := range kinds {
+		w, err := from.getWorkload(ctx, workloadKey{key.namespace, kind, key.name})
+		if err == nil {
+			found = append(found, w)
+		} else if !apierrors.IsNotFound(err) {
+			return nil, err
+		}
+	}
+	switch {
+	case len(found) == 0 && !a.supports(kinds[0]):
+		return nil, refuse("%s is a %s, which the agent does not resize unless you %s", key.path(), key.kind, plan.HowToEnable(key.kind))
+	case len(found) == 0 && r.GetLabels()[model.LabelsMissing] != "" && r.GetWorkload().GetUid() == "":
+		return nil, refuse("there is no %s %s; if it is of another API group, %s", strings.Join(kinds, " or "), key.path(), plan.HowToEnable(""))
+	case len(found) == 0:
+		return nil, refuse("there is no %s %s", strings.Join(kinds, " or "), key.path())
+	case len(found) == 1 || found[1].OptedOut():
+		return found[0], nil
+	case found[0].OptedOut():
+		return found[1], nil
+	default:
+		return nil, refuse("both a %s and a %s are called %s: annotate the one that is not the service with %s",
+			found[0].Kind, found[1].Kind, key.path(), kube.OptOutAnnotation)
+	}
+}
+
+// containerFor returns the container that a recommendation is for, or an error if the workload must not be changed for it.
+func (a *Actuator) containerFor(w *pods.Workload, r *tidemarkv1.Recommendation) (string, error) {
+	reported, containers := a.reportedWorkload(r), w.Template.Spec.Containers
+	service, isSidecar := model.MainService(model.WholeService(r.GetService(), r.GetLabels()), r.GetWorkload())
+	owner, chosen := w.Annotations[serviceAnnotation], cmp.Or(w.Template.Annotations[pods.ContainerAnnotation], a.Container)
+	unread := checkUnreadSettings(w, r)
+	switch uid := reported.GetUid(); {
+	case uid != "" && uid != string(w.UID):
+		return "", fmt.Errorf("its UID is %s, not %s: the recommendation is for another cluster, or for a deleted workload", w.UID, uid)
+	case w.CheckOwnership() != nil:
+		return "", w.CheckOwnership()
+	case unread != nil:
+		return "", unread
+	case owner != "" && owner != service:
+		return "", fmt.Errorf("its annotation %s says that it is the service %s, not %s", serviceAnnotation, owner, service)
+	case isSidecar || reported.GetContainer() != "":
+		return r.GetWorkload().GetContainer(), nil
+	case len(containers) == 1:
+		return containers[0].Name, nil
+	case chosen == "":
+		return "", fmt.Errorf("it has %d containers, and nothing says which is the service: annotate its pod template with %s, or start the agent with --container",
+			len(containers), pods.ContainerAnnotation)
+	case !slices.ContainsFunc(containers, func(c corev1.Container) bool { return c.Name == chosen }):
+		return "", fmt.Errorf("it has no container %q", chosen)
+	default:
+		return chosen, nil
+	}
+}

@@ -1,0 +1,281 @@
+package kubernetes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	authorizationv1 "k8s.io/api/authorization/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
+)
+
+const (
+	// rightsInterval is how often missing permissions are checked again.
+	rightsInterval = 5 * time.Minute
+	// webhookMemory is how long a call of the webhook counts as recent.
+	webhookMemory = 5 * time.Minute
+	// unsizedMemory is how long the status names the pods that have started without their noted size, and maxUnsizedNames how many.
+	unsizedMemory   = 10 * time.Minute
+	maxUnsizedNames = 3
+	// maxFirstList is how long changes in a new namespace wait for its informers.
+	maxFirstList = 15 * time.Second
+)
+
+// right is a permission.
+type right struct{ verb, group, resource string }
+
+func (r right) String() string {
+	if strings.Contains(r.group, ".") { // of an operator
+		return r.verb + " " + r.resource + "." + r.group
+	}
+	return r.verb + " " + r.resource
+}
+
+// patchPods is the right to record on a pod what has become of its startup boost.
+var patchPods = right{"patch", "", "pods"}
+
+// createPods is the right to try, by a dry run, whether a pod would be admitted with a size.
+var createPods = right{"create", "", "pods"}
+
+// rights returns the permissions that the agent checks.
+func (k *Controller) rights() []right {
+	rights := podKind.rights()
+	for _, kind := range []string{pods.StatefulSet, pods.Deployment, pods.DaemonSet, pods.CronJob} {
+		rights = append(rights, builtInKinds[kind].rights()...)
+	}
+	for _, kind := range constraintKinds {
+		rights = append(rights, kind.rights()...)
+	}
+	rights = append(rights, []right{
+		patchPods,
+		createPods,
+		{"patch", "", "pods/resize"},
+		{"patch", "", "pods/status"},
+		{"create", "", "pods/eviction"},
+		{"list", "", "nodes"},
+		{"create", "", "events"},
+		{"list", "", "events"},
+		{"get", "", "persistentvolumeclaims"},
+		{"get", "", "namespaces"},
+		{"get", "batch", "jobs"},
+		{"get", "apps", "replicasets"},
+		{"get", "apps", "controllerrevisions"},
+	}...)
+	for _, kind := range k.actuator.Operators.enabled() {
+		rights = append(rights, right{"get", kind.Group, kind.Plural}, right{"patch", kind.Group, kind.Plural})
+		if kind.Workload != nil {
+			rights = append(rights, right{"get", kind.Workload.Group, kind.Workload.Plural})
+		}
+	}
+	return rights
+}
+
+// findMissing returns those of some rights that the agent lacks in a namespace, or in the whole cluster. It tries until the API
+// server answers or ctx ends, and calls failed after each attempt that does not succeed.
+func (k *Controller) findMissing(ctx context.Context, namespace string, rights []right, failed func()) (missing []right) {
+	subject := "permissions in " + namespace
+	defer k.options.Monitor.SetProblem(subject, nil)
+	for len(rights) > 0 && ctx.Err() == nil {
+		resource, subresource, _ := strings.Cut(rights[0].resource, "/")
+		review := &authorizationv1.SelfSubjectAccessReview{}
+		review.Spec.ResourceAttributes = &authorizationv1.ResourceAttributes{
+			Namespace: namespace, Verb: rights[0].verb, Group: rights[0].group, Resource: resource, Subresource: subresource,
+		}
+		attempt, cancel := context.WithTimeout(ctx, stepTimeout)
+		review, err := k.actuator.Client.AuthorizationV1().SelfSubjectAccessReviews().Create(attempt, review, metav1.CreateOptions{})
+		cancel()
+		if err != nil {
+			k.options.Monitor.SetProblem(subject, fmt.Errorf("ask the Kubernetes API server for the agent's permissions: %w", err))
+			failed()
+			ctxtime.Sleep(ctx, plan.PollInterval)
+			continue
+		}
+		if !review.Status.Allowed {
+			missing = append(missing, rights[0])
+		}
+		rights = rights[1:]
+	}
+	return append(missing, rights...)
+}
+
+// namespace is one in which the agent looks after workloads.
+type namespace struct {
+	name       string
+	followed   time.Time
+	stop       context.CancelFunc // nil until it runs; guarded by Controller.mu
+	started    chan struct{}      // closed when it has caches, or cannot get any now
+	setStarted func()
+	caches     atomic.Pointer[caches] // nil until they are synced
+	admitted   atomic.Int64           // when the webhook was last called for it, in Unix seconds
+
+	mayPatchPods atomic.Bool
+
+	mu           sync.Mutex
+	unsizedPods  int      // how many have lately started without their noted size
+	unsizedNames []string // the last few of those
+}
+
+// follow makes sure that a namespace is watched.
+func (k *Controller) follow(name string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.namespaces[name] == nil {
+		started := make(chan struct{})
+		k.namespaces[name] = &namespace{name: name, followed: time.Now(), started: started, setStarted: sync.OnceFunc(func() { close(started) })}
+		select {
+		case k.newNamespace <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// namespace returns nil for one that is not followed.
+func (k *Controller) namespace(name string) *namespace {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.namespaces[name]
+}
+
+// cachesOf returns nil unless a namespace is watched.
+func (k *Controller) cachesOf(name string) *caches {
+	if n := k.namespace(name); n != nil {
+		return n.caches.Load()
+	}
+	return nil
+}
+
+// runNamespaces starts to watch new namespaces, and stops watching those that are no longer of interest. What the agent may do in
+// the whole cluster is checked once, and if it may watch there, all namespaces share those caches.
+func (k *Controller) runNamespaces(ctx context.Context) error {
+	var running sync.WaitGroup
+	defer running.Wait()
+	missing := k.findMissing(ctx, metav1.NamespaceAll, k.rights(), func() {
+		for _, n := range k.followedNamespaces() {
+			n.setStarted()
+		}
+	})
+	var cluster *caches
+	if len(k.options.Namespaces) != 1 {
+		cluster = k.startCaches(ctx, &running, metav1.NamespaceAll, missing)
+	}
+	if cluster != nil {
+		k.sharer.neighbours.allPods.Store(cluster.informers[podKind])
+	} else if !podKind.isForbidden(missing) {
+		k.watchAllPods(ctx, &running)
+	}
+	for {
+		k.mu.Lock()
+		wanted := append(k.recommendations.ListIndexFuncValues(cache.NamespaceIndex), k.options.Namespaces...)
+		if cluster != nil {
+			wanted = append(wanted, cluster.informers[podKind].ListIndexFuncValues(byBoost)...)
+		}
+		for name, n := range k.namespaces {
+			if n.stop == nil {
+				ctx, cancel := context.WithCancel(ctx)
+				n.stop = cancel
+				running.Go(func() { k.runNamespace(ctx, n, cluster, missing) })
+				continue
+			}
+			isWanted := k.selection.includes(name) || slices.Contains(wanted, name)
+			if !isWanted && !n.hasNewPods() {
+				n.stop()
+				delete(k.namespaces, name)
+			}
+		}
+		k.mu.Unlock()
+		select {
+		case <-k.newNamespace:
+		case <-time.After(plan.BlockedInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// runNamespace names missing permissions, and watches as soon as it may, until ctx ends. The caches may be nil.
+func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, missing []right) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	subject := "permissions in " + n.name
+	defer k.options.Monitor.SetWarning(subject, nil)
+	defer k.options.Monitor.SetWarning(webhookSubject(n.name), nil)
+	serve := sync.OnceFunc(func() { running.Go(func() { c.serve(ctx, n) }) })
+	for ctx.Err() == nil {
+		missing = k.findMissing(ctx, n.name, missing, n.setStarted)
+		n.mayPatchPods.Store(!slices.Contains(missing, patchPods))
+		if c == nil {
+			c = k.startCaches(ctx, &running, n.name, missing)
+		}
+		if c == nil {
+			n.setStarted()
+		} else {
+			serve()
+		}
+		var names []string
+		for _, right := range missing {
+			names = append(names, right.String())
+		}
+		var warning error
+		if len(missing) > 0 && ctx.Err() == nil {
+			warning = fmt.Errorf("in the namespace %s the agent may not %s, so changes may fail: "+
+				"grant that, as examples/kubernetes/base/rbac.yaml and the chart do", n.name, strings.Join(names, ", "))
+			k.actuator.Logger.WarnContext(ctx, "permissions are missing", "error", warning)
+		}
+		k.options.Monitor.SetWarning(subject, warning)
+		ctxtime.Sleep(ctx, rightsInterval)
+	}
+}
+
+// awaitFirstList lets the informers see the pods before they are changed. Otherwise the agent could not tell whether a resize
+// was applied, or whether a missing size annotation was ever written.
+func (n *namespace) awaitFirstList(ctx context.Context) {
+	if n == nil {
+		return
+	}
+	select {
+	case <-n.started:
+	case <-time.After(time.Until(n.followed.Add(maxFirstList))):
+	case <-ctx.Done():
+	}
+}
+
+// hasNewPods reports whether the webhook has recently been called for the namespace.
+func (n *namespace) hasNewPods() bool {
+	return time.Since(time.Unix(n.admitted.Load(), 0)) < webhookMemory
+}
+
+func webhookSubject(namespace string) string { return "the webhook in " + namespace }
+
+// warnOfUnsizedPod names a pod that has started without its noted size, until no other has for a while.
+func (n *namespace) warnOfUnsizedPod(status *monitor.Monitor, pod string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.unsizedPods++
+	count := n.unsizedPods
+	n.unsizedNames = append(n.unsizedNames[max(0, len(n.unsizedNames)-maxUnsizedNames+1):], pod)
+	names := strings.Join(n.unsizedNames, ", ")
+	if count > maxUnsizedNames {
+		names += fmt.Sprintf(" and %d more", count-maxUnsizedNames)
+	}
+	status.SetWarning(webhookSubject(n.name), fmt.Errorf("in the namespace %s, pods have started without their noted size (%s), because the API server "+
+		"had no answer from the admission webhook: check its namespaceSelector and timeout, and that the control plane may reach its port; "+
+		"private GKE clusters open only 443 and 10250", n.name, names))
+	time.AfterFunc(unsizedMemory, func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if n.unsizedPods == count {
+			n.unsizedPods, n.unsizedNames = 0, nil
+			status.SetWarning(webhookSubject(n.name), nil)
+		}
+	})
+}

@@ -1,0 +1,134 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/kube/watch"
+)
+
+// neighbours holds every pod that the agent can see, for the room that it takes. They come from the caches of the agent's namespaces,
+// unless the agent has a watch of its own on the pods of the whole cluster.
+type neighbours struct {
+	store       cache.ThreadSafeStore // by namespace and name
+	hasOwnWatch atomic.Bool
+	allPods     atomic.Pointer[watch.Informer] // nil unless the agent may watch the pods of all namespaces
+
+	mu       sync.Mutex                 // also orders the writes to the store
+	departed map[string]*room.Neighbour // those in the store that are gone already
+}
+
+func newNeighbours() *neighbours {
+	byNodeName := func(object any) ([]string, error) { return []string{object.(*room.Neighbour).Node}, nil }
+	return &neighbours{store: cache.NewThreadSafeStore(cache.Indexers{byNode: byNodeName}, cache.Indices{}), departed: map[string]*room.Neighbour{}}
+}
+
+// seesAll reports whether the pods of all namespaces are known.
+func (n *neighbours) seesAll() bool {
+	informer := n.allPods.Load()
+	return informer != nil && informer.HasSynced()
+}
+
+// watchAllPods runs a watch on the pods of the whole cluster until ctx ends. It must be called before any caches start.
+func (k *Controller) watchAllPods(ctx context.Context, running *sync.WaitGroup) {
+	const subject = "the pods of all namespaces"
+	n := k.sharer.neighbours
+	informer := watch.New(watch.Config{
+		Client:  watch.RESTClient(podKind.client(k.actuator.Client), podKind.resource, metav1.NamespaceAll, "status.phase!=Succeeded,status.phase!=Failed"),
+		Strip:   watch.KeepValue(func(pod runtime.Object) *room.Neighbour { return room.NeighbourOf(pod.(*corev1.Pod)) }),
+		Example: podKind.example, Handler: watch.OnChange(n.replace), Subject: subject, Remedy: howToSeeAllPods,
+		Report: func(err error) { k.options.Monitor.SetWarning(subject, err) }, Logger: k.actuator.Logger,
+	})
+	n.hasOwnWatch.Store(true)
+	n.allPods.Store(informer)
+	running.Go(func() { informer.Run(ctx) })
+}
+
+const howToSeeAllPods = "set the chart's agent.watchAllPods, or apply examples/kubernetes/base/rbac.yaml"
+
+// observe takes a change of a pod from the caches. One of the two may be nil.
+func (n *neighbours) observe(old, pod *corev1.Pod) {
+	if n.hasOwnWatch.Load() {
+		return
+	}
+	var before, after *room.Neighbour
+	if old != nil {
+		before = &room.Neighbour{UID: old.UID, Namespace: old.Namespace, Name: old.Name}
+	}
+	if pod != nil {
+		after = room.NeighbourOf(pod)
+	}
+	n.replace(before, after)
+}
+
+// successorDelay is how long a controller and the scheduler may take to put a new pod in the place of one that is gone.
+const successorDelay = 5 * time.Second
+
+// replace takes a change of a neighbour. Either may be nil.
+//
+// A pod that may get a successor stays booked for a moment. A raise that waits for room would otherwise take that of a neighbour which
+// only restarts, and leave it without a node or a share of their quota.
+func (n *neighbours) replace(before, after *room.Neighbour) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	changed := cmp.Or(after, before)
+	if changed == nil {
+		return
+	}
+	key := changed.Namespace + "/" + changed.Name
+	if after != nil {
+		n.store.Add(key, after)
+		delete(n.departed, key)
+		return
+	}
+	gone, ok := n.store.Get(key)
+	if !ok || !gone.(*room.Neighbour).MayGetSuccessor() {
+		n.store.Delete(key)
+		return
+	}
+	n.departed[key] = gone.(*room.Neighbour)
+	time.AfterFunc(successorDelay, func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if latest, _ := n.store.Get(key); latest == gone {
+			n.store.Delete(key)
+			delete(n.departed, key)
+		}
+	})
+}
+
+// departedFrom returns the pods of a namespace that are gone but still booked.
+func (n *neighbours) departedFrom(namespace string) (found []*room.Neighbour) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, pod := range n.departed {
+		if pod.Namespace == namespace {
+			found = append(found, pod)
+		}
+	}
+	return found
+}
+
+func (n *neighbours) all() []*room.Neighbour { return asNeighbours(n.store.List()) }
+
+func (n *neighbours) on(node string) []*room.Neighbour {
+	objects, _ := n.store.ByIndex(byNode, node) // It fails only for an unknown index.
+	return asNeighbours(objects)
+}
+
+func asNeighbours(objects []any) []*room.Neighbour {
+	found := make([]*room.Neighbour, len(objects))
+	for i, object := range objects {
+		found[i] = object.(*room.Neighbour)
+	}
+	return found
+}

@@ -1,0 +1,459 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+)
+
+// newPod is one call of the webhook for a pod. It reads from the caches, and shares all else with the other calls of its burst.
+type newPod struct {
+	*admission
+
+	pod      *corev1.Pod
+	isDryRun bool
+	workload *pods.Workload
+
+	// The call does without the reads, the placement and the dry runs that are not there when they are due. The API server gives up at the
+	// deadline.
+	readsDue, placementDue, dryRunDue, deadline time.Time
+}
+
+// admit changes the pod.
+func (p *newPod) admit(ctx context.Context) (err error) {
+	key := p.actuator.Operators.ownerOf(p.pod)
+	if key.kind == "" || kube.HasPodLevelResources(&p.pod.Spec) || !p.mayHaveNotes(key) && !p.wantsBoost(key) {
+		return nil
+	}
+	namespaceRead := p.namespaceReads.start(ctx, key.namespace, p.readsDue, func(ctx context.Context) (*corev1.Namespace, error) {
+		return p.actuator.Client.CoreV1().Namespaces().Get(ctx, key.namespace, metav1.GetOptions{})
+	})
+	isJob := key.kind == pods.Job
+	if isJob {
+		key = p.readCronJob(ctx, key)
+	}
+	if key.name == "" {
+		return nil
+	}
+	p.workload, err = p.readWorkload(ctx, key)
+	if err != nil || p.workload.OptedOut() || !isJob && !p.workload.Owns(p.pod) || !p.workload.Selects(p.pod) {
+		return err
+	}
+	if key.kind == pods.DaemonSet {
+		p.workload = p.inPoolOfPod(ctx)
+	}
+	namespace, _ := namespaceRead.wait(ctx) // Without it, its setting arrives with the next recommendation.
+	if p.offWait(p.workload, namespace) > 0 {
+		p.excuse(key)
+		return nil
+	}
+	removeBoosts(p.pod) // The webhook is called again after another has changed the pod.
+	placed := p.place(ctx)
+	placed.smaller = p.withinRelease(placed.smaller)
+	placed = p.withinPolicies(ctx, placed)
+	note.AdmitPod(p.workload, p.pod, placed.smaller, time.Now())
+	for container, boost := range placed.boosts {
+		addBoost(p.pod, container, boost)
+	}
+	if p.isDryRun {
+		return nil
+	}
+	if len(placed.smaller) > 0 || kube.IsSizedByVPA(p.pod.Annotations) {
+		p.excuse(key)
+	}
+	if p.workload.IsCustom() || len(placed.boosts) > 0 {
+		p.awaitPod(p.workload)
+	}
+	if note.HasAny(p.workload) {
+		p.lastNewPods.Store(key, time.Now())
+	}
+	return nil
+}
+
+// readCronJob returns the CronJob that has made a Job. It is empty if there is none.
+func (p *newPod) readCronJob(ctx context.Context, job workloadKey) workloadKey {
+	cronJob, err := p.jobReads.start(ctx, job, p.readsDue, func(ctx context.Context) (workloadKey, error) {
+		found, err := p.actuator.Client.BatchV1().Jobs(job.namespace).Get(ctx, job.name, metav1.GetOptions{})
+		owner := metav1.GetControllerOfNoCopy(found)
+		if err != nil || owner == nil || operator.KindOf(owner.APIVersion, owner.Kind) != pods.CronJob {
+			return workloadKey{}, err
+		}
+		return workloadKey{job.namespace, owner.Kind, owner.Name}, nil
+	}).wait(ctx)
+	if err == nil || apierrors.IsNotFound(err) {
+		return cronJob
+	}
+	if known, _ := p.cachesOf(job.namespace).lastKnown(cronJobByName(job)); known != nil {
+		return keyOf(known)
+	}
+	return workloadKey{}
+}
+
+// cronJobByName returns the CronJob that would give a Job its name, by adding the scheduled time. It is empty if none would.
+func cronJobByName(job workloadKey) workloadKey {
+	name, ok := strings.CutSuffix(strings.TrimRight(job.name, "0123456789"), "-")
+	if !ok {
+		return workloadKey{}
+	}
+	return workloadKey{job.namespace, pods.CronJob, name}
+}
+
+// readWorkload returns the workload from the caches. It asks the API server for what they lack, and if the pod is not as the cached
+// template has it. The workload's controller may have seen an edit before the agent has, and that ends the note.
+func (p *newPod) readWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
+	known, isWatched := p.cachesOf(key.namespace).lastKnown(key)
+	due := p.deadline
+	if known != nil {
+		edited := withAmountsOf(p.pod, known)
+		if isWatched && edited == known {
+			return known, nil
+		}
+		known, due = edited, p.readsDue
+	}
+	version := fmt.Sprintf("%v %d %#v", key, p.noteWrites.Load(), sizesOf(p.pod))
+	w, err := p.workloadReads.start(ctx, version, due, func(ctx context.Context) (*pods.Workload, error) {
+		return p.actuator.getWorkload(ctx, key)
+	}).wait(ctx)
+	if err != nil && known != nil && !apierrors.IsNotFound(err) {
+		return known, nil
+	}
+	return w, err
+}
+
+// withAmountsOf returns a workload whose template has a pod's requests and limits in place of its own. If those are the same, it
+// returns the workload itself.
+func withAmountsOf(pod *corev1.Pod, w *pods.Workload) *pods.Workload {
+	edited := w
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		declared := pods.FindContainer(&w.Template.Spec, container.Name)
+		if declared == nil || pods.SizeOf(declared.Resources) == pods.SizeOf(container.Resources) {
+			continue
+		}
+		if edited == w {
+			edited = new(*w)
+			edited.Template = *w.Template.DeepCopy()
+		}
+		// What only one of the two has is more likely from a default or another webhook than from an edit.
+		resources := pods.FindContainer(&edited.Template.Spec, container.Name).Resources
+		replaceAmounts(resources.Requests, container.Resources.Requests)
+		replaceAmounts(resources.Limits, container.Resources.Limits)
+	}
+	return edited
+}
+
+func replaceAmounts(list, from corev1.ResourceList) {
+	for name := range list {
+		if amount, ok := from[name]; ok {
+			list[name] = amount
+		}
+	}
+}
+
+func sizesOf(pod *corev1.Pod) (sizes []pods.Size) {
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		sizes = append(sizes, pods.SizeOf(container.Resources))
+	}
+	return sizes
+}
+
+// placement is the part of the answer that depends on where a pod can run, by container. With the zero value the pod gets its noted size.
+type placement struct {
+	smaller map[string]pods.Size // in place of a noted size that the pod must not have
+	boosts  map[string]*kube.Boost
+}
+
+// place returns the pod's placement. That takes work for each pod in the cluster, so it is decided for all pods that the workload lacks,
+// and equal ones share it.
+func (p *newPod) place(ctx context.Context) placement {
+	w, boosted := p.workload, p.containersToBoost(ctx)
+	mayPreempt := !p.isDryRun && room.MayPreempt(p.pod) && p.isRaised() // A dry run preempts nobody, and the agent's own asks about the full size.
+	if !mayPreempt && len(boosted) == 0 {
+		return placement{}
+	}
+	constraints, pod := p.readConstraints(ctx), p.pod.DeepCopy()
+	if constraints.Err != nil {
+		p.actuator.Logger.DebugContext(ctx, "a pod starts without its boost", "workload", w.String(), "error", constraints.Err)
+	}
+	var volumes []plan.Volume
+	for _, claim := range claimsOf(pod) {
+		volumes = append(volumes, constraints.Volumes[claim])
+	}
+	inputs, _ := json.Marshal([]any{w.UID, w.Generation, w.Replicas, w.Annotations, mayPreempt, boosted, volumes}) // All of them can be encoded.
+	key := sha256.Sum256(append(inputs, shapeOf(pod)...))
+	placed, err := p.placements.start(ctx, key, p.placementDue, func(ctx context.Context) (placed placement, _ error) {
+		snapshotOf := p.readSnapshots(ctx, pod, constraints)
+		if mayPreempt && constraints.Nodes != nil {
+			placed.smaller = sizesWithoutPreemption(w, pod, snapshotOf)
+		}
+		note.AdmitPod(w, pod, placed.smaller, time.Now())
+		placed.boosts = findBoosts(pod, boosted, snapshotOf)
+		return placed, nil
+	}).wait(ctx)
+	if err != nil {
+		p.actuator.Logger.DebugContext(ctx, "a pod gets its noted size wherever it may run", "workload", w.String(), "error", err)
+	}
+	return placed
+}
+
+// withinRelease adds to some sizes those of the containers whose note has memory that only a later release needs.
+func (p *newPod) withinRelease(smaller map[string]pods.Size) map[string]pods.Size {
+	sizes, recommendations := map[string]pods.Size{}, p.recommendationsOf(p.workload)
+	maps.Copy(sizes, smaller) // Equal pods share that map.
+	for _, container := range kube.LongRunning(&p.pod.Spec) {
+		gets := cmp.Or(sizes[container.Name], pods.SizeOf(note.Admit(p.workload, container, time.Now())))
+		if size := plan.WithinRelease(recommendations[container.Name], p.pod, pods.SizeOf(container.Resources), gets); size != gets {
+			sizes[container.Name] = size
+		}
+	}
+	return sizes
+}
+
+// withinPolicies cuts the raises and boosts of a placement to what a dry run of the pod is admitted with. A team can write the note, and
+// this webhook may be the last, so it could otherwise undo the cap of a policy that mutates. A pod that is not raised needs no dry run.
+func (p *newPod) withinPolicies(ctx context.Context, placed placement) placement {
+	var questions []dryrun.Question
+	w, pod := p.workload, p.pod.DeepCopy()
+	lasting := map[string]pods.Size{}
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		lasting[container.Name] = cmp.Or(placed.smaller[container.Name], pods.SizeOf(note.Admit(w, container, time.Now())))
+		q := dryrun.Question{Pod: pod, Container: container.Name, From: pods.SizeOf(container.Resources), To: lasting[container.Name]}
+		if boost := placed.boosts[container.Name]; boost != nil {
+			q.To[pods.CPU] = pods.Amount{Request: boost.BoostedRequest, Limit: boost.BoostedLimit}
+		}
+		if q.To[pods.CPU].Exceeds(q.From[pods.CPU]) || q.To[pods.Memory].Exceeds(q.From[pods.Memory]) {
+			questions = append(questions, q)
+		}
+	}
+	if len(questions) == 0 || p.isDryRun {
+		return placed
+	}
+	key := sha256.Sum256(fmt.Appendf(shapeOf(pod), "%s %#v %#v %#v", pod.Name, pod.Annotations, lasting, slices.Sorted(maps.Keys(placed.boosts))))
+	cuts, _ := p.admittedSizes.start(ctx, key, p.dryRunDue, func(ctx context.Context) (map[string]pods.Size, error) {
+		cuts := map[string]pods.Size{}
+		for _, q := range questions {
+			answer := p.prober.AskAboutNewPod(ctx, w, q)
+			if answer.IsUnknown || answer.Size == q.To {
+				continue
+			}
+			cuts[q.Container] = answer.Size
+			// The search for a bound of the boost may have used up the dry runs before it has tried the memory.
+			if size := lasting[q.Container]; q.To != size && size[pods.Memory].Exceeds(answer.Size[pods.Memory]) {
+				q.To = size
+				if answer = p.prober.AskAboutNewPod(ctx, w, q); !answer.IsUnknown {
+					cuts[q.Container] = answer.Size
+				}
+			}
+		}
+		return cuts, nil
+	}).wait(ctx) // Without an answer the pod gets its size, and goes through the rest of admission with that.
+	placed.boosts = maps.Clone(placed.boosts) // Equal pods share that map.
+	for container, size := range cuts {
+		if placed.boosts[container] != nil {
+			size[pods.CPU] = size[pods.CPU].AtMost(lasting[container][pods.CPU])
+			delete(placed.boosts, container)
+		}
+		placed.smaller[container] = size
+	}
+	return placed
+}
+
+// isRaised reports whether a container's noted size takes more room than the pod has.
+func (p *newPod) isRaised() bool {
+	return slices.ContainsFunc(kube.LongRunning(&p.pod.Spec), func(container *corev1.Container) bool {
+		return pods.SizeOf(container.Resources).IsBelow(pods.SizeOf(note.Admit(p.workload, container, time.Now())))
+	})
+}
+
+// shapeOf encodes a pod without what sets it apart from its siblings, which the scheduler does not go by.
+func shapeOf(pod *corev1.Pod) []byte {
+	shape := corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: maps.Clone(pod.Labels), OwnerReferences: pod.OwnerReferences}, Spec: pod.Spec}
+	delete(shape.Labels, appsv1.StatefulSetPodNameLabel)
+	delete(shape.Labels, appsv1.PodIndexLabel)
+	delete(shape.Labels, "batch.kubernetes.io/job-completion-index")
+	if kube.IsSizedByVPA(pod.Annotations) {
+		shape.Annotations = pod.Annotations
+	}
+	shape.Spec.Hostname = ""
+	shape.Spec.Volumes = slices.DeleteFunc(slices.Clone(pod.Spec.Volumes), func(v corev1.Volume) bool { return v.Ephemeral == nil })
+	for _, containers := range []*[]corev1.Container{&shape.Spec.Containers, &shape.Spec.InitContainers} {
+		*containers = slices.Clone(*containers)
+		for i := range *containers {
+			(*containers)[i].Env, (*containers)[i].VolumeMounts = nil, nil
+		}
+	}
+	encoded, _ := shape.Marshal() // It has been decoded, so it is valid.
+	return encoded
+}
+
+func claimsOf(pod *corev1.Pod) (claims []string) {
+	for i := range pod.Spec.Volumes {
+		if claim := pod.Spec.Volumes[i].PersistentVolumeClaim; claim != nil {
+			claims = append(claims, claim.ClaimName)
+		}
+	}
+	return claims
+}
+
+// containersToBoost returns those that should have a boost, if the agent watches the workload and so can take it back.
+func (p *newPod) containersToBoost(ctx context.Context) (names []string) {
+	w := p.workload
+	recommendations := p.recommendationsOf(w)
+	for _, container := range kube.LongRunning(&p.pod.Spec) {
+		if recommendations[container.Name].GetStartupBoost() != nil || note.Read(w, container.Name, time.Now()).IsMovingForCPU() {
+			names = append(names, container.Name)
+		}
+	}
+	if len(names) == 0 || p.cachesOf(w.Namespace) == nil {
+		return nil
+	}
+	if p.hasLostPod(w) {
+		p.actuator.Logger.WarnContext(ctx, "a pod starts without its boost, as the API server has not created the last pods that had one", "workload", w.String())
+		return nil
+	}
+	return names
+}
+
+// readConstraints returns the nodes, the pod's volumes, and what limits its size. If the nodes are late, they are those of the last list.
+func (p *newPod) readConstraints(ctx context.Context) plan.Constraints {
+	w := p.workload
+	nodes := p.nodeReads.start(ctx, "nodes", p.readsDue, func(ctx context.Context) ([]corev1.Node, error) {
+		return p.nodes.get(ctx, p.actuator.Client, p.nodes.lifetimeForNewPod(), nil)
+	})
+	volumes := map[string]*task[plan.Volume]{}
+	for _, claim := range claimsOf(p.pod) {
+		volumes[claim] = p.volumeReads.start(ctx, w.Namespace+"/"+claim, p.readsDue, func(ctx context.Context) (plan.Volume, error) {
+			volume, _, err := p.actuator.readVolume(ctx, w.Namespace, claim)
+			return volume, err
+		})
+	}
+	found, err := p.limitReads.start(ctx, keyOf(w), p.readsDue, func(ctx context.Context) (plan.Constraints, error) {
+		s := p.stepFor(plan.Service{Workload: w})
+		s.Constraints = &plan.Constraints{}
+		err := s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readVerticalAutoscaler)
+		return *s.Constraints, err
+	}).wait(ctx)
+	found.Err = err
+	_, err = nodes.wait(ctx)
+	found.Nodes, found.Err = p.nodes.latest().items, cmp.Or(found.Err, err)
+	found.Volumes = map[string]plan.Volume{}
+	for claim, read := range volumes {
+		volume, err := read.wait(ctx)
+		volume.Err = err
+		found.Volumes[claim] = volume
+	}
+	return found
+}
+
+// readSnapshots completes some constraints from the caches, and returns a function that gives the snapshot of a container.
+func (p *newPod) readSnapshots(ctx context.Context, pod *corev1.Pod, constraints plan.Constraints) func(container string) *plan.Snapshot {
+	ctx, cancel := context.WithDeadline(ctx, p.readsDue)
+	defer cancel()
+	w, cached := p.workload, p.cachesOf(p.workload.Namespace)
+	s := p.stepFor(plan.Service{Workload: w})
+	s.Constraints = &constraints
+	s.readPodsInTransit(ctx)
+	if node := nodeOfDaemonPod(pod); node != "" { // No two of these pods are equal, but each has to look at only one node.
+		constraints.HasAllNodes, constraints.Neighbours = true, p.sharer.neighbours.on(node)
+		constraints.Nodes = nil
+		if found := p.nodes.latest().find(node); found != nil {
+			constraints.Nodes = []corev1.Node{*found}
+		}
+		s.readKeptRoom()
+	} else {
+		s.readAllPods()
+		if cached != nil {
+			s.Pods, _ = cached.listPods(ctx, w) // It fails only for an unknown index.
+		}
+	}
+	return func(container string) *plan.Snapshot {
+		snapshot := &p.stepFor(plan.Service{Workload: w, Container: container, Pods: s.Pods, Recommendation: p.recommendationsOf(w)[container]}).Snapshot
+		snapshot.Constraints = &constraints
+		return snapshot
+	}
+}
+
+// nodeOfDaemonPod returns the node for which a DaemonSet has made a pod, or "".
+func nodeOfDaemonPod(pod *corev1.Pod) string {
+	affinity := pod.Spec.Affinity
+	if kind, _ := pods.OwnerOf(pod); kind != pods.DaemonSet {
+		return ""
+	}
+	if pod.Spec.NodeName != "" || affinity == nil || affinity.NodeAffinity == nil {
+		return pod.Spec.NodeName
+	}
+	for _, term := range cmp.Or(affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution, &corev1.NodeSelector{}).NodeSelectorTerms {
+		if len(term.MatchFields) == 1 && len(term.MatchFields[0].Values) == 1 {
+			return term.MatchFields[0].Values[0]
+		}
+	}
+	return ""
+}
+
+// sizesWithoutPreemption returns a smaller size for each container whose noted size might make a new pod preempt another.
+func sizesWithoutPreemption(w *pods.Workload, pod *corev1.Pod, snapshotOf func(string) *plan.Snapshot) map[string]pods.Size {
+	sizes := map[string]pods.Size{}
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		noted, had := pod.DeepCopy(), pods.SizeOf(container.Resources)
+		note.AdmitPod(w, noted, sizes, time.Now())
+		gets := pods.SizeOf(pods.FindContainer(&noted.Spec, container.Name).Resources)
+		if !had.IsBelow(gets) {
+			continue
+		}
+		if size := plan.WithoutPreemption(snapshotOf(container.Name), noted, had, time.Now()); size != gets {
+			sizes[container.Name] = size
+		}
+	}
+	return sizes
+}
+
+// findBoosts adds the boosts of some containers to a pod that has its size, and returns them.
+func findBoosts(pod *corev1.Pod, containers []string, snapshotOf func(string) *plan.Snapshot) map[string]*kube.Boost {
+	boosts := map[string]*kube.Boost{}
+	for _, container := range containers {
+		snapshot := snapshotOf(container)
+		isMoving := note.Read(snapshot.Workload, container, time.Now()).IsMovingForCPU()
+		if snapshot.Constraints.Err != nil && !isMoving {
+			continue // The gate has checked the CPU of a move, and without it the pod would have restarted for nothing.
+		}
+		if boost := plan.Boost(snapshot, pod, time.Now()); boost != nil {
+			boosts[container] = boost
+			addBoost(pod, container, boost)
+		}
+	}
+	return boosts
+}
+
+func addBoost(pod *corev1.Pod, name string, boost *kube.Boost) {
+	text, _ := json.Marshal(boost) // It has only numbers.
+	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.BoostPrefix+name, string(text))
+	container := pods.FindContainer(&pod.Spec, name)
+	container.Resources = pods.Size{pods.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(container.Resources)
+}
+
+func removeBoosts(pod *corev1.Pod) {
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		if boost := kube.ActiveBoost(pod, container); boost != nil {
+			container.Resources = pods.Size{pods.CPU: {Request: boost.Request, Limit: boost.Limit}}.ApplyTo(container.Resources)
+			delete(pod.Annotations, kube.BoostPrefix+container.Name)
+		}
+	}
+}

@@ -1,0 +1,192 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// nodeListLifetime is how long a list of the nodes counts. Listing thousands of nodes takes a while.
+const nodeListLifetime = time.Minute
+
+// For a new pod the list has to be fresh, because a drain may just have cordoned a node. The more nodes there are, the less one of them
+// matters, and the more a list costs.
+const (
+	admissionNodeLifetime    = 500 * time.Millisecond
+	admissionLifetimePerNode = 10 * time.Millisecond
+)
+
+// nodeCache keeps the last list of the nodes. The zero value is empty.
+type nodeCache struct{ last atomic.Pointer[nodeList] }
+
+// nodeList is the nodes at a time, with only what the planner reads.
+type nodeList struct {
+	items []corev1.Node  // nil until a list has succeeded
+	index map[string]int // of each in the items, by name
+	// fixed has those whose kubelet also updates the cgroup of a pod that is down.
+	fixed map[string]bool
+	time  time.Time
+}
+
+// find returns nil for an unknown node.
+func (l *nodeList) find(name string) *corev1.Node {
+	if i, ok := l.index[name]; ok {
+		return &l.items[i]
+	}
+	return nil
+}
+
+func (c *nodeCache) latest() *nodeList { return cmp.Or(c.last.Load(), &nodeList{}) }
+
+func (c *nodeCache) lifetimeForNewPod() time.Duration {
+	return max(admissionNodeLifetime, time.Duration(len(c.latest().items))*admissionLifetimePerNode)
+}
+
+// get returns the nodes from a list that is no older than a lifetime, or than a few seconds if it lacks one of some names. After an
+// error they are those of the last list.
+func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifetime time.Duration, names []string) ([]corev1.Node, error) {
+	last := c.latest()
+	isUnknown := func(name string) bool { return name != "" && last.find(name) == nil }
+	if slices.ContainsFunc(names, isUnknown) {
+		lifetime = plan.PollInterval
+	}
+	if time.Since(last.time) < lifetime {
+		return last.items, nil
+	}
+	list, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
+	if err != nil {
+		return last.items, err
+	}
+	fresh := &nodeList{items: []corev1.Node{}, index: map[string]int{}, fixed: map[string]bool{}, time: time.Now()}
+	for _, node := range list.Items {
+		fresh.index[node.Name] = len(fresh.items)
+		if pods.HasCgroupFix(&node) {
+			fresh.fixed[node.Name] = true
+		}
+		fresh.items = append(fresh.items, corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: node.Name, Labels: node.Labels, CreationTimestamp: node.CreationTimestamp},
+			Spec:       corev1.NodeSpec{Taints: node.Spec.Taints, Unschedulable: node.Spec.Unschedulable},
+			Status: corev1.NodeStatus{
+				Allocatable: node.Status.Allocatable, DeclaredFeatures: node.Status.DeclaredFeatures,
+				NodeInfo: corev1.NodeSystemInfo{KubeletVersion: node.Status.NodeInfo.KubeletVersion},
+			},
+		})
+	}
+	c.last.Store(fresh)
+	return fresh.items, nil
+}
+
+// staleCgroups returns the cgroups of those pods whose memory limit may not be in force.
+func (k *Controller) staleCgroups(all []corev1.Pod) map[types.UID]pods.Cgroup {
+	stale := k.cgroups.Stale(all, time.Now())
+	if nodes := k.nodes.last.Load(); nodes != nil {
+		for i := range all {
+			if nodes.fixed[all[i].Spec.NodeName] {
+				delete(stale, all[i].UID)
+			}
+		}
+	}
+	return stale
+}
+
+// readNodes reads the nodes, and the pods beside the workload's that the agent can see.
+func (s *step) readNodes(ctx context.Context) (err error) {
+	k := s.controller
+	var own []string
+	for i := range s.Pods {
+		own = append(own, s.Pods[i].Spec.NodeName)
+	}
+	s.Constraints.Nodes, err = k.nodes.get(ctx, s.actuator.Client, s.nodeLifetime(), own)
+	s.readPodsInTransit(ctx)
+	if s.Workload.Kind == pods.DaemonSet { // It also needs room on a node whose pod is being replaced.
+		s.readAllPods()
+		return err
+	}
+	for _, node := range slices.Compact(slices.Sorted(slices.Values(own))) {
+		if node != "" {
+			s.Constraints.Neighbours = append(s.Constraints.Neighbours, k.sharer.neighbours.on(node)...)
+		}
+	}
+	s.readKeptRoom()
+	return err
+}
+
+// readPodsInTransit reads what is known of the pods that have just gone, or are about to come.
+func (s *step) readPodsInTransit(ctx context.Context) {
+	neighbours := s.controller.sharer.neighbours
+	s.Constraints.SeesAllPods, s.Constraints.Departed = neighbours.seesAll(), neighbours.departedFrom(s.Workload.Namespace)
+	s.readIncompleteWorkloads(ctx)
+}
+
+// nodeLifetime returns how old the list of nodes may be for this step.
+func (s *step) nodeLifetime() time.Duration {
+	mayMove := s.HasKilledPod() || (s.Recommendation.GetMovesWhenShort() && model.HasChange(s.Recommendation))
+	if mayMove {
+		return plan.DownInterval
+	}
+	return nodeListLifetime
+}
+
+// readAllPods replaces the neighbours with the pods on all nodes.
+func (s *step) readAllPods() {
+	s.Constraints.HasAllNodes = true
+	s.Constraints.Neighbours = s.controller.sharer.neighbours.all()
+	s.readKeptRoom()
+}
+
+// readVolumes adds the volumes of some claims to the constraints. One that cannot be read has an error.
+func (s *step) readVolumes(ctx context.Context, claims []string) {
+	ctx, cancel := context.WithTimeout(ctx, rescueConstraintsTimeout)
+	defer cancel()
+	if s.Constraints.Volumes == nil {
+		s.Constraints.Volumes = map[string]plan.Volume{}
+	}
+	for _, claim := range claims {
+		volume, bound, err := s.actuator.readVolume(ctx, s.Workload.Namespace, claim)
+		if bound != nil {
+			volume.Limits, volume.LimitsErr = s.controller.readVolumeLimits(ctx, bound)
+		}
+		if apierrors.IsForbidden(err) {
+			err = errors.New("grant it get on persistentvolumeclaims and persistentvolumes, as the chart does")
+		}
+		volume.Err = err
+		s.Constraints.Volumes[claim] = volume
+	}
+}
+
+// readVolume describes the volume of a claim, and returns that too if there is one.
+func (a *Actuator) readVolume(ctx context.Context, namespace, name string) (plan.Volume, *corev1.PersistentVolume, error) {
+	core := a.Client.CoreV1()
+	claim, err := core.PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
+	if err != nil || claim.Spec.VolumeName == "" { // One that is not bound yet is made where its pod goes.
+		return plan.Volume{}, nil, err
+	}
+	found, err := core.PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
+	if err != nil {
+		return plan.Volume{}, nil, err
+	}
+	isOwnedByPod := slices.ContainsFunc(claim.OwnerReferences, func(owner metav1.OwnerReference) bool { return owner.Kind == "Pod" })
+	volume := plan.Volume{
+		Labels:       found.Labels,
+		IsLocal:      found.Spec.Local != nil || found.Spec.HostPath != nil,
+		AttachesOnce: slices.Equal(found.Spec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}),
+		GoesWithPod:  claim.DeletionTimestamp != nil || isOwnedByPod,
+	}
+	if found.Spec.NodeAffinity != nil {
+		volume.Affinity = found.Spec.NodeAffinity.Required
+	}
+	return volume, found, nil
+}

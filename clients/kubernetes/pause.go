@@ -1,0 +1,78 @@
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/client-go/dynamic"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+)
+
+// This file keeps a step that is under way from beginning a change after a person has paused the agent.
+//
+// The agent begins no attempt during a pause, but one that has begun may wait seconds for its workload's lock or for the API server. If
+// it went on, it could evict a pod whose successor the paused webhook leaves at the size of the template.
+
+var errPaused = errors.New("the agent is paused")
+
+// checkNotPaused fails while a person has paused the agent.
+func (k *Controller) checkNotPaused() error {
+	if _, pause := k.status(); plan.IsStopped(pause) {
+		return wait(plan.PollInterval, "%w", errPaused)
+	}
+	return nil
+}
+
+// checkMayContinue fails if the agent is paused, unless the writes that an action has made so far have changed something. Such an
+// action is finished, because its last write may be the note that says how to go back.
+func (s *step) checkMayContinue(made []plan.Write) error {
+	if slices.ContainsFunc(made, changesCluster) {
+		return nil
+	}
+	return s.controller.checkNotPaused()
+}
+
+func changesCluster(write plan.Write) bool {
+	switch write.(type) {
+	case plan.ProbeEviction, plan.ProbeField:
+		return false
+	default:
+		return true
+	}
+}
+
+// pausableGroups is the client for the objects of groups. It makes none of their changes while the agent is paused.
+type pausableGroups struct {
+	dynamic.ResourceInterface
+
+	controller *Controller
+}
+
+func (p pausableGroups) Create(
+	ctx context.Context, group *unstructured.Unstructured, options metav1.CreateOptions, subresources ...string,
+) (*unstructured.Unstructured, error) {
+	if err := p.controller.checkNotPaused(); err != nil {
+		return nil, err
+	}
+	return p.ResourceInterface.Create(ctx, group, options, subresources...)
+}
+
+func (p pausableGroups) Update(
+	ctx context.Context, group *unstructured.Unstructured, options metav1.UpdateOptions, subresources ...string,
+) (*unstructured.Unstructured, error) {
+	if err := p.controller.checkNotPaused(); err != nil {
+		return nil, err
+	}
+	return p.ResourceInterface.Update(ctx, group, options, subresources...)
+}
+
+func (p pausableGroups) Delete(ctx context.Context, name string, options metav1.DeleteOptions, subresources ...string) error {
+	if err := p.controller.checkNotPaused(); err != nil {
+		return err
+	}
+	return p.ResourceInterface.Delete(ctx, name, options, subresources...)
+}

@@ -1,0 +1,120 @@
+package kubernetes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// The planner sees each node pool of a split DaemonSet as a workload of its own, with its pods and its notes.
+
+// splitOf returns how the server has a DaemonSet split. No annotation says that, because a team could write it.
+func (k *Controller) splitOf(w *pods.Workload) kube.Split {
+	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
+
+	// The first by name is the main container's, unless a sidecar's has arrived before it.
+	var first *tidemarkv1.Recommendation
+	for _, item := range items {
+		r := item.(*tidemarkv1.Recommendation)
+		if model.IsSplit(r.GetLabels()) && k.checkCluster(r) == nil && (first == nil || r.GetService() < first.GetService()) {
+			first = r
+		}
+	}
+	return kube.SplitOf(first.GetLabels())
+}
+
+// divide returns the workload and the pods of each pool. A workload that is not split has one, without a name.
+func (k *Controller) divide(ctx context.Context, w *pods.Workload, all []corev1.Pod) (parts []plan.Service, _ error) {
+	if w.Kind != pods.DaemonSet {
+		return []plan.Service{{Workload: w, Pods: all}}, nil
+	}
+	split := k.splitOf(w)
+	if len(split.Pools) == 0 {
+		return []plan.Service{{Workload: note.InPool(w, split, "", time.Now()), Pods: all}}, nil
+	}
+	names := make([]string, len(all))
+	for i := range all {
+		names[i] = nodeOfDaemonPod(&all[i])
+	}
+	reading, cancel := context.WithTimeout(ctx, rescueConstraintsTimeout)
+	defer cancel()
+	if nodes, err := k.nodes.get(reading, k.actuator.Client, nodeListLifetime, names); err != nil && nodes == nil { // The last list will do.
+		return nil, fmt.Errorf("find the node pools: %w", err)
+	}
+	nodes, inPool, hasPod := k.nodes.latest(), map[string][]corev1.Pod{}, map[string]bool{}
+	counts := map[string]int32{} // of the nodes that have a pod
+	for i, name := range names {
+		if node := nodes.find(name); node != nil && w.Owns(&all[i]) {
+			pool := split.PoolOf(node.Labels)
+			inPool[pool] = append(inPool[pool], all[i])
+			if !hasPod[name] {
+				hasPod[name], counts[pool] = true, counts[pool]+1
+			}
+		}
+	}
+	missing := max(0, w.Replicas-int32(len(hasPod)))
+	for _, pool := range split.Pools {
+		part := note.InPool(w, split, pool, time.Now())
+		var reported int32
+		for _, r := range k.recommendationsOf(part) {
+			reported = max(reported, r.GetCurrent().GetReplicas())
+		}
+		// The status of a DaemonSet does not say in which pool a pod is missing or outdated, so it may be in any.
+		part.Replicas = max(counts[pool], min(reported, counts[pool]+missing))
+		part.Updated = max(0, part.Replicas-(w.Replicas-w.Updated))
+		if w.Operated != nil { // A field of its operator would size all pools.
+			part.Operated = new(*w.Operated)
+			part.Operated.SizeFields = nil
+		}
+		parts = append(parts, plan.Service{Workload: part, Pods: inPool[pool]})
+	}
+	return parts, nil
+}
+
+// readPool reads the pods of a workload from the API server, and returns the part that is in a pool.
+func (k *Controller) readPool(ctx context.Context, w *pods.Workload, pool string) (*pods.Workload, []corev1.Pod, error) {
+	all, err := k.actuator.listPods(ctx, w)
+	if err != nil {
+		return w, nil, err
+	}
+	parts, err := k.divide(ctx, w, all)
+	if err != nil {
+		return w, nil, err
+	}
+	i := slices.IndexFunc(parts, func(part plan.Service) bool { return part.Workload.Pool.Name == pool })
+	if i < 0 {
+		return w, nil, wait(plan.BlockedInterval, "the recommendation for all its pods has other node pools")
+	}
+	return parts[i].Workload, parts[i].Pods, nil
+}
+
+// inPoolOfPod returns a DaemonSet with the notes for a new pod. If its pool has no service yet, or its node is unknown, they are safe for all
+// pools. A node that has just joined is in no list yet, so only that one is read.
+func (p *newPod) inPoolOfPod(ctx context.Context) *pods.Workload {
+	split, name := p.splitOf(p.workload), nodeOfDaemonPod(p.pod)
+	node := p.nodes.latest().find(name)
+	if node == nil && name != "" && len(split.Pools) > 0 {
+		found, _ := p.nodeReads.start(ctx, "node "+name, p.readsDue, func(ctx context.Context) ([]corev1.Node, error) {
+			list, err := p.actuator.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + name})
+			return list.Items, err
+		}).wait(ctx)
+		if len(found) == 1 {
+			node = &found[0]
+		}
+	}
+	if node == nil || !slices.Contains(split.Pools, split.PoolOf(node.Labels)) {
+		return note.InPool(p.workload, kube.Split{}, "", time.Now())
+	}
+	return note.InPool(p.workload, split, split.PoolOf(node.Labels), time.Now())
+}

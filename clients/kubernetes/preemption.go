@@ -1,0 +1,57 @@
+package kubernetes
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	utilversion "k8s.io/apimachinery/pkg/util/version"
+	"k8s.io/apimachinery/pkg/version"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
+)
+
+// versionLifetime is how long the version of the API server is kept.
+const versionLifetime = time.Minute
+
+// preemptsForResizes is the first version of Kubernetes whose scheduler by default preempts pods for a resize that does not fit.
+var preemptsForResizes = utilversion.MajorMinor(1, 38)
+
+// versionCache keeps the version of the API server. The zero value is empty.
+type versionCache struct{ last atomic.Pointer[serverVersion] }
+
+type serverVersion struct {
+	*utilversion.Version
+
+	time time.Time
+}
+
+// get returns nil if the version is unknown.
+func (c *versionCache) get(ctx context.Context, client kubernetes.Interface) *utilversion.Version {
+	if last := c.last.Load(); last != nil && time.Since(last.time) < versionLifetime {
+		return last.Version
+	}
+	var info version.Info
+	answer, err := client.Discovery().RESTClient().Get().AbsPath("/version").DoRaw(ctx)
+	if err != nil || json.Unmarshal(answer, &info) != nil {
+		return nil
+	}
+	parsed, _ := utilversion.ParseGeneric(info.GitVersion) // It is nil after an error.
+	c.last.Store(&serverVersion{parsed, time.Now()})
+	return parsed
+}
+
+// readPreemption finds out whether a raise of the workload's pods could preempt others. A cluster whose version is unknown counts as one
+// that does that.
+func (s *step) readPreemption(ctx context.Context) error {
+	if !slices.ContainsFunc(s.Pods, func(pod corev1.Pod) bool { return room.MayPreempt(&pod) }) {
+		return nil
+	}
+	server := s.controller.version.get(ctx, s.actuator.Client)
+	s.Constraints.ResizesPreempt = server == nil || server.AtLeast(preemptsForResizes)
+	return nil
+}

@@ -1,0 +1,166 @@
+package kubernetes
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+)
+
+// This file connects the package dryrun to the API server, and answers the planner's questions with it.
+
+const (
+	// revisionLifetime is how long the template of a revision is kept.
+	revisionLifetime = time.Minute
+	// sizeRecordLifetime bounds the records of pods whose end the agent does not see.
+	sizeRecordLifetime = 90 * 24 * time.Hour
+)
+
+// probedCluster implements dryrun.Cluster.
+type probedCluster struct {
+	client    kubernetes.Interface
+	revisions *utilcache.Expiring // of *corev1.PodTemplateSpec, by revisionKey
+}
+
+type revisionKey struct {
+	owner types.UID
+	hash  string
+}
+
+func (c *probedCluster) CreatePod(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
+	return c.client.CoreV1().Pods(pod.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+}
+
+func (c *probedCluster) RevisionOf(ctx context.Context, pod *corev1.Pod) *corev1.PodTemplateSpec {
+	owner := metav1.GetControllerOfNoCopy(pod)
+	key := revisionKey{owner.UID, pod.Labels[appsv1.ControllerRevisionHashLabelKey]}
+	if known, ok := c.revisions.Get(key); ok {
+		return known.(*corev1.PodTemplateSpec)
+	}
+	ctx, cancel := context.WithTimeout(ctx, rescueConstraintsTimeout)
+	defer cancel()
+	template, err := c.readRevision(ctx, pod.Namespace, owner, key.hash)
+	if err != nil {
+		return nil // A copy of the pod is asked about instead. A missing permission is a warning already.
+	}
+	c.revisions.Set(key, template, revisionLifetime)
+	return template
+}
+
+// readRevision returns nil for an owner that has no templates.
+func (c *probedCluster) readRevision(ctx context.Context, namespace string, owner *metav1.OwnerReference, hash string) (*corev1.PodTemplateSpec, error) {
+	switch owner.Kind {
+	case "ReplicaSet":
+		set, err := c.client.AppsV1().ReplicaSets(namespace).Get(ctx, owner.Name, metav1.GetOptions{})
+		return &set.Spec.Template, err
+	case pods.Job:
+		job, err := c.client.BatchV1().Jobs(namespace).Get(ctx, owner.Name, metav1.GetOptions{})
+		return &job.Spec.Template, err
+	case pods.StatefulSet:
+		return c.readControllerRevision(ctx, namespace, hash) // Its label has the whole name.
+	case pods.DaemonSet:
+		return c.readControllerRevision(ctx, namespace, owner.Name+"-"+hash)
+	default:
+		return nil, nil
+	}
+}
+
+func (c *probedCluster) readControllerRevision(ctx context.Context, namespace, name string) (*corev1.PodTemplateSpec, error) {
+	revision, err := c.client.AppsV1().ControllerRevisions(namespace).Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	var patch appsv1.DaemonSet // The patch of a StatefulSet has its template at the same place.
+	return &patch.Spec.Template, json.Unmarshal(revision.Data.Raw, &patch)
+}
+
+// answer adds the answers to some questions to the snapshot, which must be from the API server.
+func (s *step) answer(ctx context.Context, questions []dryrun.Question) {
+	set := pods.NewSet(s.Workload, s.Container, s.Pods)
+	for _, q := range questions {
+		s.Answers = append(s.Answers, plan.Answered{Question: q, Answer: s.controller.prober.Ask(ctx, set, s.Main, q)})
+	}
+}
+
+// readDeclared finds out what the pods' own templates have, while those may differ from the workload's.
+func (s *step) readDeclared(ctx context.Context) error {
+	set := pods.NewSet(s.Workload, s.Container, s.Pods)
+	mayGetTemplate := func(pod *pods.Replica) bool { return pod.WasResized() || pod.Spec.NodeName == "" }
+	if len(note.Containers(s.Workload)) == 0 && !slices.ContainsFunc(set.Replicas, mayGetTemplate) {
+		return nil // Nothing would give a pod the size of a template.
+	}
+	if !set.HasOutdatedPods() {
+		return nil
+	}
+	declared := map[types.UID]pods.Size{}
+	for _, pod := range set.Replicas {
+		template := s.controller.prober.TemplateOf(ctx, set, pod.Pod)
+		if template == nil {
+			continue
+		}
+		if container := pods.FindContainer(&template.Spec, s.Container); container != nil {
+			declared[pod.UID] = pods.SizeOf(container.Resources)
+		}
+	}
+	s.Constraints.Declared = declared
+	return nil
+}
+
+type sizeRecordKey struct {
+	pod       types.UID
+	container string
+}
+
+// sizeRecordsOf returns what the agent remembers of a container in some pods.
+func (k *Controller) sizeRecordsOf(all []corev1.Pod, container string) map[types.UID]pods.SizeRecord {
+	records := map[types.UID]pods.SizeRecord{}
+	for i := range all {
+		if record, ok := k.sizeRecords.Get(sizeRecordKey{all[i].UID, container}); ok {
+			records[all[i].UID] = record.(pods.SizeRecord)
+		}
+	}
+	return records
+}
+
+func (k *Controller) forgetSizeRecords(pod *corev1.Pod) {
+	for _, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		k.sizeRecords.Delete(sizeRecordKey{pod.UID, container.Name})
+	}
+}
+
+// recordSizes comes before a resize. The record also goes into the pod's status if an agent that restarts would need it: the resize is made
+// without an answer of the API server, or it takes from the pod what that may have to get back without one.
+func (s *step) recordSizes(ctx context.Context, write plan.ResizePod) {
+	if write.Container != s.Container || s.actuator.DryRun {
+		return
+	}
+	pod := pods.NewReplica(write.Pod, s.Container)
+	record := s.SizeRecordOf(pod)
+	s.controller.sizeRecords.Set(sizeRecordKey{pod.UID, s.Container}, record, sizeRecordLifetime)
+	condition := pod.ConditionFor(record)
+	declared, gets := note.Read(s.Workload, s.Container, time.Now()).Template(), pods.SizeOf(write.Resources)
+	fallsBelowTemplate := pod.Boost == nil && gets.IsBelow(pod.Size.AtMost(declared))
+	if condition == nil || (!fallsBelowTemplate && !s.HasNoAnswer(pod.Pod, s.Container)) {
+		return
+	}
+	condition.LastTransitionTime = metav1.Now()
+	patch, _ := json.Marshal(object{"metadata": object{"uid": pod.UID}, "status": object{"conditions": []any{condition}}}) // It has only text.
+	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
+	defer cancel()
+	_, err := s.actuator.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, s.options(noteManager), "status")
+	if err != nil { // That must not hold up a rescue.
+		s.actuator.Logger.WarnContext(ctx, "cannot record the sizes of a pod", "workload", s.Workload.String(), "pod", pod.Name, "error", err)
+	}
+}

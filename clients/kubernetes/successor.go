@@ -1,0 +1,113 @@
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// This file asks the API server, by a dry run, whether it would admit the pod that replaces an evicted one.
+
+// probeSuccessor returns an error unless the successor would be admitted, or the answer is unknown and the pod has nothing to lose.
+func (s *step) probeSuccessor(ctx context.Context, probe plan.ProbeEviction) error {
+	successor := s.successorOf(probe)
+	client, dryRun := s.actuator.Client.CoreV1().Pods(successor.Namespace), metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
+	admitted, err := client.Create(ctx, successor, dryRun)
+	if err == nil {
+		if err := checkUnchanged(&probe.Pod.Spec, &successor.Spec, &admitted.Spec); err != nil {
+			return err
+		}
+	}
+	if keepsName := s.Workload.Kind == pods.StatefulSet || s.Workload.IsCustom(); keepsName {
+		// A policy may go by the name. The API server finds that it is taken only after all policies, but then returns no pod.
+		successor.Name = probe.Pod.Name
+		_, err = client.Create(ctx, successor, dryRun)
+	}
+	_, isAnswer := errors.AsType[*apierrors.StatusError](err)
+	switch {
+	case err == nil, apierrors.IsAlreadyExists(err):
+		return nil
+	case dryrun.IsOverQuota(err): // A quota counts both pods. It has the last word in admission, and the gate has checked it.
+		return nil
+	case !isAnswer, apierrors.IsTooManyRequests(err), apierrors.IsTimeout(err):
+		return err
+	case !hasMissedPolicies(err):
+		return refuse("the API server refuses the agent's own dry run of its successor (%s); if that is only because of who asks, "+
+			"exempt the agent's dry runs from the policy", dryrun.Quote(err.Error()))
+	case probe.Serves:
+		return refuse("it still serves, and the dry run of its successor has not reached the admission policies (%s)", dryrun.Quote(err.Error()))
+	default:
+		return nil // It is down anyway, and a successor that is refused gets an earlier size.
+	}
+}
+
+// hasMissedPolicies reports whether authorization or validation has ended a request, so that no admission policy was asked. Unlike
+// validation, a policy names no field.
+func hasMissedPolicies(err error) bool {
+	if apierrors.IsForbidden(err) {
+		return strings.Contains(err.Error(), `cannot create resource "pods"`)
+	}
+	answer, ok := errors.AsType[*apierrors.StatusError](err)
+	if !ok || !apierrors.IsInvalid(err) || answer.Status().Details == nil {
+		return false
+	}
+	return slices.ContainsFunc(answer.Status().Details.Causes, func(cause metav1.StatusCause) bool { return cause.Field != "" })
+}
+
+// checkUnchanged refuses if a webhook has begun to give new pods something that the gate has not found room for. The gate knows the old
+// pod, and what its controller sends.
+func checkUnchanged(old, sent, admitted *corev1.PodSpec) error {
+	for _, container := range kube.LongRunning(admitted) {
+		if pods.FindContainer(old, container.Name) == nil && pods.FindContainer(sent, container.Name) == nil {
+			return refuse("a webhook would add the container %s to its successor, which might then find no node", container.Name)
+		}
+	}
+	if !asksForSameNodes(admitted, old) && !asksForSameNodes(admitted, sent) {
+		return refuse("a webhook would have its successor ask for other nodes")
+	}
+	return nil
+}
+
+func asksForSameNodes(a, b *corev1.PodSpec) bool {
+	if (a.Affinity == nil) != (b.Affinity == nil) || !maps.Equal(a.NodeSelector, b.NodeSelector) || a.SchedulerName != b.SchedulerName {
+		return false
+	}
+	return a.Affinity == nil || equality.Semantic.DeepEqual(a.Affinity.NodeAffinity, b.Affinity.NodeAffinity)
+}
+
+// successorOf returns the pod that the controller of another would create in its place, with a generated name.
+func (s *step) successorOf(probe plan.ProbeEviction) *corev1.Pod {
+	pod := dryrun.CopyOf(probe.Pod)
+	if s.knowsNextTemplate() {
+		pod = dryrun.FromTemplate(s.Workload.Kind, &s.Workload.Template, probe.Pod)
+	}
+	if container := pods.FindContainer(&pod.Spec, probe.Container); container != nil { // Otherwise a webhook injects it.
+		container.Resources = probe.Size.ApplyTo(container.Resources)
+	}
+	return pod
+}
+
+// knowsNextTemplate reports whether any pod of the workload would be replaced by one from its present template.
+func (s *step) knowsNextTemplate() bool {
+	w := s.Workload
+	switch {
+	case w.IsCustom(), w.Kind == pods.CronJob:
+		return false
+	case w.Kind == pods.Deployment, w.Partition > 0: // An outdated pod may come back from its own revision.
+		return !pods.NewSet(w, s.Container, s.Pods).HasOutdatedPods()
+	default:
+		return true
+	}
+}

@@ -1,0 +1,122 @@
+package kubernetes
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+)
+
+const (
+	modeSetting = "mode"
+	// maxUnconfirmedOff is how long the agent takes a team's word that sizing is off. A source may never see the annotation.
+	maxUnconfirmedOff = 5 * time.Minute
+)
+
+// offWait returns for how much longer the new pods of a workload are left alone because its team has just turned sizing off, or 0.
+// People restart their pods right after that, or in the same commit, so the first new pod is there before the server has said whether
+// the setting counts. The namespace is nil or empty if it could not be read.
+func (k *Controller) offWait(w *pods.Workload, namespace *corev1.Namespace) time.Duration {
+	settings, writes := map[string]string{}, w.ManagedFields
+	maps.Copy(settings, w.Labels)
+	kube.TeamSettingsIn(w.Annotations).Or(w.Resource().Team()).AddTo(settings, labelname.OnWorkload)
+	kube.TeamSettingsOf(w.Template.Annotations, w.Template.Labels).AddTo(settings, labelname.OnPods)
+	if resource := w.Resource(); resource != nil {
+		writes = slices.Concat(writes, resource.GetManagedFields())
+	}
+	if namespace != nil {
+		kube.TeamSettingsOf(namespace.Annotations, namespace.Labels).AddTo(settings, labelname.OnNamespace)
+		writes = slices.Concat(writes, namespace.ManagedFields)
+	}
+	if !saysOff(settings) {
+		return 0
+	}
+	rest := max(0, time.Until(lastWriteOfMode(writes).Add(maxUnconfirmedOff)))
+	_, hasOptedOut := labelname.FindOptOut(settings)
+	for _, r := range k.recommendationsOf(w) {
+		isOff := r.GetModes().GetCpu() == tidemarkv1.Mode_MODE_OFF && r.GetModes().GetMemory() == tidemarkv1.Mode_MODE_OFF
+		switch {
+		case isOff && saysOff(r.GetLabels()): // The server agrees, so the wait goes on for as long as the workload has a note.
+			rest = maxUnconfirmedOff
+		case saysOff(r.GetLabels()): // The server has seen the setting, and the central policy or a pin overrules it.
+			return 0
+		case model.HasReason(r, reason.Pinned) && !hasOptedOut: // The pin may overrule it, so the server has to say.
+			return 0
+		}
+	}
+	return rest
+}
+
+// checkUnreadSettings fails if a custom resource has settings that the server does not know, and that may forbid a recommendation.
+// Prometheus never shows those.
+func checkUnreadSettings(w *pods.Workload, r *tidemarkv1.Recommendation) error {
+	unread := w.Resource().Team().Unread(r.GetLabels())
+	mayBeForbidden := unread.IsOff() || (model.HasChange(r) && !model.IsRescue(r) && len(unread.Values) > 0)
+	if unread.Holds(time.Now()) || (mayBeForbidden && !model.HasReason(r, reason.Pinned)) {
+		return errors.New(w.Resource().DescribeUnread(unread))
+	}
+	return nil
+}
+
+// saysOff reports whether the team's settings among the labels of a service turn sizing off.
+func saysOff(labels map[string]string) bool {
+	if _, hasOptedOut := labelname.FindOptOut(labels); hasOptedOut {
+		return true
+	}
+	for _, origin := range labelname.Origins {
+		if mode := labels[string(origin)+modeSetting]; mode != "" {
+			return mode == "off"
+		}
+	}
+	return false
+}
+
+// lastWriteOfMode returns when a manager of the mode or the opt-out last wrote to its object. That is no earlier than the setting, and
+// is the same for every replica of the agent, also after a restart. It is zero for an object without managed fields, whose setting
+// then counts when the server has seen it.
+func lastWriteOfMode(entries []metav1.ManagedFieldsEntry) (last time.Time) {
+	for _, entry := range entries {
+		if entry.FieldsV1 == nil || entry.Time == nil || entry.Time.Time.Before(last) {
+			continue
+		}
+		for _, setting := range []string{modeSetting, labelname.OptOut} {
+			if bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:`+labelname.OwnPrefix+setting+`"`)) {
+				last = entry.Time.Time
+			}
+		}
+	}
+	return last
+}
+
+// readTurnedOff keeps the planner from giving the noted size to the pods that the webhook has left alone.
+func (s *step) readTurnedOff(ctx context.Context) error {
+	if len(note.Containers(s.Workload)) == 0 {
+		return nil
+	}
+	noted := note.Read(s.Workload, s.Container, time.Now())
+	lacksSize := func(pod *pods.Replica) bool { return pod.Size != noted.Size().Overlaid(noted.Goal().Size) }
+	if !slices.ContainsFunc(pods.NewSet(s.Workload, s.Container, s.Pods).Replicas, lacksSize) {
+		return nil
+	}
+	// If this fails, the namespace's setting arrives with the next recommendation. A missing permission is a warning already.
+	namespace, _ := s.actuator.Client.CoreV1().Namespaces().Get(ctx, s.Workload.Namespace, metav1.GetOptions{})
+	rest := s.controller.offWait(s.Workload, namespace)
+	s.IsJustTurnedOff = rest > 0
+	if s.IsJustTurnedOff && !s.actuator.DryRun {
+		s.controller.queue.AddAfter(keyOf(s.Workload), rest) // No event marks the end.
+	}
+	return nil
+}

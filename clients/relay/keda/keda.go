@@ -1,0 +1,409 @@
+// Package keda is an external scaler for KEDA. Its metric is the number of replicas that a workload should have, and the
+// HorizontalPodAutoscaler that KEDA makes sets them.
+//
+// That autoscaler enforces whatever it is told. So the metric is the target only from the change's turn in the agent until the
+// workload has it or the server withdraws it. At all other times it is what the workload has, unless the autoscaler itself has
+// set a number that nobody asked for (see noticeDrift).
+package keda
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+
+	"google.golang.org/grpc/credentials"
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/relay"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// scaledObjectLabel is in the selector of each metric that KEDA gives to a HorizontalPodAutoscaler.
+const scaledObjectLabel = "scaledobject.keda.sh/name"
+
+// Config says where a Scaler works and listens.
+type Config struct {
+	relay.Config
+
+	Listener    net.Listener
+	Credentials credentials.TransportCredentials
+}
+
+// Scaler answers KEDA from memory.
+type Scaler struct {
+	*relay.Services
+
+	config      Config
+	autoscalers *relay.Cache[autoscaler]
+	replicas    map[string]*relay.Cache[scale] // by kind
+	paused      func() agent.Pause             // set before any call is served
+
+	mu      sync.Mutex
+	objects map[types.NamespacedName]*autoscaler // by ScaledObject
+	changes map[string]change                    // those that have had their turn, by service
+	drifted map[relay.Workload]int32             // the replicas that a workload had before its autoscaler changed them by itself
+}
+
+var _ agent.Relay = (*Scaler)(nil)
+
+// autoscaler is a HorizontalPodAutoscaler that KEDA has made for a trigger of Tidemark.
+type autoscaler struct {
+	object          types.NamespacedName // its ScaledObject
+	workload        relay.Workload
+	least, most     int32
+	hasOtherMetrics bool
+	isAverage       bool // of the metric, as it has to be
+	isTolerant      bool // it ignores a metric within 10 % of the pods that there are
+}
+
+func (a *autoscaler) String() string { return "ScaledObject " + a.object.String() }
+
+func stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) (*autoscaler, relay.Workload) {
+	w := relay.TargetOf(o.Namespace, o.Spec.ScaleTargetRef.APIVersion, o.Spec.ScaleTargetRef.Kind, o.Spec.ScaleTargetRef.Name)
+	for _, metric := range o.Spec.Metrics {
+		if m := metric.External; m != nil && kube.IsReplicasMetric(m.Metric.Name) && m.Metric.Selector != nil {
+			return &autoscaler{
+				object:   types.NamespacedName{Namespace: o.Namespace, Name: m.Metric.Selector.MatchLabels[scaledObjectLabel]},
+				workload: w, least: *o.Spec.MinReplicas, most: o.Spec.MaxReplicas, hasOtherMetrics: len(o.Spec.Metrics) > 1,
+				isAverage: m.Target.AverageValue != nil, isTolerant: isTolerant(o.Spec.Behavior),
+			}, w
+		}
+	}
+	return nil, w
+}
+
+func isTolerant(behavior *autoscalingv2.HorizontalPodAutoscalerBehavior) bool {
+	isExact := func(rules *autoscalingv2.HPAScalingRules) bool {
+		return rules != nil && rules.Tolerance != nil && rules.Tolerance.IsZero()
+	}
+	return behavior == nil || !isExact(behavior.ScaleUp) || !isExact(behavior.ScaleDown)
+}
+
+// scale is the number of replicas of a workload.
+type scale struct {
+	workload     relay.Workload
+	spec, pods   int32 // pods includes the surge of a rollout
+	byAutoscaler bool  // the spec was last set by a HorizontalPodAutoscaler
+	mustKeep     bool  // removing a replica would delete its volumes, which nobody has allowed
+}
+
+func newScale(kind string, o metav1.Object, spec, pods int32) (*scale, relay.Workload) {
+	w := relay.Workload{Namespace: o.GetNamespace(), Kind: kind, Name: o.GetName()}
+	byAutoscaler := slices.ContainsFunc(o.GetManagedFields(), func(entry metav1.ManagedFieldsEntry) bool {
+		return entry.Subresource == "scale" && entry.Manager == "kube-controller-manager"
+	})
+	return &scale{workload: w, spec: spec, pods: pods, byAutoscaler: byAutoscaler}, w
+}
+
+func stripDeployment(o *appsv1.Deployment) (*scale, relay.Workload) {
+	return newScale("Deployment", o, *o.Spec.Replicas, o.Status.Replicas)
+}
+
+func stripStatefulSet(o *appsv1.StatefulSet) (*scale, relay.Workload) {
+	s, w := newScale("StatefulSet", o, *o.Spec.Replicas, o.Status.Replicas)
+	s.mustKeep = kube.DeletesVolumes(o) && !kube.MayDeleteVolumes(o.Annotations)
+	return s, w
+}
+
+// noticeDrift remembers the replicas of a workload when its autoscaler sets a number that nobody asked for.
+//
+// While the metric is within its tolerance, the autoscaler sets the replicas to the number of pods, which is higher or lower during a
+// rollout. If the metric followed that, the rollout would add or remove another pod, and so on until it ends.
+func (s *Scaler) noticeDrift(before, after *scale) {
+	if before != nil && after != nil && before.spec == after.spec {
+		return
+	}
+	w := cmp.Or(after, before).workload
+	recommendations, _ := s.Of(w)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if before == nil || after == nil || !after.byAutoscaler {
+		delete(s.drifted, w)
+		return
+	}
+	intended, hasDrifted := s.drifted[w]
+	if !hasDrifted {
+		intended = before.spec
+	}
+	for _, r := range recommendations {
+		if begun, ok := s.changes[r.GetService()]; ok && begun.passes(after.spec) {
+			intended = after.spec
+		}
+	}
+	delete(s.drifted, w)
+	a := cmp.Or(s.autoscalers.Of(w)...)
+	if a == nil {
+		return
+	}
+	// Other triggers may ask for any number, so beside them only a surplus that the pods explain is drift.
+	intended = min(max(intended, a.least), a.most)
+	isSurge := intended < after.spec && after.spec <= max(before.pods, after.pods)
+	if after.spec != intended && (isSurge || !a.hasOtherMetrics) {
+		s.drifted[w] = intended
+	}
+}
+
+// change is a change of replicas.
+type change struct{ from, to int32 }
+
+func changeOf(r *tidemarkv1.Recommendation) change {
+	return change{r.GetCurrent().GetReplicas(), r.GetTarget().GetReplicas()}
+}
+
+func (c change) isEmpty() bool { return c.to == 0 || c.to == c.from }
+
+// within returns as much of the change as an autoscaler allows.
+func (c change) within(a *autoscaler) change {
+	if to := min(max(c.to, a.least), a.most); (to > c.from) == (c.to > c.from) {
+		return change{c.from, to}
+	}
+	return change{c.from, c.from}
+}
+
+// passes reports whether a number of replicas is on the way. Any other was set by somebody else since the evaluation.
+func (c change) passes(replicas int32) bool {
+	return min(c.from, c.to) <= replicas && replicas <= max(c.from, c.to)
+}
+
+// New returns a Scaler, which an agent runs.
+func New(config Config) (*Scaler, error) {
+	client, err := kubernetes.NewForConfig(config.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	s := &Scaler{
+		Services: relay.NewServices(config.ClusterName, config.Namespaces...), config: config,
+		objects: map[types.NamespacedName]*autoscaler{}, changes: map[string]change{}, drifted: map[relay.Workload]int32{},
+	}
+	s.autoscalers = relay.NewCache(config.Config,
+		relay.Resource[*autoscalingv2.HorizontalPodAutoscaler, autoscaler]{
+			Name: "horizontalpodautoscalers", Example: &autoscalingv2.HorizontalPodAutoscaler{}, Strip: stripAutoscaler, Changed: s.autoscalerChanged,
+		},
+		func(namespace string) relay.Client[*autoscalingv2.HorizontalPodAutoscalerList] {
+			return client.AutoscalingV2().HorizontalPodAutoscalers(namespace)
+		})
+	deployments := relay.Resource[*appsv1.Deployment, scale]{Name: "deployments", Example: &appsv1.Deployment{}, Strip: stripDeployment, Changed: s.noticeDrift}
+	statefulSets := relay.Resource[*appsv1.StatefulSet, scale]{Name: "statefulsets", Example: &appsv1.StatefulSet{}, Strip: stripStatefulSet, Changed: s.noticeDrift}
+	s.replicas = map[string]*relay.Cache[scale]{
+		"Deployment": relay.NewCache(config.Config, deployments,
+			func(namespace string) relay.Client[*appsv1.DeploymentList] {
+				return client.AppsV1().Deployments(namespace)
+			}),
+		"StatefulSet": relay.NewCache(config.Config, statefulSets,
+			func(namespace string) relay.Client[*appsv1.StatefulSetList] {
+				return client.AppsV1().StatefulSets(namespace)
+			}),
+	}
+	return s, nil
+}
+
+func (s *Scaler) autoscalerChanged(before, after *autoscaler) {
+	if before != nil && after != nil && *before == *after {
+		return
+	}
+	if before != nil {
+		s.config.Monitor.SetWarning(before.String(), nil)
+		s.mu.Lock()
+		if known := s.objects[before.object]; known != nil && *known == *before {
+			delete(s.objects, before.object)
+		}
+		s.mu.Unlock()
+		s.Recheck(before.workload)
+	}
+	if after != nil {
+		s.mu.Lock()
+		s.objects[after.object] = after
+		s.mu.Unlock()
+		s.Recheck(after.workload)
+	}
+}
+
+// Run watches the cluster and serves KEDA until ctx ends.
+func (s *Scaler) Run(ctx context.Context, paused func() agent.Pause) error {
+	s.paused = paused
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() { s.autoscalers.Run(ctx) })
+	for _, replicas := range s.replicas {
+		watching.Go(func() { replicas.Run(ctx) })
+	}
+	return s.serve(ctx)
+}
+
+// Observe implements agent.Controller. A service is the agent's to change if a ScaledObject asks for it, and its change is not
+// just one of CPU or memory.
+func (s *Scaler) Observe(service string, r *tidemarkv1.Recommendation) bool {
+	isOurs := s.Put(service, r) && len(s.autoscalers.Of(relay.WorkloadOf(r))) > 0
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	wanted := changeOf(r)
+	begun, hasBegun := s.changes[service]
+	switch {
+	case !hasBegun:
+	case !isOurs, relay.CheckOptOut(r) != nil: // The agent may no longer change the workload.
+		delete(s.changes, service)
+	case wanted.isEmpty(), wanted.to != begun.to: // The change is complete, withdrawn or replaced.
+		delete(s.changes, service)
+	default:
+		s.changes[service] = wanted
+	}
+	return isOurs && (!wanted.isEmpty() || !model.HasChange(r))
+}
+
+// Apply implements agent.Actuator. It has the metric ask for a change, and succeeds once the workload has the replicas.
+func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error) {
+	w := relay.WorkloadOf(r)
+	a := cmp.Or(s.autoscalers.Of(w)...)
+	if a == nil || !s.HasSynced() {
+		return nil, relay.Wait("the agent has yet to read the %s", w)
+	}
+	if _, err := s.Of(w); err != nil {
+		return nil, relay.Refuse("%s: %w", a, err)
+	}
+	if err := cmp.Or(relay.CheckOptOut(r), s.check(a)); err != nil {
+		return nil, relay.Refuse("%s: %w", a, err)
+	}
+	current, err := s.replicasOf(a)
+	if err != nil {
+		return nil, relay.Wait("%s: %w", a, err)
+	}
+
+	has, wanted := current.spec, changeOf(r)
+	allowed := wanted.within(a)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.changes, r.GetService())
+	switch {
+	case allowed.isEmpty():
+		return nil, relay.Refuse("%s allows %d to %d replicas, not %d: change its minReplicaCount or maxReplicaCount", a, a.least, a.most, wanted.to)
+	case has == allowed.to:
+		s.changes[r.GetService()] = change{has, has} // noticeDrift may have yet to hear of it
+		delete(s.drifted, w)
+		return &tidemarkv1.Size{Replicas: has}, nil
+	case allowed.to < has && current.mustKeep:
+		return nil, relay.Refuse("%s: %s", w, kube.DescribeKeptVolumes(has, allowed.to))
+	case !allowed.passes(has):
+		return nil, relay.WaitToStart(r, "the %s has %d replicas, but was evaluated with %d", w, has, wanted.from)
+	case changeOf(s.Latest(r.GetService())) != wanted:
+		return nil, relay.Wait("there is a newer recommendation")
+	}
+	s.changes[r.GetService()] = wanted
+	const waiting = "%s is told %d replicas, and the workload has %d"
+	if has == wanted.from {
+		return nil, relay.WaitToStart(r, waiting, a, allowed.to, has)
+	}
+	return nil, relay.Wait(waiting, a, allowed.to, has)
+}
+
+// ApplyWithLimits implements agent.Controller.
+func (s *Scaler) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+	size, err := s.Apply(ctx, r)
+	return size, nil, err
+}
+
+// check returns an error if an autoscaler cannot be served.
+func (s *Scaler) check(a *autoscaler) error {
+	switch {
+	case s.replicas[a.workload.Kind] == nil:
+		return fmt.Errorf("it scales the %s, but the agent reads the replicas only of Deployments and StatefulSets", a.workload)
+	case !a.isAverage:
+		return errors.New("the metricType Value would multiply the replicas again and again: set it to AverageValue")
+	default:
+		return nil
+	}
+}
+
+// replicasOf returns the replicas in the spec of an autoscaler's workload. A recommendation's current size lags behind a change by
+// hand, which the autoscaler would undo meanwhile.
+func (s *Scaler) replicasOf(a *autoscaler) (scale, error) {
+	if err := s.check(a); err != nil {
+		return scale{}, err
+	}
+	w, cache := a.workload, s.replicas[a.workload.Kind]
+	if err := cache.Check(w.Namespace); err != nil {
+		return scale{}, err
+	}
+	replicas := cmp.Or(cache.Of(w)...)
+	if replicas == nil {
+		return scale{}, fmt.Errorf("there is no %s", w)
+	}
+	return *replicas, nil
+}
+
+// answer is what a trigger is told.
+type answer struct {
+	replicas        int32
+	isChange        bool // otherwise they are what the workload has
+	hasOtherMetrics bool
+	hasSurplus      bool // there are more pods, which the autoscaler's tolerance could keep
+}
+
+// value returns the metric. The autoscaler rounds it up, so a little more than one replica less means the same. That takes it out of
+// the tolerance of 10 % around one more pod, up to 18 replicas.
+func (a answer) value() float64 {
+	if a.hasSurplus && a.replicas > 0 {
+		return float64(a.replicas) - 0.99
+	}
+	return float64(a.replicas)
+}
+
+// tolerantReplicas is from how many replicas one more is within the default tolerance.
+const tolerantReplicas = 9
+
+// answerFor returns the replicas that the workload of a ScaledObject should have now.
+func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
+	if err := s.autoscalers.Check(object.Namespace); err != nil {
+		return answer{}, err
+	}
+	s.mu.Lock()
+	a := s.objects[object]
+	s.mu.Unlock()
+	switch {
+	case a == nil:
+		return answer{}, fmt.Errorf("KEDA has made no HorizontalPodAutoscaler with the metric %s for it; "+
+			"ScaledJobs and scalingModifiers are not supported", kube.ReplicasMetric)
+	case !s.HasSynced():
+		return answer{}, errors.New("the agent has not reached the Tidemark server yet")
+	}
+	has, err := s.replicasOf(a)
+	recommendations, missing := s.Of(a.workload)
+	if err := cmp.Or(err, missing); err != nil {
+		s.config.Monitor.SetWarning(a.String(), fmt.Errorf("%s: %w", a, err))
+		return answer{}, err
+	}
+	var warning error
+	if a.isTolerant && has.spec >= tolerantReplicas {
+		warning = fmt.Errorf("%s: the tolerance of its autoscaler is not 0, so that ignores changes of up to 10 %% and may keep the extra pods "+
+			"of a rollout: set it as in docs/guides/replicas.md, which takes Kubernetes 1.35", a)
+	}
+	s.config.Monitor.SetWarning(a.String(), warning)
+
+	s.mu.Lock()
+	begun, ok := s.changes[recommendations[0].GetService()]
+	result := answer{replicas: cmp.Or(s.drifted[a.workload], has.spec), hasOtherMetrics: a.hasOtherMetrics}
+	s.mu.Unlock()
+	if allowed := begun.within(a); ok && !begun.isEmpty() && allowed.passes(has.spec) && s.paused() == agent.NotPaused {
+		result = answer{replicas: allowed.to, isChange: true}
+	}
+	// With a few pods missing, a tolerant autoscaler would take the rest as the replicas, and remove the missing ones for good. Only a
+	// number beyond its tolerance prevents that. Too many replicas for a while are the lesser harm.
+	if a.isTolerant && !result.isChange && has.pods < result.replicas {
+		result.replicas = max(result.replicas, has.pods+has.pods/10+1)
+		return result, nil
+	}
+	result.hasSurplus = a.isTolerant && max(has.spec, has.pods) > result.replicas
+	return result, nil
+}

@@ -1,0 +1,174 @@
+// Package relay has what the agents for VPA and KEDA share. Both pass targets on to another autoscaler, find their services by
+// that autoscaler's objects, and read from the cluster what the services have.
+package relay
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+)
+
+const (
+	// progressInterval is how often a change that has been passed on is looked at.
+	progressInterval = 2 * time.Second
+	// refusalInterval is how often a refused change is tried again, unless the autoscaler's object changes.
+	refusalInterval = 10 * time.Minute
+)
+
+// Config says which cluster a relay works in.
+type Config struct {
+	Cluster     *rest.Config
+	ClusterName string           // see model.MayApply
+	Namespaces  []string         // default: all
+	Monitor     *monitor.Monitor // may be nil
+	Logger      *slog.Logger
+}
+
+// Workload identifies a workload in the cluster. Its kind is that of operator.KindOf.
+type Workload struct{ Namespace, Kind, Name string }
+
+func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
+
+// key is the same for the workloads that differ only in their API group.
+func (w Workload) key() string { return model.KindName(w.Kind) + " " + w.Namespace + "/" + w.Name }
+
+// TargetOf returns the workload that a reference of Kubernetes means.
+func TargetOf(namespace, apiVersion, kind, name string) Workload {
+	return Workload{namespace, operator.KindOf(apiVersion, kind), name}
+}
+
+// WorkloadOf returns the workload of a recommendation, which may be nil.
+func WorkloadOf(r *tidemarkv1.Recommendation) Workload {
+	w := r.GetWorkload()
+	return Workload{w.GetNamespace(), w.GetKind(), w.GetName()}
+}
+
+// Services holds the latest recommendations for a cluster's workloads. It implements the part of agent.Relay that is not an
+// agent.Controller.
+type Services struct {
+	cluster    string
+	namespaces []string
+	store      cache.ThreadSafeStore
+	recheck    func(service string)
+	isSynced   atomic.Bool
+}
+
+// NewServices returns an empty store for the cluster of a name, which may be empty, and for some namespaces or all.
+func NewServices(cluster string, namespaces ...string) *Services {
+	index := func(r any) ([]string, error) {
+		return []string{WorkloadOf(r.(*tidemarkv1.Recommendation)).key()}, nil
+	}
+	return &Services{cluster: cluster, namespaces: namespaces, store: cache.NewThreadSafeStore(cache.Indexers{byWorkload: index}, cache.Indices{})}
+}
+
+// Coverage returns where the relay works.
+func (s *Services) Coverage() *tidemarkv1.Coverage {
+	return &tidemarkv1.Coverage{Cluster: s.cluster, Namespaces: s.namespaces, AllNamespaces: len(s.namespaces) == 0}
+}
+
+// Connect implements agent.Relay.
+func (s *Services) Connect(recheck func(service string)) { s.recheck = recheck }
+
+// Synced implements agent.Relay.
+func (s *Services) Synced() { s.isSynced.Store(true) }
+
+// HasSynced reports whether all recommendations have been read at least once.
+func (s *Services) HasSynced() bool { return s.isSynced.Load() }
+
+// Latest implements agent.Relay.
+func (s *Services) Latest(service string) *tidemarkv1.Recommendation {
+	item, _ := s.store.Get(service)
+	r, _ := item.(*tidemarkv1.Recommendation)
+	return r
+}
+
+// Put replaces the recommendation of a service, and reports whether it is for a workload of this cluster. Nil removes the service.
+func (s *Services) Put(service string, r *tidemarkv1.Recommendation) bool {
+	if w := r.GetWorkload(); w.GetName() == "" || w.GetCluster() != "" && s.cluster == "" || !model.MayApply(r, s.cluster, w.GetNamespace()) {
+		s.store.Delete(service)
+		return false
+	}
+	s.store.Add(service, r)
+	return true
+}
+
+// Of returns the recommendations for the containers of a workload, the main one first. The error says why there are none.
+func (s *Services) Of(w Workload) ([]*tidemarkv1.Recommendation, error) {
+	found := s.all(w)
+	if len(found) == 0 {
+		return nil, fmt.Errorf("Tidemark has no recommendation for the %s: check that a source reports it, "+
+			"and the agent's --cluster-name, --service, --selector and token", w)
+	}
+	// Any source can leave the cluster out, so that must not take the workload from a service that names it.
+	isUnnamed := func(r *tidemarkv1.Recommendation) bool { return r.GetWorkload().GetCluster() == "" }
+	if named := slices.DeleteFunc(slices.Clone(found), isUnnamed); len(named) > 0 {
+		found = named
+	}
+	main, _ := model.MainService(found[0].GetService(), found[0].GetWorkload())
+	for _, r := range found {
+		if other, _ := model.MainService(r.GetService(), r.GetWorkload()); other != main {
+			return nil, fmt.Errorf("both %s and %s are the %s: give each cluster a --cluster-name, or delete the outdated service", main, other, w)
+		}
+	}
+	return found, nil
+}
+
+// Recheck has the agent look at the services of a workload again.
+func (s *Services) Recheck(w Workload) {
+	for _, r := range s.all(w) {
+		s.recheck(r.GetService())
+	}
+}
+
+func (s *Services) all(w Workload) []*tidemarkv1.Recommendation {
+	items, _ := s.store.ByIndex(byWorkload, w.key()) // fails only for an unknown index
+	var found []*tidemarkv1.Recommendation
+	for _, item := range items {
+		if r := item.(*tidemarkv1.Recommendation); model.MayHaveKind(r.GetWorkload(), w.Kind) {
+			found = append(found, r)
+		}
+	}
+	slices.SortFunc(found, func(a, b *tidemarkv1.Recommendation) int { return strings.Compare(a.GetService(), b.GetService()) })
+	return found
+}
+
+// CheckOptOut returns an error if the workload of a recommendation has opted out. A new answer then has no target, but a stored
+// one may until the service is evaluated again.
+func CheckOptOut(r *tidemarkv1.Recommendation) error {
+	if _, ok := labelname.FindOptOut(r.GetLabels()); ok {
+		return fmt.Errorf("the workload's %s forbids changes", labelname.OwnPrefix+labelname.OptOut)
+	}
+	return nil
+}
+
+// Wait returns an error that says what a change is waiting for.
+func Wait(format string, args ...any) error {
+	return &agent.Error{Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, RetryAfter: progressInterval}
+}
+
+// WaitToStart is like Wait, for a change that has taken nothing away yet. The server may give its share of the brake's budget to
+// another service.
+func WaitToStart(r *tidemarkv1.Recommendation, format string, args ...any) error {
+	return &agent.Error{
+		Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, RetryAfter: progressInterval,
+		NotStarted: model.ScalesDown(r),
+	}
+}
+
+// Refuse returns an error that says why a change is not passed on until somebody changes something.
+func Refuse(format string, args ...any) error {
+	return &agent.Error{Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, RetryAfter: refusalInterval}
+}

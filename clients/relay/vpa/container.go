@@ -1,0 +1,265 @@
+package vpa
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/tidemark-project/tidemark/clients/relay"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// dimension is CPU in millicores, or memory in bytes.
+type dimension corev1.ResourceName
+
+const (
+	cpu    = dimension(corev1.ResourceCPU)
+	memory = dimension(corev1.ResourceMemory)
+)
+
+var dimensions = []dimension{cpu, memory}
+
+// amounts is a Size or Limits of the API.
+type amounts interface {
+	GetCpuMillis() int32
+	GetMemoryBytes() int64
+}
+
+func (d dimension) of(a amounts) int64 {
+	if d == cpu {
+		return int64(a.GetCpuMillis())
+	}
+	return a.GetMemoryBytes()
+}
+
+func (d dimension) request(r kube.Resources) int64 {
+	if d == cpu {
+		return r.CPURequest
+	}
+	return r.MemoryRequest
+}
+
+// in returns the amount in a list, or 0. One that is absurdly large does not overflow.
+func (d dimension) in(list corev1.ResourceList) int64 {
+	const largest = 1e15
+	switch quantity := list[corev1.ResourceName(d)]; {
+	case quantity.Sign() <= 0:
+		return 0
+	case quantity.AsApproximateFloat64() > largest:
+		return largest
+	case d == cpu:
+		return quantity.MilliValue()
+	default:
+		return quantity.Value()
+	}
+}
+
+func (d dimension) quantity(amount int64) *resource.Quantity {
+	if d == cpu {
+		return resource.NewMilliQuantity(amount, resource.DecimalSI)
+	}
+	return resource.NewQuantity(amount, resource.BinarySI)
+}
+
+// set adds an amount to a list, unless it is 0.
+func (d dimension) set(list corev1.ResourceList, amount int64) {
+	if amount > 0 {
+		list[corev1.ResourceName(d)] = *d.quantity(amount)
+	}
+}
+
+// changes reports whether a recommendation's target has another amount than its current size.
+func (d dimension) changes(r *tidemarkv1.Recommendation) bool {
+	return d.of(r.GetTarget()) != 0 && d.of(r.GetTarget()) != d.of(r.GetCurrent())
+}
+
+// container is one container of an autoscaler's workload.
+type container struct {
+	autoscaler     *autoscaler
+	name           string
+	policy         containerPolicy
+	recommendation *tidemarkv1.Recommendation // nil if there is none
+	replicas       []kube.Resources           // of the pods that have the container
+	running        []kube.Resources           // of those that are not pending
+	isAbsent       bool                       // there are pods, and none has it as a regular container
+}
+
+func newContainer(a *autoscaler, name string, r *tidemarkv1.Recommendation, pods []*pod) *container {
+	c := &container{autoscaler: a, name: name, policy: a.policyOf(name), recommendation: r}
+	for _, p := range pods {
+		if has, ok := p.containers[name]; ok {
+			c.replicas = append(c.replicas, has)
+			if p.isRunning {
+				c.running = append(c.running, has)
+			}
+		}
+	}
+	c.isAbsent = len(pods) > 0 && len(c.replicas) == 0
+	return c
+}
+
+// step is a change of one request that VPA can make.
+type step struct{ from, to int64 }
+
+func (s step) isRaise() bool { return s.to > s.from }
+
+func (s step) isDone(request int64) bool {
+	if s.isRaise() {
+		return request >= s.to
+	}
+	return request <= s.to
+}
+
+// plan returns the parts of the recommended change that VPA can make, and what prevents the first of the others.
+func (c *container) plan() (steps map[dimension]step, obstacle error) {
+	steps = map[dimension]step{}
+	for _, d := range dimensions {
+		if !d.changes(c.recommendation) {
+			continue
+		}
+		s, err := c.step(d)
+		if err == nil {
+			steps[d] = s
+		}
+		obstacle = cmp.Or(obstacle, err)
+	}
+	return steps, obstacle
+}
+
+func (c *container) step(d dimension) (step, error) {
+	r := c.recommendation
+	wanted := step{d.of(r.GetCurrent()), d.of(r.GetTarget())}
+	s := step{wanted.from, c.allowed(d, wanted.to)}
+	if err := relay.CheckOptOut(r); err != nil {
+		return s, err
+	}
+	limit := d.of(r.GetCurrentLimits())
+	keepsLimit := c.policy.ControlledValues == "RequestsOnly"
+	switch {
+	case c.isAbsent:
+		return s, fmt.Errorf("the pods have no regular container %q, and VPA resizes no init container", c.name)
+	case !c.policy.controls(corev1.ResourceName(d)):
+		return s, fmt.Errorf("its resourcePolicy leaves out %s of the container %s", d, c.name)
+	case s.to == s.from || s.isRaise() != wanted.isRaise():
+		return s, fmt.Errorf("its minAllowed or maxAllowed keeps %s from going to %s", d, d.quantity(wanted.to))
+	case keepsLimit && limit > 0 && s.isRaise() && s.from >= limit:
+		return s, fmt.Errorf("%s is at its limit, which controlledValues RequestsOnly does not raise", d)
+	case keepsLimit && limit > 0:
+		s.to = min(s.to, limit)
+	case !s.isRaise() && limit > 0 && d.of(r.GetTargetLimits()) >= limit:
+		// The recommender has judged the request alone. A lower limit would throttle or kill, which raises both again.
+		return s, fmt.Errorf("VPA would lower the %s limit with the request, but the policy keeps it: "+
+			"write `limits: ratio` in the policy, or set controlledValues to RequestsOnly", d)
+	}
+	if !s.isRaise() && slices.ContainsFunc(c.replicas, func(has kube.Resources) bool { return d.request(withoutNudges(has)) > s.from }) {
+		return s, fmt.Errorf("a pod has more %s than was evaluated", d)
+	}
+	return s, c.checkDisruption()
+}
+
+func withoutNudges(r kube.Resources) kube.Resources {
+	r.MemoryRequest, r.MemoryLimit = kube.WithoutNudges(r.MemoryRequest), kube.WithoutNudges(r.MemoryLimit)
+	return r
+}
+
+// allowed returns the nearest amount within minAllowed and maxAllowed.
+func (c *container) allowed(d dimension, amount int64) int64 {
+	amount = max(amount, d.in(c.policy.MinAllowed))
+	if most := d.in(c.policy.MaxAllowed); most > 0 {
+		return min(amount, most)
+	}
+	return amount
+}
+
+// checkDisruption returns an error if VPA might do more to the pods than the recommendation allows.
+func (c *container) checkDisruption() error {
+	a, r := c.autoscaler, c.recommendation
+	evictsOnlyPod := len(c.replicas) == 1 && r.GetCurrent().GetReplicas() == 1 && a.spec.UpdatePolicy.MinReplicas == 1
+	switch {
+	case !a.mayEvict() || r.GetCurrent().GetReplicas() == 0:
+		return nil
+	case r.GetDisruption() < tidemarkv1.Disruption_DISRUPTION_ROLLING:
+		return fmt.Errorf("this change must not restart pods, which the updateMode %s may do: use InPlace or Initial", a.mode())
+	case r.GetDisruption() == tidemarkv1.Disruption_DISRUPTION_ROLLING && evictsOnlyPod && !model.IsUrgent(r, size.Memory):
+		return errors.New("with minReplicas 1 VPA may evict the only pod: write `disruption: restart` in the policy to allow that")
+	default:
+		return nil
+	}
+}
+
+// isUnderWay reports whether the status already asks for a step. That is all the memory that the agent needs across a restart.
+func (c *container) isUnderWay(d dimension, s step) bool {
+	published := c.autoscaler.published(c.name)
+	if s.isRaise() {
+		return d.in(published.LowerBound) == s.to
+	}
+	return d.in(published.UpperBound) == s.to
+}
+
+// kept returns the request that takes nothing away from any pod. It comes from the pods, as the recommendation's current size
+// lags behind a change by hand, and stays the old one until the last pod has been resized.
+func (c *container) kept(d dimension) int64 {
+	if len(c.replicas) == 0 { // sources report the template's size for a workload without pods
+		return cmp.Or(d.in(c.autoscaler.published(c.name).Target), d.of(c.recommendation.GetCurrent()))
+	}
+	var largest int64
+	for _, has := range c.replicas {
+		largest = max(largest, d.request(has))
+	}
+	return largest
+}
+
+// status returns what to publish while some steps are to be made. Only those get a bound, which makes the updater act in its next
+// loop. Without a bound, the updater changes only a pod that is 12 hours old and 10 % off, or was OOM-killed soon after its start.
+// Under updateMode Off nothing acts on the status, so it shows Tidemark's target. The target is empty if VPA has nothing to set.
+func (c *container) status(steps map[dimension]step) containerStatus {
+	s := containerStatus{
+		Name: c.name, Target: corev1.ResourceList{}, LowerBound: corev1.ResourceList{}, UpperBound: corev1.ResourceList{}, UncappedTarget: corev1.ResourceList{},
+	}
+	for _, d := range dimensions {
+		if c.isAbsent || !c.policy.controls(corev1.ResourceName(d)) {
+			continue
+		}
+		target := c.kept(d)
+		switch step, ok := steps[d]; {
+		case c.autoscaler.isOff():
+			target = cmp.Or(d.of(c.recommendation.GetTarget()), target)
+		case ok && step.isRaise():
+			target = max(target, step.to)
+			d.set(s.LowerBound, step.to)
+		case ok:
+			target = step.to
+			d.set(s.UpperBound, step.to)
+		}
+		if target > 0 {
+			d.set(s.Target, c.allowed(d, target))
+		}
+		d.set(s.UncappedTarget, d.of(c.recommendation.GetRecommended()))
+	}
+	return s
+}
+
+// progress returns how many pods have made all steps, and whether any may have lost something.
+func (c *container) progress(steps map[dimension]step) (done int, hasBegun bool) {
+	for _, has := range c.running {
+		isDone := true
+		for d, s := range steps {
+			isDone = isDone && s.isDone(d.request(has))
+		}
+		if isDone {
+			done++
+		}
+	}
+	current := model.SizeFromAPI(c.recommendation.GetCurrent())
+	hasLess := func(has kube.Resources) bool {
+		return has.CPURequest < current.CPUMillis || has.MemoryRequest < current.MemoryBytes
+	}
+	return done, len(c.replicas) < max(1, int(current.Replicas)) || slices.ContainsFunc(c.replicas, hasLess)
+}

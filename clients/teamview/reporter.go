@@ -1,0 +1,133 @@
+// Package teamview shows teams in their own namespaces what the server knows: a Sizing for each workload, and Events about wrong
+// settings and blocked rescues.
+//
+// The server has no access to the cluster, so a source runs a Reporter. The Kubernetes agent runs one too, for the Events alone, as an
+// installation may have no source that reaches the cluster.
+package teamview
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/rest"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+)
+
+const (
+	// requestsPerSecond and requestBurst limit each client of a Reporter. It shares none with a source or an agent.
+	requestsPerSecond = 50
+	requestBurst      = 200
+
+	attemptTimeout = 15 * time.Second
+)
+
+// Reporter writes the Sizings and Events of one cluster. Server, Cluster and Logger are required.
+type Reporter struct {
+	Server      *tidemark.Client
+	Cluster     *rest.Config
+	ClusterName string
+	Namespaces  []string // by default all
+	// Writer tells this installation's Sizings from those of others. It has to be a label's value. Without it, only Events are written.
+	Writer  string
+	Monitor *monitor.Monitor
+	Logger  *slog.Logger
+	// Covers further limits the namespaces of Events, for an agent that selects them by labels. Its answer may change at any time.
+	Covers func(namespace string) bool
+}
+
+// follower is a part of a Reporter that keeps one kind of object in step with the server.
+type follower interface {
+	// follow takes note of an event of the watch, and does not block.
+	follow(tidemark.Event)
+	run(context.Context)
+}
+
+// Start reports until the context ends or stop is called. No failure ends it: the monitor gets a warning instead.
+func (r *Reporter) Start(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		wait.UntilWithContext(ctx, func(ctx context.Context) { // A watch ends if its token is refused, which may be mended.
+			if err := r.run(ctx); ctx.Err() == nil {
+				r.Logger.WarnContext(ctx, "stopped writing Sizings and Events for teams, retrying in a minute", "error", err)
+			}
+		}, time.Minute)
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+func (r *Reporter) run(ctx context.Context) error {
+	followers, err := r.newFollowers()
+	if err != nil {
+		return err
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for _, f := range followers {
+		running.Go(func() { f.run(ctx) })
+	}
+	request := &tidemarkv1.WatchRecommendationsRequest{Filter: &tidemarkv1.Filter{AllContainers: true, NodePools: true}, OnlyObserves: true}
+	for event, err := range r.Server.WatchWith(ctx, request) {
+		if err != nil {
+			return err
+		}
+		if event.Recommendation != nil && !r.mayShow(event.Recommendation) {
+			event = tidemark.Event{Removed: event.Recommendation.GetService()}
+		}
+		for _, f := range followers {
+			f.follow(event)
+		}
+	}
+	return nil
+}
+
+func (r *Reporter) newFollowers() ([]follower, error) {
+	cluster := rest.CopyConfig(r.Cluster)
+	cluster.QPS, cluster.Burst = requestsPerSecond, requestBurst
+	events, err := newEventWriter(r, cluster)
+	if err != nil {
+		return nil, err
+	}
+	if r.Writer == "" {
+		return []follower{events}, nil
+	}
+	sizings, err := newSizingWriter(r, cluster)
+	if err != nil {
+		events.queue.ShutDown()
+		return nil, err
+	}
+	events.sizings = sizings
+	return []follower{events, sizings}, nil
+}
+
+// mayShow reports whether a recommendation belongs into the namespace that it names.
+func (r *Reporter) mayShow(recommendation *tidemarkv1.Recommendation) bool {
+	w := recommendation.GetWorkload()
+	if w.GetCluster() != r.ClusterName {
+		return false
+	}
+	if len(r.Namespaces) > 0 && !slices.Contains(r.Namespaces, w.GetNamespace()) {
+		return false
+	}
+	if model.IsHiddenKind(w.GetKind()) || model.HasReason(recommendation, reason.WorkloadTaken) {
+		return false // One tenant would write into the namespace of another.
+	}
+	// A service outside Kubernetes has no workload, and a source may send any text.
+	name := sizingName(recommendation.GetService(), w)
+	return len(validation.IsDNS1123Label(w.GetNamespace())) == 0 && len(validation.IsDNS1123Subdomain(name)) == 0
+}

@@ -1,0 +1,160 @@
+package teamview
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/model/sentence"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+)
+
+const (
+	// writerLabel names the installation that keeps a Sizing. It is the only label: Argo CD would take a Sizing with the labels of its
+	// workload for a part of that application.
+	writerLabel = labelname.OwnPrefix + "writer"
+	// wantedByAnnotation names another installation that asks whether that writer still runs. See rivals.
+	wantedByAnnotation = labelname.OwnPrefix + "wanted-by"
+
+	fieldManager = "tidemark"
+	refreshTime  = 4 * time.Hour
+)
+
+var sizingResource = schema.GroupVersionResource{Group: "tidemark.dev", Version: "v1alpha1", Resource: "sizings"}
+
+// sizingName returns a name such as "web-deployment". The kind comes last, so that `kubectl describe sizing web` finds it. It has its
+// API group only if the service's name has, which is how two workloads with one kind and name become two services.
+func sizingName(service string, w *tidemarkv1.Workload) string {
+	kind := w.GetKind()
+	if !strings.Contains(service, model.APIGroup(kind)) {
+		kind = model.KindName(kind)
+	}
+	name := w.GetName() + "-" + strings.ToLower(kind)
+	if len(name) <= validation.DNS1123SubdomainMaxLength {
+		return name
+	}
+	suffix := fmt.Sprintf("-%.8x", sha256.Sum256([]byte(name)))
+	return strings.TrimRight(name[:validation.DNS1123SubdomainMaxLength-len(suffix)], ".") + suffix
+}
+
+// sizing is what is kept of a Sizing in the cluster.
+type sizing struct {
+	key      cache.ObjectName
+	version  string
+	writer   string
+	isWanted bool                  // it has wantedByAnnotation
+	owner    metav1.OwnerReference // empty unless it has exactly one
+	status   status
+	isEdited bool // somebody else has written to its status
+}
+
+func readSizing(object runtime.Object) *sizing {
+	u := object.(*unstructured.Unstructured)
+	s := &sizing{key: cache.MetaObjectToName(u), version: u.GetResourceVersion(), writer: u.GetLabels()[writerLabel]}
+	_, s.isWanted = u.GetAnnotations()[wantedByAnnotation]
+	if owners := u.GetOwnerReferences(); len(owners) == 1 {
+		s.owner = owners[0]
+	}
+	s.isEdited = slices.ContainsFunc(u.GetManagedFields(), func(entry metav1.ManagedFieldsEntry) bool {
+		return entry.Subresource == "status" && entry.Manager != fieldManager
+	})
+	if data, err := json.Marshal(u.Object["status"]); err != nil || json.Unmarshal(data, &s.status) != nil {
+		s.isEdited = true
+	}
+	return s
+}
+
+// newObject returns a Sizing with nothing but its name.
+func newObject(key cache.ObjectName) *unstructured.Unstructured {
+	u := new(unstructured.Unstructured)
+	u.SetGroupVersionKind(sizingResource.GroupVersion().WithKind("Sizing"))
+	u.SetNamespace(key.Namespace)
+	u.SetName(key.Name)
+	return u
+}
+
+// status is that of a Sizing. The chart's files/sizings.yaml describes its fields. All but CheckTime follow from Containers.
+type status struct {
+	Size        string             `json:"size,omitempty"`
+	Recommended string             `json:"recommended,omitempty"`
+	State       string             `json:"state,omitempty"`
+	Message     string             `json:"message,omitempty"`
+	Mode        string             `json:"mode,omitempty"`
+	CheckTime   string             `json:"checkTime,omitempty"`
+	Containers  []containerStatus  `json:"containers,omitempty"`
+	Conditions  []metav1.Condition `json:"conditions,omitempty"`
+}
+
+// newStatus returns the status for some containers, of which the first is the main one. A condition that stays keeps its time.
+func newStatus(containers []*container, before status) status {
+	foremost := slices.MaxFunc(containers, func(a, b *container) int { return cmp.Compare(a.concern(), b.concern()) })
+	s := status{State: foremost.State, Message: foremost.Message, Mode: containers[0].Mode.CPU, CheckTime: before.CheckTime}
+	if len(containers) > 1 {
+		s.Message = aboutContainer(foremost.Name, s.Message)
+	}
+	if mode := containers[0].Mode; mode.CPU != mode.Memory {
+		s.Mode = mode.String()
+	}
+	for _, c := range containers {
+		s.Containers = append(s.Containers, c.containerStatus)
+	}
+	main := containers[0]
+	s.Size, s.Recommended = main.Current.Requests.String(), main.Recommended.Requests.String()
+	if main.Estimate != (resources{}) {
+		s.Recommended = "~" + main.Estimate.Requests.String()
+	}
+
+	sized := metav1.Condition{Type: "Sized", Status: metav1.ConditionFalse, Reason: s.State, Message: s.Message}
+	if s.State == sentence.Sized {
+		sized.Status = metav1.ConditionTrue
+	}
+	blocked := metav1.Condition{Type: "RescueBlocked", Status: metav1.ConditionFalse, Reason: "NotBlocked"}
+	if foremost.RescueBlocked {
+		blocked.Status, blocked.Reason, blocked.Message = metav1.ConditionTrue, s.State, s.Message
+	}
+	for _, condition := range []metav1.Condition{sized, blocked} {
+		if old := meta.FindStatusCondition(before.Conditions, condition.Type); old != nil && old.Status == condition.Status {
+			condition.LastTransitionTime = old.LastTransitionTime
+		}
+		meta.SetStatusCondition(&s.Conditions, condition)
+	}
+	return s
+}
+
+// untilRefresh returns how much longer a Sizing may stay as it is. Each is written again after one to two refreshTime, so that its
+// CheckTime tells a reader whether its writer still runs.
+func (s *sizing) untilRefresh() time.Duration {
+	checked, err := time.Parse(time.RFC3339, s.status.CheckTime)
+	if err != nil || time.Until(checked) > refreshTime {
+		return 0
+	}
+	share := float64(crc32.ChecksumIEEE([]byte(s.key.String()))) / math.MaxUint32 // All may have been written in the same minute.
+	return time.Until(checked.Add(refreshTime + time.Duration(share*float64(refreshTime))))
+}
+
+// lacksPartOf reports whether an edit has removed something from a status. Managed fields do not record who removes a field.
+func (s *status) lacksPartOf(whole *status) bool {
+	parts := func(s *status) [5]bool {
+		return [5]bool{s.Size != "", s.Recommended != "", s.State != "", s.Message != "", s.Mode != ""}
+	}
+	return parts(s) != parts(whole) || len(s.Conditions) != len(whole.Conditions)
+}
+
+// String returns the form for a column, such as "500m/1Gi".
+func (p perResource) String() string { return cmp.Or(p.CPU, "-") + "/" + cmp.Or(p.Memory, "-") }

@@ -1,0 +1,205 @@
+package sentence
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// standing is where one resource of a service stands, or one of its groups.
+type standing struct {
+	kind     standingKind
+	change   Change // that is under way or held back
+	clause   string
+	obstacle string // its code; empty while the change is under way
+	isUrgent bool
+}
+
+// standingKind orders standings by how much they matter.
+type standingKind int
+
+const (
+	shortAndBlocked standingKind = iota // it is short of the resource, and gets no more
+	underWay                            // the target changes it
+	raiseHeld
+	scaleDownHeld
+	scaleDownEstimated // too little is known to recommend it
+	kept               // a floor or a plan keeps it
+)
+
+// standingOf returns where a resource stands, unless it simply fits its usage.
+func standingOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ standing, ok bool) {
+	cause := CauseOf(r, resource)
+	target := changeTo(r, resource, r.GetTarget(), r.GetTargetLimits())
+	recommended := changeTo(r, resource, r.GetRecommended(), r.GetRecommendedLimits())
+	estimate := changeTo(model.Lasting(r), resource, r.GetProvisional(), nil)
+	estimate.isEstimate = true
+	isUrgent := cause.GetUrgent() && !isBriefSurge(r, resource)
+
+	switch obstacle := cause.GetObstacle(); {
+	case resource == size.Memory && model.AwaitsRelease(r):
+		return heldBack(target, clauseOf(reason.NextRelease, "")), true
+	case target.direction() != 0:
+		if refusal := whyNotApplied(r, target.direction()); refusal != nil {
+			return heldBack(target, refusal).withUrgency(isUrgent), true
+		}
+		return standing{kind: underWay, change: target, clause: describeAll(progressive, []Change{target}), isUrgent: cause.GetUrgent()}, true
+	case obstacle == nil:
+		return standing{}, false
+	case StateOf(obstacle.GetCode()) == Limited:
+		return limited(target, obstacle).withUrgency(isUrgent), true
+	case recommended.direction() == up && resource == size.CPU && obstacle.GetCode() == reason.Autoscaled: // Nobody has to act.
+		clause := fmt.Sprintf("keeps %s, because its HPA adds replicas for more load", describeAmount(resource, target.From.Request))
+		return standing{kind: kept, change: target, clause: clause, obstacle: obstacle.GetCode()}, true
+	case recommended.direction() != 0:
+		if obstacle.GetCode() == reason.CoolDown && model.Constraint(r) != "" { // The rest of a change that was cut will be cut again.
+			obstacle = agentSays(r, reason.Constrained)
+		}
+		return heldBack(recommended, withMistake(r, obstacle)).withUrgency(isUrgent), true
+	case estimate.direction() == down && cause.GetReason() != nil:
+		s := heldBack(estimate, obstacle)
+		s.kind = scaleDownEstimated
+		return s, true
+	default:
+		clause := fmt.Sprintf("keeps %s, because %s", describeAmount(resource, target.From.Request), obstacle.GetMessage())
+		return standing{kind: kept, change: target, clause: clause, obstacle: obstacle.GetCode()}, true
+	}
+}
+
+// withMistake adds to a mode that one of the team's settings is wrong, as that may be the one that was to turn sizing on.
+func withMistake(r *tidemarkv1.Recommendation, obstacle *tidemarkv1.Reason) *tidemarkv1.Reason {
+	isMode := obstacle.GetCode() == reason.Off || obstacle.GetCode() == reason.ObserveOnly
+	if !isMode || !model.HasReason(r, reason.TeamSettingInvalid) {
+		return obstacle
+	}
+	return &tidemarkv1.Reason{Code: obstacle.GetCode(), Message: obstacle.GetMessage() + ", and a setting is wrong: see the Event InvalidSetting"}
+}
+
+// isBriefSurge reports whether a service is short of CPU that would only be lent, and has not been so for long. Most services of a fleet
+// that is only observed have such moments, which are worth no warning.
+func isBriefSurge(r *tidemarkv1.Recommendation, resource size.Resource) bool {
+	return resource == size.CPU && r.GetLastingCpu() != nil && !model.HasReason(r, reason.CPUShortage)
+}
+
+// passing returns 1 if a scale-down waits for something that passes without anybody's help, and otherwise 0.
+func (s standing) passing() int {
+	if s.kind == scaleDownHeld && StateOf(s.obstacle) == Waiting {
+		return 1
+	}
+	return 0
+}
+
+// needsPerson reports whether a scale-down, which is only estimated, waits for somebody to supply what is unknown.
+func (s standing) needsPerson() bool {
+	return s.kind == scaleDownEstimated && StateOf(s.obstacle) == Blocked
+}
+
+func (s standing) withUrgency(isUrgent bool) standing {
+	if isUrgent {
+		s.kind, s.isUrgent = shortAndBlocked, true
+	}
+	return s
+}
+
+func heldBack(c Change, obstacle *tidemarkv1.Reason) standing {
+	s := standing{kind: scaleDownHeld, change: c, obstacle: obstacle.GetCode(), clause: withObstacle(c.what(conditional), c.why(), obstacle)}
+	if c.direction() == up {
+		s.kind = raiseHeld
+	}
+	return s
+}
+
+// limited returns the standing of a resource that is at a maximum or a cap.
+func limited(c Change, obstacle *tidemarkv1.Reason) standing {
+	s := standing{kind: raiseHeld, change: c, obstacle: obstacle.GetCode(), clause: obstacle.GetMessage()}
+	if c.Cause != nil {
+		s.clause = withObstacle("needs more "+c.Resource.String(), c.Cause.GetMessage(), obstacle)
+	}
+	return s
+}
+
+func withObstacle(what, why string, obstacle *tidemarkv1.Reason) string {
+	if why != "" {
+		what += " because " + why
+	}
+	return what + ", but " + obstacle.GetMessage()
+}
+
+func describeAmount(r size.Resource, amount int64) string {
+	if r == size.Replicas {
+		return model.DescribeAmounts(size.Size{Replicas: amount})
+	}
+	return FormatAmount(r, amount) + " of " + r.String()
+}
+
+// whyNotApplied returns what keeps agents from applying the part of a target that goes in one direction, or nil.
+func whyNotApplied(r *tidemarkv1.Recommendation, direction int) *tidemarkv1.Reason {
+	report := r.GetScalingReport()
+	switch {
+	case report.GetRevision() != r.GetRevision(), report.GetFollowUp(), model.AwaitsRelease(r):
+	case report.GetConstraint() != "":
+		return agentSays(r, reason.Constrained)
+	case model.IsRejection(report.GetOutcome()):
+		return agentSays(r, reason.ChangeRefused)
+	case report.GetNotStarted() && direction == down: // A raise in the same target may be made already.
+		return agentSays(r, "")
+	}
+	return firstReason(r, func(code string) bool { return code == reason.NoAgent })
+}
+
+// agentSays quotes the latest report. The Kubernetes agent begins that with the workload, which the reader knows.
+func agentSays(r *tidemarkv1.Recommendation, code string) *tidemarkv1.Reason {
+	w, message := r.GetWorkload(), model.AsReported(r.GetScalingReport()).GetMessage()
+	message, isFromKubernetes := strings.CutPrefix(message, fmt.Sprintf("%s %s/%s: ", w.GetKind(), w.GetNamespace(), w.GetName()))
+	if code == reason.Constrained { // Details and remedies follow the constraint, and run to several lines on a full node.
+		message, _, _ = strings.Cut(message, "; ")
+	}
+	if code == reason.Constrained && isFromKubernetes { // That agent writes a constraint as a clause, which needs no introduction.
+		return &tidemarkv1.Reason{Code: code, Message: quote(message)}
+	}
+	return &tidemarkv1.Reason{Code: code, Message: "its agent says: " + cmp.Or(quote(message), "that cannot be applied")}
+}
+
+// firstReason returns the clause of the weightiest reason whose code meets a condition, or nil.
+func firstReason(r *tidemarkv1.Recommendation, meets func(code string) bool) *tidemarkv1.Reason {
+	for _, why := range r.GetReasons() {
+		if meets(why.GetCode()) {
+			return clauseOf(why.GetCode(), why.GetMessage())
+		}
+	}
+	return nil
+}
+
+// standingOfGroup returns where a group stands, unless it has the recommended size.
+func standingOfGroup(r *tidemarkv1.Recommendation, g *tidemarkv1.Group) (_ standing, ok bool) {
+	has, gets := model.SizeFromAPI(g.GetCurrent()), model.SizeFromAPI(g.GetTarget())
+	obstacle := whyNotApplied(r, cmp.Compare(gets.Replicas, has.Replicas))
+	if gets == has {
+		gets = model.SizeFromAPI(g.GetRecommended())
+		obstacle = firstReason(r, func(code string) bool { return reason.IsWait(code) && code != reason.BaseKept })
+		if gets == has || obstacle == nil {
+			return standing{}, false
+		}
+	}
+	what := fmt.Sprintf("the group %s from %d to %s", quote(g.GetName()), has.Replicas, describeAmount(size.Replicas, gets.Replicas))
+	code := reason.NeedsMoreReplicas
+	switch {
+	case gets.Replicas == has.Replicas:
+		what, code = "the replicas of the group "+quote(g.GetName()), reason.PolicySize
+	case gets.Replicas == 0:
+		what, code = fmt.Sprintf("the group %s from %d to 0 replicas", quote(g.GetName()), has.Replicas), reason.NeedsLessReplicas
+	case gets.Replicas < has.Replicas:
+		code = reason.NeedsLessReplicas
+	}
+	cause := cmp.Or(firstReason(r, func(other string) bool { return other == code }), firstReason(r, reason.IsPlanned), clauseOf(reason.PolicySize, ""))
+	change := Change{Resource: size.Replicas, Cause: cause}
+	if obstacle != nil {
+		return standing{kind: scaleDownHeld, change: change, obstacle: obstacle.GetCode(), clause: withObstacle("would scale "+what, cause.GetMessage(), obstacle)}, true
+	}
+	return standing{kind: underWay, change: change, clause: "scaling " + what + ", because " + cause.GetMessage()}, true
+}

@@ -1,0 +1,313 @@
+package sentence
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// The states of a summary. Programs read them, so they never change.
+const (
+	Sized     = "Sized"     // it has the size that it should have
+	Learning  = "Learning"  // too little of its usage is known
+	Observing = "Observing" // the mode is observe-only
+	Off       = "Off"       // the mode is off, or it has opted out
+	UpOnly    = "UpOnly"    // the mode forbids its scale-down
+	Resizing  = "Resizing"  // a change is under way
+	Waiting   = "Waiting"   // a change will follow without anybody's help
+	Held      = "Held"      // a person has stopped all changes
+	Limited   = "Limited"   // it needs more than it may get
+	Blocked   = "Blocked"   // a change needs a person
+	Degraded  = "Degraded"  // replicas are down or missing, and no change will mend that
+	Failed    = "Failed"    // it cannot be evaluated
+)
+
+// States are the only words for the state of a service that a person sees or types.
+var States = []string{Sized, Learning, Observing, Off, UpOnly, Resizing, Waiting, Held, Limited, Blocked, Degraded, Failed}
+
+// StateOf returns the state of a service whose change an obstacle holds back.
+func StateOf(obstacle string) string {
+	switch obstacle {
+	case reason.Off:
+		return Off
+	case reason.UpOnly:
+		return UpOnly
+	case reason.ObserveOnly:
+		return Observing
+	case reason.Hold, reason.HoldUntil, reason.SizeUnconfirmed:
+		return Held
+	case reason.NewService, reason.MissingData:
+		return Learning
+	case reason.PolicyMaximum, reason.OOMCap, reason.MemoryCap, reason.ThrashingCap, reason.SettingTooSmall, reason.DirectReads:
+		return Limited
+	case "", reason.Brake, reason.RescueFirst, reason.CoolDown, reason.OutsideHours, reason.PlanAhead, reason.LargestChange,
+		reason.TooManyRaises, reason.Pinned, reason.NextRelease:
+		return Waiting
+	default:
+		return Blocked
+	}
+}
+
+// Summarize says where a service stands. It depends on nothing but the recommendation, with the agent's report in it.
+func Summarize(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
+	if summary := withoutDecision(r); summary != nil {
+		return summary
+	}
+	all := standings(r)
+	if len(all) > 0 && all[0].isUrgent { // A rescue, or its obstacle, also explains why replicas are down.
+		summary := ofStandings(r, all)
+		if summary.GetState() == Observing && stateOfModes(r.GetModes()) == Off { // It has opted out, and is observed only for exports.
+			summary.State = Off
+		}
+		return summary
+	}
+	if summary := ofOutage(r); summary != nil {
+		return summary
+	}
+	summary := ofSteady(r, all)
+	if summary == nil {
+		summary = ofStandings(r, all)
+	}
+	if summary.GetState() != Resizing {
+		summary.State = cmp.Or(stateOfModes(r.GetModes()), summary.GetState())
+	}
+	if few := firstReason(r, isFewBusyPods); few != nil && summary.GetCode() != reason.FewBusyPods {
+		summary.Sentence += " " + finish(few.GetMessage())
+	}
+	return summary
+}
+
+func isFewBusyPods(code string) bool { return code == reason.FewBusyPods }
+
+// Remarks returns a sentence for each resource and group that the summary of a recommendation leaves out.
+func Remarks(r *tidemarkv1.Recommendation) (sentences []string) {
+	summary := r.GetSummary()
+	if withoutDecision(r) != nil {
+		return nil
+	}
+	for _, s := range standings(r) {
+		switch {
+		case s.kind == underWay && s.change.direction() != 0 && !summary.GetRescueBlocked(): // All resources of a target share one sentence.
+		case s.kind == underWay && summary.GetState() == Blocked: // An agent objects to the target, which a preview does not show.
+		case s.kind == kept && s.obstacle == summary.GetCode():
+		case !strings.Contains(summary.GetSentence(), finish(s.clause)):
+			sentences = append(sentences, finish(s.clause))
+		}
+	}
+	return sentences
+}
+
+func newSummary(state, code, clause string) *tidemarkv1.Summary {
+	return &tidemarkv1.Summary{State: state, Code: code, Sentence: finish(clause)}
+}
+
+// withoutDecision returns the summary of a service for which no size has been decided, or nil.
+func withoutDecision(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
+	switch {
+	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING:
+		return newSummary(Learning, "", "waits for its first evaluation")
+	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED && model.HasReason(r, reason.RowsMissing):
+		return keepsSize(Failed, clauseOf(reason.RowsMissing, ""))
+	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
+		return keepsSize(Failed, clauseOf(reason.EvaluationFailed, ""))
+	case model.HasReason(r, reason.NameCollision):
+		return ofCollision(r)
+	case model.HasReason(r, reason.SizedElsewhere):
+		elsewhere := firstReason(r, func(code string) bool { return code == reason.SizedElsewhere })
+		return newSummary(cmp.Or(stateOfModes(r.GetModes()), Sized), elsewhere.GetCode(), elsewhere.GetMessage())
+	default:
+		return nil
+	}
+}
+
+// ofCollision returns the summary of a service that is not the only one of its workload, or the other way round. It does not quote the
+// reason, which may name the workload of another tenant.
+func ofCollision(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
+	obstacle := &tidemarkv1.Reason{Code: reason.NameCollision}
+	switch {
+	case model.HasReason(r, reason.WorkloadTaken):
+		obstacle.Message = "another service sizes its workload"
+		return keepsSize(Blocked, obstacle)
+	case model.HasReason(r, reason.PodsDiffer):
+		obstacle.Message = "its pods differ so much that no size fits them all"
+	default:
+		obstacle.Message = "another workload has the same name: rename one, or give one the annotation tidemark.dev/opt-out"
+	}
+	cause := CauseOf(r, size.Memory)
+	if !cause.GetUrgent() {
+		return keepsSize(Blocked, obstacle)
+	}
+	summary := newSummary(Blocked, obstacle.GetCode(), withObstacle("needs more memory", cause.GetReason().GetMessage(), obstacle))
+	summary.RescueBlocked = true
+	return summary
+}
+
+func keepsSize(state string, why *tidemarkv1.Reason) *tidemarkv1.Summary {
+	return newSummary(state, why.GetCode(), "keeps its size, because "+why.GetMessage())
+}
+
+// standings returns where the resources and groups of a service stand, the weightiest first.
+func standings(r *tidemarkv1.Recommendation) (all []standing) {
+	for _, resource := range size.Resources {
+		if s, ok := standingOf(r, resource); ok {
+			all = append(all, s)
+		}
+	}
+	for _, g := range r.GetGroups() {
+		if s, ok := standingOfGroup(r, g); ok {
+			all = append(all, s)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b standing) int {
+		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.passing(), b.passing()), byWeight(a.change, b.change))
+	})
+	return all
+}
+
+// ofStandings returns the summary of the first standing. Resources that change together share its sentence.
+func ofStandings(r *tidemarkv1.Recommendation, all []standing) *tidemarkv1.Summary {
+	first := all[0]
+	if i := slices.IndexFunc(all, standing.needsPerson); i >= 0 && first.passing() > 0 {
+		first = all[i] // The state names the obstacle that will last, also if its scale-down is only an estimate.
+	}
+	if first.kind != underWay {
+		summary := newSummary(StateOf(first.obstacle), first.obstacle, first.clause)
+		summary.RescueBlocked = first.kind == shortAndBlocked
+		return summary
+	}
+	var changes []Change
+	for _, s := range all {
+		if s.kind == underWay {
+			changes = append(changes, s.change)
+		}
+	}
+	clause := cmp.Or(describeAll(progressive, changes), first.clause)
+	if r.GetWorkload().GetKind() == "CronJob" {
+		clause += "; that applies from its next pod on"
+	}
+	return newSummary(Resizing, first.change.Cause.GetCode(), clause)
+}
+
+// ofOutage returns the summary of a service whose replicas are down or missing, or nil.
+func ofOutage(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
+	if model.LacksReplicas(r) {
+		return newSummary(Degraded, reason.ReplicasNotAtSize, "not all replicas run at its size, and "+agentSays(r, "").GetMessage())
+	}
+	why := firstReason(r, func(code string) bool { return code == reason.ChangeNotApplied || reason.IsCrashLoop(code) })
+	if why == nil {
+		return nil
+	}
+	if why.GetCode() != reason.ChangeNotApplied {
+		return newSummary(Degraded, why.GetCode(), why.GetMessage())
+	}
+	const killed = "a replica is OOM-killed with less memory than the others have"
+	obstacle := firstReason(r, reason.IsHold)
+	if r.GetModes().GetMemory() == tidemarkv1.Mode_MODE_OFF {
+		obstacle = &tidemarkv1.Reason{Code: reason.Off, Message: "sizing is turned off: raise the memory in its manifest"}
+	}
+	if obstacle == nil {
+		return newSummary(Degraded, why.GetCode(), why.GetMessage())
+	}
+	summary := newSummary(StateOf(obstacle.GetCode()), obstacle.GetCode(), withObstacle(killed, "", obstacle))
+	summary.RescueBlocked = true
+	return summary
+}
+
+// ofSteady returns the summary of a service that has no change ahead which matters more than its present size, or nil.
+func ofSteady(r *tidemarkv1.Recommendation, all []standing) *tidemarkv1.Summary {
+	if len(all) > 0 && all[0].kind <= raiseHeld {
+		return nil
+	}
+	if hold := firstReason(r, reason.IsHold); hold != nil {
+		return keepsSize(Held, hold)
+	}
+	if mistake := firstReason(r, func(code string) bool { return code == reason.TeamSettingInvalid }); mistake != nil {
+		return newSummary(Blocked, mistake.GetCode(), mistake.GetMessage())
+	}
+	if full := firstReason(r, func(code string) bool { return code == reason.AtMaxReplicas }); full != nil {
+		return newSummary(Limited, full.GetCode(), full.GetMessage())
+	}
+	recommendsNothing := len(all) == 0 || all[0].kind > scaleDownHeld
+	if recommendsNothing && stateOfModes(r.GetModes()) == Off {
+		return newSummary(Off, reason.Off, "sizing is turned off, so new pods get the size in its manifest")
+	}
+	if last := r.GetLastChange(); explainsSize(r, all) {
+		if len(all) > 0 && all[0].kind == scaleDownHeld && all[0].passing() == 0 { // The state names the obstacle that will last.
+			return &tidemarkv1.Summary{State: StateOf(all[0].obstacle), Code: all[0].obstacle, Sentence: last.GetSentence() + " " + finish(all[0].clause)}
+		}
+		return &tidemarkv1.Summary{State: Sized, Code: last.GetCode(), Sentence: last.GetSentence()}
+	}
+	if rollback := firstReason(r, func(code string) bool { return code == reason.RolledBack }); rollback != nil && recommendsNothing {
+		return newSummary(Sized, rollback.GetCode(), rollback.GetMessage()) // Only the pods of that release were raised, so no change says it.
+	}
+	if len(all) > 0 && all[0].kind != kept {
+		return nil
+	}
+	if len(all) > 0 {
+		if StateOf(all[0].obstacle) == Learning {
+			return nil
+		}
+		return newSummary(Sized, all[0].obstacle, all[0].clause)
+	}
+	if limit := firstReason(r, func(code string) bool { return code == reason.PolicyMaximum }); limit != nil { // That of a group has no Cause.
+		return newSummary(Limited, limit.GetCode(), limit.GetMessage())
+	}
+	if group := firstReason(r, func(code string) bool { return code == reason.IsGroup }); group != nil {
+		return newSummary(Sized, group.GetCode(), group.GetMessage())
+	}
+	if unknown := firstReason(r, func(code string) bool { return code == reason.NoData }); unknown != nil {
+		return newSummary(Learning, unknown.GetCode(), "keeps its size for now: "+unknown.GetMessage())
+	}
+	if few := firstReason(r, isFewBusyPods); few != nil {
+		return newSummary(Sized, few.GetCode(), few.GetMessage())
+	}
+	if model.KindName(r.GetWorkload().GetKind()) == "DaemonSet" { // Its other pods may use far less.
+		return newSummary(Sized, "", "its size fits the peaks of its busiest pod")
+	}
+	return newSummary(Sized, "", "its size fits its usage")
+}
+
+// explainsSize reports whether the last change is the best answer to why a service has its size.
+func explainsSize(r *tidemarkv1.Recommendation, all []standing) bool {
+	code := r.GetLastChange().GetCode()
+	if code == "" || stateOfModes(r.GetModes()) != "" {
+		return false // Tidemark has not chosen the size, or no longer answers for it.
+	}
+	// People look right after a rescue or after they have set a minimum. A scale-down that has to wait is then beside the point.
+	isAskedAbout := reason.IsOutOfMemory(code) || reason.IsShortage(code) || reason.IsPlanned(code)
+	isPlanOver := reason.IsPlanned(code) && !reason.IsWayBack(code)
+	for _, s := range all {
+		switch state := StateOf(s.obstacle); {
+		case s.kind == kept && s.obstacle == code:
+			isPlanOver = false
+		case s.kind == kept && reason.IsPlanned(s.obstacle): // Somebody has decided since.
+			return false
+		case s.kind == kept:
+		case !isAskedAbout:
+			return false
+		case s.kind == scaleDownHeld && state == Blocked:
+			return false
+		}
+	}
+	return !isPlanOver
+}
+
+// stateOfModes returns the state of a service of which Tidemark changes neither CPU nor memory, or "".
+func stateOfModes(modes *tidemarkv1.Modes) string {
+	state := Off
+	for _, mode := range []tidemarkv1.Mode{modes.GetCpu(), modes.GetMemory()} {
+		switch mode {
+		case tidemarkv1.Mode_MODE_OFF:
+		case tidemarkv1.Mode_MODE_OBSERVE_ONLY:
+			state = Observing
+		default:
+			return ""
+		}
+	}
+	return state
+}

@@ -1,0 +1,398 @@
+// Package backtest replays recorded usage of services, and says how well a policy or another way to size them would have done.
+//
+// Each service is replayed by itself, sample after sample. Its size is asked for every ten minutes, and at once when it runs
+// out of memory; a change takes effect five minutes later. A sample speaks of the time before it, so it is judged by the size
+// that was in effect until then. The first day is not judged.
+//
+// Recorded usage is taken for what the service would have used whatever its size. It is the sum over all replicas: each is
+// taken to use an equal part. The first size is what the owner had provisioned, or else what covers the peak of the first day.
+//
+// The service is taken to have an agent that resizes it in place. A size is a request. A service is OOM-killed above its memory limit, or above its request if the limits are unknown.
+//
+// A CPU limit cuts usage off. Demand above it is throttled all the time and lost, and demand below it is never throttled. Signals
+// come from the sources' own detector, so temporary CPU follows half a minute after a shortage begins, also within a sample.
+package backtest
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const (
+	slotSeconds     = int64(recommender.SlotLength / time.Second)
+	questionSeconds = 600
+	changeSeconds   = 300
+	signalSeconds   = 30 // from a shortage to temporary CPU: a scrape, the age of its counters, and a resize in place
+	warmupSeconds   = 24 * 3600
+)
+
+// Sizing returns the size that a service should have. Amounts of 0 stay as they are.
+type Sizing func(h *recommender.History) size.Size
+
+// Track is what happened to a service.
+type Track struct {
+	Service string
+	Points  []Point
+	Changes []recommender.Change // the first one is the size that it began with
+}
+
+// Point is a sample, the size that was in effect, and the size that was wanted last.
+type Point struct {
+	Sample Sample
+	Size   size.Size
+	Wanted size.Size
+	Limits size.Limits // beside Size
+
+	cpuShortSeconds int64 // under a CPU limit, how long demand was above the request, which may have risen to Size meanwhile
+}
+
+// memoryLimit returns the usage above which a replica is OOM-killed, or 0 if it never is.
+func (p *Point) memoryLimit() int64 {
+	if p.Limits.Known {
+		return p.Limits.MemoryBytes
+	}
+	return p.Size.MemoryBytes
+}
+
+func (p *Point) killed() bool {
+	limit := p.memoryLimit()
+	return p.Sample.MemoryKnown && limit > 0 && p.Sample.MemoryBytes > float64(limit)*float64(p.Size.Replicas)
+}
+
+// allocation is a size with its limits.
+type allocation struct {
+	size   size.Size
+	limits size.Limits
+}
+
+// target is an allocation that was asked for, with what a policy has said about its CPU.
+type target struct {
+	allocation
+
+	cpu         recommender.Adjustment
+	lastingCPU  recommender.CPU
+	memoryCause string // without it, a raise would pass for a person's
+}
+
+func decide(policy *recommender.Policy, h *recommender.History) target {
+	d := recommender.Decide(policy, h)
+	return target{allocation{d.Target, d.TargetLimits}, d.Adjustment(size.CPU), d.Lasting.Target, d.Adjustment(size.Memory).Cause}
+}
+
+// withCPUOf returns the target with the CPU of another.
+func (t target) withCPUOf(other target) target {
+	t.size.CPUMillis, t.limits.CPUMillis = other.size.CPUMillis, other.limits.CPUMillis
+	t.cpu, t.lastingCPU = other.cpu, other.lastingCPU
+	return t
+}
+
+// Play replays a service whose limits keep their ratio to the requests. [Contender.Play] lets a policy decide them.
+func Play(service *Service, sizing Sizing) Track {
+	return play(service, func(h *recommender.History) target {
+		wanted := sizing(h)
+		return target{allocation: allocation{wanted, h.Limits.Scaled(h.Current, wanted)}}
+	})
+}
+
+func play(service *Service, sizing func(*recommender.History) target) Track {
+	first := service.Samples[0]
+	begin := first.Time - first.Seconds
+	r := replay{sizing: sizing, throttlingKnown: service.Behave == nil || service.Limits.CPUMillis > 0, question: first.Time, delay: changeSeconds}
+	r.history.Pods, r.history.Settings, r.history.HasInPlaceAgent = service.Pods, service.Settings, true
+	labelname.AddFacts(&r.history, service.Labels)
+	r.resize(begin, target{allocation: allocation{service.firstSize(begin + warmupSeconds), service.Limits}})
+	points := make([]Point, 0, len(service.Samples))
+	for _, sample := range service.Samples {
+		point := r.playSample(service, sample)
+		points = append(points, point)
+		killed := r.checkMemory(&point)
+		r.advance(sample.Time)
+		justAsked := r.question == sample.Time+questionSeconds
+		if killed && !justAsked {
+			r.ask(sample.Time)
+		}
+	}
+	return Track{service.Name, points, r.history.Changes}
+}
+
+// firstSize returns what was provisioned, or else what covers the use until the given time.
+func (s *Service) firstSize(until int64) size.Size {
+	first := size.Size{Replicas: max(1, s.Provisioned.Replicas)}
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		var peak float64
+		recorded := false
+		for i := range s.Samples {
+			use, known := s.Samples[i].use(r)
+			recorded = recorded || known
+			if s.Samples[i].Time <= until {
+				peak = max(peak, use)
+			}
+		}
+		switch provisioned := s.Provisioned.Get(r); {
+		case !recorded:
+		case provisioned > 0:
+			first.Set(r, provisioned)
+		default:
+			first.Set(r, max(1, int64(math.Ceil(peak/float64(first.Replicas)))))
+		}
+		if limit := s.Limits.Get(r); limit > 0 {
+			first.Set(r, min(first.Get(r), limit))
+		}
+	}
+	return first
+}
+
+// replay is a service under way.
+type replay struct {
+	sizing          func(*recommender.History) target
+	throttlingKnown bool // false if Service.Behave may hold CPU back unseen
+	detector        recommender.CPUDetector
+	signalled       bool  // by the detector, since the last question
+	restarted       int64 // by the last change that was not made in place
+	history         recommender.History
+	minutes         []float64 // the highest CPU sample of each minute of the newest slot that has one
+	minute          int64     // the last of them, counted from 1970
+	question        int64     // when the next one is due
+	wanted          target
+
+	// One change is under way at a time; of what is wanted meanwhile, the latest waits for it.
+	change  target
+	delay   int64 // seconds until a change takes effect
+	due     int64 // 0 when no change is under way
+	waiting target
+}
+
+func (r *replay) current() allocation { return allocation{r.history.Current, r.history.Limits} }
+
+// playSample lets the time of a sample pass, and records the usage. What happens in its last second comes after it.
+func (r *replay) playSample(service *Service, sample Sample) Point {
+	isLimited := r.history.Limits.CPUMillis > 0 && sample.CPUKnown
+	if isLimited {
+		r.advance(sample.Time - sample.Seconds)
+	} else {
+		r.advance(sample.Time - 1)
+	}
+	if service.Behave != nil {
+		sample = service.Behave(sample, r.history.Current, r.started())
+	}
+	cpu := servedCPU{millis: sample.CPUMillis}
+	if isLimited {
+		cpu = r.serveCPU(sample, r.advance)
+	}
+	r.observe(sample, cpu)
+	return Point{sample, r.history.Current, r.wanted.size, r.history.Limits, cpu.shortSeconds}
+}
+
+// advance lets time pass: changes take effect and questions are asked.
+func (r *replay) advance(until int64) {
+	for ; r.question <= until; r.question += questionSeconds {
+		r.finishChanges(r.question)
+		r.ask(r.question)
+	}
+	r.finishChanges(until)
+}
+
+func (r *replay) ask(now int64) {
+	h := &r.history
+	h.Now = time.Unix(now, 0).UTC()
+	recent := h.Since(h.Now.Add(-recommender.Window))
+	for _, slot := range h.Usage[:len(h.Usage)-len(recent)] {
+		if slot.Starting {
+			h.OlderStart = append(h.OlderStart, slot)
+		}
+	}
+	h.OlderUsage, h.Usage = append(h.OlderUsage, h.Usage[:len(h.Usage)-len(recent)]...), recent
+	r.wanted, r.signalled = r.sizing(h), false
+	for _, resource := range size.Resources {
+		if r.wanted.size.Get(resource) == 0 {
+			r.wanted.size.Set(resource, h.Current.Get(resource))
+		}
+	}
+	if r.wanted.cpu.Temporary && h.Limits.CPUMillis > 0 && r.delay > signalSeconds {
+		r.resizeCPUInPlace(now)
+	}
+	r.startChange(now, r.wanted)
+}
+
+// resizeCPUInPlace applies the wanted CPU ahead of a change that is under way, and keeps that change from undoing it.
+func (r *replay) resizeCPUInPlace(now int64) {
+	to := target{allocation: r.current()}.withCPUOf(r.wanted)
+	if to.allocation == r.current() {
+		return
+	}
+	r.record(now, to)
+	r.change = r.change.withCPUOf(to)
+	if r.change.allocation == to.allocation {
+		r.due, r.waiting = 0, target{}
+	}
+}
+
+func (r *replay) startChange(now int64, wanted target) {
+	switch {
+	case r.due == 0 && wanted.allocation != r.current():
+		r.change, r.due = wanted, now+r.delay
+	case r.due > 0 && (wanted.allocation == r.current() || wanted.allocation == r.change.allocation):
+		r.waiting = target{}
+	case r.due > 0:
+		r.waiting = wanted
+	}
+}
+
+func (r *replay) finishChanges(until int64) {
+	for r.due > 0 && r.due <= until {
+		now, next := r.due, r.waiting
+		r.due, r.waiting = 0, target{}
+		r.resize(now, r.change)
+		if next != (target{}) {
+			r.startChange(now, next)
+		}
+	}
+}
+
+func (r *replay) resize(now int64, to target) {
+	r.record(now, to)
+	r.restarted = now
+	if r.wanted == (target{}) {
+		r.wanted = to
+	}
+}
+
+func (r *replay) record(now int64, to target) {
+	r.history.Current, r.history.Limits = to.size, to.limits
+	r.history.Changes = append(r.history.Changes, recommender.Change{
+		Time: time.Unix(now, 0).UTC(), Size: to.size, Limits: to.limits, CPUCause: to.cpu.Cause, LastingCPU: to.lastingCPU, MemoryCause: to.memoryCause,
+	})
+}
+
+// started returns when the service began to run with its size, or was killed after that.
+func (r *replay) started() int64 {
+	started := r.restarted
+	if n := len(r.history.Signals); n > 0 {
+		started = max(started, r.history.Signals[n-1].Time.Unix())
+	}
+	return started
+}
+
+// Usage returns the slots that a server would have of the recording.
+func (s *Service) Usage() []recommender.Slot {
+	r := replay{history: recommender.History{Current: size.Size{Replicas: max(1, s.Provisioned.Replicas)}}}
+	for _, sample := range s.Samples {
+		r.observe(sample, servedCPU{millis: sample.CPUMillis})
+	}
+	return r.history.Usage
+}
+
+// observe adds a sample to the slot of its time, as the server does. One that is as long as a slot or longer fills those that it covers.
+func (r *replay) observe(sample Sample, cpu servedCPU) {
+	sample.CPUMillis = cpu.millis
+	last := sample.Time
+	if sample.Seconds >= slotSeconds {
+		last--
+	}
+	for at := last - (sample.Seconds-1)/slotSeconds*slotSeconds; at <= last; at += slotSeconds {
+		start := at / slotSeconds * slotSeconds
+		if usage := r.history.Usage; len(usage) == 0 || usage[len(usage)-1].Start != start {
+			r.history.Usage = append(usage, recommender.Slot{Start: start, ThrottlingKnown: r.throttlingKnown})
+			r.minutes = r.minutes[:0]
+		}
+		slot := &r.history.Usage[len(r.history.Usage)-1]
+		r.addToSlot(slot, sample)
+		throttled := min(cpu.throttledSeconds, slotSeconds-int64(slot.ThrottledSeconds))
+		slot.ThrottledSeconds += int32(throttled)
+		cpu.throttledSeconds -= throttled
+	}
+}
+
+// addToSlot does what the view service_usage does: CPU is the median of the minutes, memory the highest value.
+func (r *replay) addToSlot(slot *recommender.Slot, sample Sample) {
+	replicas := r.history.Current.Replicas
+	if sample.CPUKnown {
+		use := sample.CPUMillis / float64(replicas)
+		if last := len(r.minutes) - 1; last >= 0 && sample.Time/60 == r.minute {
+			r.minutes[last] = max(r.minutes[last], use)
+		} else {
+			r.minutes, r.minute = append(r.minutes, use), sample.Time/60
+		}
+		var buffer [10]float64
+		sorted := append(buffer[:0], r.minutes...)
+		slices.Sort(sorted)
+		median := sorted[len(sorted)/2]
+		if sample.Seconds > 60 { // The minutes within such samples vary too, so their median is not the higher of two.
+			median = (median + sorted[(len(sorted)-1)/2]) / 2
+		}
+		slot.CPUMillis = int64(math.Ceil(median))
+		slot.CPUPeakMillis = max(slot.CPUPeakMillis, int64(math.Ceil(use)))
+		slot.CPUTotalMillis = slot.CPUMillis * replicas
+		slot.CPUReplicas = int32(replicas)
+	}
+	if sample.MemoryKnown {
+		slot.MemoryBytes = max(slot.MemoryBytes, int64(math.Ceil(sample.MemoryBytes/float64(replicas))))
+		slot.MemoryReplicas = int32(replicas)
+	}
+	if sample.CacheKnown {
+		slot.CacheKnown, slot.CacheBytes = true, max(slot.CacheBytes, int64(sample.CacheBytes/float64(replicas)))
+	}
+}
+
+// servedCPU is what a CPU limit has made of the demand in a sample.
+type servedCPU struct {
+	millis           float64 // the highest usage of all replicas together
+	throttledSeconds int64
+	shortSeconds     int64 // with demand above the request
+}
+
+// serveCPU plays a sample under a CPU limit. It calls advance to let time pass in short steps, as each may end with a signal. The
+// answer to a signal in the last step is left to the next sample, since this one is judged by the size at its end.
+func (r *replay) serveCPU(sample Sample, advance func(until int64)) (served servedCPU) {
+	h := &r.history
+	for from := sample.Time - sample.Seconds; from < sample.Time; from += signalSeconds {
+		advance(from)
+		if r.signalled {
+			r.ask(from)
+		}
+		seconds := min(signalSeconds, sample.Time-from)
+		advance(from + seconds - 1)
+		replicas := float64(h.Current.Replicas)
+		demand, limit := sample.CPUMillis/replicas, float64(h.Limits.CPUMillis)
+		served.millis = max(served.millis, replicas*min(demand, limit))
+		if demand > limit {
+			served.throttledSeconds += seconds
+		}
+		if demand > float64(h.Current.CPUMillis) {
+			served.shortSeconds += seconds
+		}
+		r.detect(from+seconds-1, int64(math.Ceil(demand)))
+	}
+	return served
+}
+
+// detect shows the detector a replica with a demand for CPU, and reports whether that gave a signal.
+func (r *replay) detect(now, demandMillis int64) bool {
+	h := &r.history
+	has := recommender.CPU{RequestMillis: h.Current.CPUMillis, LimitMillis: h.Limits.CPUMillis}
+	sample := recommender.CPUSample{Time: time.Unix(now, 0).UTC(), Size: has, UsageMillis: min(demandMillis, has.LimitMillis)}
+	if demandMillis > has.LimitMillis {
+		sample.Throttled = 1
+	}
+	signal, ok := r.detector.Add(sample)
+	if ok {
+		h.Trouble, r.signalled = append(h.Trouble, signal), true
+	}
+	return ok
+}
+
+// checkMemory reports whether the service was killed, as the sample did not fit into its memory.
+func (r *replay) checkMemory(point *Point) bool {
+	killed := point.killed()
+	if killed {
+		r.history.Signals = append(r.history.Signals, recommender.Signal{
+			Time: time.Unix(point.Sample.Time-1, 0).UTC(), Kill: true, MemoryBytes: point.memoryLimit(), // within the sample
+		})
+	}
+	return killed
+}

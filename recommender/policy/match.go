@@ -1,0 +1,248 @@
+package policy
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/text/nameglob"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+)
+
+// glob is a pattern for a label's value or a container's name.
+type glob struct {
+	text    string
+	prefix  string // of everything that matches
+	matcher func(pattern, text string) bool
+}
+
+func (g *glob) String() string { return g.text }
+func (g *glob) Set(text string) error {
+	if err := nameglob.Check(text); err != nil {
+		return err
+	}
+	*g = glob{text: text, prefix: text, matcher: nameglob.MatchValue}
+	if end := strings.IndexAny(text, nameglob.Wildcards); end >= 0 {
+		g.prefix = text[:end]
+	}
+	return nil
+}
+
+func (g *glob) match(text string) bool {
+	if len(g.prefix) == len(g.text) || !strings.HasPrefix(text, g.prefix) {
+		return text == g.text
+	}
+	return g.matcher(g.text, text)
+}
+
+// covers reports whether a glob matches everything that a narrower one matches. Mostly that is so if it matches the text of the
+// narrower one, wildcards and all. Rare cases are missed.
+func (g *glob) covers(narrow string) bool {
+	if !strings.HasPrefix(narrow, g.prefix) {
+		return false
+	}
+	literal := !strings.ContainsAny(narrow, nameglob.Wildcards)
+	comparable := !strings.ContainsAny(g.text, `?[\`) && !strings.ContainsAny(narrow, `[\`)
+	return g.text == narrow || (literal || comparable) && g.match(narrow)
+}
+
+// serviceGlob is a glob for names of services.
+type serviceGlob struct{ glob }
+
+func (g *serviceGlob) Set(text string) error {
+	if err := nameglob.CheckService(text); err != nil {
+		return err
+	}
+	err := g.glob.Set(text)
+	g.matcher = nameglob.Match
+	return err
+}
+
+// labelGlobs are names of labels with globs for their values.
+type labelGlobs []labelGlob
+
+type labelGlob struct {
+	name  string
+	alias string // the name as the Prometheus source reports it
+	glob
+}
+
+func (l *labelGlob) lookUp(labels map[string]string) (value string, ok bool) {
+	if value, ok = labels[l.name]; !ok && l.alias != l.name {
+		value, ok = labels[l.alias]
+	}
+	return value, ok
+}
+
+func (l *labelGlobs) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	for _, pair := range r.Pairs(n, "tier") {
+		label := labelGlob{name: pair.Key.Value, alias: labelname.ViaPrometheus(pair.Key.Value)}
+		r.Read(pair.Value, &label)
+		*l = append(*l, label)
+	}
+}
+
+func (e *entry) matchService(service string) bool {
+	return len(e.services) == 0 || slices.ContainsFunc(e.services, func(g serviceGlob) bool { return g.match(service) })
+}
+
+func (e *entry) matchContainer(container string) bool {
+	return slices.ContainsFunc(e.containers, func(g containerGlob) bool { return g.match(container) })
+}
+
+func (e *entry) matchMain(container string) bool {
+	if e.isOnlyByName {
+		return false
+	}
+	return len(e.containers) == 0 || e.includesMain && e.matchContainer(container)
+}
+
+func (e *entry) match(service string, labels map[string]string) bool {
+	if !e.matchService(service) {
+		return false
+	}
+	for i := range e.labels {
+		if value, ok := e.labels[i].lookUp(labels); !ok || !e.labels[i].match(value) {
+			return false
+		}
+	}
+	return true
+}
+
+func (e *entry) selectors() int { return len(e.services) + len(e.labels) + len(e.containers) }
+
+// covers reports whether the policy matches every service that the other one matches. Rare cases are missed.
+func (e *entry) covers(other *entry) bool {
+	if e.isOnlyByName || other.isOnlyByName {
+		return false
+	}
+	if !e.coversContainers(other) {
+		return false
+	}
+	for _, label := range e.labels {
+		if !slices.ContainsFunc(other.labels, func(l labelGlob) bool { return l.name == label.name && label.covers(l.text) }) {
+			return false
+		}
+	}
+	if len(e.services) == 0 {
+		return true
+	}
+	services := other.services
+	if len(services) == 0 {
+		services = []serviceGlob{{glob{text: "*/*"}}}
+	}
+	for _, service := range services {
+		if !slices.ContainsFunc(e.services, func(g serviceGlob) bool { return g.covers(service.text) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// LabelNames returns the sorted names of all labels that a policy selects by. The slice is shared and must not be changed.
+func (s *Set) LabelNames() []string { return s.labelNames }
+
+// Uncertain returns an error if a policy ahead of the one that a service gets may be meant for it: either labelsMissing is set and the
+// policy selects by a label that is absent, or the name is not of the form tenant/name and resembles one of its patterns. It also
+// fails if the service's team may have settings that could not be read. Such a service should not be scaled down.
+//
+// For a sidecar the arguments are those of ForSidecar; otherwise container is empty.
+func (s *Set) Uncertain(service, container string, labels map[string]string, labelsMissing bool) error {
+	if container != "" {
+		if err := s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchContainer(container) }); err != nil {
+			return err
+		}
+	}
+	// A sidecar follows its workload's policy in part.
+	main := mainContainerIn(labels)
+	if err := s.checkAnnotations(service, main, labels); err != nil {
+		return err
+	}
+	return s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchMain(main) })
+}
+
+// UncertainMain is like Uncertain, with the arguments of ForMain. It also fails if a policy selects by the name of the main container,
+// and that is unknown.
+func (s *Set) UncertainMain(service, container string, labels map[string]string, labelsMissing bool) error {
+	if container == "" {
+		if names := s.MainContainers(service, labels); len(names) > 0 {
+			return &selectorError{
+				details: fmt.Sprintf("it has another policy if its main container is %s, but that name is unknown: let the source report the "+
+					"workload, or pass --container to policy explain", strings.Join(names, " or ")),
+				public: "its policy depends on the name of its main container, which is unknown: let the source report the workload",
+			}
+		}
+	}
+	if err := s.checkAnnotations(service, container, labels); err != nil {
+		return err
+	}
+	return s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchMain(container) })
+}
+
+func (s *Set) uncertain(service string, labels map[string]string, labelsMissing bool, isForContainer func(*entry) bool) error {
+	if !labelsMissing && strings.Count(service, "/") == 1 {
+		return nil
+	}
+	for _, e := range s.entries {
+		if !isForContainer(e) {
+			continue
+		}
+		if e.match(service, labels) {
+			break
+		}
+		if err := e.uncertain(service, labels, labelsMissing); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// uncertain says why a policy that does not match a service may still be meant for it.
+func (e *entry) uncertain(service string, labels map[string]string, labelsMissing bool) error {
+	absent := ""
+	for _, label := range e.labels {
+		value, ok := label.lookUp(labels)
+		if !ok && labelsMissing {
+			absent = label.name
+		} else if !ok || !label.match(value) {
+			return nil
+		}
+	}
+	if e.matchService(service) {
+		const remedy = "restore the labels, or select the service by name in an earlier policy"
+		return &selectorError{
+			details: fmt.Sprintf("policy %s selects by the label %q, which could not be read: %s", e.policy.Name, absent, remedy),
+			public:  "another policy selects by a label that could not be read: " + remedy,
+		}
+	}
+	for _, g := range e.services {
+		if nameglob.Resembles(g.text, service) {
+			if !strings.Contains(service, "/") {
+				service = "*/" + service
+			}
+			remedy := fmt.Sprintf("add a pattern such as %q to this or an earlier policy", service)
+			return &selectorError{
+				details: fmt.Sprintf("policy %s may be meant, but its pattern %q is for names of another form: %s", e.policy.Name, g.text, remedy),
+				public:  "another policy may be meant, but its pattern is for names of another form: " + remedy,
+			}
+		}
+	}
+	return nil
+}
+
+// selectorError is about a policy that a service does not have. The details quote its name or its selectors, which may be those of
+// another tenant.
+type selectorError struct{ details, public string }
+
+func (e *selectorError) Error() string { return e.details }
+
+// PublicMessage returns what the tenant of a service may read of an error of Uncertain or UncertainMain. The error's own text is only for
+// those who may read the whole policy file.
+func PublicMessage(err error) string {
+	if selector, ok := errors.AsType[*selectorError](err); ok {
+		return selector.public
+	}
+	return err.Error()
+}

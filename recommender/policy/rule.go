@@ -1,0 +1,171 @@
+package policy
+
+import (
+	"reflect"
+	"slices"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/rules/external"
+	"github.com/tidemark-project/tidemark/recommender/rules/threshold"
+	"github.com/tidemark-project/tidemark/recommender/rules/twowindow"
+	"github.com/tidemark-project/tidemark/recommender/rules/usagerule"
+)
+
+// parameters returns the name of a rule in the file and its fields. After these are read, changed returns the rule that they make.
+func parameters(r recommender.Rule) (name string, values yamlfile.Fields, changed func() recommender.Rule) {
+	switch r := r.(type) {
+	case usagerule.Rule:
+		cpu := yamlfile.Fields{
+			{Name: "cpu_percentile", To: (*share)(&r.CPUPercentile)},
+			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
+			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
+			{Name: "noise_headroom", To: (*share)(&r.NoiseHeadroom)},
+		}
+		return "usage", append(cpu, memoryFields(&r.Memory)...), func() recommender.Rule { return r }
+	case usagerule.Live:
+		cpu := yamlfile.Fields{
+			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
+			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
+		}
+		return liveName(r), append(cpu, memoryFields(&r.Memory)...), func() recommender.Rule { return r }
+	case twowindow.Rule:
+		return "two_window", yamlfile.Fields{
+			{Name: "small_window", To: (*duration)(&r.SmallWindow)},
+			{Name: "large_window", To: (*duration)(&r.LargeWindow)},
+			{Name: "min_cpu_use", To: (*share)(&r.MinCPUUse)},
+			{Name: "max_cpu_use", To: (*share)(&r.MaxCPUUse)},
+			{Name: "stable_memory_headroom", To: (*share)(&r.StableMemoryHeadroom)},
+			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
+			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
+		}, func() recommender.Rule { return r }
+	case threshold.Rule:
+		return "threshold", yamlfile.Fields{
+			{Name: "cpu", To: thresholdFields(&r.CPU, &r.CPUTemplates)},
+			{Name: "memory", To: thresholdFields(&r.Memory, &r.MemoryTemplates)},
+			{Name: "for", To: (*duration)(&r.Duration)},
+			{Name: "templates", To: list[threshold.Template]{to: &r.Templates, value: templateFields}},
+		}, func() recommender.Rule { return r }
+	case external.Rule:
+		return "external", yamlfile.Fields{
+			{Name: "max_age", To: (*duration)(&r.MaxAge)},
+		}, func() recommender.Rule { return r }
+	default:
+		return "", nil, nil
+	}
+}
+
+func liveName(r usagerule.Live) string {
+	if r.Burstable {
+		return "burstable"
+	}
+	return "live"
+}
+
+func memoryFields(m *usagerule.Memory) yamlfile.Fields {
+	return yamlfile.Fields{
+		{Name: "memory_headroom", To: (*share)(&m.Headroom)},
+		{Name: "spiky_memory_headroom", To: (*share)(&m.SpikyHeadroom)},
+		{Name: "memory_window", To: (*memoryWindow)(&m.Window)},
+		{Name: "request_window", To: (*duration)(&m.RequestWindow)},
+		{Name: "request_headroom", To: (*share)(&m.RequestHeadroom)},
+		{Name: "limit_headroom", To: (*share)(&m.LimitHeadroom)},
+	}
+}
+
+func thresholdFields(t *threshold.Thresholds, groups *[]string) yamlfile.Fields {
+	return yamlfile.Fields{
+		{Name: "max", To: (*share)(&t.Max)},
+		{Name: "min", To: (*share)(&t.Min)},
+		{Name: "templates", To: list[string]{to: groups, value: func(name *string) any { return (*groupName)(name) }}},
+	}
+}
+
+func templateFields(t *threshold.Template) any {
+	return yamlfile.Fields{
+		{Name: "name", To: (*name)(&t.Name)},
+		{Name: "cpu", To: (*cpu)(&t.CPUMillis)},
+		{Name: "memory", To: (*memory)(&t.MemoryBytes)},
+		{Name: "max_replicas", To: (*count)(&t.MaxReplicas)},
+	}
+}
+
+// rule is the name of a profile, or the name of a rule with parameters.
+type rule struct{ to *recommender.Rule }
+
+func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	if n.Kind == yaml.ScalarNode {
+		v.readProfile(r, n)
+		return
+	}
+	if n.Kind != yaml.MappingNode || len(n.Content) != 2 {
+		r.Failf(n, "is not a rule: write %s, or one rule with parameters, such as {usage: {cpu_headroom: 20%%}}", yamlfile.OneOf(profileNames()))
+		return
+	}
+	// What is not given stays as the defaults have it if they have the same rule.
+	starts := []recommender.Rule{*v.to}
+	for _, profile := range profiles {
+		starts = append(starts, profile.rule)
+	}
+	var known []string
+	pairs := r.Pairs(n, "usage")
+	if len(pairs) == 0 {
+		return
+	}
+	key := pairs[0].Key
+	for _, start := range starts {
+		name, fields, changed := parameters(start)
+		if name == key.Value {
+			r.Read(pairs[0].Value, fields)
+			honourHeadrooms(r, pairs[0].Value.Path, fields)
+			*v.to = changed()
+			return
+		}
+		known = append(known, name)
+	}
+	slices.Sort(known)
+	r.Failf(key, "unknown rule: %s", yamlfile.Suggest(key.Value, slices.Compact(known)))
+}
+
+// replacedBy lists the parameters that a fixed headroom turns off, so that it is what the service gets.
+var replacedBy = map[string]string{
+	"noise_headroom": "cpu_headroom", "spiky_memory_headroom": "memory_headroom", "request_window": "memory_headroom",
+}
+
+// honourHeadrooms sets those parameters to 0, unless the policy gives them too.
+func honourHeadrooms(r *yamlfile.Reader, path string, fields yamlfile.Fields) {
+	for _, field := range fields {
+		where, isReplaced := r.Places[path+"."+replacedBy[field.Name]]
+		if _, isGiven := r.Places[path+"."+field.Name]; isReplaced && !isGiven {
+			reflect.ValueOf(field.To).Elem().SetZero()
+			r.Places[path+"."+field.Name] = where
+		}
+	}
+}
+
+func (v rule) readProfile(r *yamlfile.Reader, n yamlfile.Node) {
+	profile := Profile(n.Value)
+	if profile == nil {
+		r.Failf(n, "unknown rule %.40q: %s", n.Value, yamlfile.Suggest(n.Value, profileNames()))
+		return
+	}
+	*v.to = profile
+	delete(r.Places, n.Path)
+	name, _, _ := parameters(profile)
+	r.Places[n.Path+"."+name] = n.Place()
+}
+
+func (v rule) parts() yamlfile.Fields {
+	name, values, _ := parameters(*v.to)
+	return yamlfile.Fields{{Name: name, To: values}}
+}
+
+func profileNames() []string {
+	names := make([]string, len(profiles))
+	for i, profile := range profiles {
+		names[i] = profile.name
+	}
+	return names
+}

@@ -1,0 +1,138 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// This file applies the minimums and maximums of a team.
+
+// rejectCrossedBounds finds the objects with a minimum above their maximum. Either may have the typo, so neither applies.
+func (a *adaptation) rejectCrossedBounds() {
+	find := func(origin labelname.Origin, field string) (*setting, int64) {
+		for _, s := range a.settings {
+			if s.origin != origin || s.Outcome != "" {
+				continue
+			}
+			if slices.Contains(s.fields(), field) {
+				_, amount, _ := a.parseBound(s) // It is 0 after an error, which setBound reports.
+				return s, amount
+			}
+		}
+		return nil, 0
+	}
+	for _, origin := range labelname.Origins {
+		for _, r := range size.Resources {
+			minimum, low := find(origin, fieldOf("min", r))
+			maximum, high := find(origin, fieldOf("max", r))
+			if high > 0 && low > high {
+				minimum.reject(fmt.Errorf("%s is above the maximum of %s: change one of them", r.Format(low), r.Format(high)))
+				maximum.reject(fmt.Errorf("%s is below the minimum of %s: change one of them", r.Format(high), r.Format(low)))
+			}
+		}
+	}
+}
+
+// setBound narrows the range of the policy by a minimum or a maximum.
+func (a *adaptation) setBound(s *setting) error {
+	r, wanted, err := a.parseBound(s)
+	if err != nil {
+		return err
+	}
+	if wanted == 0 {
+		return nil // So a workload can go back from its namespace's bound to that of the policy.
+	}
+	granted := a.grant(s.kind(), r, wanted)
+	low, high, opposite := granted, a.policy.Max.Get(r), a.setBy[fieldOf("max", r)]
+	if s.kind() == "max" {
+		low, high, opposite = a.policy.Min.Get(r), granted, a.setBy[fieldOf("min", r)]
+	}
+	if high > 0 && low > high {
+		s.conclude(TeamOverridden, "is overridden by %s", opposite)
+		return nil
+	}
+	if high != a.policy.Max.Get(r) {
+		a.policy.SoftMax[r] = false
+	}
+	a.policy.Min.Set(r, low)
+	a.policy.Max.Set(r, high)
+	if !fitsTogether(a.policy, checker.checkSizes) {
+		return fmt.Errorf("%s leaves none of the sizes that your platform has for this workload: widen the range", r.Format(wanted))
+	}
+	if s.kind() == "min" && a.reservesTooMuch(a.unbounded) {
+		return fmt.Errorf("your platform's next size with %s is more than teams may reserve: ask for less", recommender.Amount(r, granted))
+	}
+	if granted < wanted {
+		s.noteCut(describeBound(s.kind(), r, granted))
+	} else if granted > wanted {
+		s.conclude(TeamCut, "asks for %s, which is less than your platform allows: it gets %s", s.text(), describeBound(s.kind(), r, granted))
+	}
+	return nil
+}
+
+// reservesTooMuch reports whether the smallest size of the policy is beyond teams.up_to.min, unlike that of an earlier one. That can
+// happen with fixed sizes, or where CPU and memory go together, although each minimum is within its bound.
+func (a *adaptation) reservesTooMuch(earlier recommender.Policy) bool {
+	hasSmallSize := func(p recommender.Policy) bool {
+		for _, r := range size.Resources {
+			p.Max.Set(r, cmp.Or(a.central.teams.highestMin.Get(r), p.Max.Get(r)))
+		}
+		return fitsTogether(&p, checker.checkSizes)
+	}
+	return !hasSmallSize(*a.policy) && hasSmallSize(earlier)
+}
+
+// grant returns the amount within the central bounds that is nearest to the minimum or maximum that a team wants.
+func (a *adaptation) grant(kind string, r size.Resource, wanted int64) int64 {
+	base := &a.unbounded
+	granted := min(wanted, cmp.Or(base.Max.Get(r), wanted))
+	if kind == "min" {
+		granted = min(granted, cmp.Or(a.central.teams.highestMin.Get(r), granted))
+	} else {
+		for _, planned := range base.MinHours {
+			granted = max(granted, planned.Size.Get(r))
+		}
+	}
+	return max(granted, base.Min.Get(r))
+}
+
+// describeBound returns words such as "a minimum of 8 cores".
+func describeBound(kind string, r size.Resource, amount int64) string {
+	text := recommender.Amount(r, amount)
+	if r == size.Memory {
+		text = r.Format(amount) // as in the annotation
+	}
+	if kind == "min" {
+		return "a minimum of " + text
+	}
+	return "a maximum of " + text
+}
+
+func (a *adaptation) parseBound(s *setting) (r size.Resource, amount int64, err error) {
+	switch _, resource, _ := strings.Cut(s.shortName, "-"); resource {
+	case "cpu":
+		amount, err = a.parseCPU(s.text())
+		return size.CPU, amount, err
+	case "memory":
+		amount, err = ParseMemory(s.text())
+		return size.Memory, amount, err
+	default:
+		amount, err = parseCount(s.text())
+		return size.Replicas, amount, err
+	}
+}
+
+// parseCPU reads a team's amount of CPU. Hundreds of cores are a mistake, unless the platform has written a maximum that allows them.
+// Cutting them to the bound would give the service the most that it can get.
+func (a *adaptation) parseCPU(text string) (int64, error) {
+	if a.unbounded.SoftMax[size.CPU] {
+		return ParseCPU(text)
+	}
+	return parseCPU(text, a.unbounded.Max.CPUMillis)
+}

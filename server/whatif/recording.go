@@ -1,0 +1,61 @@
+// Package whatif applies other policies to the history in ClickHouse: for a backtest of the fleet, a comparison of two policy files,
+// or the simulation of one service. It changes nothing.
+package whatif
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
+)
+
+// Recording yields the usage of all services since a time. Each begins with the size that it has now.
+func Recording(ctx context.Context, config clickhouse.Config, begin time.Time) backtest.Source {
+	return func(yield func(*backtest.Service, error) bool) {
+		db, err := clickhouse.Open(config)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		defer db.Close()
+		services, err := db.Services(ctx, time.Time{})
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		slices.SortFunc(services, func(a, b model.Service) int { return strings.Compare(a.Name, b.Name) })
+		for batch := range slices.Chunk(services, 50) {
+			names := make([]string, len(batch))
+			for i, service := range batch {
+				names[i] = service.Name
+			}
+			histories, err := db.Histories(ctx, names, begin.Add(recommender.Window)) // all usage since the beginning
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for _, service := range batch {
+				if h := histories[service.Name]; h != nil && len(h.Usage) > 0 && !yield(replayable(service, h), nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func replayable(service model.Service, h *model.History) *backtest.Service {
+	replayed := &backtest.Service{
+		Name: service.Name, Labels: service.Labels, Provisioned: service.Size, Limits: service.Limits, Container: service.Workload.GetContainer(),
+		Pods: model.PodsOf(service.Workload), Settings: h.Settings,
+	}
+	replayed.Provisioned.Replicas = max(1, service.Size.Replicas)
+	for _, slot := range h.Usage {
+		replayed.Samples = append(replayed.Samples, backtest.SlotSample(slot, replayed.Provisioned.Replicas))
+	}
+	return replayed
+}

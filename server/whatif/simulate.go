@@ -1,0 +1,98 @@
+package whatif
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
+	"github.com/tidemark-project/tidemark/recommender/rules/external"
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
+)
+
+const (
+	// minWarmUp is the usage that a policy gets to see before it takes over, and minScored what has to follow.
+	minWarmUp, minScored = 24 * time.Hour, time.Hour
+	// signalWindow is how long an evaluation remembers a signal.
+	signalWindow = 90 * 24 * time.Hour
+	// maxWork bounds a single decision, which compares each size with all signals and sizes, and cannot be interrupted.
+	maxWork = 25_000_000
+)
+
+// ErrCannotSimulate says that the history or the policy of a service allows no simulation. The text says why.
+var ErrCannotSimulate = errors.New("cannot simulate")
+
+// Profiles returns the profiles that size CPU and memory from usage alone, so that any service can be simulated with them.
+func Profiles() []string { return []string{"balanced", "lean", "live", "burstable", "stable"} }
+
+// Tables is what a simulation reads. *clickhouse.DB implements it.
+type Tables interface {
+	Slots(ctx context.Context, service string, start, end time.Time) ([]recommender.Slot, error)
+	SignalsOf(ctx context.Context, service string, start, end time.Time) ([]clickhouse.Signal, bool, error)
+}
+
+// ReadFork adds usage and signals to the sizes of a service. It forks them at the start of the period, or after the first day of usage.
+// The window is how far the policies look back.
+func ReadFork(ctx context.Context, tables Tables, service string, h recommender.History, period, window time.Duration) (fork backtest.Fork, err error) {
+	h.Signals, h.NearLimit = nil, nil // Those of a decision are thinned out, and a score counts each one.
+	at := h.Now.Add(-period).Truncate(recommender.SlotLength)
+	if h.Usage, err = tables.Slots(ctx, service, at.Add(-window), h.Now); err != nil {
+		return fork, err
+	}
+	if len(h.Since(at)) == 0 {
+		return fork, fmt.Errorf("%w: the service has no usage in this period", ErrCannotSimulate)
+	}
+	first := time.Unix(h.Usage[0].Start, 0)
+	scored := h.Since(slices.MaxFunc([]time.Time{at, first.Add(minWarmUp)}, time.Time.Compare))
+	if len(scored) < int(minScored/recommender.SlotLength) {
+		return fork, fmt.Errorf("%w: too little history: usage begins on %s, and a simulation needs a day to warm up and then an hour of usage",
+			ErrCannotSimulate, recommender.Date(first))
+	}
+	oldest := h.Now.Add(-signalWindow)
+	signals, _, err := tables.SignalsOf(ctx, service, oldest, h.Now)
+	if err != nil {
+		return fork, err
+	}
+	for _, signal := range signals {
+		addSignal(&h, signal)
+	}
+	for len(h.Changes) > 1 && h.Changes[1].Time.Before(oldest) {
+		h.Changes = h.Changes[1:]
+	}
+	if sizes, signals := len(h.Changes), len(h.Signals)+len(h.NearLimit); sizes*(sizes+signals) > maxWork {
+		return fork, fmt.Errorf("%w: %d sizes and %d signals are too many: use `tidemark backtest --from-clickhouse`", ErrCannotSimulate, sizes, signals)
+	}
+	return backtest.Fork{Past: &h, At: time.Unix(scored[0].Start, 0)}, nil
+}
+
+// addSignal keeps every OOM kill, and of other signals at one limit one per slot.
+func addSignal(h *recommender.History, signal clickhouse.Signal) {
+	list := &h.Signals
+	if signal.Metric == model.MetricMemoryNearLimit {
+		list = &h.NearLimit
+	}
+	if n := len(*list); n > 0 && !signal.Kill {
+		if last := (*list)[n-1]; last.MemoryBytes == signal.MemoryBytes && signal.Time.Sub(last.Time) < recommender.SlotLength {
+			return
+		}
+	}
+	if signal.MemoryBytes > 0 {
+		*list = append(*list, signal.Signal)
+	}
+}
+
+// Simulate replays a fork as if a policy were enforced. Replicas that it does not size, such as a sidecar's, stay as they were.
+func Simulate(ctx context.Context, fork backtest.Fork, p recommender.Policy) (backtest.ServiceResult, error) {
+	if _, ok := p.Rule.(external.Rule); ok {
+		return backtest.ServiceResult{}, fmt.Errorf("%w: an external recommender cannot be asked about the past: choose a profile", ErrCannotSimulate)
+	}
+	p.Modes.CPU, p.Modes.Memory = recommender.ModeEnforce, recommender.ModeEnforce
+	if p.Modes.Replicas != recommender.ModeOff {
+		p.Modes.Replicas = recommender.ModeEnforce
+	}
+	return fork.Play(ctx, &p)
+}

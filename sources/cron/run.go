@@ -1,0 +1,355 @@
+package cron
+
+import (
+	"context"
+	"fmt"
+	"hash/fnv"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/cenkalti/backoff/v7"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/text/phrase"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
+)
+
+const (
+	reportInterval = 5 * time.Second
+	// maxSilence is how long a run starts evaluations without a successful report. The server considers it lost after a minute, and
+	// the last evaluation may take half of that.
+	maxSilence = time.Minute - poll.CallTimeout
+	// A service that failed is tried again after a pause that doubles each time. An outage counts as a failure after the same pauses.
+	firstRetry, lastRetry = 10 * time.Second, 5 * time.Minute
+	// awayPause is the delay before retrying a service during an outage.
+	awayPause = 2 * time.Second
+	// stopGrace is how long a source may take to report its runs when it is stopped.
+	stopGrace = 500 * time.Millisecond
+)
+
+// run evaluates the services of a schedule once.
+type run struct {
+	*Schedule
+
+	server   runServer
+	logger   *slog.Logger
+	report   *tidemarkv1.Run // how it gets on
+	reported time.Time       // when the server heard that for the last time
+	waiting  []item          // by due
+	running  int
+	done     chan item
+	resumed  bool // another source began it
+	stopped  bool // this source leaves it unfinished
+
+	outagePauses *backoff.ExponentialBackOff // nil unless an outage has been counted since the last success
+	outageCounts time.Time                   // when it counts again
+}
+
+type runServer interface {
+	tidemarkv1.RecommendationServiceClient
+	tidemarkv1.RunServiceClient
+}
+
+// item is a service of a run.
+type item struct {
+	service string
+	due     time.Time
+	pauses  *backoff.ExponentialBackOff // nil until the first failure
+	err     error                       // of the latest evaluation
+}
+
+// execute works until the run is complete, the server ends it, or the context ends.
+func (r *run) execute(ctx context.Context) {
+	event := "run started"
+	if r.resumed {
+		event = "run taken over"
+	}
+	r.logger.InfoContext(ctx, event, "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime())
+	poll.Retry(ctx, r.logger, func(ctx context.Context) error {
+		err := r.findServices(ctx)
+		if err != nil && ctx.Err() == nil {
+			r.countOutage(err)
+		}
+		_ = r.sendReport(ctx) // says how many services there are
+		if !isRunning(r.report) {
+			return nil
+		}
+		return err
+	})
+	r.evaluateAll(ctx)
+	r.sendLastReport(ctx)
+}
+
+// findServices fills the list of waiting services. With `every` they are spread evenly over the period; otherwise all are due at
+// once, those with the oldest evaluation first.
+func (r *run) findServices(ctx context.Context) error {
+	var services []poll.Service
+	current := map[string]bool{} // evaluated successfully since the run began
+	err := poll.List(ctx, r.server, &tidemarkv1.Filter{Services: r.Services}, func(s *tidemarkv1.Recommendation) {
+		if !r.matches(s.GetLabels()) {
+			return
+		}
+		evaluated := poll.EvaluateTime(s)
+		services = append(services, poll.Service{Name: s.GetService(), Evaluated: evaluated})
+		if r.resumed && !evaluated.Before(r.report.GetStartTime().AsTime()) && s.GetState() != tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED {
+			current[s.GetService()] = true
+		}
+	})
+	if err != nil {
+		return err
+	}
+	slices.SortStableFunc(services, func(a, b poll.Service) int { return a.Evaluated.Compare(b.Evaluated) })
+	r.report.Completions = int32(len(services))
+	if r.Completions > 0 {
+		r.report.Completions = min(r.report.Completions, int32(r.Completions))
+	}
+	if r.resumed {
+		services = r.skipDone(services, current)
+	}
+	slot := r.report.GetSlotTime().AsTime()
+	for _, service := range services {
+		due := slot
+		if r.Every > 0 && r.Completions == 0 {
+			due = slot.Add(offset(service.Name, time.Duration(r.Every)/10*9)) // and be done before the next slot
+		}
+		r.waiting = append(r.waiting, item{service: service.Name, due: due})
+	}
+	slices.SortStableFunc(r.waiting, byDue)
+	return nil
+}
+
+// skipDone returns the services that a resumed run still has to evaluate, and counts the others. Nobody stores which services a run
+// has done, but the server knows those that are current. With `completions` only as many count as the run has reported: other
+// evaluations would soon fill the number, and leave out the services that have waited longest.
+func (r *run) skipDone(services []poll.Service, current map[string]bool) []poll.Service {
+	done := int32(len(current))
+	if r.Completions > 0 {
+		done = min(done, r.report.GetSucceeded(), r.report.GetCompletions())
+	}
+	r.report.Succeeded = done
+	if r.BackoffLimit == nil { // it counts services, and those are tried again
+		r.report.Failed = 0
+	}
+	var left []poll.Service
+	for _, service := range slices.Backward(services) {
+		if done > 0 && current[service.Name] {
+			done--
+		} else {
+			left = append(left, service)
+		}
+	}
+	slices.Reverse(left)
+	return left
+}
+
+func byDue(a, b item) int { return a.due.Compare(b.due) }
+
+// offset returns the time within a period at which a service is always due.
+func offset(service string, period time.Duration) time.Duration {
+	hash := fnv.New64a()
+	hash.Write([]byte(service))
+	return time.Duration(hash.Sum64() % uint64(period))
+}
+
+// evaluateAll evaluates services until the run is over. Only this goroutine changes the run; others make the calls.
+func (r *run) evaluateAll(ctx context.Context) {
+	evaluating, cancel := context.WithCancel(ctx)
+	reports := time.NewTicker(reportInterval)
+	defer reports.Stop()
+	var deadline <-chan time.Time
+	if r.report.GetDeadlineTime() != nil {
+		deadline = time.After(time.Until(r.report.GetDeadlineTime().AsTime()))
+	}
+	r.done = make(chan item, min(int(r.Parallelism), len(r.waiting)))
+	for isRunning(r.report) {
+		if ctx.Err() != nil {
+			r.stopped = true
+			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the source was stopped") // only here: the server keeps it for a successor
+			break
+		}
+		if r.isAhead() {
+			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the clock was set back to before its slot")
+			break
+		}
+		nextDue := r.startDue(evaluating)
+		if r.running == 0 && nextDue == nil {
+			r.conclude()
+			break
+		}
+		select {
+		case item := <-r.done:
+			r.running--
+			if ctx.Err() == nil { // otherwise it may have been cancelled
+				r.record(item)
+			}
+		case <-nextDue:
+		case <-reports.C:
+			err := r.sendReport(ctx) // the next one says the same
+			if err != nil && ctx.Err() == nil && r.isSilent() {
+				r.countOutage(err)
+			}
+		case <-deadline:
+			_ = r.sendReport(ctx) // the server ends the run
+		case <-ctx.Done():
+		}
+	}
+	cancel()
+	for range r.running {
+		<-r.done
+	}
+}
+
+// startDue starts the evaluations that are due, but never more than may still be needed. The channel receives when the next
+// one is due; it is nil if none can start.
+func (r *run) startDue(ctx context.Context) <-chan time.Time {
+	needed := int(r.report.GetCompletions() - r.report.GetSucceeded())
+	for len(r.waiting) > 0 && r.running < min(needed, int(r.Parallelism)) {
+		if r.isSilent() {
+			return time.After(reportInterval)
+		}
+		next := r.waiting[0]
+		if next.due.After(time.Now()) {
+			return time.After(time.Until(next.due))
+		}
+		r.waiting = r.waiting[1:]
+		r.running++
+		go func() { r.done <- r.evaluate(ctx, next) }()
+	}
+	return nil
+}
+
+// isAhead reports whether the clock has been set back since the run began. Its services would then wait for the slot, and the server
+// takes no report of it.
+func (r *run) isAhead() bool { return model.IsAhead(r.report.GetSlotTime().AsTime()) }
+
+// isSilent reports whether the server has heard nothing for so long that another source or another run may soon take over.
+func (r *run) isSilent() bool { return time.Since(r.reported) > maxSilence }
+
+func (r *run) evaluate(ctx context.Context, i item) item {
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+	defer cancel()
+	_, i.err = r.server.Evaluate(ctx, &tidemarkv1.EvaluateRequest{Service: i.service, Trigger: tidemarkv1.Trigger_TRIGGER_PERIODIC})
+	return i
+}
+
+// record counts the outcome of an evaluation, and schedules a retry if necessary.
+func (r *run) record(i item) {
+	switch code := status.Code(i.err); {
+	case code == codes.OK:
+		r.report.Succeeded++
+		r.outagePauses = nil
+	case code == codes.NotFound: // the service is gone
+		if r.Completions == 0 {
+			r.report.Completions--
+		}
+	case code == codes.Unavailable, code == codes.Canceled, code == codes.DeadlineExceeded && r.BackoffLimit == nil:
+		r.countOutage(i.err)
+		r.retry(i, awayPause)
+	default:
+		r.countFailure(i.service + ": " + status.Convert(i.err).Message())
+		if r.BackoffLimit == nil {
+			return
+		}
+		if i.pauses == nil {
+			i.pauses = newPauses()
+		}
+		r.retry(i, i.pauses.NextBackOff())
+	}
+}
+
+func newPauses() *backoff.ExponentialBackOff {
+	return &backoff.ExponentialBackOff{InitialInterval: firstRetry, Multiplier: 2, MaxInterval: lastRetry}
+}
+
+// countFailure counts a failure, and ends the run if that exceeds its backoff limit.
+func (r *run) countFailure(message string) {
+	r.report.Failed++
+	r.setMessage(message)
+	if r.BackoffLimit != nil && r.report.GetFailed() > int32(*r.BackoffLimit) {
+		r.end(tidemarkv1.RunState_RUN_STATE_FAILED, fmt.Sprintf("backoff limit of %d exceeded; last failure: %s", *r.BackoffLimit, message))
+	}
+}
+
+// countOutage counts an unavailable server against the backoff limit, as often as one failing service would count. Every call
+// fails at once then, so counting each would let a mere restart use up any limit.
+func (r *run) countOutage(err error) {
+	if r.BackoffLimit == nil || time.Now().Before(r.outageCounts) {
+		return
+	}
+	if r.outagePauses == nil {
+		r.outagePauses = newPauses()
+	}
+	r.outageCounts = time.Now().Add(r.outagePauses.NextBackOff())
+	r.countFailure("the server is unavailable: " + status.Convert(err).Message())
+}
+
+// retry evaluates a service again after a pause.
+func (r *run) retry(i item, pause time.Duration) {
+	i.due = time.Now().Add(pause)
+	place, _ := slices.BinarySearchFunc(r.waiting, i, byDue)
+	r.waiting = slices.Insert(r.waiting, place, i)
+}
+
+// conclude ends a run when all evaluations are done.
+func (r *run) conclude() {
+	missing := r.report.GetCompletions() - r.report.GetSucceeded()
+	switch {
+	case missing > 0 && r.report.GetFailed() > 0:
+		r.end(tidemarkv1.RunState_RUN_STATE_FAILED, fmt.Sprintf("%d services failed; last failure: %s", missing, r.report.GetMessage()))
+	case r.report.GetSucceeded() == 0:
+		r.end(tidemarkv1.RunState_RUN_STATE_COMPLETE, "no service matches")
+	default:
+		r.end(tidemarkv1.RunState_RUN_STATE_COMPLETE, r.report.GetMessage())
+	}
+}
+
+func (r *run) end(state tidemarkv1.RunState, message string) {
+	r.report.State = state
+	r.setMessage(message)
+}
+
+// setMessage cuts a message to what the server accepts in a report.
+func (r *run) setMessage(message string) {
+	const longest = 1000
+	r.report.Message = phrase.Shorten(message, longest)
+}
+
+// sendReport reports how the run gets on. The answer may be that it is over.
+func (r *run) sendReport(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+	defer cancel()
+	sent := time.Now()
+	response, err := r.server.ReportRun(ctx, &tidemarkv1.ReportRunRequest{Run: r.report, HandOver: r.stopped})
+	if err != nil {
+		return err
+	}
+	r.reported = sent
+	recorded := response.GetRun()
+	if !sameRun(recorded, r.report) {
+		r.end(tidemarkv1.RunState_RUN_STATE_LOST, "the run is left to another source")
+		return nil
+	}
+	r.report = recorded
+	return nil
+}
+
+// sendLastReport reports the end of the run, however long that takes, or quickly if the source stops.
+func (r *run) sendLastReport(ctx context.Context) {
+	poll.Retry(ctx, r.logger, func(ctx context.Context) error {
+		if r.isAhead() {
+			return nil
+		}
+		return r.sendReport(ctx)
+	})
+	if ctx.Err() != nil {
+		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
+		defer cancel()
+		_ = r.sendReport(stopping) // if that fails, the run is taken over when it is lost
+	}
+	r.logger.InfoContext(ctx, "run finished", "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime(), "state", r.report.GetState(),
+		"succeeded", r.report.GetSucceeded(), "failed", r.report.GetFailed(), "message", r.report.GetMessage())
+}

@@ -1,0 +1,327 @@
+// Package cron requests evaluations on the schedules in a file, with the semantics of Jobs and CronJobs.
+package cron
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+	"uuid"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
+)
+
+// Schedules evaluates services when the schedules in a file are due. Each time at which a schedule is due is a slot. Several
+// processes may follow the same file: the server gives each slot to one of them, and records what became of it. If that
+// process dies or is stopped, another one takes the run over.
+type Schedules struct {
+	Server  runServer
+	File    string // read again when it changes
+	Logger  *slog.Logger
+	Monitor *monitor.Monitor // optional
+
+	source    string // the name of this process
+	content   []byte // of the file
+	problem   string // with the file
+	schedules map[string]*scheduled
+	runs      sync.WaitGroup
+	active    sync.Map // has the runKey of each run that this process works on
+}
+
+// scheduled is a schedule and what is known of its slots.
+type scheduled struct {
+	*Schedule
+
+	begin   time.Time       // when the schedule was read, as it is now
+	added   bool            // to the file, while this process was running
+	newest  *tidemarkv1.Run // as recorded by the server
+	synced  time.Time       // when newest was read from the server; zero before that
+	blocked time.Time       // the slot that waits for the end of a run
+	cancel  func()          // ends the latest run of this process
+
+	watching atomic.Bool // another process may have a run under way
+	watched  time.Time   // when the server was last asked for such runs
+}
+
+// Run works until the context ends.
+func (s *Schedules) Run(ctx context.Context) {
+	s.source = uuid.New().String()
+	if host, err := os.Hostname(); err == nil {
+		s.source = host + "/" + s.source[:8]
+	}
+	s.schedules = map[string]*scheduled{}
+	poll.Repeat(ctx, time.Second, s.Logger, poll.Monitored(s.Monitor, "schedules", s.advanceAll))
+	s.runs.Wait()
+}
+
+// advanceAll handles the slots of all schedules that are due. A schedule that fails does not delay the others.
+func (s *Schedules) advanceAll(ctx context.Context) error {
+	s.reload(ctx)
+	var failures []error
+	for _, schedule := range s.schedules {
+		err := s.advance(ctx, schedule)
+		if err == nil {
+			err = s.takeOverLost(ctx, schedule)
+		}
+		if err != nil {
+			failures = append(failures, fmt.Errorf("schedule %s: %w", schedule.Name, err))
+		}
+	}
+	return errors.Join(failures...)
+}
+
+// reload reads the file if it has changed. A file with errors changes nothing. Runs in progress continue.
+func (s *Schedules) reload(ctx context.Context) {
+	content, err := yamlfile.ReadFile(s.File)
+	if err == nil && s.content != nil && bytes.Equal(content, s.content) {
+		return
+	}
+	s.content = content
+	var read []*Schedule
+	if err == nil {
+		read, err = ReadSchedules(s.File, content)
+	}
+	if err != nil {
+		if err.Error() != s.problem {
+			s.Logger.ErrorContext(ctx, "cannot reload the schedules, keeping the previous ones", "error", err)
+		}
+		s.problem = err.Error()
+		s.Monitor.SetProblem("file", fmt.Errorf("the schedules file is not in effect: %w", err))
+		return
+	}
+	s.problem = ""
+	s.Monitor.SetProblem("file", nil)
+	schedules := make(map[string]*scheduled, len(read))
+	for _, schedule := range read {
+		known := s.schedules[schedule.Name]
+		if known == nil {
+			known = &scheduled{added: len(s.schedules) > 0}
+		}
+		if known.Schedule == nil || known.Timing.String() != schedule.Timing.String() {
+			known.begin = time.Now()
+		}
+		known.Schedule = schedule
+		schedules[schedule.Name] = known
+		s.Logger.InfoContext(ctx, "schedule read", "schedule", schedule.Name, "next", schedule.Timing.Next(time.Now()), "suspend", schedule.Suspend)
+	}
+	s.schedules = schedules
+}
+
+// advance reports each slot that has not been recorded yet, oldest first, and starts a run if the server agrees.
+func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
+	// If the clock has been set back, the server no longer counts the runs from before. If it is this process's clock that is behind,
+	// the answer stays the same, so it is not asked for every second.
+	mayBeOutdated := model.IsAhead(schedule.newest.GetLastSlotTime().AsTime()) && time.Since(schedule.synced) >= reportInterval
+	if model.IsAhead(schedule.begin) {
+		schedule.begin = time.Now()
+	}
+	if schedule.synced.IsZero() || mayBeOutdated {
+		if err := s.sync(ctx, schedule); err != nil {
+			return err
+		}
+	}
+	for {
+		report := schedule.next(time.Now())
+		if report == nil {
+			return s.reportSuspension(ctx, schedule)
+		}
+		report.Source = s.source
+		calling, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+		response, err := s.Server.ReportRun(calling, &tidemarkv1.ReportRunRequest{
+			Run: report, ConcurrencyPolicy: tidemarkv1.ConcurrencyPolicy(schedule.Concurrency), KeepLostRuns: true,
+		})
+		cancel()
+		if err != nil {
+			return err
+		}
+		recorded := response.GetRun()
+		if recorded.GetSource() != s.source {
+			schedule.watching.Store(true)
+		}
+		if !recorded.GetLastSlotTime().AsTime().After(schedule.newest.GetLastSlotTime().AsTime()) {
+			schedule.blocked = report.GetSlotTime().AsTime() // by a run that is under way
+			schedule.watching.Store(true)
+			return nil
+		}
+		schedule.newest = recorded
+		switch {
+		case recorded.GetSource() != s.source: // another process was first
+		case isRunning(recorded):
+			if schedule.Concurrency == concurrency(tidemarkv1.ConcurrencyPolicy_CONCURRENCY_POLICY_REPLACE) && schedule.cancel != nil {
+				schedule.cancel()
+			}
+			s.start(ctx, schedule, &run{report: recorded})
+		case schedule.Suspend: // somebody wants it so
+		default:
+			s.Logger.WarnContext(ctx, "run not started", "schedule", schedule.Name, "slot", report.GetSlotTime().AsTime(),
+				"slots", report.GetSlots(), "reason", report.GetMessage())
+		}
+	}
+}
+
+// reportSuspension tells the server that a schedule has been suspended or resumed since its last slot. The next one may be a day away.
+func (s *Schedules) reportSuspension(ctx context.Context, schedule *scheduled) error {
+	seemsSuspended := schedule.newest.GetNextSlotTime() == nil
+	if schedule.newest == nil || seemsSuspended == schedule.Suspend {
+		return nil
+	}
+	report := proto.CloneOf(schedule.newest)
+	report.Source, report.NextSlotTime = s.source, schedule.nextSlot(time.Now())
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+	defer cancel()
+	if _, err := s.Server.ReportRun(ctx, &tidemarkv1.ReportRunRequest{Run: report, NextSlotOnly: true}); err != nil {
+		return err
+	}
+	schedule.newest = report
+	return nil
+}
+
+func isRunning(run *tidemarkv1.Run) bool {
+	return run.GetState() == tidemarkv1.RunState_RUN_STATE_RUNNING
+}
+
+// sync asks the server for the newest run of a schedule.
+func (s *Schedules) sync(ctx context.Context, schedule *scheduled) error {
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+	defer cancel()
+	response, err := s.Server.ListRuns(ctx, &tidemarkv1.ListRunsRequest{Schedules: []string{schedule.Name}})
+	if err != nil {
+		return err
+	}
+	schedule.newest = nil
+	for _, run := range response.GetRuns() {
+		if run.GetSlotTime().AsTime().After(schedule.newest.GetSlotTime().AsTime()) {
+			schedule.newest = run
+		}
+	}
+	schedule.synced = time.Now()
+	schedule.watching.Store(true)
+	return nil
+}
+
+// takeOverLost resumes the runs whose source is gone. It asks the server only while another process has a run under way.
+// A schedule that has been suspended since still finishes its run.
+func (s *Schedules) takeOverLost(ctx context.Context, schedule *scheduled) error {
+	if time.Since(schedule.watched) < reportInterval || !schedule.watching.Swap(false) {
+		return nil
+	}
+	calling, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+	defer cancel()
+	listed, err := s.Server.ListRuns(calling, &tidemarkv1.ListRunsRequest{Schedules: []string{schedule.Name}})
+	if err != nil {
+		schedule.watching.Store(true)
+		return err
+	}
+	schedule.watched = time.Now()
+	for _, other := range listed.GetRuns() {
+		if _, isOwn := s.active.Load(keyOf(other)); isOwn || !isRunning(other) && !other.GetResumable() {
+			continue
+		}
+		schedule.watching.Store(true)
+		if !other.GetResumable() {
+			continue
+		}
+		other.Source, other.State = s.source, tidemarkv1.RunState_RUN_STATE_RUNNING
+		response, err := s.Server.ReportRun(calling, &tidemarkv1.ReportRunRequest{Run: other, TakeOver: true})
+		if err != nil {
+			return err
+		}
+		if recorded := response.GetRun(); sameRun(recorded, other) && isRunning(recorded) {
+			s.start(ctx, schedule, &run{report: recorded, resumed: true})
+		}
+	}
+	return nil
+}
+
+// runKey identifies a run, whoever owns it.
+type runKey struct {
+	schedule   string
+	slotMillis int64
+}
+
+func keyOf(run *tidemarkv1.Run) runKey {
+	return runKey{run.GetSchedule(), run.GetSlotTime().AsTime().UnixMilli()}
+}
+
+// sameRun reports whether two reports are of one run and one owner.
+func sameRun(a, b *tidemarkv1.Run) bool {
+	return a.GetSource() == b.GetSource() && keyOf(a) == keyOf(b)
+}
+
+// start completes a run that has only its report, and executes it in the background.
+func (s *Schedules) start(ctx context.Context, schedule *scheduled, r *run) {
+	ctx, cancel := context.WithCancel(ctx)
+	schedule.cancel = cancel
+	r.Schedule, r.server, r.logger, r.report = schedule.Schedule, s.Server, s.Logger, proto.CloneOf(r.report)
+	key := keyOf(r.report)
+	s.active.Store(key, nil)
+	s.runs.Go(func() {
+		defer cancel()
+		r.execute(ctx)
+		s.active.Delete(key)
+		if r.report.GetState() == tidemarkv1.RunState_RUN_STATE_LOST { // its new owner may die too
+			schedule.watching.Store(true)
+		}
+	})
+}
+
+// next returns what to report next, or nil if every slot has been recorded. Only the latest slot may still be started; earlier ones
+// are missed or skipped.
+func (s *scheduled) next(now time.Time) *tidemarkv1.Run {
+	since := s.newest.GetLastSlotTime().AsTime()
+	if (s.added || s.newest.GetTiming() != s.Timing.String()) && since.Before(s.begin) {
+		since = s.begin // the schedule is new, was another one, or was not in the file for a while
+	}
+	first := s.Timing.Next(since)
+	if first.After(now) {
+		return nil
+	}
+	slots, beforeLast, last := int32(1), first, first
+	for slot := s.Timing.Next(last); !slot.After(now); slot = s.Timing.Next(last) {
+		slots, beforeLast, last = slots+1, last, slot
+	}
+
+	report := &tidemarkv1.Run{Schedule: s.Name, Timing: s.Timing.String(), SlotTime: timestamppb.New(first)}
+	late := s.StartingDeadline > 0 && now.Sub(last) > time.Duration(s.StartingDeadline)
+	switch {
+	case s.Suspend:
+		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_SKIPPED, "the schedule is suspended"
+	case s.blocked.Equal(first) && (late || slots > 1):
+		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_SKIPPED, "the previous run was still active"
+		slots, last = 1, first
+	case slots > 1:
+		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_MISSED, away
+		slots, last = slots-1, beforeLast
+	case late:
+		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_MISSED, away
+	default:
+		report.State, report.StartTime = tidemarkv1.RunState_RUN_STATE_RUNNING, timestamppb.New(now)
+		if s.ActiveDeadline > 0 {
+			report.DeadlineTime = timestamppb.New(now.Add(time.Duration(s.ActiveDeadline)))
+		}
+	}
+	report.Slots, report.LastSlotTime, report.NextSlotTime = slots, timestamppb.New(last), s.nextSlot(last)
+	return report
+}
+
+// nextSlot returns when the schedule is due after a time, or nil if it is suspended.
+func (s *scheduled) nextSlot(after time.Time) *timestamppb.Timestamp {
+	if s.Suspend {
+		return nil
+	}
+	return timestamppb.New(s.Timing.Next(after))
+}
+
+const away = "the source or the server was unavailable"

@@ -1,0 +1,116 @@
+package prometheus
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	prommodel "github.com/prometheus/common/model"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+)
+
+// This file reads Tidemark's annotations. kube-state-metrics exports those that are in its --metric-annotations-allowlist. From 2.10
+// on, it has no series of annotations at all for a resource that is not in that list. Those of earlier versions look like objects without any.
+
+const (
+	podKind       = "Pod"
+	namespaceKind = "Namespace"
+
+	// misspelledPrefix stands for tidemark.io/, the usual mistake. A query has to name each label that it keeps, so it finds no others.
+	misspelledPrefix = "annotation_tidemark_io_"
+)
+
+func annotationSeries(kind string) string { return "kube_" + strings.ToLower(kind) + "_annotations" }
+
+// annotationsQuery returns a series for each workload, pod and namespace whose annotations are exported. It leaves out those of
+// others, which can be whole manifests.
+func annotationsQuery(scrape scrapeInterval) string {
+	var names []string
+	for _, name := range slices.Concat(labelname.TeamSettings, labelname.Statements) {
+		name = strings.ReplaceAll(name, "-", "_")
+		names = append(names, "annotation_tidemark_dev_"+name, misspelledPrefix+name)
+	}
+	wanted := strings.Join(names, ", ")
+	var workloads []string
+	for _, kind := range slices.Sorted(maps.Keys(declaringSeries)) {
+		workloads = append(workloads, scrape.current(annotationSeries(kind)))
+	}
+	return fmt.Sprintf("max by ($workload, %[1]s) (%[2]s) or max by ($pod, %[1]s) (%[3]s) or max by (cluster, namespace, %[1]s) (%[4]s)",
+		wanted, strings.Join(workloads, " or "), scrape.current(annotationSeries(podKind)), scrape.current(annotationSeries(namespaceKind)))
+}
+
+// addAnnotations gives workloads and pods what their annotations and those of their namespaces and custom resources say. What
+// Kubernetes itself has said wins, as it is complete.
+func (f *fleet) addAnnotations(matrix prommodel.Matrix, known []Metadata) {
+	byObject := map[kube.Ref]Metadata{}
+	for _, series := range matrix {
+		byObject[f.annotatedBy(series.Metric)] = Metadata{Annotations: annotationsIn(series.Metric)}
+	}
+	if cluster, ok := f.onlyCluster(); ok {
+		for _, m := range known {
+			byObject[kube.Ref{Cluster: cluster, Namespace: m.Namespace, Kind: m.Kind, Name: m.Name}] = m
+		}
+	}
+	for _, w := range f.workloads {
+		if m, ok := byObject[w.Ref]; ok {
+			w.MemorySetting, w.Team = m.Annotations[labelname.MemorySetting], kube.TeamSettingsIn(m.Annotations)
+		}
+		if kind, name := (operator.Workload{Kind: w.Kind, Name: w.Name, Labels: w.Labels}).Owner(nil); kind != nil && kind.Kind != w.Kind {
+			if m, ok := byObject[kube.Ref{Cluster: w.Cluster, Namespace: w.Namespace, Kind: kind.Kind, Name: name}]; ok {
+				w.Team = w.Team.Or(kube.TeamSettingsOf(m.Annotations, m.Labels))
+			}
+		}
+		if m, ok := byObject[kube.Ref{Cluster: w.Cluster, Kind: namespaceKind, Name: w.Namespace}]; ok {
+			w.NamespaceTeam = kube.TeamSettingsOf(m.Annotations, m.Labels)
+		}
+		for _, id := range w.pods {
+			if m, ok := byObject[kube.Ref{Cluster: w.Cluster, Namespace: w.Namespace, Kind: podKind, Name: id.name}]; ok {
+				facts := &f.pods[id].facts
+				facts.MemorySetting, facts.Team = m.Annotations[labelname.MemorySetting], kube.TeamSettingsOf(m.Annotations, m.Labels)
+			}
+		}
+	}
+}
+
+// annotatedBy returns the object that a series of annotationsQuery describes.
+func (f *fleet) annotatedBy(m prommodel.Metric) kube.Ref {
+	if m["pod"] != "" {
+		return f.ref(m, podKind, "pod")
+	}
+	if workload := f.subjectOf(m); workload.Name != "" {
+		return workload
+	}
+	return kube.Ref{Cluster: f.clusterOf(m), Kind: namespaceKind, Name: string(m["namespace"])}
+}
+
+func annotationsIn(m prommodel.Metric) map[string]string {
+	annotations := map[string]string{}
+	for name, value := range m {
+		if setting, ok := strings.CutPrefix(string(name), misspelledPrefix); ok {
+			annotations["tidemark.io/"+strings.ReplaceAll(setting, "_", "-")] = string(value)
+		} else if name, ok := strings.CutPrefix(string(name), "annotation_"); ok {
+			annotations[labelname.Restore(name)] = string(value)
+		}
+	}
+	return annotations
+}
+
+// findMissingAnnotations returns a series without which the settings of a workload's team are unknown, or "".
+func (f *fleet) findMissingAnnotations(w *workload) string {
+	switch {
+	case !w.NamespaceTeam.IsKnown:
+		return annotationSeries(namespaceKind)
+	case w.Team.IsKnown:
+		return ""
+	case f.hasOwnSeries(w):
+		return annotationSeries(w.Kind)
+	case w.hasLivePods && !w.PodsTeam().IsKnown: // The pods are all that Prometheus knows of a custom resource.
+		return annotationSeries(podKind)
+	default:
+		return ""
+	}
+}

@@ -1,0 +1,246 @@
+package prometheus
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkmodel "github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+)
+
+// autoscaler is a HorizontalPodAutoscaler.
+type autoscaler struct {
+	kube.Autoscaler
+
+	target     kube.Ref // without a name if its series is missing
+	hasMetrics bool
+}
+
+// autoscalersQuery returns every series that tells something of an autoscaler, and of the replicas that a workload needs. The label fact
+// tells apart those that have no labels of their own.
+func autoscalersQuery(scrape scrapeInterval) string {
+	const (
+		prefix = "kube_horizontalpodautoscaler_"
+		zone   = "label_topology_kubernetes_io_zone"
+	)
+	of := func(series, labels string) string {
+		return fmt.Sprintf("max by (cluster, namespace, %s) (%s)", labels, scrape.current(series))
+	}
+	fact := func(name, query string) string {
+		return fmt.Sprintf(`label_replace(%s, "fact", %q, "", "")`, query, name)
+	}
+	return strings.Join([]string{
+		of(prefix+"info", "horizontalpodautoscaler, scaletargetref_kind, scaletargetref_name"),
+		of(prefix+"spec_target_metric", "horizontalpodautoscaler, metric_name, metric_target_type, container, exported_container"),
+		fact("min", of(prefix+"spec_min_replicas", "horizontalpodautoscaler")),
+		fact("max", of(prefix+"spec_max_replicas", "horizontalpodautoscaler")),
+		fact("tolerance", of(prefix+"spec_behavior_scale_up_tolerance", "horizontalpodautoscaler")),
+		fact("healthy", of("kube_poddisruptionbudget_status_desired_healthy", "poddisruptionbudget")),
+		fact("zones", fmt.Sprintf("count by (cluster) (count by (cluster, %s) (%s))", zone, scrape.current("kube_node_labels{"+zone+`!=""}`))),
+	}, " or ")
+}
+
+// askForAutoscalers starts the query for autoscalers. A kill must not depend on it, so the function that returns the answer waits only
+// briefly.
+func (p *Prometheus) askForAutoscalers(ctx context.Context, f *fleet) (await func() (model.Matrix, error)) {
+	var (
+		matrix model.Matrix
+		err    error
+	)
+	query, to, window, done := autoscalersQuery(f.scrape), f.to, f.window(), make(chan struct{})
+	go func() {
+		defer close(done)
+		matrix, err = p.askOne(ctx, autoscalers, query, to, window)
+	}()
+	return func() (model.Matrix, error) {
+		select {
+		case <-done:
+			return matrix, err
+		case <-time.After(cadvisorTimeout(to)):
+			return nil, errors.New("the query for autoscalers has not been answered in time")
+		}
+	}
+}
+
+// labelAutoscalers gives the services the labels of their autoscalers. If those are unknown, it warns. Services then keep the ones that
+// they had, and are not scaled down.
+func (p *Prometheus) labelAutoscalers(f *fleet) {
+	var warning error
+	if f.autoscalersErr != nil {
+		warning = fmt.Errorf("%w; meanwhile, nothing is scaled down", f.autoscalersErr)
+	}
+	p.Monitor.SetWarning(autoscalers, warning)
+	for name, s := range f.services {
+		stored := p.catalog.size(name).Labels
+		facts := kube.AutoscalerLabels(s.workload.autoscalers, s.Workload.GetContainer(), stored)
+		if f.autoscalersErr != nil {
+			facts = map[string]string{}
+			maps.Copy(facts, kube.PreviousAutoscalerLabels(stored))
+			for _, label := range []string{labelname.CPUDataMissing, labelname.MemoryDataMissing} {
+				facts[label] = cmp.Or(s.Labels[label], "horizontalpodautoscalers")
+			}
+		}
+		if len(facts) > 0 {
+			labels := map[string]string{}
+			maps.Copy(labels, s.Labels) // Services may share them.
+			maps.Copy(labels, facts)
+			s.Labels = tidemarkmodel.UsableLabels(labels)
+		}
+	}
+}
+
+// checkTargetContainers takes a target for a container that the pods do not have for one of the whole pod, as Prometheus fills an empty
+// label with the name of the exporter's own container.
+func (w *workload) checkTargetContainers() {
+	for _, a := range w.autoscalers {
+		for i, target := range a.Targets {
+			hasIt := func(p kube.Pod) bool {
+				return slices.ContainsFunc(p.Containers, func(c kube.Container) bool { return c.Name == target.Container })
+			}
+			if !slices.ContainsFunc(w.Pods, hasIt) {
+				a.Targets[i].Container = ""
+			}
+		}
+	}
+}
+
+// addAutoscalers gives the workloads their autoscalers.
+func (f *fleet) addAutoscalers(matrix model.Matrix) {
+	autoscalers, needs := map[kube.Ref]*autoscaler{}, replicaNeeds{zones: map[string]int32{}, budgets: map[kube.Ref]int32{}}
+	for _, series := range matrix {
+		switch m := series.Metric; m["fact"] {
+		case "zones":
+			needs.zones[f.clusterOf(m)] = int32(last(series))
+		case "healthy":
+			needs.addBudget(f, f.ref(m, "", "poddisruptionbudget"), int32(last(series)))
+		default:
+			ref := f.ref(m, "", "horizontalpodautoscaler")
+			if autoscalers[ref] == nil {
+				autoscalers[ref] = &autoscaler{Autoscaler: kube.Autoscaler{Name: ref.Name}}
+			}
+			autoscalers[ref].add(f, series)
+		}
+	}
+	for _, ref := range slices.SortedFunc(maps.Keys(autoscalers), func(a, b kube.Ref) int { return strings.Compare(a.Name, b.Name) }) {
+		a := autoscalers[ref]
+		a.NeededReplicas = needs.of(a.target)
+		if name, ok := strings.CutPrefix(a.Name, kube.KEDAPrefix); ok {
+			a.ScaledObject = name
+		}
+		f.addAutoscaler(ref, a)
+	}
+}
+
+// add notes what one series says about the autoscaler.
+func (a *autoscaler) add(f *fleet, series *model.SampleStream) {
+	switch m, value := series.Metric, last(series); {
+	case m["scaletargetref_name"] != "":
+		a.target = f.ref(m, string(m["scaletargetref_kind"]), "scaletargetref_name")
+	case m["metric_name"] != "":
+		a.addMetric(m, value)
+	case m["fact"] == "min":
+		a.MinReplicas = int32(value)
+	case m["fact"] == "max":
+		a.MaxReplicas = int32(value)
+	case m["fact"] == "tolerance":
+		a.Tolerance = value
+	}
+}
+
+func (a *autoscaler) addMetric(m model.Metric, value float64) {
+	name := string(m["metric_name"])
+	a.hasMetrics = true
+	target := kube.Target{
+		Resource: corev1.ResourceName(name), Container: string(cmp.Or(m["exported_container"], m["container"])),
+		IsPercent: strings.EqualFold(string(m["metric_target_type"]), "utilization"), Amount: int64(value),
+	}
+	if target.Resource != corev1.ResourceCPU && target.Resource != corev1.ResourceMemory {
+		a.AddOtherMetric(name)
+		return
+	}
+	if target.Resource == corev1.ResourceCPU && !target.IsPercent {
+		target.Amount = int64(math.Round(1000 * value))
+	}
+	a.Targets = append(a.Targets, target)
+	slices.SortStableFunc(a.Targets, func(a, b kube.Target) int { return cmp.Compare(a.Resource, b.Resource) }) // CPU is usually first.
+}
+
+// replicaNeeds say how few replicas a workload may have. Prometheus shows neither which pods are spread over zones, nor the selector of a
+// budget, nor whether that would be content with fewer pods if there were fewer. So each doubt counts as a need.
+type replicaNeeds struct {
+	zones   map[string]int32   // by cluster
+	budgets map[kube.Ref]int32 // by workload without its kind; without a name, for all of a namespace
+}
+
+// addBudget counts a budget for the workload whose name is the longest part of its own, or else for all of its namespace.
+func (n *replicaNeeds) addBudget(f *fleet, budget kube.Ref, healthy int32) {
+	covered := kube.Ref{Cluster: budget.Cluster, Namespace: budget.Namespace}
+	for _, name := range partsOfName(budget.Name) {
+		isNamed := func(kind string) bool {
+			return f.workloads[kube.Ref{Cluster: budget.Cluster, Namespace: budget.Namespace, Kind: kind, Name: name}] != nil
+		}
+		if slices.ContainsFunc([]string{"Deployment", "StatefulSet"}, isNamed) {
+			covered.Name = name
+			break
+		}
+	}
+	n.budgets[covered] = max(n.budgets[covered], healthy+1)
+}
+
+// of returns the fewest replicas for a workload, or 0 if the reference is empty.
+func (n *replicaNeeds) of(workload kube.Ref) int32 {
+	if workload.Name == "" {
+		return 0
+	}
+	namespace := kube.Ref{Cluster: workload.Cluster, Namespace: workload.Namespace}
+	workload.Kind = ""
+	return max(1, n.zones[workload.Cluster], n.budgets[workload], n.budgets[namespace])
+}
+
+func (f *fleet) addAutoscaler(ref kube.Ref, a *autoscaler) {
+	if !a.hasMetrics {
+		a.Targets = []kube.Target{{Resource: corev1.ResourceCPU, IsPercent: true}, {Resource: corev1.ResourceMemory, IsPercent: true}}
+	}
+	if a.target.Name != "" {
+		if w := f.workloads[a.target]; w != nil {
+			w.addAutoscaler(a)
+		}
+		return
+	}
+	var candidates []*workload
+	for _, w := range f.workloads {
+		if w.Cluster == ref.Cluster && w.Namespace == ref.Namespace && w.Kind != "DaemonSet" && !w.RunsJobs() {
+			candidates = append(candidates, w)
+		}
+	}
+	names := []string{ref.Name, strings.TrimSuffix(ref.Name, "-hpa"), strings.TrimPrefix(ref.Name, kube.KEDAPrefix)}
+	named := slices.DeleteFunc(slices.Clone(candidates), func(w *workload) bool { return !slices.Contains(names, w.Name) })
+	for _, w := range named {
+		w.addAutoscaler(a)
+		w.lacks(missingAutoscalerInfo)
+	}
+	missing := missingAutoscalerTarget(a)
+	if len(named) == 0 && (missing.holdsCPU || missing.holdsMemory) {
+		for _, w := range candidates {
+			w.lacks(missing)
+		}
+	}
+}
+
+func (w *workload) addAutoscaler(a *autoscaler) {
+	w.autoscalers = append(w.autoscalers, a.Autoscaler)
+	if !a.hasMetrics {
+		w.lacks(missingAutoscalerMetrics)
+	}
+}

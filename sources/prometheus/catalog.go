@@ -1,0 +1,446 @@
+package prometheus
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"text/template"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const (
+	// maxOutage is how long a cluster may be silent before its workloads give up their names to those of other clusters.
+	maxOutage = time.Hour
+	// deletionDelay is how long Prometheus may still show a service that another source has deleted.
+	deletionDelay = 2 * minLookback
+)
+
+// service is a container of a workload.
+type service struct {
+	model.Service
+	workload *workload       // for a node pool, its part of the DaemonSet
+	whole    *service        // nil unless it is a node pool
+	yielded  bool            // another source reports its sizes and kills
+	collides bool            // another workload has its name, so its usage is not read
+	missing  []missingSeries // set by seriesChecker.hold
+
+	// releaseChanges are those within the read, from the one in force on. Most services have none.
+	releaseChanges []releaseChange
+}
+
+// catalog maps containers to services. It remembers what is stored, and which other sources are alive. It is safe for concurrent
+// use, but only one goroutine may call refresh.
+type catalog struct {
+	source    string // our own name
+	template  *template.Template
+	poolLabel string
+	sizesTime time.Time // of the newest size that was read
+
+	mu          sync.Mutex
+	sizes       map[string]model.Service         // the newest of each service, stored or about to be
+	unconfirmed map[string]bool                  // sizes that have not been read back yet
+	imported    map[string]model.Service         // the newest that the import has found of each service; nil without an import
+	others      map[string]*tidemarkv1.Component // components that are alive
+	present     *fleet                           // the newest; history is named as it is
+	clusterSeen map[string]time.Time
+	exported    map[exportedLabel]bool // at any time since the start
+
+	nodeLabels     map[string]string // what the policy names, or "", by the service of each DaemonSet
+	nodeLabelsRead time.Time
+}
+
+func newCatalog(source string, name *template.Template, poolLabel string) *catalog {
+	c := &catalog{source: source, template: name, poolLabel: poolLabel, exported: map[exportedLabel]bool{}}
+	c.reset()
+	return c
+}
+
+// reset forgets all that is dated. No refresh may be under way.
+func (c *catalog) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sizesTime, c.sizes, c.unconfirmed, c.imported = time.Time{}, map[string]model.Service{}, map[string]bool{}, nil
+	c.present, c.clusterSeen = &fleet{}, map[string]time.Time{}
+}
+
+// refresh reads what has been written since the last call.
+func (c *catalog) refresh(ctx context.Context, from store) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	sizes, err := from.Services(ctx, c.sizesTime)
+	if err != nil {
+		return err
+	}
+	components, err := from.Components(ctx)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range sizes {
+		c.sizes[s.Name], c.sizesTime = s, later(c.sizesTime, s.Time)
+		delete(c.unconfirmed, s.Name)
+	}
+	known := c.others
+	c.others = map[string]*tidemarkv1.Component{}
+	// Signals must not wait for the reports of components. Without those, every other source counts as alive, or this one would
+	// take over or delete its services.
+	if err != nil {
+		maps.Copy(c.others, known)
+		for _, s := range c.sizes {
+			isOfAnother := s.Source != "" && s.Source != c.source
+			if isOfAnother && c.others[s.Source] == nil {
+				c.others[s.Source] = &tidemarkv1.Component{Name: s.Source}
+			}
+		}
+	}
+	for _, component := range components {
+		if component.GetName() != c.source && model.IsAlive(component) {
+			c.others[component.GetName()] = component
+		}
+	}
+	return nil
+}
+
+// forgetDeleted frees what is known of deleted services, given the time up to which sizes have been read. The time of a deletion
+// stays for as long as a late OOM kill could bring a size from before it.
+func (c *catalog) forgetDeleted(read time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for name, s := range c.sizes {
+		switch age := read.Sub(s.Time); {
+		case s.Exists() || c.unconfirmed[name]:
+		case age > maxKillAge:
+			delete(c.sizes, name)
+		case age > deletionDelay:
+			c.sizes[name] = model.Service{Name: name, Time: s.Time}
+		}
+	}
+}
+
+// size returns the newest size of a service, or the zero value.
+func (c *catalog) size(name string) model.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.sizes[name]
+}
+
+// setSize makes a size the newest of its service, and returns it with its time: since, or just after the previous size.
+func (c *catalog) setSize(s model.Service, since time.Time) model.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	previous := c.sizes[s.Name].Time
+	if !c.unconfirmed[s.Name] { // storage dates a row that has just arrived up to a second too early
+		previous = previous.Add(time.Second)
+	}
+	s.Time = later(since, previous.Add(time.Millisecond))
+	c.sizes[s.Name], c.unconfirmed[s.Name] = s, true
+	if c.imported != nil { // Another source may yet take the service over.
+		c.imported[s.Name] = s
+	}
+	return s
+}
+
+// beginImport has the catalog follow the past sizes of other sources' services, until endImport.
+func (c *catalog) beginImport() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.imported = map[string]model.Service{}
+}
+
+func (c *catalog) endImport() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.imported = nil
+}
+
+// sizeBefore returns the size that the next one of a service follows. For a yielded service that is the newest imported one.
+func (c *catalog) sizeBefore(s *service) model.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s.yielded {
+		return c.imported[s.Name]
+	}
+	return c.sizes[s.Name]
+}
+
+// setImportedSize is setSize for the past of a yielded service. It may only be called during an import.
+func (c *catalog) setImportedSize(s model.Service, since time.Time) model.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s.Time = later(since, c.imported[s.Name].Time.Add(time.Millisecond))
+	c.imported[s.Name] = s
+	return s
+}
+
+// missingFrom returns the stored services that a fleet does not have, and that no other source looks after.
+func (c *catalog) missingFrom(f *fleet) []model.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var missing []model.Service
+	for name, s := range c.sizes {
+		owner := c.others[s.Source]
+		isUnclaimed := owner == nil || owner.GetStopped()
+		isGone := s.Exists() && f.services[name] == nil
+		if isGone && isUnclaimed {
+			missing = append(missing, s)
+		}
+	}
+	return missing
+}
+
+func (c *catalog) isOwn(s model.Service) bool { return s.Workload != nil && s.Source == c.source }
+
+// isForeign reports whether a service belongs to another source.
+func (c *catalog) isForeign(s model.Service) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.isForeignLocked(s)
+}
+
+func (c *catalog) isForeignLocked(s model.Service) bool {
+	owner := c.others[s.Source]
+	switch {
+	case owner == nil:
+		return false
+	case !s.Exists():
+		return time.Since(s.Time) < deletionDelay
+	case !owner.GetStopped():
+		return true
+	default: // a Prometheus source that has stopped is probably this one, under its earlier URL
+		return s.Workload.GetUid() != "" || s.Conflict != ""
+	}
+}
+
+// anyStored reports whether the stored size of any present service meets a condition.
+func (c *catalog) anyStored(condition func(model.Service) bool) bool {
+	for name := range c.getPresent().services {
+		if condition(c.size(name)) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *catalog) getPresent() *fleet {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.present
+}
+
+func (c *catalog) setPresent(f *fleet) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.present = f
+	for cluster := range f.clusters {
+		c.clusterSeen[cluster] = f.to
+	}
+	maps.DeleteFunc(c.clusterSeen, func(_ string, seen time.Time) bool { return f.to.Sub(seen) > maxOutage })
+}
+
+// assign finds the services of a fleet.
+func (c *catalog) assign(f *fleet) {
+	f.services, f.byContainer, f.unnamed = map[string]*service{}, map[containerID]*service{}, nil
+	byName := map[string][]*kube.Workload{}
+	for _, w := range f.workloads {
+		name, err := w.ServiceName(c.template)
+		if err == nil {
+			w.name = name
+			byName[name] = append(byName[name], &w.Workload)
+		} else if w.exists {
+			f.unnamed = append(f.unnamed, model.DescribeWorkload(w.ToAPI("")))
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.Copy(c.exported, f.exported)
+	c.recallPodsLocked(f)
+	for name, candidates := range byName {
+		if chosen, conflict := c.resolveLocked(f, name, candidates); chosen != nil {
+			c.addServicesLocked(f, name, f.workloads[chosen.Ref], conflict)
+			f.addPredecessors(name, candidates)
+		}
+	}
+}
+
+// recallPodsLocked gives each workload without live pods one that is made from its stored services, unless a pod has run since.
+// Prometheus has no series of a pod template.
+func (c *catalog) recallPodsLocked(f *fleet) {
+	stored := map[*workload][]model.Service{}
+	for _, s := range c.sizes {
+		if c.imported != nil && c.isForeignLocked(s) { // Its present size says nothing about its past.
+			s = c.imported[s.Name]
+		}
+		w := f.find(s.Workload)
+		if w == nil || !s.Exists() || model.IsPool(s.Labels) {
+			continue
+		}
+		if w.exists && !w.hasLivePods {
+			stored[w] = append(stored[w], s)
+		}
+	}
+	for w, services := range stored {
+		if len(w.Pods) > 0 && slices.ContainsFunc(services, func(s model.Service) bool { return !s.Asleep || w.Pods[0].Created.After(s.Time) }) {
+			continue
+		}
+		var recalled kube.Pod
+		for _, s := range services {
+			recalled.Containers = append(recalled.Containers, kube.Container{Name: s.Workload.GetContainer(), Resources: kube.Resources{
+				CPURequest: s.Size.CPUMillis, MemoryRequest: s.Size.MemoryBytes, CPULimit: s.Limits.CPUMillis, MemoryLimit: s.Limits.MemoryBytes,
+			}})
+		}
+		w.Pods, w.recalled = []kube.Pod{recalled}, &services[0]
+	}
+}
+
+// resolveLocked returns the workload that gets a name, if any, and the conflict if others want it too.
+func (c *catalog) resolveLocked(f *fleet, name string, candidates []*kube.Workload) (chosen *kube.Workload, conflict string) {
+	only := func(keep func(*kube.Workload) bool) []*kube.Workload {
+		return slices.DeleteFunc(slices.Clone(candidates), func(w *kube.Workload) bool { return !keep(w) })
+	}
+	same := func(other *tidemarkv1.Workload) []*kube.Workload {
+		return only(func(w *kube.Workload) bool { return model.SameWorkload(w.ToAPI(""), other) })
+	}
+	if present := c.present.services[name]; f.isHistory && present != nil {
+		// The history belongs to the name, also where each release is a workload of its own.
+		now := present.workload.Ref
+		if present.Conflict == "" {
+			chosen, _ = kube.Resolve(only(func(w *kube.Workload) bool { return isPredecessor(w.Ref, now) }), c.previousLocked(name))
+		} else {
+			chosen, _ = kube.Resolve(same(present.Workload), nil)
+		}
+		return chosen, present.Conflict
+	}
+	if existing := only(func(w *kube.Workload) bool { return f.workloads[w.Ref].exists }); len(existing) > 0 {
+		candidates = existing
+	}
+	stored := c.sizes[name]
+	isOfKubernetesSource := c.isForeignLocked(stored) && stored.Workload.GetUid() != ""
+	if matching := same(stored.Workload); isOfKubernetesSource && len(matching) == 1 {
+		return matching[0], stored.Conflict // the Kubernetes source knows better, as it sees which workloads opt out
+	}
+	cluster := stored.Workload.GetCluster()
+	_, wasSeen := c.clusterSeen[cluster]
+	isAway := wasSeen && !f.clusters[cluster]
+	if isAway && stored.Conflict != "" {
+		return nil, "" // an outage does not end the conflict
+	}
+	return kube.Resolve(candidates, c.previousLocked(name))
+}
+
+// previousLocked returns what a service has been so far. Its container is the present one, even if that is not stored yet.
+func (c *catalog) previousLocked(name string) *tidemarkv1.Allocation {
+	stored := c.sizes[name]
+	if present := c.present.services[name]; present != nil && !c.isForeignLocked(stored) {
+		stored.Workload = present.Workload
+	}
+	return model.ServiceToAPI(stored)
+}
+
+func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict string) {
+	stored := c.sizes[name]
+	isTaken := stored.Exists() || isShared(stored, w)
+	yielded := c.isForeignLocked(stored) && isTaken
+	reporter := ""
+	if yielded && !isShared(stored, w) {
+		conflict, reporter = model.DescribeConflict(c.source, stored.Workload, stored.Source, w.ToAPI(""), c.source), c.source
+		if w.Replicas == 0 && !w.RunsJobs() { // it gives up the name while it is asleep
+			w.exists = false
+		}
+	}
+	if c.others[stored.Reporter()] != nil { // Only the source that has found a conflict can tell when it is over.
+		conflict, reporter = stored.Conflict, stored.Reporter()
+	}
+	w.Labels = c.labelsLocked(f, w, stored)
+	split := c.splitLocked(f, w, yielded)
+	pools := c.poolsLocked(f, w, split)
+	inPool := func(pool string) *kube.Workload { return &pools[pool].Workload }
+	for _, allocation := range w.AllocationsByPool(name, c.previousLocked, split, inPool) {
+		s := &service{Service: model.ServiceFromAPI(allocation), workload: w, yielded: yielded, collides: conflict != ""}
+		if part := pools[s.Labels[labelname.NodePool]]; part != nil { // It comes after its whole.
+			s.workload, s.whole = part, f.services[model.WithoutPool(s.Name)]
+		}
+		s.Source, s.Conflict, s.ConflictReporter = c.source, cmp.Or(conflict, s.Conflict), reporter
+		limitsKnown := f.limitsKnown[w.Cluster]
+		if w.recalled != nil {
+			limitsKnown = w.recalled.Limits.Known
+		}
+		if !limitsKnown {
+			s.Limits = size.Limits{}
+		}
+		f.services[s.Name] = s
+		if s.collides { // whichever workload keeps the name must not inherit the usage of the other
+			continue
+		}
+		for _, id := range s.workload.pods {
+			f.byContainer[containerID{id, s.Workload.GetContainer()}] = s
+		}
+	}
+}
+
+// isPredecessor reports whether a workload with the same service name as another one is that one, or an earlier release of it.
+func isPredecessor(earlier, now kube.Ref) bool {
+	isNeighbour := earlier.Cluster == now.Cluster && earlier.Namespace == now.Namespace
+	return isNeighbour && earlier.Kind == now.Kind
+}
+
+// addPredecessors gives a service the history of all pods that had its name within the span, although their workload or their main
+// container was called otherwise.
+func (f *fleet) addPredecessors(name string, candidates []*kube.Workload) {
+	main := f.services[name]
+	if !f.isHistory || main == nil {
+		return
+	}
+	if main.Conflict != "" {
+		return // Nobody can tell whose history it is.
+	}
+	for _, w := range candidates {
+		if !isPredecessor(w.Ref, main.workload.Ref) {
+			continue
+		}
+		for _, id := range f.workloads[w.Ref].pods {
+			f.attribute(id, f.pods[id].containerList(), main)
+			for _, containers := range f.pods[id].earlier {
+				f.attribute(id, containers, main)
+			}
+		}
+	}
+}
+
+// attribute gives the containers that a pod had to a service and its sidecars.
+func (f *fleet) attribute(id podID, containers []kube.Container, main *service) {
+	if len(containers) == 0 {
+		return
+	}
+	own := main.Workload.GetContainer()
+	if !slices.ContainsFunc(containers, func(c kube.Container) bool { return c.Name == own }) {
+		own = kube.MainContainer(containers)
+	}
+	for _, c := range containers {
+		isInPool := f.byContainer[containerID{id, c.Name}] != nil && f.byContainer[containerID{id, c.Name}].whole != nil
+		if sidecar := f.services[main.Name+":"+c.Name]; sidecar != nil && !isInPool {
+			f.byContainer[containerID{id, c.Name}] = sidecar
+		}
+	}
+	if f.byContainer[containerID{id, own}] == nil {
+		f.byContainer[containerID{id, own}] = main
+	}
+}
+
+// isShared reports whether another source's service is this workload. Two Prometheus servers watch the same cluster only if they
+// agree on its name.
+func isShared(stored model.Service, w *workload) bool {
+	sameCluster := w.Cluster != "" && w.Cluster == stored.Workload.GetCluster()
+	if stored.Workload == nil {
+		return true
+	}
+	if !model.SameWorkload(stored.Workload, w.ToAPI("")) {
+		return false
+	}
+	return sameCluster || stored.Workload.GetUid() != ""
+}

@@ -1,0 +1,378 @@
+// Package prometheus copies usage, sizes and OOM kills of Kubernetes workloads from Prometheus.
+//
+// Two readers move forward in time, each at its own pace: one for usage, and one for sizes and signals. So a usage query that is
+// slow or fails does not delay an OOM kill. A third looks for shortages of CPU. They share a catalog, which maps containers to
+// services.
+package prometheus
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"text/template"
+	"time"
+
+	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
+	metrics "github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/report/nodepool"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/sources/ingest"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
+)
+
+const (
+	killInterval = 5 * time.Second
+	// historyAfter is the age from which data are read as history: one value for ten minutes.
+	historyAfter = 20 * time.Minute
+	// historyAtOnce is how much history one round of queries covers. Sizes that come and go within it are not seen.
+	historyAtOnce = 6 * time.Hour
+	// longestRound is how much usage of a small cluster one round covers, as each query has a fixed cost.
+	longestRound = 24 * time.Hour
+	// podTimeAtOnce bounds the pods of such a round, times its length.
+	podTimeAtOnce = 3000 * historyAtOnce
+	// maxHistoryWait is how long the first sizes wait for the history of usage.
+	maxHistoryWait = 5 * time.Minute
+	// sampledServices is how many services stand for all when the source looks for the end of the stored usage.
+	sampledServices = 100
+)
+
+// Prometheus stores what the containers of Kubernetes use and have. It queries a Prometheus, or what answers like one, and needs
+// the metrics of the kubelets (cAdvisor) and of kube-state-metrics.
+//
+// It reads forward in time from where the stored data end, so an outage of anything leaves no gap.
+type Prometheus struct {
+	API          promapi.API // see NewAPI
+	Tables       Tables
+	Server       Server             // if set, it is used instead of Tables
+	ServiceName  *template.Template // see kube.ParseServiceName
+	ClusterName  string             // for series without the label cluster
+	ClusterLabel string             // the label that tells clusters apart, if it is not cluster
+	Namespaces   []string           // default: all
+	Engines      engines.Set
+	Interval     time.Duration // how often to read usage and sizes
+	Backfill     time.Duration // how far back missing history is read
+	Progress     func(read, all time.Duration)
+	Logger       *slog.Logger
+	Monitor      *monitor.Monitor // optional; its name tells this source's services from those of others
+
+	// Recall is how far back OOM kills and sizes are read by the first import. It counts only beyond Backfill.
+	Recall time.Duration
+	// Metadata, if given, stands in for the labels and annotations that kube-state-metrics does not export.
+	Metadata []Metadata
+	// NeedsNoLabels leaves out the warning that workloads have no labels.
+	NeedsNoLabels bool
+	// PoolLabel is the label of nodes that names their pool. Those of Karpenter, EKS, GKE and AKS are known.
+	PoolLabel string
+	// FindNodeLabels, if set, returns the label of nodes that the policy names for each of some DaemonSets. A Server sets it.
+	FindNodeLabels func(context.Context, []*tidemarkv1.Allocation) (map[string]string, error)
+	// SaveNodes, if set, gets the nodes of each cluster with their pods every five minutes.
+	SaveNodes func(context.Context, *tidemarkv1.WriteNodesRequest) error
+
+	historyStart atomic.Pointer[time.Time]
+	usageEnd     atomic.Pointer[time.Time] // when the usage reader first reached the present
+	setBack      atomic.Int64              // by how much a test pretends that the clock has been set back
+
+	store   store
+	catalog *catalog
+	written *metrics.CounterVec
+
+	cadvisor, kubeState *intervalMeter
+}
+
+// Run works until the context ends.
+//
+// When the clock is set back, all that the readers remember is dated in the future, and they would read nothing until that time has
+// come. So they begin anew then, as after a restart.
+func (p *Prometheus) Run(ctx context.Context) {
+	usage, state := p.newReaders()
+	surges := &surgeReader{Prometheus: p}
+	var endRound context.CancelFunc
+	tasks := tasks{
+		start: poll.Monitored(p.Monitor, "start", func(ctx context.Context) error { return p.resume(ctx, usage, state) }),
+		usage: poll.Monitored(p.Monitor, "usage", func(ctx context.Context) error {
+			if !model.IsAhead(usage.read.Add(time.Duration(p.setBack.Load()))) {
+				return usage.poll(ctx)
+			}
+			p.Logger.WarnContext(ctx, "the clock has been set back, so reading begins anew", "read_until", usage.read)
+			endRound()
+			return ctx.Err()
+		}),
+		sizes:  poll.Monitored(p.Monitor, "sizes", state.poll),
+		surges: poll.Monitored(p.Monitor, "CPU signals", surges.poll),
+	}
+	for ctx.Err() == nil {
+		round, cancel := context.WithCancel(ctx)
+		endRound = cancel
+		p.follow(round, usage, state, tasks)
+		cancel()
+		p.resetReaders(usage, state)
+		*surges = surgeReader{Prometheus: p}
+	}
+}
+
+// tasks is the work of the readers, with its metrics.
+type tasks struct{ start, usage, sizes, surges func(context.Context) error }
+
+// follow runs readers that have yet to start, until the context ends.
+func (p *Prometheus) follow(ctx context.Context, usage *usageReader, state *stateReader, tasks tasks) {
+	poll.Retry(ctx, p.Logger, tasks.start)
+	if ctx.Err() != nil {
+		return
+	}
+	// A service is evaluated as soon as it has a size, so its history should come first.
+	backfill, endBackfill := context.WithTimeout(ctx, maxHistoryWait)
+	defer endBackfill()
+	usage.endBackfill, state.backfill = endBackfill, backfill.Done()
+	if p.catalog.anyStored(func(s model.Service) bool { return s.Exists() }) {
+		endBackfill()
+	}
+	interval := min(killInterval, p.Interval)
+	var readers sync.WaitGroup
+	readers.Go(func() { poll.Repeat(ctx, interval, p.Logger.With("task", "usage"), tasks.usage) })
+	readers.Go(func() { poll.Repeat(ctx, interval, p.Logger.With("task", "sizes"), tasks.sizes) })
+	readers.Go(func() {
+		<-backfill.Done()
+		poll.Repeat(ctx, p.Interval/2, p.Logger.With("task", "CPU signals"), tasks.surges)
+	})
+	if p.SaveNodes != nil {
+		readers.Go(func() {
+			<-backfill.Done()
+			p.reportNodes(ctx)
+		})
+	}
+	readers.Wait()
+}
+
+// reportNodes reports the nodes until the context ends.
+func (p *Prometheus) reportNodes(ctx context.Context) {
+	reporter := ingest.NodeReporter{
+		Source: cmp.Or(p.Monitor.Name(), "source prometheus"), Save: p.SaveNodes, Monitor: p.Monitor, Logger: p.Logger,
+		Read: func(ctx context.Context) ([]nodepool.Node, nodepool.Notes, error) {
+			f := p.catalog.getPresent()
+			if time.Since(f.to) > historyAfter {
+				return nil, nil, ingest.ErrNotReady // The nodes of that time would pass for the present ones.
+			}
+			return p.readNodes(ctx, f)
+		},
+	}
+	reporter.Run(ctx)
+}
+
+// ReadOnce is like Run, but it returns when it has reached the present, or with the first error that smaller queries do not avoid.
+// It writes no signals of CPU, whose effect is temporary.
+func (p *Prometheus) ReadOnce(ctx context.Context) error {
+	usage, state := p.newReaders()
+	if err := p.resume(ctx, usage, state); err != nil {
+		return err
+	}
+	state.mustRecall = true
+	readers, ctx := errgroup.WithContext(ctx)
+	backfill, endBackfill := context.WithCancel(ctx)
+	defer endBackfill()
+	usage.endBackfill, state.backfill = endBackfill, backfill.Done()
+	readers.Go(func() error { return usage.finish(ctx, usage.poll) })
+	readers.Go(func() error { return state.finish(ctx, state.poll) })
+	return readers.Wait()
+}
+
+// HistoryStart returns the time of the oldest usage or size that has been read as history, or the zero time.
+func (p *Prometheus) HistoryStart() time.Time {
+	if start := p.historyStart.Load(); start != nil {
+		return *start
+	}
+	return time.Time{}
+}
+
+func (p *Prometheus) noteHistory(at time.Time) {
+	for start := p.historyStart.Load(); start == nil || at.Before(*start); start = p.historyStart.Load() {
+		p.historyStart.CompareAndSwap(start, &at)
+	}
+}
+
+func (p *Prometheus) newReaders() (*usageReader, *stateReader) {
+	p.store = directStore{p.Tables}
+	if p.Server != nil {
+		p.store = &ingestStore{server: p.Server, client: ingest.Client{Server: p.Server}, monitor: p.Monitor, logger: p.Logger}
+		p.FindNodeLabels = ingest.Client{Server: p.Server}.FindNodeLabels
+	}
+	p.catalog = newCatalog(p.Monitor.Name(), p.ServiceName, p.PoolLabel)
+	p.Monitor.Metrics().NewGaugeFunc(metrics.GaugeOpts{Name: "tidemark_source_services", Help: "Services that the source sees."},
+		func() float64 { return float64(len(p.catalog.getPresent().services)) })
+	p.written = p.Monitor.Metrics().NewCounterVec(metrics.CounterOpts{
+		Name: "tidemark_source_written_samples_total", Help: "Samples of usage and signals that were written.",
+	}, []string{"metric"})
+
+	usage, state := &usageReader{cursor: p.newCursor("usage")}, &stateReader{cursor: p.newCursor("sizes")}
+	p.resetReaders(usage, state)
+	return usage, state
+}
+
+// resetReaders makes readers forget what they have read. None may be running, and resume then sets their cursors.
+func (p *Prometheus) resetReaders(usage *usageReader, state *stateReader) {
+	p.catalog.reset()
+	p.cadvisor = &intervalMeter{measure: p.measureCadvisor, retryAfter: p.Interval}
+	p.kubeState = &intervalMeter{measure: p.measureState, retryAfter: p.Interval}
+	*usage = usageReader{Prometheus: p, cursor: usage.cursor, engines: p.newEngineReader(), gapsSent: map[gap]time.Time{}}
+	*state = stateReader{
+		Prometheus: p, cursor: state.cursor, signals: &signalReader{Prometheus: p, handled: map[candidate]time.Time{}},
+		series: &seriesChecker{Prometheus: p, checks: seriesChecks(0), lastSeen: map[hold]time.Time{}, known: map[kube.Ref]bool{}},
+	}
+}
+
+// resume finds out which services exist, and where the readers have to begin.
+func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stateReader) error {
+	measuring, cancel := context.WithTimeout(ctx, killInterval)
+	defer cancel()
+	_, _ = p.cadvisor.present(measuring) // the usage reader tries again, and reports failures
+	now := time.Now()
+	f, err := p.readFleet(ctx, now, now)
+	if err != nil {
+		return err
+	}
+	if len(f.clusters) == 0 && len(p.Namespaces) > 0 {
+		return fmt.Errorf("there is no pod in the namespaces %q, or %w", p.Namespaces, errNoPods)
+	}
+	if len(f.clusters) == 0 {
+		return errNoPods
+	}
+	if err := p.store.check(ctx); err != nil {
+		return err
+	}
+	if err := p.catalog.refresh(ctx, p.store); err != nil {
+		return err
+	}
+	p.catalog.assign(f)
+	p.Monitor.SetWarning("node labels", p.readNodeLabels(ctx, f))
+	if len(p.catalog.nodeLabels) > 0 { // The history of DaemonSets is split from its beginning. No reader runs yet.
+		p.catalog.assign(f)
+	}
+	p.catalog.setPresent(f)
+
+	begin := now.Add(-p.Backfill).Truncate(recommender.SlotLength)
+	usage.longest = min(longestRound, max(historyAtOnce, podTimeAtOnce/time.Duration(max(1, len(f.pods))))).Truncate(time.Hour)
+	usage.atOnce = usage.longest
+	usage.stored, err = p.storedSlots(ctx, f, begin)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(usage.stored, func(start int64, _ bool) bool { return start > now.Unix() }) // A clock was ahead.
+	newest := begin
+	if len(usage.stored) > 0 {
+		newest = time.Unix(slices.Max(slices.Collect(maps.Keys(usage.stored))), 0)
+		delete(usage.stored, newest.Unix()) // it may be incomplete
+	}
+	usage.advance(earlier(begin, newest))
+	usage.skipStored()
+	usage.begin = usage.read
+
+	if err := state.planImport(ctx, begin); err != nil {
+		return err
+	}
+	switch {
+	case state.isImporting():
+		begin = earlier(begin, newest)
+	case p.catalog.anyStored(p.catalog.isOwn):
+		begin = newest.Add(-recommender.SlotLength)
+	case p.catalog.anyStored(isWatched):
+		begin = usage.begin // only the history is ours
+	default:
+		begin = earlier(begin, newest)
+	}
+	state.start(f, begin)
+	p.warnOfCollisions(ctx, f)
+	return nil
+}
+
+// warnOfCollisions says once which services get no history. If another source reports them and sees no collision, nothing else would.
+func (p *Prometheus) warnOfCollisions(ctx context.Context, f *fleet) {
+	var skipped []string
+	for name, s := range f.services {
+		if s.collides {
+			skipped = append(skipped, name)
+		}
+	}
+	if len(skipped) == 0 {
+		return
+	}
+	first := slices.Min(skipped)
+	p.Logger.WarnContext(ctx, "no history is imported for services whose name several workloads have: tell those apart with --service-name",
+		"services", len(skipped), "first", first, "workloads", f.services[first].Conflict)
+}
+
+// storedSlots returns the starts of the slots whose usage is stored. Each group of services must have some: the tables may
+// have none yet for sidecars, and a workload that was renamed has none under its new name.
+func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time) (map[int64]bool, error) {
+	type group struct{ isSidecar, isUnknown bool }
+	groups := map[group][]string{}
+	for _, name := range slices.Sorted(maps.Keys(f.services)) {
+		s, stored := f.services[name], p.catalog.size(name)
+		isNew := stored.Name == "" && s.workload.oldestPod.After(p.catalog.sizesTime)
+		// A server only tells where usage ends. If another source has written that usage, the history may still be missing.
+		isUnreliable := p.Server != nil && stored.Name != "" && !p.catalog.isOwn(stored)
+		if s.Conflict != "" || !s.workload.exists || isUnreliable || isNew && !p.catalog.sizesTime.IsZero() {
+			continue
+		}
+		_, isSidecar := model.MainService(name, s.Workload)
+		if g := (group{isSidecar, stored.Name == ""}); len(groups[g]) < sampledServices {
+			groups[g] = append(groups[g], name)
+		}
+	}
+	var common map[int64]bool
+	for _, names := range groups {
+		slots, err := p.store.usageSlots(ctx, names, since)
+		if err != nil {
+			return nil, err
+		}
+		if common != nil {
+			maps.DeleteFunc(slots, func(start int64, _ bool) bool { return !common[start] })
+		}
+		common = slots
+	}
+	return common, nil
+}
+
+// saveSamples stores the samples of a node pool for its whole too.
+func (p *Prometheus) saveSamples(ctx context.Context, samples []model.Sample) error {
+	return p.storeSamples(ctx, p.catalog.getPresent().withWholes(samples))
+}
+
+func (p *Prometheus) storeSamples(ctx context.Context, samples []model.Sample) error {
+	if len(samples) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	if err := p.store.SaveSamples(ctx, samples); err != nil {
+		return err
+	}
+	for _, sample := range samples {
+		p.written.WithLabelValues(sample.Metric).Inc()
+	}
+	return nil
+}
+
+func earlier(a, b time.Time) time.Time {
+	if a.Before(b) {
+		return a
+	}
+	return b
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

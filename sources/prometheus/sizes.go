@@ -1,0 +1,461 @@
+package prometheus
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/size/sizing"
+)
+
+const (
+	// maxScrapeDelay is how long Prometheus may still show the old size after an agent has reported a new one.
+	maxScrapeDelay = 2 * time.Minute
+	// repeatInterval is how often a server gets all sizes.
+	repeatInterval = time.Minute
+	// readsUntilSleeperIsGone is how many reads a workload without pods has to be missing from. No usage tells its deletion from an
+	// outage of one shard of kube-state-metrics.
+	readsUntilSleeperIsGone = 10
+)
+
+// stateReader reads sizes, deletions and signals.
+type stateReader struct {
+	*Prometheus
+	cursor
+	signals  *signalReader
+	series   *seriesChecker
+	backfill <-chan struct{} // closed when sizes need not wait for the history of usage any more
+	// importUntil is when the stored sizes begin, while those from before are being imported. Otherwise it is zero.
+	importUntil time.Time
+	hasRecalled bool
+	isAnnounced bool // the services have been evaluated since usageEnd
+	// mustRecall says that a failure of recall is an error. A source that keeps running only warns, as OOM kills wait for it.
+	mustRecall bool
+
+	seen           map[string]*sighting // by service
+	repeated       time.Time
+	unnamed        int // workloads, when last logged
+	pendingSizes   []model.Service
+	pendingPast    []model.Service // of yielded services, in any order
+	unannounced    []model.Service // the oldest imported size of each service, until the server has evaluated it with all its usage
+	pendingSignals []model.Sample
+	pendingStarts  map[string][]recommender.Slot
+}
+
+// sighting is how Prometheus last showed a service. Only a service that was seen can be deleted.
+type sighting struct {
+	model.Service
+	pods         []podID
+	isHistory    bool
+	missingSince time.Time
+}
+
+// start sets where reading begins, and recalls the services that may have been deleted while the source was down.
+func (r *stateReader) start(present *fleet, begin time.Time) {
+	r.advance(begin)
+	r.signals.begin = begin
+	r.seen = map[string]*sighting{}
+	namespaces := map[string]bool{}
+	for ref := range present.workloads {
+		namespaces[ref.Namespace] = true
+	}
+	for _, stored := range r.catalog.missingFrom(present) {
+		// A source in another cluster may have the same URL, and therefore our name.
+		if r.catalog.isOwn(stored) && namespaces[stored.Workload.GetNamespace()] {
+			r.seen[stored.Name] = &sighting{Service: stored}
+		}
+	}
+}
+
+func (r *stateReader) poll(ctx context.Context) error {
+	if err := r.catchUp(ctx, r.readHistory); err != nil {
+		return err
+	}
+	select {
+	case <-r.backfill:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if err := r.readSpan(ctx, r.read, time.Now()); err != nil {
+		return err
+	}
+	if err := r.recallOnce(ctx); err != nil {
+		return err
+	}
+	if err := r.endImport(ctx); err != nil {
+		return err
+	}
+	if err := r.flush(ctx); err != nil {
+		return err
+	}
+	if err := r.announceImport(ctx); err != nil {
+		return err
+	}
+	if len(r.catalog.getPresent().clusters) == 0 {
+		return errNoPods
+	}
+	return nil
+}
+
+// readHistory is readSpan, but skips with one query a span from before Prometheus has data.
+func (r *stateReader) readHistory(ctx context.Context, from, to time.Time) error {
+	pods, err := r.askOne(ctx, "pods", anyPodsQuery, to, to.Sub(from)+2*minSleep)
+	if err != nil {
+		return err
+	}
+	if len(pods) == 0 {
+		r.advance(to)
+		return nil
+	}
+	r.noteHistory(to)
+	return r.readSpan(ctx, from, to)
+}
+
+// readSpan queues the sizes and signals between two times. Sizes are read once per interval, and whenever there is a signal.
+func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
+	signals, commit, err := r.signals.read(ctx, from, to)
+	if err != nil {
+		return err
+	}
+	if len(signals) == 0 && len(r.pendingSizes) == 0 && len(r.seen) > 0 && to.Sub(from) < r.Interval {
+		commit()
+		return nil
+	}
+	f, err := r.readFleet(ctx, from, to)
+	if err != nil {
+		return err
+	}
+	if err := r.catalog.refresh(ctx, r.store); err != nil {
+		return err
+	}
+	if err := r.readDesiredReplicas(ctx, f); err != nil {
+		return err
+	}
+	if f.isHistory || len(signals) == 0 { // a kill does not wait for it
+		r.Monitor.SetWarning("missing series", r.series.check(ctx, f))
+	}
+	f.markOwnersLimits(signals)
+	f.addShortages(signals)
+	r.catalog.assign(f)
+	if err := r.readReleaseChanges(ctx, f); err != nil {
+		return err
+	}
+	resized, err := r.readResizeTimes(ctx, f)
+	if err != nil { // The query may be too large for Prometheus, and sizes and kills must not depend on it.
+		r.Logger.WarnContext(ctx, "cannot read the times of resizes in place, so they may be dated too early", "error", err)
+	}
+	r.series.hold(f)
+	r.labelAutoscalers(f)
+	kills := r.queueSignals(f, signals)
+	for name, s := range f.services {
+		if s.workload.exists {
+			r.queueSize(f, s, kills[name], resized[name])
+		}
+		if s.workload.exists || r.seen[name] == nil {
+			r.seen[name] = &sighting{Service: s.Service, pods: s.workload.pods, isHistory: f.isHistory}
+		}
+	}
+	r.queueDeletions(f)
+	if !f.isHistory {
+		r.queueRenames(f)
+		r.catalog.setPresent(f)
+		r.catalog.forgetDeleted(from)
+		r.reportUnnamed(ctx, f)
+		r.series.warn(f)
+		if len(signals) == 0 { // a kill does not wait for it
+			r.Monitor.SetWarning("node labels", r.readNodeLabels(ctx, f))
+		}
+	}
+	commit()
+	r.advance(to)
+	return nil
+}
+
+// kill is an OOM kill, and the memory that the container had.
+type kill struct {
+	time   time.Time
+	memory sizing.Amount
+}
+
+// queueSignals queues the signals of services, and returns the kills whose limit is known, by service and oldest first.
+func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill {
+	kills := map[string][]kill{}
+	for _, signal := range signals {
+		for _, s := range f.servicesOf(f.leaderOf(signal.container)) {
+			// Old kills are history, which the other source may not have. Storage drops those that it has.
+			isOld := signal.kind == datedKills && time.Since(signal.time) >= historyAfter
+			isImported := signal.kind != evictions && signal.time.Before(r.importUntil)
+			if s.yielded && !isOld && !isImported {
+				continue
+			}
+			sample := model.Sample{Service: s.Name, Replica: signal.container.pod.name, Metric: model.MetricMemoryKill, Time: signal.time, Value: 1}
+			if signal.kind == evictions {
+				sample.Metric = model.MetricMemoryEviction
+				if used := signal.usage[containerID{signal.container.pod, s.Workload.GetContainer()}]; used > s.Size.MemoryBytes {
+					sample.Value = float64(used)
+				}
+			} else if had := signal.timeline.memoryAt(signal.earliest, r.sizeAtKill(s)); had.Limit > 0 {
+				sample.Value = float64(had.Limit)
+				kills[s.Name] = append(kills[s.Name], kill{signal.time, had})
+				r.noteRaisedPod(f, s, signal)
+			}
+			r.pendingSignals = append(r.pendingSignals, sample)
+		}
+	}
+	return kills
+}
+
+// sizeAtKill returns the newest size that is known of a service when its kills are read.
+func (r *stateReader) sizeAtKill(s *service) model.Service {
+	if r.isImporting() {
+		return r.catalog.sizeBefore(s)
+	}
+	return r.catalog.size(s.Name)
+}
+
+// noteRaisedPod labels a service whose pod was killed below the service's size, and has been raised before the source saw it down. An
+// agent is usually faster than a scrape, and the server would otherwise name the service until the kill is ten minutes old.
+func (r *stateReader) noteRaisedPod(f *fleet, s *service, killed signal) {
+	if f.isHistory || s.Labels[labelname.UndersizedPod] != "" {
+		return
+	}
+	if r.catalog.size(s.Name).Limits.MemoryBytes != s.Limits.MemoryBytes {
+		return // The whole service has been resized.
+	}
+	if killed.timeline.wasRaisedAfter(killed.earliest, s.Limits.MemoryBytes) {
+		s.Labels = maps.Clone(s.Labels) // Services share them.
+		s.Labels[labelname.UndersizedUntil] = f.to.UTC().Format(time.RFC3339)
+	}
+}
+
+// queueSize queues the size of a service if it has changed. The time of its last resize in place is zero if that is unknown.
+func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time.Time) {
+	if s.yielded {
+		if owners := r.catalog.size(s.Name); !f.isHistory && !r.serverSeesConflict(owners, s) {
+			r.queueConflict(owners, s.Service)
+		}
+		if !r.isImporting() || s.Conflict != "" {
+			return
+		}
+	}
+	stored, seen := r.catalog.sizeBefore(s), r.seen[s.Name]
+	isNews := seen != nil && !sameSize(seen.Service, s.Service)
+	if stored.Asleep && s.Asleep && !isNews && !f.isHistory && len(kills) == 0 {
+		row := s.Service
+		row.Size, row.Limits = stored.Size, stored.Limits // an agent may have sized its next pods
+		r.queueRowOf(s, row, f.to)
+		return
+	}
+	mayBeStale := !isNews && stored.Exists() && !sameSize(stored, s.Service) && f.to.Sub(stored.Time) < max(maxScrapeDelay, f.scrape.lastScrape())
+	// A cluster that has fallen silent may be gone, and nothing would delete its services.
+	if mayBeStale || f.isHistory && (f.to.Before(stored.Time) || !r.catalog.getPresent().clusters[s.workload.Cluster]) {
+		return
+	}
+	since := later(f.from, slices.MaxFunc(s.workload.Pods, byCreation).Created)
+	if !stored.Exists() {
+		since = later(f.from, s.workload.oldestPod)
+	}
+	replicas := &replicaHistory{service: s, changes: s.workload.changes, current: s.Size.Replicas}
+	if len(replicas.changes) > 0 {
+		replicas.current = int64(replicas.changes[0].replicas)
+	}
+	// The server counts a kill only at a limit that the service had by then. In history, sizes come and go between two reads.
+	for _, kill := range kills {
+		then := s.Service
+		then.Size.MemoryBytes, then.Limits.MemoryBytes = kill.memory.Request, kill.memory.Limit
+		switch {
+		case kill.memory.Limit == s.Limits.MemoryBytes:
+			r.queueWithReplicas(replicas, s.Service, earlier(later(since, resized), kill.time))
+		case (f.isHistory || !stored.Exists()) && kill.memory.Request > 0 && kill.time.After(stored.Time):
+			r.queueWithReplicas(replicas, then, earlier(since, kill.time))
+		}
+		since = later(since, kill.time.Add(time.Second))
+	}
+	r.queueWithReplicas(replicas, s.Service, later(since, resized))
+	r.queueWithReplicas(replicas, s.Service, f.to)
+	r.queueRowOf(s, s.Service, f.to)
+}
+
+// replicaHistory is a position in the changes of a workload's replicas.
+type replicaHistory struct {
+	service *service
+	current int64
+	changes []replicaChange // that are still to come
+}
+
+// queueWithReplicas queues the changes of replicas up to a time, and then a row with the replicas of that time.
+func (r *stateReader) queueWithReplicas(replicas *replicaHistory, row model.Service, since time.Time) {
+	withReplicas := func(s model.Service) model.Service {
+		s.Size.Replicas, s.Asleep, s.Origin = replicas.current, replicas.current == 0, ""
+		return s
+	}
+	for len(replicas.changes) > 0 {
+		change, before := replicas.changes[0], r.catalog.sizeBefore(replicas.service)
+		if change.time.After(later(since, before.Time)) {
+			break
+		}
+		replicas.current, replicas.changes = int64(change.replicas), replicas.changes[1:]
+		isOutdated := len(replicas.changes) > 0 && !replicas.changes[0].time.After(before.Time)
+		if before.Exists() && !isOutdated && change.time.Before(since) {
+			r.queueRowOf(replicas.service, withReplicas(before), change.time)
+		}
+	}
+	r.queueRowOf(replicas.service, withReplicas(row), since)
+}
+
+// sameSize ignores limits that are unknown.
+func sameSize(a, b model.Service) bool {
+	return a.Size == b.Size && (a.Limits == b.Limits || !a.Limits.Known || !b.Limits.Known)
+}
+
+// queueRow makes a row the newest of its service, unless it says nothing new.
+func (r *stateReader) queueRow(row model.Service, since time.Time) {
+	if !row.Equal(r.catalog.size(row.Name)) {
+		r.pendingSizes = append(r.pendingSizes, r.catalog.setSize(row, since))
+	}
+}
+
+// queueRowOf queues a row of a service, after the changes of its releases that have come before.
+func (r *stateReader) queueRowOf(s *service, row model.Service, since time.Time) {
+	r.queueAnyRow(s, r.queueReleaseChanges(s, row, since), since)
+}
+
+// queueAnyRow is queueRow, except that the row of a yielded service is only a part of its past.
+func (r *stateReader) queueAnyRow(s *service, row model.Service, since time.Time) {
+	if !s.yielded {
+		r.queueRow(row, since)
+	} else if !row.Equal(r.catalog.sizeBefore(s)) {
+		r.pendingPast = append(r.pendingPast, r.catalog.setImportedSize(row, since))
+	}
+}
+
+// serverSeesConflict reports whether it is enough to send a service's size: the server then finds that another source has the name.
+func (r *stateReader) serverSeesConflict(stored model.Service, s *service) bool {
+	return r.Server != nil && s.yielded && s.workload.exists && stored.Workload != nil && !model.SameWorkload(stored.Workload, s.Workload)
+}
+
+// queueConflict gives a service of another source the conflict that this source sees, which may be none. A conflict that somebody
+// else has found stays.
+func (r *stateReader) queueConflict(stored, seen model.Service) {
+	isOwn := func(s model.Service) bool { return s.Conflict != "" && s.Reporter() == r.catalog.source }
+	if stored.Exists() && (isOwn(stored) || stored.Conflict == "" && isOwn(seen)) {
+		stored.Conflict, stored.ConflictReporter = seen.Conflict, seen.ConflictReporter
+		r.queueRow(stored, time.Now())
+	}
+}
+
+// queueDeletions deletes the services that are gone.
+func (r *stateReader) queueDeletions(f *fleet) {
+	for name, seen := range r.seen {
+		if s := f.services[name]; s != nil && s.workload.exists {
+			continue
+		}
+		if seen.missingSince.IsZero() {
+			seen.missingSince = f.to
+		}
+		stored := r.catalog.size(name)
+		if !r.isGone(f, seen) || f.isHistory && f.to.Before(stored.Time) {
+			if f.to.Sub(seen.missingSince) > recommender.Window { // the server has dropped it by now
+				delete(r.seen, name)
+			}
+			continue
+		}
+		delete(r.seen, name)
+		switch {
+		case r.catalog.isForeign(stored):
+			r.queueConflict(stored, model.Service{})
+		case stored.Exists() && (stored.Workload == nil || model.SameWorkload(stored.Workload, seen.Workload)):
+			r.queueRow(model.Service{Name: name, Labels: stored.Labels, Workload: seen.Workload, Source: r.catalog.source}, f.from)
+		}
+	}
+}
+
+// queueRenames deletes the old services of workloads that have another name now. That is how people end a conflict.
+func (r *stateReader) queueRenames(f *fleet) {
+	for _, stored := range r.catalog.missingFrom(f) {
+		main, _ := model.MainService(model.WholeService(stored.Name, stored.Labels), stored.Workload)
+		if w := f.find(stored.Workload); w != nil && w.name != "" && w.name != main && (r.catalog.isOwn(stored) || stored.Conflict != "") {
+			r.queueRow(model.Service{Name: stored.Name, Labels: stored.Labels, Workload: stored.Workload, Source: stored.Source}, f.to)
+		}
+	}
+}
+
+// isGone tells a service that was deleted from one that is missing because kube-state-metrics, or one of its shards, is down.
+func (r *stateReader) isGone(f *fleet, seen *sighting) bool {
+	id := seen.Workload
+	w := f.find(id)
+	switch {
+	case w != nil && w.declared && !w.exists: // it has given up its name
+		return true
+	case model.IsPool(seen.Labels) && w != nil && f.services[w.name] != nil && w.exists: // Its pods may run on, in another pool.
+		return f.isHistory || !slices.Contains(kube.SplitOf(f.services[w.name].Labels).Pools, seen.Labels[labelname.NodePool])
+	case w != nil && w.exists && !slices.ContainsFunc(w.Pods, func(p kube.Pod) bool { return len(p.Containers) > 0 }):
+		return false // it waits for pods
+	case !f.clusters[id.GetCluster()]:
+		return false
+	case seen.Asleep && !seen.isHistory && f.to.Sub(seen.missingSince) < readsUntilSleeperIsGone*r.Interval && (w == nil || !w.exists):
+		return false
+	case f.measured == nil && f.to.Sub(seen.missingSince) < minLookback: // the query failed
+		return false
+	case slices.ContainsFunc(seen.pods, func(pod podID) bool { return f.measured[containerID{pod, id.GetContainer()}] }):
+		return false
+	default:
+		// A kube-state-metrics that has just started gives an incomplete answer, so the present has to be seen twice.
+		return r.catalog.getPresent().lacks(seen.Name, id.GetCluster())
+	}
+}
+
+// flush writes the sizes, and then the signals that depend on them.
+func (r *stateReader) flush(ctx context.Context) error {
+	rows := slices.Clone(r.pendingSizes)
+	if r.Server != nil && r.read.Sub(r.repeated) >= repeatInterval {
+		r.repeated = r.read
+		for name, s := range r.catalog.getPresent().services {
+			if stored := r.catalog.size(name); stored.Equal(s.Service) || r.serverSeesConflict(stored, s) {
+				rows = append(rows, s.Service)
+			}
+		}
+	}
+	// In the same batch as its deletion, a service of the past is never listed.
+	slices.SortStableFunc(rows, func(a, b model.Service) int { return cmp.Compare(a.Name, b.Name) })
+	saving, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	if len(r.pendingStarts) > 0 {
+		if err := r.store.SaveUsage(saving, r.pendingStarts); err != nil {
+			return err
+		}
+		r.pendingStarts = nil
+	}
+	saveSizes := r.store.SaveSizes
+	if len(r.pendingSignals) > 0 {
+		saveSizes = r.store.saveUrgentSizes
+	}
+	if err := saveSizes(saving, rows); err != nil {
+		return err
+	}
+	r.pendingSizes = nil
+	if err := r.storeSamples(ctx, r.pendingSignals); err != nil {
+		return err
+	}
+	r.pendingSignals = nil
+	return nil
+}
+
+func (r *stateReader) reportUnnamed(ctx context.Context, f *fleet) {
+	var err error
+	if len(f.unnamed) > 0 {
+		err = fmt.Errorf("--service-name uses a label that %d workloads lack, such as %s: they are left out", len(f.unnamed), slices.Min(f.unnamed))
+		if len(f.unnamed) > r.unnamed {
+			r.Logger.WarnContext(ctx, "workloads have no service name", "error", err)
+		}
+	}
+	r.unnamed = len(f.unnamed)
+	r.Monitor.SetWarning("names", err)
+}

@@ -1,0 +1,418 @@
+package prometheus
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	prommodel "github.com/prometheus/common/model"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender/size/sizing"
+)
+
+const (
+	// resizeTimeout is how long a resize counts as not in force if nothing shows whether it is. It is twice the kubelet's longest
+	// backoff, so an agent has had its chance to nudge or replace the pod.
+	resizeTimeout = 10 * time.Minute
+	// killDelay is how much later than the kernel's kill the container may be said to have finished.
+	killDelay = 2 * time.Second
+	// cadvisorDelay is how long cAdvisor may still show the old limit after a resize.
+	cadvisorDelay = 30 * time.Second
+)
+
+// The series whose raw samples make a timeline. Only those show in which order a resize and a kill were scraped.
+var (
+	// endSeries tell how often a container has ended, if there is no time of its last termination.
+	endSeries = []string{
+		"kube_pod_container_status_restarts_total", "kube_pod_container_status_last_terminated_reason", "kube_pod_status_phase",
+	}
+	stateSeries = append([]string{
+		"kube_pod_created", "kube_pod_container_resource_limits", "kube_pod_container_resource_requests", "kube_pod_container_status_running",
+		"kube_pod_container_status_last_terminated_timestamp", "kube_pod_container_status_terminated_reason",
+	}, endSeries...)
+	cadvisorSeries = []string{
+		"container_oom_events_total", "container_memory_working_set_bytes", "container_memory_max_usage_bytes", "container_spec_memory_limit_bytes",
+	}
+)
+
+// timeline is what was scraped of a container around its kills.
+type timeline struct {
+	from      time.Time
+	scrapes   []*scrape // of kube-state-metrics, oldest first
+	previous  *scrape   // the last one before from, of endSeries only; nil if there is none
+	oomEvents prommodel.Matrix
+	usage     []prommodel.SamplePair
+	// Of the pod's cgroup, which outlives the container.
+	podLimit, podPeak []prommodel.SamplePair
+	alone             bool // the pod has no other container
+}
+
+// scrape is the state of a container at one time.
+type scrape struct {
+	time       time.Time
+	podCreated time.Time
+	memory     sizing.Amount // in the pod's spec, with nudges
+	down       bool
+	restarts   int
+	terminated time.Time // the last time
+	oomKilled  bool      // that time
+
+	hasRestarts bool // the series exists
+	podFailed   bool
+	endedByOOM  bool // it is terminated now, by an OOM kill
+}
+
+// exits returns how often the container has ended.
+func (s *scrape) exits() int {
+	if s.down {
+		return s.restarts + 1
+	}
+	return s.restarts
+}
+
+func (p *Prometheus) readTimelines(ctx context.Context, candidates []candidate, from, to time.Time) (map[containerID]*timeline, error) {
+	var namespaces, pods []string
+	for _, c := range candidates {
+		namespaces, pods = append(namespaces, c.container.pod.namespace), append(pods, c.container.pod.name)
+	}
+	matchers := fmt.Sprintf(`{namespace=~%q, pod=~%q, resource=~"|memory", reason=~"|OOMKilled", phase=~"|Failed"}`, anyOf(namespaces), anyOf(pods))
+	matrix, err := p.askEach(ctx, stateSeries, "$name"+matchers+"[$window]", to, to.Sub(from))
+	if err != nil {
+		return nil, err
+	}
+	var previous prommodel.Matrix
+	if slices.ContainsFunc(candidates, func(c candidate) bool { return c.kind == undatedKills }) {
+		previous, err = p.askEach(ctx, endSeries, "last_over_time($name"+matchers+"[$window])", from, maxKillAge)
+		if err != nil {
+			return nil, err
+		}
+	}
+	uids := map[prommodel.LabelValue]bool{}
+	for _, series := range matrix {
+		uids[series.Metric["uid"]] = true
+	}
+	previous = slices.DeleteFunc(previous, func(series *prommodel.SampleStream) bool { return !uids[series.Metric["uid"]] }) // another pod of that name
+	ctx, cancel := context.WithTimeout(ctx, cadvisorTimeout(to))
+	defer cancel()
+	if measured, err := p.askEach(ctx, cadvisorSeries, "$name"+matchers+"[$window]", to, to.Sub(from)); err == nil {
+		matrix = append(matrix, measured...)
+	}
+	timelines := map[containerID]*timeline{}
+	for _, c := range candidates {
+		t := newTimeline(c.container, from, matrix)
+		if scrapes := newTimeline(c.container, from, previous).scrapes; len(scrapes) > 0 {
+			t.previous = scrapes[0]
+		}
+		timelines[c.container] = t
+	}
+	return timelines, nil
+}
+
+// askEach runs a query for each name of a series, and for its twin of init containers. Both come back under that name.
+func (p *Prometheus) askEach(ctx context.Context, names []string, query string, moment time.Time, window time.Duration) (prommodel.Matrix, error) {
+	queries := map[string]string{}
+	for _, name := range names {
+		for _, name := range []string{name, strings.Replace(name, "kube_pod_container_", "kube_pod_init_container_", 1)} {
+			queries[name] = strings.ReplaceAll(query, "$name", name)
+		}
+	}
+	answers, err := p.ask(ctx, queries, at(moment), window)
+	var all prommodel.Matrix
+	for name, matrix := range answers {
+		for _, series := range matrix {
+			series.Metric[prommodel.MetricNameLabel] = prommodel.LabelValue(strings.Replace(name, "_init_", "_", 1))
+		}
+		all = append(all, matrix...)
+	}
+	return all, err
+}
+
+func newTimeline(id containerID, from time.Time, matrix prommodel.Matrix) *timeline {
+	t := &timeline{from: from, alone: true}
+	scrapes := map[prommodel.Time]*scrape{}
+	for _, series := range matrix {
+		name, of := string(series.Metric[prommodel.MetricNameLabel]), containerOf(series.Metric)
+		isPodCgroup := of.name == "" && series.Metric["image"] == "" && series.Metric["name"] == "" // the sandbox has both
+		switch {
+		case of.pod != id.pod:
+		case isPodCgroup && name == "container_spec_memory_limit_bytes":
+			t.podLimit = append(t.podLimit, series.Values...)
+		case isPodCgroup && name == "container_memory_max_usage_bytes":
+			t.podPeak = append(t.podPeak, series.Values...)
+		case of != id && name != "kube_pod_created" && name != "kube_pod_status_phase":
+			t.alone = t.alone && !strings.HasPrefix(name, "kube_pod_")
+		case name == "container_oom_events_total":
+			t.oomEvents = append(t.oomEvents, series)
+		case name == "container_memory_working_set_bytes" || name == "container_memory_max_usage_bytes":
+			t.usage = append(t.usage, series.Values...)
+		case strings.HasPrefix(name, "kube_pod_"):
+			for _, point := range series.Values {
+				if scrapes[point.Timestamp] == nil {
+					scrapes[point.Timestamp] = &scrape{time: point.Timestamp.Time()}
+				}
+				scrapes[point.Timestamp].set(name, int64(point.Value))
+			}
+		}
+	}
+	t.scrapes = slices.SortedFunc(maps.Values(scrapes), func(a, b *scrape) int { return a.time.Compare(b.time) })
+	// Thanos may take the series of one container from different replicas, so that their times differ.
+	for i, s := range t.scrapes {
+		if i > 0 && s.podCreated.IsZero() {
+			s.podCreated = t.scrapes[i-1].podCreated
+		}
+	}
+	return t
+}
+
+func (s *scrape) set(metric string, value int64) {
+	switch metric {
+	case "kube_pod_created":
+		s.podCreated = time.Unix(value, 0)
+	case "kube_pod_container_resource_requests":
+		s.memory.Request = value
+	case "kube_pod_container_resource_limits":
+		s.memory.Limit = value
+	case "kube_pod_container_status_running":
+		s.down = value == 0
+	case "kube_pod_container_status_restarts_total":
+		s.restarts, s.hasRestarts = max(s.restarts, int(value)), true
+	case "kube_pod_status_phase":
+		s.podFailed = s.podFailed || value == 1
+	case "kube_pod_container_status_terminated_reason":
+		s.endedByOOM = value == 1
+	case "kube_pod_container_status_last_terminated_timestamp":
+		s.terminated = time.Unix(value, 0)
+	case "kube_pod_container_status_last_terminated_reason":
+		s.oomKilled = value == 1
+	}
+}
+
+// kills returns when the container was OOM-killed, after one time and up to another.
+func (t *timeline) kills(after, until time.Time) []time.Time {
+	var times []time.Time
+	var terminated time.Time
+	for _, s := range t.scrapes {
+		terminated = later(terminated, s.terminated)
+		if s.oomKilled && terminated.After(after) && !terminated.After(until) {
+			times, after = append(times, terminated), terminated
+		}
+	}
+	return times
+}
+
+// undatedKill is a kill that kube-state-metrics gives no time of. It is dated at the first scrape that shows it, which is the same
+// whenever it is read.
+type undatedKill struct{ earliest, scraped time.Time }
+
+// undatedKills returns the kills that were first scraped after a time: a restart whose reason is an OOM kill, and the kill that
+// made a pod fail, after which nothing restarts.
+func (t *timeline) undatedKills(after time.Time) []undatedKill {
+	var kills []undatedKill
+	var known scrape // the most that has been seen of the pod, as the scrapes of two Prometheus may alternate
+	for i, s := range t.scrapes {
+		switch {
+		case i == 0 && t.previous != nil && s.podCreated.Before(t.from):
+			known = *t.previous
+			known.time, known.podCreated = s.time.Add(-time.Second), s.podCreated
+		case i == 0 && s.podCreated.Before(t.from.Add(-maxKillAge)): // what it shows may be old
+			known = *s
+		case i == 0 || s.podCreated.After(known.podCreated):
+			known = scrape{time: s.podCreated, podCreated: s.podCreated}
+		case s.podCreated.Before(known.podCreated):
+			continue
+		}
+		restarted := s.restarts > known.restarts || !s.hasRestarts && !known.oomKilled
+		isKill := s.oomKilled && restarted && s.terminated.IsZero() || s.endedByOOM && s.podFailed && !known.podFailed
+		if isKill && s.time.After(after) {
+			kills = append(kills, undatedKill{earlier(known.time.Add(time.Second), s.time), s.time})
+		}
+		known.time, known.oomKilled = s.time, s.oomKilled
+		known.restarts, known.podFailed = max(known.restarts, s.restarts), known.podFailed || s.podFailed
+	}
+	return kills
+}
+
+// lastScrape returns the time of the newest scrape of kube-state-metrics, or the zero time.
+func (t *timeline) lastScrape() time.Time {
+	if len(t.scrapes) == 0 {
+		return time.Time{}
+	}
+	return t.scrapes[len(t.scrapes)-1].time
+}
+
+// childKills returns when a process was OOM-killed and the container lived on, as a scrape between the two times shows. Until the
+// next scrape, it could be a kill of the whole container, which would count twice.
+func (t *timeline) childKills(after, until time.Time, lookback time.Duration) []time.Time {
+	var times []time.Time
+	for _, series := range t.oomEvents {
+		for i := range len(series.Values) - 1 {
+			counted, confirmed := series.Values[i].Timestamp.Time(), series.Values[i+1].Timestamp.Time()
+			before := prommodel.SamplePair{Timestamp: series.Values[i].Timestamp.Add(-time.Second)}
+			if i > 0 {
+				before = series.Values[i-1]
+			} else if !t.startedBetween(later(t.from, counted.Add(-lookback)), counted) {
+				continue // the count may be old
+			}
+			// The kill happened after the scrape before. Dated then, it never counts at a later limit.
+			when := before.Timestamp.Time().Truncate(time.Second)
+			if series.Values[i].Value > before.Value && confirmed.After(after) && !confirmed.After(until) && !t.endedBetween(when, confirmed) {
+				times = append(times, when)
+			}
+		}
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	return slices.Compact(times)
+}
+
+// endedBetween reports whether the whole container may have been OOM-killed between two times.
+func (t *timeline) endedBetween(from, to time.Time) bool {
+	return len(t.kills(from.Add(-time.Second), to)) > 0 ||
+		slices.ContainsFunc(t.undatedKills(from), func(kill undatedKill) bool { return kill.earliest.Before(to) })
+}
+
+func (t *timeline) startedBetween(from, to time.Time) bool {
+	return slices.ContainsFunc(t.scrapes, func(s *scrape) bool {
+		started := later(s.podCreated, s.terminated)
+		return started.After(from) && started.Before(to)
+	})
+}
+
+// memoryAt returns the memory that was in force at a kill, given the newest stored size of the service. The limit is 0 if there
+// was none or it is unknown. In doubt it is the earlier one: the next kill corrects that, while a later limit would double the
+// container's memory for nothing.
+func (t *timeline) memoryAt(killed time.Time, stored model.Service) sizing.Amount {
+	scrapes := t.scrapesOfPod(killed)
+	if len(scrapes) == 0 {
+		return sizing.Amount{}
+	}
+	inForce := scrapes[0].memory
+	// Before the first scrape, only a new pod of a service that no agent knew is sure to have had the same size. A new pod that is
+	// smaller than its service has had no more than it shows, and a kill without a limit would count at the service's.
+	first := scrapes[0]
+	isNew := first.time.Sub(first.podCreated) <= maxScrapeDelay
+	mayBeRaised := stored.Size.Replicas > 0 && first.memory.Limit >= stored.Limits.MemoryBytes
+	if first.time.After(killed) && (mayBeRaised || !isNew) {
+		return sizing.Amount{}
+	}
+	for i, s := range scrapes[1:] {
+		before := scrapes[i]
+		if before.time.After(killed) {
+			break
+		}
+		if s.memory.Limit != before.memory.Limit && t.resizeTook(before, s, killed, stored) {
+			inForce = s.memory
+		}
+	}
+	if limit := t.cgroupLimit(scrapes, killed); t.alone && limit > 0 && float64(limit) < 0.99*float64(inForce.Limit) {
+		inForce = sizing.Amount{Request: min(inForce.Request, limit), Limit: limit}
+	}
+	return sizing.Amount{Request: kube.WithoutNudges(inForce.Request), Limit: kube.WithoutNudges(inForce.Limit)}
+}
+
+// wasRaisedAfter reports whether the spec of a killed pod has got a limit only after the last scrape before the kill.
+func (t *timeline) wasRaisedAfter(killed time.Time, limit int64) bool {
+	scrapes := t.scrapesOfPod(killed)
+	for i, s := range slices.Backward(scrapes) {
+		if s.memory.Limit < limit {
+			return i+1 < len(scrapes) && scrapes[i+1].time.After(killed)
+		}
+	}
+	return false
+}
+
+// hasOneLimit reports whether all recent scrapes of a killed pod show the same limit.
+func (t *timeline) hasOneLimit(killed time.Time) bool {
+	scrapes := t.scrapesOfPod(killed)
+	for _, s := range scrapes {
+		if s.memory.Limit != scrapes[0].memory.Limit {
+			return false
+		}
+	}
+	return len(scrapes) > 0
+}
+
+// scrapesOfPod returns the recent scrapes that show the limit of the killed pod, and not of another with the same name.
+func (t *timeline) scrapesOfPod(killed time.Time) []*scrape {
+	var created time.Time
+	for _, s := range t.scrapes {
+		if !s.podCreated.After(killed) {
+			created = later(created, s.podCreated)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(t.scrapes), func(s *scrape) bool {
+		return s.memory.Limit == 0 || !s.podCreated.Equal(created) || killed.Sub(s.time) > resizeTimeout
+	})
+}
+
+// resizeTook reports whether a resize between two scrapes was in force at a kill. One that is made while the container is down
+// may never reach the pod's cgroup (kubernetes/kubernetes#138760).
+func (t *timeline) resizeTook(before, after *scrape, killed time.Time, stored model.Service) bool {
+	switch {
+	case t.exceededOldLimit(before, after, killed):
+		return true
+	case after.time.After(killed): // the scrapes cannot tell which came first, but the agent's report can
+		reported := stored.Limits.MemoryBytes == kube.WithoutNudges(after.memory.Limit) && stored.Time.After(before.time) && stored.Time.Before(killed.Add(-killDelay))
+		return reported && !before.down && after.exits() <= before.exits()+1
+	case after.memory.Limit < before.memory.Limit, after.memory.Limit != kube.WithoutNudges(after.memory.Limit):
+		return true
+	default: // without a nudge, the container must have been running
+		return !before.down && after.exits() == before.exits() && after.terminated.Equal(before.terminated)
+	}
+}
+
+// exceededOldLimit reports whether cAdvisor shows that the container got more than its old limit before a kill.
+func (t *timeline) exceededOldLimit(before, after *scrape, killed time.Time) bool {
+	anyBetween := func(points []prommodel.SamplePair, from time.Time, above, upTo int64) bool {
+		return slices.ContainsFunc(points, func(point prommodel.SamplePair) bool {
+			when, bytes := point.Timestamp.Time(), int64(point.Value)
+			return when.After(from) && when.Before(killed) && bytes > above && bytes <= upTo
+		})
+	}
+	own := t.usage
+	if t.alone {
+		own = slices.Concat(t.usage, t.podPeak, t.podLimit)
+	}
+	if anyBetween(own, before.time, before.memory.Limit+before.memory.Limit/100, after.memory.Limit+after.memory.Limit/100) {
+		return after.memory.Limit > before.memory.Limit
+	}
+	// Beside other containers, the pod's peak must have risen by most of the raise since the last kill at the old limit.
+	raise := after.memory.Limit - before.memory.Limit
+	return raise > 0 && before.oomKilled && anyBetween(t.podPeak, before.terminated.Add(time.Second), 0, newestBetween(t.podPeak, before.time, killed)-raise*3/4)
+}
+
+// cgroupLimit returns the limit of the pod's cgroup if cAdvisor shows it, and otherwise 0. Soon after a resize it may be stale.
+func (t *timeline) cgroupLimit(scrapes []*scrape, killed time.Time) int64 {
+	var resized, firstKill time.Time
+	for i, s := range scrapes {
+		if i > 0 && s.memory.Limit != scrapes[i-1].memory.Limit && scrapes[i-1].time.Before(killed) {
+			resized, firstKill = s.time, time.Time{}
+		}
+		if firstKill.IsZero() && s.oomKilled && s.terminated.After(later(resized, scrapes[0].time)) {
+			firstKill = s.terminated
+		}
+	}
+	if limit := newestBetween(t.podLimit, later(resized, scrapes[0].time).Add(cadvisorDelay), killed); limit > 0 {
+		return limit
+	}
+	// After a kill, the pod's peak is the limit that it hit. An uneven peak means that the node ran out of memory instead.
+	if peak := kube.WithoutNudges(newestBetween(t.podPeak, firstKill.Add(time.Second), killed)); !firstKill.IsZero() && peak%(1<<20) == 0 {
+		return peak
+	}
+	return 0
+}
+
+// newestBetween returns the newest value between two times, or 0.
+func newestBetween(points []prommodel.SamplePair, from, to time.Time) int64 {
+	var value int64
+	for _, point := range points {
+		if when := point.Timestamp.Time(); when.After(from) && when.Before(to) {
+			from, value = when, int64(point.Value)
+		}
+	}
+	return value
+}

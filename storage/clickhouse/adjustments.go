@@ -1,0 +1,161 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ClickHouse/ch-go/proto"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/follow"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// The cause of each change is stored with its target. Sources report only the size that a service got, and a raise of ours that
+// passed for a person's would lift the caps.
+
+const adjustmentsTable = "service_recommendation_adjustments"
+
+// saveAdjustments stores a row for each adjustment. A resource also has one, without a cause, when its target has ended, and CPU while
+// a part of it is temporary.
+func (db *DB) saveAdjustments(ctx context.Context, changes []model.Change) error {
+	var rows [][]any
+	for _, change := range changes {
+		r := change.Recommendation
+		for _, resource := range size.Resources {
+			t, hasRow := model.TargetOf(change, resource)
+			if !hasRow {
+				continue
+			}
+			a := model.Adjustment(r, resource)
+			var lasting recommender.LastingCPU
+			if resource == size.CPU {
+				lasting = model.LastingFromAPI(r.GetLastingCpu())
+			}
+			rows = append(rows, []any{
+				r.GetService(), r.GetRevision(), model.ResourceKey(resource), t.Cause, a.GetUrgent(), a.GetTemporary(),
+				uint64(t.Current.Request), uint64(t.Goal.Request), uint64(t.Current.Limit), uint64(t.Goal.Limit),
+				uint64(lasting.Current.RequestMillis), uint64(lasting.Recommended.RequestMillis), uint64(t.Lasting.Request), uint64(t.Lasting.Limit),
+			})
+		}
+	}
+	const columns = "service, revision, resource, cause, urgent, is_temporary, current_request, target_request, current_limit, target_limit, " +
+		"lasting_current_request, lasting_recommended_request, lasting_target_request, lasting_target_limit"
+	return db.insertOptional(ctx, adjustmentsTable, columns, rows)
+}
+
+// checkCPUCauses finds out whether the causes of CPU could be read, for services whose CPU is about to change for the first time.
+func (db *DB) checkCPUCauses(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	return db.tolerateRead(h, adjustmentsTable, db.scan(ctx, "SELECT lasting_target_limit FROM "+db.table(adjustmentsTable)+" LIMIT 0", func() {}))
+}
+
+func (l *changeList) hasNewChanges() bool { return len(l.changes) > l.known+1 }
+
+// readTargets reads what was offered to agents from a time on. Without the table, the recommender guesses the causes.
+func (db *DB) readTargets(ctx context.Context, h *histories, lists []*changeList, from time.Time) error {
+	if len(lists) == 0 {
+		return nil
+	}
+	var (
+		place            proto.ColUInt32
+		revision         proto.ColInt64
+		resource         proto.ColUInt8
+		cause            = new(proto.ColStr).LowCardinality()
+		requests, limits [3]proto.ColUInt64
+	)
+	sql := fmt.Sprintf(`%s, revision, CAST(indexOf(['cpu', 'memory', 'replicas'], resource), 'UInt8') AS place_of_resource, cause,
+			current_request, current_limit, target_request, target_limit, lasting_target_request, lasting_target_limit
+		FROM %s WHERE service IN names AND written_at >= toDateTime(%d) AND place_of_resource > 0 AND (cause != '' OR lasting_target_request = 0)`,
+		selectPlace(namesOf(lists)), db.table(adjustmentsTable), max(0, from.Unix()))
+	err := db.query(ctx, sql, func(row int) {
+		amount := func(i int) follow.Amount {
+			return follow.Amount{Request: int64(requests[i][row]), Limit: int64(limits[i][row])}
+		}
+		lists[place[row]].targets.Add(size.Resources[resource[row]-1], follow.Target{
+			Time: time.UnixMicro(revision[row]), Cause: cause.Row(row), Current: amount(0), Goal: amount(1), Lasting: amount(2),
+		})
+	}, &place, &revision, &resource, cause, &requests[0], &limits[0], &requests[1], &limits[1], &requests[2], &limits[2])
+	if err != nil {
+		return db.tolerateRead(h, adjustmentsTable, err)
+	}
+	if _, isFailing := db.failing.Load(adjustmentsTable); isFailing {
+		return nil // The latest targets may not have been stored.
+	}
+	complete := db.targetsCompleteAfter(ctx)
+	if !complete.IsZero() && complete.Before(from) {
+		complete = from
+	}
+	for _, list := range lists {
+		list.targets.CompleteAfter = complete
+	}
+	return nil
+}
+
+// targetsMigration is the version from which on the targets of all resources are stored.
+const targetsMigration = 17
+
+// targetsCompleteAfter returns the time after which each target is in the table: that of targetsMigration if the history is older,
+// or else the beginning of time. It returns zero if that is unknown for now. Causes are then guessed, so that no rescue depends on these
+// queries.
+func (db *DB) targetsCompleteAfter(ctx context.Context) time.Time {
+	if known := db.targetsComplete.Load(); known != nil {
+		return *known
+	}
+	complete, err := db.readTargetsComplete(ctx)
+	if err != nil {
+		if ctx.Err() == nil {
+			db.targetsUnknown.Store(&err)
+		}
+		return time.Time{}
+	}
+	db.targetsComplete.Store(&complete)
+	return complete
+}
+
+// targetsWarning returns a sentence while targetsCompleteAfter fails, and else nothing.
+func (db *DB) targetsWarning() []string {
+	err := db.targetsUnknown.Load()
+	if err == nil || db.targetsComplete.Load() != nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("the server guesses who has made each change, because it cannot read since when targets are stored: %v", *err)}
+}
+
+func (db *DB) readTargetsComplete(ctx context.Context) (time.Time, error) {
+	// These are two queries because each shard runs a subquery on its own rows; see shardSettings.
+	var upgrade uint32
+	sql := fmt.Sprintf("SELECT toUInt32(min(applied_at)) FROM %s WHERE version = %d", db.table("schema_migrations"), targetsMigration)
+	if err := db.scanOne(ctx, sql, &upgrade); err != nil {
+		return time.Time{}, err
+	}
+	var hasOlderHistory bool
+	sql = fmt.Sprintf("SELECT toBool(count()) FROM (SELECT service FROM %s WHERE written_at < toDateTime(%d) LIMIT 1)",
+		db.table("service_recommendation_history"), upgrade)
+	if err := db.scanOne(ctx, sql, &hasOlderHistory); err != nil {
+		return time.Time{}, err
+	}
+	if hasOlderHistory {
+		return time.Unix(int64(upgrade), 0), nil
+	}
+	return time.Unix(1, 0), nil
+}
+
+// addCauses gives the new changes the causes of the targets that have been read. It keeps how far that had come at the last settled one.
+func (l *changeList) addCauses() {
+	byTime := func(a, b follow.Target) int { return a.Time.Compare(b.Time) }
+	for _, targets := range l.targets.ByResource {
+		slices.SortFunc(targets.Offered, byTime)
+		slices.SortFunc(targets.Recommended, byTime)
+	}
+	last := max(l.known, l.settledCount()-1)
+	l.causes.Add(l.changes[l.known:last+1], &l.targets)
+	later := l.causes
+	later.Add(l.changes[last:], &l.targets)
+	l.targets = model.Targets{}
+}

@@ -1,0 +1,158 @@
+package clickhouse
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ClickHouse/ch-go/proto"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+)
+
+// This file reads the peaks that only some services need, so that the others do not pay for them.
+
+func (db *DB) saveCPUPeaks(ctx context.Context, usage map[string][]recommender.Slot) error {
+	var rows [][]any
+	for service, slots := range usage {
+		for _, slot := range slots {
+			if slot.CPUPeakMillis > 0 || slot.Starting {
+				rows = append(rows, []any{service, time.Unix(slot.Start, 0), uint32(slot.CPUPeakMillis), slot.Starting})
+			}
+		}
+	}
+	return db.insertOptional(ctx, "service_cpu_peaks", "service, slot, cpu_millis, starting", rows)
+}
+
+// readCPUPeaks sets CPUPeakMillis and Starting in the usage that has been read.
+func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	usage := make([][]recommender.Slot, len(services))
+	h.mu.Lock()
+	for i, service := range services {
+		usage[i] = h.history([]byte(service)).Usage
+	}
+	h.mu.Unlock()
+	var (
+		place, start, peak proto.ColUInt32
+		starting           proto.ColUInt8
+	)
+	sql := fmt.Sprintf("%s, toUnixTimestamp(slot), CAST(cpu_millis, 'UInt32'), CAST(starting, 'UInt8') FROM %s WHERE service IN names AND slot >= toDateTime(%d)",
+		selectPlace(services), db.table("service_cpu_peaks"), h.now.Add(-recommender.Window).Unix())
+	return db.tolerateRead(h, "service_cpu_peaks", db.query(ctx, sql, func(i int) { // needs no lock, as no other query touches these fields
+		if same := slotsWithin(usage[place[i]], int64(start[i]), 1); len(same) > 0 {
+			slot := &same[0]
+			slot.CPUPeakMillis = max(slot.CPUPeakMillis, model.ValidSize(peak[i], 0, 0).CPUMillis)
+			slot.Starting = slot.Starting || starting[i] > 0
+		}
+	}, &place, &start, &peak, &starting))
+}
+
+func needsCPUPeaks(h *model.History) bool {
+	return needsOlderStart(h) || strings.Contains(h.Labels[labelname.AutoscalerTargets], "cpu")
+}
+
+func needsOlderStart(h *model.History) bool { return hasCPULimit(h) || hasPlannedMemory(h) }
+
+// hasPlannedMemory reports whether the last change of memory has followed a plan. The way back depends on whether a replica has started since.
+func hasPlannedMemory(h *model.History) bool {
+	for _, change := range slices.Backward(h.Changes) {
+		if change.MemoryCause != "" {
+			return reason.IsPlanned(change.MemoryCause)
+		}
+	}
+	return false
+}
+
+// needsStarts reports whether a service has had both trouble and a scale-down of memory, or has its memory from a plan.
+func needsStarts(h *model.History) bool {
+	if hasPlannedMemory(h) {
+		return true
+	}
+	hasTrouble := len(h.Signals) > 0 || slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
+		return t.Kind == recommender.TroubleCrash || t.Kind == recommender.TroubleThrashing
+	})
+	return hasTrouble && !slices.IsSortedFunc(h.Changes, func(a, b recommender.Change) int {
+		return cmp.Compare(cmp.Or(a.Limits.MemoryBytes, a.Size.MemoryBytes), cmp.Or(b.Limits.MemoryBytes, b.Size.MemoryBytes))
+	})
+}
+
+// slotInPeriod is the condition that a row's slot overlaps a discarded period.
+var slotInPeriod = fmt.Sprintf("1000 * toInt64(slot) BETWEEN d.1 - %d AND d.2", recommender.SlotLength.Milliseconds()-1)
+
+// readOlderStart reads the peaks of the last start before the window. Few rows are of starts, so their column is read first.
+func (db *DB) readOlderStart(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	var (
+		service     string
+		start, peak uint32
+	)
+	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp(slot), CAST(max(cpu_millis), 'UInt32') FROM %s PREWHERE starting
+		WHERE service IN (%s) AND slot < toDateTime(%d) AND NOT %s GROUP BY service, slot ORDER BY slot DESC LIMIT %d BY service`,
+		db.table("service_cpu_peaks"), nameList(services), h.now.Add(-recommender.Window).Unix(),
+		h.discards.condition(AllInput, slotInPeriod), recommender.StartSlots)
+	return db.tolerateRead(h, "service_cpu_peaks", db.scan(ctx, sql, func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		history := h.history([]byte(service))
+		slot := recommender.Slot{Start: int64(start), CPUPeakMillis: model.ValidSize(peak, 0, 0).CPUMillis, Starting: true}
+		history.OlderStart = slices.Insert(history.OlderStart, 0, slot)
+	}, &service, &start, &peak))
+}
+
+// readStarts reads the last slot of each hour in which a replica was starting.
+func (db *DB) readStarts(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	var (
+		service string
+		start   uint32
+	)
+	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp(max(slot)) AS last FROM %s
+		WHERE service IN (%s) AND slot >= toDateTime(%d) AND starting AND NOT %s GROUP BY service, toStartOfHour(slot) ORDER BY last`,
+		db.table("service_cpu_peaks"), nameList(services), h.now.Add(-signalWindow).Unix(), h.discards.condition(AllInput, slotInPeriod))
+	return db.tolerateRead(h, "service_cpu_peaks", db.scan(ctx, sql, func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		history := h.history([]byte(service))
+		history.Starts = append(history.Starts, time.Unix(int64(start), 0))
+	}, &service, &start))
+}
+
+// MemoryPeaks returns what recommender.History.OlderUsage needs of the slots that begin from start on and before end: the two
+// with the highest memory usage of each day, oldest first. One alone may be a wrong sample.
+func (db *DB) MemoryPeaks(ctx context.Context, services []string, start, end time.Time) (map[string][]recommender.Slot, error) {
+	peaks := map[string][]recommender.Slot{}
+	services = validNames(services)
+	if len(services) == 0 {
+		return peaks, nil
+	}
+	var (
+		service  string
+		slot     uint32
+		memory   uint64
+		replicas uint16
+	)
+	err := db.readKeptSlots(services, start, func(kept, _ string) error {
+		sql := fmt.Sprintf(`SELECT service, peak.2, peak.1, peak.3 FROM (
+			SELECT service, arrayPartialReverseSort(2, groupArray((memory_bytes, toUnixTimestamp(slot), memory_replicas))) AS slots
+			FROM %s FINAL WHERE %s AND slot >= toDateTime(%d) AND slot < toDateTime(%d) AND memory_replicas > 0 AND %s GROUP BY service, toDate(slot))
+		ARRAY JOIN arraySlice(slots, 1, 2) AS peak ORDER BY service, peak.2`,
+			db.table("service_usage"), oneOf(services), start.Unix(), end.Unix(), kept)
+		return db.scan(ctx, sql, func() {
+			peaks[service] = append(peaks[service], recommender.Slot{Start: int64(slot), MemoryBytes: model.ValidSize(0, memory, 0).MemoryBytes, MemoryReplicas: int32(replicas)})
+		}, &service, &slot, &memory, &replicas)
+	})
+	return only(services, peaks), err
+}

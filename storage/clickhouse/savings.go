@@ -1,0 +1,89 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Peaks returns the most that a replica of each service used in ten minutes since the given time. Without names these are
+// all services.
+func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error) {
+	peaks := map[string]size.Size{}
+	var (
+		service string
+		cpu     uint32
+		memory  uint64
+	)
+	err := db.readKeptSlots(services, since, func(kept, _ string) error {
+		sql := fmt.Sprintf("SELECT service, max(cpu_millis), max(memory_bytes) FROM %s FINAL WHERE slot >= toDateTime(%d) AND %s AND %s GROUP BY service",
+			db.table("service_usage"), since.Unix(), oneOf(services), kept)
+		return db.queryReport(ctx, sql, func() {
+			peaks[service] = model.ValidSize(cpu, memory, 0)
+		}, &service, &cpu, &memory)
+	})
+	return only(services, peaks), err
+}
+
+// PastRecommendations returns the recommendations of each service since the given time and the one before, oldest first.
+// Without names these are all services. Memory that a service needs above its policy's maximum counts as recommended.
+func (db *DB) PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]model.Past, error) {
+	past := map[string][]model.Past{}
+	var (
+		service                                            string
+		revision                                           int64
+		cpu, replicas, recommendedCPU, recommendedReplicas uint32
+		memory, recommendedMemory                          uint64
+	)
+	sql := fmt.Sprintf(`SELECT service, revision, current_cpu_millis, current_memory_bytes, current_replicas,
+			recommended_cpu_millis, if(has(reasons, '%[5]s'), current_memory_bytes, recommended_memory_bytes), if(state = '%[1]s', 0, recommended_replicas)
+		FROM %s WHERE %s AND (written_at >= toDateTime(%d)
+			OR (service, revision) IN (SELECT service, max(revision) FROM %[2]s WHERE %[3]s AND written_at < toDateTime(%[4]d) GROUP BY service))
+		ORDER BY service, revision`,
+		stateDeleted, db.table("service_recommendation_history"), oneOf(services), since.Unix(), reason.MemoryNeeded)
+	err := db.queryReport(ctx, sql, func() {
+		past[service] = append(past[service], model.Past{
+			Time: time.UnixMicro(revision), Current: model.ValidSize(cpu, memory, replicas),
+			Recommended: model.ValidSize(recommendedCPU, recommendedMemory, recommendedReplicas),
+		})
+	}, &service, &revision, &cpu, &memory, &replicas, &recommendedCPU, &recommendedMemory, &recommendedReplicas)
+	if err == nil {
+		err = db.dropTemporaryCPU(ctx, services, since, past)
+	}
+	return only(services, past), err
+}
+
+// dropTemporaryCPU gives past recommendations their lasting CPU. The one in force at since may be older, and CPU is temporary
+// for 8 days at most.
+func (db *DB) dropTemporaryCPU(ctx context.Context, services []string, since time.Time, past map[string][]model.Past) error {
+	var (
+		service                                string
+		revision, actual, current, recommended int64
+	)
+	sql := fmt.Sprintf(`SELECT service, revision, toInt64(current_request), toInt64(lasting_current_request), toInt64(lasting_recommended_request) FROM %s
+		WHERE resource = 'cpu' AND %s AND %s AND lasting_current_request > 0`, db.table(adjustmentsTable), oneOf(services), writtenSince(since.Add(-recommender.Window)))
+	return db.tolerateRead(&histories{}, adjustmentsTable, db.queryReport(ctx, sql, func() {
+		all, at := past[service], time.UnixMicro(revision)
+		i, _ := slices.BinarySearchFunc(all, at, func(p model.Past, at time.Time) int { return p.Time.Compare(at) })
+		for ; i < len(all) && all[i].Time.Equal(at); i++ { // Each report of an agent repeats the revision.
+			all[i].Current.CPUMillis, all[i].Recommended.CPUMillis = current, model.SavingsCPU(actual, current, recommended)
+		}
+	}, &service, &revision, &actual, &current, &recommended))
+}
+
+// maxReports is how many of the queries above run at once. They may take many seconds, and evaluations need the other connections.
+const maxReports = 2
+
+func (db *DB) queryReport(ctx context.Context, sql string, read func(), destinations ...any) error {
+	if err := db.reports.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer db.reports.Release(1)
+	return db.scan(ctx, sql, read, destinations...)
+}

@@ -1,0 +1,302 @@
+package datadir
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/gzip"
+
+	"github.com/tidemark-project/tidemark/storage/clickhouse"
+)
+
+// A backup is a gzipped tar archive of a manifest and then the engine's directory. Every later release has to restore it.
+const (
+	format       = 1
+	manifestName = "tidemark-backup.json"
+	entryPrefix  = "clickhouse/"
+
+	snapshotPrefix = "tidemark_backup_"
+	freezeCounter  = "shadow/increment.txt" // the engine counts its snapshots here
+	functionsDir   = "user_defined"         // the engine keeps the definitions of SQL functions here
+)
+
+// Manifest is the first entry of a backup.
+type Manifest struct {
+	Format   int       `json:"format"`
+	Created  time.Time `json:"created"`
+	Tidemark string    `json:"tidemark"`
+	Engine   string    `json:"engine"`
+	Schema   int       `json:"schema"`
+	Entries  int       `json:"entries"` // that follow
+	Bytes    int64     `json:"bytes"`   // in them
+}
+
+// Snapshot is the engine's data at one time. Its parts are hard links, so merges free no disk space until it is closed.
+type Snapshot struct {
+	Manifest Manifest
+	Omitted  []string // the tables whose rows it lacks
+
+	root    *os.Root // the engine's directory
+	lock    *os.File
+	entries []entry
+}
+
+type entry struct {
+	header  tar.Header
+	source  string
+	content []byte // of a file that may be replaced or deleted before it is written
+}
+
+// NewSnapshot freezes all tables of an embedded engine on this machine.
+func NewSnapshot(ctx context.Context, db *clickhouse.DB, version string) (*Snapshot, error) {
+	engine, err := db.Embedded(ctx)
+	if errors.Is(err, clickhouse.ErrNotEmbedded) {
+		return nil, fmt.Errorf("%w: back it up with its own BACKUP statement", err)
+	} else if err != nil {
+		return nil, err
+	}
+	s := &Snapshot{Manifest: Manifest{
+		Format: format, Created: time.Now().UTC().Truncate(time.Second), Tidemark: version, Engine: engine.Version, Schema: engine.SchemaVersion,
+	}}
+	if s.root, err = os.OpenRoot(engine.Directory); err != nil {
+		return nil, fmt.Errorf("%w: run the backup where `tidemark up` runs, and as its user", err)
+	}
+	if s.lock, err = lock(engine.Directory); err != nil {
+		s.root.Close()
+		return nil, fmt.Errorf("is another backup running? %w", err)
+	}
+	for range 3 { // a table may be created, altered or dropped meanwhile
+		if err = s.take(ctx, db); err == nil {
+			return s, nil
+		}
+	}
+	s.Close()
+	return nil, err
+}
+
+// Close deletes the snapshot.
+func (s *Snapshot) Close() {
+	removeSnapshots(s.root.Name())
+	s.root.Close()
+	s.lock.Close()
+}
+
+// removeSnapshots also removes those of killed backups. The caller holds the lock of the engine's directory.
+func removeSnapshots(engine string) {
+	names, _ := fs.Glob(os.DirFS(engine), "shadow/"+snapshotPrefix+"*")
+	for _, name := range names {
+		_ = os.RemoveAll(filepath.Join(engine, name))
+	}
+	// A full disk or a power loss leaves the counter without a number, and the engine then refuses every snapshot. It creates a
+	// missing counter again.
+	counter := filepath.Join(engine, freezeCounter)
+	if content, err := os.ReadFile(counter); err == nil && !bytes.ContainsAny(content, "0123456789") {
+		_ = os.Remove(counter)
+	}
+}
+
+func (s *Snapshot) take(ctx context.Context, db *clickhouse.DB) error {
+	removeSnapshots(s.root.Name())
+	s.entries, s.Manifest.Entries, s.Manifest.Bytes = nil, 0, 0
+	tables, err := db.StoredTables(ctx)
+	if err != nil {
+		return err
+	}
+	if s.Omitted, err = db.DetachedTables(ctx); err != nil {
+		return err
+	}
+	name := snapshotPrefix + rand.Text()
+	for _, table := range tables {
+		if err := s.addTable(ctx, db, table, name); err != nil {
+			return fmt.Errorf("table %s.%s: %w", table.Database, table.Name, err)
+		}
+	}
+	if err := errors.Join(s.addTree("", "metadata"), s.addTree("", functionsDir)); err != nil {
+		return err
+	}
+	after, err := db.StoredTables(ctx)
+	if err == nil && !slices.Equal(tables, after) {
+		return errors.New("tables are being created, altered or dropped: try again later")
+	}
+	return err
+}
+
+// appendOnly are the engines without parts whose files only grow, so that their lengths are a snapshot.
+var appendOnly = []string{"Log", "TinyLog", "StripeLog", "Set", "Join"}
+
+func (s *Snapshot) addTable(ctx context.Context, db *clickhouse.DB, table clickhouse.StoredTable, name string) error {
+	if table.Directory == "" {
+		return nil
+	}
+	dir := path.Clean(strings.TrimPrefix(table.Directory, s.root.Name()))
+	onDefaultDisk := strings.HasPrefix(dir, "store/") || strings.HasPrefix(dir, "data/")
+	if !onDefaultDisk || !table.HasParts() && !slices.Contains(appendOnly, table.Engine) {
+		s.Omitted = append(s.Omitted, table.Database+"."+table.Name)
+		return nil
+	}
+	files, err := fs.ReadDir(s.root.FS(), dir)
+	if err != nil {
+		return err
+	}
+	// A Log table cuts its files to the lengths in sizes.json, which therefore must not be newer than they are.
+	if i := slices.IndexFunc(files, func(f fs.DirEntry) bool { return f.Name() == "sizes.json" }); i > 0 {
+		files[0], files[i] = files[i], files[0]
+	}
+	for _, file := range files { // beside the parts are the format version and the mutations, which may be unfinished
+		if file.Type().IsRegular() && !strings.HasPrefix(file.Name(), "tmp_") {
+			if err := s.add("", path.Join(dir, file.Name())); err != nil {
+				return err
+			}
+		}
+	}
+	if !table.HasParts() {
+		return nil
+	}
+	// An empty table leaves no parts, so only the engine's counter shows that this is its directory, and not a copy on another machine.
+	before, _ := s.root.ReadFile(freezeCounter)
+	if err := db.Freeze(ctx, table, name); err != nil {
+		return err
+	}
+	if after, _ := s.root.ReadFile(freezeCounter); slices.Equal(before, after) {
+		return fmt.Errorf("the server does not use %s on this machine: run the backup where `tidemark up` runs", s.root.Name())
+	}
+	return s.addTree("shadow/"+name+"/", dir)
+}
+
+// addTree adds what is below base+dir, if that exists, under names without the base.
+func (s *Snapshot) addTree(base, dir string) error {
+	if _, err := s.root.Lstat(base + dir); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return fs.WalkDir(s.root.FS(), base+dir, func(source string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		return s.add(base, strings.TrimPrefix(source, base))
+	})
+}
+
+func (s *Snapshot) add(base, name string) error {
+	e := entry{source: base + name, header: tar.Header{Name: entryPrefix + name, Mode: 0o700}}
+	info, err := s.root.Lstat(e.source)
+	if err != nil {
+		return err
+	}
+	e.header.ModTime = info.ModTime().Truncate(time.Second)
+	switch {
+	case info.IsDir():
+		e.header.Typeflag = tar.TypeDir
+	case info.Mode().IsRegular():
+		e.header.Typeflag, e.header.Mode, e.header.Size = tar.TypeReg, 0o600, info.Size()
+		if base == "" && slices.Contains([]string{".sql", ".txt", ".json"}, path.Ext(name)) {
+			e.content, err = s.root.ReadFile(e.source)
+			e.header.Size = int64(len(e.content))
+		}
+	default: // metadata/DATABASE links to the directory with the definitions of its tables
+		target, _ := s.root.Readlink(e.source)
+		dir := databaseDir.FindString(path.Clean(target))
+		if dir == "" || path.Dir(name) != "metadata" {
+			return fmt.Errorf("unexpected file %s in %s", e.source, s.root.Name())
+		}
+		e.header.Typeflag, e.header.Linkname = tar.TypeSymlink, "../"+dir
+		err = s.addTree("", dir)
+	}
+	s.entries = append(s.entries, e)
+	s.Manifest.Entries++
+	s.Manifest.Bytes += e.header.Size
+	return err
+}
+
+// Write writes the backup. After an error the output lacks gzip's trailer, so it cannot pass for a whole one.
+func (s *Snapshot) Write(ctx context.Context, out io.Writer) error {
+	buffered := bufio.NewWriterSize(contextWriter{ctx, out}, 256<<10)
+	compressed, err := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the parts are compressed already
+	if err != nil {
+		return err
+	}
+	compressed.ModTime = s.Manifest.Created
+	manifest, err := json.Marshal(s.Manifest)
+	if err != nil {
+		return err
+	}
+	manifest = append(manifest, '\n')
+	archive := tar.NewWriter(compressed)
+	header := tar.Header{Name: manifestName, Mode: 0o600, Size: int64(len(manifest)), ModTime: s.Manifest.Created}
+	if err := s.writeEntry(archive, entry{header: header, content: manifest}); err != nil {
+		return err
+	}
+	for _, e := range s.entries {
+		if err := s.writeEntry(archive, e); err != nil {
+			return err
+		}
+	}
+	if err := archive.Close(); err != nil {
+		return err
+	}
+	if err := compressed.Close(); err != nil {
+		return err
+	}
+	return buffered.Flush()
+}
+
+func (s *Snapshot) writeEntry(archive *tar.Writer, e entry) error {
+	if err := archive.WriteHeader(&e.header); err != nil || e.header.Size == 0 {
+		return err
+	}
+	if e.content != nil {
+		_, err := archive.Write(e.content)
+		return err
+	}
+	file, err := s.root.Open(e.source)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if _, err = io.CopyN(archive, file, e.header.Size); errors.Is(err, io.EOF) {
+		return fmt.Errorf("%s was truncated during the backup: try again", file.Name())
+	}
+	return err
+}
+
+// WriteFile writes the backup with mode 0600. The file gets its name, and replaces an older one, only when it is complete.
+func (s *Snapshot) WriteFile(ctx context.Context, name string) error {
+	file, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*.partial")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file.Name())
+	defer file.Close()
+	if err := s.Write(ctx, file); err != nil {
+		return err
+	}
+	if err := file.Sync(); err != nil {
+		return err
+	}
+	return rename(file.Name(), name)
+}
+
+type contextWriter struct {
+	ctx context.Context
+	out io.Writer
+}
+
+func (w contextWriter) Write(p []byte) (int, error) {
+	if err := w.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return w.out.Write(p)
+}

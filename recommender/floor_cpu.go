@@ -9,7 +9,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has the lasting floors of CPU. They are the way up for a service that cannot get temporary CPU (surge.go).
+// This file has the lasting floors of CPU. They are the way up for a service that cannot get temporary CPU (floor_cpu_surge.go).
 
 // CPU is at its limit when its use cannot be told from what it may use at most.
 const (

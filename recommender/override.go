@@ -10,8 +10,8 @@ import (
 )
 
 // Pins, minimums for certain hours and teams' minimums are plans. A change that follows one does not wait, and says nothing about what
-// the service needs: it starts no cool-down, and it is not taken for the repair of a scale-down. wayback.go ends them, and
-// manifest.go says what they mean for files and reports.
+// the service needs: it starts no cool-down, and it is not taken for the repair of a scale-down. override_revert.go ends them, and
+// override_manifest.go says what they mean for files and reports.
 
 // planLead is how long before a plan begins no scale-down is made that it would undo.
 const planLead = time.Hour

@@ -59,7 +59,7 @@ func (b *budget) causeOf(change *Change) changeCause {
 }
 
 // guessCause returns which of our own causes explains a raise whose stored cause is missing, or does not tell whether it has a cap.
-// It says nothing about the author, which author.go has decided.
+// It says nothing about the author, which past_author.go has decided.
 func (b *budget) guessCause(change *Change) changeCause {
 	from, peak := b.capacity, b.history.memoryPeakUntil(change.Time)
 	isUpTo := func(need int64) bool { return b.isWithin(change, b.roundUp(change, need)) }

@@ -11,7 +11,7 @@ import (
 )
 
 // An autoscaler that compares usage with a request answers each change of that request with a change of the replicas. So such a request
-// is chosen by what the autoscaler would do with it: replay.go says that for CPU, and workingset.go for memory.
+// is chosen by what the autoscaler would do with it: hpa_replay.go says that for CPU, and hpa_workingset.go for memory.
 
 // Autoscaler is what sets the replicas of a service, such as a HorizontalPodAutoscaler. The zero value means that there is none.
 type Autoscaler struct {

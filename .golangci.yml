@@ -81,12 +81,12 @@ linters:
         pods:
           files: ["**/clients/kubernetes/internal/pods/**"]
           deny:
-            - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan, desc: plan builds on room and room on pods}
-            - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes/internal/room, desc: plan builds on room and room on pods}
+            - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner, desc: planner builds on room and room on pods}
+            - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes/internal/room, desc: planner builds on room and room on pods}
         room:
           files: ["**/clients/kubernetes/internal/room/**", "**/clients/kubernetes/internal/note/**"]
           deny:
-            - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan, desc: plan builds on room and room on pods}
+            - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner, desc: planner builds on room and room on pods}
         server:
           files: ["**/server/**"]
           deny:

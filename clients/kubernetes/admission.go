@@ -23,7 +23,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -56,8 +56,8 @@ type admission struct {
 	jobReads       *burstCache[workloadKey]
 	workloadReads  *burstCache[*pods.Workload]
 	nodeReads      *burstCache[[]corev1.Node]
-	volumeReads    *burstCache[plan.Volume]
-	limitReads     *burstCache[plan.Constraints]
+	volumeReads    *burstCache[planner.Volume]
+	limitReads     *burstCache[planner.Constraints]
 	placements     *burstCache[placement]
 	admittedSizes  *burstCache[map[string]pods.Size]
 	noteWrites     atomic.Int64 // a read of a workload is not shared across one
@@ -76,8 +76,8 @@ func newAdmission(k *Controller) *admission {
 		jobReads:       newBurstCache[workloadKey](serving, k),
 		workloadReads:  newBurstCache[*pods.Workload](serving, k),
 		nodeReads:      newBurstCache[[]corev1.Node](serving, k),
-		volumeReads:    newBurstCache[plan.Volume](serving, k),
-		limitReads:     newBurstCache[plan.Constraints](serving, k),
+		volumeReads:    newBurstCache[planner.Volume](serving, k),
+		limitReads:     newBurstCache[planner.Constraints](serving, k),
 		placements:     newBurstCache[placement](serving, k),
 		admittedSizes:  newBurstCache[map[string]pods.Size](serving, k),
 		excused:        utilcache.NewExpiring(),
@@ -206,7 +206,7 @@ func (a *admission) recordProbe(ctx context.Context, request *admissionv1.Admiss
 // a person may have stopped the agent.
 func (a *admission) isSizing(namespace string) bool {
 	_, pause := a.status()
-	return a.Covers(namespace) && !plan.IsStopped(pause)
+	return a.Covers(namespace) && !planner.IsStopped(pause)
 }
 
 // forgetWorkload has the next pod of a workload wait for the note that has just been written, if that is in no cache. The admission may

@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/cert"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
@@ -118,9 +118,9 @@ func (a *admission) maintainBundle(ctx context.Context) error {
 			err = a.publish(ctx, object.(*registrationv1.MutatingWebhookConfiguration).DeepCopy())
 		}
 		a.registered.Store(err == nil)
-		delay := plan.BlockedInterval
+		delay := planner.BlockedInterval
 		if err == nil {
-			delay = plan.Never
+			delay = planner.Never
 			a.options.Monitor.SetProblem("admission", nil)
 			a.options.Monitor.SetReady() // the Service must reach the webhook while the server is away, too
 		} else if !apierrors.IsConflict(err) {

@@ -27,7 +27,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -119,13 +119,13 @@ type workloadState struct {
 
 type serviceID struct{ kind, pool, container string }
 
-func idOf(s *plan.Service) serviceID {
+func idOf(s *planner.Service) serviceID {
 	return serviceID{s.Workload.Kind, s.Workload.Pool.Name, s.Container}
 }
 
 type serviceState struct {
-	history  plan.History
-	admitted *tidemarkv1.Recommendation // see plan.Snapshot
+	history  planner.History
+	admitted *tidemarkv1.Recommendation // see planner.Snapshot
 	hasLeft  bool                       // a step has been taken since its namespace has left the selector
 }
 
@@ -225,7 +225,7 @@ func (k *Controller) work(ctx context.Context) error {
 			k.queue.Done(key)
 			continue
 		}
-		again := 5 * plan.PollInterval
+		again := 5 * planner.PollInterval
 		err := k.withWorkload(ctx, key, func(ctx context.Context, state *workloadState) (err error) {
 			again, err = k.reconcile(ctx, key, state)
 			return err
@@ -233,7 +233,7 @@ func (k *Controller) work(ctx context.Context) error {
 		if err != nil {
 			k.actuator.Logger.WarnContext(ctx, "cannot look after a workload", "namespace", key.namespace, "name", key.name, "error", err)
 		}
-		if again != plan.Never {
+		if again != planner.Never {
 			k.queue.AddAfter(key, utilwait.Jitter(again, 0.25))
 		}
 		k.queue.Done(key)
@@ -362,7 +362,7 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 }
 
 // describe adds what the Controller remembers to a snapshot.
-func (k *Controller) describe(s *plan.Snapshot) {
+func (k *Controller) describe(s *planner.Snapshot) {
 	s.Cgroups, s.Rests = k.staleCgroups(s.Pods), k.sharer.rests.Load()
 	started, pause := k.status()
 	s.Agent.Started, s.Agent.Pause = k.election.actsSince(started), pause
@@ -374,10 +374,10 @@ func (k *Controller) describe(s *plan.Snapshot) {
 		s.Agent.MayPatchPods = n.mayPatchPods.Load()
 	}
 	if k.admission != nil {
-		s.Agent.Webhook = plan.WebhookStarting
+		s.Agent.Webhook = planner.WebhookStarting
 	}
 	if k.admission.isRegistered() {
-		s.Agent.Webhook = plan.WebhookRegistered
+		s.Agent.Webhook = planner.WebhookRegistered
 	}
 	s.PodRecommendations = k.recommendationsOf(s.Workload)
 	for container, r := range s.PodRecommendations {
@@ -419,8 +419,8 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 		return nil, nil, err
 	}
 	if len(r.GetGroups()) > 0 {
-		if latest := k.latest(r.GetService()); plan.IsHeld(latest) || !model.SameGroupTargets(latest, r) {
-			return nil, nil, wait(plan.BlockedInterval, "a newer recommendation holds its groups, or has other targets for them")
+		if latest := k.latest(r.GetService()); planner.IsHeld(latest) || !model.SameGroupTargets(latest, r) {
+			return nil, nil, wait(planner.BlockedInterval, "a newer recommendation holds its groups, or has other targets for them")
 		}
 		return nil, nil, k.applyGroups(ctx, r)
 	}
@@ -441,7 +441,7 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 }
 
 // take runs a step with what is remembered of its service, and remembers the result.
-func (w *workloadState) take(ctx context.Context, s *step) (plan.Decision, error) {
+func (w *workloadState) take(ctx context.Context, s *step) (planner.Decision, error) {
 	id := idOf(&s.Service)
 	last := w.services[id]
 	s.History, s.Admitted = last.history, cmp.Or(s.Admitted, last.admitted)
@@ -465,24 +465,24 @@ func (w *workloadState) containersOf(workload *pods.Workload) (containers []stri
 }
 
 // isOutcome reports whether a step has ended its change.
-func isOutcome(action *plan.Decision, err error) bool {
+func isOutcome(action *planner.Decision, err error) bool {
 	if err != nil {
 		return isRefused(err)
 	}
-	return action.Outcome == plan.Done || action.Outcome == plan.Refuse
+	return action.Outcome == planner.Done || action.Outcome == planner.Refuse
 }
 
 // reconcile takes a step for each service of a workload after an event, and returns when to do so again without one.
 func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *workloadState) (time.Duration, error) {
 	services, err := k.findServices(ctx, key, state)
 	if err != nil {
-		return 5 * plan.PollInterval, err
+		return 5 * planner.PollInterval, err
 	}
 	maps.DeleteFunc(state.services, func(id serviceID, _ serviceState) bool {
-		return id.kind == key.kind && !slices.ContainsFunc(services, func(s plan.Service) bool { return s.Workload.Pool.Name == id.pool })
+		return id.kind == key.kind && !slices.ContainsFunc(services, func(s planner.Service) bool { return s.Workload.Pool.Name == id.pool })
 	})
 	k.sharer.keepStakes(key, services)
-	again := plan.Never
+	again := planner.Never
 	var failures, problems, warnings error
 	for _, service := range services {
 		s := k.stepFor(service)
@@ -492,7 +492,7 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 		}
 		action, err := state.take(ctx, s)
 		if err != nil {
-			failures, again = errors.Join(failures, err), min(again, 5*plan.PollInterval)
+			failures, again = errors.Join(failures, err), min(again, 5*planner.PollInterval)
 		}
 		if err == nil && !action.IsOpen { // Otherwise the agent asks again, and reports.
 			k.reportOutage(s, action.Outage)
@@ -536,7 +536,7 @@ func (s *step) join(others error, text string) error {
 }
 
 // findServices returns the containers of a workload that have a recommendation, a note, or a size from the agent, from the caches.
-func (k *Controller) findServices(ctx context.Context, key workloadKey, state *workloadState) (services []plan.Service, err error) {
+func (k *Controller) findServices(ctx context.Context, key workloadKey, state *workloadState) (services []planner.Service, err error) {
 	from := k.cachesOf(key.namespace)
 	if from == nil || (!k.Covers(key.namespace) && !k.selection.isLeaving(key.namespace)) {
 		return nil, nil
@@ -591,11 +591,11 @@ func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size
 	namespace.awaitFirstList(ctx)
 	switch from := namespace.caches.Load(); {
 	case from == nil:
-		return k.actuator.smallestSize(ctx, k.actuator, r, plan.Agent{})
+		return k.actuator.smallestSize(ctx, k.actuator, r, planner.Agent{})
 	case k.actuator.reportedWorkload(r) != nil:
 		return nil, nil
 	default:
-		return k.actuator.smallestSize(ctx, from, r, plan.Agent{Started: namespace.followed})
+		return k.actuator.smallestSize(ctx, from, r, planner.Agent{Started: namespace.followed})
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/internal/kube/lease"
 )
 
@@ -88,7 +88,7 @@ func (e *election) check() error {
 	if e.isActing() {
 		return nil
 	}
-	return &agent.Error{Err: errors.New("this replica of the agent does not hold the Lease"), Outcome: deferred, RetryAfter: plan.PollInterval, Delegated: true}
+	return &agent.Error{Err: errors.New("this replica of the agent does not hold the Lease"), Outcome: deferred, RetryAfter: planner.PollInterval, Delegated: true}
 }
 
 // otherHolder returns the address of the replica that holds the Lease, or "" unless that is another one. The election may be nil.

@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -34,7 +34,7 @@ var errPodChanged = errors.New("has just changed")
 
 // probeEviction asks the API server whether it would admit the successor, evict the pod, and call the webhook. After a refusal of that or
 // of the eviction itself, it gives the same answer for a while without asking, because other webhooks see every attempt.
-func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) error {
+func (s *step) probeEviction(ctx context.Context, probe planner.ProbeEviction) error {
 	if last := s.lastRefusal(probe.Pod); time.Since(last.time) < last.backoff {
 		return last.err
 	}
@@ -46,7 +46,7 @@ func (s *step) probeEviction(ctx context.Context, probe plan.ProbeEviction) erro
 	return err
 }
 
-func (s *step) probeRemoval(ctx context.Context, probe plan.ProbeEviction) error {
+func (s *step) probeRemoval(ctx context.Context, probe planner.ProbeEviction) error {
 	options := &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}, Preconditions: &metav1.Preconditions{UID: &probe.Pod.UID}}
 	isCalled, err := s.controller.admission.isCalledFor(func(annotations map[string]string) error {
 		return s.requestEviction(ctx, probe.Pod, annotations, options)
@@ -80,7 +80,7 @@ func (s *step) recordRefusal(pod *corev1.Pod, err error) {
 		return
 	}
 	backoff := min(max(2*s.lastRefusal(pod).backoff, minEvictionBackoff), maxEvictionBackoff)
-	s.controller.refusedEvictions.Set(s.refusalKey(pod), evictionRefusal{err, time.Now(), backoff}, plan.RefusedInterval)
+	s.controller.refusedEvictions.Set(s.refusalKey(pod), evictionRefusal{err, time.Now(), backoff}, planner.RefusedInterval)
 }
 
 // refusalKey names a pod with all that its PodDisruptionBudgets go by, so that no backoff misses the moment at which they let it go.
@@ -135,7 +135,7 @@ func (s *step) chooseEvictionAgain(ctx context.Context) (*corev1.Pod, error) {
 	snapshot := s.Snapshot
 	snapshot.Pods = latest
 	snapshot.Cgroups = s.controller.staleCgroups(latest)
-	action := plan.Next(&snapshot, time.Now())
+	action := planner.Next(&snapshot, time.Now())
 	if action.NeedsAllPods || len(action.NeedsVolumes) > 0 || len(action.Questions) > 0 {
 		return nil, nil // The decision now depends on something that the step has not read.
 	}
@@ -157,7 +157,7 @@ func (s *step) requestEviction(ctx context.Context, pod *corev1.Pod, annotations
 	err := s.actuator.Client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("eviction").
 		VersionedParams(inURL, metav1.ParameterCodec).MaxRetries(0).Body(eviction).Do(ctx).Error()
 	if apierrors.IsConflict(err) {
-		return wait(plan.PollInterval, "the pod %s %w", pod.Name, errPodChanged)
+		return wait(planner.PollInterval, "the pod %s %w", pod.Name, errPodChanged)
 	}
 	if answer, ok := errors.AsType[*apierrors.StatusError](err); ok && answer.Status().Code == http.StatusInternalServerError {
 		return refuse("%w", err) // A pod with two PodDisruptionBudgets gets that answer every time.

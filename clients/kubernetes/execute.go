@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -31,16 +31,16 @@ const (
 )
 
 // countedActions are the values of the label of tidemark_agent_pod_actions_total.
-var countedActions = map[plan.Event]string{
-	plan.SizedNewPod: "resize", plan.Nudged: "nudge", plan.Replaced: "replace", plan.Restored: "restore",
-	plan.GaveWay: "give_way", plan.Moved: "move",
+var countedActions = map[planner.Event]string{
+	planner.SizedNewPod: "resize", planner.Nudged: "nudge", planner.Replaced: "replace", planner.Restored: "restore",
+	planner.GaveWay: "give_way", planner.Moved: "move",
 }
 
 // object is a part of a patch.
 type object = map[string]any
 
 // execute makes the writes of an action and records that. It returns how many have succeeded.
-func (s *step) execute(ctx context.Context, action plan.Decision) (int, error) {
+func (s *step) execute(ctx context.Context, action planner.Decision) (int, error) {
 	for i, write := range action.Writes {
 		if err := s.checkMayContinue(action.Writes[:i]); err != nil {
 			return i, err
@@ -48,12 +48,12 @@ func (s *step) execute(ctx context.Context, action plan.Decision) (int, error) {
 		if err := s.write(ctx, write); err != nil {
 			return i, err
 		}
-		if resize, ok := write.(plan.ResizePod); ok && action.Event == plan.Nudged {
+		if resize, ok := write.(planner.ResizePod); ok && action.Event == planner.Nudged {
 			s.controller.cgroups.CountNudge(resize.Pod, time.Now())
 		}
 	}
 	if action.Notice != "" && !s.actuator.DryRun {
-		s.actuator.createEvent(ctx, s.Workload, plan.NodeFull, "container "+s.Container+": "+action.Notice)
+		s.actuator.createEvent(ctx, s.Workload, planner.NodeFull, "container "+s.Container+": "+action.Notice)
 	}
 	if len(action.Writes) > 0 {
 		s.actuator.record(ctx, s.Workload, action.EventFor(cmp.Or(s.Admitted, s.Recommendation)), action.Describe(s.Container, s.Recommendation))
@@ -63,7 +63,7 @@ func (s *step) execute(ctx context.Context, action plan.Decision) (int, error) {
 }
 
 // count tells the metrics of an action that has been made, and the server if it has moved a pod.
-func (s *step) count(action *plan.Decision) {
+func (s *step) count(action *planner.Decision) {
 	if s.actuator.DryRun {
 		return
 	}
@@ -76,21 +76,21 @@ func (s *step) count(action *plan.Decision) {
 }
 
 // record logs what the agent has done, and tells those who look at the workload by an Event.
-func (a *Actuator) record(ctx context.Context, w *pods.Workload, reason plan.Event, message string) {
+func (a *Actuator) record(ctx context.Context, w *pods.Workload, reason planner.Event, message string) {
 	if a.DryRun {
 		a.Logger.InfoContext(ctx, "dry run: would have changed a workload", "workload", w.String(), "change", message)
 		return
 	}
 	a.Logger.InfoContext(ctx, "changed a workload", "workload", w.String(), "change", message)
-	if reason != plan.Recorded {
+	if reason != planner.Recorded {
 		a.createEvent(ctx, w, reason, message)
 	}
 }
 
 // warnings are the reasons of the Events whose type is Warning.
-var warnings = []plan.Event{plan.Restored, plan.TookBackResize, plan.Moved, plan.NodeFull, plan.TemplateTooSmall, plan.SettingIgnored}
+var warnings = []planner.Event{planner.Restored, planner.TookBackResize, planner.Moved, planner.NodeFull, planner.TemplateTooSmall, planner.SettingIgnored}
 
-func (a *Actuator) createEvent(ctx context.Context, w *pods.Workload, reason plan.Event, message string) {
+func (a *Actuator) createEvent(ctx context.Context, w *pods.Workload, reason planner.Event, message string) {
 	if w.Pool.Name != "" {
 		message = "node pool " + w.Pool.Name + ": " + message
 	}
@@ -122,25 +122,25 @@ func isRejection(err error) bool {
 	return ok && answer.Status().Code < http.StatusInternalServerError
 }
 
-func (s *step) write(ctx context.Context, write plan.Write) error {
+func (s *step) write(ctx context.Context, write planner.Write) error {
 	switch write := write.(type) {
-	case plan.ResizePod:
+	case planner.ResizePod:
 		return s.resizePod(ctx, write)
-	case plan.EvictPod:
+	case planner.EvictPod:
 		return s.evict(ctx, write.Pod)
-	case plan.ProbeEviction:
+	case planner.ProbeEviction:
 		return s.probeEviction(ctx, write)
-	case plan.AnnotatePod:
+	case planner.AnnotatePod:
 		return s.annotatePod(ctx, write)
-	case plan.SetNote:
+	case planner.SetNote:
 		return s.setNote(ctx, write.Note)
-	case plan.SetTemplate:
+	case planner.SetTemplate:
 		return s.setTemplate(ctx, write)
-	case plan.SetReplicas:
+	case planner.SetReplicas:
 		return s.setReplicas(ctx, write)
-	case plan.PatchField:
+	case planner.PatchField:
 		return s.patchField(ctx, write)
-	case plan.ProbeField:
+	case planner.ProbeField:
 		options := metav1.PatchOptions{FieldManager: fieldManager, DryRun: []string{metav1.DryRunAll}}
 		return s.actuator.Operators.patch(ctx, s.Workload.Resource(), write.Field.Object, types.JSONPatchType, write.Patch, options)
 	default:
@@ -159,7 +159,7 @@ func (s *step) options(manager string) metav1.PatchOptions {
 	return metav1.PatchOptions{FieldManager: manager, DryRun: s.actuator.dryRun()}
 }
 
-func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
+func (s *step) resizePod(ctx context.Context, write planner.ResizePod) error {
 	s.recordSizes(ctx, write)
 	pod := write.Pod
 	list, _ := pods.ContainerPath(&pod.Spec, write.Container)
@@ -176,9 +176,9 @@ func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
 	patched, err := s.actuator.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, s.options(fieldManager), "resize")
 	switch {
 	case apierrors.IsConflict(err) && s.isFromCaches:
-		return wait(plan.NextStepDelay, "the pod %s has just changed", pod.Name)
+		return wait(planner.NextStepDelay, "the pod %s has just changed", pod.Name)
 	case apierrors.IsNotFound(err):
-		return wait(plan.PollInterval, "resize the pod %s: it is gone, or the API server is older than Kubernetes 1.33: %w", pod.Name, err)
+		return wait(planner.PollInterval, "resize the pod %s: it is gone, or the API server is older than Kubernetes 1.33: %w", pod.Name, err)
 	case err != nil:
 		return err
 	}
@@ -193,7 +193,7 @@ func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
 
 // annotatePod counts every failure as a rejection, so that the step goes on. Other webhooks see this write and not a resize, and one
 // that is down must not hold up a rescue.
-func (s *step) annotatePod(ctx context.Context, write plan.AnnotatePod) error {
+func (s *step) annotatePod(ctx context.Context, write planner.AnnotatePod) error {
 	pod := write.Pod
 	patch, err := json.Marshal(object{"metadata": object{"uid": pod.UID, "annotations": object{write.Name: write.Value}}})
 	if err != nil {
@@ -208,7 +208,7 @@ func (s *step) annotatePod(ctx context.Context, write plan.AnnotatePod) error {
 	return nil
 }
 
-func (s *step) setTemplate(ctx context.Context, write plan.SetTemplate) error {
+func (s *step) setTemplate(ctx context.Context, write planner.SetTemplate) error {
 	w, options := s.Workload, s.options(fieldManager)
 	options.Force = new(s.actuator.ForceConflicts || w.TemplateResources(s.Container).IsHandedOver())
 	metadata := object{"name": w.Name, "namespace": w.Namespace, "uid": w.UID}
@@ -223,12 +223,12 @@ func (s *step) setTemplate(ctx context.Context, write plan.SetTemplate) error {
 	return err
 }
 
-func (s *step) setReplicas(ctx context.Context, write plan.SetReplicas) error {
+func (s *step) setReplicas(ctx context.Context, write planner.SetReplicas) error {
 	err := s.patchWorkload(ctx, types.MergePatchType, object{
 		"metadata": object{"resourceVersion": s.Workload.ResourceVersion, "annotations": write.Annotations}, "spec": object{"replicas": write.Replicas},
 	}, s.options(fieldManager))
 	if apierrors.IsConflict(err) {
-		return wait(plan.PollInterval, "it has just been changed")
+		return wait(planner.PollInterval, "it has just been changed")
 	}
 	return err
 }
@@ -244,14 +244,14 @@ func (s *step) patchWorkload(ctx context.Context, patchType types.PatchType, pat
 	return s.controller.recordPatch(s.Workload, answer)
 }
 
-func (s *step) patchField(ctx context.Context, write plan.PatchField) error {
+func (s *step) patchField(ctx context.Context, write planner.PatchField) error {
 	operators, resource, patch := s.actuator.Operators, s.Workload.Resource(), write.Patch
 	if resource.Kind.Annotate {
 		patch = append(patch, write.Field.SetAnnotation(write.Annotation, write.Record))
 	}
 	switch err := operators.patch(ctx, resource, write.Field.Object, types.JSONPatchType, patch, s.options(fieldManager)); {
 	case apierrors.IsConflict(err):
-		return wait(plan.NextStepDelay, "its custom resource has just been changed")
+		return wait(planner.NextStepDelay, "its custom resource has just been changed")
 	case apierrors.IsForbidden(err), apierrors.IsInvalid(err), apierrors.IsBadRequest(err): // by RBAC, the schema or a webhook
 		return refuse("change %s: %w", write.Field, err)
 	case err != nil:

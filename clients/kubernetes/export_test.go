@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/workqueue"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -97,5 +97,5 @@ func (s Stepper) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tide
 }
 
 func (s Stepper) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
-	return s.smallestSize(ctx, s.Actuator, &tidemarkv1.Recommendation{Service: service}, plan.Agent{})
+	return s.smallestSize(ctx, s.Actuator, &tidemarkv1.Recommendation{Service: service}, planner.Agent{})
 }

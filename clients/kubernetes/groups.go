@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -53,7 +53,7 @@ type groupChange struct {
 	*Actuator
 	copier
 
-	service plan.Service
+	service planner.Service
 	base    *unstructured.Unstructured // owns the copies
 	objects dynamic.ResourceInterface
 }
@@ -111,7 +111,7 @@ func (c *groupChange) describeGroupError(g *tidemarkv1.Group, err error) error {
 	case err == nil:
 		return nil
 	case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err):
-		err = wait(plan.PollInterval, "it has just been changed")
+		err = wait(planner.PollInterval, "it has just been changed")
 	case apierrors.IsInvalid(err):
 		err = refuse("%w", err)
 	}
@@ -131,7 +131,7 @@ func (c *groupChange) findCopy(ctx context.Context, g *tidemarkv1.Group) (*unstr
 	case !metav1.IsControlledBy(object, c.base) || object.GetLabels()[labelname.Group] != g.GetName():
 		return nil, refuse("%w", errForeign)
 	case object.GetDeletionTimestamp() != nil:
-		return nil, wait(plan.BlockedInterval, "it is being deleted")
+		return nil, wait(planner.BlockedInterval, "it is being deleted")
 	}
 	return object, checkOwnership(object)
 }
@@ -147,7 +147,7 @@ func checkOwnership(object metav1.Object) error {
 
 // changed records a write and ends the step. The next one follows after the delay.
 func (c *groupChange) changed(ctx context.Context, delay time.Duration, format string, args ...any) error {
-	c.record(ctx, c.service.Workload, plan.Scaled, fmt.Sprintf(format, args...))
+	c.record(ctx, c.service.Workload, planner.Scaled, fmt.Sprintf(format, args...))
 	if c.DryRun {
 		return nil
 	}
@@ -172,7 +172,7 @@ func (c *groupChange) applyGroup(ctx context.Context, g *tidemarkv1.Group) error
 	case object == nil:
 		return c.create(ctx, g)
 	case c.replicasOf(object) > max(wanted, g.GetCurrent().GetReplicas()):
-		return wait(plan.BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again",
+		return wait(planner.BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again",
 			c.replicasOf(object), g.GetCurrent().GetReplicas())
 	case wanted == 0:
 		return c.remove(ctx, object)
@@ -228,7 +228,7 @@ func (c *groupChange) create(ctx context.Context, g *tidemarkv1.Group) error {
 	if _, err := c.objects.Create(ctx, object, metav1.CreateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 		return err
 	}
-	return c.changed(ctx, plan.PollInterval, "created the group %s with %d replicas", g.GetName(), replicas)
+	return c.changed(ctx, planner.PollInterval, "created the group %s with %d replicas", g.GetName(), replicas)
 }
 
 // update reports whether a copy had to be changed.
@@ -242,7 +242,7 @@ func (c *groupChange) update(ctx context.Context, g *tidemarkv1.Group, object *u
 		if _, err := c.objects.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 			return false, err
 		}
-		return true, c.changed(ctx, plan.PollInterval, "updated the group %s, with %d replicas", g.GetName(), replicas)
+		return true, c.changed(ctx, planner.PollInterval, "updated the group %s, with %d replicas", g.GetName(), replicas)
 	case replicas != c.replicasOf(object):
 		return true, c.scaleCopy(ctx, object, replicas)
 	default:
@@ -258,7 +258,7 @@ func (c *groupChange) scaleCopy(ctx context.Context, object *unstructured.Unstru
 	if _, err := c.objects.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 		return err
 	}
-	return c.changed(ctx, plan.PollInterval, "scaled the group %s from %d to %d replicas", object.GetLabels()[labelname.Group], c.replicasOf(object), replicas)
+	return c.changed(ctx, planner.PollInterval, "scaled the group %s from %d to %d replicas", object.GetLabels()[labelname.Group], c.replicasOf(object), replicas)
 }
 
 // remove scales a copy to zero, and deletes it once it is empty. Its volumes stay.
@@ -274,7 +274,7 @@ func (c *groupChange) remove(ctx context.Context, object *unstructured.Unstructu
 	if err != nil && !apierrors.IsNotFound(err) {
 		return err
 	}
-	return c.changed(ctx, plan.NextStepDelay, "deleted the group %s", object.GetLabels()[labelname.Group])
+	return c.changed(ctx, planner.NextStepDelay, "deleted the group %s", object.GetLabels()[labelname.Group])
 }
 
 // keepUpGroups looks after the groups that the plan does not change, until ctx ends.
@@ -304,9 +304,9 @@ func (k *Controller) keepUpGroups(ctx context.Context) error {
 
 func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommendation) error {
 	if _, pause := k.status(); k.latest(r.GetService()) != r || pause != agent.NotPaused {
-		return wait(plan.PollInterval, "it has a newer recommendation, or the agent is paused")
+		return wait(planner.PollInterval, "it has a newer recommendation, or the agent is paused")
 	}
-	if err := k.checkCluster(r); err != nil || plan.IsHeld(r) || plan.HasReason(r, reason.Off, reason.ObserveOnly) || k.actuator.DryRun {
+	if err := k.checkCluster(r); err != nil || planner.IsHeld(r) || planner.HasReason(r, reason.Off, reason.ObserveOnly) || k.actuator.DryRun {
 		return err
 	}
 	c, err := k.inspectGroups(ctx, r)

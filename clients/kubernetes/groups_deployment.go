@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/labelname"
@@ -28,7 +28,7 @@ func (c *groupChange) findDeployment(ctx context.Context) (err error) {
 		return err
 	}
 	if paused, _, _ := unstructured.NestedBool(c.base.Object, "spec", "paused"); paused {
-		return wait(plan.BlockedInterval, "it is paused")
+		return wait(planner.BlockedInterval, "it is paused")
 	}
 	copier := &deploymentCopier{container: c.service.Container}
 	c.copier = copier
@@ -65,11 +65,11 @@ func (*deploymentCopier) checkSettled(_ context.Context, object *unstructured.Un
 	}
 	switch status := d.Status; {
 	case status.ObservedGeneration < d.Generation:
-		return wait(plan.PollInterval, "its controller has not seen its latest change")
+		return wait(planner.PollInterval, "its controller has not seen its latest change")
 	case pods.CreateError(&d) != "":
-		return wait(plan.BlockedInterval, "its pods cannot be created: %s", pods.CreateError(&d))
+		return wait(planner.BlockedInterval, "its pods cannot be created: %s", pods.CreateError(&d))
 	case status.Replicas != replicas || status.UpdatedReplicas != replicas || status.ReadyReplicas != replicas:
-		return wait(plan.PollInterval, "it has %d pods, of which %d are ready, and should have %d", status.Replicas, status.ReadyReplicas, replicas)
+		return wait(planner.PollInterval, "it has %d pods, of which %d are ready, and should have %d", status.Replicas, status.ReadyReplicas, replicas)
 	default:
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -49,7 +49,7 @@ func (c *groupChange) findTidbCluster(ctx context.Context, owner *metav1.OwnerRe
 	}
 	c.copier = &tidbCopier{base: c.base, component: component, client: c.Client}
 	if paused, _, _ := unstructured.NestedBool(c.base.Object, "spec", "paused"); paused {
-		return wait(plan.BlockedInterval, "its TidbCluster is paused")
+		return wait(planner.BlockedInterval, "its TidbCluster is paused")
 	}
 	return checkOwnership(c.base)
 }
@@ -160,7 +160,7 @@ func (t *tidbCopier) prepareToGrow(object *unstructured.Unstructured) error {
 		return nil
 	}
 	if intAt(object, "status", t.component, "statefulSet", "observedGeneration") == 0 {
-		return wait(plan.PollInterval, "the operator has not created its StatefulSet")
+		return wait(planner.PollInterval, "the operator has not created its StatefulSet")
 	}
 	unstructured.RemoveNestedField(object.Object, "status", t.component, "phase")
 	return nil
@@ -172,11 +172,11 @@ func (t *tidbCopier) checkSettled(ctx context.Context, object *unstructured.Unst
 	switch {
 	case apierrors.IsNotFound(err) && replicas == 0:
 	case apierrors.IsNotFound(err):
-		return wait(plan.PollInterval, "the operator has not created its StatefulSet")
+		return wait(planner.PollInterval, "the operator has not created its StatefulSet")
 	case err != nil:
 		return err
 	case *set.Spec.Replicas != replicas || set.Status.Replicas != replicas || set.Status.ReadyReplicas != replicas || set.Status.ObservedGeneration < set.Generation:
-		return wait(plan.PollInterval, "it has %d pods, of which %d are ready, and should have %d", set.Status.Replicas, set.Status.ReadyReplicas, replicas)
+		return wait(planner.PollInterval, "it has %d pods, of which %d are ready, and should have %d", set.Status.Replicas, set.Status.ReadyReplicas, replicas)
 	}
 	if t.component != tikv || replicas > 0 {
 		return nil
@@ -184,10 +184,10 @@ func (t *tidbCopier) checkSettled(ctx context.Context, object *unstructured.Unst
 	synced, _, _ := unstructured.NestedBool(object.Object, "status", tikv, "synced")
 	stores, _, err := unstructured.NestedMap(object.Object, "status", tikv, "stores")
 	if err != nil || !synced {
-		return wait(plan.PollInterval, "it is not deleted, as its status does not say whether it has stores")
+		return wait(planner.PollInterval, "it is not deleted, as its status does not say whether it has stores")
 	}
 	if len(stores) > 0 {
-		return wait(plan.PollInterval, "it is not deleted while its status shows %d stores", len(stores))
+		return wait(planner.PollInterval, "it is not deleted while its status shows %d stores", len(stores))
 	}
 	return nil
 }

@@ -6,7 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
@@ -19,7 +19,7 @@ func (s *step) readKeptRoom() {
 
 // shareStake records the service's stake, before the writes of its action are made. It returns false if the step has
 // to decide again, because another has begun an eviction since it read the kept room. The two might count on the same room otherwise.
-func (s *step) shareStake(action *plan.Decision) bool {
+func (s *step) shareStake(action *planner.Decision) bool {
 	if s.actuator.DryRun {
 		return true
 	}
@@ -48,7 +48,7 @@ func (s *sharer) keptForOthers(asking *step) (kept []room.KeptRoom, evictions in
 	defer s.mu.Unlock()
 	for _, w := range asking.incomplete {
 		if key := keyOf(w); key != own && s.stakes[key] == nil {
-			kept = append(kept, plan.KeptRoom(w, asking.Agent, time.Now())...)
+			kept = append(kept, planner.KeptRoom(w, asking.Agent, time.Now())...)
 		}
 	}
 	for key, stakes := range s.stakes {

@@ -6,7 +6,7 @@
 // changed if the recommendation changes it. A workload that is scaled to zero stays so.
 //
 // Every call of Apply and every event reads the state of the cluster and takes one step; the agent calls again until the sizes match.
-// All that matters is kept in the cluster, so after a restart the agent continues where it left off. Package plan decides each step.
+// All that matters is kept in the cluster, so after a restart the agent continues where it left off. Package planner decides each step.
 //
 // After pods were resized in place, the template keeps its old size, as changing it would restart them. The size is noted on
 // the workload instead. The Controller gives it to new pods, and repairs resizes that were not applied.
@@ -26,7 +26,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -62,7 +62,7 @@ type Actuator struct {
 }
 
 // smallestSize returns the size of a service, or nil if it has no pods. If its pods differ, the smallest one counts.
-func (a *Actuator) smallestSize(ctx context.Context, from reader, r *tidemarkv1.Recommendation, self plan.Agent) (*tidemarkv1.Size, error) {
+func (a *Actuator) smallestSize(ctx context.Context, from reader, r *tidemarkv1.Recommendation, self planner.Agent) (*tidemarkv1.Size, error) {
 	service, err := a.findService(ctx, from, r)
 	if err != nil {
 		return nil, err
@@ -70,12 +70,12 @@ func (a *Actuator) smallestSize(ctx context.Context, from reader, r *tidemarkv1.
 	if service.Pods, err = from.listPods(ctx, service.Workload); err != nil {
 		return nil, fmt.Errorf("%s: %w", service.Workload, err)
 	}
-	return plan.SmallestSize(&plan.Snapshot{Service: service, Agent: self}), nil
+	return planner.SmallestSize(&planner.Snapshot{Service: service, Agent: self}), nil
 }
 
 // step is one decision for a service and its execution. Recommendations and events in the cluster both lead to one.
 type step struct {
-	plan.Snapshot
+	planner.Snapshot
 
 	actuator     *Actuator
 	controller   *Controller
@@ -123,11 +123,11 @@ func (k *Controller) cachedRescue(ctx context.Context, r *tidemarkv1.Recommendat
 	return nil
 }
 
-func (k *Controller) stepFor(service plan.Service) *step {
+func (k *Controller) stepFor(service planner.Service) *step {
 	a := k.actuator
-	s := &step{actuator: a, controller: k, Snapshot: plan.Snapshot{
+	s := &step{actuator: a, controller: k, Snapshot: planner.Snapshot{
 		Service: service, IsReported: a.reportedWorkload(service.Recommendation) != nil, Rejections: map[string]error{},
-		Agent: plan.Agent{ForceConflicts: a.ForceConflicts, DryRun: a.DryRun, LargestNode: pods.SizeFromAPI(a.LargestNode, nil)},
+		Agent: planner.Agent{ForceConflicts: a.ForceConflicts, DryRun: a.DryRun, LargestNode: pods.SizeFromAPI(a.LargestNode, nil)},
 	}}
 	k.describe(&s.Snapshot)
 	return s
@@ -135,9 +135,9 @@ func (k *Controller) stepFor(service plan.Service) *step {
 
 // run decides and executes. Apart from nudges, it writes only what was decided from the API server's own answers, not from the caches.
 // After a write is rejected it decides again, and fails if the plan has no other way.
-func (s *step) run(ctx context.Context) (plan.Decision, error) {
+func (s *step) run(ctx context.Context) (planner.Decision, error) {
 	for {
-		action := plan.Next(&s.Snapshot, time.Now())
+		action := planner.Next(&s.Snapshot, time.Now())
 		hasRead, err := s.readWhatIsNeeded(ctx, &action)
 		if err != nil {
 			return action, err
@@ -152,7 +152,7 @@ func (s *step) run(ctx context.Context) (plan.Decision, error) {
 			return action, err
 		}
 		if action.NeedsServer && !s.confirm(ctx) {
-			return action, wait(plan.PollInterval, "the server has yet to confirm the change")
+			return action, wait(planner.PollInterval, "the server has yet to confirm the change")
 		}
 		if !s.shareStake(&action) {
 			s.readKeptRoom()
@@ -189,7 +189,7 @@ func (s *step) confirm(ctx context.Context) bool {
 }
 
 // readWhatIsNeeded adds to the snapshot what an action has lacked, and reports whether that was anything.
-func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Decision) (bool, error) {
+func (s *step) readWhatIsNeeded(ctx context.Context, action *planner.Decision) (bool, error) {
 	switch {
 	case s.Constraints == nil && len(action.Writes) > 0 && !s.isKnownNudge(action):
 		return true, s.readAgain(ctx)
@@ -214,15 +214,15 @@ func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Decision) (boo
 }
 
 // isKnownNudge reports whether a decision only nudges a container for whose raise the dry run has left room. The caches are enough for that.
-func (s *step) isKnownNudge(action *plan.Decision) bool {
+func (s *step) isKnownNudge(action *planner.Decision) bool {
 	isUnknown := func(q dryrun.Question) bool { return !s.controller.prober.HasAdmittedNudges(q) }
-	return action.Event == plan.Nudged && len(action.Writes) == 1 && !slices.ContainsFunc(action.Questions, isUnknown)
+	return action.Event == planner.Nudged && len(action.Writes) == 1 && !slices.ContainsFunc(action.Questions, isUnknown)
 }
 
 // onlyWaits reports whether a decision is done or waits, and has come across no obstacle that the whole objects might explain otherwise.
-func onlyWaits(action *plan.Decision) bool {
+func onlyWaits(action *planner.Decision) bool {
 	switch {
-	case len(action.Writes) > 0, action.Outcome == plan.Refuse, action.Remainder != nil:
+	case len(action.Writes) > 0, action.Outcome == planner.Refuse, action.Remainder != nil:
 		return false
 	case action.NeedsAllPods, len(action.NeedsVolumes) > 0, len(action.Questions) > 0:
 		return false
@@ -232,13 +232,13 @@ func onlyWaits(action *plan.Decision) bool {
 }
 
 // report returns what agent.Controller's ApplyWithLimits does for the result of a step.
-func (s *step) report(action *plan.Decision, err error) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+func (s *step) report(action *planner.Decision, err error) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	var partial *tidemarkv1.Size // for a server that has no other way to learn of a change that was cut
 	switch {
 	case err != nil:
 	case !action.IsOpen:
-		err = wait(plan.BlockedInterval, "a newer recommendation holds it, or has another target")
-	case action.Outcome == plan.Done, action.Outcome == plan.Change && s.actuator.DryRun:
+		err = wait(planner.BlockedInterval, "a newer recommendation holds it, or has another target")
+	case action.Outcome == planner.Done, action.Outcome == planner.Change && s.actuator.DryRun:
 		size, limits := action.Size.ToAPI(s.Workload)
 		if len(s.Pods) == 0 || s.Workload.IsAsleep() {
 			limits = nil
@@ -250,14 +250,14 @@ func (s *step) report(action *plan.Decision, err error) (*tidemarkv1.Size, *tide
 		details := &agent.Error{
 			Err: errors.New(action.Reason), Outcome: deferred, RetryAfter: action.Delay, Delegated: action.Delegated, NotStarted: action.NotStarted,
 		}
-		if action.Outcome == plan.Refuse {
+		if action.Outcome == planner.Refuse {
 			details.Outcome, details.Constraint = refused, action.Constraint
 		}
 		if rest := action.Remainder; rest != nil {
 			details.Remainder = &agent.Error{Err: fmt.Errorf("%s: %s", s.Workload, rest.Reason), Outcome: refused, Constraint: rest.Constraint}
 		}
 		if details.Constraint != "" && !s.IsReported {
-			partial = plan.SmallestSize(&s.Snapshot)
+			partial = planner.SmallestSize(&s.Snapshot)
 		}
 		err = details
 	}
@@ -276,7 +276,7 @@ func wait(delay time.Duration, format string, args ...any) error {
 
 // refuse is an error that says why a change is not made unless somebody changes the workload or the cluster.
 func refuse(format string, args ...any) error {
-	return &agent.Error{Err: fmt.Errorf(format, args...), Outcome: refused, RetryAfter: plan.RefusedInterval}
+	return &agent.Error{Err: fmt.Errorf(format, args...), Outcome: refused, RetryAfter: planner.RefusedInterval}
 }
 
 func isRefused(err error) bool {

@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -93,17 +93,17 @@ func (a *Actuator) checkCluster(r *tidemarkv1.Recommendation) error {
 }
 
 // findService returns the workload and the container of a recommendation, or an error if the agent must not change them.
-func (a *Actuator) findService(ctx context.Context, from reader, r *tidemarkv1.Recommendation) (plan.Service, error) {
+func (a *Actuator) findService(ctx context.Context, from reader, r *tidemarkv1.Recommendation) (planner.Service, error) {
 	w, err := a.findWorkload(ctx, from, r)
 	if err != nil {
-		return plan.Service{}, err
+		return planner.Service{}, err
 	}
 	container, err := a.containerFor(w, r)
 	if err != nil {
-		return plan.Service{}, refuse("%s: %w", w, err)
+		return planner.Service{}, refuse("%s: %w", w, err)
 	}
 	w.Pool.Name = r.GetLabels()[labelname.NodePool]
-	return plan.Service{Workload: w, Container: container, Recommendation: r}, nil
+	return planner.Service{Workload: w, Container: container, Recommendation: r}, nil
 }
 
 // supports reports whether the agent resizes a kind of workload.
@@ -126,9 +126,9 @@ func (a *Actuator) findWorkload(ctx context.Context, from reader, r *tidemarkv1.
 	}
 	switch {
 	case len(found) == 0 && !a.supports(kinds[0]):
-		return nil, refuse("%s is a %s, which the agent does not resize unless you %s", key.path(), key.kind, plan.HowToEnable(key.kind))
+		return nil, refuse("%s is a %s, which the agent does not resize unless you %s", key.path(), key.kind, planner.HowToEnable(key.kind))
 	case len(found) == 0 && r.GetLabels()[model.LabelsMissing] != "" && r.GetWorkload().GetUid() == "":
-		return nil, refuse("there is no %s %s; if it is of another API group, %s", strings.Join(kinds, " or "), key.path(), plan.HowToEnable(""))
+		return nil, refuse("there is no %s %s; if it is of another API group, %s", strings.Join(kinds, " or "), key.path(), planner.HowToEnable(""))
 	case len(found) == 0:
 		return nil, refuse("there is no %s %s", strings.Join(kinds, " or "), key.path())
 	case len(found) == 1 || found[1].OptedOut():

@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
@@ -97,7 +97,7 @@ func (k *Controller) findMissing(ctx context.Context, namespace string, rights [
 		if err != nil {
 			k.options.Monitor.SetProblem(subject, fmt.Errorf("ask the Kubernetes API server for the agent's permissions: %w", err))
 			failed()
-			ctxtime.Sleep(ctx, plan.PollInterval)
+			ctxtime.Sleep(ctx, planner.PollInterval)
 			continue
 		}
 		if !review.Status.Allowed {
@@ -195,7 +195,7 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 		k.mu.Unlock()
 		select {
 		case <-k.newNamespace:
-		case <-time.After(plan.BlockedInterval):
+		case <-time.After(planner.BlockedInterval):
 		case <-ctx.Done():
 			return ctx.Err()
 		}

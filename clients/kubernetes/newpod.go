@@ -18,7 +18,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -193,7 +193,7 @@ func (p *newPod) place(ctx context.Context) placement {
 	if constraints.Err != nil {
 		p.actuator.Logger.DebugContext(ctx, "a pod starts without its boost", "workload", w.String(), "error", constraints.Err)
 	}
-	var volumes []plan.Volume
+	var volumes []planner.Volume
 	for _, claim := range claimsOf(pod) {
 		volumes = append(volumes, constraints.Volumes[claim])
 	}
@@ -220,7 +220,7 @@ func (p *newPod) withinRelease(smaller map[string]pods.Size) map[string]pods.Siz
 	maps.Copy(sizes, smaller) // Equal pods share that map.
 	for _, container := range kube.LongRunning(&p.pod.Spec) {
 		gets := cmp.Or(sizes[container.Name], pods.SizeOf(note.Admit(p.workload, container, time.Now())))
-		if size := plan.WithinRelease(recommendations[container.Name], p.pod, pods.SizeOf(container.Resources), gets); size != gets {
+		if size := planner.WithinRelease(recommendations[container.Name], p.pod, pods.SizeOf(container.Resources), gets); size != gets {
 			sizes[container.Name] = size
 		}
 	}
@@ -333,28 +333,28 @@ func (p *newPod) containersToBoost(ctx context.Context) (names []string) {
 }
 
 // readConstraints returns the nodes, the pod's volumes, and what limits its size. If the nodes are late, they are those of the last list.
-func (p *newPod) readConstraints(ctx context.Context) plan.Constraints {
+func (p *newPod) readConstraints(ctx context.Context) planner.Constraints {
 	w := p.workload
 	nodes := p.nodeReads.start(ctx, "nodes", p.readsDue, func(ctx context.Context) ([]corev1.Node, error) {
 		return p.nodes.get(ctx, p.actuator.Client, p.nodes.lifetimeForNewPod(), nil)
 	})
-	volumes := map[string]*task[plan.Volume]{}
+	volumes := map[string]*task[planner.Volume]{}
 	for _, claim := range claimsOf(p.pod) {
-		volumes[claim] = p.volumeReads.start(ctx, w.Namespace+"/"+claim, p.readsDue, func(ctx context.Context) (plan.Volume, error) {
+		volumes[claim] = p.volumeReads.start(ctx, w.Namespace+"/"+claim, p.readsDue, func(ctx context.Context) (planner.Volume, error) {
 			volume, _, err := p.actuator.readVolume(ctx, w.Namespace, claim)
 			return volume, err
 		})
 	}
-	found, err := p.limitReads.start(ctx, keyOf(w), p.readsDue, func(ctx context.Context) (plan.Constraints, error) {
-		s := p.stepFor(plan.Service{Workload: w})
-		s.Constraints = &plan.Constraints{}
+	found, err := p.limitReads.start(ctx, keyOf(w), p.readsDue, func(ctx context.Context) (planner.Constraints, error) {
+		s := p.stepFor(planner.Service{Workload: w})
+		s.Constraints = &planner.Constraints{}
 		err := s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readVerticalAutoscaler)
 		return *s.Constraints, err
 	}).wait(ctx)
 	found.Err = err
 	_, err = nodes.wait(ctx)
 	found.Nodes, found.Err = p.nodes.latest().items, cmp.Or(found.Err, err)
-	found.Volumes = map[string]plan.Volume{}
+	found.Volumes = map[string]planner.Volume{}
 	for claim, read := range volumes {
 		volume, err := read.wait(ctx)
 		volume.Err = err
@@ -364,11 +364,11 @@ func (p *newPod) readConstraints(ctx context.Context) plan.Constraints {
 }
 
 // readSnapshots completes some constraints from the caches, and returns a function that gives the snapshot of a container.
-func (p *newPod) readSnapshots(ctx context.Context, pod *corev1.Pod, constraints plan.Constraints) func(container string) *plan.Snapshot {
+func (p *newPod) readSnapshots(ctx context.Context, pod *corev1.Pod, constraints planner.Constraints) func(container string) *planner.Snapshot {
 	ctx, cancel := context.WithDeadline(ctx, p.readsDue)
 	defer cancel()
 	w, cached := p.workload, p.cachesOf(p.workload.Namespace)
-	s := p.stepFor(plan.Service{Workload: w})
+	s := p.stepFor(planner.Service{Workload: w})
 	s.Constraints = &constraints
 	s.readPodsInTransit(ctx)
 	if node := nodeOfDaemonPod(pod); node != "" { // No two of these pods are equal, but each has to look at only one node.
@@ -384,8 +384,8 @@ func (p *newPod) readSnapshots(ctx context.Context, pod *corev1.Pod, constraints
 			s.Pods, _ = cached.listPods(ctx, w) // It fails only for an unknown index.
 		}
 	}
-	return func(container string) *plan.Snapshot {
-		snapshot := &p.stepFor(plan.Service{Workload: w, Container: container, Pods: s.Pods, Recommendation: p.recommendationsOf(w)[container]}).Snapshot
+	return func(container string) *planner.Snapshot {
+		snapshot := &p.stepFor(planner.Service{Workload: w, Container: container, Pods: s.Pods, Recommendation: p.recommendationsOf(w)[container]}).Snapshot
 		snapshot.Constraints = &constraints
 		return snapshot
 	}
@@ -409,7 +409,7 @@ func nodeOfDaemonPod(pod *corev1.Pod) string {
 }
 
 // sizesWithoutPreemption returns a smaller size for each container whose noted size might make a new pod preempt another.
-func sizesWithoutPreemption(w *pods.Workload, pod *corev1.Pod, snapshotOf func(string) *plan.Snapshot) map[string]pods.Size {
+func sizesWithoutPreemption(w *pods.Workload, pod *corev1.Pod, snapshotOf func(string) *planner.Snapshot) map[string]pods.Size {
 	sizes := map[string]pods.Size{}
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		noted, had := pod.DeepCopy(), pods.SizeOf(container.Resources)
@@ -418,7 +418,7 @@ func sizesWithoutPreemption(w *pods.Workload, pod *corev1.Pod, snapshotOf func(s
 		if !had.IsBelow(gets) {
 			continue
 		}
-		if size := plan.WithoutPreemption(snapshotOf(container.Name), noted, had, time.Now()); size != gets {
+		if size := planner.WithoutPreemption(snapshotOf(container.Name), noted, had, time.Now()); size != gets {
 			sizes[container.Name] = size
 		}
 	}
@@ -426,7 +426,7 @@ func sizesWithoutPreemption(w *pods.Workload, pod *corev1.Pod, snapshotOf func(s
 }
 
 // findBoosts adds the boosts of some containers to a pod that has its size, and returns them.
-func findBoosts(pod *corev1.Pod, containers []string, snapshotOf func(string) *plan.Snapshot) map[string]*kube.Boost {
+func findBoosts(pod *corev1.Pod, containers []string, snapshotOf func(string) *planner.Snapshot) map[string]*kube.Boost {
 	boosts := map[string]*kube.Boost{}
 	for _, container := range containers {
 		snapshot := snapshotOf(container)
@@ -434,7 +434,7 @@ func findBoosts(pod *corev1.Pod, containers []string, snapshotOf func(string) *p
 		if snapshot.Constraints.Err != nil && !isMoving {
 			continue // The gate has checked the CPU of a move, and without it the pod would have restarted for nothing.
 		}
-		if boost := plan.Boost(snapshot, pod, time.Now()); boost != nil {
+		if boost := planner.Boost(snapshot, pod, time.Now()); boost != nil {
 			boosts[container] = boost
 			addBoost(pod, container, boost)
 		}

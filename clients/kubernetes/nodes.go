@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/model"
 )
@@ -61,7 +61,7 @@ func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifeti
 	last := c.latest()
 	isUnknown := func(name string) bool { return name != "" && last.find(name) == nil }
 	if slices.ContainsFunc(names, isUnknown) {
-		lifetime = plan.PollInterval
+		lifetime = planner.PollInterval
 	}
 	if time.Since(last.time) < lifetime {
 		return last.items, nil
@@ -135,7 +135,7 @@ func (s *step) readPodsInTransit(ctx context.Context) {
 func (s *step) nodeLifetime() time.Duration {
 	mayMove := s.HasKilledPod() || (s.Recommendation.GetMovesWhenShort() && model.HasChange(s.Recommendation))
 	if mayMove {
-		return plan.DownInterval
+		return planner.DownInterval
 	}
 	return nodeListLifetime
 }
@@ -152,7 +152,7 @@ func (s *step) readVolumes(ctx context.Context, claims []string) {
 	ctx, cancel := context.WithTimeout(ctx, rescueConstraintsTimeout)
 	defer cancel()
 	if s.Constraints.Volumes == nil {
-		s.Constraints.Volumes = map[string]plan.Volume{}
+		s.Constraints.Volumes = map[string]planner.Volume{}
 	}
 	for _, claim := range claims {
 		volume, bound, err := s.actuator.readVolume(ctx, s.Workload.Namespace, claim)
@@ -168,18 +168,18 @@ func (s *step) readVolumes(ctx context.Context, claims []string) {
 }
 
 // readVolume describes the volume of a claim, and returns that too if there is one.
-func (a *Actuator) readVolume(ctx context.Context, namespace, name string) (plan.Volume, *corev1.PersistentVolume, error) {
+func (a *Actuator) readVolume(ctx context.Context, namespace, name string) (planner.Volume, *corev1.PersistentVolume, error) {
 	core := a.Client.CoreV1()
 	claim, err := core.PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil || claim.Spec.VolumeName == "" { // One that is not bound yet is made where its pod goes.
-		return plan.Volume{}, nil, err
+		return planner.Volume{}, nil, err
 	}
 	found, err := core.PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
 	if err != nil {
-		return plan.Volume{}, nil, err
+		return planner.Volume{}, nil, err
 	}
 	isOwnedByPod := slices.ContainsFunc(claim.OwnerReferences, func(owner metav1.OwnerReference) bool { return owner.Kind == "Pod" })
-	volume := plan.Volume{
+	volume := planner.Volume{
 		Labels:       found.Labels,
 		IsLocal:      found.Spec.Local != nil || found.Spec.HostPath != nil,
 		AttachesOnce: slices.Equal(found.Spec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}),

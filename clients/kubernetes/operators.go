@@ -17,7 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
@@ -223,6 +223,6 @@ func (k *Controller) awaitInstalled(ctx context.Context, kind *operator.Kind) {
 			k.options.Monitor.SetWarning(subject, fmt.Errorf("%s: the cluster does not serve %s as %s with the kind %s: install the operator",
 				subject, kind.Type, strings.Join(kind.Versions, " or "), kind.Kind))
 		}
-		ctxtime.Sleep(ctx, plan.BlockedInterval)
+		ctxtime.Sleep(ctx, planner.BlockedInterval)
 	}
 }

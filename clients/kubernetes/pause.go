@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/dynamic"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 )
 
 // This file keeps a step that is under way from beginning a change after a person has paused the agent.
@@ -21,24 +21,24 @@ var errPaused = errors.New("the agent is paused")
 
 // checkNotPaused fails while a person has paused the agent.
 func (k *Controller) checkNotPaused() error {
-	if _, pause := k.status(); plan.IsStopped(pause) {
-		return wait(plan.PollInterval, "%w", errPaused)
+	if _, pause := k.status(); planner.IsStopped(pause) {
+		return wait(planner.PollInterval, "%w", errPaused)
 	}
 	return nil
 }
 
 // checkMayContinue fails if the agent is paused, unless the writes that an action has made so far have changed something. Such an
 // action is finished, because its last write may be the note that says how to go back.
-func (s *step) checkMayContinue(made []plan.Write) error {
+func (s *step) checkMayContinue(made []planner.Write) error {
 	if slices.ContainsFunc(made, changesCluster) {
 		return nil
 	}
 	return s.controller.checkNotPaused()
 }
 
-func changesCluster(write plan.Write) bool {
+func changesCluster(write planner.Write) bool {
 	switch write.(type) {
-	case plan.ProbeEviction, plan.ProbeField:
+	case planner.ProbeEviction, planner.ProbeField:
 		return false
 	default:
 		return true

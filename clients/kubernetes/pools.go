@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -35,13 +35,13 @@ func (k *Controller) splitOf(w *pods.Workload) kube.Split {
 }
 
 // divide returns the workload and the pods of each pool. A workload that is not split has one, without a name.
-func (k *Controller) divide(ctx context.Context, w *pods.Workload, all []corev1.Pod) (parts []plan.Service, _ error) {
+func (k *Controller) divide(ctx context.Context, w *pods.Workload, all []corev1.Pod) (parts []planner.Service, _ error) {
 	if w.Kind != pods.DaemonSet {
-		return []plan.Service{{Workload: w, Pods: all}}, nil
+		return []planner.Service{{Workload: w, Pods: all}}, nil
 	}
 	split := k.splitOf(w)
 	if len(split.Pools) == 0 {
-		return []plan.Service{{Workload: note.InPool(w, split, "", time.Now()), Pods: all}}, nil
+		return []planner.Service{{Workload: note.InPool(w, split, "", time.Now()), Pods: all}}, nil
 	}
 	names := make([]string, len(all))
 	for i := range all {
@@ -77,7 +77,7 @@ func (k *Controller) divide(ctx context.Context, w *pods.Workload, all []corev1.
 			part.Operated = new(*w.Operated)
 			part.Operated.SizeFields = nil
 		}
-		parts = append(parts, plan.Service{Workload: part, Pods: inPool[pool]})
+		parts = append(parts, planner.Service{Workload: part, Pods: inPool[pool]})
 	}
 	return parts, nil
 }
@@ -92,9 +92,9 @@ func (k *Controller) readPool(ctx context.Context, w *pods.Workload, pool string
 	if err != nil {
 		return w, nil, err
 	}
-	i := slices.IndexFunc(parts, func(part plan.Service) bool { return part.Workload.Pool.Name == pool })
+	i := slices.IndexFunc(parts, func(part planner.Service) bool { return part.Workload.Pool.Name == pool })
 	if i < 0 {
-		return w, nil, wait(plan.BlockedInterval, "the recommendation for all its pods has other node pools")
+		return w, nil, wait(planner.BlockedInterval, "the recommendation for all its pods has other node pools")
 	}
 	return parts[i].Workload, parts[i].Pods, nil
 }

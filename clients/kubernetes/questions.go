@@ -15,7 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
@@ -90,7 +90,7 @@ func (c *probedCluster) readControllerRevision(ctx context.Context, namespace, n
 func (s *step) answer(ctx context.Context, questions []dryrun.Question) {
 	set := pods.NewSet(s.Workload, s.Container, s.Pods)
 	for _, q := range questions {
-		s.Answers = append(s.Answers, plan.Answered{Question: q, Answer: s.controller.prober.Ask(ctx, set, s.Main, q)})
+		s.Answers = append(s.Answers, planner.Answered{Question: q, Answer: s.controller.prober.Ask(ctx, set, s.Main, q)})
 	}
 }
 
@@ -142,7 +142,7 @@ func (k *Controller) forgetSizeRecords(pod *corev1.Pod) {
 
 // recordSizes comes before a resize. The record also goes into the pod's status if an agent that restarts would need it: the resize is made
 // without an answer of the API server, or it takes from the pod what that may have to get back without one.
-func (s *step) recordSizes(ctx context.Context, write plan.ResizePod) {
+func (s *step) recordSizes(ctx context.Context, write planner.ResizePod) {
 	if write.Container != s.Container || s.actuator.DryRun {
 		return
 	}

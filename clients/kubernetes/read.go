@@ -19,7 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -116,7 +116,7 @@ func (s *step) readAgain(ctx context.Context) error {
 		return err
 	}
 	if w.UID != s.Workload.UID || (w.CheckOwnership() != nil && !s.IsLeaving) || w.OptedOut() != s.Workload.OptedOut() {
-		return wait(plan.PollInterval, "it has just been changed")
+		return wait(planner.PollInterval, "it has just been changed")
 	}
 	w.Pool.Name, s.Workload = s.Workload.Pool.Name, w
 	return s.readCluster(ctx)
@@ -130,7 +130,7 @@ const (
 
 // readCluster completes the snapshot of a workload that is from the API server.
 func (s *step) readCluster(ctx context.Context) error {
-	s.Constraints, s.isFromCaches = &plan.Constraints{}, false
+	s.Constraints, s.isFromCaches = &planner.Constraints{}, false
 	beforePods := s.readNamespace(ctx)
 	var err error
 	s.Workload, s.Pods, err = s.controller.readPool(ctx, s.Workload, s.Workload.Pool.Name)
@@ -172,7 +172,7 @@ func (s *step) awaitsOnlyKubelets() bool {
 // readFromCaches adds the constraints to a snapshot that is from the caches. Those lack parts of each object, so a decision from it counts
 // only if it writes and refuses nothing, or is a known nudge.
 func (s *step) readFromCaches(ctx context.Context) error {
-	s.Constraints, s.isFromCaches = &plan.Constraints{}, true
+	s.Constraints, s.isFromCaches = &planner.Constraints{}, true
 	if errors.Join(s.readNamespace(ctx), s.readConstraints(ctx, s.readNodes)) != nil {
 		return s.readAgain(ctx)
 	}
@@ -254,7 +254,7 @@ func (s *step) readMembers(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			member := plan.Service{Workload: w, Container: container, Pods: found}
+			member := planner.Service{Workload: w, Container: container, Pods: found}
 			if r := s.controller.recommendationsOf(w)[container]; r.GetTarget() != nil {
 				member.Recommendation = r
 			}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -45,11 +45,11 @@ func (k *Controller) warnTeam(ctx context.Context, w *pods.Workload) {
 		if !model.MayHaveKind(r.GetWorkload(), w.Kind) || model.IsPool(r.GetLabels()) {
 			continue
 		}
-		event, container, warning := plan.TemplateTooSmall, r.GetWorkload().GetContainer(), ""
+		event, container, warning := planner.TemplateTooSmall, r.GetWorkload().GetContainer(), ""
 		if w.OptedOut() {
-			warning = plan.DescribeKilledTemplate(note.Read(note.InPool(w, kube.Split{}, "", time.Now()), container, time.Now()), r)
+			warning = planner.DescribeKilledTemplate(note.Read(note.InPool(w, kube.Split{}, "", time.Now()), container, time.Now()), r)
 		} else if kube.MayLackSettings(r) { // Otherwise a new setting is only on its way.
-			event, warning = plan.SettingIgnored, w.Resource().DescribeUnread(w.Resource().Team().Unread(r.GetLabels()))
+			event, warning = planner.SettingIgnored, w.Resource().DescribeUnread(w.Resource().Team().Unread(r.GetLabels()))
 		}
 		if warning == "" {
 			k.warned.Delete(r.GetService())

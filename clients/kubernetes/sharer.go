@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 )
@@ -60,11 +60,11 @@ func (s *sharer) setStakeLocked(key workloadKey, id serviceID, stake room.Stake)
 }
 
 // keepStakes forgets the stakes of a workload, apart from those of some services.
-func (s *sharer) keepStakes(key workloadKey, services []plan.Service) {
+func (s *sharer) keepStakes(key workloadKey, services []planner.Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropLocked(key, func(id serviceID) bool {
-		return !slices.ContainsFunc(services, func(service plan.Service) bool { return idOf(&service) == id })
+		return !slices.ContainsFunc(services, func(service planner.Service) bool { return idOf(&service) == id })
 	})
 }
 

@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
@@ -21,7 +21,7 @@ import (
 // This file asks the API server, by a dry run, whether it would admit the pod that replaces an evicted one.
 
 // probeSuccessor returns an error unless the successor would be admitted, or the answer is unknown and the pod has nothing to lose.
-func (s *step) probeSuccessor(ctx context.Context, probe plan.ProbeEviction) error {
+func (s *step) probeSuccessor(ctx context.Context, probe planner.ProbeEviction) error {
 	successor := s.successorOf(probe)
 	client, dryRun := s.actuator.Client.CoreV1().Pods(successor.Namespace), metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
 	admitted, err := client.Create(ctx, successor, dryRun)
@@ -88,7 +88,7 @@ func asksForSameNodes(a, b *corev1.PodSpec) bool {
 }
 
 // successorOf returns the pod that the controller of another would create in its place, with a generated name.
-func (s *step) successorOf(probe plan.ProbeEviction) *corev1.Pod {
+func (s *step) successorOf(probe planner.ProbeEviction) *corev1.Pod {
 	pod := dryrun.CopyOf(probe.Pod)
 	if s.knowsNextTemplate() {
 		pod = dryrun.FromTemplate(s.Workload.Kind, &s.Workload.Template, probe.Pod)

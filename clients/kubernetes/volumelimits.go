@@ -8,11 +8,11 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 )
 
 // volumeLimitsLifetime is as short as that of the nodes before a move, because a node that has just been added has a limit too.
-const volumeLimitsLifetime = plan.DownInterval
+const volumeLimitsLifetime = planner.DownInterval
 
 // readVolumeLimits returns how many volumes the driver of one can attach, for each node that has such a limit.
 func (k *Controller) readVolumeLimits(ctx context.Context, volume *corev1.PersistentVolume) (map[string]int32, error) {

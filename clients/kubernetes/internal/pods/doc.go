@@ -8,5 +8,5 @@
 //   - Followers are the init containers that get the size of the main container.
 //   - Cgroups tracks the pods whose memory limit may not be in force although the kubelet says so. Only this type has a memory.
 //
-// The packages room and note build on this one, and the package plan on all three.
+// The packages room and note build on this one, and the package planner on all three.
 package pods

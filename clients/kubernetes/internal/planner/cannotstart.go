@@ -1,0 +1,294 @@
+package planner
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+const (
+	// maxMissing is how long a pod may be missing until it counts as refused.
+	maxMissing = 20 * time.Second
+	// maxFallbacks is how long it takes until a pod that is refused has had all earlier sizes.
+	maxFallbacks = 3 * maxMissing
+	// maxPending is how long a new pod may wait for a node if no cluster autoscaler says that it adds one. The agent waits twice as
+	// long if it may not read the Events.
+	maxPending = time.Minute
+	// maxAnnouncement is how long Karpenter may take to say so. It drops Events beyond a burst, and repeats them after two minutes.
+	maxAnnouncement = 150 * time.Second
+	// maxNodeStart is how long such a node may take. It is the Cluster Autoscaler's --max-node-provision-time.
+	maxNodeStart = 15 * time.Minute
+)
+
+// starter goes back to an earlier size if a new pod is refused or finds no node.
+type starter struct {
+	*facts
+
+	placement       *placement
+	budgets         *budgets
+	gate            *gate
+	withdrawer      *withdrawer
+	fieldChanger    *fieldChanger
+	templateChanger *templateChanger
+}
+
+// reviewFailure returns the note without a failure for want of a node, as soon as one has room. The caches cannot tell that. A failure
+// also ends when a person has removed the annotation that it names.
+func (s *starter) reviewFailure() note.Note {
+	refusal, failure := s.note.ResizeFailure(), s.note.StartFailure()
+	if refusal != nil && strings.Contains(refusal.Reason, sizeAnnotation) && s.Workload.Annotations[sizeAnnotation] == "" {
+		return s.note.RecordRolloutAllowed()
+	}
+	if failure == nil || failure.NoNodeSince == nil || s.Constraints == nil || !s.hasFoundRoom(failure) {
+		return s.note
+	}
+	return s.note.RecordRoomFound()
+}
+
+// hasFoundRoom reports whether there is room by now for a size with which a pod found no node.
+func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
+	failed, since := pods.SizeOf(failure.Size), failure.NoNodeSince.Time
+	if s.findPod(func(pod *replica) bool { return pod.Size.Has(failed) && pod.FindsNoRoom() }) != nil {
+		return false // The scheduler says that there is none.
+	}
+	hasGotIt := func(pod *replica) bool {
+		return pod.OwnResize.After(since) && pod.IsGranted() && !pod.Granted.IsBelow(failed)
+	}
+	if s.findPod(hasGotIt) != nil {
+		return true
+	}
+	pod := s.findPod(func(pod *replica) bool {
+		return pod.Granted.IsBelow(failed) && s.checkRelease(pod, pods.Memory, failed[pods.Memory]) == nil
+	})
+	if pod == nil {
+		return false
+	}
+	isAnyAway := s.set.LacksPod() || s.set.Others > 0 || s.set.CountPlaced() < len(s.pods) // The room that it has left is not new.
+	canTell := s.requireConstraints().SeesAllPods && !failure.SeemedToFit && !isAnyAway
+	return s.placement.findNodeWithRoom(pod, failed, func(node *corev1.Node) bool { return canTell || !node.CreationTimestamp.Time.Before(since) }) != nil
+}
+
+// findMissingSince returns since when the workload has lacked a pod, or zero.
+func (fs *facts) findMissingSince() time.Time {
+	since := fs.History.missingSince
+	switch {
+	case !fs.Agent.watches():
+		return time.Time{}
+	case fs.set.LacksPod():
+		return cmp.Or(since, fs.now)
+	case fs.Workload.Ordered && fs.set.CountMissing() > 0 && !fs.hasPodSince(since):
+		return since // An ordered StatefulSet tries only while its earlier pods are ready, which may be for seconds at a time.
+	default:
+		return time.Time{}
+	}
+}
+
+// hasPodSince reports whether a pod was created at a time or later.
+func (fs *facts) hasPodSince(t time.Time) bool {
+	return fs.findPod(func(pod *replica) bool { return !pod.CreationTimestamp.Time.Before(t.Truncate(time.Second)) }) != nil
+}
+
+// watchMissingPods has the agent look again while a pod is missing or Pending. No event says that it still is.
+func (s *starter) watchMissingPods() {
+	if s.set.LacksPod() {
+		s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(s.missingSince)/10)))
+	}
+	mayBeOurFault := s.note.IsStored() || s.Workload.Operated != nil
+	for _, pod := range s.pods {
+		if mayBeOurFault && pod.FindsNoRoom() {
+			s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(pod.CreationTimestamp.Time)/30)))
+		}
+	}
+}
+
+// isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
+func (s *starter) isPodOverdue(changed time.Time) bool {
+	return s.set.LacksPod() && min(s.since(s.missingSince), s.since(changed)) > maxMissing+time.Duration(s.Workload.MinReadySeconds)*time.Second
+}
+
+// findRefusal says why the API server refuses a pod that is overdue, in its own words where those are known. It returns "" if the pod may
+// only be late.
+func (s *starter) findRefusal() string {
+	if words := s.set.FindRefusal(s.requireConstraints().FailedCreates); words != "" {
+		return dryrun.Quote(words)
+	}
+	switch obstacle := s.budgets.checkNewPod(s.nextSize()); {
+	case obstacle != nil:
+		return obstacle.Reason
+	case s.Workload.Kind == pods.CronJob: // Its Job may be suspended.
+		return ""
+	case !s.Workload.IsCustom():
+		return "see the events of the " + s.Workload.Kind
+	case s.HasLostPod:
+		return "see the log of its operator"
+	default: // An operator may take minutes to make a pod.
+		return ""
+	}
+}
+
+// unblockRefusedPods gives new pods an earlier size while they are refused with the agent's. That size was admitted when it was noted, but
+// a policy or a quota may have changed since.
+func (s *starter) unblockRefusedPods() *Action {
+	fallbacks := s.note.Fallbacks()
+	if len(fallbacks) == 0 || !s.isPodOverdue(s.note.Changed()) {
+		return nil
+	}
+	if !s.note.IsRollingOut() && s.Agent.Webhook != WebhookRegistered {
+		return nil // New pods do not start with the noted size.
+	}
+	for _, r := range pods.Resources {
+		if s.isOff(r) {
+			fallbacks[0][r] = s.note.Size()[r] // It would be given back to the template at once.
+		}
+	}
+	if fallbacks[0] == s.note.Size() {
+		fallbacks = fallbacks[len(fallbacks)-1:]
+	}
+	why, obstacle, fallback := s.findRefusal(), s.budgets.checkNewPod(s.nextSize()), fallbacks[0]
+	isByPolicy := obstacle == nil
+	if obstacle != nil && obstacle.budget != nil { // A policy comes before a quota that is full.
+		isByPolicy = why != obstacle.Reason && !strings.Contains(why, "exceeded quota")
+		if i := slices.IndexFunc(fallbacks, func(size pods.Size) bool { return size.IsBelow(s.note.Size()) }); i >= 0 {
+			fallback = fallbacks[i]
+		}
+	}
+	switch {
+	case why == "":
+		return nil
+	case obstacle == nil && s.hasReclaimedQuota(why):
+		return nil
+	case isByPolicy && !s.note.IsRollingOut():
+		if fallback = s.chooseFallback(fallbacks, why); fallback == s.note.Size() {
+			return nil
+		}
+	case obstacle != nil && obstacle.budget != nil && !fallback.IsBelow(s.note.Size()): // A quota admits no larger pod either.
+		return nil
+	}
+	return s.unlessRejected(s.restoreSize(note.CannotStart{Failed: s.note.Size(), Fallback: fallback, Reason: "new pods were refused (" + why + ")"}))
+}
+
+// chooseFallback asks whether the noted size is why a pod is refused with some words, and returns the size that gets it in. If the size is
+// not the cause, or the answers are not there yet, that is the noted one.
+func (s *starter) chooseFallback(fallbacks []pods.Size, why string) pods.Size {
+	noted := s.note.Size()
+	ask := func(from, to pods.Size) (dryrun.Answer, bool) {
+		return s.requireAnswer(dryrun.Question{Container: s.Container, From: from, To: to, Since: s.missingSince})
+	}
+	answer, ok := ask(noted, noted)
+	if !ok {
+		return noted
+	}
+	if answer.Refusal == "" {
+		s.found.isMissingPodAdmitted = true
+		if s.isRefusedDespiteDryRun() {
+			return fallbacks[0]
+		}
+		return noted // Its controller has yet to try again.
+	}
+	meetsSamePolicy := dryrun.IsQuotedIn(why, answer.Refusal)
+	for _, size := range fallbacks {
+		if answer, ok = ask(size, size); !ok {
+			return noted
+		}
+		if answer.Refusal != "" {
+			meetsSamePolicy = meetsSamePolicy || dryrun.IsQuotedIn(why, answer.Refusal)
+			continue
+		}
+		if part, ok := ask(size, noted); !ok || part.Size != noted {
+			return cmp.Or(part.Size, noted)
+		}
+		return size // It is a quota that refuses the noted size.
+	}
+	if meetsSamePolicy {
+		return noted
+	}
+	return fallbacks[0] // The dry runs are refused for another cause than the pod, such as who makes them, so only trying tells.
+}
+
+// isRefusedDespiteDryRun reports whether a controller has failed to create a pod since its dry run is admitted. A policy may exempt the agent.
+func (s *starter) isRefusedDespiteDryRun() bool {
+	since := s.History.admittedSince
+	return !since.IsZero() && s.LastNewPod.After(since) && !s.hasPodSince(since)
+}
+
+// hasReclaimedQuota reports whether a quota has refused a pod, and lent CPU has returned there. Its controller has yet to try again.
+func (s *starter) hasReclaimedQuota(refusal string) bool {
+	loan := room.Loan{Namespace: s.Workload.Namespace, Amount: pods.Amount{Request: 1, Limit: 1}}
+	_, isResting := s.Rests.Forbid(loan)
+	return isResting && strings.Contains(refusal, "exceeded quota")
+}
+
+// restoreSize puts an earlier size in force: in the note, in the template if the agent has changed that, and in pods without a node.
+func (s *starter) restoreSize(failure note.CannotStart) *Action {
+	n := s.note.RecordCannotStart(failure)
+	writes := []Write{s.setNote(n)}
+	if s.note.IsRollingOut() {
+		template, ok := s.templateChanger.restoreTemplate()
+		if !ok {
+			return write(Recorded, NextStepDelay, "dropped a rollback from its note that nothing confirms", s.setNote(s.note.RecordRolledOut()))
+		}
+		writes = []Write{template, s.setNote(n)}
+	}
+	for _, pod := range s.pods {
+		if s.hasGivenMoreThan(pod, n.Size()) {
+			writes = append(writes, s.shrinkPending(pod, n.Size())...)
+		}
+	}
+	return write(Restored, PollInterval, n.Describe(n.StartFailure()), append(writes, s.withdrawer.askForGranted()...)...)
+}
+
+// revertField reverts a recent change of the field with which a new pod is refused or finds no node.
+func (s *starter) revertField() *Action {
+	f, _ := s.findField()
+	if f == nil || !f.isAsRecorded() {
+		return nil
+	}
+	if s.since(f.last.Time.Time) > note.RetryRollout {
+		return nil // The size has run for a day, so something else is wrong.
+	}
+	good, bad, isReverted := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To), f.last.IsRecentRevert(s.now)
+	if isReverted {
+		good, bad = bad, pods.SizeOf(f.last.Failure.Size)
+	}
+	var why string
+	var writes []Write
+	switch pod := s.findPod(func(pod *replica) bool { return pod.Size.Has(bad) && s.placement.isStranded(pod, time.Time{}) }); {
+	case pod != nil && isReverted && s.hasGivenMoreThan(pod, good): // The note has kept the memory, and has to let go of it too.
+		return nil
+	case pod != nil && bad.IsAbove(good): // Operators wait for a Pending pod rather than replace it.
+		why, writes = pod.DescribeNoRoom(), s.shrinkPending(pod, good)
+	case !isReverted && s.isRefusedFor(f):
+		why = "new pods were refused (" + s.findRefusal() + ")"
+	default:
+		return nil
+	}
+	revert := *f.last
+	if !isReverted {
+		revert = f.last.Reverted(why, s.now)
+		writes = append([]Write{patchField(s.now, f.Field, s.fieldChanger.setFields(f, good), revert)}, writes...)
+	}
+	return s.unlessRejected(write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, revert.DescribeFailure()), writes...))
+}
+
+// isRefusedFor reports whether the last change of a field may be why a pod is refused. A revert replaces pods, so it is no mere trial.
+func (s *starter) isRefusedFor(f *field) bool {
+	from, to := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To)
+	if !s.isPodOverdue(f.last.Time.Time) {
+		return false
+	}
+	if s.budgets.checkNewPod(to) != nil {
+		return to.IsAbove(from)
+	}
+	wasAdmitted := s.findPod(func(pod *replica) bool { return pod.CreationTimestamp.After(f.last.Time.Time) }) != nil
+	return !wasAdmitted && s.findRefusal() != ""
+}

@@ -1,0 +1,108 @@
+package planner
+
+import (
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+)
+
+// checkController refuses if something else makes the workload, and would change back its template or replicas.
+func (g *guard) checkController() *Action {
+	if name := g.Workload.StrictOperator; name != "" {
+		return refuse("it is managed by an operator (%s), which would undo the change: set the size in its custom resource, or %s", name, HowToEnable(name))
+	}
+	owner := metav1.GetControllerOfNoCopy(g.Workload)
+	if owner == nil || g.Agent.ForceConflicts {
+		return nil
+	}
+	return refuse("it is managed by the %s %s, which would undo the change: set the size there, %s, or start the agent with --force-conflicts",
+		owner.Kind, owner.Name, HowToEnable(operator.KindOf(owner.APIVersion, owner.Kind)))
+}
+
+// checkTake refuses if a field belongs to a deployer, such as Helm.
+func (g *guard) checkTake(field pods.SpecField) *Action {
+	if err := field.CheckTake(g.Agent.ForceConflicts); err != nil {
+		return refuse("%v", err)
+	}
+	return nil
+}
+
+// HowToEnable tells how the agent can resize the pods of a kind of custom resource.
+func HowToEnable(kind string) string {
+	if builtIn := operator.BuiltInFor(kind); builtIn != nil {
+		return "start the agent with --operator " + builtIn.Name
+	}
+	return "describe the kind for --operator (docs/reference/formats.md)"
+}
+
+// checkOperatorIdle waits while the workload's operator is paused or changes pods.
+func checkOperatorIdle(w *pods.Workload) *Action {
+	switch r := w.Resource(); {
+	case r == nil:
+		return nil
+	case r.Paused() != "":
+		return wait(BlockedInterval, "the %s is paused: %s", r, r.Paused())
+	case r.Rolling() != "":
+		return wait(5*PollInterval, "the %s is rolling or not ready: %s", r, r.Rolling())
+	default:
+		return nil
+	}
+}
+
+// soonestRelease tells a program that undoes a change from a release by a person, which comes later.
+const soonestRelease = time.Hour
+
+// checkNotUndone refuses if a program, such as Argo CD or an operator, has soon undone the agent's change of a field. It would do
+// that again, and pods would be replaced, or made and removed, each time.
+func checkNotUndone(w *pods.Workload, field, annotation string) *Action {
+	own, other, others := w.LastChanges(field, annotation)
+	if others.Sub(own) > soonestRelease {
+		return nil
+	}
+	return refuse("%s has undone a change of its %s: configure it to ignore that field, and then remove the annotation %s", other, field, annotation)
+}
+
+// checkResourceOwner refuses if the object with a field is not the agent's to change.
+func (g *guard) checkResourceOwner(field *operator.Field) *Action {
+	object := field.Object
+	if owner := metav1.GetControllerOfNoCopy(object); owner != nil && !g.Agent.ForceConflicts {
+		return refuse("the %s %s is managed by the %s %s, which would undo the change: set the size there, or start the agent with --force-conflicts",
+			object.GetKind(), object.GetName(), owner.Kind, owner.Name)
+	}
+	if replicas, _, _ := unstructured.NestedInt64(object.Object, "spec", "replicas"); object == g.Workload.Resource().Template && replicas > 0 {
+		return refuse("its template is that of the Deployment %s, whose own pods would restart too: scale that to zero", object.GetName())
+	}
+	return nil
+}
+
+// checkFieldNotUndone is like checkNotUndone, for a field that no longer has what was recorded.
+func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *note.FieldChange) *Action {
+	other := ""
+	for _, entry := range field.Object.GetManagedFields() {
+		if entry.Manager == kube.AgentFieldManager || entry.Time == nil {
+			continue
+		}
+		since := entry.Time.Sub(last.Time.Time)
+		if !pods.Manages(entry, "spec") || since < 0 || since > soonestRelease {
+			continue
+		}
+		// Without a status subresource, the operator shows up here each time it writes the status.
+		if other == "" || !pods.Manages(entry, "status") {
+			other = entry.Manager
+		}
+	}
+	if other == "" {
+		return nil
+	}
+	remedy := "restart the agent, or wait a day"
+	if o.Kind.Annotate {
+		remedy = "remove the annotation " + note.FieldAnnotation(field)
+	}
+	return refuse("%s has undone a change of %s: configure it to ignore that field, and then %s", other, field, remedy)
+}

@@ -1,0 +1,228 @@
+package planner
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+)
+
+const (
+	// maxHolders is how many pods are named as holding a node.
+	maxHolders = 3
+	// noticeInterval is the least time between two Events about a full node.
+	noticeInterval = time.Minute
+)
+
+// explainer says what a service has not got of its target, why, and what would help.
+type explainer struct {
+	*facts
+
+	placement *placement
+	gate      *gate
+	mover     *mover
+}
+
+// explainRemainder ends a change that has got all that is allowed with what stands in the way of the rest.
+func (e *explainer) explainRemainder() *Action {
+	remainder := cmp.Or(e.remainder, e.found.remainder)
+	if pod := e.findConstrained(func(pod *replica) *Action { return pod.constraint }); pod != nil {
+		remainder = e.explain(pod, pod.constraint)
+	}
+	if remainder == nil || remainder.Constraint == "" {
+		return remainder
+	}
+	remainder = new(*remainder)
+	if e.isRescue() { // Another pod may be the next to be killed.
+		remainder.Delay = BlockedInterval
+	}
+	if e.findPod(e.isDown) != nil {
+		remainder.Delay = DownInterval
+	}
+	return remainder
+}
+
+// findConstrained returns the pod whose constraint people should read of, or nil. Pods are ordered by their last OOM kill, which would
+// give the replicas of a crash loop turns, and each new text is another report.
+func (e *explainer) findConstrained(constraintOf func(*replica) *Action) (found *replica) {
+	for _, pod := range e.pods {
+		switch {
+		case constraintOf(pod) == nil:
+		case found == nil:
+			found = pod
+		case e.isShort(pod) == e.isShort(found) && pod.Name < found.Name:
+			found = pod
+		}
+	}
+	return found
+}
+
+// explain returns a pod's constraint with what all pods get, and with the remedy if a node is full.
+func (e *explainer) explain(pod *replica, constraint *Action) *Action {
+	explained, c := *constraint, constraint.cut
+	if c == nil {
+		return &explained
+	}
+	explained.Reason = fmt.Sprintf("%s of %s instead of %s: %s", e.describeAmounts(c.resource), c.resource, c.resource.Describe(c.wanted), c.cause)
+	if constraint.fullNode != pod.Spec.NodeName || constraint.fullNode == "" {
+		if e.needsNewPod(pod) && e.mover.lacksNotedMemory(pod) {
+			explained.Reason += "; " + e.describeRescueMove(pod)
+		}
+		return &explained
+	}
+	parts := []string{explained.Reason, e.describeHolders(pod, c.resource), e.describeMove(pod, c.resource), e.describeRemedy(pod, c.resource)}
+	explained.Reason = strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
+	return &explained
+}
+
+// describeAmounts says how much of a resource the pods have once they have got what is allowed, temporary CPU included.
+func (e *explainer) describeAmounts(r pods.Resource) string {
+	var amounts []pods.Amount
+	for _, pod := range e.pods {
+		amount := pod.Wanted[r]
+		if r == pods.CPU && pod.HasExtraCPU {
+			amount = amount.AtLeast(pod.ReportedSize()[pods.CPU])
+		}
+		if pod.IsDeferred() {
+			amount = pods.Size{pods.CPU: pod.GrantedCPU(), pods.Memory: pod.Granted[pods.Memory]}[r]
+		}
+		amounts = append(amounts, amount)
+	}
+	compare := func(a, b pods.Amount) int {
+		return cmp.Or(cmp.Compare(a.Request, b.Request), cmp.Compare(a.Limit, b.Limit))
+	}
+	least, most := slices.MinFunc(amounts, compare), slices.MaxFunc(amounts, compare)
+	if least == most {
+		return "it gets " + r.Describe(least)
+	}
+	return fmt.Sprintf("its pods get %s to %s", r.Describe(least), r.Describe(most))
+}
+
+// describeHolders says who holds the room on a pod's node. The text reaches everybody who may read the service, so it names only pods
+// of its namespace.
+func (e *explainer) describeHolders(pod *replica, r pods.Resource) string {
+	if !e.requireConstraints().SeesAllPods {
+		return "the agent may not see the pods of other namespaces there"
+	}
+	var named []string
+	holders, foreign := e.ledger().OccupantsBeside(pod.Replica, r)
+	for _, holder := range holders {
+		if holder.Namespace == pod.Namespace && len(named) < maxHolders {
+			named = append(named, fmt.Sprintf("the pod %s (%s)", holder.Name, r.Quantity(holder.Request)))
+		}
+	}
+	if foreign > 0 {
+		named = append(named, fmt.Sprintf("pods of other namespaces (%s)", r.Quantity(foreign)))
+	}
+	if len(named) == 0 {
+		return ""
+	}
+	return "the room is held by " + strings.Join(named, ", ")
+}
+
+// describeAllHolders returns the agent's own warning if pods of other namespaces fill the node of a pod, or "". It may name them, as only
+// tokens for all tenants see that.
+func (e *explainer) describeAllHolders() string {
+	constraintOf := func(pod *replica) *Action { return cmp.Or(pod.constraint, pod.temporaryConstraint) }
+	pod := e.findConstrained(constraintOf)
+	if pod == nil || !constraintOf(pod).isOnFullNode() || !e.requireConstraints().SeesAllPods {
+		return ""
+	}
+	r := constraintOf(pod).cut.resource
+	holders, foreign := e.ledger().OccupantsBeside(pod.Replica, r)
+	if foreign == 0 {
+		return ""
+	}
+	var named []string
+	for _, holder := range holders[:min(len(holders), maxHolders)] {
+		named = append(named, fmt.Sprintf("%s/%s (%s)", holder.Namespace, holder.Name, r.Quantity(holder.Request)))
+	}
+	return fmt.Sprintf("the node %s has no %s left for the pod %s; the largest requests there are those of %s; %s",
+		pod.Spec.NodeName, r, pod.Name, strings.Join(named, ", "), e.describeRemedy(pod, r))
+}
+
+// describeMove says whether a pod will leave its full node, and what new pods get.
+func (e *explainer) describeMove(pod *replica, r pods.Resource) string {
+	if r == pods.Memory && e.isShort(pod) {
+		return e.describeRescueMove(pod)
+	}
+	if e.mover.lacksFollowedRequest(pod) || (e.mover.movesWhenShort() && e.mover.suffersOnItsNode(pod)) {
+		if why := e.mover.whyStaysShort(pod); why != "" {
+			return fmt.Sprintf("the pod %s is not moved, as %s", pod.Name, why)
+		}
+		return fmt.Sprintf("the pod %s moves if it stays short", pod.Name)
+	}
+	if e.note.IsAhead() {
+		return "new pods get " + e.nextSize().String()
+	}
+	return ""
+}
+
+func (e *explainer) describeRescueMove(pod *replica) string {
+	if pod.Granted[pods.Memory].Limit >= pod.allowed[pods.Memory].Capacity() && !e.needsNewPod(pod) {
+		return "its limit has risen alone, and its request follows when there is room"
+	}
+	leaving := eviction{pod: pod}
+	why := cmp.Or(e.gate.whyNotAllowed(leaving), e.gate.whyDataAreLost(leaving))
+	switch failure := e.note.StartFailure(); {
+	case why != "":
+	case failure != nil:
+		why = "its last successor could not start with that size; it tries again when a node has room, or else at " + failure.Until.UTC().Format(time.RFC3339)
+	case !e.mover.lacksNotedMemory(pod):
+		why = cmp.Or(e.placement.whyBound(pod), e.placement.checkLargestNode(pod.allowed, nil).reason(), "a new pod could not have more either")
+	default:
+		why = cmp.Or(e.gate.whyStays(leaving), e.gate.lastRefusal())
+	}
+	if why == "" {
+		return fmt.Sprintf("the pod %s is evicted if it is OOM-killed again, as far as its PodDisruptionBudgets allow", pod.Name)
+	}
+	return fmt.Sprintf("the pod %s is not moved, as %s", pod.Name, why)
+}
+
+// describeRemedy says what a person can do about a full node.
+func (e *explainer) describeRemedy(pod *replica, r pods.Resource) string {
+	if pod.IsOnFargate() {
+		return "on Fargate only a new pod gets a larger machine, so delete the pod"
+	}
+	remedy := fmt.Sprintf("to make room, move another pod off the node or lower its %s request", r)
+	successorGetsMore := e.note.IsAhead() && e.note.Size()[r].Exceeds(pod.Granted[r])
+	if successorGetsMore && e.isSafeToDelete(pod) {
+		remedy += ", or delete the pod " + pod.Name
+	}
+	return remedy
+}
+
+// isSafeToDelete reports whether a person who deletes a pod would get a larger one, and lose neither data nor another pod. The gate's
+// other objections, such as a policy without restarts, are theirs to overrule.
+func (e *explainer) isSafeToDelete(pod *replica) bool {
+	leaving := eviction{pod: pod}
+	switch {
+	case len(pod.EphemeralData()) > 0, e.gate.whyDataAreLost(leaving) != "":
+		return false
+	case e.gate.whyNoSuccessor(leaving) != "", e.gate.lastRefusal() != "":
+		return false
+	case e.gate.findCertainRoom(leaving) != nil:
+		return true
+	case e.gate.serves(leaving) && !e.placement.canAddNode(pod, e.gate.successorSize(leaving)):
+		return false
+	default:
+		return e.gate.whyPendingHarms(leaving) == ""
+	}
+}
+
+// notice returns the text of an Event for a change that a full node has cut, unless that has been said already.
+func (e *explainer) notice(action *Action) string {
+	if !action.isRefusal() || action.fullNode == "" {
+		return ""
+	}
+	if !e.Agent.watches() {
+		return "" // It has no history, and would repeat the Event with each attempt.
+	}
+	if action.Reason == e.History.notice || e.since(e.History.noticed) < noticeInterval {
+		return ""
+	}
+	return action.Reason
+}

@@ -1,0 +1,203 @@
+package planner
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// router completes the facts with the part of an admitted change that is applied, and its route. It runs before the goal is set.
+type router struct{ *planner }
+
+// chooseTarget decides which part of the recommendation is applied, and by which route.
+func (rt router) chooseTarget() {
+	rt.keepAutoscaled()
+	rt.keepIrrecoverableCPU()
+	if rt.followsUsage() && pods.RestartsFor(rt.model().Container, pods.Memory) {
+		rt.target[pods.Memory], rt.remainder = pods.Amount{}, constrain(model.NotInPlace, "its resizePolicy restarts it for each change of memory")
+	}
+	if rt.Workload.Operated != nil && !rt.Workload.IsAsleep() {
+		rt.chooseRoute()
+	}
+	rt.chooseReplicas()
+}
+
+// keepAutoscaled removes from the target what an autoscaler forbids. Memory may always rise.
+func (rt router) keepAutoscaled() {
+	for _, r := range pods.Resources {
+		autoscaler := rt.findAutoscaler(r, rt.current[r].Request, rt.target[r].Request)
+		if autoscaler == nil {
+			continue
+		}
+		if r == pods.Memory && !rt.lowers(r) {
+			continue
+		}
+		var kept pods.Size
+		kept[r], rt.target[r] = rt.target[r], pods.Amount{}
+		nextPodDiffers := rt.Workload.IsAsleep() && !rt.nextSize().Has(kept)
+		if nextPodDiffers || rt.findPod(func(pod *replica) bool { return !pod.Size.Has(kept) }) != nil {
+			rt.remainder = cmp.Or(rt.remainder, refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
+				"let a source of the server read it", autoscaler.Name, r))
+		}
+	}
+}
+
+// keepIrrecoverableCPU keeps CPU from following the load down in pods that cannot move. A node autoscaler would remove the room, or give it
+// to other pods, and they would starve when the load returns.
+func (rt router) keepIrrecoverableCPU() {
+	if !rt.hasFollowingCPU() || !rt.lowers(pods.CPU) || model.Adjustment(rt.Recommendation, size.CPU).GetCause() == reason.Pinned {
+		return
+	}
+	for _, pod := range rt.pods {
+		if !rt.placement.canAddNode(pod, pod.Size) {
+			continue
+		}
+		if why := rt.gate.whyCannotMove(pod); why != "" {
+			kept := constrain("autoscaler of nodes", "its cpu does not follow the load down, as the pod %s could not move to get it back: %s", pod.Name, why)
+			rt.target[pods.CPU], rt.remainder = pods.Amount{}, cmp.Or(rt.guard.checkQuiet(), rt.guard.checkAllReady(), kept) // The first two pass.
+			return
+		}
+	}
+}
+
+func (rt router) keepOnlyRaises() {
+	for _, r := range pods.Resources {
+		if !rt.raises(r) {
+			rt.target[r] = pods.Amount{}
+		}
+	}
+}
+
+// chooseRoute decides whether the target goes into the field, or to the pods in place.
+func (rt router) chooseRoute() {
+	f, obstacle := rt.findField()
+	switch {
+	case obstacle != nil:
+		rt.raiseInPlace(obstacle)
+		if !rt.isRescue() {
+			rt.target, rt.remainder = pods.Size{}, obstacle
+		}
+		return
+	case f == nil:
+		rt.whyInPlace = fmt.Sprintf("the %s has no field for the container %s", rt.Workload.Resource(), rt.Container)
+		return
+	}
+	changesSize := !pods.SizeFromAPI(rt.Admitted.GetCurrent(), nil).Has(pods.SizeFromAPI(rt.Admitted.GetTarget(), nil))
+	if _, err := pods.HandedOver(f.Object); err != nil && changesSize && !rt.isRescue() {
+		rt.remainder = refuse("%s stays: %v", f, err) // Its owner wants something else, and has to learn why that does not happen.
+	}
+	if rt.current.Has(rt.target) { // Only the replicas change, or the pods have their size by now.
+		rt.target = pods.Size{}
+		return
+	}
+	if obstacle := rt.fieldChanger.checkFieldRoute(f); obstacle != nil || rt.isRescue() || rt.followsLoad() {
+		rt.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
+		return
+	}
+	has := rt.fieldSize(f)
+	shared := rt.sharedField.sharedTarget(has)
+	gets, kept := has.Resized(shared), rt.sharedField.explainKept(f, shared)
+	switch {
+	case kept != nil && !rt.current.IsBelow(rt.target):
+		rt.raiseInPlace(kept)
+	case gets != has && rt.sharedField.checkMembers(f).isRefusal():
+		rt.raiseInPlace(rt.sharedField.checkMembers(f))
+	case rt.budgets.checkSuccessorNodes(pods.Memory, has, gets) != nil:
+		rt.whyInPlace = "its new pods would find no node"
+	case gets != has && !has.IsAbove(gets) && rt.isRecovering():
+		rt.whyInPlace = "a pod is recovering from an OOM kill" // followRescue changes the field later.
+	case gets != has:
+		rt.field = f
+	default:
+		rt.followField(f, shared)
+		rt.remainder = cmp.Or(kept, rt.remainder)
+	}
+}
+
+// raiseInPlace applies what rises without the field. If anything should fall, the change ends with the obstacle.
+func (rt router) raiseInPlace(obstacle *Action) {
+	rt.whyInPlace = obstacle.Reason
+	if rt.lowers(pods.CPU) || rt.lowers(pods.Memory) {
+		rt.remainder = obstacle
+	}
+	rt.keepOnlyRaises()
+}
+
+// followField narrows the target to what a field that needs no change gives. The pods are resized in place if the operator has no
+// reason to replace them, as after earlier resizes in place.
+func (rt router) followField(f *field, shared pods.Size) {
+	for _, r := range pods.Resources {
+		switch {
+		case rt.lowers(r) && shared[r].Request < rt.current[r].Request:
+			rt.target[r].Request = shared[r].Request
+		case !rt.raises(r):
+			rt.target[r] = pods.Amount{}
+		}
+	}
+	rt.whyInPlace = f.String() + " needs no change"
+	isRolling := checkOperatorIdle(rt.Workload) != nil || rt.Workload.RollingOut
+	if f.isAsRecorded() && (isRolling || rt.since(f.last.Time.Time) < maxOperatorDelay) {
+		rt.field = f
+	}
+}
+
+// chooseReplicas decides how many replicas the workload gets: as many of the target as the quotas admit, and no fewer at the cost
+// of volumes. If the recommendation does not change them, they stay.
+func (rt router) chooseReplicas() {
+	r, w := rt.Recommendation, rt.Workload
+	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
+	target := r.GetTarget().GetReplicas()
+	switch {
+	case target == 0, target == r.GetCurrent().GetReplicas():
+		return
+	case isSidecar: // The main container's service decides.
+		return
+	case w.Kind == pods.DaemonSet, w.IsAsleep():
+		return
+	}
+	rt.replicas = target
+	if len(rt.requireConstraints().Horizontal) > 0 { // It is scale that says why the agent leaves them alone.
+		return
+	}
+	if obstacle := rt.scaler.checkTakeReplicas(); obstacle != nil && target != w.Replicas {
+		rt.replicas, rt.remainder = w.Replicas, obstacle
+		if target > w.Replicas {
+			rt.keepOnlyRaises() // Smaller pods count on more replicas.
+		}
+		return
+	}
+	deletesVolumes, least, isAllowed := w.DeletesVolumes, int32(1), kube.MayDeleteVolumes(w.Annotations)
+	if resource := w.Resource(); resource != nil {
+		if field, _ := resource.Replicas(w.Operated.WorkloadObject); field != nil {
+			deletesVolumes, least = deletesVolumes || field.DeletesVolumes, field.MinReplicas
+		}
+		isAllowed = isAllowed || kube.MayDeleteVolumes(resource.GetAnnotations())
+	}
+	keepsVolumes := deletesVolumes && !isAllowed
+	switch {
+	case target < w.Replicas && keepsVolumes:
+		rt.replicas, rt.remainder = w.Replicas, constrain("volumes", "%s", kube.DescribeKeptVolumes(w.Replicas, target))
+	case target < min(least, w.Replicas):
+		rt.replicas = min(least, w.Replicas)
+		rt.remainder = constrain(w.Resource().String(), "it keeps %d replicas instead of %d, so that one can take over", rt.replicas, target)
+	case target > w.Replicas:
+		rt.fitReplicas(target)
+	}
+}
+
+// fitReplicas adds only replicas that the quotas admit. Smaller pods count on all of them, so without those nothing is lowered.
+func (rt router) fitReplicas(target int32) {
+	size := rt.nextSize().GrownTo(rt.model().Size.Resized(rt.target))
+	fitting, quota := rt.account().FitReplicas(target, size)
+	if quota == nil {
+		return
+	}
+	rt.replicas, rt.remainder = fitting, refuseForBudget(quota)
+	rt.remainder.Reason = fmt.Sprintf("it gets %d replicas instead of %d: %s", fitting, target, rt.remainder.Reason)
+	rt.keepOnlyRaises()
+}

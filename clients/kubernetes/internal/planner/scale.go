@@ -1,0 +1,122 @@
+package planner
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/note"
+	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// replicasAnnotation on a workload says how the agent last changed its number of replicas.
+const replicasAnnotation = "tidemark.dev/replicas"
+
+// scaler changes the number of replicas.
+type scaler struct {
+	*facts
+
+	guard     *guard
+	explainer *explainer
+}
+
+// checkTakeReplicas refuses if a deployer has applied the number of replicas. Where handing that over would not help, it is scale
+// that says why.
+func (s *scaler) checkTakeReplicas() *Action {
+	w := s.Workload
+	if w.Operated == nil && s.guard.checkController() == nil {
+		return s.guard.checkTake(w.ReplicaCount())
+	}
+	if resource := w.Resource(); resource != nil {
+		if field, fixed := resource.Replicas(w.Operated.WorkloadObject); fixed == "" {
+			return s.guard.checkTake(pods.ReplicaCountIn(field))
+		}
+	}
+	return nil
+}
+
+// addReplicasFirst scales out before the pods change, if those get smaller or a single one may have to restart.
+func (s *scaler) addReplicasFirst() *Action {
+	isAlone := s.Workload.Replicas == 1 && s.Recommendation.GetDisruption() == rolling
+	countsOnThem := isAlone || s.findPod(func(pod *replica) bool { return pod.Size.IsAbove(pod.Wanted) }) != nil
+	if s.replicas > s.Workload.Replicas && countsOnThem {
+		return s.scale()
+	}
+	return nil
+}
+
+// scale changes the number of replicas.
+func (s *scaler) scale() *Action {
+	w, replicas := s.Workload, s.replicas
+	if replicas == w.Replicas {
+		return nil
+	}
+	autoscalers := s.requireConstraints().Horizontal
+	independent := slices.IndexFunc(autoscalers, func(a kube.Autoscaler) bool { return !a.Follows })
+	change, evaluated := fmt.Sprintf("from %d to %d", w.Replicas, replicas), s.Recommendation.GetCurrent().GetReplicas()
+	isCut := s.explainer.explainRemainder() != nil && s.findPod(func(pod *replica) bool { return pod.Size.IsBelow(s.target) }) != nil
+	switch {
+	case s.guard.checkQuiet() != nil:
+		return s.guard.checkQuiet()
+	case s.requireConstraints().Err != nil: // An autoscaler may control the replicas.
+		return wait(PollInterval, "its replicas stay while its constraints are unknown: %v", s.requireConstraints().Err)
+	case len(autoscalers) > 0 && independent < 0:
+		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", autoscalers[0].Name)
+	case replicas < w.Replicas && evaluated != w.Replicas:
+		return wait(BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.Replicas, evaluated)
+	case replicas < w.Replicas && isCut:
+		return s.explainer.explainRemainder() // Fewer replicas count on being larger.
+	case w.Operated == nil && s.guard.checkController() != nil:
+		return s.guard.checkController()
+	case independent >= 0:
+		return refuse("the HorizontalPodAutoscaler %s controls its replicas, which the recommendation changes %s: leave replicas out of its policy",
+			autoscalers[independent].Name, change)
+	case w.Operated != nil:
+		return s.scaleWithOperator(replicas, change)
+	}
+	action := write(Scaled, PollInterval, "scaled "+change+" replicas", SetReplicas{replicas, pods.RecordChange(replicasAnnotation, change, s.now)})
+	action = action.scaling(w.Replicas, replicas)
+	if w.Annotations[replicasAnnotation] == change {
+		return cmp.Or(checkNotUndone(w, "replicas", replicasAnnotation), action)
+	}
+	return action
+}
+
+// scaleWithOperator changes the number of replicas in the custom resource.
+func (s *scaler) scaleWithOperator(replicas int32, change string) *Action {
+	o := s.Workload.Operated
+	if o.Err != nil {
+		return unreadable(o.Err)
+	}
+	field, fixed := o.Replicas(o.WorkloadObject)
+	if fixed != "" {
+		return refuse("the agent does not change its replicas %s, as %s: leave replicas out of its policy", change, fixed)
+	}
+	count, err := field.Count()
+	switch {
+	case err != nil:
+		return refuse("%v", err)
+	case count != s.Workload.Replicas:
+		return wait(PollInterval, "%s is %d, and the operator has made %d so far", field, count, s.Workload.Replicas)
+	}
+	obstacle := s.guard.checkResourceOwner(field)
+	for _, w := range s.requireConstraints().Siblings { // Their recommendations may differ.
+		if other, _ := w.Operated.Replicas(w.Operated.WorkloadObject); other != nil && slices.Equal(other.Path, field.Path) {
+			obstacle = cmp.Or(obstacle, refuse("%s also sets the replicas of the %s: leave replicas out of its policy", field, w))
+		}
+	}
+	if last := note.ReadFieldChange(o, field); last != nil && last.Replicas == change {
+		obstacle = cmp.Or(obstacle, checkFieldNotUndone(o, field, last))
+	}
+	patch := patchField(s.now, field, field.SetCount(replicas), note.FieldChange{Replicas: change})
+	return cmp.Or(obstacle, write(Scaled, PollInterval, fmt.Sprintf("changed %s %s", field, change), patch).scaling(s.Workload.Replicas, replicas))
+}
+
+// awaitPods waits until the workload has as many pods as replicas.
+func (s *scaler) awaitPods() *Action {
+	if len(s.pods) == int(s.Workload.Replicas) || s.Agent.DryRun {
+		return nil
+	}
+	return wait(PollInterval, "it has %d pods, and should have %d", len(s.pods), s.Workload.Replicas)
+}

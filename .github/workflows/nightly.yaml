@@ -4,12 +4,17 @@ on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
 
 jobs:
-  all:
+  group:
+    strategy:
+      fail-fast: false
+      matrix:
+        group: [random, operators, release, machines]
     uses: ./.github/workflows/ci.yaml
     with:
-      all: true
+      group: ${{ matrix.group }}

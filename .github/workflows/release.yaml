@@ -14,12 +14,9 @@ env:
   TAG: ${{ github.ref_name }}
 
 jobs:
-  # The gate covers every file, so it has to pass on exactly this commit's.
+  # A release needs the gate and all four groups on exactly its commit.
   ci:
-    uses: ./.github/workflows/ci.yaml
-    with:
-      all: true
-      reuse: true
+    uses: ./.github/workflows/nightly.yaml
     permissions:
       contents: read
 

@@ -1,4 +1,4 @@
-# The test suites. .ci/run says which of them are the gate, and which folders each of the others covers.
+# The test suites. .ci/run says which of them are the gate, and to which group each of the others belongs.
 
 # Property tests use a fixed seed. RAPID_SEED=0 picks a random one.
 export RAPID_SEED ?= 1
@@ -192,13 +192,6 @@ test-source-scale: build engine controlplane ## Measure the memory of the Kubern
 .PHONY: test-bench
 test-bench: ## Test the benchmarks, which are a separate module.
 	@cd bench && $(call go_test,bench) ./...
-
-.PHONY: test-all test-status
-test-all: ## Run every suite that has not passed since the files that it covers last changed. It continues where it has stopped.
-	@.ci/run --stale
-
-test-status: ## Show which suites have passed, which have failed, and which a change has made stale.
-	@.ci/run --status || test $$? = 1
 
 # The last step of .ci/run fails if a test has run in none of the suites that wrote to the folders in RESULTS, and belongs to none in
 # LEFT_OUT. record-loads is always left out, because it writes the input of other tests.

@@ -34,3 +34,12 @@ func TestContributingListsEachGroup(t *testing.T) {
 		require.Contains(t, page, "\n| `"+group+"` |")
 	}
 }
+
+func TestNightlyRunHasEachGroup(t *testing.T) {
+	workflow := doctest.Read(t, ".github/workflows/nightly.yaml")
+	for _, group := range declaredSuites(t) {
+		if group != "gate" {
+			require.Regexp(t, `group: \[.*\b`+group+`\b`, workflow)
+		}
+	}
+}

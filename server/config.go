@@ -1,4 +1,3 @@
-// Package server is the Tidemark server: it loads its state from ClickHouse, evaluates services and answers calls.
 package server
 
 import (

@@ -1,8 +1,3 @@
-// Package sources has the sources that a program needs beside an embedded server, and the loop for a source of its own. A source
-// requests evaluations from the server or collects data for it. It may start before the server and ClickHouse, and recovers by itself
-// from outages of either.
-//
-// Package [github.com/tidemark-project/tidemark/sources/kubernetes] collects from a cluster.
 package sources
 
 import (

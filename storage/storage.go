@@ -1,7 +1,3 @@
-// Package storage opens Tidemark's tables in ClickHouse, for programs that embed the server or a source. It also names the rows
-// that another implementation of server.Tables has to handle.
-//
-// Package [github.com/tidemark-project/tidemark/storage/embedded] runs a ClickHouse inside the process.
 package storage
 
 import (

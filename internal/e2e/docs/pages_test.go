@@ -48,7 +48,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 func TestREADMEListsEveryPage(t *testing.T) {
 	listed := matches(`\]\(([^)]+)\)`, doctest.Read(t, "README.md"))
 	for _, page := range doctest.Pages(t) {
-		if strings.HasPrefix(page, "docs/") {
+		if strings.HasPrefix(page, "docs/") && page != "docs/README.md" {
 			assert.Contains(t, listed, page)
 		}
 	}

@@ -11,7 +11,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// Containers returns the containers of a workload that have the annotation.
+// This file applies a workload's notes to a new pod, which is the work of the agent's admission webhook. The agent resizes pods in place
+// and leaves the template alone, so a new pod would otherwise start with the template's old size.
+
+// Containers returns the names of the containers of a workload that have a note.
 func Containers(w *pods.Workload) (containers []string) {
 	for annotation := range w.Annotations {
 		if container, ok := strings.CutPrefix(annotation, kube.NotePrefix); ok {
@@ -21,7 +24,7 @@ func Containers(w *pods.Workload) (containers []string) {
 	return containers
 }
 
-// HasAny reports whether a workload has a note, also for a node pool.
+// HasAny reports whether a workload has any note. A note for one node pool of a DaemonSet counts too.
 func HasAny(w *pods.Workload) bool {
 	for annotation := range w.Annotations {
 		if _, ok := kube.CutNote(annotation); ok {
@@ -31,53 +34,59 @@ func HasAny(w *pods.Workload) bool {
 	return false
 }
 
-// Admit returns the resources that a container of a new pod gets from its note. Other webhooks may have changed the pod, so only the
-// template says whether the note applies. What they have removed stays removed.
+// Admit returns the resources of a new pod's container once its note is applied.
+//
+// Other webhooks may have changed the pod before. So whether the note still applies is decided by the workload's template, and not by the
+// pod. A request or a limit that another webhook has removed stays removed.
 func Admit(w *pods.Workload, container *corev1.Container, now time.Time) corev1.ResourceRequirements {
-	n, has := Read(w, container.Name, now), pods.SizeOf(container.Resources)
+	n, incoming := Read(w, container.Name, now), pods.SizeOf(container.Resources)
 	size, template := n.Size(), n.Template()
 	isInjected := pods.FindContainer(&w.Template.Spec, container.Name) == nil
-	gets := has
+	admitted := incoming
 	for _, r := range pods.Resources {
-		isOfOtherTemplate := has[r].MovedTo(template[r]) != has[r]
+		isOfOtherTemplate := incoming[r].MovedTo(template[r]) != incoming[r]
 		switch least := n.LeastMemory(); {
-		case has[r].Request == 0 && template[r].Request > 0: // Another webhook has removed the request.
-		case r == pods.Memory && isOfOtherTemplate && has[r].Capacity() < least.Capacity():
-			gets[r] = has.Overlaid(pods.Size{pods.Memory: least})[r]
-		case size[r] == template[r]: // The resource is its owner's.
+		case incoming[r].Request == 0 && template[r].Request > 0: // Another webhook has removed the request.
+		case r == pods.Memory && isOfOtherTemplate && incoming[r].Capacity() < least.Capacity():
+			// The pod is from an earlier revision, or another webhook has lowered it, and it has less than the noted minimum.
+			admitted[r] = incoming.Overlaid(pods.Size{pods.Memory: least})[r]
+		case size[r] == template[r]: // The agent has not changed this resource.
 		case w.Kind == pods.CronJob && template[r].Request > 0 && isOfOtherTemplate: // Somebody has written a size for this one Job.
-		case isInjected && has[r].Request != template[r].Request: // Its injector stands for the template, and has been changed.
-		case size[r].Request >= template[r].Request && has[r].Request > size[r].Request: // A raise takes nothing from a pod that has more.
+		case isInjected && incoming[r].Request != template[r].Request:
+			// For an injected container, the injector takes the place of the template. Somebody has changed the size there.
+		case size[r].Request >= template[r].Request && incoming[r].Request > size[r].Request:
+			// The note has a raise, which must not lower a pod that asks for even more.
 		default:
-			gets[r] = has.Overlaid(size)[r]
+			admitted[r] = incoming.Overlaid(size)[r]
 		}
-		if has[r].Limit == 0 {
-			gets[r].Limit = 0
+		if incoming[r].Limit == 0 {
+			admitted[r].Limit = 0
 		}
 	}
-	return gets.ApplyTo(container.Resources)
+	return admitted.ApplyTo(container.Resources)
 }
 
-// AdmitPod gives a new pod the noted sizes, in its containers and in the init containers that follow the main one. Some containers get
-// another size instead, by their name.
+// AdmitPod gives the noted sizes to the containers of a new pod, and to the init containers that follow the main container (see Followers).
+// A container whose name is in instead gets that size in place of the noted one.
 func AdmitPod(w *pods.Workload, pod *corev1.Pod, instead map[string]pods.Size, now time.Time) {
 	if kube.IsSizedByVPA(pod.Annotations) {
 		return // A VerticalPodAutoscaler has taken over, and would evict a pod of another size.
 	}
 	for _, container := range kube.LongRunning(&pod.Spec) {
-		gets := Admit(w, container, now)
+		admitted := Admit(w, container, now)
 		if size, ok := instead[container.Name]; ok {
-			gets = size.ApplyTo(container.Resources)
+			admitted = size.ApplyTo(container.Resources)
 		}
 		if len(pod.Spec.InitContainers) > 0 && Read(w, container.Name, now).IsMain() {
-			admitInit(w, pod, container, gets)
+			admitInit(w, pod, container, admitted)
 		}
-		container.Resources = gets
+		container.Resources = admitted
 	}
 }
 
-// admitInit gives the init containers of a new pod what its main container is about to get.
-func admitInit(w *pods.Workload, pod *corev1.Pod, main *corev1.Container, gets corev1.ResourceRequirements) {
+// admitInit copies the admitted resources of the main container to the init containers that follow it. A custom workload has no template
+// that shows which ones follow, so its pod gets an annotation that says so.
+func admitInit(w *pods.Workload, pod *corev1.Pod, main *corev1.Container, admitted corev1.ResourceRequirements) {
 	declared := w.FollowersOf(main.Name, pod)
 	for i := range pod.Spec.InitContainers {
 		init := &pod.Spec.InitContainers[i]
@@ -85,12 +94,12 @@ func admitInit(w *pods.Workload, pod *corev1.Pod, main *corev1.Container, gets c
 		var changed []string
 		for _, r := range []pods.Resource{pods.CPU, pods.Memory} {
 			isFollower := follows[r] && declared[init.Name][r]
-			follows[r] = isFollower && pods.SizeOf(gets)[r] != pods.SizeOf(main.Resources)[r]
+			follows[r] = isFollower && pods.SizeOf(admitted)[r] != pods.SizeOf(main.Resources)[r]
 			if follows[r] {
 				changed = append(changed, r.String())
 			}
 		}
-		init.Resources = pods.Follow(init.Resources, gets, follows)
+		init.Resources = pods.Follow(init.Resources, admitted, follows)
 		if len(changed) > 0 && w.IsCustom() {
 			metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.InitPrefix+init.Name, strings.Join(changed, ","))
 		}

@@ -12,19 +12,25 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// How long what has failed is not tried again.
+// This file has the sizes that have failed, so that the agent does not try them again and again. A size can fail in these ways:
+//
+//   - A new pod is refused or finds no node (StartFailure).
+//   - A kubelet refuses a resize in place (ResizeFailure), or has no room for it at the moment (WhyNoRoom).
+//   - A kubelet refuses to add temporary CPU, or to take back the CPU boost that a pod got for its start (ExtraCPUFailure).
+
+// These say how long the agent waits before it tries a failed size again.
 const (
 	RetrySize = time.Hour
 	// RetryRollout is long because each attempt restarts pods.
 	RetryRollout = 24 * time.Hour
-	// RetryFixedCPU is for a node that resizes no CPU. It may get another configuration.
+	// RetryFixedCPU is for a node that does not resize CPU at all. It is finite because the node may get another configuration.
 	RetryFixedCPU = 30 * 24 * time.Hour
 )
 
-// maxFixedCPUNodes bounds the note of a workload whose pods have been on many such nodes.
+// maxFixedCPUNodes is how many nodes that do not resize CPU a note lists at most. It bounds the length of the annotation.
 const maxFixedCPUNodes = 20
 
-// Refusal is a size that the kubelet of a node has not granted. The resources that are not to blame are empty.
+// Refusal is a size that the kubelet of a node has not granted. A resource that has not caused the refusal is empty in Size.
 type Refusal struct {
 	Node       string
 	Size       pods.Size
@@ -36,7 +42,7 @@ func newFailure(size pods.Size, why string, until time.Time) *kube.Failure {
 	return &kube.Failure{Size: size.Requirements(), Reason: why, Until: metav1.NewTime(until)}
 }
 
-// recent returns nil in place of a failure that is over.
+// unlessExpired returns the failure, or nil if it has expired.
 func (n Note) recent(failure *kube.Failure) *kube.Failure {
 	if failure == nil || n.now.After(failure.Until.Time) {
 		return nil
@@ -44,7 +50,8 @@ func (n Note) recent(failure *kube.Failure) *kube.Failure {
 	return failure
 }
 
-// join adds a refusal to what other nodes have refused before. Otherwise two refusals would take turns.
+// mergeRefusal returns a failure that has both a new refusal and what other nodes have refused before. If the new refusal replaced the
+// earlier one, the agent would ask two refusing nodes in turns.
 func (n Note) join(earlier *kube.Failure, refusal Refusal) *kube.Failure {
 	failure := newFailure(refusal.Size, refusal.Reason, n.now.Add(refusal.RetryAfter))
 	failure.Nodes = []string{refusal.Node}
@@ -59,11 +66,11 @@ func (n Note) join(earlier *kube.Failure, refusal Refusal) *kube.Failure {
 // StartFailure returns the size with which a new pod has recently been refused or found no node, or nil.
 func (n Note) StartFailure() *kube.Failure { return n.recent(n.data.Failure) }
 
-// ResizeFailure returns the size that kubelets have recently refused in place, or nil. Neither failure replaces the other, or the two sizes
-// would be tried in turns.
+// ResizeFailure returns the size that kubelets have recently refused in place, or nil. It is stored apart from the StartFailure. If one
+// replaced the other, the agent would try the two failed sizes in turns.
 func (n Note) ResizeFailure() *kube.Failure { return n.recent(n.data.ResizeFailure) }
 
-// Failure returns the first of those two that there is, or nil.
+// Failure returns the StartFailure if there is one, and otherwise the ResizeFailure or nil.
 func (n Note) Failure() *kube.Failure { return cmp.Or(n.StartFailure(), n.ResizeFailure()) }
 
 // Describe says what has failed, and when it is tried again.
@@ -82,15 +89,15 @@ func describeFailure(restored pods.Size, failure *kube.Failure) string {
 	return fmt.Sprintf("restored %s, as %s; %s is not tried again until %s", restored, failure.Reason, pods.SizeOf(failure.Size), until)
 }
 
-// Attempt is a change of one resource.
+// Attempt is a change of one resource that the planner wants to make, either in a running pod or in the size of new pods.
 type Attempt struct {
 	Resource pods.Resource
 	From, To pods.Amount
-	IsShort  bool // the pod is out of memory or, for the size of new pods, any replica is
+	IsShort  bool // the pod was recently OOM-killed; for the size of new pods, any replica was
 
-	// The rest is for a resize in place, and empty for the size of new pods.
+	// The remaining fields are set for a resize in place, and empty for the size of new pods.
 	Node         string
-	AwaitsRepair bool // its last limit may not be in force
+	AwaitsRepair bool // the pod's last memory limit may not have reached its cgroup
 }
 
 // FindFailure returns the recent failure that a change would repeat, or nil.
@@ -103,54 +110,63 @@ func (n Note) FindFailure(a Attempt) *kube.Failure {
 	return nil
 }
 
+// avoidsFailure reports whether an attempt may be made in spite of a failure. In general, it may if its request does not go as far as the
+// one that failed: after a failed raise from 1Gi to 4Gi, 2Gi may be tried.
 func (n Note) stopsShortOf(failure *kube.Failure, a Attempt) bool {
 	failed, restored := pods.SizeOf(failure.Size)[a.Resource], n.Size()[a.Resource]
 	if failure.IsOn(a.Node) {
 		restored = a.From // Other nodes may have granted the noted size.
 	}
+	// The direction is 1 if a raise of the request has failed, -1 if a scale-down has, and 0 if the request was the same.
 	direction := cmp.Compare(failed.Request, restored.Request)
 	switch {
-	case failed.Request == 0: // The other resource has failed.
+	case failed.Request == 0: // Only the other resource has failed.
 		return true
-	case failure.IsOn(a.Node) && failed.Limit > a.From.Limit && !failed.Exceeds(a.To): // The failure may have the request of a smaller pod.
+	case failure.IsOn(a.Node) && failed.Limit > a.From.Limit && !failed.Exceeds(a.To):
+		// This node has refused a higher limit, and the attempt asks for at least as much. The direction says nothing here, because the
+		// failure may have the request of a smaller pod.
 		return false
-	case direction == 0 && a.Node == "" && len(failure.Nodes) == 0: // Likewise, unless new pods were refused for the limit alone.
+	case direction == 0 && a.Node == "" && len(failure.Nodes) == 0:
+		// The request was the same, so the other resource has failed, unless new pods were refused for a higher limit alone.
 		return failed.Limit <= restored.Limit || a.To.Limit < failed.Limit
-	case direction == 0: // Likewise, unless a kubelet has refused the limit alone.
+	case direction == 0:
+		// The request was the same, so the other resource has failed, unless this node's kubelet has refused the limit alone.
 		return !failure.IsOn(a.Node) || failed == restored
-	case cmp.Compare(a.To.Request, failed.Request) == -direction:
+	case cmp.Compare(a.To.Request, failed.Request) == -direction: // The attempt does not go as far as the failed request.
 		return true
-	case a.Node == "" && len(failure.Nodes) == 0: // New pods could not start with it.
+	case a.Node == "" && len(failure.Nodes) == 0: // The attempt is for new pods, and those could not start with such a size.
 		return false
-	default: // A pod that is out of memory tries a raise which has only failed elsewhere.
+	default: // A pod that was OOM-killed may try a raise of memory that has not failed on its own node.
 		raisesMemory := a.Resource == pods.Memory && direction > 0
 		return raisesMemory && a.IsShort && !failure.IsOn(a.Node)
 	}
 }
 
-// RecordRefusal says that a kubelet has refused a resize for another reason than a lack of room at the moment.
+// RecordRefusal records that a kubelet has refused a resize for another reason than a lack of room at the moment.
 func (n Note) RecordRefusal(refusal Refusal) Note {
 	n.data.ResizeFailure = n.join(n.data.ResizeFailure, refusal)
 	return n
 }
 
-// RecordNoRoom says that a kubelet had no room for a raise.
+// RecordNoRoom records that a kubelet had no room for a raise.
 func (n Note) RecordNoRoom(refusal Refusal) Note {
 	n.data.Refusal = n.join(n.data.Refusal, refusal)
 	return n
 }
 
-// HadNoRoomOn reports whether the last such answer was from the kubelet of a node.
+// HadNoRoomOn reports whether a node is among those that RecordNoRoom has recorded last.
 func (n Note) HadNoRoomOn(node string) bool {
 	refusal := n.withoutExpired().Refusal
 	return refusal != nil && refusal.IsOn(node)
 }
 
-// WhyNoRoom returns a kubelet's recent answer if it would defer a raise again, and otherwise "".
+// WhyNoRoom returns the reason that RecordNoRoom has recorded, if the kubelet would defer the attempt again. Otherwise it returns "".
 func (n Note) WhyNoRoom(a Attempt) string {
 	refusal := n.recent(n.data.Refusal)
 	if a.AwaitsRepair {
-		refusal = n.data.Refusal // Another resize that waits would hold up the repair of the one that was granted.
+		// Even an expired refusal counts here. Another deferred resize would block the nudge (a tiny resize) that brings the granted memory
+		// limit into the pod's cgroup.
+		refusal = n.data.Refusal
 	}
 	if refusal == nil || !refusal.IsOn(a.Node) || !a.To.Exceeds(a.From) {
 		return ""
@@ -158,21 +174,21 @@ func (n Note) WhyNoRoom(a Attempt) string {
 	switch refused := pods.SizeOf(refusal.Size)[a.Resource].Request; {
 	case refused == 0: // The other resource had no room.
 		return ""
-	case a.To.Request <= a.From.Request && refused > a.From.Request: // A limit alone takes no room.
+	case a.To.Request <= a.From.Request && refused > a.From.Request: // Only the limit rises, and a limit takes no room on a node.
 		return ""
 	default:
 		return refusal.Reason
 	}
 }
 
-// Fallbacks returns the sizes that new pods can go back to, the latest first.
+// Fallbacks returns the sizes that new pods can go back to if they cannot start with the noted size, the latest first.
 func (n Note) Fallbacks() []pods.Size {
 	if rollback := n.data.Rollback; rollback != nil {
 		return []pods.Size{pods.SizeOf(*cmp.Or(n.data.Previous, &rollback.Resources))}
 	}
 	isMoving := n.IsAhead() && n.Leaving() != nil
 	if n.Size() == n.Template() && !isMoving {
-		return nil // The size is not the agent's, and neither is the need for a new pod.
+		return nil // The agent has neither chosen the size nor evicted a pod, so it has nothing to take back.
 	}
 	if previous, ok := n.Previous(); ok && previous != n.Size() {
 		return []pods.Size{previous, n.Template()}
@@ -180,7 +196,7 @@ func (n Note) Fallbacks() []pods.Size {
 	return []pods.Size{n.Template()}
 }
 
-// CannotStart says why a new pod did not start with a size, and what it gets instead.
+// CannotStart says why a new pod did not start with a size, and which size new pods get instead.
 type CannotStart struct {
 	Failed, Fallback pods.Size
 	Reason           string
@@ -188,11 +204,13 @@ type CannotStart struct {
 	FoundNoNode, SeemedToFit bool
 }
 
-// RecordCannotStart goes back to an earlier size. During a rollout, the caller has to restore the template too.
+// RecordCannotStart records the failure, and gives new pods the fallback size. During the agent's own rollout, the caller has to restore
+// the template too.
 func (n Note) RecordCannotStart(c CannotStart) Note {
 	if earlier := n.StartFailure(); earlier != nil {
 		for r, failed := range pods.SizeOf(earlier.Size) {
-			if c.Failed[r] == c.Fallback[r] && failed.Exceeds(c.Failed[r]) { // Otherwise the two resources would fail in turns.
+			// Keep an earlier failure of the other resource. Otherwise the agent would try the two failed amounts in turns.
+			if c.Failed[r] == c.Fallback[r] && failed.Exceeds(c.Failed[r]) {
 				c.Failed[r] = failed
 			}
 		}
@@ -201,7 +219,7 @@ func (n Note) RecordCannotStart(c CannotStart) Note {
 	d := &n.data
 	d.Failure, d.Time, d.Ahead = newFailure(c.Failed, c.Reason, n.now.Add(RetrySize)), metav1.NewTime(n.now), false
 	if previous, _ := n.Previous(); c.Fallback.IsBelow(previous) {
-		d.Previous = nil // The template is the last resort of new pods.
+		d.Previous = nil // The previous size is larger than the fallback, so only the template is left to fall back to.
 	}
 	if d.Rollback != nil {
 		d.Template, d.Failure.Until = pods.CPUAndMemory(d.Rollback.Resources), metav1.NewTime(n.now.Add(RetryRollout))
@@ -218,13 +236,14 @@ func (n Note) RecordRoomFound() Note {
 	return n
 }
 
-// RecordRolloutAllowed ends the ResizeFailure, as a person has allowed the rollout that was refused in its place.
+// RecordRolloutAllowed ends the ResizeFailure. The agent had refused to replace the pods by a rollout instead, and a person has allowed
+// that rollout since.
 func (n Note) RecordRolloutAllowed() Note {
 	n.data.ResizeFailure = nil
 	return n
 }
 
-// readResizeFailure finds that failure in a note of formats up to 24, which had one field for both.
+// readResizeFailure moves a failed resize to its own field. Notes of formats up to 24 have one field for both kinds of failure.
 func (n Note) readResizeFailure() Note {
 	if failure := n.data.Failure; failure != nil && len(failure.Nodes) > 0 {
 		n.data.Failure, n.data.ResizeFailure = nil, failure
@@ -249,21 +268,21 @@ func (n Note) readDenial() Note {
 	return n.replaceSize(fallback)
 }
 
-// ExtraCPUFailure returns the recent refusal of a kubelet to add temporary CPU or to take back a boost, or nil.
+// ExtraCPUFailure returns a kubelet's recent refusal to add temporary CPU or to take back a startup boost, or nil.
 func (n Note) ExtraCPUFailure() *kube.Failure { return n.recent(n.data.TemporaryFailure) }
 
-// RecordExtraCPURefusal records such a refusal.
+// RecordExtraCPURefusal records the refusal that ExtraCPUFailure returns.
 func (n Note) RecordExtraCPURefusal(refusal Refusal) Note {
 	n.data.TemporaryFailure = n.join(n.data.TemporaryFailure, refusal)
 	return n
 }
 
-// FixedCPUNodes returns the nodes that have kept a boost of the service.
+// FixedCPUNodes returns the nodes whose kubelet has refused to take back a startup boost, as one with the static CPU manager does.
 func (n Note) FixedCPUNodes() []string {
 	return cmp.Or(n.recent(n.data.FixedCPU), &kube.Failure{}).Nodes
 }
 
-// RecordKeptBoost adds such a node.
+// RecordKeptBoost adds the node of a refusal to FixedCPUNodes. If the list is full, it starts a new one.
 func (n Note) RecordKeptBoost(refusal Refusal) Note {
 	if len(n.FixedCPUNodes()) >= maxFixedCPUNodes {
 		n.data.FixedCPU = nil

@@ -15,8 +15,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
-// FieldChange is the agent's last change of a field in a custom resource. Several services may share the field, so this is an annotation
-// of its own, which is written together with the field. It is never changed, only replaced.
+// FieldChange records the agent's last change of a field in an operator's custom resource, such as the resources of a database cluster. The
+// agent needs it to revert a size with which pods cannot start, and to notice when another program undoes the change.
+//
+// Several services may share the field, so the record is not part of a Note. It is an annotation of its own, which is written together with
+// the field. A record is never changed, only replaced.
 type FieldChange struct {
 	Field    string                      `json:"field"`
 	From     corev1.ResourceRequirements `json:"from,omitzero"`
@@ -26,16 +29,18 @@ type FieldChange struct {
 	Failure  *kube.Failure               `json:"failure,omitempty"`
 }
 
-// FieldAnnotation returns the name of that annotation. A path is too long for a name.
+// FieldAnnotation returns the name of the annotation that holds a field's FieldChange. It uses a hash, because the field's path is too long
+// for a name.
 func FieldAnnotation(field *operator.Field) string {
 	hash := sha256.Sum256([]byte(field.Path.String()))
 	return fmt.Sprintf("field.tidemark.dev/%x", hash[:4])
 }
 
-// ReadFieldChange returns nil if there is no well-formed one.
+// ReadFieldChange returns the last recorded change of a field, or nil if there is no well-formed record.
 func ReadFieldChange(o *pods.Operated, field *operator.Field) *FieldChange {
 	annotation := FieldAnnotation(field)
 	text := []byte(cmp.Or(o.Remembered[annotation], field.Object.GetAnnotations()[annotation]))
+	// Whoever owns the resource can write the annotation, so its quantities are checked before they are parsed.
 	var checked struct {
 		From, To kube.CheckedResources
 		Failure  struct{ Size kube.CheckedResources }
@@ -67,7 +72,7 @@ func (c FieldChange) IsRecentRevert(now time.Time) bool {
 	return c.Failure != nil && !now.After(c.Failure.Until.Time)
 }
 
-// MayTry reports whether a size of the field stops short of one that was reverted.
+// MayTry reports whether the field may get a size. After a recent revert, the size must not go as far as the one that failed.
 func (c FieldChange) MayTry(size pods.Size, now time.Time) bool {
 	if !c.IsRecentRevert(now) {
 		return true

@@ -7,13 +7,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// Goal is what all pods of a service should have. Quotas, nodes and failures cut what a pod gets, and never change the goal.
+// Goal is the size that all pods of a service should reach. A quota, a full node or a failure may give a pod less, but never changes the
+// goal, so the pod can get the rest later.
 type Goal struct {
-	// Size is the lasting size. A resource is empty while it is its owner's.
+	// Size is the size without temporary CPU. A resource is empty as long as the agent leaves it to the workload's owner.
 	Size pods.Size
-	// LentCPU is the CPU with its temporary part. It is empty unless running pods have such CPU, or are to get some.
+	// LentCPU is the total CPU of a pod while it has temporary CPU for a surge of load. It is empty unless running pods have temporary CPU,
+	// or are to get some.
 	LentCPU pods.Amount
-	// NeedsRestart says that no running pod may be lowered to that memory.
+	// NeedsRestart says that the memory must not be lowered to Size in a running pod. Only new pods may get it.
 	NeedsRestart bool
 	// Revision is that of the last recommendation whose target has changed the goal.
 	Revision int64
@@ -22,16 +24,16 @@ type Goal struct {
 // Goal returns the goal of the service.
 func (n Note) Goal() Goal { return n.goal }
 
-// RecordGoal replaces it.
+// RecordGoal replaces the goal.
 func (n Note) RecordGoal(goal Goal) Note {
 	n.goal = goal
 	return n
 }
 
-// HasOwnSize reports whether the lasting goal differs from the template.
+// GoalDiffersFromTemplate reports whether the goal has another size than the template. Temporary CPU does not count.
 func (n Note) HasOwnSize() bool { return n.Template().Overlaid(n.goal.Size) != n.Template() }
 
-// readGoal returns the goal of a stored note. Notes of formats up to 21 have none, so it follows from their other fields.
+// readGoal returns the goal of a stored note. Notes of formats up to 21 have no field for it, so it is derived from their other fields.
 func readGoal(stored *kube.Note) (goal Goal) {
 	if g := stored.Goal; g != nil {
 		return Goal{Size: pods.SizeOf(g.Size), LentCPU: pods.SizeOf(g.LentCPU)[pods.CPU], NeedsRestart: g.NeedsRestart, Revision: g.Revision}
@@ -44,7 +46,7 @@ func readGoal(stored *kube.Note) (goal Goal) {
 		}
 	}
 	if stored.Temporary {
-		goal.LentCPU = size[pods.CPU] // The recommendation has the amount.
+		goal.LentCPU = size[pods.CPU] // Such a note lacks the amount. The planner takes it from the recommendation.
 	}
 	return goal
 }

@@ -10,18 +10,26 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
+// A move is an eviction by the agent, usually of a pod whose node has no room for a raise. The pod that the controller creates in its place
+// is its successor. The note records the moves of the last day, to limit how often pods are evicted, and to keep room for a successor until
+// it has a node.
+
 const (
-	// movesPerReplica is how many moves a workload has in an hour, so that no fault of the cluster makes a pod move for ever.
+	// movesPerReplica is how many moves a workload may have per replica and hour, so that no fault of the cluster makes a pod move for
+	// ever.
 	movesPerReplica = 3
-	// harmlessMovesPerReplica is that number for the evictions of pods that have nothing to lose.
+	// harmlessMovesPerReplica is the higher limit for pods that have nothing to lose by an eviction.
 	harmlessMovesPerReplica = 10
 	// maxMoves bounds the length of a note, and so also the moves of a large workload in an hour.
 	maxMoves = 150
-	// retryLeftNode is how long a healthy pod stays on the node that its predecessor has left. Its successor might come back too.
+	// retryLeftNode is how long a healthy pod is not moved off a node that its predecessor was moved off. The scheduler has sent one
+	// successor back to that node, and might do so again.
 	retryLeftNode = 24 * time.Hour
-	// maxLeaving is how long room is kept for a successor. It covers the wait for a new node, and the way back after it.
+	// maxSuccessorWait is how long room is kept for a successor. It covers the wait for a new node, and the fallback to an earlier size if
+	// none comes.
 	maxLeaving = 30 * time.Minute
-	// maxAttempts is how long an eviction that has failed stays recorded. Its retries meanwhile write no note, which would cause the next.
+	// evictionRetryTime is how long an eviction that has failed stays recorded. Retries within that time do not write the note. Each write
+	// would change the workload, and so trigger the next retry.
 	maxAttempts = time.Minute
 	// clockSkew is how far the time of a pod's creation may be behind the agent's clock.
 	clockSkew = 5 * time.Second
@@ -33,19 +41,20 @@ type Moves struct {
 	now time.Time
 }
 
-// Moves returns those of the service.
+// Moves returns the recorded evictions of the service.
 func (n Note) Moves() Moves { return Moves{n.data.Moves, n.now} }
 
-// Eviction is a pod that is about to be evicted from its node.
+// Eviction describes a pod that is about to be evicted from its node.
 type Eviction struct {
 	kube.Leaving
 
-	// Has is the pod's size. If the successor finds no node, it falls back to that, as that fits where the pod was.
+	// Size is the pod's size. A successor that finds no node falls back to this size, which is known to fit on the pod's old node.
 	Has       pods.Size
 	LacksRoom bool // its node has no room for the successor
 }
 
-// RecordEviction comes before the eviction, so that an agent which stops in between has forgotten nothing.
+// RecordEviction records an eviction. The note is written before the pod is evicted, so that an agent which stops in between still knows of
+// the eviction.
 func (n Note) RecordEviction(e Eviction) Note {
 	if leaving := n.Leaving(); leaving != nil && leaving.Pod == e.Pod {
 		return n
@@ -62,7 +71,7 @@ func (n Note) RecordEviction(e Eviction) Note {
 	return n
 }
 
-// Leaving returns the last eviction while its pod has no successor on a node, and otherwise nil.
+// UnfinishedEviction returns the last eviction as long as the evicted pod has no successor on a node, and otherwise nil.
 func (n Note) Leaving() *kube.Leaving {
 	if n.now.Sub(n.Moves().Last()).Abs() > maxLeaving {
 		return nil
@@ -70,20 +79,22 @@ func (n Note) Leaving() *kube.Leaving {
 	return n.data.Leaving
 }
 
-// IsLeaving reports whether that eviction is of a pod.
+// IsBeingEvicted reports whether the unfinished eviction is that of this pod.
 func (n Note) IsLeaving(pod *pods.Replica) bool {
 	return n.Leaving() != nil && n.Leaving().Pod == pod.UID
 }
 
-// IsMovingForCPU reports whether that pod was evicted to get temporary CPU.
+// IsMovingForCPU reports whether the pod of the unfinished eviction was evicted to get temporary CPU.
 func (n Note) IsMovingForCPU() bool { return n.Leaving() != nil && n.Leaving().TakesLentCPU }
 
-// RecordReplicas ends that state if the pod is still there, because the eviction has failed, or if its successor has got a node.
+// RecordReplicas compares the unfinished eviction with the pods that exist. It ends the eviction once the successor has a node. If the
+// evicted pod is still there after evictionRetryTime, the eviction has failed and is removed from the moves.
 func (n Note) RecordReplicas(set *pods.Set) Note {
 	leaving := n.Leaving()
 	mayBeSuccessor := func(pod *pods.Replica) bool {
 		if pod.IsBarredFromNodes() {
-			return false // No room would help it, as when a sibling that was Pending has taken the only node that is allowed.
+			// The pod waits for something else than room, for example because another replica has taken the only node that it may use.
+			return false
 		}
 		return pod.Spec.NodeName == "" && n.Moves().MayHaveLedTo(pod, n.Moves().Last())
 	}
@@ -94,9 +105,11 @@ func (n Note) RecordReplicas(set *pods.Set) Note {
 		if n.now.Sub(n.Moves().Last()) >= maxAttempts {
 			n.data.Moves, n.data.Leaving = n.data.Moves[:len(n.data.Moves)-1], nil
 		}
-	case slices.ContainsFunc(set.Replicas, isPlacedSuccessor): // Other replicas may have gone meanwhile.
+	case slices.ContainsFunc(set.Replicas, isPlacedSuccessor):
+		// The successor in a StatefulSet has the same name. That is safer than a count, as other replicas may have gone meanwhile.
 		n.data.Leaving = nil
-	case slices.ContainsFunc(set.Replicas, mayBeSuccessor): // The pod that has got a node may be from a scale-out.
+	case slices.ContainsFunc(set.Replicas, mayBeSuccessor):
+		// A new pod still waits for a node. The count below would mislead, as a pod from a scale-out may have got a node first.
 	case set.CountPlaced() >= min(leaving.Placed, int(set.Workload.Replicas)):
 		n.data.Leaving = nil
 	}
@@ -115,27 +128,28 @@ func (m Moves) within(window time.Duration) []kube.Move {
 	return slices.DeleteFunc(slices.Clone(m.all), func(move kube.Move) bool { return m.now.Sub(move.Time.Time) > window })
 }
 
-// CountWithin returns how many pods have left a full node lately.
+// CountWithin returns how many pods were evicted from a full node within a time before now.
 func (m Moves) CountWithin(window time.Duration) int {
 	return len(slices.DeleteFunc(m.within(window), func(move kube.Move) bool { return move.Node == "" }))
 }
 
-// AreUsedUp reports whether no more pods may be evicted in this hour, unless they have nothing to lose.
+// HaveReachedLimit reports whether the last hour has had so many moves that only pods which have nothing to lose may still be evicted.
 func (m Moves) AreUsedUp(replicas int32) bool { return m.haveReached(movesPerReplica * int(replicas)) }
 
-// AreAllUsedUp reports whether not even such a pod may be evicted in this hour.
+// HaveReachedHardLimit reports whether the last hour has had so many moves that no pod at all may be evicted.
 func (m Moves) AreAllUsedUp(replicas int32) bool {
 	return m.haveReached(harmlessMovesPerReplica * int(replicas))
 }
 
 func (m Moves) haveReached(limit int) bool { return len(m.within(time.Hour)) >= min(maxMoves, limit) }
 
-// HaveLeft reports whether a pod has left a node in the last day.
+// HaveLeft reports whether a pod was evicted from a node in the last day, because that node had no room for it.
 func (m Moves) HaveLeft(node string) bool {
 	return slices.ContainsFunc(m.within(retryLeftNode), func(move kube.Move) bool { return move.Node == node })
 }
 
-// MayHaveReturned reports whether a pod may be the successor of one that has left its node in the last day.
+// MayHaveReturned reports whether a pod may be a successor that the scheduler has put on the very node from which its predecessor was
+// evicted in the last day.
 func (m Moves) MayHaveReturned(pod *pods.Replica) bool {
 	return slices.ContainsFunc(m.within(retryLeftNode), func(move kube.Move) bool {
 		createdAfter := pod.CreationTimestamp.Sub(move.Time.Time)

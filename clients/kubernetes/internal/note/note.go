@@ -1,21 +1,24 @@
-// Package note owns what the Kubernetes agent has to remember of a service through its own restarts. A note is an annotation of the
-// workload. It stores the goal of the service (goal.go), the size that the webhook gives to new pods, and the sizes that have failed. It
-// alone says whether one of those may be tried again.
+// Package note owns what the Kubernetes agent has to remember about a service (one container of a workload) when the agent restarts. It
+// stores that in an annotation of the workload, which is called the note.
 //
-// A Note is a value. Each method that is named after something that happened returns a changed copy, and nobody else sets a field.
-// Each resource is in one of these states:
+// The agent resizes running pods in place, and usually leaves the pod template alone. If it has raised a container from 1Gi to 2Gi, the
+// next pod would therefore start with 1Gi again. The note says 2Gi, and the agent's admission webhook gives that to new pods (admit.go).
+// The note also stores the size that all pods should reach (goal.go), the sizes that have failed and when they may be tried again
+// (failure.go), and the evictions of the last day (moves.go).
 //
-//	State      New pods get        It begins with       It ends when
-//	template   the template        no note              a size is recorded
-//	noted      the noted size      RecordSize           any other state begins
-//	ahead      the noted size      RecordAhead          all pods have the size, or it is withdrawn
-//	edited     the template        a new template       no pod is from the earlier template, or a size is recorded
-//	rollout    the template        RecordRollout        all pods run with the template, or it is restored
-//	failed     the last that ran   RecordCannotStart    its time is over, or a node has room
+// A Note is a value. Each method whose name begins with Record returns a changed copy, and no other package sets a field. CPU and memory
+// are each in one of these states:
 //
-// The note also has the evictions of the last day (moves.go).
+//	State      New pods get             It begins with       It ends when
+//	template   the template's size      no note              a size is recorded
+//	noted      the noted size           RecordSize           any other state begins
+//	ahead      the noted size           RecordAheadOfPods    all pods have the size, or the size is withdrawn
+//	edited     the template's size      a new template       no pod is from the earlier template, or a size is recorded
+//	rollout    the template's size      RecordRollout        all pods run with the template, or the template is restored
+//	failed     the last size that ran   RecordCannotStart    the failure expires, or a node has room
 //
-// The JSON is kube.Note, which the sources read too. It is released, so it only gains fields.
+// The annotation is the JSON of kube.Note, which the server's sources read too. Clusters have such annotations already, so the format may
+// only gain fields.
 package note
 
 import (
@@ -32,10 +35,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// maxEarlierSizes is how many sizes a note remembers after they were replaced. Older pods have been resized in place since.
+// maxEarlierSizes is how many replaced sizes a note remembers. Pods that started with an even older size have been resized in place since.
 const maxEarlierSizes = 3
 
-// Note is what is known of one container of a workload, at one time.
+// Note is the note of one container of a workload, as it applies at the time when it was read.
 type Note struct {
 	data       kube.Note
 	goal       Goal
@@ -58,7 +61,7 @@ func Read(w *pods.Workload, container string, now time.Time) Note {
 	}
 	declared := pods.FindContainer(&w.Template.Spec, container)
 	if declared == nil {
-		return n // A webhook injects the container, so only its pods can show a change.
+		return n // A webhook injects the container. The template does not have it, so only its pods can show that its size has changed.
 	}
 	if n.stored == nil {
 		return n.AssumeTemplate(pods.CPUAndMemory(declared.Resources))
@@ -77,15 +80,16 @@ func Read(w *pods.Workload, container string, now time.Time) Note {
 	return n
 }
 
-// forget drops all that the note says about a resource which has another amount in the template now.
+// resetResource drops all that the note says about one resource, because somebody has written another amount into the template.
 func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
-	replace := func(has *corev1.ResourceRequirements) *corev1.ResourceRequirements {
-		if has == nil {
+	replace := func(stored *corev1.ResourceRequirements) *corev1.ResourceRequirements {
+		if stored == nil {
 			return nil
 		}
-		return new(pods.SizeOf(*has).With(r, declared).Requirements())
+		return new(pods.SizeOf(*stored).With(r, declared).Requirements())
 	}
-	if r == pods.Memory && n.Size()[r].Exceeds(n.Template()[r]) { // The pods of that template keep their raise.
+	// Pods that are still created from the earlier template keep the raise that the agent has made.
+	if r == pods.Memory && n.Size()[r].Exceeds(n.Template()[r]) {
 		n = n.RecordLeastMemory(n.Size()[r])
 	} else if r == pods.Memory && !n.IsEdited(r) {
 		n = n.RecordLeastMemory(pods.Amount{})
@@ -112,7 +116,8 @@ func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
 	return n
 }
 
-// AssumeTemplate says what the container gets without a note. It is for a note that is not stored yet.
+// AssumeTemplate sets the resources that the container has without a note, such as those of an injected sidecar. It is only for a note that
+// is not stored yet.
 func (n Note) AssumeTemplate(declared corev1.ResourceRequirements) Note {
 	n.data.Template, n.data.Size = declared, declared
 	return n
@@ -121,7 +126,7 @@ func (n Note) AssumeTemplate(declared corev1.ResourceRequirements) Note {
 // IsStored reports whether the workload had the annotation.
 func (n Note) IsStored() bool { return n.stored != nil }
 
-// NeedsWrite reports whether the note says more than the workload's annotation does.
+// NeedsWrite reports whether the workload's annotation has to be written, because it lacks something that the note says.
 func (n Note) NeedsWrite() bool {
 	if n.stored == nil {
 		return !n.IsEmpty()
@@ -129,7 +134,8 @@ func (n Note) NeedsWrite() bool {
 	return n.goal != n.storedGoal || !equality.Semantic.DeepEqual(&n.data, n.stored)
 }
 
-// IsEmpty reports whether the note gives new pods nothing, and has nothing that is under way or has failed.
+// IsEmpty reports whether the note has no effect: new pods get the template's size, no change is in progress, and there is no recent
+// failure or eviction to remember.
 func (n Note) IsEmpty() bool {
 	d := n.withoutExpired()
 	switch {
@@ -142,21 +148,24 @@ func (n Note) IsEmpty() bool {
 	}
 }
 
+// withoutExpired returns the note's data without the failures and evictions that are too old to matter.
 func (n Note) withoutExpired() kube.Note {
 	d := n.data
 	d.Failure, d.ResizeFailure = n.recent(d.Failure), n.recent(d.ResizeFailure)
 	d.TemporaryFailure, d.FixedCPU = n.recent(d.TemporaryFailure), n.recent(d.FixedCPU)
 	d.Moves, d.Leaving = n.Moves().within(retryLeftNode), n.Leaving()
-	if d.Refusal != nil && n.now.Sub(d.Refusal.Until.Time) > RetrySize { // Until then it may hold for a pod that awaits a repair.
+	// An expired lack of room is kept for a while, because it still applies to a pod whose cgroup has to be repaired (see WhyNoRoom).
+	if d.Refusal != nil && n.now.Sub(d.Refusal.Until.Time) > RetrySize {
 		d.Refusal = nil
 	}
 	return d
 }
 
-// Followers says which init containers get the size too.
+// Followers says which init containers get the noted size too. An init container follows the main container if the template declares both
+// with the same size.
 type Followers struct {
 	IsMain bool               // only the main container has followers
-	Own    map[string][2]bool // see kube.Note.OwnInit
+	Own    map[string][2]bool // init containers that have that size only by coincidence; see kube.Note.OwnInit
 }
 
 // ToStore returns the content of the annotation.
@@ -176,8 +185,9 @@ func (n Note) Template() pods.Size { return pods.SizeOf(n.data.Template) }
 // Size returns the size of the service, with which new pods start.
 func (n Note) Size() pods.Size { return n.Template().Overlaid(pods.SizeOf(n.data.Size)) }
 
-// Changed returns when the size last changed, or was found to be ahead. It is zero for a note that is not stored, and for a time from
-// a clock that was ahead, because no fallback may wait for that.
+// ChangeTime returns when the size last changed, or when it was found to be ahead of the pods (see IsAheadOfPods). It is zero for a note
+// that is not stored. It is also zero if the stored time is in the future, because a wrong clock must not delay the fallback to an earlier
+// size.
 func (n Note) Changed() time.Time {
 	if n.data.Time.Sub(n.now) > model.MaxClockError {
 		return time.Time{}
@@ -193,7 +203,7 @@ func (n Note) Previous() (pods.Size, bool) {
 	return pods.SizeOf(*n.data.Previous), true
 }
 
-// HasGiven reports whether a pod with an amount may have got that from the note, now or earlier.
+// HasGiven reports whether a pod's amount of a resource may come from the note, either from its present size or from an earlier one.
 func (n Note) HasGiven(r pods.Resource, amount pods.Amount) bool {
 	if amount.Request == n.Template()[r].Request && !n.IsRollingOut() {
 		return false
@@ -201,14 +211,16 @@ func (n Note) HasGiven(r pods.Resource, amount pods.Amount) bool {
 	return amount.Request > 0 && slices.Contains(n.givenRequests(r), amount.Request)
 }
 
-// HasGivenMoreThan reports whether a request lies between that of the template and a higher one from the note, now or earlier.
+// HasGivenMoreThan reports whether a request is above the template's, but below a request that the note gives or has given to new pods.
 func (n Note) HasGivenMoreThan(r pods.Resource, amount pods.Amount) bool {
 	return n.Template()[r].Request < amount.Request && amount.Request < slices.Max(n.givenRequests(r))
 }
 
+// givenRequests returns the requests of a resource in the present size and in the earlier sizes that the note remembers.
 func (n Note) givenRequests(r pods.Resource) (requests []int64) {
 	given := append([]corev1.ResourceRequirements{n.data.Size}, n.data.Earlier...)
-	if failure := cmp.Or(n.data.Failure, n.data.ResizeFailure); failure != nil { // Some stored notes have one, but no earlier sizes.
+	// Some stored notes have a failure, but no list of earlier sizes.
+	if failure := cmp.Or(n.data.Failure, n.data.ResizeFailure); failure != nil {
 		given = append(given, failure.Size)
 	}
 	for _, size := range given {
@@ -217,12 +229,12 @@ func (n Note) givenRequests(r pods.Resource) (requests []int64) {
 	return requests
 }
 
-// replaceSize sets the size, and remembers what new pods have got from the one before.
+// replaceSize sets the size. It adds the replaced amounts to the list of earlier sizes, so that HasGiven still recognizes their pods.
 func (n Note) replaceSize(size pods.Size) Note {
 	var given pods.Size
 	for r, amount := range n.Size() {
-		isOurs := amount != n.Template()[r] || n.IsRollingOut()
-		if isOurs && amount != size[r] {
+		isFromAgent := amount != n.Template()[r] || n.IsRollingOut()
+		if isFromAgent && amount != size[r] {
 			given[r] = amount
 		}
 	}
@@ -234,7 +246,8 @@ func (n Note) replaceSize(size pods.Size) Note {
 	return n
 }
 
-// RecordSize gives the service another size. The replicas show whether the one before has run.
+// RecordSize sets the size of new pods. The replaced size becomes the fallback (see Previous), unless there is a fallback already and no
+// replica has shown that the replaced size runs.
 func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 	before := n.Size()
 	if size == before {
@@ -247,7 +260,7 @@ func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 	})
 	previous, hasPrevious := n.Previous()
 	switch {
-	case n.IsRollingOut(): // The way back is that of the rollout.
+	case n.IsRollingOut(): // The fallback stays the size that ran before the rollout.
 	case n.IsAhead() && hasPrevious, !hasRun && hasPrevious:
 		n.data.Previous = new(previous.AtMost(size).Requirements())
 	default:
@@ -256,24 +269,24 @@ func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 	for _, r := range pods.Resources {
 		n.data.Edited[r] = n.data.Edited[r] && size[r] == before[r]
 	}
-	if size[pods.Memory] != before[pods.Memory] { // It holds for the pods of all templates.
+	if size[pods.Memory] != before[pods.Memory] { // The new size applies to the pods of all templates, so none needs a separate minimum.
 		n = n.RecordLeastMemory(pods.Amount{})
 	}
 	n.data.Time = metav1.NewTime(n.now)
 	return n.replaceSize(size)
 }
 
-// IsEdited reports whether a resource has been changed in the template, and pods from before that may be left. What those have
-// must not be noted.
+// IsEdited reports whether a resource has been changed in the template, while pods of the earlier template may still exist. The amounts of
+// those pods must not be noted, because that would undo the edit.
 func (n Note) IsEdited(r pods.Resource) bool { return n.data.Edited[r] }
 
-// RecordEdit says that the template has changed in a resource.
+// RecordEdit records that a resource has been changed in the template.
 func (n Note) RecordEdit(r pods.Resource) Note {
 	n.data.Edited[r] = true
 	return n
 }
 
-// RecordEditRolledOut ends the state that RecordEdit begins.
+// RecordEditRolledOut records that no pod from before the edit of a resource is left.
 func (n Note) RecordEditRolledOut(r pods.Resource) Note {
 	if r == pods.Memory && n.data.Edited[r] {
 		n = n.RecordLeastMemory(pods.Amount{})
@@ -285,45 +298,49 @@ func (n Note) RecordEditRolledOut(r pods.Resource) Note {
 	return n
 }
 
-// Unedited returns what the template had before such a change. It is empty if the workload had no note then.
+// AmountBeforeEdit returns the template's amount of a resource before it was edited. It is empty if the workload had no note then.
 func (n Note) Unedited(r pods.Resource) pods.Amount { return pods.SizeOf(n.data.Unedited)[r] }
 
-// LeastMemory returns the least memory for a new pod that does not have the template's, such as one of an earlier revision. It may be empty.
+// LeastMemory returns the minimum memory for a new pod whose memory differs from the present template's, such as a pod of an earlier
+// revision. It is empty if there is no minimum.
 func (n Note) LeastMemory() pods.Amount { return pods.SizeOf(n.data.Least)[pods.Memory] }
 
-// RecordLeastMemory replaces that.
+// RecordLeastMemory sets the amount that LeastMemory returns.
 func (n Note) RecordLeastMemory(least pods.Amount) Note {
 	n.data.Least, n.data.MemoryBinds = encodeSize(pods.Size{pods.Memory: least}), false
 	return n
 }
 
-// IsAhead reports whether a running pod cannot get the size in place. New pods get it all the same, as they may run elsewhere.
+// IsAheadOfPods reports whether the noted size is one that a running pod cannot get in place, for example because its node is full. New
+// pods get the size all the same, as they may run on another node.
 func (n Note) IsAhead() bool { return n.data.Ahead }
 
-// RecordAhead begins that state.
+// RecordAheadOfPods records that a running pod cannot get the noted size in place.
 func (n Note) RecordAhead() Note {
 	n.data.Ahead, n.data.Time = true, metav1.NewTime(n.now)
 	return n
 }
 
-// RecordCaughtUp ends it.
+// RecordCaughtUp records that the running pods have reached the noted size.
 func (n Note) RecordCaughtUp() Note {
 	n.data.Ahead = false
 	return n
 }
 
-// HasLimitAlone reports whether a pod's memory limit has risen above a request that it equalled, as there was no room for the request.
+// HasLimitAboveRequest reports whether the agent has raised only the memory limit of a pod whose request and limit were equal, because
+// there was no room for a higher request. The request is raised later, when there is room.
 func (n Note) HasLimitAlone() bool { return n.data.LimitAlone }
 
-// RecordResize says that a pod asks for another size in place.
-func (n Note) RecordResize(has, gets pods.Size) Note {
-	if has[pods.Memory].IsGuaranteed() && !gets[pods.Memory].IsGuaranteed() && gets[pods.Memory].Limit > has[pods.Memory].Limit {
+// RecordResize records that a pod is resized in place. The note only remembers whether that lifts the memory limit above a request that it
+// equalled (see HasLimitAboveRequest).
+func (n Note) RecordResize(from, to pods.Size) Note {
+	if from[pods.Memory].IsGuaranteed() && !to[pods.Memory].IsGuaranteed() && to[pods.Memory].Limit > from[pods.Memory].Limit {
 		n.data.LimitAlone = true
 	}
 	return n
 }
 
-// RecordRequestsFollowed says that all pods request as much memory as their limits again.
+// RecordRequestsEqualLimits records that all pods request as much memory as their limits again.
 func (n Note) RecordRequestsFollowed() Note {
 	size := n.Size()
 	size[pods.Memory].Request = size[pods.Memory].Capacity()
@@ -331,58 +348,59 @@ func (n Note) RecordRequestsFollowed() Note {
 	return n.replaceSize(size)
 }
 
-// RecordCPUReturned says that no pod has temporary CPU any more.
+// RecordCPUReturned records that no pod has temporary CPU any more.
 func (n Note) RecordCPUReturned() Note {
 	n.goal.LentCPU = pods.Amount{}
 	return n
 }
 
-// IsRollingOut reports whether the agent has given the size to the template, and not all pods run with it yet.
+// IsRollingOut reports whether the agent has written the size into the template, and not all pods run with it yet.
 func (n Note) IsRollingOut() bool { return n.data.Rollback != nil }
 
-// Rollback returns what the template had before that rollout, or nil.
+// Rollback returns the template's resources from before the agent's unfinished rollout, or nil if there is no such rollout.
 func (n Note) Rollback() *kube.Rollback { return n.data.Rollback }
 
-// RecordRollout says that the agent gives the template a size. The pods have run with another.
-func (n Note) RecordRollout(gets, ran pods.Size, had kube.Rollback) Note {
-	previous, rollback := new(ran.Requirements()), &had
+// RecordRollout records that the agent writes a size into the template. If new pods cannot start with it, the agent goes back to ran, the
+// size of the pods so far, and to oldTemplate.
+func (n Note) RecordRollout(size, ran pods.Size, oldTemplate kube.Rollback) Note {
+	previous, rollback := new(ran.Requirements()), &oldTemplate
 	if n.IsRollingOut() { // The last rollout has not finished, so its size has not run.
 		previous, rollback = n.data.Previous, n.data.Rollback
 	}
-	n = n.startOver(gets, gets)
+	n = n.startOver(size, size)
 	n.data.Previous, n.data.Rollback = previous, rollback
 	return n
 }
 
-// RecordRolledOut ends that state.
+// RecordRolledOut records that all pods run with the template that the agent has written.
 func (n Note) RecordRolledOut() Note {
 	n.data.Rollback = nil
 	return n
 }
 
-// RecordField says that the agent changes the size in a custom resource. Memory that was added in place stays in the note, because new
-// pods would have the size that was killed if the field were reverted.
-func (n Note) RecordField(has, gets pods.Size) Note {
+// RecordField records that the agent changes the size in a field of a custom resource. If that raises the memory, the size stays in the
+// note too. Otherwise a revert of the field, as by a sync from Git, would give new pods the size at which they were OOM-killed.
+func (n Note) RecordField(from, to pods.Size) Note {
 	origin, size := *cmp.Or(n.data.Origin, &n.data.Template), n.Size()
-	if !n.IsStored() || !gets[pods.Memory].Exceeds(pods.SizeOf(origin)[pods.Memory]) {
-		return n.startOver(gets, gets)
+	if !n.IsStored() || !to[pods.Memory].Exceeds(pods.SizeOf(origin)[pods.Memory]) {
+		return n.startOver(to, to)
 	}
 	for _, r := range pods.Resources {
-		if gets[r] != has[r] {
-			size[r] = gets[r]
+		if to[r] != from[r] {
+			size[r] = to[r]
 		}
 	}
-	n = n.startOver(size, gets)
+	n = n.startOver(size, to)
 	n.data.Origin = &origin
 	return n
 }
 
-// IsOrigin reports whether a size is what a custom resource had before the agent raised it.
+// IsOrigin reports whether a custom resource had exactly this size before the agent raised it.
 func (n Note) IsOrigin(size pods.Size) bool {
 	return n.data.Origin != nil && pods.SizeOf(*n.data.Origin) == size
 }
 
-// startOver returns a note for a template that the agent has written. It keeps only what does not depend on the size.
+// resetForTemplate returns the note for a template that the agent has just written. It keeps only the data that do not depend on the size.
 func (n Note) startOver(size, template pods.Size) Note {
 	d := n.replaceSize(size).data
 	n.data = kube.Note{

@@ -11,47 +11,50 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// InPool returns a DaemonSet whose notes are those of one pool of a split, so that no other code has to know of pools. Without a split, they
-// are for all pods.
+// InPool returns a copy of a DaemonSet that stands for the pods in one node pool.
 //
-// Notes that are left from another split are merged into one, which stands in for those that are missing. The next write stores that.
+// The pods of a DaemonSet may be split by node pool, and each pool then has its own size and its own note. In the copy, the pool's notes
+// have the ordinary annotation names, so that no other code has to know of pools. Without a split, the notes apply to all pods.
+//
+// After the split has changed, the workload still has the notes of the earlier split. Those are merged into one note per container, which
+// takes the place of each note that is missing. The next write of a note stores the result.
 func InPool(w *pods.Workload, split kube.Split, pool string, now time.Time) *pods.Workload {
 	prefixes := []string{kube.NotePrefix}
-	part := *w
-	part.Pool = pods.Pool{Name: pool, Split: split, NoteChanges: map[string]*string{}}
+	view := *w
+	view.Pool = pods.Pool{Name: pool, Split: split, NoteChanges: map[string]*string{}}
 	if pool != "" {
 		prefixes = nil
 		for _, other := range split.Pools {
 			prefixes = append(prefixes, split.NotePrefixOf(other))
 		}
 	}
-	left := map[string][]string{} // the annotations, by container
+	obsolete := map[string][]string{} // the annotations of an earlier split, by container
 	for _, annotation := range slices.Sorted(maps.Keys(w.Annotations)) {
 		if container, ok := kube.CutNote(annotation); ok && !slices.Contains(prefixes, strings.TrimSuffix(annotation, container)) {
-			left[container], part.Pool.NoteChanges[annotation] = append(left[container], annotation), nil
+			obsolete[container], view.Pool.NoteChanges[annotation] = append(obsolete[container], annotation), nil
 		}
 	}
-	part.Annotations = maps.Clone(w.Annotations)
-	for container, annotations := range left {
+	view.Annotations = maps.Clone(w.Annotations)
+	for container, annotations := range obsolete {
 		merged := merge(w, container, annotations, now)
-		delete(part.Annotations, kube.NotePrefix+container)
+		delete(view.Annotations, kube.NotePrefix+container)
 		for _, prefix := range prefixes {
-			if _, ok := part.Annotations[prefix+container]; !ok {
-				part.Annotations[prefix+container], part.Pool.NoteChanges[prefix+container] = merged, &merged
+			if _, ok := view.Annotations[prefix+container]; !ok {
+				view.Annotations[prefix+container], view.Pool.NoteChanges[prefix+container] = merged, &merged
 			}
 		}
 	}
-	own := part.Pool.NotePrefix()
-	for annotation, text := range maps.Clone(part.Annotations) {
-		if container, ok := strings.CutPrefix(annotation, own); ok {
-			part.Annotations[kube.NotePrefix+container] = text
+	poolPrefix := view.Pool.NotePrefix()
+	for annotation, text := range maps.Clone(view.Annotations) {
+		if container, ok := strings.CutPrefix(annotation, poolPrefix); ok {
+			view.Annotations[kube.NotePrefix+container] = text
 		}
 	}
-	return &part
+	return &view
 }
 
-// merge returns a note that is safe for any pod. That is the one for all pods, or else the template, with all that the notes in some
-// annotations have more. What only those have less may be too little for other nodes.
+// mergeNotes returns a note that is safe for a pod on any node. It starts with the note for all pods, or else with the template, and takes
+// each higher amount from the notes in the given annotations. It ignores their lower amounts, which may be too little for other nodes.
 func merge(w *pods.Workload, container string, annotations []string, now time.Time) string {
 	n := Read(w, container, now)
 	for _, annotation := range annotations {
@@ -72,11 +75,12 @@ func merge(w *pods.Workload, container string, annotations []string, now time.Ti
 			}
 		}
 		n.data.Size, n.data.Main = size.Requirements(), n.data.Main || other.data.Main
-		n.data.Earlier = append(n.data.Earlier, other.data.Size) // Its pods get back what they have given up, if sizing is turned off.
+		// Remember the pool's size as the agent's, so that its pods go back to the template if sizing is turned off.
+		n.data.Earlier = append(n.data.Earlier, other.data.Size)
 		if other.Changed().After(n.Changed()) {
 			n.data.Time = other.data.Time
 		}
 	}
-	text, _ := json.Marshal(n.ToStore(Followers{n.data.Main, n.data.OwnInit})) // All of it has been decoded.
+	text, _ := json.Marshal(n.ToStore(Followers{n.data.Main, n.data.OwnInit})) // This cannot fail, as all of it was decoded from JSON.
 	return string(text)
 }

@@ -12,7 +12,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
-// checkController refuses if something else makes the workload, and would change back its template or replicas.
+// Other programs may manage the same workload: an operator, or a deployer such as Helm or Argo CD that applies a manifest again and again.
+// They would undo a change of the template or the replicas, and each round would replace pods. The checks in this file refuse such a
+// change. Each returns nil if the change may be made.
+
+// checkController refuses if an operator or another controller has created the workload, and would change back its template or replicas.
 func (g *guard) checkController() *Action {
 	if name := g.Workload.StrictOperator; name != "" {
 		return refuse("it is managed by an operator (%s), which would undo the change: set the size in its custom resource, or %s", name, HowToEnable(name))
@@ -25,7 +29,7 @@ func (g *guard) checkController() *Action {
 		owner.Kind, owner.Name, HowToEnable(operator.KindOf(owner.APIVersion, owner.Kind)))
 }
 
-// checkTake refuses if a field belongs to a deployer, such as Helm.
+// checkFieldOwnership refuses if a deployer, such as Helm, has applied the field and has not handed it over to the agent.
 func (g *guard) checkTake(field pods.SpecField) *Action {
 	if err := field.CheckTake(g.Agent.ForceConflicts); err != nil {
 		return refuse("%v", err)
@@ -33,7 +37,7 @@ func (g *guard) checkTake(field pods.SpecField) *Action {
 	return nil
 }
 
-// HowToEnable tells how the agent can resize the pods of a kind of custom resource.
+// HowToEnable tells a user how to let the agent resize the pods of a kind of custom resource.
 func HowToEnable(kind string) string {
 	if builtIn := operator.BuiltInFor(kind); builtIn != nil {
 		return "start the agent with --operator " + builtIn.Name
@@ -55,20 +59,22 @@ func checkOperatorIdle(w *pods.Workload) *Action {
 	}
 }
 
-// soonestRelease tells a program that undoes a change from a release by a person, which comes later.
+// undoWindow separates a program that undoes the agent's change from a person's next release. Another change of the same field within this
+// time counts as undoing it.
 const soonestRelease = time.Hour
 
-// checkNotUndone refuses if a program, such as Argo CD or an operator, has soon undone the agent's change of a field. It would do
-// that again, and pods would be replaced, or made and removed, each time.
+// checkNotUndone refuses if a program, such as Argo CD or an operator, has undone the agent's last change of a field within undoWindow. It
+// would do that again, and each time pods would be replaced, or created and removed.
 func checkNotUndone(w *pods.Workload, field, annotation string) *Action {
-	own, other, others := w.LastChanges(field, annotation)
-	if others.Sub(own) > soonestRelease {
+	agentTime, manager, managerTime := w.LastChanges(field, annotation)
+	if managerTime.Sub(agentTime) > soonestRelease {
 		return nil
 	}
-	return refuse("%s has undone a change of its %s: configure it to ignore that field, and then remove the annotation %s", other, field, annotation)
+	return refuse("%s has undone a change of its %s: configure it to ignore that field, and then remove the annotation %s", manager, field, annotation)
 }
 
-// checkResourceOwner refuses if the object with a field is not the agent's to change.
+// checkResourceOwner refuses if the agent must not change the object that contains a field: another controller manages that object, or it
+// is a Deployment that serves as a template and has pods of its own.
 func (g *guard) checkResourceOwner(field *operator.Field) *Action {
 	object := field.Object
 	if owner := metav1.GetControllerOfNoCopy(object); owner != nil && !g.Agent.ForceConflicts {
@@ -81,9 +87,10 @@ func (g *guard) checkResourceOwner(field *operator.Field) *Action {
 	return nil
 }
 
-// checkFieldNotUndone is like checkNotUndone, for a field that no longer has what was recorded.
+// checkFieldNotUndone is checkNotUndone for a field of a custom resource. It is called when the field no longer has the value of the
+// agent's last change.
 func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *note.FieldChange) *Action {
-	other := ""
+	manager := ""
 	for _, entry := range field.Object.GetManagedFields() {
 		if entry.Manager == kube.AgentFieldManager || entry.Time == nil {
 			continue
@@ -92,17 +99,18 @@ func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *note.Fie
 		if !pods.Manages(entry, "spec") || since < 0 || since > soonestRelease {
 			continue
 		}
-		// Without a status subresource, the operator shows up here each time it writes the status.
-		if other == "" || !pods.Manages(entry, "status") {
-			other = entry.Manager
+		// Without a status subresource, the operator shows up here each time it writes the status. So prefer a manager that does not write
+		// the status.
+		if manager == "" || !pods.Manages(entry, "status") {
+			manager = entry.Manager
 		}
 	}
-	if other == "" {
+	if manager == "" {
 		return nil
 	}
 	remedy := "restart the agent, or wait a day"
 	if o.Kind.Annotate {
 		remedy = "remove the annotation " + note.FieldAnnotation(field)
 	}
-	return refuse("%s has undone a change of %s: configure it to ignore that field, and then %s", other, field, remedy)
+	return refuse("%s has undone a change of %s: configure it to ignore that field, and then %s", manager, field, remedy)
 }

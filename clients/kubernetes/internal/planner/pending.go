@@ -13,21 +13,24 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// This file has what the starter does for a pod that exists, but has no node.
+// This file helps pods that stay Pending because of a size that the agent has chosen. Suppose that the agent has raised a service from 1Gi
+// to 4Gi, and has written that into the note, the annotation from which the webhook sizes new pods. If no node has 4Gi free for the next
+// pod, a replica is missing. The agent then lowers that pod, and goes back to an earlier size in the note.
 
 const (
-	// maxKeptFallbacks bounds the room that one workload keeps from others, as in a large scale-out.
+	// maxKeptFallbacks is for how many Pending pods of one workload room is kept. A large scale-out would otherwise block the raises of
+	// other services.
 	maxKeptFallbacks = 5
-	// webhookLag is how long the webhook may go on giving a size after the note has another.
+	// webhookLag is how long the webhook may still give the old size to new pods after the note has changed.
 	webhookLag = 2 * time.Second
 )
 
-// unblockPendingPods gives less to the next pod that finds no node with a size from the agent: what new pods get by now, then the last
-// size that ran, and last that of the template.
+// unblockPendingPods lowers the next pod that finds no node with a size from the agent. It tries these sizes in order: the one that new
+// pods get by now, the last one that ran, and the template's.
 func (s *starter) unblockPendingPods() *Action {
 	return s.firstAction(func(pod *replica) *Action {
-		// A pod that is newer than the note's size has its amounts from elsewhere, such as from a Job that a person has written. Its
-		// successor would have them too.
+		// A pod that was created after the note last changed, and that still differs from the note, has its size from elsewhere, such as
+		// from a Job that a person has written. A pod that replaced it would have that size too.
 		hasEarlierSize := pod.IsOwnResize() || pod.CreationTimestamp.Time.Before(s.note.Changed().Add(webhookLag))
 		if hasEarlierSize && s.awaitsNodeWithoutSizing(pod) {
 			why := fmt.Sprintf("gave the pod %s the %s of new pods, as its sizing is turned off", pod.Name, s.nextSize())
@@ -46,7 +49,7 @@ func (s *starter) unblockPendingPods() *Action {
 		if i < 0 {
 			return s.shrinkForgottenPod(pod)
 		}
-		if !s.placement.isStranded(pod, pod.OwnResize) { // Each size gets its own chance.
+		if !s.placement.isStranded(pod, pod.OwnResize) { // After each resize, the pod gets the full time to find a node.
 			return nil
 		}
 		failed := s.note.Size().AtMost(pod.Size)
@@ -60,8 +63,9 @@ func (s *starter) unblockPendingPods() *Action {
 	})
 }
 
-// wouldAskAgainFor reports whether the goal still has what a pod finds no node with. The note may have fallen meanwhile, as the server
-// forgets the kills of a release while that has no pod.
+// wouldAskAgainFor reports whether the service's goal still has the raise with which a pod finds no node, and no failure is recorded
+// against it. The agent would then try that raise again. The size in the note may be lower meanwhile, because the server forgets the OOM
+// kills of a release while that release has no pod.
 func (s *starter) wouldAskAgainFor(pod *replica) bool {
 	return !s.note.IsRollingOut() && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
 		raise := note.Attempt{Resource: r, From: s.nextSize()[r], To: pod.Size[r]}
@@ -70,15 +74,16 @@ func (s *starter) wouldAskAgainFor(pod *replica) bool {
 	})
 }
 
-// restoreForPendingPod goes back from a size with which a pod finds no node, until one has room.
+// restoreForPendingPod records that a pod finds no node with the failed size, and gives new pods the fallback until a node has room.
 func (s *starter) restoreForPendingPod(pod *replica, failed, fallback pods.Size) *Action {
 	return s.restoreSize(note.CannotStart{
 		Failed: failed, Fallback: fallback, Reason: pod.DescribeNoRoom(), FoundNoNode: true, SeemedToFit: s.placement.findOtherNode(pod, failed) != nil,
 	})
 }
 
-// shrinkForgottenPod helps a pod without a node that has its size from a note which is gone, as after a rollback. Nothing on the pod says
-// which webhook has raised it, so the agent asks whether a new pod would keep the smaller size. It does not evict on that evidence.
+// shrinkPodWithLostNote lowers a Pending pod whose size may come from a note that no longer exists, as after a rollback. Nothing on the pod
+// says which webhook has raised it. So the agent first asks by a dry run whether a new pod would keep the smaller size. That is only weak
+// evidence, so the pod is resized, but never evicted.
 func (s *starter) shrinkForgottenPod(pod *replica) *Action {
 	if pod.Spec.NodeName != "" || !pod.OtherResize.IsZero() || !s.looksAfterPods() {
 		return nil
@@ -86,24 +91,24 @@ func (s *starter) shrinkForgottenPod(pod *replica) *Action {
 	if s.set.Declared() == nil || s.Workload.IsCustom() || s.Workload.Kind == pods.CronJob {
 		return nil // Its pods need not have the size of any template.
 	}
-	own := s.note.Template()
+	declared := s.note.Template()
 	if s.set.HasOutdatedPods() {
-		own = s.requireConstraints().Declared[pod.UID]
+		declared = s.requireConstraints().Declared[pod.UID]
 	}
-	gets := pod.Size
+	lowered := pod.Size
 	for _, r := range pods.Resources {
-		most := own[r].AtLeast(s.nextSize()[r])
-		if own[r].Request == 0 || pod.Size[r].Request <= most.Request {
+		most := declared[r].AtLeast(s.nextSize()[r])
+		if declared[r].Request == 0 || pod.Size[r].Request <= most.Request {
 			continue
 		}
 		if s.isOff(r) || (pod.FindsNoRoomFor(r) && s.placement.isStranded(pod, time.Time{})) {
-			gets[r] = pod.Size[r].AtMost(pod.Size[r].Resized(most))
+			lowered[r] = pod.Size[r].AtMost(pod.Size[r].Resized(most))
 		}
 	}
-	if gets == pod.Size {
+	if lowered == pod.Size {
 		return nil
 	}
-	action := write(Restored, PollInterval, fmt.Sprintf("gave the pod %s the %s of new pods, as it has no node", pod.Name, gets), pod.resize(gets))
+	action := write(Restored, PollInterval, fmt.Sprintf("gave the pod %s the %s of new pods, as it has no node", pod.Name, lowered), pod.resize(lowered))
 	question, _ := s.questionFor(action, action.Writes[0])
 	if answer, ok := s.requireAnswer(question); !ok || answer.IsUnknown || answer.Size != question.To {
 		return nil
@@ -111,8 +116,9 @@ func (s *starter) shrinkForgottenPod(pod *replica) *Action {
 	return action
 }
 
-// nearestAdmitted returns an earlier size of the note, or as much of the way from the template to it as is admitted. A policy may have
-// changed since that size ran, and a pod that is replaced to get it would then be missing.
+// nearestAdmitted returns a fallback size if the API server would admit a pod with it. Otherwise it returns the nearest admitted size
+// between the template's and that one. An admission policy may have changed since the fallback last ran, and a pod that is evicted to get
+// it would then not be replaced.
 func (s *starter) nearestAdmitted(size pods.Size) pods.Size {
 	if size == s.note.Template() || s.note.IsRollingOut() {
 		return size
@@ -138,15 +144,15 @@ func (s *starter) awaitReplicas() *Action {
 	return nil
 }
 
-// awaitsNodeWithoutSizing reports whether a pod has no node, and still requests more from the agent although that is turned off.
+// isPendingWithSizingOff reports whether a pod has no node, and still has the agent's raise of a resource whose sizing is turned off.
 func (s *starter) awaitsNodeWithoutSizing(pod *replica) bool {
 	return pod.Spec.NodeName == "" && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
 		return s.isOff(r) && pod.Size[r].Request > s.nextSize()[r].Request && s.hasOurAmount(pod, r)
 	})
 }
 
-// roomForFallbacks returns room for the pods that somebody else has replaced, and that are Pending only because of the agent's size.
-// They get an earlier size if no node comes, so the raises of other services must leave them that.
+// roomForFallbacks returns the room to keep for pods that are Pending only because of the agent's size, and that the agent has not evicted
+// itself. They get an earlier size if no node comes, so the raises of other services must leave room for that size.
 func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
 	var waiting []*replica
 	for _, pod := range s.pods {
@@ -156,7 +162,8 @@ func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
 		}
 	}
 	chosen := map[string]bool{}
-	if leaving := s.note.Leaving(); leaving != nil && len(waiting) > 0 { // One of them has its old room.
+	// One of them replaces the pod that the agent has evicted, and room is kept for it already.
+	if leaving := s.note.Leaving(); leaving != nil && len(waiting) > 0 {
 		waiting, chosen[leaving.From] = waiting[1:], true
 	}
 	for _, pod := range waiting[:min(len(waiting), maxKeptFallbacks)] {
@@ -173,18 +180,18 @@ func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
 	return kept
 }
 
-// hasGivenMoreThan reports whether a pod finds no node, and requests more than a size because of the agent.
-// After a move, that holds also for the amount of the template, since its predecessor ran with less.
+// isPendingWithRaiseAbove reports whether a pod finds no node, and requests more than size because of the agent. If the pod replaces one
+// that the agent has evicted, even the template's amount counts as the agent's doing, since the evicted pod ran with less.
 func (fs *facts) hasGivenMoreThan(pod *replica, size pods.Size) bool {
 	isSuccessor := fs.note.Leaving() != nil && fs.note.Moves().MayHaveLedTo(pod.Replica, fs.note.Moves().Last())
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		isOurs := fs.hasOurAmount(pod, r) || (isSuccessor && !fs.note.IsEdited(r))
-		return pod.FindsNoRoomFor(r) && pod.Size[r].Request > size[r].Request && isOurs
+		isFromAgent := fs.hasOurAmount(pod, r) || (isSuccessor && !fs.note.IsEdited(r))
+		return pod.FindsNoRoomFor(r) && pod.Size[r].Request > size[r].Request && isFromAgent
 	})
 }
 
-// shrinkPending gives less to a pod that has no node. Requests cannot be removed in place, nor those of init containers changed, so it
-// may have to be replaced.
+// shrinkPending returns the writes that lower a pod without a node to a size. It resizes the pod in place if that helps, and otherwise
+// evicts it: a resize can neither remove a request nor change those of init containers.
 func (s *starter) shrinkPending(pod *replica, size pods.Size) []Write {
 	if s.placement.wouldPreempt(pod, 1, s.note.Template(), size) {
 		size = s.note.Template()
@@ -198,7 +205,7 @@ func (s *starter) shrinkPending(pod *replica, size pods.Size) []Write {
 	resize := pod.resize(size)
 	isRefused := isRefusedResize(s.Rejections[resize.ID()]) || s.checkWritesAdmitted(write(Restored, 0, "", resize)) != nil
 	if size == pod.Size || slices.ContainsFunc(pods.Resources, keepsMore) || isRefused {
-		writes, _ := s.gate.evict(eviction{pod: pod}) // A pod without a node may always go.
+		writes, _ := s.gate.evict(eviction{pod: pod}) // A pod without a node always passes the eviction check.
 		return writes
 	}
 	return []Write{resize}

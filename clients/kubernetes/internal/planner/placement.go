@@ -15,16 +15,20 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// maxVolumeSamples is of how many pods the agent reads the volumes, to tell whether a workload is bound to its nodes. Replicas nearly
+// maxVolumeSamples is the number of pods whose volumes the agent reads to tell whether a workload is tied to its nodes. Replicas nearly
 // always have volumes of one kind.
 const maxVolumeSamples = 5
 
-// placement says where the successor of a pod could run.
+// placement says where the successor of a pod could run, which is the pod that the controller creates when this one is deleted. When a node
+// has no room for a raise in place, the answer decides whether new pods get the larger size anyway, and whether a pod may be evicted to get
+// it.
 type placement struct{ *facts }
 
-// mayRunElsewhere reports whether new pods may get a size that the nodes of the present ones cannot grant.
+// mayRunElsewhere reports whether new pods may get a size that the nodes of the present pods cannot grant, because they may be scheduled on
+// other nodes.
 func (p *placement) mayRunElsewhere() bool {
-	if len(p.set.Nodes()) == 0 || p.note.StartFailure() != nil { // They have recently found no node with such a size.
+	// A start failure says that a new pod has recently not started with a larger size.
+	if len(p.set.Nodes()) == 0 || p.note.StartFailure() != nil {
 		return false
 	}
 	isRefusedInPlace := p.note.ResizeFailure() != nil || p.findPod((*replica).IsRefusedForGood) != nil
@@ -32,17 +36,18 @@ func (p *placement) mayRunElsewhere() bool {
 		return false // Another node may refuse the size for the same reason.
 	}
 	if p.mayTakeSiblingsRoom() && p.findPod(p.staysShort) == nil {
-		return false // That risk is worth taking only for a replica that cannot be rescued where it is.
+		return false // That risk is worth taking only for a replica that cannot get enough memory on its node.
 	}
 	byName := slices.SortedFunc(slices.Values(p.pods), func(a, b *replica) int { return strings.Compare(a.Name, b.Name) })
 	isBound := false
 	for _, pod := range byName[:min(len(byName), maxVolumeSamples)] {
-		isBound = p.whyBound(pod) != "" || isBound // All are asked, so that the agent reads their volumes in one go.
+		isBound = p.whyBound(pod) != "" || isBound // Do not stop at the first, so that the agent reads all volumes in one go.
 	}
 	return !isBound
 }
 
-// staysShort reports whether a pod is out of memory although it has got all that its node had for it.
+// staysShortOfMemory reports whether a pod was recently OOM-killed and its node cannot help: its resize is deferred, or it was killed again
+// after the last raise that fits.
 func (p *placement) staysShort(pod *replica) bool {
 	if !p.isShort(pod) {
 		return false
@@ -54,8 +59,8 @@ func (p *placement) staysShort(pod *replica) bool {
 	return !isAboutToGrow && pod.WasKilledSinceResize()
 }
 
-// mayTakeSiblingsRoom reports whether a larger new pod could keep another replica from starting for good. If two are replaced at once on
-// nodes that are full, the first takes the room of both.
+// mayTakeSiblingsRoom reports whether a larger new pod could keep another replica from ever starting. If two replicas are replaced at once
+// and the nodes are full, the first new pod takes the room that both have left.
 func (p *placement) mayTakeSiblingsRoom() bool {
 	if p.Workload.Replicas == 1 || p.Recommendation.GetMovesWhenShort() {
 		return false // Its policy takes that risk.
@@ -67,8 +72,8 @@ func (p *placement) mayTakeSiblingsRoom() bool {
 	return !p.canAddNode(p.pods[0], p.pods[0].Size) && p.findPod(hasRoomElsewhere) == nil
 }
 
-// checkLargestNode refuses unless there is a node that is large enough for a pod with a size, or an autoscaler can add one. Some nodes
-// may be left out, such as those that the pods have to leave.
+// checkLargestNode refuses unless a node is large enough for a pod with a size, or an autoscaler can add such a node. The nodes in leftOut
+// do not count, such as those that the pods have to leave.
 func (p *placement) checkLargestNode(size pods.Size, leftOut map[string]bool) *Action {
 	pod := p.model()
 	needs := pod.TotalSize(size)
@@ -78,18 +83,19 @@ func (p *placement) checkLargestNode(size pods.Size, leftOut map[string]bool) *A
 	if pod.IsOnFargate() {
 		return nil // Each pod gets a node of its size.
 	}
-	name, has := p.ledger().FindLargestNode(pod.Replica, needs, leftOut)
-	if !has.IsBelow(needs) {
+	name, largest := p.ledger().FindLargestNode(pod.Replica, needs, leftOut)
+	if !largest.IsBelow(needs) {
 		return nil
 	}
 	description := "there is no node for it"
 	if name != "" {
-		description = fmt.Sprintf("no suitable node has that much: the largest, %s, has %s", name, has.InWholeMebibytes())
+		description = fmt.Sprintf("no suitable node has that much: the largest, %s, has %s", name, largest.InWholeMebibytes())
 	}
 	return constrain("largest node", "a pod would need %s, but %s; if an autoscaler adds larger nodes, pass --largest-node", needs, description)
 }
 
-// canAddNode reports whether an autoscaler is known that may add a node for a pod with a size. Present nodes say nothing about that.
+// canAddNode reports whether the agent knows of an autoscaler that may add a node for a pod with a size: --largest-node is large enough, or
+// else Karpenter manages the pod's nodes. The sizes of the present nodes say nothing about that.
 func (p *placement) canAddNode(pod *replica, size pods.Size) bool {
 	if p.Agent.LargestNode != (pods.Size{}) {
 		return !p.Agent.LargestNode.IsBelow(p.successor(pod).TotalSize(size))
@@ -97,7 +103,8 @@ func (p *placement) canAddNode(pod *replica, size pods.Size) bool {
 	return p.ledger().IsUnderKarpenter(pod.Replica)
 }
 
-// requirePlacer returns the room.Placer of a pod. It has Next called again unless the constraints have the pods of all nodes.
+// requirePlacer returns the room.Placer of a pod. If the snapshot lacks the pods of some nodes, it asks the agent to read them and to call
+// Next again.
 func (p *placement) requirePlacer(pod *replica) *room.Placer {
 	p.found.needsAllPods = p.found.needsAllPods || !p.requireConstraints().HasAllNodes
 	if pod.placer == nil {
@@ -120,7 +127,7 @@ func (p *placement) findOtherNode(pod *replica, size pods.Size) *corev1.Node {
 	return p.findNodeWithRoom(pod, size, func(node *corev1.Node) bool { return node.Name != pod.Spec.NodeName && p.canAttachVolumes(pod, node) })
 }
 
-// canAttachVolumes reports whether a node is known to stay within its limits of volumes with those of a pod.
+// canAttachVolumes reports whether a node is known to stay within its limit on attached volumes if it gets those of a pod.
 func (p *placement) canAttachVolumes(pod *replica, node *corev1.Node) bool {
 	for _, volume := range p.volumesOf(pod) {
 		limit, hasLimit := volume.Limits[node.Name]
@@ -131,7 +138,7 @@ func (p *placement) canAttachVolumes(pod *replica, node *corev1.Node) bool {
 	return true
 }
 
-// whyUncertain says why a node that seems to take the successor of a pod might not, or nothing.
+// whyUncertain says why a node that seems to take the successor of a pod might not take it. It returns "" if the prediction is reliable.
 func (p *placement) whyUncertain(pod *replica) string {
 	if known := p.requireConstraints(); !known.SeesAllPods || known.Nodes == nil {
 		return "the agent may not see all pods and nodes"
@@ -145,7 +152,8 @@ func (p *placement) whyUncertain(pod *replica) string {
 	return ""
 }
 
-// isPlacedLike reports whether a pod has the constraints of a template. Admission may have added to its selector and its tolerations.
+// isPlacedLike reports whether a pod has the node selector, affinity and topology spread of a template. The pod may have more, because
+// admission can add to them.
 func (r *replica) isPlacedLike(template *corev1.PodSpec) bool {
 	constraintsOf := func(spec *corev1.PodSpec) corev1.PodSpec {
 		return corev1.PodSpec{NodeSelector: spec.NodeSelector, Affinity: spec.Affinity, TopologySpreadConstraints: spec.TopologySpreadConstraints}
@@ -153,6 +161,7 @@ func (r *replica) isPlacedLike(template *corev1.PodSpec) bool {
 	return equality.Semantic.DeepDerivative(constraintsOf(template), constraintsOf(&r.Spec))
 }
 
+// describeUncertainty tells a user that no other node is known to have room for a pod, and why the agent may not know of one.
 func (p *placement) describeUncertainty(pod *replica) string {
 	const noRoom = "no other node is known to have room"
 	if why := p.whyUncertain(pod); why != "" {
@@ -164,23 +173,27 @@ func (p *placement) describeUncertainty(pod *replica) string {
 	return noRoom
 }
 
-// wouldPreempt reports whether one of a number of new pods might preempt another pod because it has a size in place of a smaller one.
-func (p *placement) wouldPreempt(like *replica, count int64, smaller, size pods.Size) bool {
-	if !room.MayPreempt(like.Pod) || !smaller.IsBelow(size) {
+// wouldPreempt reports whether one of count new pods might preempt another pod because it has size in place of smaller. The new pods are
+// like the example.
+func (p *placement) wouldPreempt(example *replica, count int64, smaller, size pods.Size) bool {
+	if !room.MayPreempt(example.Pod) || !smaller.IsBelow(size) {
 		return false
 	}
-	if !p.requireConstraints().SeesAllPods { // All that is known is whether the nodes of its pods have had room for the size.
+	// The agent cannot compute what is free. It only knows from the note whether a pod's node had no room for the size.
+	if !p.requireConstraints().SeesAllPods {
 		return p.note.IsAhead() && size.Has(p.note.Size())
 	}
-	placer, next := p.requirePlacer(like), p.successor(like)
-	unknown, _ := p.findVolume(like, func(volume Volume) bool { return volume.Err != nil }) // It may be in any zone.
-	if unknown != "" && !placer.FitsWhereverSmallerDoes(count, next.TotalSize(smaller), next.TotalSize(size)) {
+	placer, next := p.requirePlacer(example), p.successor(example)
+	// A volume that could not be read may tie the pod to any zone.
+	unknownVolume, _ := p.findVolume(example, func(volume Volume) bool { return volume.Err != nil })
+	if unknownVolume != "" && !placer.FitsWhereverSmallerDoes(count, next.TotalSize(smaller), next.TotalSize(size)) {
 		return placer.WouldPreempt(next.TotalSize(size))
 	}
 	return placer.WouldPreempt(next.TotalSize(size)) && !placer.HasRoomForMore(count, next.TotalSize(smaller), next.TotalSize(size))
 }
 
-// isStranded reports whether a pod has found no room for too long, counted from a time at the earliest, and no node is on its way.
+// isStuckPending reports whether a pod has waited too long for a node with enough room, and no autoscaler is adding one. The wait counts
+// from when the pod became unschedulable, or from the given time if that is later.
 func (p *placement) isStranded(pod *replica, from time.Time) bool {
 	if !pod.FindsNoRoom() {
 		return false
@@ -191,13 +204,16 @@ func (p *placement) isStranded(pod *replica, from time.Time) bool {
 		return false
 	}
 	if p.since(pending) < maxAnnouncement && p.ledger().IsUnderKarpenter(pod.Replica) {
+		// Karpenter may still announce a node.
 		return false
 	}
 	scaleUps := p.requireConstraints().ScaleUps
 	if scaleUps == nil {
+		// The agent cannot read the autoscaler's Events, so it waits longer.
 		return waited >= 2*maxPending
 	}
-	// Events get lost, so a node that is announced for one pod counts for all that began to wait with it.
+	// Events get lost, so a node that an autoscaler has announced for one pod counts for all pods that began to wait at about the same
+	// time.
 	return p.findPod(func(other *replica) bool {
 		announced := scaleUps[other.UID]
 		isRelated := other.Spec.NodeName == "" || announced.After(pending.Add(-maxPending))
@@ -205,8 +221,8 @@ func (p *placement) isStranded(pod *replica, from time.Time) bool {
 	}) == nil
 }
 
-// volumesOf returns the persistent volumes of a pod by the name of their claim. The agent reads them only on demand, so Next has to be
-// called again if any is missing from the constraints.
+// volumesOf returns the persistent volumes of a pod by the name of their claim. The agent reads volumes only on demand. If one is missing
+// from the snapshot, volumesOf asks the agent to read it and to call Next again.
 func (p *placement) volumesOf(pod *replica) map[string]Volume {
 	volumes := map[string]Volume{}
 	for _, v := range pod.Spec.Volumes {
@@ -239,13 +255,15 @@ func reachesVolumes(volumes map[string]Volume, node *corev1.Node) bool {
 	return true
 }
 
-// topologyLabels are those by which the scheduler also ties a volume to nodes. Each leads to its present name.
+// topologyLabels are the labels by which the scheduler ties a volume to a zone or a region, in addition to the volume's node affinity. The
+// map leads from each label, deprecated or not, to its present name.
 var topologyLabels = map[string]string{
 	corev1.LabelTopologyZone: corev1.LabelTopologyZone, corev1.LabelFailureDomainBetaZone: corev1.LabelTopologyZone,
 	corev1.LabelTopologyRegion: corev1.LabelTopologyRegion, corev1.LabelFailureDomainBetaRegion: corev1.LabelTopologyRegion,
 }
 
-// isInZoneOf reports whether a node is where the labels of a volume say. A node without any such label takes every volume.
+// isInZoneOf reports whether a node is in the zone and region that the labels of a volume name. A node without any such label takes every
+// volume.
 func isInZoneOf(volume Volume, node *corev1.Node) bool {
 	hasTopology, differs := false, false
 	for label, present := range topologyLabels {
@@ -257,7 +275,7 @@ func isInZoneOf(volume Volume, node *corev1.Node) bool {
 	return !hasTopology || !differs
 }
 
-// whyBound says why the successor of a pod could not or must not run on another node, or nothing if it may.
+// whyCannotLeaveNode says why the successor of a pod could not or must not run on another node. It returns "" if it may.
 func (p *placement) whyBound(pod *replica) string {
 	if why := p.whyPinned(pod); why != "" {
 		return why
@@ -268,7 +286,8 @@ func (p *placement) whyBound(pod *replica) string {
 	if name, volume := p.findVolume(pod, func(volume Volume) bool { return volume.Err != nil }); name != "" {
 		return fmt.Sprintf("the agent cannot tell whether its volume %s is local (%v)", name, volume.Err)
 	}
-	if name, _ := p.findVolume(pod, func(volume Volume) bool { return volume.IsLocal }); name != "" { // It has no affinity to its node.
+	// This is a local volume without a node affinity. The scheduler would allow another node, but the data are not there.
+	if name, _ := p.findVolume(pod, func(volume Volume) bool { return volume.IsLocal }); name != "" {
 		return fmt.Sprintf("its volume %s is local to its node", name)
 	}
 	for _, v := range pod.Spec.Volumes {
@@ -279,7 +298,7 @@ func (p *placement) whyBound(pod *replica) string {
 	return ""
 }
 
-// countUsers returns how many replicas use a claim.
+// countUsers returns how many replicas use a PersistentVolumeClaim.
 func (p *placement) countUsers(claim string) (count int) {
 	for _, pod := range p.pods {
 		if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
@@ -291,7 +310,7 @@ func (p *placement) countUsers(claim string) (count int) {
 	return count
 }
 
-// whyPinned says why the successor of a pod can only get the same node, or nothing if it could get another.
+// whyTiedToNode says why the scheduler can put the successor of a pod only on the same node. It returns "" if another node is possible.
 func (p *placement) whyPinned(pod *replica) string {
 	node := p.ledger().NodeOf(pod.Replica)
 	switch {
@@ -328,8 +347,8 @@ func (r *replica) asksForNode(node *corev1.Node) bool {
 	return namesNode(r.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution, node)
 }
 
-// namesNode reports whether each term of a selector asks for a node by its name. Drivers of local volumes use labels of their own for
-// that, such as openebs.io/nodename, so only the value tells.
+// namesNode reports whether each term of a selector asks for a node by its name. Drivers of local volumes use labels of their own for that,
+// such as openebs.io/nodename, so a requirement with any key counts if its value is the node's name.
 func namesNode(selector *corev1.NodeSelector, node *corev1.Node) bool {
 	if selector == nil {
 		return false

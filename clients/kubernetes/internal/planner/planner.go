@@ -1,6 +1,8 @@
 package planner
 
-// planner is one call of Next. It has a part for each subject. All parts share the facts, and each uses only parts above it.
+// planner holds the state of one call of Next, which decides the agent's next action for one service. The work is divided into parts, one
+// for each subject, such as resizing pods or changing replicas. All parts share the facts, and each part uses only the parts that are
+// listed above it.
 type planner struct {
 	*facts
 

@@ -9,7 +9,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// podSizer says what a running pod should have.
+// podSizer decides which size each running pod should have.
+//
+// It starts from the service's goal, the size that all pods should reach. The goal is stored in the note, the agent's annotation on the
+// workload. A pod does not simply get the goal: a person may have resized the pod, the server may hold back all changes, or the resize may
+// restart the container.
 type podSizer struct {
 	*facts
 
@@ -17,7 +21,8 @@ type podSizer struct {
 	fitter *fitter
 }
 
-// podSize answers what a running pod should have, apart from lent CPU, and before quotas, nodes and failures cut that.
+// podSize returns the size that a running pod should have, without temporary CPU. Quotas, full nodes and earlier failures may reduce it
+// later.
 func (s *podSizer) podSize(pod *replica) pods.Size {
 	want := s.goalOf(pod)
 	for _, r := range pods.Resources {
@@ -28,14 +33,14 @@ func (s *podSizer) podSize(pod *replica) pods.Size {
 	if s.looksAfterPods() && !IsHeld(s.Recommendation) {
 		want[pods.Memory] = s.withFullRequest(pod, want[pods.Memory])
 	}
-	if owed := s.owedMemory(pod); owed.Capacity() > want[pods.Memory].Capacity() {
-		want[pods.Memory] = pod.raisedTo(pods.Memory, owed)
+	if least := s.owedMemory(pod); least.Capacity() > want[pods.Memory].Capacity() {
+		want[pods.Memory] = pod.raisedTo(pods.Memory, least)
 	}
 	return want
 }
 
-// owedMemory returns the least memory for a pod that was OOM-killed with what it has. It needs no new recommendation and no hold stops
-// it, because the service has run with it. The result is empty for any other pod.
+// minMemoryAfterKill returns the least memory for a pod that was OOM-killed at its present limit. That is the memory which the service as a
+// whole has run with, so the raise needs no new recommendation, and a hold does not stop it. The result is empty for any other pod.
 func (s *podSizer) owedMemory(pod *replica) pods.Amount {
 	killed := pod.KillTime()
 	switch {
@@ -43,28 +48,32 @@ func (s *podSizer) owedMemory(pod *replica) pods.Amount {
 		return pods.Amount{}
 	case !s.isKilledAtItsLimit(pod) && s.findKilledFollower(pod) == nil:
 		return pods.Amount{}
-	case pod.OtherResize.After(killed): // A person has answered the kill.
+	case pod.OtherResize.After(killed): // A person has resized the pod since the kill.
 		return pods.Amount{}
-	case s.lowers(pods.Memory) && !killed.After(s.Recommendation.GetEvaluateTime().AsTime()): // The scale-down knows of the kill.
+	case s.lowers(pods.Memory) && !killed.After(s.Recommendation.GetEvaluateTime().AsTime()):
+		// The server knew of the kill when it recommended less memory.
 		return pods.Amount{}
 	case s.isSized(pods.Memory):
 		return s.confirmedCurrent(pods.Memory)
-	case s.hasOurAmount(pod, pods.Memory): // Nothing is sized any more, but the agent answers for a size as long as a pod has it.
+	case s.hasOurAmount(pod, pods.Memory):
+		// The policy allows no raise any more, but the pod was killed with an amount from the agent. It gets the template's back.
 		return s.confirmedTemplate(pod, pods.Memory)
 	default:
 		return pods.Amount{}
 	}
 }
 
+// hasAmountFromAgent reports whether a pod's amount of a resource comes from the agent, by a resize in place or from the note.
 func (fs *facts) hasOurAmount(pod *replica, r pods.Resource) bool {
-	// The webhook may give a new pod only a part of the noted raise (WithinRelease, or a policy's bound). But a person can start a Job
-	// with any size.
+	// The webhook may give a new pod only a part of the noted raise, because of WithinRelease or an admission policy. So an amount between
+	// the template's and the note's counts too. That does not hold for a CronJob, because a person can start a Job with any size.
 	mayHavePart := pod.Spec.NodeName == "" && !fs.note.IsEdited(r) && fs.Workload.Kind != pods.CronJob
 	hasPartOfRaise := mayHavePart && fs.note.HasGivenMoreThan(r, pod.Size[r])
 	return pod.HasOwnAmount(r) || fs.note.HasGiven(r, pod.Size[r]) || hasPartOfRaise
 }
 
-// goalOf returns the size of a pod once it has reached the goal. Only a scale-down takes anything away.
+// goalOf returns the size of a pod once it has reached the goal. A pod that has more than the goal keeps it, unless a scale-down is under
+// way or the pod has missed one.
 func (s *podSizer) goalOf(pod *replica) pods.Size {
 	want := pod.Size
 	for _, r := range pods.Resources {
@@ -72,7 +81,7 @@ func (s *podSizer) goalOf(pod *replica) pods.Size {
 		case goal.Request == 0, !s.followsGoal(pod, r):
 		case goal.Request >= want[r].Request:
 			want[r] = pod.raisedTo(r, goal)
-		case goal != s.note.Goal().Size[r]: // The server confirms only a part of the goal.
+		case goal != s.note.Goal().Size[r]: // The server confirms only a part of the goal, which is no reason to lower the pod.
 		case s.isUnderWay(r) && !s.raises(r), s.hasMissedScaleDown(pod, r):
 			want[r] = want[r].Resized(goal)
 		}
@@ -86,40 +95,44 @@ func (s *podSizer) isUnderWay(r pods.Resource) bool {
 	return isAsked && s.field == nil && s.target[r].Request > 0 && s.note.Goal().Size[r] == s.target[r]
 }
 
-// followsGoal reports whether the goal decides a resource of a running pod.
+// followsGoal reports whether a running pod should be resized to the goal in one resource.
 func (s *podSizer) followsGoal(pod *replica, r pods.Resource) bool {
-	n, has := s.note, pod.Size[r]
+	n, amount := s.note, pod.Size[r]
 	switch {
-	case IsHeld(s.Recommendation) && !s.isOff(r): // Going back to the template is always allowed.
+	case IsHeld(s.Recommendation) && !s.isOff(r): // A hold stops all changes, except the return to the template when sizing is turned off.
 		return false
-	case s.isUnderWay(r): // The server has decided that, unless it has yet to hear of a person's resize.
+	case s.isUnderWay(r): // The server asks for the change, but may not have known of a person's resize of this pod.
 		return !s.wasResizedSinceEvaluation(pod) || s.hasEvaluatedSize(pod)
 	case !s.looksAfterPods(), s.IsJustTurnedOff && !s.isOff(r):
 		return false
-	case !s.isOff(r) && (n.IsRollingOut() || n.IsEdited(r)): // The template decides, and its controller replaces the pod.
+	case !s.isOff(r) && (n.IsRollingOut() || n.IsEdited(r)): // The template has changed, and the controller will replace the pod.
 		return false
 	case !pod.OtherResize.IsZero(): // A person has chosen its size.
 		return false
-	case has.Request == 0: // No resize may add the first request.
+	case amount.Request == 0: // No resize may add the first request.
 		return false
-	case n.Goal().Size[r] == n.Template()[r]: // It only gets back what we have taken.
+	case n.Goal().Size[r] == n.Template()[r]: // The goal is the template's amount, so only the agent's own change is undone.
 		return s.hasOurAmount(pod, r)
-	case s.set.Declared() == nil: // Its injector may have been changed.
-		return has.Request == n.Template()[r].Request || s.hasOurAmount(pod, r)
+	case s.set.Declared() == nil:
+		// The container is injected. An amount that is neither the noted template's nor the agent's may be a new setting of the injector.
+		return amount.Request == n.Template()[r].Request || s.hasOurAmount(pod, r)
 	default:
 		return true
 	}
 }
 
+// wasResizedSinceEvaluation reports whether somebody else than the agent has resized a pod since the recommendation was computed.
 func (fs *facts) wasResizedSinceEvaluation(pod *replica) bool {
 	evaluated := fs.Recommendation.GetEvaluateTime()
 	return evaluated != nil && pod.OtherResize.After(evaluated.AsTime().Add(-time.Second))
 }
 
-// hasMissedScaleDown reports whether a pod has more than the goal only because it started without that.
+// hasMissedScaleDown reports whether a pod has more than the goal only because it was created with an earlier size, and so was left out of
+// a scale-down that the other pods have finished.
 func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
-	has, goal := pod.Size[r].Request, s.note.Goal()
-	// If no other pod has the goal, the server takes this one's size for that of the service. It still recommends the goal then.
+	request, goal := pod.Size[r].Request, s.note.Goal()
+	// If no other pod has the goal, the server takes this pod's size for the service's current size. The scale-down then counts only if the
+	// server still recommends the goal or less.
 	recommended := s.recommended()[r].Request
 	coversGoal := recommended > 0 && recommended <= goal.Size[r].Request
 	isStillRecommended := coversGoal && !pod.WasResized() && s.mayLower(r)
@@ -127,23 +140,27 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	case s.isOff(r), s.raises(r):
 		return false
 	case goal.Size[r].Request != s.current[r].Request && !isStillRecommended:
+		// The server confirms the goal neither as the current size nor as the recommended one.
 		return false
 	case r == pods.Memory && (s.isShort(pod) || goal.NeedsRestart):
 		return false
 	case r == pods.Memory && HasReason(s.Recommendation, reason.RolledBack) && s.note.HasGiven(r, pod.Size[r]):
-		return true // It was created with a raise for the abandoned release, which never became the size of the service.
+		return true // The pod was created with a raise for a release that was rolled back. That raise never became the size of the service.
 	case s.note.Failure() != nil:
 		return false
-	case goal.Size[r].Request != s.note.Size()[r].Request: // New pods get a scale-down last, so none would if this one waited for that.
-		return has == s.note.Size()[r].Request && coversGoal && s.isTakenForDone(r)
-	case has == previous[r].Request && !pod.WasResized(): // It was created just before the last of the others was lowered.
+	case goal.Size[r].Request != s.note.Size()[r].Request:
+		// The note still has the larger size, because it is lowered only after all pods are. If this pod waited for the note, neither would
+		// ever be lowered.
+		return request == s.note.Size()[r].Request && coversGoal && s.isTakenForDone(r)
+	case request == previous[r].Request && !pod.WasResized(): // The pod was created just before the last of the other pods was lowered.
 		return true
 	default:
-		return has == s.note.Template()[r].Request
+		return request == s.note.Template()[r].Request
 	}
 }
 
-// isTakenForDone reports whether a source has shown the server a pod that runs with the goal, so that no target asks for that any more.
+// serverSeesGoalReached reports whether the server regards a scale-down as finished, because a source has shown it a ready pod with the
+// goal. The server then sends no further target for the remaining pods.
 func (s *podSizer) isTakenForDone(r pods.Resource) bool {
 	goal := s.note.Goal().Size[r].Request
 	if !s.IsReported || !s.mayLower(r) || goal != s.current[r].Request {
@@ -152,7 +169,7 @@ func (s *podSizer) isTakenForDone(r pods.Resource) bool {
 	return s.findPod(func(pod *replica) bool { return pod.IsReady() && pod.Granted[r].Request == goal }) != nil
 }
 
-// mayCatchUp reports whether a pod that lags behind its service can get a resource now without harm.
+// mayCatchUp reports whether a pod that lags behind the other replicas can be resized in one resource now without harm.
 func (s *podSizer) mayCatchUp(pod *replica, r pods.Resource) bool {
 	if !pod.HasStarted() {
 		return false // A resize would not reach its cgroup.
@@ -163,7 +180,8 @@ func (s *podSizer) mayCatchUp(pod *replica, r pods.Resource) bool {
 	return s.since(s.note.Changed()) >= rescueDelay && s.guard.checkRestart("") == nil
 }
 
-// withFullRequest has the memory request of a pod follow a limit that rose alone.
+// withFullRequest raises the wanted memory request to the limit. It applies after the agent has raised only the limit of a pod whose
+// request and limit were equal, because there was no room for the request.
 func (s *podSizer) withFullRequest(pod *replica, want pods.Amount) pods.Amount {
 	if !s.note.HasLimitAlone() || !s.isSized(pods.Memory) || pods.RestartsFor(pod.Container, pods.Memory) {
 		return want
@@ -178,13 +196,13 @@ func (s *podSizer) withFullRequest(pod *replica, want pods.Amount) pods.Amount {
 	return want
 }
 
-// choosePodSizes gives each replica its Wanted size: as much of podSize as it can have.
+// choosePodSizes sets the Wanted size of each replica to as much of podSize as the replica can have, and records what has limited it.
 func (s *podSizer) choosePodSizes() {
 	for _, pod := range s.pods {
 		want := s.podSize(pod)
 		want[pods.CPU] = s.chooseCPU(pod, want[pods.CPU])
 		if want != pod.Size && s.requireConstraints().Vertical != nil {
-			continue // The autoscaler would replace the pod.
+			continue // A VerticalPodAutoscaler would replace the pod after a resize.
 		}
 		pod.Wanted, pod.constraint = s.fitter.fitPod(pod, want)
 		pod.allowed = pod.Wanted
@@ -197,7 +215,8 @@ func (s *podSizer) choosePodSizes() {
 	}
 }
 
-// retryDelay returns when to look again whether a pod can have more. No event of its workload says that there is room.
+// retryDelay returns when to check again whether a pod can have more. The agent has to poll, because no event of the workload says that
+// room has become free.
 func (s *podSizer) retryDelay(pod *replica) time.Duration {
 	switch {
 	case !pod.constraint.lacksRoom && !s.isShort(pod):
@@ -209,22 +228,23 @@ func (s *podSizer) retryDelay(pod *replica) time.Duration {
 	}
 }
 
-// awaitsNote reports whether a pod was created without the noted size, and nobody has resized it since.
+// missedNotedSize reports whether a pod was created without the size in the note, and nobody has resized it since.
 func (s *podSizer) awaitsNote(pod *replica) bool {
 	if !s.note.IsStored() || pod.WasResized() {
 		return false
 	}
 	noted, declared := s.note.Size(), s.note.Template()
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		has := pod.Size[r].Request
-		if noted[r] == declared[r] || has == noted[r].Request || s.note.IsEdited(r) {
+		request := pod.Size[r].Request
+		if noted[r] == declared[r] || request == noted[r].Request || s.note.IsEdited(r) {
 			return false
 		}
-		return has < noted[r].Request || has == declared[r].Request || s.note.HasGiven(r, pod.Size[r])
+		return request < noted[r].Request || request == declared[r].Request || s.note.HasGiven(r, pod.Size[r])
 	})
 }
 
-// hasEvaluatedSize reports whether each request of a pod is the recommendation's current one, or already its target.
+// hasEvaluatedSize reports whether the recommendation was computed for a pod like this one. In general, each request of the pod has to be
+// the recommendation's current one, or already its target.
 func (s *podSizer) hasEvaluatedSize(pod *replica) bool {
 	if s.awaitsNote(pod) && s.note.Size().Has(s.current) {
 		return true
@@ -237,11 +257,11 @@ func (s *podSizer) hasEvaluatedSize(pod *replica) bool {
 		return hasLimits || pod.IsOwnResize()
 	}
 	matches := func(r pods.Resource) bool {
-		has := pod.Size[r].Request
-		if has == s.current[r].Request || has == s.target[r].Request {
+		request := pod.Size[r].Request
+		if request == s.current[r].Request || request == s.target[r].Request {
 			return true
 		}
-		return has < s.current[r].Request && pod.IsOwnResize() // It is on the way to an earlier target.
+		return request < s.current[r].Request && pod.IsOwnResize() // It is on the way to an earlier target.
 	}
 	if !matches(pods.Memory) {
 		return false
@@ -249,6 +269,7 @@ func (s *podSizer) hasEvaluatedSize(pod *replica) bool {
 	if matches(pods.CPU) {
 		return true
 	}
+	// CPU that follows the load changes so often that any amount from the agent is accepted.
 	hasNotedCPU := s.note.IsStored() && s.note.Size()[pods.CPU].Request == pod.Size[pods.CPU].Request
 	hasOwnCPU := pod.IsOwnResize() || hasNotedCPU
 	return s.followsLoad() && hasOwnCPU
@@ -262,7 +283,7 @@ func (s *podSizer) checkEvaluated() *Action {
 	return nil
 }
 
-// loweredTarget returns the resources of the target that fall.
+// loweredTarget returns the target with only the resources that it lowers. The others are empty.
 func (s *podSizer) loweredTarget() (lowered pods.Size) {
 	for _, r := range pods.Resources {
 		if s.lowers(r) {
@@ -272,11 +293,12 @@ func (s *podSizer) loweredTarget() (lowered pods.Size) {
 	return lowered
 }
 
-// checkScaleDown waits if the target takes something away, and was computed for another size.
+// checkScaleDown waits if the target lowers a resource but may be out of date: a pod was OOM-killed after the evaluation, or has another
+// size than the one that was evaluated.
 func (s *podSizer) checkScaleDown() *Action {
 	evaluated := s.Recommendation.GetEvaluateTime()
 	killed := s.findPod(func(pod *replica) bool { return evaluated != nil && pod.KillTime().After(evaluated.AsTime()) })
-	if killed != nil && s.lowers(pods.Memory) { // It may be ready again, but only because it has got its memory back.
+	if killed != nil && s.lowers(pods.Memory) { // The pod may be ready again, but only because it has got its memory back.
 		return wait(BlockedInterval, "it is not scaled down, as the pod %s was OOM-killed after it was evaluated", killed.Name)
 	}
 	if s.IsReported && s.findPod(func(pod *replica) bool { return pod.Size.IsAbove(s.loweredTarget()) }) != nil {
@@ -285,22 +307,26 @@ func (s *podSizer) checkScaleDown() *Action {
 	return nil
 }
 
-// chooseCPU returns the lasting CPU that a pod should get now, given what it would get without any extra CPU.
+// chooseCPU returns the lasting CPU that a pod should get now. The argument want is what it would get if there were no extra CPU, which is
+// temporary CPU for a surge of load, or a boost for the pod's start.
 func (s *podSizer) chooseCPU(pod *replica, want pods.Amount) pods.Amount {
 	switch {
 	case !pod.HasExtraCPU && s.temporary.isWanted: // A scale-down stops at what the surge needs.
 		return want.AtLeast(pod.CPU.AtMost(s.temporary.target))
 	case !pod.HasExtraCPU:
 	case want.Exceeds(pod.CPU) && !pod.IsBoostKept:
-	case pod.Boost == nil: // The change is covered by what the pod has, and only has to be noted.
+		// The lasting raise is above the extra CPU, and replaces it.
+	case pod.Boost == nil: // The pod's temporary CPU covers the change, so it needs no resize and only has to be noted.
 		pod.SetLastingCPU(want)
 	case want != pod.Size[pods.CPU]:
+		// Any resize of CPU would end the pod's boost, so the change waits.
 		s.found.addRemainder(s.awaitStart(pod))
 		return pod.Size[pods.CPU]
 	}
 	return want
 }
 
+// awaitStart returns why a pod's CPU is not changed yet: the pod has to start first, or its node will not take back its startup boost.
 func (s *podSizer) awaitStart(pod *replica) *Action {
 	if pod.IsBoostKept {
 		return constrain("kubelet", "the node of the pod %s does not resize its CPU, so it keeps its startup boost until it is replaced", pod.Name)

@@ -14,12 +14,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has what the facts say about the recommendation, and how urgent it is.
+// This file answers questions about the server's recommendation: what its policy allows, in which direction it changes a resource, and how
+// urgent that is. A rescue is an urgent raise, such as after an OOM kill.
 
 const (
-	// rescueDelay is how long a rescue restarts no healthy pod. Meanwhile the pod that was killed recovers.
+	// rescueDelay is how long the agent restarts no healthy pod for a rescue. That gives the pod that was killed time to recover.
 	rescueDelay = 10 * time.Minute
-	// shortTime is how long after an OOM kill a pod gets memory before the others.
+	// recentKillWindow is how long after an OOM kill a pod counts as short of memory, and gets memory before the other replicas.
 	shortTime = time.Hour
 )
 
@@ -38,17 +39,18 @@ func HasReason(r *tidemarkv1.Recommendation, codes ...string) bool {
 	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return slices.Contains(codes, why.GetCode()) })
 }
 
-// allows reports whether the recommendation allows a disruption.
+// allows reports whether the recommendation allows a kind of disruption, such as a rolling restart.
 func (fs *facts) allows(disruption tidemarkv1.Disruption) bool {
 	return fs.Recommendation.GetDisruption() >= disruption
 }
 
-// modeOf returns the mode of a resource.
+// modeOf returns the policy's mode for a resource, such as observe-only.
 func (fs *facts) modeOf(r pods.Resource) tidemarkv1.Mode {
 	modes := fs.Recommendation.GetModes()
 	return [...]tidemarkv1.Mode{pods.CPU: modes.GetCpu(), pods.Memory: modes.GetMemory()}[r]
 }
 
+// isOff reports whether sizing is turned off for a resource or for the whole workload. Pods then go back to the template's amount.
 func (fs *facts) isOff(r pods.Resource) bool {
 	return fs.IsLeaving || fs.modeOf(r) == tidemarkv1.Mode_MODE_OFF
 }
@@ -79,14 +81,15 @@ func (fs *facts) followsLoad() bool {
 	return model.IsTemporary(r, size.CPU) || fs.temporary.keepInPlace
 }
 
-// followsUsage reports whether the recommendation changes a memory request that is sized for a day. That is worth no restart, and a
-// refusal has the server size it for weeks.
+// followsUsage reports whether the recommendation changes a memory request that follows the usage of the last day. Such a change is not
+// worth a restart. If the agent refuses it, the server recommends a request that lasts for weeks instead.
 func (fs *facts) followsUsage() bool {
 	cause := model.Adjustment(fs.Recommendation, size.Memory).GetCause()
 	return fs.Recommendation.GetHasInPlaceAgent() && cause != "" && !reason.IsPlanned(cause) && !fs.isRescue()
 }
 
-// forTemplate returns a size with the memory request that covers the whole window, as a template outlasts the agent.
+// forTemplate adapts a size for the pod template. A template stays when the agent is gone, so its memory request has to cover the usage of
+// weeks, and not only that of the last day.
 func (fs *facts) forTemplate(s pods.Size) pods.Size {
 	s[pods.Memory].Request = model.LastingMemory(fs.Recommendation, s[pods.Memory].Request, s[pods.Memory].Limit)
 	return s
@@ -97,23 +100,24 @@ func (fs *facts) hasFollowingCPU() bool {
 	return fs.Recommendation.GetFollowedUsage().GetLatest().GetCpuMillis() > 0
 }
 
-// isAboveRequest reports whether a pod has used more than a request that follows the usage for ten minutes.
+// isAboveRequest reports whether a pod has used more than its request for ten minutes. It applies only to a request that follows the usage.
 //
-// Beside a pod with data, memory does not wait for that. The kernel takes what a pod uses beyond its request from the page cache of the
-// others, and the kubelet evicts nothing while enough of that is left.
+// For memory, the latest usage is enough if the node also runs a pod with data, such as a database. The kernel takes the memory that a pod
+// uses beyond its request from the page cache of the other pods, and the kubelet evicts nothing while enough page cache is left.
 func (fs *facts) isAboveRequest(pod *replica, r pods.Resource) bool {
 	used := fs.Recommendation.GetFollowedUsage()
-	isBelow := func(usage *tidemarkv1.Size) bool {
+	exceedsRequest := func(usage *tidemarkv1.Size) bool {
 		return pod.Granted[r].Request < pods.SizeFromAPI(usage, nil)[r].Request
 	}
-	if isBelow(used.GetSustained()) {
+	if exceedsRequest(used.GetSustained()) {
 		return true
 	}
-	return r == pods.Memory && isBelow(used.GetLatest()) && fs.ledger().HasDataBeside(pod.Replica)
+	return r == pods.Memory && exceedsRequest(used.GetLatest()) && fs.ledger().HasDataBeside(pod.Replica)
 }
 
-// findAutoscaler returns a HorizontalPodAutoscaler that would answer a change of a request, and that the server has not known of, or nil.
-// That happens if no source may read it. An urgent raise is made all the same, and so is one at the maximum of replicas.
+// findAutoscaler returns a HorizontalPodAutoscaler that would react to a change of a request and that the server does not know of, or nil.
+// The server does not know of one if no source may read it. The result is also nil for a raise while the CPU is urgent, and for a raise
+// while the autoscaler is at its maximum of replicas, because those are made all the same.
 func (fs *facts) findAutoscaler(r pods.Resource, from, to int64) *kube.Autoscaler {
 	if to > from && model.IsUrgent(fs.Recommendation, size.CPU) {
 		return nil
@@ -130,7 +134,7 @@ func (fs *facts) findAutoscaler(r pods.Resource, from, to int64) *kube.Autoscale
 	return nil
 }
 
-// isRescue reports whether a rescue is recommended, or is not over although the server has seen its size.
+// isRescue reports whether the server recommends a rescue, or the agent is still applying one whose size the server has seen already.
 func (fs *facts) isRescue() bool {
 	return model.IsRescue(fs.Recommendation) || (fs.isChanging() && model.IsRescue(fs.Admitted))
 }
@@ -139,8 +143,8 @@ func (fs *facts) recommended() pods.Size {
 	return pods.SizeFromAPI(fs.Recommendation.GetRecommended(), fs.Recommendation.GetRecommendedLimits())
 }
 
-// isRecovering reports whether an ordinary change comes right after the raise for an OOM kill. The age of the note counts too, or a
-// workload that keeps being killed could never be given a larger size by a restart.
+// isRecovering reports whether an ordinary change comes right after the raise for an OOM kill. Both the kill and the last change of the
+// noted size have to be recent. If the kill were enough, a workload that keeps being killed could never get a larger size by a restart.
 func (fs *facts) isRecovering() bool {
 	if fs.isRescue() || !fs.note.IsStored() || fs.since(fs.note.Changed()) >= rescueDelay {
 		return false
@@ -150,7 +154,7 @@ func (fs *facts) isRecovering() bool {
 
 func (fs *facts) isShort(pod *replica) bool { return isShort(pod.Replica, fs.now) }
 
-// isShort reports whether a pod is down after an OOM kill, or has had one recently.
+// isShortOfMemory reports whether a pod is down after an OOM kill, or has had one recently.
 func isShort(pod *pods.Replica, now time.Time) bool {
 	if pod.KillTime().IsZero() {
 		return false
@@ -158,8 +162,8 @@ func isShort(pod *pods.Replica, now time.Time) bool {
 	return pod.IsDown() || now.Sub(pod.KillTime()) < shortTime
 }
 
-// needsNewPod reports whether a replica is out of memory, and its kubelet or the API server refuses to resize it. That says nothing
-// against a new pod with more.
+// needsNewPod reports whether a replica is short of memory, and its kubelet or the API server refuses to resize it in place. A new pod may
+// still start with more memory.
 func (fs *facts) needsNewPod(pod *replica) bool {
 	if !fs.isShort(pod) {
 		return false
@@ -179,7 +183,8 @@ func (fs *facts) wasKilledAt(memory pods.Amount) bool {
 	return memory.Capacity() > 0 && memory.Capacity() <= kube.WithoutNudges(fs.Recommendation.GetKilledMemoryBytes())
 }
 
-// isKilledAtItsLimit reports whether a pod is short, and has not got more since. A kill counts at the limit that it hit.
+// isKilledAtItsLimit reports whether a pod is short of memory, and is either down or was killed again after the agent's last resize. A kill
+// at an earlier, lower limit says nothing about the present one.
 func (fs *facts) isKilledAtItsLimit(pod *replica) bool {
 	return fs.isShort(pod) && (pod.IsDown() || pod.WasKilledSinceResize())
 }
@@ -187,7 +192,7 @@ func (fs *facts) isKilledAtItsLimit(pod *replica) bool {
 // isDown reports whether a pod is out of service for lack of memory.
 func (fs *facts) isDown(pod *replica) bool { return fs.isShort(pod) && !pod.IsReady() }
 
-// isUrgentFor reports whether a lasting raise is the rescue of a pod, and not only that of another replica.
+// isUrgentFor reports whether a lasting raise is urgent for this pod. It is not if the raise only answers the OOM kill of another replica.
 func (fs *facts) isUrgentFor(pod *replica) bool {
 	if fs.isShort(pod) || model.IsUrgent(fs.Recommendation, size.CPU) {
 		return true

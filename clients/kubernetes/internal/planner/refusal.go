@@ -6,16 +6,18 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
 )
 
-// This file reads the answers of the API server.
+// This file classifies the errors with which the API server rejects a resize in place. The kind of error decides whether the agent replaces
+// the pod, asks for less, or tries again later.
 
-// isImpossibleInPlace reports whether the API server refuses a resize for a cause that need not hold for a new pod. A dry run
-// says whether it does, before any pod is replaced.
+// isImpossibleInPlace reports whether the API server has refused a resize for a cause that may not apply to a new pod. A dry run checks
+// that before any pod is replaced.
 func isImpossibleInPlace(err error) bool {
 	isForTheNode := apierrors.HasStatusCause(err, "NodeCapacity") || apierrors.HasStatusCause(err, "UnsupportedPlatform")
 	return apierrors.IsInvalid(err) || isForTheNode
 }
 
-// isRefusedResize reports whether validation, a policy or missing rights forbid a resize. A quota does so only while others use it.
+// isRefusedResize reports whether validation, an admission policy or missing permissions forbid a resize. An exceeded quota does not count,
+// because that ends when other pods free their share.
 func isRefusedResize(err error) bool {
 	if apierrors.IsForbidden(err) {
 		return !dryrun.IsOverQuota(err)

@@ -11,10 +11,12 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// A release may be stuck, paused or a canary for days, and the earlier one has the traffic meanwhile. This file has what differs for its pods.
+// A release is one version of a workload's pod template. Two releases may run side by side for days, when a rollout is stuck, paused or a
+// canary, and the earlier one has the traffic meanwhile. If only the later release is OOM-killed, the pods of the earlier one do not need
+// its raise. This file has the rules for such pods, and for rollouts that the agent's raises would block.
 
-// checkRelease keeps a pod from memory that only a later release needs. Under a quota or on a full node, the release with the fix would
-// otherwise find no room.
+// checkEarlierRelease refuses to give a pod of an earlier release memory that only a later release needs. Those raises could fill a quota
+// or a node, and the next release, which has the fix, would then find no room.
 func (fs *facts) checkRelease(pod *replica, r pods.Resource, amount pods.Amount) *Action {
 	earlier := fs.Recommendation.GetEarlierReleases()
 	if r != pods.Memory || fs.isOff(r) || !kube.IsOfRelease(pod.Pod, earlier.GetNames()) {
@@ -22,7 +24,8 @@ func (fs *facts) checkRelease(pod *replica, r pods.Resource, amount pods.Amount)
 	}
 	most := earlier.GetMemoryBytes()
 	if fs.isShort(pod) && pod.WasKilledSinceResize() {
-		most = max(most, 2*pod.Granted[r].Capacity()) // The server may have yet to hear which release that was.
+		// This pod was killed too, and the server may not know yet which release that kill belongs to.
+		most = max(most, 2*pod.Granted[r].Capacity())
 	}
 	allowed := withCapacity(pod.Size[r], most)
 	if fs.note.HasLimitAlone() {
@@ -34,36 +37,41 @@ func (fs *facts) checkRelease(pod *replica, r pods.Resource, amount pods.Amount)
 	return constrain("earlier release", "only a later release has needed that much, and not %s", kube.ReleaseOf(pod.Pod))
 }
 
-// WithinRelease is checkRelease for a new pod. It cuts the size that the pod gets in place of what its template declares. That may be
-// as much as the service has: once all replicas have been raised, only running with it shows that the earlier release needs less.
-func WithinRelease(r *tidemarkv1.Recommendation, pod *corev1.Pod, declared, gets pods.Size) pods.Size {
+// WithinRelease is checkEarlierRelease for a new pod, whose template has the size declared, and which the webhook is about to give the size
+// noted. If the pod is of an earlier release, it limits the memory to what that release needs, or to the service's current memory if that
+// is more. Once all replicas have been raised, only running with that memory can show that the earlier release needs less.
+func WithinRelease(r *tidemarkv1.Recommendation, pod *corev1.Pod, declared, noted pods.Size) pods.Size {
 	earlier := r.GetEarlierReleases()
 	most := max(earlier.GetMemoryBytes(), pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[pods.Memory].Capacity())
-	if !kube.IsOfRelease(pod, earlier.GetNames()) || gets[pods.Memory].Capacity() <= most {
-		return gets
+	if !kube.IsOfRelease(pod, earlier.GetNames()) || noted[pods.Memory].Capacity() <= most {
+		return noted
 	}
-	return gets.With(pods.Memory, gets[pods.Memory].AtMost(withCapacity(declared[pods.Memory], most)))
+	return noted.With(pods.Memory, noted[pods.Memory].AtMost(withCapacity(declared[pods.Memory], most)))
 }
 
-// withCapacity raises an amount to at least a capacity. Its request rises by as much as its limit.
-func withCapacity(has pods.Amount, capacity int64) pods.Amount {
-	raise := max(0, capacity-has.Capacity())
-	return pods.Amount{Request: has.Request + raise, Limit: has.Capacity() + raise}
+// withCapacity raises an amount until its capacity (its limit, or else its request) is at least the given one. The request rises by as much
+// as the limit.
+func withCapacity(amount pods.Amount, capacity int64) pods.Amount {
+	raise := max(0, capacity-amount.Capacity())
+	return pods.Amount{Request: amount.Request + raise, Limit: amount.Capacity() + raise}
 }
 
-// returnsFromEarlierTemplate reports whether the successor of a pod would come from a template whose memory has been edited since.
+// successorUsesEarlierTemplate reports whether the pod that replaces this one would be created from an earlier template, whose memory
+// differs from the present template's. That happens with ReplicaSets, and below the partition of a StatefulSet.
 func (fs *facts) returnsFromEarlierTemplate(pod *replica) bool {
-	w, has := fs.Workload, pod.Size[pods.Memory]
+	w, memory := fs.Workload, pod.Size[pods.Memory]
 	keepsRevisions := w.HasReplicaSets() || w.Partition > 0
-	return keepsRevisions && fs.note.IsEdited(pods.Memory) && has.MovedTo(fs.note.Template()[pods.Memory]) != has
+	return keepsRevisions && fs.note.IsEdited(pods.Memory) && memory.MovedTo(fs.note.Template()[pods.Memory]) != memory
 }
 
-// isShortOfEarlierTemplate reports whether the successor of a pod would lose its rescue, because the note has the edited memory.
+// successorWouldLoseRescue reports whether a pod was recently OOM-killed, and its successor would start without the raise. The successor
+// comes from an earlier template, but the note has been reset to the memory of the edited one.
 func (fs *facts) isShortOfEarlierTemplate(pod *replica) bool {
 	return fs.isShort(pod) && fs.returnsFromEarlierTemplate(pod)
 }
 
-// nextSizeOf is nextSize for the successor of a pod. One from an earlier template gets the goal in place of the edit.
+// nextSizeOf returns the size with which the successor of a pod would start. A successor from an earlier template gets the goal's memory,
+// and not that of the edited template.
 func (fs *facts) nextSizeOf(pod *replica) pods.Size {
 	size := fs.nextSize()
 	if !fs.returnsFromEarlierTemplate(pod) {
@@ -75,8 +83,8 @@ func (fs *facts) nextSizeOf(pod *replica) pods.Size {
 	return size.With(pods.Memory, pod.raisedTo(pods.Memory, fs.confirmedGoal(pod, pods.Memory)))
 }
 
-// withRaisesOfRelease adds to the size of a pod's successor as much of the noted memory as other pods of its release have been given. The
-// server may hear of their need before that successor is created.
+// withRaisesOfRelease raises the size of a pod's successor to the memory of the largest pod of the same release, but not beyond the noted
+// memory. The server may learn that the release needs this much before the successor is created.
 func (fs *facts) withRaisesOfRelease(pod *replica, size pods.Size) pods.Size {
 	for _, other := range fs.pods {
 		if kube.ReleaseOf(other.Pod) == kube.ReleaseOf(pod.Pod) {
@@ -86,7 +94,8 @@ func (fs *facts) withRaisesOfRelease(pod *replica, size pods.Size) pods.Size {
 	return size
 }
 
-// unblockEarlierTemplate lets the pods of an earlier template start with its own memory, if they are refused or find no node with more.
+// unblockEarlierTemplate removes the note's minimum memory for pods of an earlier template, if such a pod is refused or finds no node with
+// it. Those pods then start with the memory of their own template.
 func (s *starter) unblockEarlierTemplate() *Action {
 	least := s.note.LeastMemory()
 	if least.Request == 0 || least == s.note.Template()[pods.Memory] {
@@ -95,7 +104,7 @@ func (s *starter) unblockEarlierTemplate() *Action {
 	writes := []Write{s.setNote(s.note.RecordLeastMemory(pods.Amount{}))}
 	for _, pod := range s.pods {
 		if pod.Size[pods.Memory].Request == least.Request && pod.FindsNoRoomFor(pods.Memory) && s.placement.isStranded(pod, time.Time{}) {
-			eviction, _ := s.gate.evict(eviction{pod: pod}) // A pod without a node may always go.
+			eviction, _ := s.gate.evict(eviction{pod: pod}) // A pod without a node always passes the eviction check.
 			writes = append(writes, eviction...)
 		}
 	}
@@ -106,14 +115,15 @@ func (s *starter) unblockEarlierTemplate() *Action {
 	return s.unlessRejected(write(Restored, PollInterval, why, writes...))
 }
 
-// hasGivenRaiseBack reports whether unblockRollout may just have freed a pod's room. The controller needs some time to try again.
+// hasGivenRaiseBack reports whether unblockRollout may just have taken back a pod's raise. The controller needs some time to use the freed
+// room for a new pod.
 func (fs *facts) hasGivenRaiseBack(pod *replica) bool {
 	isAtTemplate := pod.Size[pods.Memory] == fs.note.Template()[pods.Memory]
 	return isAtTemplate && pod.HasOwnAmount(pods.Memory) && fs.since(pod.OwnResize) < maxFallbacks
 }
 
-// unblockRollout takes the raise back from a pod that is down in spite of it, if the raises have filled a quota so that a rollback or a
-// fix cannot start a pod. A Deployment removes no broken pod before that.
+// unblockRollout frees a quota that the agent's raises have filled, so that a rollback or a fix can start its first pod. A Deployment
+// removes no broken pod before that. It takes back the raise of one pod that is down in spite of the raise.
 func (s *starter) unblockRollout() *Action {
 	if !s.Workload.RollingOut || !s.isPodOverdue(time.Time{}) {
 		return nil
@@ -133,7 +143,8 @@ func (s *starter) unblockRollout() *Action {
 	if len(raised) == 0 {
 		return nil
 	}
-	// Room that admits no pod would go to the next raise at once, and be taken back again without end.
+	// Take a raise back only if that can get a new pod admitted. Otherwise the freed room would go to the next raise at once, and be taken
+	// back again without end.
 	full := refuseForBudget(s.account().FindQuotaFilledBy(raised, pods.Memory, template))
 	if full == nil {
 		return nil

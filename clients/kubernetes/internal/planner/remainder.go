@@ -11,13 +11,15 @@ import (
 )
 
 const (
-	// maxHolders is how many pods are named as holding a node.
+	// maxHolders is how many of the pods that fill a node are named in a message.
 	maxHolders = 3
 	// noticeInterval is the least time between two Events about a full node.
 	noticeInterval = time.Minute
 )
 
-// explainer says what a service has not got of its target, why, and what would help.
+// explainer writes the messages for a change that could be applied only in part. They say what the pods got instead of the target, which
+// constraint cut the change short, and what would help. For example, a raise to 4Gi ends at 3Gi because a node is full. The message then
+// names the pods that fill the node, and says whether the agent will move the pod elsewhere.
 type explainer struct {
 	*facts
 
@@ -26,27 +28,29 @@ type explainer struct {
 	mover     *mover
 }
 
-// explainRemainder ends a change that has got all that is allowed with what stands in the way of the rest.
+// explainUnapplied returns the action that ends a change once the pods have all that they can get. It names the constraint that prevents
+// the rest. The result is nil if the whole change was applied.
 func (e *explainer) explainRemainder() *Action {
-	remainder := cmp.Or(e.remainder, e.found.remainder)
+	unapplied := cmp.Or(e.remainder, e.found.remainder)
 	if pod := e.findConstrained(func(pod *replica) *Action { return pod.constraint }); pod != nil {
-		remainder = e.explain(pod, pod.constraint)
+		unapplied = e.explain(pod, pod.constraint)
 	}
-	if remainder == nil || remainder.Constraint == "" {
-		return remainder
+	if unapplied == nil || unapplied.Constraint == "" {
+		return unapplied
 	}
-	remainder = new(*remainder)
+	unapplied = new(*unapplied)
 	if e.isRescue() { // Another pod may be the next to be killed.
-		remainder.Delay = BlockedInterval
+		unapplied.Delay = BlockedInterval
 	}
 	if e.findPod(e.isDown) != nil {
-		remainder.Delay = DownInterval
+		unapplied.Delay = DownInterval
 	}
-	return remainder
+	return unapplied
 }
 
-// findConstrained returns the pod whose constraint people should read of, or nil. Pods are ordered by their last OOM kill, which would
-// give the replicas of a crash loop turns, and each new text is another report.
+// findConstrained returns the pod whose constraint the message should name, or nil. It prefers a pod that is short of memory, and then the
+// first by name. The pods are ordered by their last OOM kill, so simply taking the first would alternate between the replicas of a crash
+// loop, and each new text causes another report to the server.
 func (e *explainer) findConstrained(constraintOf func(*replica) *Action) (found *replica) {
 	for _, pod := range e.pods {
 		switch {
@@ -60,7 +64,8 @@ func (e *explainer) findConstrained(constraintOf func(*replica) *Action) (found 
 	return found
 }
 
-// explain returns a pod's constraint with what all pods get, and with the remedy if a node is full.
+// explain returns a copy of a pod's constraint with a full message. It says how much all pods get and, if the pod's node is full, who fills
+// the node and what would help.
 func (e *explainer) explain(pod *replica, constraint *Action) *Action {
 	explained, c := *constraint, constraint.cut
 	if c == nil {
@@ -101,8 +106,8 @@ func (e *explainer) describeAmounts(r pods.Resource) string {
 	return fmt.Sprintf("its pods get %s to %s", r.Describe(least), r.Describe(most))
 }
 
-// describeHolders says who holds the room on a pod's node. The text reaches everybody who may read the service, so it names only pods
-// of its namespace.
+// describeHolders says which pods take the room on a pod's node. Everybody who may read the service sees the text, so it names only pods of
+// the service's namespace.
 func (e *explainer) describeHolders(pod *replica, r pods.Resource) string {
 	if !e.requireConstraints().SeesAllPods {
 		return "the agent may not see the pods of other namespaces there"
@@ -123,8 +128,8 @@ func (e *explainer) describeHolders(pod *replica, r pods.Resource) string {
 	return "the room is held by " + strings.Join(named, ", ")
 }
 
-// describeAllHolders returns the agent's own warning if pods of other namespaces fill the node of a pod, or "". It may name them, as only
-// tokens for all tenants see that.
+// describeAllHolders returns a warning if pods of other namespaces fill the node of a pod, or "". This text may name those pods, because it
+// is a warning of the agent itself, which only tokens for all tenants can read.
 func (e *explainer) describeAllHolders() string {
 	constraintOf := func(pod *replica) *Action { return cmp.Or(pod.constraint, pod.temporaryConstraint) }
 	pod := e.findConstrained(constraintOf)
@@ -144,7 +149,7 @@ func (e *explainer) describeAllHolders() string {
 		pod.Spec.NodeName, r, pod.Name, strings.Join(named, ", "), e.describeRemedy(pod, r))
 }
 
-// describeMove says whether a pod will leave its full node, and what new pods get.
+// describeMove says whether the agent will evict a pod from its full node, or else which size new pods get.
 func (e *explainer) describeMove(pod *replica, r pods.Resource) string {
 	if r == pods.Memory && e.isShort(pod) {
 		return e.describeRescueMove(pod)
@@ -161,12 +166,13 @@ func (e *explainer) describeMove(pod *replica, r pods.Resource) string {
 	return ""
 }
 
+// describeRescueMove is describeMove for a pod that was OOM-killed.
 func (e *explainer) describeRescueMove(pod *replica) string {
 	if pod.Granted[pods.Memory].Limit >= pod.allowed[pods.Memory].Capacity() && !e.needsNewPod(pod) {
 		return "its limit has risen alone, and its request follows when there is room"
 	}
-	leaving := eviction{pod: pod}
-	why := cmp.Or(e.gate.whyNotAllowed(leaving), e.gate.whyDataAreLost(leaving))
+	candidate := eviction{pod: pod}
+	why := cmp.Or(e.gate.whyNotAllowed(candidate), e.gate.whyDataAreLost(candidate))
 	switch failure := e.note.StartFailure(); {
 	case why != "":
 	case failure != nil:
@@ -174,7 +180,7 @@ func (e *explainer) describeRescueMove(pod *replica) string {
 	case !e.mover.lacksNotedMemory(pod):
 		why = cmp.Or(e.placement.whyBound(pod), e.placement.checkLargestNode(pod.allowed, nil).reason(), "a new pod could not have more either")
 	default:
-		why = cmp.Or(e.gate.whyStays(leaving), e.gate.lastRefusal())
+		why = cmp.Or(e.gate.whyStays(candidate), e.gate.lastRefusal())
 	}
 	if why == "" {
 		return fmt.Sprintf("the pod %s is evicted if it is OOM-killed again, as far as its PodDisruptionBudgets allow", pod.Name)
@@ -195,31 +201,32 @@ func (e *explainer) describeRemedy(pod *replica, r pods.Resource) string {
 	return remedy
 }
 
-// isSafeToDelete reports whether a person who deletes a pod would get a larger one, and lose neither data nor another pod. The gate's
-// other objections, such as a policy without restarts, are theirs to overrule.
+// isSafeToDelete reports whether a person who deletes a pod would get a larger one, and would lose neither data nor another pod. It ignores
+// the other objections of the eviction check, such as a policy that allows no restart, because a person may overrule those.
 func (e *explainer) isSafeToDelete(pod *replica) bool {
-	leaving := eviction{pod: pod}
+	candidate := eviction{pod: pod}
 	switch {
-	case len(pod.EphemeralData()) > 0, e.gate.whyDataAreLost(leaving) != "":
+	case len(pod.EphemeralData()) > 0, e.gate.whyDataAreLost(candidate) != "":
 		return false
-	case e.gate.whyNoSuccessor(leaving) != "", e.gate.lastRefusal() != "":
+	case e.gate.whyNoSuccessor(candidate) != "", e.gate.lastRefusal() != "":
 		return false
-	case e.gate.findCertainRoom(leaving) != nil:
+	case e.gate.findCertainRoom(candidate) != nil:
 		return true
-	case e.gate.serves(leaving) && !e.placement.canAddNode(pod, e.gate.successorSize(leaving)):
+	case e.gate.serves(candidate) && !e.placement.canAddNode(pod, e.gate.successorSize(candidate)):
 		return false
 	default:
-		return e.gate.whyPendingHarms(leaving) == ""
+		return e.gate.whyPendingHarms(candidate) == ""
 	}
 }
 
-// notice returns the text of an Event for a change that a full node has cut, unless that has been said already.
+// fullNodeNotice returns the text of an Event if a full node has cut a change short. It returns "" if the last such Event had the same text
+// or is too recent.
 func (e *explainer) notice(action *Action) string {
 	if !action.isRefusal() || action.fullNode == "" {
 		return ""
 	}
 	if !e.Agent.watches() {
-		return "" // It has no history, and would repeat the Event with each attempt.
+		return "" // An agent that does not watch the cluster remembers nothing, and would repeat the Event with each attempt.
 	}
 	if action.Reason == e.History.notice || e.since(e.History.noticed) < noticeInterval {
 		return ""

@@ -9,13 +9,17 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file is the planner's workaround for kubelets that do not update the cgroup of a pod whose container is down. It goes, with
-// pods.Cgroups, when no supported version of Kubernetes lacks the fix. See pods.HasCgroupFix.
+// This file works around a bug of some kubelets. If a container is down while its memory limit is raised, they report success but do not
+// update the pod's cgroup, so the container is OOM-killed at the old limit again. Any further resize of memory while a container of the pod
+// runs repairs the cgroup. The agent therefore adds a few Ki to the limit, which is called a nudge. If that is not possible, it replaces
+// the pod.
+//
+// The workaround can be deleted, together with pods.Cgroups, when all supported versions of Kubernetes have the fix. See pods.HasCgroupFix.
 
-// nudgeRoom is the most that nudges add to a container.
+// nudgeRoom is the most memory that all nudges together add to a container.
 const nudgeRoom = kube.MaxNudges * kube.NudgeBytes
 
-// repairer helps a pod that is still killed with less memory than it was given.
+// repairer helps a pod that is still OOM-killed at its old limit, although the agent has raised the service's memory.
 type repairer struct {
 	*facts
 
@@ -23,7 +27,8 @@ type repairer struct {
 	explainer *explainer
 }
 
-// needsRepair reports whether a pod's memory limit may not be in force, and the container runs or dies for lack of memory.
+// needsRepair reports whether a pod's memory limit may not be in force, and a repair can help. That is so if the container is down after an
+// OOM kill, or if it runs and can be nudged now without restarting a ready pod.
 func (r *repairer) needsRepair(pod *replica) bool {
 	if _, isStale := r.staleCgroup(pod); !isStale {
 		return false
@@ -46,11 +51,11 @@ func (r *repairer) repair(pod *replica) *Action {
 	}
 	isUnderWay := pod.IsResizing() && pod.Obstacle() == nil
 	if cgroup.Version != pod.ResourceVersion || isUnderWay {
-		return nil // The next event of the pod tells more.
+		return nil // The state of the cgroup is out of date or about to change. Wait for the next update of the pod.
 	}
 	mayNudge := !pod.IsResizing() && cgroup.Nudges < kube.MaxNudges
 	if running := pod.ContainerStatus.State.Running; running != nil {
-		// Earlier runs may have used up the nudges by dying at once. One that lasts is the chance that they did not give.
+		// The nudges may have been used up on runs that died at once. A run that lasts is a new chance, so it is nudged anyway.
 		isNewChance := r.since(running.StartedAt.Time) >= PollInterval && cgroup.Nudged.Before(running.StartedAt.Time)
 		hasSurvived := min(r.since(running.StartedAt.Time), r.since(cgroup.Nudged)) > BlockedInterval
 		failure := r.note.ResizeFailure()
@@ -62,8 +67,9 @@ func (r *repairer) repair(pod *replica) *Action {
 		return nil
 	}
 	if pods.CountRestarts(pod.Pod) <= cgroup.Restarts {
-		// Its next run may show that the limit is in force, or can be nudged. The resize has started that run, unless it was made before
-		// the agent watched. The kubelet keeps a backoff for each size, so a nudge then starts one.
+		// The container has not run since the resize. Its next run may show that the limit is in force, or can be nudged. A resize normally
+		// starts that run, because the kubelet keeps a separate backoff for each size. If the resize was made before the agent watched the
+		// pod, a nudge starts the run instead.
 		if cgroup.IsGuessed && cgroup.Nudges == 0 && mayNudge {
 			return r.nudge(pod, pod.Container)
 		}
@@ -74,7 +80,8 @@ func (r *repairer) repair(pod *replica) *Action {
 		if !mayNudge || !canBeNudged {
 			continue
 		}
-		if action := r.nudge(pod, other, pod.Container); action != nil { // The second ends its backoff.
+		// Nudging the running container repairs the cgroup. Nudging the one that is down ends its backoff.
+		if action := r.nudge(pod, other, pod.Container); action != nil {
 			return action
 		}
 	}
@@ -87,20 +94,22 @@ func (r *repairer) repair(pod *replica) *Action {
 	return nil
 }
 
-// nudge changes the memory limit of some containers by a few pages, or returns nil if there is no room for that or a policy refuses it.
+// nudge returns the action that raises the memory limit of some containers by a few Ki. It returns nil if there is no room for that, or if
+// an admission policy refuses it.
 func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action {
 	action := write(Nudged, PollInterval, "changed the memory limit of the pod "+pod.Name+" by a few Ki, as its kubelet has not applied the last resize")
 	for _, container := range containers {
-		gets, limit := container.Resources.DeepCopy(), pods.Memory.In(container.Resources.Limits)
-		gets.Limits[corev1.ResourceMemory] = *pods.Memory.Quantity(kube.Nudge(limit))
-		if pods.Memory.In(gets.Requests) == limit { // The pod's QoS class may depend on that.
-			if r.account().HasLessThan(pod.Replica, pods.Memory, nudgeRoom*int64(min(len(r.pods), kube.MaxNudges))) { // The ledger leaves out their nudges.
+		nudged, limit := container.Resources.DeepCopy(), pods.Memory.In(container.Resources.Limits)
+		nudged.Limits[corev1.ResourceMemory] = *pods.Memory.Quantity(kube.Nudge(limit))
+		if pods.Memory.In(nudged.Requests) == limit { // The request has to stay equal to the limit, as the QoS class may depend on that.
+			// Leave room for the nudges of the other replicas too, which the ledger may not count.
+			if r.account().HasLessThan(pod.Replica, pods.Memory, nudgeRoom*int64(min(len(r.pods), kube.MaxNudges))) {
 				r.revisitAfter(BlockedInterval)
 				return nil
 			}
-			gets.Requests[corev1.ResourceMemory] = gets.Limits[corev1.ResourceMemory]
+			nudged.Requests[corev1.ResourceMemory] = nudged.Limits[corev1.ResourceMemory]
 		}
-		action.Writes = append(action.Writes, ResizePod{pod.Pod, container.Name, *gets})
+		action.Writes = append(action.Writes, ResizePod{pod.Pod, container.Name, *nudged})
 	}
 	if why := r.whyNudgeIsRefused(action); why != "" {
 		r.found.addObstacle("no new pod would be admitted with a few Ki more (" + why + ")")
@@ -109,7 +118,8 @@ func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action 
 	return r.unlessRejected(action)
 }
 
-// replace asks the gate to evict a pod that is down, if a new pod is what it takes.
+// replace returns the writes that evict a pod which is down, if a new pod would help and the eviction check allows it. Otherwise it says
+// why not.
 func (r *repairer) replace(pod *replica) (writes []Write, whyNot string) {
 	switch {
 	case pod.Obstacle() != nil && pod.Obstacle().Reason == corev1.PodReasonDeferred:
@@ -131,7 +141,8 @@ func (r *repairer) awaitCgroups() *Action {
 			continue
 		}
 		action := wait(r.pollSince(cgroup.Since), "the pod %s was resized while it was down, and the new memory limit is not in force yet", pod.Name)
-		// A container that dies at once with a part of its target may never prove that limit. What it needs then is the rest.
+		// The pod has got only a part of its raise. If it still dies at once, it may never run long enough to show that the limit is in
+		// force. What it needs then is the rest of the raise, so the message says what prevents that.
 		if pod.constraint != nil {
 			action.Reason += "; " + r.explainer.explain(pod, pod.constraint).Reason
 			action.Delay = min(action.Delay, DownInterval)
@@ -141,7 +152,8 @@ func (r *repairer) awaitCgroups() *Action {
 	return nil
 }
 
-// replaceKilledInit evicts a pod that does not start because a follower is OOM-killed, once its successor would give that more.
+// replaceKilledInit evicts a pod that does not start because an init container is OOM-killed. It applies only to an init container that
+// gets the size of the main container, and only once a new pod would have more memory.
 func (r *repairer) replaceKilledInit() *Action {
 	if !r.note.IsStored() {
 		return nil
@@ -167,12 +179,13 @@ func (fs *facts) staleCgroup(pod *replica) (pods.Cgroup, bool) {
 	if !ok || !pod.IsOwnResize() {
 		return cgroup, false
 	}
-	latest := cmp.Or(fs.PodRecommendations[fs.Container], fs.Recommendation) // A change goes on with the one that began it.
+	// During a change, fs.Recommendation may be the older recommendation that began the change.
+	latest := cmp.Or(fs.PodRecommendations[fs.Container], fs.Recommendation)
 	if kube.WithoutNudges(latest.GetConfirmedKillMemoryBytes()) == pod.Size[pods.Memory].Limit {
-		return cgroup, false // The source has read the cgroup: the raise has taken, and was too small.
+		return cgroup, false // A source has read the new limit from the cgroup, so the raise is in force and was too small.
 	}
 	if running := pod.ContainerStatus.State.Running; running != nil && pod.IsReady() && pods.RestartsFor(pod.Container, pods.Memory) {
-		// Only a restart could prove its limit. So that counts as in force for as long as the container keeps running.
+		// A nudge would restart this container. So its limit counts as in force for as long as it keeps running.
 		if fs.since(running.StartedAt.Time) > 5*PollInterval {
 			return cgroup, false
 		}
@@ -180,8 +193,8 @@ func (fs *facts) staleCgroup(pod *replica) (pods.Cgroup, bool) {
 	return cgroup, pod.Size[pods.Memory].Limit > cgroup.Limits[fs.Container]
 }
 
-// withNudges returns what a raise comes to if it has to be repaired, so that the raise keeps the room for its own repair. The other
-// replicas leave that room too, also one that has given way and whose kubelet cannot lower its limit.
+// withNudges adds nudgeRoom to a raise of memory if any replica may need a repair, so that the raise leaves room for the nudges. That
+// applies to the raises of all replicas, also to one that has been lowered for another pod and whose kubelet cannot lower its limit.
 func (ft *fitter) withNudges(pod *replica, r pods.Resource, amount pods.Amount) pods.Amount {
 	if r != pods.Memory || amount.Limit <= min(pod.Granted[r].Limit, pod.Size[r].Limit) || ft.findPod(ft.mayNeedRepair) == nil {
 		return amount

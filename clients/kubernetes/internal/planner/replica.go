@@ -5,13 +5,14 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// replica is a pod of the service, with what the planner has found out about it in this step.
+// replica is a pod of the service, with what the planner has found out about it in this call of Next. The embedded pods.Replica has three
+// sizes: Size is in the pod's spec, Granted is what the kubelet has applied, and Wanted is what the planner is about to ask for.
 type replica struct {
 	*pods.Replica
 
-	constraint          *Action   // what has cut Wanted, or nil
-	allowed             pods.Size // what it would get if nodes and quotas had room
-	temporaryConstraint *Action   // what has cut its temporary CPU, or nil
+	constraint          *Action   // why Wanted is less than the pod should have, or nil
+	allowed             pods.Size // what Wanted would be if nodes and quotas had room
+	temporaryConstraint *Action   // why the pod gets less temporary CPU than it should, or nil
 	rejection           error     // why the API server does not raise it in place, or nil
 
 	placer *room.Placer // see placement.requirePlacer
@@ -19,11 +20,13 @@ type replica struct {
 
 func newReplica(pod *pods.Replica) *replica { return &replica{Replica: pod, allowed: pod.Size} }
 
+// resizeCPU returns the write that sets the container's whole CPU, including any temporary part.
 func (r *replica) resizeCPU(amount pods.Amount) ResizePod {
 	return ResizePod{r.Pod, r.Container.Name, pods.Size{pods.CPU: amount}.ApplyTo(r.Container.Resources)}
 }
 
-// resize gives the pod a lasting size. It keeps temporary CPU unless the lasting CPU falls, and a boost unless that changes.
+// resize returns the write that gives the pod a lasting size, which is a size without temporary CPU or a startup boost. The pod keeps its
+// temporary CPU if the lasting CPU stays or exceeds it. It keeps a boost only if the lasting CPU stays.
 func (r *replica) resize(size pods.Size) ResizePod {
 	keepsTemporaryCPU := r.Boost == nil && size[pods.CPU].Exceeds(r.CPU)
 	keepsExtra := size[pods.CPU] == r.Size[pods.CPU] || keepsTemporaryCPU
@@ -33,22 +36,22 @@ func (r *replica) resize(size pods.Size) ResizePod {
 	return ResizePod{r.Pod, r.Container.Name, size.ApplyTo(r.Container.Resources)}
 }
 
-// raisedTo returns the amount of the pod with at least that of another. The other may be from a template of another QoS class, which no
-// resize can change.
+// raisedTo returns the pod's amount of a resource, raised to at least another amount. The other amount may be from a template of another
+// QoS class. No resize can change the class, so the request is adjusted to keep it.
 func (r *replica) raisedTo(resource pods.Resource, least pods.Amount) pods.Amount {
-	has := r.Size[resource]
-	gets := has.AtLeast(has.MovedTo(least))
+	current := r.Size[resource]
+	raised := current.AtLeast(current.MovedTo(least))
 	switch {
-	case !r.IsGuaranteedBut(resource), has.IsGuaranteed() == gets.IsGuaranteed():
-	case has.IsGuaranteed():
-		gets.Request = gets.Limit
+	case !r.IsGuaranteedBut(resource), current.IsGuaranteed() == raised.IsGuaranteed():
+	case current.IsGuaranteed():
+		raised.Request = raised.Limit
 	default:
-		gets.Request = has.Request
+		raised.Request = current.Request
 	}
-	return gets
+	return raised
 }
 
-// deferral returns the constraint of a pod whose resize waits for room, or nil.
+// deferralConstraint returns the constraint "the node has no room" if the kubelet has deferred a pod's resize, and otherwise nil.
 func deferral(pod *replica) *Action {
 	if !pod.IsDeferred() {
 		return nil
@@ -61,7 +64,8 @@ func deferral(pod *replica) *Action {
 	return nil
 }
 
-// describeDeferral leaves out the kubelet's numbers. They change with each pod on the node, and each new text is another report.
+// describeDeferral says that the pod's node has no room. It leaves out the kubelet's numbers, which change with each pod on the node,
+// because each new text causes another report to the server.
 func (r *replica) describeDeferral() string {
 	return "the node " + r.Spec.NodeName + " has no room, as the kubelet says"
 }

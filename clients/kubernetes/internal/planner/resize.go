@@ -14,7 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// resizer closes the difference between each pod and its Wanted size, in place where that is possible.
+// resizer brings each pod to its Wanted size, in place where that is possible. Raises are made at once (grow). Whatever lowers a resource
+// or restarts a ready container is done one pod at a time, while all replicas are ready (shrink). If a pod cannot be resized in place, the
+// resizer has all pods replaced through their template.
 type resizer struct {
 	*facts
 
@@ -28,7 +30,7 @@ type resizer struct {
 	templateChanger *templateChanger
 }
 
-// grow gives the next pod its increases in place.
+// grow resizes the next pod that can get a part of its change at once, which is usually its raises.
 func (rs *resizer) grow() *Action {
 	for _, pod := range rs.pods {
 		size := rs.sizeAtOnce(pod)
@@ -54,19 +56,20 @@ func (rs *resizer) grow() *Action {
 	return nil
 }
 
-// growMemoryAlone follows a resize that the API server has rejected. A policy engine does not say where its bound is, so a pod that is
-// out of memory also asks for half of its raise, a quarter, and so on down to a thirty-second of what it has.
+// growMemoryAlone tries the raise of memory without the CPU, after the API server has rejected a resize. An admission policy does not say
+// where its bound is. So a pod that is short of memory also tries half of the raise, then a quarter, and so on, as long as the raise is at
+// least a thirty-second of its limit.
 func (rs *resizer) growMemoryAlone(pod *replica, want pods.Amount) *Action {
-	has, unit := pod.Size[pods.Memory], rs.unit(pods.Memory)
+	current, unit := pod.Size[pods.Memory], rs.unit(pods.Memory)
 	halve := func(from, to int64) int64 { return from + (to-from)/2/unit*unit }
-	for want.Exceeds(has) {
+	for want.Exceeds(current) {
 		action := rs.resizePod(pod, pod.Size.With(pods.Memory, want), NextStepDelay)
 		err := action.Rejection(rs.Rejections)
 		if err == nil {
 			return action
 		}
-		want = pods.Amount{Request: halve(has.Request, want.Request), Limit: halve(has.Limit, want.Limit)}
-		isWorthIt := has.Limit > 0 && isUsefulRaise(has.Limit, want.Limit)
+		want = pods.Amount{Request: halve(current.Request, want.Request), Limit: halve(current.Limit, want.Limit)}
+		isWorthIt := current.Limit > 0 && isUsefulRaise(current.Limit, want.Limit)
 		if !isWorthIt || !rs.isShort(pod) || !isRefusedResize(err) {
 			break
 		}
@@ -77,8 +80,8 @@ func (rs *resizer) growMemoryAlone(pod *replica, want pods.Amount) *Action {
 // isUsefulRaise reports whether more memory is enough to make a difference to a container that is killed.
 func isUsefulRaise(from, to int64) bool { return to-from >= from/32 }
 
-// answerRejectedRaise has the pods of a change replaced through their template if only a new pod can have the raise, and otherwise
-// names the rejection.
+// handleRejectedRaise reacts to a raise that the API server has rejected in grow. If only a new pod can have the raise, it has the pods
+// replaced through their template. Otherwise it reports the rejection.
 func (rs *resizer) answerRejectedRaise() *Action {
 	action, err := rs.found.rejectedRaise, rs.found.rejectedRaise.Rejection(rs.Rejections)
 	if err == nil || !rs.isResizingInPlace() {
@@ -97,12 +100,13 @@ func (rs *resizer) answerRejectedRaise() *Action {
 	return rs.explainer.explainRemainder()
 }
 
-// sizeAtOnce returns the part of its change that a pod can get without waiting for the others.
+// immediateSize returns the size that a pod can get now, without waiting for the other replicas.
 func (rs *resizer) sizeAtOnce(pod *replica) pods.Size {
 	size := pod.Wanted
 	isDownUnderLimit := pod.IsDown() && pod.Size[pods.CPU].Limit > 0
 	if isDownUnderLimit && rs.Recommendation.GetWorkload() != nil && !rs.isOff(pods.CPU) {
-		size[pods.CPU] = pod.Size[pods.CPU] // The pod's cgroup would keep its CPU limit, and a nudge repairs only memory.
+		// A resize while the container is down would not reach the pod's cgroup, and the agent can repair that only for memory (repair.go).
+		size[pods.CPU] = pod.Size[pods.CPU]
 	}
 	if !rs.mayShrinkAtOnce(pod) {
 		size = pod.Size.GrownTo(size)
@@ -119,7 +123,7 @@ func (rs *resizer) sizeAtOnce(pod *replica) pods.Size {
 	return size
 }
 
-// mayShrinkAtOnce reports whether a pod also gets its decreases now. One that is not ready has nothing to lose by them.
+// mayShrinkAtOnce reports whether a pod also gets its decreases now. A pod that is not ready has nothing to lose by them.
 func (rs *resizer) mayShrinkAtOnce(pod *replica) bool {
 	if !rs.isResizingInPlace() || pod.IsReady() || rs.Recommendation.GetNeedsRestart() {
 		return false
@@ -135,7 +139,8 @@ func (rs *resizer) mayRestartAtOnce(pod *replica) bool {
 	return rs.guard.checkRestart("") == nil && rs.guard.checkUnprotected("", pod) == nil
 }
 
-// shrink resizes the next pod that loses something or restarts, when all others are well.
+// shrink resizes the next pod whose change lowers a resource or restarts the container. It waits until all replicas are ready, and none is
+// being resized.
 func (rs *resizer) shrink() *Action {
 	remaining := slices.DeleteFunc(slices.Clone(rs.pods), func(pod *replica) bool { return pod.Size == pod.Wanted })
 	if len(remaining) == 0 {
@@ -164,39 +169,41 @@ func (rs *resizer) shrink() *Action {
 	return action
 }
 
-// orAtNextRelease returns the answer to a restart, unless that refuses a scale-down. Running pods then get only what needs no restart,
-// and new pods get the rest.
+// deferToNextRelease handles a scale-down that needs a restart. The argument is the action or the obstacle for that restart, and is
+// normally returned as it is. If it is a refusal, and the webhook can size new pods, the scale-down is split instead. Running pods get the
+// part that needs no restart, and the rest goes into the note for new pods, such as those of the next release.
 func (rs *resizer) orAtNextRelease(answer *Action) *Action {
 	if !answer.isRefusal() || rs.Agent.Webhook != WebhookRegistered {
 		return answer
 	}
-	var later pods.Size
+	var forNewPods pods.Size
 	var inPlace *Action
 	for _, pod := range rs.pods {
-		now := pod.Wanted
+		withoutRestart := pod.Wanted
 		for _, r := range pods.Resources {
 			needsRestart := pods.RestartsFor(pod.Container, r) || (r == pods.Memory && rs.note.Goal().NeedsRestart)
-			if needsRestart && now[r].Request < pod.Size[r].Request {
-				later[r], now[r] = now[r], pod.Size[r]
+			if needsRestart && withoutRestart[r].Request < pod.Size[r].Request {
+				forNewPods[r], withoutRestart[r] = withoutRestart[r], pod.Size[r]
 			}
 		}
-		if pod.RestartReason(now) != "" {
-			return answer // A raise takes the restart too.
+		if pod.RestartReason(withoutRestart) != "" {
+			return answer // A raise needs the restart too, and cannot wait for the next release.
 		}
-		if now != pod.Size && inPlace == nil {
-			inPlace = rs.resizePod(pod, now, PollInterval)
+		if withoutRestart != pod.Size && inPlace == nil {
+			inPlace = rs.resizePod(pod, withoutRestart, PollInterval)
 		}
 	}
-	later = rs.noteKeeper.admittedPart(later)
-	// The note comes first, because the first change in place may start a cool-down.
-	remainder := constrain(model.NextRelease, "new pods get %s, as at its next release: %s", later, answer.Reason)
-	return cmp.Or(rs.noteKeeper.noteForNextRelease(later), inPlace, remainder)
+	forNewPods = rs.noteKeeper.admittedPart(forNewPods)
+	// The note is written first, because the first resize may start the server's cool-down, which holds back the rest.
+	unapplied := constrain(model.NextRelease, "new pods get %s, as at its next release: %s", forNewPods, answer.Reason)
+	return cmp.Or(rs.noteKeeper.noteForNextRelease(forNewPods), inPlace, unapplied)
 }
 
-// shrinkLaggingPod is shrink between two changes, for a pod that has started without the noted size.
+// shrinkLaggingPod is shrink for the time when no change is in progress. It lowers a pod that has started with more than the service's
+// size.
 func (rs *resizer) shrinkLaggingPod() *Action {
 	if slices.ContainsFunc(pods.Resources, rs.podSizer.isUnderWay) {
-		return nil // Its change has ended with a refusal, or waits for its turn.
+		return nil // The server asks for a change that has ended with a refusal, or that waits for the agent's limit on the rate.
 	}
 	return rs.firstAction(func(pod *replica) *Action {
 		if pod.Size == pod.Wanted || rs.guard.checkSteady() != nil {
@@ -212,19 +219,23 @@ func (rs *resizer) shrinkLaggingPod() *Action {
 	})
 }
 
-// shrinkOrder puts the leader last. Of the others, a pod that asks not to be disrupted does not hold up the rest.
+// shrinkOrder sorts the leader last, so that its role moves only once. Among the other pods, one that would restart and asks not to be
+// disrupted comes last, so that it does not hold up the rest.
 func (rs *resizer) shrinkOrder(a, b *replica) int {
-	place := func(pod *replica) int {
+	rank := func(pod *replica) int {
 		if pod.protection(rs.now) != "" && pod.RestartReason(pod.Wanted) != "" {
 			return 1
 		}
 		return 0
 	}
-	return cmp.Or(pods.LeaderLast(a.Replica, b.Replica), cmp.Compare(place(a), place(b)))
+	return cmp.Or(pods.LeaderLast(a.Replica, b.Replica), cmp.Compare(rank(a), rank(b)))
 }
 
-// resizePod asks for another size of a pod in place. The goal is stored first, except for a pod that was killed: nothing may hold that
-// up, and a new agent would derive the same goal. New pods get a raise once the API server has taken it for a running one.
+// resizePod returns the action that resizes a pod in place, together with the writes of the note, the agent's annotation on the workload.
+//
+// The note with the goal is written before the resize. The exception is the raise of a pod that was OOM-killed: nothing may delay that, and
+// a restarted agent would derive the same goal. The note gives a raise to new pods only after the resize, when the API server has accepted
+// the size for a running pod.
 func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) *Action {
 	var raised pods.Size
 	for _, r := range pods.Resources {
@@ -252,7 +263,7 @@ func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) 
 	return action
 }
 
-// awaitResizes waits until the kubelets have given all pods what they ask for, and the agent's own rollout is over.
+// awaitResizes waits until the kubelets have applied the resizes of all pods, and until the agent's own rollout is over.
 func (rs *resizer) awaitResizes() *Action {
 	if rs.Workload.RollingOut && rs.isOwnRollout() {
 		return rs.templateChanger.rollOut("its template was changed before")
@@ -261,7 +272,7 @@ func (rs *resizer) awaitResizes() *Action {
 		switch obstacle := pod.Obstacle(); {
 		case pod.Unschedulable() != nil:
 			return rs.guard.checkScheduled()
-		case !pod.IsSeen(): // Any obstacle is that of an earlier resize.
+		case !pod.IsSeen(): // The kubelet has not seen the resize yet, so any obstacle is about an earlier one.
 			return wait(PollInterval, "the pod %s is being resized", pod.Name)
 		case obstacle == nil:
 			if !pod.IsGranted() || kube.Condition(pod.Pod, corev1.PodResizeInProgress) != nil {
@@ -273,23 +284,24 @@ func (rs *resizer) awaitResizes() *Action {
 			return rs.replaceOrWithdraw(pod, "the node of the pod "+pod.Name+" cannot do it: "+obstacle.Message)
 		case pod.IsDeferred() && pod.constraint != nil: // The kubelet makes the resize when there is room.
 			return rs.explainer.explainRemainder()
-		default: // It is the resize of another container.
+		default: // The resize of another container is deferred.
 			return wait(BlockedInterval, "the node of the pod %s has no room at the moment: %s", pod.Name, obstacle.Message)
 		}
 	}
 	return nil
 }
 
-// replaceOrWithdraw has the pods replaced, since a node cannot resize one. If that is refused, all pods stop asking.
+// replaceOrWithdraw has all pods replaced through the template, because a node cannot resize one of them. If the rollout is refused, it
+// takes back the pending resizes of all pods.
 func (rs *resizer) replaceOrWithdraw(pod *replica, why string) *Action {
 	action := rs.templateChanger.rollOut(why)
 	if err := action.Rejection(rs.Rejections); err != nil {
 		action = unreadable(err)
 	}
 	if action.isRefusal() {
-		settled := rs.withdrawer.settleFor(pod, pod.Granted, action.Reason, note.RetrySize).Writes
+		withdrawal := rs.withdrawer.settleFor(pod, pod.Granted, action.Reason, note.RetrySize).Writes
 		others := slices.DeleteFunc(rs.withdrawer.askForGranted(), func(w Write) bool { return w.(ResizePod).Pod == pod.Pod })
-		action.Event, action.Writes = TookBackResize, append(settled, others...)
+		action.Event, action.Writes = TookBackResize, append(withdrawal, others...)
 	}
 	return action
 }
@@ -322,10 +334,12 @@ func (rs *resizer) moveToLargerNodes() *Action {
 // resizesInitContainers is the feature that a node declares from Kubernetes 1.36 on, if it resizes init containers in place.
 const resizesInitContainers = "InPlacePodVerticalScalingInitContainers"
 
-// shrinkFollowers lowers the followers of the next pod to the size of its main container, where its node can do that. Until then the
-// pod reserves their requests, so its scale-down has freed nothing. If the API server refuses, they stay until the pod is replaced.
+// shrinkFollowers lowers the followers in the next pod, where its node can resize init containers. A follower is an init container that was
+// declared with the size of the main container, and gets that container's size. Until it is lowered, the pod reserves its request, so the
+// scale-down has freed nothing. If the API server refuses, the follower keeps its size until the pod is replaced.
 func (rs *resizer) shrinkFollowers() *Action {
-	if !rs.isMain() || rs.Workload.IsCustom() { // Only their size in the pod tells which init containers of an operator follow.
+	// In a custom workload, only their size in the pod shows which init containers follow, so that size must not change.
+	if !rs.isMain() || rs.Workload.IsCustom() {
 		return nil
 	}
 	return rs.firstAction(func(pod *replica) *Action {
@@ -334,24 +348,25 @@ func (rs *resizer) shrinkFollowers() *Action {
 		}
 		following := rs.followersIn(pod)
 		for _, init := range pod.Spec.InitContainers {
-			has := pods.SizeOf(init.Resources)
-			gets := has
+			current := pods.SizeOf(init.Resources)
+			lowered := current
 			for _, r := range pods.Resources {
-				if following[init.Name][r] && pod.Size[r].Request < has[r].Request {
-					gets[r] = has[r].AtMost(pod.Size[r])
+				if following[init.Name][r] && pod.Size[r].Request < current[r].Request {
+					lowered[r] = current[r].AtMost(pod.Size[r])
 				}
 			}
-			if gets != has {
-				change := fmt.Sprintf("resized the init container %s of the pod %s in place: %s", init.Name, pod.Name, has.DescribeChange(gets))
-				return write(ResizedPod, NextStepDelay, change, ResizePod{pod.Pod, init.Name, gets.ApplyTo(init.Resources)})
+			if lowered != current {
+				change := fmt.Sprintf("resized the init container %s of the pod %s in place: %s", init.Name, pod.Name, current.DescribeChange(lowered))
+				return write(ResizedPod, NextStepDelay, change, ResizePod{pod.Pod, init.Name, lowered.ApplyTo(init.Resources)})
 			}
 		}
 		return nil
 	})
 }
 
-// isRescued reports whether all that is left of a rescue is for the kubelets to do. It need not wait for a rollout to end, which may
-// take until a person promotes it: new pods get the size from the note.
+// rescueAwaitsOnlyKubelets reports whether an urgent raise has been requested for all pods, so that only the kubelets have work left. The
+// rescue then need not wait for another rollout to end, which may last until a person promotes it. The new pods of that rollout get the
+// size from the note.
 func (rs *resizer) isRescued() bool {
 	switch {
 	case !rs.isRescue(), !rs.note.IsStored():

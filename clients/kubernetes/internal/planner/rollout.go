@@ -17,13 +17,14 @@ import (
 )
 
 const (
-	// revisionAnnotation on a pod template is the recommendation that it was last changed for.
+	// revisionAnnotation on a pod template has the revision of the recommendation for which the agent last changed the template.
 	revisionAnnotation = "tidemark.dev/revision"
 	// sizeAnnotation on a workload is the size that the agent last gave to its pod template.
 	sizeAnnotation = "tidemark.dev/template-size"
 )
 
-// templateChanger changes the size in the pod template, whose controller then replaces the pods.
+// templateChanger changes the size in the pod template, whose controller then replaces the pods. The agent prefers to resize pods in place,
+// so this is mostly for changes that cannot be made that way.
 type templateChanger struct {
 	*facts
 
@@ -33,10 +34,13 @@ type templateChanger struct {
 	fieldChanger *fieldChanger
 }
 
-// rollOut gives the target to the template, whose controller replaces all pods. The argument says why that is necessary.
+// rollOut writes the target into the template, so that the controller replaces all pods. It returns a refusal or a wait if that is not
+// allowed or not safe now. The argument says why the pods cannot be resized in place.
 func (c *templateChanger) rollOut(why string) *Action {
 	w, declared := c.Workload, c.set.Declared()
 	need := "its pods have to be replaced (" + why + ")"
+	// During and right after an urgent raise, the pods are resized in place even if a custom resource has a field for the size. As that is
+	// not possible here, use the field after all.
 	if f, _ := c.findField(); f != nil && (c.isRescue() || c.isRecovering()) {
 		if c.fieldChanger.checkFieldRoute(f) == nil {
 			return cmp.Or(c.guard.checkRescueOver(need), c.fieldChanger.changeField(f), refuse("%s, but %s needs no change", need, f))
@@ -52,51 +56,55 @@ func (c *templateChanger) rollOut(why string) *Action {
 	case declared == nil:
 		return refuse("its pods cannot be resized in place (%s), and the container %s is not in its template", why, c.Container)
 	}
-	has := pods.SizeOf(declared.Resources)
-	// The pods have the limits of a LimitRange too. What they only ask for has not been checked for a template, and may have failed there.
+	inTemplate := pods.SizeOf(declared.Resources)
+	// Start from what a pod has been granted. Unlike the template, that includes the default limits of a LimitRange. A size that a pod only
+	// asks for has not been checked for a template, and may have failed there.
 	from := c.model().Granted
 	if c.note.IsRollingOut() {
-		from = has
+		from = inTemplate
 	}
-	gets, constraint := c.fitter.fitSuccessors(c.set.Replicas, from, c.forTemplate(from.Resized(c.target)))
+	newSize, constraint := c.fitter.fitSuccessors(c.set.Replicas, from, c.forTemplate(from.Resized(c.target)))
 	isForThisRevision := w.Template.Annotations[revisionAnnotation] == c.revision() && c.isOwnRollout()
 	if w.RollingOut && isForThisRevision {
-		gets = has // What was cut is not added halfway, while the usage of quotas is in flux.
+		// Keep the size during the rollout. The usage of quotas varies meanwhile, so a part that did not fit might only seem to fit.
+		newSize = inTemplate
 	}
-	if constraint != nil && gets == from && !w.RollingOut {
+	if constraint != nil && newSize == from && !w.RollingOut {
 		return constraint
 	}
-	gets = pods.SizeOf(gets.ApplyTo(declared.Resources)) // The template keeps a limit that a webhook removes from its pods.
-	if has == gets {
+	newSize = pods.SizeOf(newSize.ApplyTo(declared.Resources)) // The template keeps a limit that a webhook removes from its pods.
+	if inTemplate == newSize {
 		if obstacle := c.guard.checkScheduled(); obstacle != nil {
 			return obstacle
 		}
 		if w.RollingOut || len(c.pods) < int(w.Replicas) {
 			return wait(BlockedInterval, "its pods are being replaced: %d of %d are new, and %d are ready", w.Updated, w.Replicas, c.set.CountReady())
 		}
-		// Not again for every recommendation: each time, replicas would be missing for minutes.
-		if own, _, _ := w.LastChanges("template", sizeAnnotation); c.since(own) < note.RetryRollout {
+		// The rollout is over, but has not given the pods the size. Do not repeat it for every recommendation, because each time replicas
+		// would be missing for minutes.
+		if lastChange, _, _ := w.LastChanges("template", sizeAnnotation); c.since(lastChange) < note.RetryRollout {
 			return refuse("its pods were replaced, but do not have the size of the template: no node had room, or a webhook changes them")
 		}
 	}
 	obstacle := cmp.Or(c.checkTemplateKept(), c.podSizer.checkScaleDown(), c.guard.checkController(), checkStrategy(w, why), c.guard.checkRestart(need), c.guard.checkRescueOver(need))
 	obstacle = cmp.Or(obstacle, c.guard.checkTake(c.templateResources()))
-	if !c.note.IsRollingOut() && c.findPod((*replica).IsBarredFromNodes) != nil { // The rollout would hang, and meanwhile no replica is evicted.
+	// A pod is unschedulable for another reason than its size. The rollout would hang, and the agent evicts no replica meanwhile.
+	if !c.note.IsRollingOut() && c.findPod((*replica).IsBarredFromNodes) != nil {
 		obstacle = cmp.Or(obstacle, c.guard.checkScheduled())
 	}
-	if !w.RollingOut && c.set.CountReady() > 0 { // Otherwise the budgets have nothing to protect.
+	if !w.RollingOut && c.set.CountReady() > 0 { // Otherwise the PodDisruptionBudgets have nothing to protect.
 		obstacle = cmp.Or(obstacle, c.guard.checkDisruptionBudgets(need))
 	}
 	obstacle = cmp.Or(obstacle, c.guard.checkUnprotected(need, c.pods...))
-	change := write(ChangedTemplate, BlockedInterval, "changed the template, which replaces its pods", c.changeTemplate(gets)...)
-	return cmp.Or(obstacle, change.resizing(has, gets))
+	change := write(ChangedTemplate, BlockedInterval, "changed the template, which replaces its pods", c.changeTemplate(newSize)...)
+	return cmp.Or(obstacle, change.resizing(inTemplate, newSize))
 }
 
-// checkTemplateKept refuses if the template has lost the size that the agent gave it.
+// checkTemplateKept refuses if another program has undone the agent's last change of the template.
 func (c *templateChanger) checkTemplateKept() *Action {
-	gave := c.Workload.Annotations[sizeAnnotation]
-	hasIt := func(container *corev1.Container) bool { return sizeText(pods.SizeOf(container.Resources)) == gave }
-	if gave == "" || slices.ContainsFunc(kube.LongRunning(&c.Workload.Template.Spec), hasIt) {
+	written := c.Workload.Annotations[sizeAnnotation]
+	hasWrittenSize := func(container *corev1.Container) bool { return sizeText(pods.SizeOf(container.Resources)) == written }
+	if written == "" || slices.ContainsFunc(kube.LongRunning(&c.Workload.Template.Spec), hasWrittenSize) {
 		return nil
 	}
 	return checkNotUndone(c.Workload, "template", sizeAnnotation)
@@ -114,8 +122,8 @@ func checkStrategy(w *pods.Workload, why string) *Action {
 	}
 }
 
-// updateTemplate gives the size of the pods to the template if that restarts nothing. A request that follows the load would add a
-// revision each time, so it stays in the note.
+// updateTemplate copies the size of the pods into the template if that restarts nothing, which is so with the update strategy OnDelete. A
+// request that follows the load stays in the note (the agent's annotation), because each of its changes would add a revision.
 func (c *templateChanger) updateTemplate() *Action {
 	declared := c.set.Declared()
 	switch {
@@ -123,21 +131,23 @@ func (c *templateChanger) updateTemplate() *Action {
 		return nil
 	case c.guard.checkController() != nil, c.Workload.Operated != nil: // They would change the template back.
 		return nil
-	case c.note.IsAhead(): // No pod has run with that size, and it may be withdrawn.
+	case c.note.IsAhead(): // The running pods do not have the noted size yet, and it may be withdrawn.
 		return nil
 	case c.guard.checkTake(c.templateResources()) != nil:
 		return nil
 	case c.templateResources().Deployer() != "" && (!c.allows(rolling) || c.Agent.Webhook != NoWebhook):
-		return nil // The size is meant to stay in Git, or new pods get it anyway. The deployer would only see drift.
-	}
-	has, gets := pods.SizeOf(declared.Resources), c.forTemplate(c.nextSize())
-	if has == gets {
+		// A deployer such as Argo CD owns the size, and would only see drift. The size is meant to stay in Git, or the webhook gives it to
+		// new pods anyway.
 		return nil
 	}
-	return c.unlessRejected(write(ChangedTemplate, NextStepDelay, "gave the template the size of its pods: "+has.DescribeChange(gets), c.changeTemplate(gets)...))
+	inTemplate, newSize := pods.SizeOf(declared.Resources), c.forTemplate(c.nextSize())
+	if inTemplate == newSize {
+		return nil
+	}
+	return c.unlessRejected(write(ChangedTemplate, NextStepDelay, "gave the template the size of its pods: "+inTemplate.DescribeChange(newSize), c.changeTemplate(newSize)...))
 }
 
-// templateResources returns what changeTemplate sets.
+// templateResources returns the fields of the template that changeTemplate sets.
 func (c *templateChanger) templateResources() pods.SpecField {
 	return c.Workload.TemplateResources(append(c.followerNames(), c.Container)...)
 }
@@ -151,52 +161,56 @@ func sizeText(size pods.Size) string {
 	return fmt.Sprintf("%dm CPU, %d bytes", size[pods.CPU].Request, size[pods.Memory].Request)
 }
 
-// changeTemplate gives the template's container a size, and notes how to take that back.
-func (c *templateChanger) changeTemplate(gets pods.Size) []Write {
-	had := c.set.Declared().Resources
-	n := c.note.RecordRollout(gets, c.model().Granted, kube.Rollback{Resources: had, Revision: c.Workload.Template.Annotations[revisionAnnotation]})
-	template := c.setTemplate(gets.ApplyTo(had), c.revision())
-	template.From, template.To = pods.SizeOf(had), gets
-	template.Annotations = pods.RecordChange(sizeAnnotation, sizeText(gets), c.now)
+// changeTemplate returns the writes that give the template's container a size, and that record in the note how to take it back.
+func (c *templateChanger) changeTemplate(size pods.Size) []Write {
+	before := c.set.Declared().Resources
+	n := c.note.RecordRollout(size, c.model().Granted, kube.Rollback{Resources: before, Revision: c.Workload.Template.Annotations[revisionAnnotation]})
+	template := c.setTemplate(size.ApplyTo(before), c.revision())
+	template.From, template.To = pods.SizeOf(before), size
+	template.Annotations = pods.RecordChange(sizeAnnotation, sizeText(size), c.now)
 	return []Write{template, c.setNote(n)}
 }
 
-// restoreTemplate gives the template what it had before the agent's rollout. Only the note remembers that, and a team can write the note.
-// So more than the service is known to have had is restored only while the template is as the agent has left it, and only if a new pod would
-// be admitted with it. Otherwise the result is false.
+// restoreTemplate returns the write that gives the template its resources from before the agent's rollout, and whether that write may be
+// made.
+//
+// Only the note remembers those resources, and whoever may edit the workload can write any size into the note. So a size above what the
+// service is known to have had needs two more checks. The template must be as the agent has left it, or else the result is false. And the
+// write gets From and To, so that it is made only if a new pod would be admitted with the size.
 func (c *templateChanger) restoreTemplate() (SetTemplate, bool) {
 	rollback := c.note.Rollback()
-	template, had := c.setTemplate(rollback.Resources, rollback.Revision), pods.SizeOf(rollback.Resources)
+	template, restored := c.setTemplate(rollback.Resources, rollback.Revision), pods.SizeOf(rollback.Resources)
 	exceedsKnown := func(r pods.Resource) bool {
 		known := c.note.Template()[r].AtLeast(c.confirmedCurrent(r))
 		for _, pod := range c.pods {
 			known = known.AtLeast(pod.Granted[r]).AtLeast(c.requireConstraints().Declared[pod.UID][r])
 		}
-		return had[r].Exceeds(known)
+		return restored[r].Exceeds(known)
 	}
 	if !slices.ContainsFunc(pods.Resources, exceedsKnown) {
 		return template, true
 	}
-	template.From, template.To = c.note.Template(), had
+	template.From, template.To = c.note.Template(), restored
 	return template, c.isOwnRollout()
 }
 
-// setTemplate returns the agent's part of the template: the container and its followers. It repeats the other containers that the agent
-// has changed, as server-side apply would otherwise remove their resources.
-func (c *templateChanger) setTemplate(gets corev1.ResourceRequirements, revision string) SetTemplate {
+// setTemplate returns the agent's part of the template, for server-side apply: the resources of the container, and of the init containers
+// that follow its size. It repeats the other containers that the agent has changed before, as server-side apply would otherwise remove
+// their resources.
+func (c *templateChanger) setTemplate(resources corev1.ResourceRequirements, revision string) SetTemplate {
 	lists, spec, following := map[string][]any{}, &c.Workload.Template.Spec, c.ownFollowers()
 	for _, container := range slices.Concat(spec.InitContainers, spec.Containers) {
 		isOwn := func(entry metav1.ManagedFieldsEntry) bool {
 			return entry.Manager == kube.AgentFieldManager && pods.ManagesContainer(entry, container.Name)
 		}
-		has := pods.Follow(container.Resources, gets, following[container.Name])
+		applied := pods.Follow(container.Resources, resources, following[container.Name])
 		if container.Name == c.Container {
-			has = gets
-		} else if pods.SameResources(has, container.Resources) && !slices.ContainsFunc(c.Workload.ManagedFields, isOwn) {
+			applied = resources
+		} else if pods.SameResources(applied, container.Resources) && !slices.ContainsFunc(c.Workload.ManagedFields, isOwn) {
 			continue
 		}
 		list, _ := pods.ContainerPath(spec, container.Name)
-		lists[list] = append(lists[list], map[string]any{"name": container.Name, "resources": pods.PartToApply(has)})
+		lists[list] = append(lists[list], map[string]any{"name": container.Name, "resources": pods.PartToApply(applied)})
 	}
 	template := map[string]any{"spec": lists}
 	if revision != "" {

@@ -13,17 +13,19 @@ import (
 // schedulerBackoff is how long the scheduler may take to try a pod again that has become smaller.
 const schedulerBackoff = 10 * time.Second
 
-// budgets asks the package room whether a size fits, and turns the answers into constraints.
+// roomChecker checks whether a size fits on nodes, under ResourceQuotas and within LimitRanges. The package room computes what is free. The
+// roomChecker adds which other replicas need a share of that, such as those that have yet to start. Each check returns nil if the size
+// fits, and otherwise an Action that names the obstacle.
 type budgets struct {
 	*facts
 
 	placement *placement
 }
 
-// checkRoom stops a raise of a pod in place that would take what another replica needs.
+// checkRoom stops a raise of a pod in place that does not fit, or that would take what another replica needs.
 //
-// A pod that is short of memory shares what is free with others that are, after the missing replicas that can start. Any other pod
-// gets only what all pods can have.
+// Room is first set aside for the missing replicas that can start. A pod that is short of memory after an OOM kill shares the rest only
+// with other such pods. Any other pod gets only as much as all replicas can have.
 func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 	if raise.To.Request > raise.From.Request {
 		if obstacle := b.checkCertainRoom(pod); obstacle != nil {
@@ -34,7 +36,7 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 		Raise: raise, Pod: pod.Replica, Successor: b.successor(pod).Replica,
 		Missing: room.Absent{Count: b.set.CountMissing(), Size: b.nextSize(), Least: b.note.Template()}, Pending: b.returningPods(),
 	}
-	if b.Workload.RollingOut && b.set.LacksPod() { // It may be one more than the replicas.
+	if b.Workload.RollingOut && b.set.LacksPod() { // The rollout may need one pod more than the workload has replicas.
 		resize.Missing.Count = max(1, resize.Missing.Count)
 		if raise.Resource == pods.Memory && raise.To.Request > raise.From.Request && b.hasGivenRaiseBack(pod) {
 			return wait(PollInterval, "the pod %s has given its raise back, so that its rollout can start a pod", pod.Name)
@@ -45,7 +47,8 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 		resize.SharesWith = func(other *pods.Replica) bool {
 			isOnFullNode := other.Spec.NodeName != pod.Spec.NodeName && b.account().HasLessThan(other, pods.Memory, b.unit(pods.Memory))
 			isHeldBack := b.checkRelease(newReplica(other), pods.Memory, raise.To) != nil
-			return isShort(other, b.now) && !isOnFullNode && !isHeldBack // Those two could not use their shares.
+			// A pod on a full node or of an earlier release could not use its share.
+			return isShort(other, b.now) && !isOnFullNode && !isHeldBack
 		}
 	} else if obstacle := b.checkRoomForAll(b.set.Replicas, raise); obstacle != nil {
 		return obstacle
@@ -53,7 +56,8 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 	return refuseForBudget(b.account().FindFullBudget(resize))
 }
 
-// checkCertainRoom keeps a pod that may preempt from a higher request, unless the agent knows all pods on its node.
+// checkCertainRoom refuses a higher request for a pod whose resize may evict other pods, unless the agent sees all pods and so knows what
+// is free.
 func (b *budgets) checkCertainRoom(pod *replica) *Action {
 	if b.mayPreemptInPlace(pod) && !b.requireConstraints().SeesAllPods {
 		return lackRoom(pod, "other pods would be evicted if its node had no room, and the agent cannot tell what is free")
@@ -61,17 +65,20 @@ func (b *budgets) checkCertainRoom(pod *replica) *Action {
 	return nil
 }
 
-// mayPreemptInPlace reports whether a raise of a pod that does not fit makes others leave its node, instead of waiting. A kubelet does that
-// for critical pods.
+// mayPreemptInPlace reports whether a resize of a pod that does not fit evicts other pods from the node, instead of waiting. A kubelet does
+// that for critical pods, and in some clusters the scheduler does it for pods with a high priority.
 func (fs *facts) mayPreemptInPlace(pod *replica) bool {
 	return pod.IsCritical() || (room.MayPreempt(pod.Pod) && fs.requireConstraints().ResizesPreempt)
 }
 
-// returningPods returns the replicas for which a pod leaves room on its node. Some are just being replaced. Others are refused or kept
-// from that node by a size from the agent, and come back with an earlier size, in the end with the template's.
+// returningPods returns the absent replicas that may come back to a node, and for which a raise has to leave room there. Some are just
+// being replaced. Others are refused or find no node because of a size from the agent. Those come back with an earlier size, and in the end
+// with the template's.
 func (b *budgets) returningPods() room.Absent {
 	returning := room.Absent{Size: append(b.note.Fallbacks(), b.nextSize())[0], Least: b.note.Template()}
-	if room.MayPreempt(b.model().Pod) { // The webhook may not know of a raise yet, and such a pod would not wait to fall back.
+	// A pod with a high priority would preempt others instead of waiting for a smaller size, and the webhook may not know of a raise yet.
+	// So it needs room for the full size.
+	if room.MayPreempt(b.model().Pod) {
 		returning.Size = b.nextSize()
 	}
 	awaitedFor := schedulerBackoff
@@ -89,26 +96,28 @@ func (b *budgets) returningPods() room.Absent {
 			returning.Count++
 		}
 	}
-	if b.note.Leaving() != nil { // The ledger keeps the room of that one, on the node where it was.
+	if b.note.Leaving() != nil { // The ledger already keeps room for the pod that the agent has evicted, on its old node.
 		returning.Count = max(0, returning.Count-1)
 	}
 	return returning
 }
 
-// checkRoomForAll stops a raise unless the quotas allow it for some pods and the missing ones, and all replicas have found a node.
+// checkRoomForAll stops a raise unless the quotas allow it for the given replicas and for the missing ones. It also waits while any replica
+// finds no node with enough room.
 func (b *budgets) checkRoomForAll(replicas []*pods.Replica, raise room.Raise) *Action {
 	if !raise.To.Exceeds(raise.From) {
 		return nil
 	}
-	if pod := b.findPod((*replica).FindsNoRoom); pod != nil && !b.isOff(raise.Resource) { // Leaving cannot wait for a node.
+	// If sizing is turned off, the return to the template's size must not wait for a node.
+	if pod := b.findPod((*replica).FindsNoRoom); pod != nil && !b.isOff(raise.Resource) {
 		return wait(BlockedInterval, "%s", pod.DescribeNoRoom())
 	}
 	return b.checkQuotas(replicas, b.set.CountMissing()+b.countSurge(), raise)
 }
 
-// countSurge returns how many additional pods the workload's next rollout cannot do without. It is 0 if the quotas admit no such pod
-// even now, or if the rollout has made it already. A rollout that is under way needs one in any case, as the pod that it has removed last
-// may still fill the quota.
+// countExtraRolloutPods returns how many pods beyond its replicas the workload's next rollout needs, which is 0 or 1. A rollout that allows
+// no unavailable pod has to create one first. The result is 0 if the quotas admit no such pod even now, or if the rollout has created it
+// already. A rollout that is under way needs one in any case, as the pod that it has removed last may still count against the quota.
 func (b *budgets) countSurge() int64 {
 	if !b.Workload.NeedsSurge || len(b.pods) > int(b.Workload.Replicas) {
 		return 0
@@ -124,7 +133,7 @@ func (b *budgets) countSurge() int64 {
 	return 1
 }
 
-// checkQuotas refuses unless some pods and a number of new ones can all have a raise.
+// checkQuotas refuses unless the quotas allow a raise for the given replicas and for a number of new pods.
 func (b *budgets) checkQuotas(replicas []*pods.Replica, newPods int64, raise room.Raise) *Action {
 	return refuseForBudget(b.account().FindFullQuota(raise, replicas, newPods))
 }
@@ -137,10 +146,10 @@ func (b *budgets) checkNewPod(size pods.Size) (obstacle *Action) {
 	return obstacle
 }
 
-// checkNodes stops a raise unless all pods can have it where they run. Without any pod, a node has to be large enough for the whole
-// target: one that is cut to the size of a node would find no room beside that node's other pods.
-func (b *budgets) checkNodes(r pods.Resource, has, amount pods.Amount, want pods.Size) *Action {
-	if amount.Request <= has.Request {
+// checkNodes stops a raise unless all pods can have it on their present nodes. If no pod has a node, some node has to be large enough for
+// the whole wanted size. A size that was cut down to exactly that of a node would find no room beside that node's other pods.
+func (b *budgets) checkNodes(r pods.Resource, current, amount pods.Amount, want pods.Size) *Action {
+	if amount.Request <= current.Request {
 		return nil
 	}
 	if len(b.set.Nodes()) == 0 {
@@ -149,32 +158,34 @@ func (b *budgets) checkNodes(r pods.Resource, has, amount pods.Amount, want pods
 	return refuseForBudget(b.account().FindFullNode(r, amount))
 }
 
-// checkSuccessorNodes stops a raise for which pods are replaced, unless there is another node for them or their own have room for all
-// of it. It is never cut to fill a node: the agent may not know all pods there, and a successor that does not fit is a lost replica.
-func (b *budgets) checkSuccessorNodes(r pods.Resource, has, want pods.Size) *Action {
-	if b.placement.checkLargestNode(want, b.set.Nodes()) == nil && !b.placement.wouldPreempt(b.model(), int64(len(b.pods)), has, want) {
+// checkSuccessorNodes stops a raise for which pods are replaced, unless another node is large enough for the new pods, or their present
+// nodes have room for the whole raise. It never allows just the part that would fill a node: the agent may not know all pods there, and a
+// new pod that does not fit is a lost replica.
+func (b *budgets) checkSuccessorNodes(r pods.Resource, current, want pods.Size) *Action {
+	if b.placement.checkLargestNode(want, b.set.Nodes()) == nil && !b.placement.wouldPreempt(b.model(), int64(len(b.pods)), current, want) {
 		return nil
 	}
-	return b.checkNodes(r, has[r], want[r], want)
+	return b.checkNodes(r, current[r], want[r], want)
 }
 
+// checkLimitRanges refuses if a LimitRange would not admit a pod whose container has an amount.
 func (b *budgets) checkLimitRanges(pod *replica, r pods.Resource, amount pods.Amount) *Action {
 	for _, limitRange := range b.requireConstraints().LimitRanges {
 		for _, item := range limitRange.Spec.Limits {
-			gets := pods.Amount{Request: cmp.Or(amount.Request, r.In(item.DefaultRequest)), Limit: cmp.Or(amount.Limit, r.In(item.Default))}
+			effective := pods.Amount{Request: cmp.Or(amount.Request, r.In(item.DefaultRequest)), Limit: cmp.Or(amount.Limit, r.In(item.Default))}
 			if item.Type == corev1.LimitTypePod {
-				gets = pod.Total(r, amount)
+				effective = pod.Total(r, amount)
 			}
 			var violation string
-			exceedsLimit := gets.Limit > 0 && gets.Request > gets.Limit
+			exceedsLimit := effective.Limit > 0 && effective.Request > effective.Limit
 			switch least, most, ratio := r.In(item.Min), r.In(item.Max), item.MaxLimitRequestRatio[r.Name()]; {
-			case gets.Request < least:
+			case effective.Request < least:
 				violation = "has a minimum of " + r.Quantity(least).String()
-			case most > 0 && max(gets.Request, gets.Limit) > most:
+			case most > 0 && max(effective.Request, effective.Limit) > most:
 				violation = "has a maximum of " + r.Quantity(most).String()
 			case item.Type == corev1.LimitTypeContainer && exceedsLimit:
-				violation = "has a default limit of " + r.Quantity(gets.Limit).String()
-			case !ratio.IsZero() && float64(gets.Limit) > float64(gets.Request)*ratio.AsApproximateFloat64():
+				violation = "has a default limit of " + r.Quantity(effective.Limit).String()
+			case !ratio.IsZero() && float64(effective.Limit) > float64(effective.Request)*ratio.AsApproximateFloat64():
 				violation = "allows a limit of at most " + ratio.String() + " times the request"
 			default:
 				continue

@@ -11,7 +11,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// router completes the facts with the part of an admitted change that is applied, and its route. It runs before the goal is set.
+// router decides which part of a recommendation is applied, and by which route: to the pods in place, or through a field of an operator's
+// custom resource. It removes from the target what must not change, and records why. It runs before the target becomes the service's goal.
 type router struct{ *planner }
 
 // chooseTarget decides which part of the recommendation is applied, and by which route.
@@ -27,7 +28,8 @@ func (rt router) chooseTarget() {
 	rt.chooseReplicas()
 }
 
-// keepAutoscaled removes from the target what an autoscaler forbids. Memory may always rise.
+// dropAutoscaledResources removes a resource from the target if a HorizontalPodAutoscaler that the server does not know of scales by its
+// utilization. Another request would change the number of replicas. Memory may always rise.
 func (rt router) keepAutoscaled() {
 	for _, r := range pods.Resources {
 		autoscaler := rt.findAutoscaler(r, rt.current[r].Request, rt.target[r].Request)
@@ -37,18 +39,18 @@ func (rt router) keepAutoscaled() {
 		if r == pods.Memory && !rt.lowers(r) {
 			continue
 		}
-		var kept pods.Size
-		kept[r], rt.target[r] = rt.target[r], pods.Amount{}
-		nextPodDiffers := rt.Workload.IsAsleep() && !rt.nextSize().Has(kept)
-		if nextPodDiffers || rt.findPod(func(pod *replica) bool { return !pod.Size.Has(kept) }) != nil {
+		var dropped pods.Size
+		dropped[r], rt.target[r] = rt.target[r], pods.Amount{}
+		nextPodDiffers := rt.Workload.IsAsleep() && !rt.nextSize().Has(dropped)
+		if nextPodDiffers || rt.findPod(func(pod *replica) bool { return !pod.Size.Has(dropped) }) != nil {
 			rt.remainder = cmp.Or(rt.remainder, refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
 				"let a source of the server read it", autoscaler.Name, r))
 		}
 	}
 }
 
-// keepIrrecoverableCPU keeps CPU from following the load down in pods that cannot move. A node autoscaler would remove the room, or give it
-// to other pods, and they would starve when the load returns.
+// keepCPUOfImmovablePods does not let the CPU follow the load down if a pod cannot move to another node and there is a node autoscaler. The
+// autoscaler would remove the freed capacity or fill it with other pods, and the pod would starve when the load returns.
 func (rt router) keepIrrecoverableCPU() {
 	if !rt.hasFollowingCPU() || !rt.lowers(pods.CPU) || model.Adjustment(rt.Recommendation, size.CPU).GetCause() == reason.Pinned {
 		return
@@ -59,7 +61,8 @@ func (rt router) keepIrrecoverableCPU() {
 		}
 		if why := rt.gate.whyCannotMove(pod); why != "" {
 			kept := constrain("autoscaler of nodes", "its cpu does not follow the load down, as the pod %s could not move to get it back: %s", pod.Name, why)
-			rt.target[pods.CPU], rt.remainder = pods.Amount{}, cmp.Or(rt.guard.checkQuiet(), rt.guard.checkAllReady(), kept) // The first two pass.
+			// A rollout or an unready replica ends by itself, so the change then waits instead of being refused.
+			rt.target[pods.CPU], rt.remainder = pods.Amount{}, cmp.Or(rt.guard.checkQuiet(), rt.guard.checkAllReady(), kept)
 			return
 		}
 	}
@@ -73,7 +76,8 @@ func (rt router) keepOnlyRaises() {
 	}
 }
 
-// chooseRoute decides whether the target goes into the field, or to the pods in place.
+// chooseRoute decides whether the target is written into the custom resource, or goes to the pods in place. It sets rt.field in the first
+// case, and rt.whyInPlace in the second.
 func (rt router) chooseRoute() {
 	f, obstacle := rt.findField()
 	switch {
@@ -89,7 +93,8 @@ func (rt router) chooseRoute() {
 	}
 	changesSize := !pods.SizeFromAPI(rt.Admitted.GetCurrent(), nil).Has(pods.SizeFromAPI(rt.Admitted.GetTarget(), nil))
 	if _, err := pods.HandedOver(f.Object); err != nil && changesSize && !rt.isRescue() {
-		rt.remainder = refuse("%s stays: %v", f, err) // Its owner wants something else, and has to learn why that does not happen.
+		// The hand-over annotation is invalid. Its author wants the field changed, and has to learn why that does not happen.
+		rt.remainder = refuse("%s stays: %v", f, err)
 	}
 	if rt.current.Has(rt.target) { // Only the replicas change, or the pods have their size by now.
 		rt.target = pods.Size{}
@@ -99,27 +104,29 @@ func (rt router) chooseRoute() {
 		rt.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
 		return
 	}
-	has := rt.fieldSize(f)
-	shared := rt.sharedField.sharedTarget(has)
-	gets, kept := has.Resized(shared), rt.sharedField.explainKept(f, shared)
+	inField := rt.fieldSize(f)
+	// The field may set the size of several services, and has to be large enough for all of them.
+	shared := rt.sharedField.sharedTarget(inField)
+	newSize, whyKept := inField.Resized(shared), rt.sharedField.explainKept(f, shared)
 	switch {
-	case kept != nil && !rt.current.IsBelow(rt.target):
-		rt.raiseInPlace(kept)
-	case gets != has && rt.sharedField.checkMembers(f).isRefusal():
+	case whyKept != nil && !rt.current.IsBelow(rt.target):
+		rt.raiseInPlace(whyKept)
+	case newSize != inField && rt.sharedField.checkMembers(f).isRefusal():
 		rt.raiseInPlace(rt.sharedField.checkMembers(f))
-	case rt.budgets.checkSuccessorNodes(pods.Memory, has, gets) != nil:
+	case rt.budgets.checkSuccessorNodes(pods.Memory, inField, newSize) != nil:
 		rt.whyInPlace = "its new pods would find no node"
-	case gets != has && !has.IsAbove(gets) && rt.isRecovering():
+	case newSize != inField && !inField.IsAbove(newSize) && rt.isRecovering():
 		rt.whyInPlace = "a pod is recovering from an OOM kill" // followRescue changes the field later.
-	case gets != has:
+	case newSize != inField:
 		rt.field = f
 	default:
 		rt.followField(f, shared)
-		rt.remainder = cmp.Or(kept, rt.remainder)
+		rt.remainder = cmp.Or(whyKept, rt.remainder)
 	}
 }
 
-// raiseInPlace applies what rises without the field. If anything should fall, the change ends with the obstacle.
+// raiseInPlace applies only the raises of the target, in place, because an obstacle keeps the field from being changed. If the target also
+// lowers something, the change ends by reporting that obstacle.
 func (rt router) raiseInPlace(obstacle *Action) {
 	rt.whyInPlace = obstacle.Reason
 	if rt.lowers(pods.CPU) || rt.lowers(pods.Memory) {
@@ -128,8 +135,9 @@ func (rt router) raiseInPlace(obstacle *Action) {
 	rt.keepOnlyRaises()
 }
 
-// followField narrows the target to what a field that needs no change gives. The pods are resized in place if the operator has no
-// reason to replace them, as after earlier resizes in place.
+// narrowTargetToField handles a field that has the right size already. It lowers nothing below what the services of that field need. If the
+// agent has written the field and the operator may still be replacing pods, the change waits for the operator. Otherwise the operator has
+// no reason to replace them, as after earlier resizes in place, and they are resized in place.
 func (rt router) followField(f *field, shared pods.Size) {
 	for _, r := range pods.Resources {
 		switch {
@@ -146,8 +154,8 @@ func (rt router) followField(f *field, shared pods.Size) {
 	}
 }
 
-// chooseReplicas decides how many replicas the workload gets: as many of the target as the quotas admit, and no fewer at the cost
-// of volumes. If the recommendation does not change them, they stay.
+// chooseReplicas decides how many replicas the workload gets. It adds only as many as the quotas admit, and removes none whose volumes
+// would be deleted, unless an annotation allows that. If the recommendation does not change the replicas, they stay.
 func (rt router) chooseReplicas() {
 	r, w := rt.Recommendation, rt.Workload
 	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
@@ -161,13 +169,13 @@ func (rt router) chooseReplicas() {
 		return
 	}
 	rt.replicas = target
-	if len(rt.requireConstraints().Horizontal) > 0 { // It is scale that says why the agent leaves them alone.
+	if len(rt.requireConstraints().Horizontal) > 0 { // A HorizontalPodAutoscaler controls the replicas. scaler.scale reports that.
 		return
 	}
 	if obstacle := rt.scaler.checkTakeReplicas(); obstacle != nil && target != w.Replicas {
 		rt.replicas, rt.remainder = w.Replicas, obstacle
 		if target > w.Replicas {
-			rt.keepOnlyRaises() // Smaller pods count on more replicas.
+			rt.keepOnlyRaises() // The smaller size was computed for more replicas.
 		}
 		return
 	}
@@ -190,7 +198,8 @@ func (rt router) chooseReplicas() {
 	}
 }
 
-// fitReplicas adds only replicas that the quotas admit. Smaller pods count on all of them, so without those nothing is lowered.
+// fitReplicas adds only the replicas that the quotas admit. A smaller size was computed for all replicas of the target, so nothing is
+// lowered if some do not fit.
 func (rt router) fitReplicas(target int32) {
 	size := rt.nextSize().GrownTo(rt.model().Size.Resized(rt.target))
 	fitting, quota := rt.account().FitReplicas(target, size)

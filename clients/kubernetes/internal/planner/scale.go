@@ -13,7 +13,8 @@ import (
 // replicasAnnotation on a workload says how the agent last changed its number of replicas.
 const replicasAnnotation = "tidemark.dev/replicas"
 
-// scaler changes the number of replicas.
+// scaler changes the number of replicas to the one that the router has chosen, in the workload or in its operator's custom resource. It
+// refuses if something else controls that number, such as a HorizontalPodAutoscaler or Helm.
 type scaler struct {
 	*facts
 
@@ -21,41 +22,42 @@ type scaler struct {
 	explainer *explainer
 }
 
-// checkTakeReplicas refuses if a deployer has applied the number of replicas. Where handing that over would not help, it is scale
-// that says why.
+// checkReplicasOwnership refuses if a deployer, such as Helm, has applied the number of replicas and has not handed it over to the agent.
+// If a hand-over would not help, because something else forbids the change too, it returns nil, and scale reports that reason.
 func (s *scaler) checkTakeReplicas() *Action {
 	w := s.Workload
 	if w.Operated == nil && s.guard.checkController() == nil {
 		return s.guard.checkTake(w.ReplicaCount())
 	}
 	if resource := w.Resource(); resource != nil {
-		if field, fixed := resource.Replicas(w.Operated.WorkloadObject); fixed == "" {
+		if field, whyFixed := resource.Replicas(w.Operated.WorkloadObject); whyFixed == "" {
 			return s.guard.checkTake(pods.ReplicaCountIn(field))
 		}
 	}
 	return nil
 }
 
-// addReplicasFirst scales out before the pods change, if those get smaller or a single one may have to restart.
+// addReplicasFirst scales out before the pods are resized, if the pods get smaller or the only replica may have to restart.
 func (s *scaler) addReplicasFirst() *Action {
-	isAlone := s.Workload.Replicas == 1 && s.Recommendation.GetDisruption() == rolling
-	countsOnThem := isAlone || s.findPod(func(pod *replica) bool { return pod.Size.IsAbove(pod.Wanted) }) != nil
-	if s.replicas > s.Workload.Replicas && countsOnThem {
+	mayRestartOnlyReplica := s.Workload.Replicas == 1 && s.Recommendation.GetDisruption() == rolling
+	needsMoreReplicas := mayRestartOnlyReplica || s.findPod(func(pod *replica) bool { return pod.Size.IsAbove(pod.Wanted) }) != nil
+	if s.replicas > s.Workload.Replicas && needsMoreReplicas {
 		return s.scale()
 	}
 	return nil
 }
 
-// scale changes the number of replicas.
+// scale changes the number of replicas, or says why it cannot. It returns nil if the workload has the right number.
 func (s *scaler) scale() *Action {
 	w, replicas := s.Workload, s.replicas
 	if replicas == w.Replicas {
 		return nil
 	}
 	autoscalers := s.requireConstraints().Horizontal
+	// An autoscaler is independent unless it follows Tidemark's recommendation through KEDA.
 	independent := slices.IndexFunc(autoscalers, func(a kube.Autoscaler) bool { return !a.Follows })
 	change, evaluated := fmt.Sprintf("from %d to %d", w.Replicas, replicas), s.Recommendation.GetCurrent().GetReplicas()
-	isCut := s.explainer.explainRemainder() != nil && s.findPod(func(pod *replica) bool { return pod.Size.IsBelow(s.target) }) != nil
+	isRaiseIncomplete := s.explainer.explainRemainder() != nil && s.findPod(func(pod *replica) bool { return pod.Size.IsBelow(s.target) }) != nil
 	switch {
 	case s.guard.checkQuiet() != nil:
 		return s.guard.checkQuiet()
@@ -65,8 +67,8 @@ func (s *scaler) scale() *Action {
 		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", autoscalers[0].Name)
 	case replicas < w.Replicas && evaluated != w.Replicas:
 		return wait(BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.Replicas, evaluated)
-	case replicas < w.Replicas && isCut:
-		return s.explainer.explainRemainder() // Fewer replicas count on being larger.
+	case replicas < w.Replicas && isRaiseIncomplete:
+		return s.explainer.explainRemainder() // The lower number of replicas was computed for pods with the full raise.
 	case w.Operated == nil && s.guard.checkController() != nil:
 		return s.guard.checkController()
 	case independent >= 0:
@@ -89,9 +91,9 @@ func (s *scaler) scaleWithOperator(replicas int32, change string) *Action {
 	if o.Err != nil {
 		return unreadable(o.Err)
 	}
-	field, fixed := o.Replicas(o.WorkloadObject)
-	if fixed != "" {
-		return refuse("the agent does not change its replicas %s, as %s: leave replicas out of its policy", change, fixed)
+	field, whyFixed := o.Replicas(o.WorkloadObject)
+	if whyFixed != "" {
+		return refuse("the agent does not change its replicas %s, as %s: leave replicas out of its policy", change, whyFixed)
 	}
 	count, err := field.Count()
 	switch {
@@ -101,7 +103,7 @@ func (s *scaler) scaleWithOperator(replicas int32, change string) *Action {
 		return wait(PollInterval, "%s is %d, and the operator has made %d so far", field, count, s.Workload.Replicas)
 	}
 	obstacle := s.guard.checkResourceOwner(field)
-	for _, w := range s.requireConstraints().Siblings { // Their recommendations may differ.
+	for _, w := range s.requireConstraints().Siblings { // Another workload may share the field, and have another recommendation.
 		if other, _ := w.Operated.Replicas(w.Operated.WorkloadObject); other != nil && slices.Equal(other.Path, field.Path) {
 			obstacle = cmp.Or(obstacle, refuse("%s also sets the replicas of the %s: leave replicas out of its policy", field, w))
 		}

@@ -5,38 +5,42 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// claimant says what the service has borrowed and what it lacks, for room.Rests.
+// commitmentReporter tells the other services how this one depends on the free capacity of nodes and quotas.
+//
+// The agent lends CPU to pods for a surge of load or for their start. If another service lacks room for a lasting raise on the same node or
+// under the same quota, it has a claim there, and the loans are returned. See room.LoanPauses.
 type claimant struct {
 	*facts
 
 	budgets *budgets
 }
 
-// stake returns the service's loans and claims, and the room that is kept for it.
-func (c *claimant) stake(h History) room.Stake {
-	stake := room.Stake{Kept: h.kept}
+// commitments returns the service's loans, its claims, and the room that is kept for its evicted or Pending pods.
+func (c *claimant) stake(history History) room.Stake {
+	result := room.Stake{Kept: history.kept}
 	if IsStopped(c.Agent.Pause) {
-		return stake // It will neither give nor take, so others must not count on that.
+		return result // A paused agent neither returns a loan nor makes a raise, so other services must not count on either.
 	}
 	for _, pod := range c.pods {
 		if pod.Spec.NodeName == "" {
-			continue // It is among the neighbours that wait.
+			continue // room.LoanPauses finds the pods that wait for a node by itself.
 		}
 		if pod.canReturnCPU() {
-			stake.Loans = append(stake.Loans, room.LoanOf(pod.Replica, pod.CPU))
+			result.Loans = append(result.Loans, room.LoanOf(pod.Replica, pod.CPU))
 		}
 		if !pod.allowed[pods.CPU].Exceeds(pod.Wanted[pods.CPU]) {
+			// No lack of room keeps the pod from more CPU.
 			continue
 		}
 		obstacle := c.budgets.checkRoom(pod, room.Raise{Resource: pods.CPU, From: pod.Size[pods.CPU], To: pod.allowed[pods.CPU]})
 		switch {
 		case obstacle == nil: // Only its kubelet knows that the node is full.
-			stake.Claims = append(stake.Claims, room.Place{Node: pod.Spec.NodeName})
+			result.Claims = append(result.Claims, room.Place{Node: pod.Spec.NodeName})
 		case obstacle.budget != nil:
-			stake.Claims = append(stake.Claims, obstacle.budget.Place())
+			result.Claims = append(result.Claims, obstacle.budget.Place())
 		}
 	}
-	return stake
+	return result
 }
 
 // canReturnCPU reports whether a pod has lent CPU that can be taken back without harm.

@@ -9,11 +9,16 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// A pod may have extra CPU: temporary CPU for a surge, or its startup boost. Only the lender and the booster act on it. All
-// others see the recommendation and the pods without it, so they can neither write it down nor restart a pod for it.
+// Beyond its lasting size, a pod may have extra CPU for a while: temporary CPU during a surge of load, or a boost while it starts. Both are
+// loans, which the agent takes back when another pod needs the room. For example, a pod with 1 core gets 3 during a surge, and returns to 1
+// afterwards.
+//
+// Only the lender (this file) and the booster (boost.go) act on extra CPU. All other parts of the planner see the recommendation and the
+// pods without it, so they can neither store it as the service's size nor restart a pod for it.
 
 const (
-	// retryFullNode is how long a node that had no room is not asked again, and retrySeenNode the same for an agent that sees all pods.
+	// retryFullNode is how long the agent waits before it asks a node again that had no room. retrySeenNode is the shorter wait of an agent
+	// that sees all pods, and so knows what is free.
 	retryFullNode = 2 * time.Minute
 	retrySeenNode = 15 * time.Second
 )
@@ -24,12 +29,12 @@ type temporaryCPU struct {
 	lasting         pods.Amount // what pods return to
 
 	isActive    bool // pods may have temporary CPU, or are to get some
-	isWanted    bool // the target has some
-	isAlone     bool // what has been admitted changes nothing else
-	keepInPlace bool // a lasting change of CPU beside it must not replace pods now
+	isWanted    bool // the target includes temporary CPU
+	isAlone     bool // the change that is being applied is only about temporary CPU
+	keepInPlace bool // a lasting change of CPU that comes with it must not replace pods now
 }
 
-// between returns the nearest amount on the way from the current CPU to the target.
+// clampToChange limits an amount to the range between the current CPU and the target.
 func (t *temporaryCPU) between(amount pods.Amount) pods.Amount {
 	return amount.AtLeast(t.current.AtMost(t.target)).AtMost(t.current.AtLeast(t.target))
 }
@@ -49,14 +54,15 @@ func (l *lender) wantedCPU(pod *replica) pods.Amount {
 	if !t.isActive {
 		return want
 	}
-	isPersons := pod.OtherResize.After(pod.OwnResize) && want != want.MovedTo(t.current)
-	if isPersons && (t.current == t.target || l.wasResizedSinceEvaluation(pod)) {
+	isSetByPerson := pod.OtherResize.After(pod.OwnResize) && want != want.MovedTo(t.current)
+	if isSetByPerson && (t.current == t.target || l.wasResizedSinceEvaluation(pod)) {
 		return want
 	}
 	lent := want.MovedTo(cmp.Or(l.note.Goal().LentCPU, t.between(want))) // Without a note, a pod keeps what it has got so far.
 	if !l.isSized(pods.CPU) {
 		lent = want.MovedTo(t.lasting)
 	}
+	// Take back temporary CPU beyond what is lent by now, but never go below the lasting CPU.
 	if pod.HasExtraCPU && pod.Boost == nil {
 		want = want.AtMost(lent.AtLeast(want.MovedTo(t.lasting)).AtLeast(pod.Size[pods.CPU]))
 	}
@@ -66,11 +72,12 @@ func (l *lender) wantedCPU(pod *replica) pods.Amount {
 	return want
 }
 
-// applyTemporaryCPU gives the next pod its temporary CPU, or takes that back. It waits for neither rollouts nor other pods.
+// applyTemporaryCPU gives the next pod its temporary CPU, or takes it back. It waits neither for rollouts nor for other pods.
 func (l *lender) applyTemporaryCPU() *Action {
 	if IsHeld(l.Recommendation) && !l.isOff(pods.CPU) {
 		return nil
 	}
+	// actual is a second planner that sees the pods with their extra CPU, which is needed to check what fits.
 	var actual *planner
 	for i, pod := range l.pods {
 		want := l.wantedCPU(pod)
@@ -78,7 +85,7 @@ func (l *lender) applyTemporaryCPU() *Action {
 			continue
 		}
 		if want.Exceeds(pod.CPU) && !pod.IsRunning() {
-			continue // The cgroup of a pod that is down would keep its limit.
+			continue // A resize while the container is down would not reach the pod's cgroup.
 		}
 		if failure := l.note.ResizeFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) && pods.SizeOf(failure.Size)[pods.CPU] == want {
 			pod.temporaryConstraint = constrain("earlier failure", "%s", l.note.Describe(failure))
@@ -87,17 +94,17 @@ func (l *lender) applyTemporaryCPU() *Action {
 		if actual == nil {
 			actual = newPlanner(l.withExtraCPU())
 		}
-		has := pods.Size{pods.CPU: pod.CPU}
-		gets, constraint := actual.fitter.fit(actual.pods[i], has, pods.Size{pods.CPU: want}, func(_ pods.Resource, amount pods.Amount) *Action {
+		current := pods.Size{pods.CPU: pod.CPU}
+		fitting, constraint := actual.fitter.fit(actual.pods[i], current, pods.Size{pods.CPU: want}, func(_ pods.Resource, amount pods.Amount) *Action {
 			return l.checkTemporaryCPU(actual, actual.pods[i], amount)
 		})
 		pod.temporaryConstraint = constraint
 		l.revisitAfter(BlockedInterval) // No event says that there is room again.
-		if gets == has {
+		if fitting == current {
 			continue
 		}
 		method := "changed the temporary CPU of the pod " + pod.Name + " in place"
-		action := write(ResizedPod, NextStepDelay, method, pod.resizeCPU(gets[pods.CPU])).resizing(has, gets)
+		action := write(ResizedPod, NextStepDelay, method, pod.resizeCPU(fitting[pods.CPU])).resizing(current, fitting)
 		if err := action.Rejection(l.Rejections); err != nil {
 			pod.temporaryConstraint = constrain("API server", "the pod %s cannot be resized in place: %v", pod.Name, err)
 			continue
@@ -108,7 +115,8 @@ func (l *lender) applyTemporaryCPU() *Action {
 	return nil
 }
 
-// checkTemporaryCPU returns what keeps a pod from an amount. The pod is one of actual, which is from withExtraCPU.
+// checkTemporaryCPU returns the obstacle that keeps a pod from an amount of CPU, or nil. The planner actual sees the pods with their extra
+// CPU (see withExtraCPU), and the pod must be one of its pods.
 func (l *lender) checkTemporaryCPU(actual *planner, pod *replica, amount pods.Amount) *Action {
 	if pods.RestartsFor(pod.Container, pods.CPU) {
 		return constrain("resizePolicy", "its container restarts when its cpu is resized, and temporary CPU allows no restart")
@@ -140,7 +148,7 @@ func (l *lender) checkTemporaryCPU(actual *planner, pod *replica, amount pods.Am
 	return actual.budgets.checkQuotas(actual.set.Replicas, l.set.CountMissing(), raise)
 }
 
-// checkTemporaryRequest returns what keeps a pod from a higher request, while its limit may still rise.
+// checkTemporaryRequest returns the obstacle that keeps a pod from a higher CPU request, or nil. The pod's limit may rise in spite of it.
 func (l *lender) checkTemporaryRequest(pod *replica, request int64) *Action {
 	if l.Workload.RestartsStuckResizes() {
 		return constrain(l.Workload.Resource().String(), "the operator would restart the pod if its node had no room")
@@ -152,7 +160,8 @@ func (l *lender) checkTemporaryRequest(pod *replica, request int64) *Action {
 	return l.budgets.checkCertainRoom(pod)
 }
 
-// awaitTemporaryCPU waits until the kubelets have applied what they were asked for, and then names what has cut that.
+// awaitTemporaryCPU waits until the kubelets have applied the temporary CPU. It then reports the constraint, if a pod has got less than it
+// should.
 func (l *lender) awaitTemporaryCPU() *Action {
 	if !l.temporary.isActive {
 		return nil
@@ -164,9 +173,9 @@ func (l *lender) awaitTemporaryCPU() *Action {
 		}
 	}
 	if pod := l.explainer.findConstrained(func(pod *replica) *Action { return pod.temporaryConstraint }); pod != nil {
-		remainder := l.explainer.explain(pod, pod.temporaryConstraint)
-		remainder.Delay = BlockedInterval
-		return remainder
+		unapplied := l.explainer.explain(pod, pod.temporaryConstraint)
+		unapplied.Delay = BlockedInterval
+		return unapplied
 	}
 	if pod := l.findPod(func(pod *replica) bool {
 		awaitsEndOfBoost := pod.Boost != nil && l.temporary.isWanted
@@ -177,7 +186,8 @@ func (l *lender) awaitTemporaryCPU() *Action {
 	return nil
 }
 
-// reclaimLentCPU takes back the loan of the next pod whose node or quota rests.
+// reclaimLentCPU takes back the extra CPU of the next pod on whose node or under whose quota lending is paused, because another pod needs
+// the room.
 func (l *lender) reclaimLentCPU() *Action {
 	return l.firstAction(func(pod *replica) *Action {
 		obstacle := l.checkRest(pod, pod.CPU)
@@ -207,10 +217,11 @@ func (l *lender) mayKeep(pod *replica, limitAlone pods.Amount) bool {
 	return l.checkRest(pod, limitAlone) == nil && l.budgets.checkLimitRanges(pod, pods.CPU, limitAlone) == nil
 }
 
-// checkRest keeps a pod from a loan where another pod needs the room, or has just needed it.
+// checkLoanPause refuses an amount of CPU that includes a loan, if lending is paused on the pod's node or under its quota. That is so while
+// another pod needs the room, and for a while afterwards.
 func (l *lender) checkRest(pod *replica, amount pods.Amount) *Action {
-	place, isResting := l.Rests.Forbid(room.LoanOf(pod.Replica, amount))
-	if !isResting {
+	place, isPaused := l.Rests.Forbid(room.LoanOf(pod.Replica, amount))
+	if !isPaused {
 		return nil
 	}
 	action := constrain(place.Name(), "another pod has just needed the room of the %s", place.Name())

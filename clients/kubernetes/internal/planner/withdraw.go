@@ -14,15 +14,19 @@ import (
 )
 
 const (
-	// maxLimitError is how long the kubelet may fail to lower a memory limit until the agent gives up.
+	// maxLimitError is how long the kubelet may fail to lower a memory limit before the agent gives up.
 	maxLimitError = 5 * time.Minute
-	// retryLimit is how long such a limit is not tried again.
+	// retryLimit is how long the agent then waits before it tries to lower that limit again.
 	retryLimit = 24 * time.Hour
-	// retryShortPod is how long a pod that was OOM-killed keeps to what its node had room for, until it asks for the rest again.
+	// retryShortPod is how long a pod that was OOM-killed stays at the size that its node had room for, before it asks for the rest again.
 	retryShortPod = 15 * time.Second
 )
 
-// withdrawer takes back the resizes that a kubelet does not make.
+// withdrawer takes back resizes that the API server has accepted, but that a kubelet does not apply: it has deferred them for lack of room,
+// calls them infeasible, or reports an error.
+//
+// The kubelet applies all pending changes of a pod or none. So a raise of CPU that does not fit also blocks the raise of memory after an
+// OOM kill, until the pod stops asking for the CPU.
 type withdrawer struct {
 	*facts
 
@@ -33,8 +37,8 @@ type withdrawer struct {
 
 func (w *withdrawer) withdrawBlockedResizes() *Action { return w.firstAction(w.withdrawResize) }
 
-// withdrawResize replaces a resize that the kubelet does not make by as much of it as it will. The kubelet accepts all of a pod's
-// resizes or none, so until then the pod gets nothing, not even after an OOM kill.
+// withdrawResize replaces a pod's blocked resize by the part of it that the kubelet will apply. It returns nil if the pod has no blocked
+// resize, or should go on waiting.
 func (w *withdrawer) withdrawResize(pod *replica) *Action {
 	if !pod.IsBlocked() || (w.Recommendation == nil && !w.IsLeaving) {
 		return nil
@@ -43,7 +47,7 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 		return action
 	}
 	if !pod.IsSeen() {
-		return nil // The obstacle is that of an earlier resize.
+		return nil // The kubelet has not seen the latest resize, so the obstacle is about an earlier one.
 	}
 	if w.cannotLowerLimit(pod) {
 		return w.keepLimit(pod)
@@ -57,19 +61,22 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 	lacksOnlyMemory := room.RefusesOnlyMemory(pod.Replica) || (pod.IsDeferred() && room.ShortageOf(pod.Replica).IsOf(pods.Memory))
 	switch {
 	case raisesBoth && !w.isOpen && room.RefusesOnlyMemory(pod.Replica):
+		// The kubelet resizes no memory, and no change is in progress that could replace the pod. Keep the raise of CPU.
 		return w.settleFor(pod, pod.Size.With(pods.Memory, pod.Granted[pods.Memory]), why, note.RetrySize)
-	case raisesBoth && obstacle.Reason != corev1.PodReasonError && !lacksOnlyMemory: // Memory cannot wait for CPU.
+	case raisesBoth && obstacle.Reason != corev1.PodReasonError && !lacksOnlyMemory:
+		// The CPU may be what blocks the resize. Memory is more urgent, so ask for it alone.
 		return w.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, why, note.RetrySize)
 	case w.Workload.RestartsStuckResizes() && pod.Size != pod.Granted:
 		return w.settleFor(pod, pod.Granted, why+", and the operator restarts such a pod", note.RetrySize)
 	case pod.IsDeferred() && pod.Granted.IsBelow(pod.Size) && w.mayPreemptInPlace(pod):
-		// Another pod has taken the room first, and would be preempted while this one waits.
+		// Another pod has taken the room first, and would be preempted if this resize stayed pending.
 		return w.settleFor(pod, w.fitter.fitKubelet(pod, pod.Granted, pod.Size), why, note.RetrySize)
 	case obstacle.Reason == corev1.PodReasonError:
 		return nil
 	case w.shouldStopAsking(pod):
 		return write(TookBackResize, NextStepDelay, "took back a resize, as "+why, w.withdrawAllResizes()...)
-	case !pod.IsDeferred() && !w.isShort(pod) && w.isOpen: // The change may replace the pods.
+	case !pod.IsDeferred() && !w.isShort(pod) && w.isOpen:
+		// The change that is in progress may replace the pods instead (see resizer.awaitResizes).
 		return nil
 	}
 	if free := w.fitter.fitKubelet(pod, pod.Granted, pod.Size); free != pod.Granted {
@@ -89,13 +96,16 @@ func (w *withdrawer) shouldStopAsking(pod *replica) bool {
 		return true
 	}
 	isOptionalRaise := func(r pods.Resource) bool { return pod.Size[r].Exceeds(pod.Granted[r]) && !w.isOff(r) }
-	if w.isShort(pod) || !slices.ContainsFunc(pods.Resources, isOptionalRaise) { // Any other resize would be asked for again at once.
+	// The pod needs the memory, or its resize is no raise that could be given up. The planner would ask for it again at once.
+	if w.isShort(pod) || !slices.ContainsFunc(pods.Resources, isOptionalRaise) {
 		return false
 	}
-	return w.findPod((*replica).FindsNoRoom) != nil // The scheduler keeps the room for the resize, and another replica needs it more.
+	// The scheduler counts a pending resize as made, and a replica that finds no node needs that room more.
+	return w.findPod((*replica).FindsNoRoom) != nil
 }
 
-// isUnwanted reports whether a pod asks for more than it has, and more than its goal. Under a hold, it may ask only for what has run.
+// isUnwanted reports whether a pod asks for a raise that nothing calls for any more: neither the service's goal, nor the server's current
+// size or target. While the server holds back all changes, the goal and the target do not count.
 func (w *withdrawer) isUnwanted(pod *replica) bool {
 	wanted := w.note.Goal().Size
 	if IsHeld(w.Recommendation) {
@@ -115,7 +125,8 @@ func (w *withdrawer) isUnwanted(pod *replica) bool {
 	})
 }
 
-// settleFor has a pod ask for less of a change. The rest is not tried again on its node for a while.
+// reduceResize replaces a pod's blocked resize by one to the given size. It records the refusal in the note, the agent's annotation on the
+// workload, so that the rest is not tried again on that node for a while.
 func (w *withdrawer) settleFor(pod *replica, size pods.Size, why string, retryAfter time.Duration) *Action {
 	refusal := note.Refusal{Node: pod.Spec.NodeName, Reason: why, RetryAfter: retryAfter}
 	for _, r := range pods.Resources {
@@ -127,7 +138,7 @@ func (w *withdrawer) settleFor(pod *replica, size pods.Size, why string, retryAf
 		}
 	}
 	resize := pod.resize(size)
-	if size == pod.Granted { // with its nudges
+	if size == pod.Granted { // Copy the granted resources exactly. A Size lacks the few Ki of any nudges (repair.go).
 		resize.Resources = *pod.ContainerStatus.Resources
 	}
 	n, _ := w.noteKeeper.nextNote(pods.Size{})
@@ -143,11 +154,11 @@ func (w *withdrawer) settleFor(pod *replica, size pods.Size, why string, retryAf
 	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s, as %s", size, why), resize, w.setNote(n.RecordNoRoom(refusal)))
 }
 
-// retryRefusal returns how long a pod does not ask again for what its kubelet had no room for. The next resize waits in the kubelet, which
-// makes it as soon as there is room.
+// noRoomRetryDelay returns how long a pod waits before it asks again for a raise that its kubelet had no room for. The next resize then
+// stays deferred, and the kubelet applies it as soon as there is room.
 func (w *withdrawer) retryRefusal(pod *replica) time.Duration {
 	switch {
-	case w.requireConstraints().SeesAllPods: // The agent has only been late, and will not ask for more than is free.
+	case w.requireConstraints().SeesAllPods: // The agent's data were only out of date. It will not ask for more than is free.
 		return retrySeenNode
 	case w.Workload.RestartsStuckResizes(): // Each attempt may cost a restart.
 		return note.RetrySize
@@ -158,13 +169,15 @@ func (w *withdrawer) retryRefusal(pod *replica) time.Duration {
 	}
 }
 
-// withdrawAllResizes is askForGranted with the note. That comes first, as afterwards no pod shows what the kubelets have refused.
+// withdrawAllResizes returns the writes of askForGranted, preceded by that of the note. The note comes first, because afterwards no pod
+// shows what the kubelets have refused.
 func (w *withdrawer) withdrawAllResizes() []Write {
 	n, _ := w.noteKeeper.nextNote(pods.Size{})
 	return append(w.setNoteIfChanged(n), w.askForGranted()...)
 }
 
-// askForGranted makes pods ask for what they have, where their nodes have not granted more.
+// askForGranted returns the writes that take back all of the agent's pending resizes, by setting each pod's spec to what its kubelet has
+// granted.
 func (w *withdrawer) askForGranted() (writes []Write) {
 	for _, pod := range w.pods {
 		if pod.AwaitsOwnResize() {
@@ -174,8 +187,8 @@ func (w *withdrawer) askForGranted() (writes []Write) {
 	return writes
 }
 
-// cannotLowerLimit reports whether to give up on a lower memory limit of a blocked pod. The kubelet refuses one below the usage
-// including page cache, which may never fall.
+// cannotLowerLimit reports whether to give up on lowering the memory limit of a blocked pod. The kubelet refuses a limit below the usage
+// including the page cache, and that usage may never fall.
 func (w *withdrawer) cannotLowerLimit(pod *replica) bool {
 	if pod.Obstacle().Reason != corev1.PodReasonError || pods.Memory.In(pod.Container.Resources.Limits) >= pods.GrantedLimit(pod.ContainerStatus) {
 		return false
@@ -184,7 +197,7 @@ func (w *withdrawer) cannotLowerLimit(pod *replica) bool {
 	if w.since(since) > maxLimitError {
 		return true
 	}
-	// The error holds up all other resizes of the pod.
+	// The error blocks all other resizes of the pod, so give up at once if any container needs more.
 	needsMore := func(other *corev1.Container) bool {
 		status := kube.StatusOf(pod.Pod, other.Name)
 		awaitsRaise := status.Resources != nil && pods.Memory.In(other.Resources.Limits) > pods.GrantedLimit(status)
@@ -193,7 +206,7 @@ func (w *withdrawer) cannotLowerLimit(pod *replica) bool {
 	return pod.AwaitsExtraCPU() || slices.ContainsFunc(kube.LongRunning(&pod.Spec), needsMore)
 }
 
-// keepLimit withdraws a lower memory limit. The request stays lower unless it has to equal the limit.
+// keepLimit takes back a lower memory limit that the kubelet cannot apply. The request stays lowered, unless it has to equal the limit.
 func (w *withdrawer) keepLimit(pod *replica) *Action {
 	why := fmt.Sprintf("the node of the pod %s could not lower the memory limit (%s)", pod.Name, pod.Obstacle().Message)
 	size := pod.Size
@@ -204,13 +217,13 @@ func (w *withdrawer) keepLimit(pod *replica) *Action {
 	}
 	resize := ResizePod{pod.Pod, w.Container, *pod.Container.Resources.DeepCopy()}
 	resize.Resources.Limits[corev1.ResourceMemory] = *pod.ContainerStatus.Resources.Limits.Memory()
-	if size == pod.Size { // It was a nudge.
+	if size == pod.Size { // The limits differ only by a nudge, the few Ki that repair a cgroup (repair.go).
 		resize.Resources = *pod.ContainerStatus.Resources
 	}
 	return write(TookBackResize, PollInterval, "kept the limit, as "+why, resize)
 }
 
-// keepsBoost reports whether the kubelet of a blocked pod has refused for good to take back its boost.
+// keepsBoost reports whether the kubelet of a blocked pod has refused for good to take back the extra CPU that the pod got for its start.
 func (w *withdrawer) keepsBoost(pod *replica) bool {
 	if pod.Obstacle().Reason != corev1.PodReasonInfeasible || pod.GrantedCPU() == pod.CPU {
 		return false
@@ -218,9 +231,10 @@ func (w *withdrawer) keepsBoost(pod *replica) bool {
 	return kube.ReadBoost(pod.Annotations, w.Container).IsIn(kube.ResourcesOf(pod.ContainerStatus.Resources))
 }
 
-// settleExtraCPU is withdrawResize for a blocked pod that asks for extra CPU, or to lose its boost.
+// withdrawExtraCPU is withdrawResize for a blocked resize that adds temporary CPU, or that takes back a startup boost. It returns nil for
+// any other resize.
 func (w *withdrawer) settleExtraCPU(pod *replica) *Action {
-	obstacle, has, keepsBoost := pod.Obstacle(), pod.GrantedCPU(), w.keepsBoost(pod)
+	obstacle, granted, keepsBoost := pod.Obstacle(), pod.GrantedCPU(), w.keepsBoost(pod)
 	if !keepsBoost && !pod.AwaitsExtraCPU() {
 		return nil
 	}
@@ -229,16 +243,17 @@ func (w *withdrawer) settleExtraCPU(pod *replica) *Action {
 	}
 	why := fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
 	refusal := note.Refusal{Node: pod.Spec.NodeName, Size: pods.Size{pods.CPU: pod.CPU}, Reason: why, RetryAfter: retryFullNode}
-	n, gets := w.note, has
+	n, reduced := w.note, granted
 	switch {
 	case !pod.IsSeen(): // The condition is about an earlier resize.
 		return wait(PollInterval, "the pod %s is being resized", pod.Name)
 	case room.ShortageOf(pod.Replica).IsOf(pods.CPU):
-		gets = newPlanner(w.withExtraCPU()).fitter.fitKubelet(pod, pods.Size{pods.CPU: has}, pods.Size{pods.CPU: pod.CPU})[pods.CPU]
+		reduced = newPlanner(w.withExtraCPU()).fitter.fitKubelet(pod, pods.Size{pods.CPU: granted}, pods.Size{pods.CPU: pod.CPU})[pods.CPU]
 		if w.requireConstraints().SeesAllPods {
 			refusal.RetryAfter = retrySeenNode
 		}
-	case pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && !w.isShort(pod): // Memory that can wait is in the way.
+	case pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && !w.isShort(pod):
+		// A raise of memory that is not urgent blocks the resize, so that raise is taken back.
 		return w.settleFor(pod, pod.Granted, why, note.RetrySize)
 	case keepsBoost:
 		refusal.RetryAfter = retryLimit
@@ -246,5 +261,5 @@ func (w *withdrawer) settleExtraCPU(pod *replica) *Action {
 	case obstacle.Reason == corev1.PodReasonInfeasible:
 		refusal.RetryAfter = note.RetrySize
 	}
-	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s of cpu, as %s", pods.CPU.Describe(gets), why), pod.resizeCPU(gets), w.setNote(n.RecordExtraCPURefusal(refusal)))
+	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s of cpu, as %s", pods.CPU.Describe(reduced), why), pod.resizeCPU(reduced), w.setNote(n.RecordExtraCPURefusal(refusal)))
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// Account is the part of the ledger that one service can draw on: the quotas of its pods, and the nodes that those run on.
+// Account answers whether a raise of one service fits into the quotas of its pods and on the nodes that those pods run on.
 //
-// All raises of one change have to fit together, so each replica counts with its Wanted size. The methods that begin with FindFull
-// return the first budget that has no room for a raise, or nil if it fits.
+// All raises of one change have to fit together, so each replica counts with its Wanted size, which it is about to get. The methods that
+// begin with FindFull return the first budget (a node or an entry of a quota) that has no room for a raise, or nil if the raise fits.
 type Account struct {
 	ledger *Ledger
-	next   *pods.Replica
+	next   *pods.Replica // a pod like the next one that the workload creates
 
 	balances [2][]balance // by resource; nil until they are needed
 }
@@ -25,10 +25,10 @@ type balance struct {
 	*Budget
 
 	free     int64
-	isVacant bool // the node waits for its pod of a DaemonSet
+	isVacant bool // the budget is of a node on which the DaemonSet has yet to start its pod
 }
 
-// Account returns the account of the ledger's service. The replica is like its next pod.
+// Account returns the account of the ledger's service. The argument is a pod like the next one that the workload creates.
 func (l *Ledger) Account(next *pods.Replica) *Account { return &Account{ledger: l, next: next} }
 
 // balancesOf returns the balances of a resource, those of the quotas first.
@@ -57,12 +57,13 @@ func (a *Account) quotaBudgets(r pods.Resource) (budgets []*Budget) {
 	return budgets
 }
 
-// nodeBudgets returns the budgets of the nodes that the replicas run on or, for a DaemonSet, are about to.
+// nodeBudgets returns the budgets of the nodes that the replicas run on. For a DaemonSet, it adds the nodes that have yet to get their pod.
 func (a *Account) nodeBudgets(r pods.Resource, hasReplica map[string]bool) (budgets []*Budget) {
 	own, nodes := a.ledger.own, a.ledger.inventory.Nodes
 	awaitsPod := func(*corev1.Node) bool { return false }
 	if own.Workload.Kind == pods.DaemonSet && len(hasReplica) < int(own.Workload.Replicas) {
-		awaitsPod = nodeFilter(&corev1.Pod{Spec: own.Workload.Template.Spec}) // A pod of a DaemonSet has an affinity to its own node.
+		// Use the template, because each existing pod of a DaemonSet has an affinity to its own node.
+		awaitsPod = nodeFilter(&corev1.Pod{Spec: own.Workload.Template.Spec})
 	}
 	for i := range nodes {
 		node := &nodes[i]
@@ -71,6 +72,7 @@ func (a *Account) nodeBudgets(r pods.Resource, hasReplica map[string]bool) (budg
 			continue
 		}
 		b := budgetOfNode(node, r)
+		// On Fargate, a pod can use only the machine that was provisioned for it, although the node often claims to be larger.
 		first := slices.IndexFunc(own.Replicas, b.covers)
 		if first >= 0 && own.Replicas[first].IsOnFargate() {
 			b.hard, b.id.key = own.Replicas[first].Provisioned()[r].Request, "provisioned "+r.String()
@@ -88,27 +90,28 @@ type Raise struct {
 	From, To pods.Amount
 }
 
-// Absent is replicas that do not run yet, and for which a raise leaves room as far as they can start at all.
+// AbsentReplicas describes replicas that do not run yet. A raise has to leave room for as many of them as could start at all.
 type Absent struct {
 	Count int64
 	Size  pods.Size // of the container
-	Least pods.Size // what they fall back to, if anything
+	Least pods.Size // the smaller size that they get if Size does not fit; it may be empty
 }
 
-// Resize is a raise of one pod in place, and who else has a right to the room.
+// Resize is a raise of one pod in place, together with the other replicas that need a share of the same room.
 type Resize struct {
 	Raise
 
 	Pod *pods.Replica
-	// SharesWith says which replicas have to be able to get the same amount. If it is nil, all have.
+	// SharesWith selects the replicas that must be able to get the same amount. If it is nil, all replicas must.
 	SharesWith func(*pods.Replica) bool
-	// Missing are the replicas that the quotas have yet to admit, and Pending those that have yet to get a node. Both are like Successor.
+	// Missing are the replicas that the quotas have yet to admit, and Pending those that have yet to get a node. Successor is an example of
+	// such a pod.
 	Missing, Pending Absent
 	Successor        *pods.Replica
 }
 
-// FindFullBudget returns a quota of a pod, or its node, that has no room for a resize. For a DaemonSet, it may also be another node that
-// is too small for such a pod.
+// FindFullBudget returns a budget of the pod's quotas or of its node that has no room for a resize. For a DaemonSet, the result may also be
+// another node that is too small for a pod of the new size.
 func (a *Account) FindFullBudget(resize Resize) *Budget {
 	own, pod := a.ledger.own, resize.Pod
 	for _, b := range a.balancesOf(resize.Resource) {
@@ -128,8 +131,11 @@ func (a *Account) FindFullBudget(resize Resize) *Budget {
 	return nil
 }
 
-// freeFor returns how much of a balance a resize may take. What the service's terminating pods hold is for their successors: a resize
-// cannot have it yet, but need not leave them that much again. A quota still counts those pods, and the balance of a node does not.
+// freeFor returns how much of a balance a resize may take.
+//
+// The service's terminating pods still hold room, which their successors will use. So the resize cannot have that room now, but it need not
+// reserve the same room a second time for the successors. The balance of a quota has the terminating pods subtracted already, and the
+// balance of a node has not.
 func (a *Account) freeFor(resize Resize, b balance) int64 {
 	terminating := a.ledger.heldByTerminating(b.Budget)
 	if b.isQuota() {
@@ -140,49 +146,50 @@ func (a *Account) freeFor(resize Resize, b balance) int64 {
 	return min(b.free-terminating, b.freeAfter(resize.Pending, resize.Successor))
 }
 
-// freeAfter returns what is left once as many absent replicas have started as can.
-func (b balance) freeAfter(absent Absent, like *pods.Replica) int64 {
-	one := b.usage(like, absent.Size[b.Resource])
-	if one == 0 {
+// freeAfter returns what is left of the balance once as many of the absent replicas have started as fit.
+func (b balance) freeAfter(absent Absent, example *pods.Replica) int64 {
+	perPod := b.usage(example, absent.Size[b.Resource])
+	if perPod == 0 {
 		return b.free
 	}
-	least := max(1, min(one, b.usage(like, cmp.Or(absent.Least, absent.Size)[b.Resource])))
-	return b.free - max(0, min(b.free, one*min(absent.Count, b.free/least)))
+	least := max(1, min(perPod, b.usage(example, cmp.Or(absent.Least, absent.Size)[b.Resource])))
+	return b.free - max(0, min(b.free, perPod*min(absent.Count, b.free/least)))
 }
 
-// FindFullQuota returns a quota that has no room if some replicas and a number of new pods all get a raise. A raise from nothing
-// stands for pods that are added.
+// FindFullQuota returns a quota that has no room if the given replicas and a number of new pods all get a raise. To ask only about adding
+// pods, leave raise.From empty.
 func (a *Account) FindFullQuota(raise Raise, replicas []*pods.Replica, newPods int64) *Budget {
 	for _, b := range a.balancesOf(raise.Resource) {
-		one := b.usage(a.next, raise.To)
-		if !b.isQuota() || one == 0 {
+		perPod := b.usage(a.next, raise.To)
+		if !b.isQuota() || perPod == 0 {
 			continue
 		}
-		if raise.From != (pods.Amount{}) && one <= b.usage(a.next, raise.From) {
+		if raise.From != (pods.Amount{}) && perPod <= b.usage(a.next, raise.From) {
 			continue // The amount takes no more of this quota than the pods had.
 		}
-		if b.growth(replicas, raise.To, nil)+newPods*one > b.free {
+		if b.growth(replicas, raise.To, nil)+newPods*perPod > b.free {
 			return b.Budget
 		}
 	}
 	return nil
 }
 
-// FindQuotaFilledBy returns a quota that has no room for one more pod with an amount, even when the terminating pods are gone. It returns
-// nil unless all quotas would have that room if some replicas went back to the amount.
+// FindQuotaFilledBy returns a quota that the raises of some replicas have filled: it has no room for one more pod with the given amount,
+// even when the terminating pods are gone. It returns nil unless lowering the raised replicas to that amount would make room for the pod in
+// all quotas.
 func (a *Account) FindQuotaFilledBy(raised []*pods.Replica, r pods.Resource, amount pods.Amount) (full *Budget) {
 	for _, b := range a.balancesOf(r) {
 		if !b.isQuota() {
 			continue
 		}
-		lacks := b.usage(a.next, amount) - b.free - a.ledger.heldByTerminating(b.Budget)
-		if lacks <= 0 {
+		shortfall := b.usage(a.next, amount) - b.free - a.ledger.heldByTerminating(b.Budget)
+		if shortfall <= 0 {
 			continue
 		}
 		for _, pod := range raised {
-			lacks -= b.usage(pod, pod.Size[r]) - b.usage(pod, pod.Size[r].AtMost(amount))
+			shortfall -= b.usage(pod, pod.Size[r]) - b.usage(pod, pod.Size[r].AtMost(amount))
 		}
-		if lacks > 0 {
+		if shortfall > 0 {
 			return nil
 		}
 		full = b.Budget
@@ -201,7 +208,8 @@ func (a *Account) FindFullNode(r pods.Resource, amount pods.Amount) *Budget {
 			more = b.usage(a.next, amount)
 		}
 		if kept := a.keptForSuccessor(b.id.node, r); kept > 0 {
-			// An evicted replica would come back with the amount too. If that were not counted, it would take its siblings' share.
+			// An evicted replica may come back to this node, and would have the new amount too. If that were not counted, it would take the
+			// room of the other replicas.
 			more += max(0, b.usage(a.next, amount)-kept)
 		}
 		if more > max(0, b.free) {
@@ -216,7 +224,7 @@ func (a *Account) keptForSuccessor(node string, r pods.Resource) int64 {
 	return a.ledger.keptOn(node, r, "") - a.ledger.keptOn(node, r, workloadOwner(a.ledger.own.Workload))
 }
 
-// FindFullNodeOf returns the node of a pod if that has no room for a raise of all replicas there.
+// FindFullNodeOf returns the budget of a pod's node if that node has no room for a raise of all replicas on it.
 func (a *Account) FindFullNodeOf(pod *pods.Replica, raise Raise) *Budget {
 	b, ok := a.balanceOn(pod.Spec.NodeName, raise.Resource)
 	if !ok || b.usage(pod, raise.To) <= b.usage(pod, raise.From) {
@@ -243,17 +251,17 @@ func (a *Account) balanceOn(node string, r pods.Resource) (balance, bool) {
 	return balance{}, false
 }
 
-// FitReplicas returns how many of some replicas the quotas admit if all have a size, and the quota that admits no more. That is nil
-// if all fit. The number is never below what the workload asks for already.
+// FitReplicas returns how many of the wanted replicas the quotas admit if all have the given size, and the quota that admits no more. The
+// quota is nil if all fit. A quota never reduces the number below what the workload asks for already.
 func (a *Account) FitReplicas(wanted int32, size pods.Size) (fitting int32, full *Budget) {
 	own, fitting := a.ledger.own, wanted
 	for _, r := range pods.Resources {
 		for _, b := range a.balancesOf(r) {
-			one := b.usage(a.next, size[r])
-			if !b.isQuota() || one == 0 {
+			perPod := b.usage(a.next, size[r])
+			if !b.isQuota() || perPod == 0 {
 				continue
 			}
-			added := (b.free - b.growth(own.Replicas, size[r], nil)) / one
+			added := (b.free - b.growth(own.Replicas, size[r], nil)) / perPod
 			most := max(int64(own.Workload.Replicas), int64(len(own.Replicas))+added)
 			if most < int64(fitting) {
 				fitting, full = int32(most), b.Budget

@@ -20,18 +20,18 @@ type budgetID struct {
 
 func (id budgetID) countsLimits() bool { return strings.HasPrefix(id.key, "limits.") }
 
-// Budget is an amount of a resource that the pods of a workload share with each other and with others: an entry of a ResourceQuota,
-// or a node. Only the Ledger knows how much of it is free.
+// Budget is an amount of CPU or memory that several pods share: an entry of a ResourceQuota, such as limits.memory, or what a node can
+// allocate. It has the total and the rules for counting pods. Only the Ledger knows how much of it is free.
 type Budget struct {
 	Name     string // such as "ResourceQuota team"
 	Resource pods.Resource
 
 	id   budgetID
-	hard int64
+	hard int64 // the total, in millicores or bytes
 
-	// These are for a quota.
+	// These fields are set only for a quota.
 	scope   *corev1.ResourceQuotaSpec
-	counted int64 // the usage in its status
+	counted int64 // the usage in the quota's status
 }
 
 func budgetOfNode(node *corev1.Node, r pods.Resource) *Budget {
@@ -56,7 +56,7 @@ func budgetsOfQuota(quota *corev1.ResourceQuota, r pods.Resource) (budgets []*Bu
 // Node returns the name of the budget's node. It is empty for a quota.
 func (b *Budget) Node() string { return b.id.node }
 
-// Place returns where CPU that is lent takes room of the budget.
+// Place returns the budget's node, or its namespace for a quota, in the form by which LoanPauses looks it up.
 func (b *Budget) Place() Place {
 	return Place{Node: b.id.node, Namespace: b.id.namespace, IsOfLimits: b.id.countsLimits()}
 }
@@ -74,11 +74,12 @@ func (b *Budget) IsTooSmallFor(pod *pods.Replica, amount pods.Amount) bool {
 
 func (b *Budget) isQuota() bool { return b.scope != nil }
 
+// covers reports whether a replica takes from the budget: every replica does from a quota, and from a node only those that run on it.
 func (b *Budget) covers(pod *pods.Replica) bool {
 	return b.id.node == "" || b.id.node == pod.Spec.NodeName
 }
 
-// in returns what the budget counts of an amount: its request or its limit.
+// countAmount returns the part of an amount that the budget counts: its request or its limit.
 func (b *Budget) in(amount pods.Amount) int64 {
 	if b.id.countsLimits() {
 		return amount.Limit
@@ -86,7 +87,7 @@ func (b *Budget) in(amount pods.Amount) int64 {
 	return amount.Request
 }
 
-// of returns what the budget counts of a size.
+// countSize is countAmount for the budget's resource in a size.
 func (b *Budget) of(size pods.Size) int64 { return b.in(size[b.Resource]) }
 
 // usage returns what a pod takes of the budget if its container has an amount.
@@ -94,30 +95,31 @@ func (b *Budget) usage(pod *pods.Replica, amount pods.Amount) int64 {
 	return b.in(pod.Total(b.Resource, amount))
 }
 
-// growth returns how much more of the budget some replicas take if they have what they want, and those that gets selects at least an
-// amount. If gets is nil, it selects all.
-func (b *Budget) growth(replicas []*pods.Replica, amount pods.Amount, gets func(*pods.Replica) bool) (more int64) {
+// extraUsage returns how much more of the budget some replicas would take if each had its Wanted size, and if those that isRaised selects
+// had at least the given amount. A nil isRaised selects all.
+func (b *Budget) growth(replicas []*pods.Replica, amount pods.Amount, isRaised func(*pods.Replica) bool) (more int64) {
 	for _, pod := range replicas {
 		if !b.covers(pod) {
 			continue
 		}
-		planned := b.usage(pod, pod.Wanted[b.Resource])
-		if gets == nil || gets(pod) {
-			planned = max(planned, b.usage(pod, amount))
+		future := b.usage(pod, pod.Wanted[b.Resource])
+		if isRaised == nil || isRaised(pod) {
+			future = max(future, b.usage(pod, amount))
 		}
-		// A pod that has just been lowered counts with what it had until its kubelet has made that change.
+		// A pod that has just been lowered counts with its earlier size until its kubelet has made the change.
 		counted := max(b.usage(pod, pod.Size[b.Resource]), b.usage(pod, pod.Granted[b.Resource]))
-		more += max(0, planned-counted)
+		more += max(0, future-counted)
 	}
 	return more
 }
 
-// isInScope reports whether a quota counts a pod that has requests. A scope that is not known counts it.
+// isInScope reports whether a quota's scopes select a pod that has requests. A scope that this function does not know selects the pod.
 func isInScope(quota *corev1.ResourceQuotaSpec, pod class) bool {
 	selectors := slices.Clone(cmp.Or(quota.ScopeSelector, &corev1.ScopeSelector{}).MatchExpressions)
 	for _, scope := range quota.Scopes {
 		selectors = append(selectors, corev1.ScopedResourceSelectorRequirement{ScopeName: scope, Operator: corev1.ScopeSelectorOpExists})
 	}
+	// The function literal reports whether a selector excludes the pod.
 	return !slices.ContainsFunc(selectors, func(s corev1.ScopedResourceSelectorRequirement) bool {
 		switch s.ScopeName {
 		case corev1.ResourceQuotaScopeTerminating, corev1.ResourceQuotaScopeNotTerminating:

@@ -13,32 +13,34 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// Inventory is what the agent has read of the cluster.
+// Inventory is what the agent has read of the cluster. From it, a Ledger computes the room (free capacity) on nodes and under quotas.
 type Inventory struct {
 	Nodes  []corev1.Node // nil if they are unknown
 	Quotas []corev1.ResourceQuota
 	// Neighbours are the pods that the agent knows of. Unless SeesAllPods is true, those are only the pods of its namespaces.
 	Neighbours  []*Neighbour
 	SeesAllPods bool
-	// Kept is the room of the replicas that the agent has evicted.
+	// Kept is the room that stays free for the successors of the pods that the agent has evicted.
 	Kept []KeptRoom
-	// Departed are the pods of the quotas' namespace that have just gone, and may be about to get a successor.
+	// Departed are the pods in the quotas' namespace that have just been deleted, and that their controllers may be about to replace.
 	Departed []*Neighbour
 }
 
 // Ledger adds up what pods take of nodes and quotas, and says what is free. It counts a resize as made even if the kubelet has
 // deferred it, because the scheduler does.
 type Ledger struct {
-	inventory Inventory // its neighbours lack the pods of own
-	own       *pods.Set // the pods of the service that asks, if one does
+	inventory Inventory // its Neighbours do not include the pods in own
+	own       *pods.Set // the pods of the service that the ledger is for; nil if it is for none
 
-	onNode map[string][]*Neighbour // those without a node are under ""
+	onNode map[string][]*Neighbour // the neighbours by node name; those without a node are under ""
 }
 
-// NewLedger returns the ledger as the planner of one service sees it. The service's own pods count as they are in the set, which is
-// newer than the neighbours. Their extra CPU counts as free unless the set shows it, because a lasting raise may take its place.
+// NewLedger returns the ledger for one service. The service's own pods are removed from the neighbours, and count as they are in the set,
+// which is newer. The set usually hides their temporary CPU and startup boosts. That CPU then counts as free, because a lasting raise may
+// take its place.
 func NewLedger(inventory Inventory, own *pods.Set) *Ledger {
-	isOwn := map[types.UID]bool{own.Workload.UID: own.Workload.Pool.Name == ""} // The pods in other pools are neighbours.
+	// If the workload is one node pool of a DaemonSet, the pods in its other pools stay neighbours.
+	isOwn := map[types.UID]bool{own.Workload.UID: own.Workload.Pool.Name == ""}
 	for _, pod := range own.All {
 		isOwn[pod.UID] = true
 	}
@@ -60,7 +62,7 @@ func newLedger(inventory Inventory, own *pods.Set) *Ledger {
 	return l
 }
 
-// booked returns how much of a budget the neighbours take.
+// usedByNeighbours returns how much of a budget the pods of other workloads take.
 func (l *Ledger) booked(b *Budget) (amount int64) {
 	candidates := l.onNode[b.id.node]
 	if b.isQuota() {
@@ -74,8 +76,8 @@ func (l *Ledger) booked(b *Budget) (amount int64) {
 	return amount
 }
 
-// ownRequests returns what the service's replicas request on each node. It is not kept, because the planner may still find out
-// that some of their CPU is only lent.
+// ownRequests returns what the service's replicas request on each node. The result is not cached, because the planner may still find out
+// that some of their CPU is only temporary.
 func (l *Ledger) ownRequests() map[string]pods.Size {
 	byNode := map[string]pods.Size{}
 	for _, pod := range l.own.Replicas {
@@ -84,7 +86,9 @@ func (l *Ledger) ownRequests() map[string]pods.Size {
 			sum[r].Request += pod.Total(r, pod.Size[r]).Request
 		}
 		request := pods.Memory.In(pod.Container.Resources.Requests)
-		sum[pods.Memory].Request += request - kube.WithoutNudges(request) // A size leaves them out, but the kubelet does not.
+		// Add the nudges, the few Ki by which the agent has raised the memory to repair a cgroup. A Size leaves them out, but the kubelet
+		// counts them.
+		sum[pods.Memory].Request += request - kube.WithoutNudges(request)
 		byNode[pod.Spec.NodeName] = sum
 	}
 	return byNode
@@ -117,10 +121,12 @@ func (l *Ledger) freeNow(budgets []*Budget) []int64 {
 	return free
 }
 
-// usedOfQuota returns the usage in the status of a quota, unless that is less than the service's replicas take alone. Then the status is
-// behind, as that of a new quota is, and the API server would admit a raise with which a successor is refused later.
+// usedOfQuota returns how much of a quota is in use. Normally that is the usage in the quota's status. If the status shows less than the
+// service's replicas take alone, it is out of date, as that of a new quota is, and the pods are added up instead. The API server would
+// otherwise admit a raise now, and refuse the next new pod later.
 //
-// Neighbours cannot prove the status wrong, because they come from a cache, and a quota stops counting a pod that is stuck in deletion.
+// The neighbours are not used to prove the status wrong, because they come from a cache, and because a quota stops counting a pod that is
+// stuck in deletion.
 func (l *Ledger) usedOfQuota(b *Budget) int64 {
 	var own int64
 	for _, replica := range l.own.Replicas {
@@ -134,8 +140,8 @@ func (l *Ledger) usedOfQuota(b *Budget) int64 {
 	return own + l.booked(b)
 }
 
-// refusedByKubelets returns what the service's replicas ask of a quota in resizes that are infeasible. The quota does not count those, so
-// the same room would be given out again and again.
+// refusedByKubelets returns how much more of a quota the service's replicas ask for in resizes that their kubelets call infeasible. The
+// quota's status does not count those, so the agent would give out the same room again and again.
 func (l *Ledger) refusedByKubelets(b *Budget) (amount int64) {
 	for _, pod := range l.own.Replicas {
 		if obstacle := pod.Obstacle(); obstacle != nil && obstacle.Reason == corev1.PodReasonInfeasible {
@@ -145,7 +151,8 @@ func (l *Ledger) refusedByKubelets(b *Budget) (amount int64) {
 	return amount
 }
 
-// leftByDeparted returns the part of a quota that the successors of other workloads' pods are about to take again.
+// reservedForDeparted returns the part of a quota that just deleted pods of other workloads have freed. Their successors are about to take
+// it again.
 func (l *Ledger) leftByDeparted(b *Budget) (amount int64) {
 	for _, pod := range l.inventory.Departed {
 		if isInScope(b.scope, pod.class) {
@@ -155,7 +162,7 @@ func (l *Ledger) leftByDeparted(b *Budget) (amount int64) {
 	return amount
 }
 
-// keptOn returns how much of a node is kept for evicted replicas, apart from those of one workload.
+// keptOn returns how much of a node is kept for the successors of evicted pods. It leaves out the room of the workload exceptOwner.
 func (l *Ledger) keptOn(node string, r pods.Resource, exceptOwner string) (amount int64) {
 	for _, kept := range l.inventory.Kept {
 		if kept.node != node || kept.owner == exceptOwner {
@@ -167,6 +174,7 @@ func (l *Ledger) keptOn(node string, r pods.Resource, exceptOwner string) (amoun
 		if kept.leastMemory > 0 && l.lacksMemory(node, kept.leastMemory) {
 			continue
 		}
+		// As long as the evicted pod is on the node, its room is counted as that of a neighbour.
 		isStillThere := slices.ContainsFunc(l.onNode[node], func(pod *Neighbour) bool { return pod.UID == kept.pod })
 		if !isStillThere {
 			amount += kept.size[r].Request
@@ -175,7 +183,8 @@ func (l *Ledger) keptOn(node string, r pods.Resource, exceptOwner string) (amoun
 	return amount
 }
 
-// leastSizeOf returns the size to which a waiting pod of another workload falls back if no node comes. For most pods, that is their own.
+// leastSizeOf returns the size to which the agent lowers a Pending pod of another workload if it finds no node. For most pods, that is the
+// size that they have.
 func (l *Ledger) leastSizeOf(pod *Neighbour) pods.Size {
 	for _, kept := range l.inventory.Kept {
 		if kept.node == AnyNode && kept.pod == pod.UID && kept.owner != workloadOwner(l.own.Workload) {
@@ -204,7 +213,7 @@ func allocatable(node *corev1.Node) pods.Size {
 	return pods.SizeOf(corev1.ResourceRequirements{Requests: node.Status.Allocatable})
 }
 
-// NodeOf returns the node of a pod. It has only a name if the agent has not been able to read it.
+// NodeOf returns the node of a pod. If the agent could not read the node, the result has only its name.
 func (l *Ledger) NodeOf(pod *pods.Replica) *corev1.Node { return l.nodeNamed(pod.Spec.NodeName) }
 
 func (l *Ledger) nodeNamed(name string) *corev1.Node {
@@ -218,9 +227,10 @@ func (l *Ledger) nodeNamed(name string) *corev1.Node {
 	return unknown
 }
 
-// FindLargestNode returns the name and the size of a node that a pod may run on, and that would hold a total if it were empty. If none
-// would, it returns the one with the most memory, and if there is none at all an empty name. It passes over some nodes.
-func (l *Ledger) FindLargestNode(pod *pods.Replica, needs pods.Size, leftOut map[string]bool) (name string, has pods.Size) {
+// FindLargestNode returns the name and the allocatable size of a node that a pod may run on, and that would be large enough for needs if it
+// were empty. If no node is that large, it returns the one with the most memory. If the pod may run on none, the name is empty. The nodes
+// in leftOut are ignored.
+func (l *Ledger) FindLargestNode(pod *pods.Replica, needs pods.Size, leftOut map[string]bool) (name string, largest pods.Size) {
 	mayRunOn := nodeFilter(pod.Pod)
 	for i := range l.inventory.Nodes {
 		node := &l.inventory.Nodes[i]
@@ -231,11 +241,11 @@ func (l *Ledger) FindLargestNode(pod *pods.Replica, needs pods.Size, leftOut map
 		if !size.IsBelow(needs) {
 			return node.Name, size
 		}
-		if size[pods.Memory].Request > has[pods.Memory].Request {
-			name, has = node.Name, size
+		if size[pods.Memory].Request > largest[pods.Memory].Request {
+			name, largest = node.Name, size
 		}
 	}
-	return name, has
+	return name, largest
 }
 
 // MayRunOnAny reports whether the affinity and the tolerations of a pod allow one of the nodes whose name matches.
@@ -244,7 +254,8 @@ func (l *Ledger) MayRunOnAny(pod *pods.Replica, matches func(node string) bool) 
 	return slices.ContainsFunc(l.inventory.Nodes, func(node corev1.Node) bool { return matches(node.Name) && mayRunOn(&node) })
 }
 
-// IsUnderKarpenter reports whether Karpenter has made the node of a pod. For a pod without a node, any that it may run on counts.
+// IsUnderKarpenter reports whether Karpenter has created the node of a pod. For a pod without a node, it reports whether the pod may run on
+// any node of Karpenter.
 func (l *Ledger) IsUnderKarpenter(pod *pods.Replica) bool {
 	if pod.Spec.NodeName != "" {
 		return l.NodeOf(pod).Labels[kube.NodePoolLabel] != ""
@@ -256,7 +267,8 @@ func (l *Ledger) IsUnderKarpenter(pod *pods.Replica) bool {
 	return slices.ContainsFunc(l.inventory.Nodes, func(node corev1.Node) bool { return node.Labels[kube.NodePoolLabel] != "" && mayRunOn(&node) })
 }
 
-// HasDataBeside reports whether a pod of another workload on the node of a pod has data.
+// HasDataBeside reports whether a pod shares its node with a pod of another workload that has a persistent volume or belongs to a
+// StatefulSet.
 func (l *Ledger) HasDataBeside(pod *pods.Replica) bool {
 	return slices.ContainsFunc(l.onNode[pod.Spec.NodeName], func(other *Neighbour) bool { return other.hasData })
 }
@@ -289,7 +301,8 @@ func (l *Ledger) OccupantsBeside(pod *pods.Replica, r pods.Resource) (occupants 
 // podQuotaKeys are the entries of a quota that a new pod is checked against.
 var podQuotaKeys = []corev1.ResourceName{"pods", "count/pods", "cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"}
 
-// FindExceededQuota returns the name of a quota of a pod that has been lowered below what is in use, or "". It would admit no successor.
+// FindExceededQuota returns the name of a quota that applies to a pod and has been lowered below its usage, or "". Such a quota would
+// refuse the successor if the pod were evicted.
 func (l *Ledger) FindExceededQuota(pod *pods.Replica) string {
 	for _, quota := range l.inventory.Quotas {
 		isExceeded := slices.ContainsFunc(podQuotaKeys, func(key corev1.ResourceName) bool {
@@ -306,15 +319,15 @@ func (l *Ledger) FindExceededQuota(pod *pods.Replica) string {
 // shortageMessage matches what the kubelet says of a resize that does not fit.
 var shortageMessage = regexp.MustCompile(`(cpu|memory), requested: \d+, used: (\d+), capacity: (\d+)`)
 
-// Shortage is a kubelet's own account of its node, from its refusal of a resize. It needs no Ledger, and is all that tells an agent
-// which sees only some namespaces how much of a node is free.
+// Shortage is what a kubelet says about its node's free capacity when it refuses a resize. It needs no Ledger. For an agent that sees only
+// some namespaces, it is the only way to learn how much of a node is free.
 type Shortage struct {
 	pod      *pods.Replica
 	resource string // empty if the kubelet names no amounts
 	most     int64  // what the whole pod can request
 }
 
-// ShortageOf reads the message of a pod whose resize is blocked.
+// ShortageOf parses the kubelet's message for a pod whose resize is blocked.
 func ShortageOf(pod *pods.Replica) Shortage {
 	match := shortageMessage.FindStringSubmatch(pod.Obstacle().Message)
 	if match == nil {
@@ -325,13 +338,13 @@ func ShortageOf(pod *pods.Replica) Shortage {
 	return Shortage{pod: pod, resource: match[1], most: capacity - used}
 }
 
-// IsOf reports whether the kubelet says how much it has of a resource.
+// IsOf reports whether the kubelet names this resource as the one that it lacks.
 func (s Shortage) IsOf(r pods.Resource) bool { return s.resource == r.String() }
 
-// Allows reports whether the kubelet has room for an amount of the container, by its own account.
+// Allows reports whether the container can have an amount, according to the kubelet's numbers.
 func (s Shortage) Allows(r pods.Resource, amount pods.Amount) bool {
 	if r == pods.CPU && s.IsOf(pods.Memory) {
-		return true // It checks CPU first, and names the first resource that it lacks.
+		return true // The kubelet checks CPU first, and names the first resource that it lacks.
 	}
 	return s.IsOf(r) && s.pod.Total(r, amount).Request <= s.most
 }

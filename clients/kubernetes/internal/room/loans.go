@@ -14,20 +14,25 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// Lent CPU has one rule. When a lasting claim lacks room, all loans on that node or under that quota return, and rest.
+// The agent lends CPU to pods for a while: temporary CPU during a surge of load, or a boost while a pod starts. Such a loan must not keep
+// another pod from CPU that it needs for good. That need is called a claim. It is a lasting raise that does not fit, a pod that a quota has
+// refused, or a pod that finds no node.
+//
+// There is one rule: when a node or a quota has no room for a claim, lending is paused there, and all loans there are returned.
 
 const (
-	// restTime is how long nobody borrows in a place after its last claim. Otherwise a loan would be in the way of each pod of a rollout.
+	// pauseDuration is how long lending stays paused in a place after its last claim. Without a pause, a new loan would be in the way of
+	// each pod of a rollout.
 	restTime = 10 * time.Minute
-	// minWaiting is how long a pod waits for a node until it is a claim. In a rollout, another pod often leaves by then.
+	// minWaiting is how long a pod has to wait for a node until that counts as a claim. In a rollout, another pod often leaves by then.
 	minWaiting = 5 * time.Second
-	// trialTime is how long such a pod has to take the room of one node. The kubelet has to apply the resize, and the scheduler backs off
-	// for up to ten seconds.
+	// trialTime is how long lending is paused on a node to see whether a waiting pod is scheduled there. The kubelet has to apply the
+	// resizes, and the scheduler backs off for up to ten seconds.
 	trialTime = 30 * time.Second
-	// retryTrial is how long a node that the pod has not taken is left alone.
+	// retryTrial is how long a node is not tried again for a pod that was not scheduled there.
 	retryTrial = time.Hour
-	// refusalLifetime is how long the Event of a refused pod is a claim. After 25 Events for one object, a controller writes only one in
-	// five minutes, however often it tries.
+	// refusalLifetime is how long the Event about a refused pod counts as a claim. After 25 Events for one object, a controller writes only
+	// one in five minutes, however often it tries.
 	refusalLifetime = 6 * time.Minute
 )
 
@@ -37,7 +42,7 @@ type Place struct {
 	IsOfLimits      bool
 }
 
-// Name returns what status and list call the place, such as "node a".
+// Name returns the name of the place in the output of the commands status and list, such as "node a".
 func (p Place) Name() string {
 	if p.Node != "" {
 		return "node " + p.Node
@@ -52,9 +57,9 @@ type Loan struct {
 	Amount          pods.Amount
 }
 
-// LoanOf returns the loan of a replica if it had some CPU in all.
-func LoanOf(pod *pods.Replica, has pods.Amount) Loan {
-	return Loan{Pod: pod.UID, Node: pod.Spec.NodeName, Namespace: pod.Namespace, Amount: has.Beyond(pod.LastingCPU())}
+// LoanOf returns the loan that a replica has if its container's CPU is total: the part of that beyond its lasting CPU.
+func LoanOf(pod *pods.Replica, total pods.Amount) Loan {
+	return Loan{Pod: pod.UID, Node: pod.Spec.NodeName, Namespace: pod.Namespace, Amount: total.Beyond(pod.LastingCPU())}
 }
 
 // places returns where the loan takes room. A limit takes none on a node.
@@ -68,7 +73,7 @@ func (l Loan) places() (places []Place) {
 	return places
 }
 
-// Cluster is everything that the return of loans depends on.
+// Cluster is everything that decides where lending is paused.
 type Cluster struct {
 	Inventory
 
@@ -77,19 +82,21 @@ type Cluster struct {
 	FailedCreates []corev1.Event
 }
 
-// Rests says where nobody may have a loan at the moment. It never changes, and nil has no such place. Losing it only repeats a return.
+// LoanPauses lists the places where lending is paused, so that no pod may have a loan there. It is immutable, and nil means that nothing is
+// paused. It is kept only in memory: after a restart of the agent, some loans are at worst made and returned once more.
 type Rests struct {
 	until  map[Place]time.Time
 	trials map[trial]time.Time // when each began
 }
 
-// trial is a node that has made room for the pods of a controller. Its other pods would stay away for the same reason as the first.
+// trial is an attempt to get a controller's waiting pod onto a node by pausing lending there. It is per controller, because whatever keeps
+// one of its pods off the node keeps the others off too.
 type trial struct {
 	controller types.UID
 	node       string
 }
 
-// Forbid returns a place that rests and in which a loan takes room, and whether there is one.
+// FindPausedPlace returns a place in which the loan takes room although lending is paused there, and whether there is one.
 func (r *Rests) Forbid(loan Loan) (Place, bool) {
 	for _, place := range loan.places() {
 		if r.Has(place) {
@@ -99,13 +106,14 @@ func (r *Rests) Forbid(loan Loan) (Place, bool) {
 	return Place{}, false
 }
 
-// Has reports whether a place rests.
+// IsPaused reports whether lending is paused in a place.
 func (r *Rests) Has(place Place) bool { return r != nil && !r.until[place].IsZero() }
 
-// IsEmpty reports whether no place rests.
+// IsEmpty reports whether lending is paused nowhere.
 func (r *Rests) IsEmpty() bool { return r == nil || len(r.until) == 0 }
 
-// Renewed returns the rests after the claims of the cluster as it is now.
+// Renewed returns the pauses that apply now. It drops those that have expired, and starts or extends one for each claim in a place that has
+// loans or is paused already.
 func (r *Rests) Renewed(cluster *Cluster, now time.Time) *Rests {
 	next := &Rests{until: map[Place]time.Time{}, trials: map[trial]time.Time{}}
 	if r != nil {
@@ -117,8 +125,8 @@ func (r *Rests) Renewed(cluster *Cluster, now time.Time) *Rests {
 
 	var loans []Loan
 	claims := findRefusals(cluster.FailedCreates, now)
-	for _, stake := range cluster.Stakes {
-		loans, claims = append(loans, stake.Loans...), append(claims, stake.Claims...)
+	for _, commitments := range cluster.Stakes {
+		loans, claims = append(loans, commitments.Loans...), append(claims, commitments.Claims...)
 	}
 	lent, borrowers := map[Place]int64{}, map[types.UID]bool{}
 	for _, loan := range loans {
@@ -128,6 +136,7 @@ func (r *Rests) Renewed(cluster *Cluster, now time.Time) *Rests {
 		}
 	}
 	for _, pod := range cluster.Neighbours {
+		// A deferred raise of CPU is a claim too, unless the pod has a loan itself.
 		if pod.awaitsCPUInPlace && !borrowers[pod.UID] {
 			claims = append(claims, Place{Node: pod.Node})
 		}
@@ -144,8 +153,8 @@ func (r *Rests) Renewed(cluster *Cluster, now time.Time) *Rests {
 // requestedEntries matches what the API server says of a pod that exceeds a quota. It lists only the entries that are exceeded.
 var requestedEntries = regexp.MustCompile(`exceeded quota: [^,]+, requested: (\S+), used:`)
 
-// findRefusals returns the quotas that have just refused a pod for its CPU alone. Only an Event tells of the pods of a Job, or of any
-// other workload that the agent does not follow.
+// findRefusals returns the places whose quota has just refused a pod, and only because of CPU. It reads Events, because nothing else shows
+// the refused pods of a Job, or of any other workload that the agent does not follow.
 func findRefusals(events []corev1.Event, now time.Time) (places []Place) {
 	isOfOtherResource := func(entry string) bool { return !strings.Contains(entry, "cpu=") }
 	for i := range events {
@@ -156,7 +165,7 @@ func findRefusals(events []corev1.Event, now time.Time) (places []Place) {
 		}
 		entries := strings.Split(match[1], ",")
 		if slices.ContainsFunc(entries, isOfOtherResource) {
-			continue // No CPU would get that pod admitted.
+			continue // Returning lent CPU would not get that pod admitted.
 		}
 		for _, entry := range entries {
 			places = append(places, Place{Namespace: event.Namespace, IsOfLimits: strings.HasPrefix(entry, "limits.")})
@@ -165,8 +174,8 @@ func findRefusals(events []corev1.Event, now time.Time) (places []Place) {
 	return places
 }
 
-// makeRoomForWaitingPods has one node rest for each pod that waits for CPU, and would fit there without the loans. The agent does not
-// know all that the scheduler goes by. So it tries a node, and lends there again if the pod does not come.
+// makeRoomForWaitingPods pauses lending on one node for each controller whose pod waits for CPU, and would fit there without the loans. The
+// agent does not know all of the scheduler's rules. So it tries one node, and lends there again if the pod is not scheduled there.
 func (r *Rests) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int64, now time.Time) {
 	ledger, isTrying := newLedger(cluster.Inventory, nil), map[types.UID]bool{}
 	for t, began := range r.trials {
@@ -175,19 +184,20 @@ func (r *Rests) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int64, n
 		}
 		isTrying[t.controller] = true
 		if slices.ContainsFunc(ledger.onNode[t.node], func(pod *Neighbour) bool { return cmp.Or(pod.controller, pod.UID) == t.controller }) {
-			r.until[Place{Node: t.node}] = now.Add(restTime) // The pod has come.
+			r.until[Place{Node: t.node}] = now.Add(restTime) // The pod was scheduled on the node.
 		}
 	}
-	lenders := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(node corev1.Node) bool { return lent[Place{Node: node.Name}] == 0 })
+	nodesWithLoans := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(node corev1.Node) bool { return lent[Place{Node: node.Name}] == 0 })
 	for _, pod := range ledger.onNode[""] {
 		controller := cmp.Or(pod.controller, pod.UID)
 		if !pod.claimsLentCPU(now) || isTrying[controller] {
 			continue
 		}
-		isTrying[controller] = true // Its other pods would be looked at in vain, and a batch system may have thousands.
+		// Skip the controller's other pods. They would get the same answer, and a batch system may have thousands.
+		isTrying[controller] = true
 		takesPod := schedulingFilter(pod.waiting.placement)
-		for i := range lenders {
-			node := &lenders[i]
+		for i := range nodesWithLoans {
+			node := &nodesWithLoans[i]
 			place, t := Place{Node: node.Name}, trial{controller, node.Name}
 			if r.Has(place) || !r.trials[t].IsZero() || !takesPod(node) {
 				continue
@@ -200,7 +210,8 @@ func (r *Rests) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int64, n
 	}
 }
 
-// claimsLentCPU reports whether a pod has waited for CPU long enough. One with a negative priority is there to give way itself.
+// claimsLentCPU reports whether a pod has waited for a node with enough CPU for so long that loans should be returned. A pod with a
+// negative priority claims nothing, because it is meant to yield to other pods.
 func (n *Neighbour) claimsLentCPU(now time.Time) bool {
 	if n.waiting == nil || !n.waiting.lacksCPU {
 		return false
@@ -208,7 +219,7 @@ func (n *Neighbour) claimsLentCPU(now time.Time) bool {
 	return n.priority >= 0 && now.Sub(n.waiting.since) >= minWaiting
 }
 
-// lacksOnlyLentCPU reports whether some millicores that are lent on a node may be all that keeps a pod from it.
+// lacksOnlyLentCPU reports whether the millicores that are lent on a node may be the only reason why a pod does not fit there.
 func (l *Ledger) lacksOnlyLentCPU(pod *Neighbour, node *corev1.Node, lent int64) bool {
 	others := l.onNode[node.Name]
 	free := freeBeside(node, others)

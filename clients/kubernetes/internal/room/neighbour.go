@@ -16,8 +16,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// Neighbour is any pod that takes room on a node or under a quota, or that waits for room. The agent keeps one for each pod of the
-// cluster, so it holds little more than numbers and labels. It never changes.
+// Neighbour is a summary of a pod that takes capacity of a node or a quota, or that waits for a node. The Ledger adds up neighbours to find
+// out what is free. The agent keeps one for each pod of the cluster, so it holds little more than numbers and labels. It is immutable.
 type Neighbour struct {
 	UID                   types.UID
 	Namespace, Name, Node string
@@ -27,9 +27,9 @@ type Neighbour struct {
 	size       pods.Size // of the whole pod; during a resize, the larger of the two sizes
 	controller types.UID
 	deployment string      // the name of the Deployment behind that controller, if any
-	waiting    *waitingPod // nil unless it would take room that is or becomes free
+	waiting    *waitingPod // nil unless the pod has no node, and would take capacity that is or becomes free
 
-	volumes          int  // how many it may need attached to its node
+	volumes          int  // how many volumes may have to be attached to its node
 	hasData          bool // it has a persistent volume, or belongs to a StatefulSet
 	isTerminating    bool
 	awaitsCPUInPlace bool // its kubelet has no room for a raise of its CPU
@@ -45,7 +45,8 @@ type otherRequest struct {
 	amount int64
 }
 
-// countCopiesOn returns how many pods like this one a node can add to some others, if CPU and memory are left aside.
+// countCopiesOn returns how many pods like this one fit on a node beside the other pods. It considers the node's limit on pods and
+// resources such as GPUs, but not CPU and memory.
 func (n *Neighbour) countCopiesOn(node *corev1.Node, others []*Neighbour) int64 {
 	copies := int64(math.MaxInt32)
 	if most, ok := node.Status.Allocatable[corev1.ResourcePods]; ok {
@@ -64,7 +65,8 @@ func (n *Neighbour) countCopiesOn(node *corev1.Node, others []*Neighbour) int64 
 	return max(0, copies)
 }
 
-// selects reports whether a term of the pod's affinity or anti-affinity is about another pod. In doubt it does.
+// selects reports whether a term of the pod's affinity or anti-affinity matches another pod. A namespace selector is assumed to match, and
+// so is a label selector that cannot be parsed.
 func (n *Neighbour) selects(term *corev1.PodAffinityTerm, other *Neighbour) bool {
 	namespaces := term.Namespaces
 	if len(namespaces) == 0 {
@@ -77,7 +79,7 @@ func (n *Neighbour) selects(term *corev1.PodAffinityTerm, other *Neighbour) bool
 	return err != nil || selector.Matches(other.labels)
 }
 
-// RequiredAntiAffinity returns the terms by which a pod keeps other pods away, and itself away from them.
+// RequiredAntiAffinity returns the terms of a pod's required anti-affinity to other pods.
 func RequiredAntiAffinity(spec *corev1.PodSpec) []corev1.PodAffinityTerm {
 	if spec.Affinity == nil || spec.Affinity.PodAntiAffinity == nil {
 		return nil
@@ -85,14 +87,15 @@ func RequiredAntiAffinity(spec *corev1.PodSpec) []corev1.PodAffinityTerm {
 	return spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 }
 
-// waitingPod is what it takes to find a node for a pod.
+// waitingPod has what is needed to tell which nodes could take a Pending pod.
 type waitingPod struct {
 	since     time.Time
 	lacksCPU  bool
 	placement *corev1.Pod // with only its node selector, affinity and tolerations
 }
 
-// class is what decides which quotas count a pod, and whether it may preempt or gets a successor.
+// class has the properties of a pod that decide which quotas count it, whether it may preempt others, and whether it is replaced when it
+// ends.
 type class struct {
 	priority      int32
 	priorityClass string
@@ -114,7 +117,7 @@ func classOf(pod *corev1.Pod) class {
 	return c
 }
 
-// NeighbourOf returns nil for a pod that has finished, as that takes no room.
+// NeighbourOf returns the summary of a pod. It returns nil for a pod that has finished, as that takes no capacity.
 func NeighbourOf(pod *corev1.Pod) *Neighbour {
 	if kube.HasFinished(pod) {
 		return nil
@@ -144,6 +147,7 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 	n.hasData = n.volumes > 0 || kind == pods.StatefulSet
 	n.awaitsCPUInPlace = podresource.IsPodResizeDeferred(pod) && asksForMoreCPU(pod)
 	condition := pods.Unschedulable(pod)
+	// The scheduler has not tried the pod yet, or is preempting other pods for it.
 	isQueued := n.Node == "" && (condition == nil || pod.Status.NominatedNodeName != "")
 	if isQueued || waitsForRoom(pod, condition) {
 		spec := corev1.PodSpec{NodeSelector: pod.Spec.NodeSelector, Affinity: pod.Spec.Affinity, Tolerations: pod.Spec.Tolerations}
@@ -155,7 +159,7 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 	return n
 }
 
-// MayGetSuccessor reports whether a controller may want the pod's room for a new pod once this one is gone.
+// MayGetSuccessor reports whether a controller may replace the pod once it is gone, and so need its capacity again.
 func (n *Neighbour) MayGetSuccessor() bool { return n.Node != "" && n.controller != "" && !n.isJob }
 
 // asksForMoreCPU reports whether a container of a pod requests more CPU than the kubelet has given it.
@@ -166,7 +170,7 @@ func asksForMoreCPU(pod *corev1.Pod) bool {
 	})
 }
 
-// waitsForRoom reports whether more free room could get a pod a node. Only the message of the scheduler's condition says so.
+// waitsForRoom reports whether a pod is unschedulable for lack of free capacity. Only the message of the scheduler's condition says so.
 func waitsForRoom(pod *corev1.Pod, condition *corev1.PodCondition) bool {
 	if condition == nil || pod.DeletionTimestamp != nil {
 		return false

@@ -19,9 +19,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// Placer says where a new pod could run. It is no copy of the scheduler: it evaluates requests, node affinity, taints, declared
-// features, volumes and required anti-affinities, and UnknownConstraint names anything else that the pod asks for. Its ledger needs the
-// pods of all nodes.
+// Placer predicts where the scheduler could put a new pod. The agent asks before it evicts a pod, because the successor, the pod that the
+// controller creates in its place, must find a node.
+//
+// A Placer is no copy of the scheduler. It evaluates requests, node affinity, taints, declared features, volumes and required
+// anti-affinities, and UnknownConstraint names anything else that the pod asks for. Its ledger needs the pods of all nodes.
 //
 // The sizes that its methods take are those of the whole pod.
 type Placer struct {
@@ -31,7 +33,7 @@ type Placer struct {
 
 	nodes    []*corev1.Node          // those that the pod's node affinity, tolerations and volumes allow now
 	siblings map[string][]*Neighbour // by node: the workload's other pods, also those that are terminating
-	// barred has the domains that an anti-affinity closes to the pod, by label and value.
+	// excludedDomains has the topology domains that an anti-affinity forbids for the pod, by node label and value.
 	barred map[string]map[string]bool
 	rivals []rival
 	// spreads has the pod's required spread constraints, with how many other pods each domain has.
@@ -44,15 +46,16 @@ type spread struct {
 	counts map[string]int32
 }
 
-// rival is a pod without a node, which may get room before the new pod does.
+// competitor is a pod without a node, which may take free capacity before the new pod does.
 type rival struct {
 	*Neighbour
 
 	mayRunOn func(*corev1.Node) bool
-	least    pods.Size // what the agent may give it in place of its size
+	least    pods.Size // the smaller size that the agent gives it if it finds no node
 }
 
-// Placer returns the Placer for a pod without a node, or for the successor of one that has left its node by then.
+// Placer returns the Placer for a pod. If the pod has a node, the answers are about its successor, at a time when the pod has left that
+// node.
 func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool) *Placer {
 	p := &Placer{ledger: l, pod: pod, self: NeighbourOf(pod), siblings: map[string][]*Neighbour{}, barred: map[string]map[string]bool{}}
 	for _, sibling := range l.own.All {
@@ -65,7 +68,8 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 			p.rivals = append(p.rivals, rival{other, schedulingFilter(other.waiting.placement), l.leastSizeOf(other)})
 		}
 	}
-	relabelled := *p.self // An operator may have changed a label of the pod, such as its role, and the successor starts with the template's.
+	// An operator may have changed a label of the pod, such as its role. The successor starts with the template's labels.
+	relabelled := *p.self
 	relabelled.labels = labels.Merge(p.self.labels, l.own.Workload.Template.Labels)
 	takesPod, hasFeatures := schedulingFilter(pod), featureFilter(pod, l.inventory.Nodes)
 	for i := range l.inventory.Nodes {
@@ -87,7 +91,7 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 	return p
 }
 
-// keysBetween returns the labels of nodes in which a pod wants to differ from another.
+// antiAffinityKeys returns the topology keys of those anti-affinity terms of a pod that match another pod.
 func keysBetween(pod, other *Neighbour) (keys []string) {
 	for i := range pod.antiAffinity {
 		if term := &pod.antiAffinity[i]; pod.selects(term, other) {
@@ -97,6 +101,7 @@ func keysBetween(pod, other *Neighbour) (keys []string) {
 	return keys
 }
 
+// excludeDomains forbids all nodes that have the same value as this node for one of the topology keys.
 func (p *Placer) bar(node *corev1.Node, keys []string) {
 	for _, key := range keys {
 		if value, ok := node.Labels[key]; ok {
@@ -112,7 +117,7 @@ func (p *Placer) podsOn(node string) []*Neighbour {
 	return slices.Concat(p.ledger.onNode[node], p.siblings[node])
 }
 
-// countOn returns how many pods of a size a node takes.
+// countOn returns how many new pods of a size fit on a node.
 func (p *Placer) countOn(node *corev1.Node, size pods.Size) int64 {
 	for key, values := range p.barred {
 		if values[node.Labels[key]] {
@@ -132,8 +137,9 @@ func (p *Placer) countOn(node *corev1.Node, size pods.Size) int64 {
 	return count
 }
 
-// withoutClaims returns what is left of the free room beside some pods once evicted replicas and the rivals have got theirs. Nobody knows
-// which node a rival will get, so it counts on each that could take it.
+// subtractReserved returns what is left of a node's free capacity after the room that is kept for the evicted pods of other workloads, and
+// after the competitors. Nobody knows which node a competitor will get, so it counts on each node that could take it. The argument beside
+// has the pods that are on the node.
 func (p *Placer) withoutClaims(node *corev1.Node, beside []*Neighbour, free pods.Size) pods.Size {
 	left := free
 	for _, r := range pods.Resources {
@@ -154,6 +160,7 @@ func (p *Placer) withoutClaims(node *corev1.Node, beside []*Neighbour, free pods
 	return left
 }
 
+// freeBeside returns a node's allocatable CPU and memory minus the requests of some pods.
 func freeBeside(node *corev1.Node, others []*Neighbour) pods.Size {
 	free := allocatable(node)
 	for _, other := range others {
@@ -164,8 +171,8 @@ func freeBeside(node *corev1.Node, others []*Neighbour) pods.Size {
 	return free
 }
 
-// FindNode returns a node that has room for a size and that the caller accepts, or nil. Only an agent that sees all pods can tell, as
-// any other takes the room of the rest for free.
+// FindNode returns a node that has room for a size and that the caller accepts, or nil. The answer is reliable only if the agent sees all
+// pods, because the capacity of pods that it does not see counts as free.
 func (p *Placer) FindNode(size pods.Size, accepts func(*corev1.Node) bool) *corev1.Node {
 	for _, node := range p.nodes {
 		if !accepts(node) || p.countOn(node, size) == 0 {
@@ -187,8 +194,8 @@ func (p *Placer) CountVolumesOn(node string) int {
 	return count
 }
 
-// UnknownSpread is the result of UnknownConstraint if a required spread is the only such thing. FindNode heeds it, but only roughly: the
-// scheduler may count other nodes and pods.
+// UnknownSpread is the result of UnknownConstraint if the pod's only such constraint is a required topology spread. FindNode considers the
+// spread, but only roughly: the scheduler may count other nodes and pods.
 const UnknownSpread = "its topology spread constraints"
 
 // UnknownConstraint names something that the pod asks of its node and that the agent does not evaluate, or returns "".
@@ -204,7 +211,8 @@ func (p *Placer) UnknownConstraint() string {
 		return "its scheduling gates"
 	case len(requiredAffinity(spec)) > 0:
 		return "its affinity to other pods"
-	case own.Kind != pods.DaemonSet && slices.ContainsFunc(kube.LongRunning(spec), hasHostPort): // A DaemonSet keeps its ports.
+	case own.Kind != pods.DaemonSet && slices.ContainsFunc(kube.LongRunning(spec), hasHostPort):
+		// The successor of a DaemonSet's pod gets the same node, where its ports are free.
 		return "its host ports"
 	case len(spec.ResourceClaims) > 0:
 		return "its resource claims"
@@ -217,26 +225,27 @@ func (p *Placer) UnknownConstraint() string {
 	}
 }
 
-// HasRoomForMore reports whether a number of new pods get a node at once with a size in place of a smaller one.
+// HasRoomForMore reports whether count new pods would all get a node at once if they had size in place of smaller.
 func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 	if p.UnknownConstraint() != "" && !p.FitsWhereverSmallerDoes(count, smaller, size) {
 		return false
 	}
-	apart := keysBetween(p.self, p.self)
-	if len(apart) > 0 {
-		count += int64(len(p.siblings[""])) // Each of them takes a whole domain.
+	selfAntiAffinity := keysBetween(p.self, p.self)
+	if len(selfAntiAffinity) > 0 {
+		count += int64(len(p.siblings[""])) // Each replica that has no node yet needs a whole topology domain too.
 	} else {
-		// In a burst, many siblings wait for the scheduler. As rivals they would fill every node, although each takes only one place.
+		// After a scale-out, many replicas wait for the scheduler. As competitors they would count on every node, although each takes only
+		// one place. So they are counted as additional new pods instead.
 		others := p.withoutSiblingRivals(size)
 		p, count = others, count+int64(len(p.rivals)-len(others.rivals))
 	}
 	domains := map[string]int64{}
 	for _, node := range p.nodes {
 		fitting := p.countOn(node, size)
-		if len(apart) == 0 {
+		if len(selfAntiAffinity) == 0 {
 			domains[node.Name] = fitting
 		} else if fitting > 0 {
-			domains[cmp.Or(node.Labels[apart[0]], node.Name)] = 1
+			domains[cmp.Or(node.Labels[selfAntiAffinity[0]], node.Name)] = 1
 		}
 	}
 	for _, fitting := range domains {
@@ -245,7 +254,8 @@ func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 	return count == 0
 }
 
-// withoutSiblingRivals returns a copy whose rivals lack the siblings that could take the place of a pod with a size, and no more.
+// withoutCompetingSiblings returns a copy of the Placer without those competitors that belong to the same workload, are no larger than
+// size, and may run on one of the pod's nodes.
 func (p *Placer) withoutSiblingRivals(size pods.Size) *Placer {
 	isSibling := map[*Neighbour]bool{}
 	for _, sibling := range p.siblings[""] {
@@ -258,27 +268,28 @@ func (p *Placer) withoutSiblingRivals(size pods.Size) *Placer {
 	return &others
 }
 
-// FitsWhereverSmallerDoes reports whether a size closes no node to a number of new pods. It then does not matter which nodes the
-// scheduler allows them.
+// FitsWhereverSmallerDoes reports whether each node takes as many of count new pods with size as with smaller. The larger size then does no
+// harm, whichever nodes the scheduler allows.
 func (p *Placer) FitsWhereverSmallerDoes(count int64, smaller, size pods.Size) bool {
 	return !slices.ContainsFunc(p.nodes, func(node *corev1.Node) bool { return p.countOn(node, size) < min(count, p.countOn(node, smaller)) })
 }
 
-// MayPreempt reports whether the priority of a pod lets the scheduler remove others for it. Pods with a negative priority do not count,
-// as they are there to be preempted.
+// MayPreempt reports whether the priority of a pod lets the scheduler remove other pods for it. Removing pods with a negative priority does
+// not count, as those exist to be preempted.
 func MayPreempt(pod *corev1.Pod) bool {
 	policy := cmp.Or(pod.Spec.PreemptionPolicy, new(corev1.PreemptLowerPriority))
 	return *policy != corev1.PreemptNever && classOf(pod).priority > 0
 }
 
-// WouldPreempt reports whether the scheduler might remove other pods for a size, if it found no room otherwise. It does so even against
-// their PodDisruptionBudgets. While the pod waits, a cordon may end and its peers may leave, so neither counts as an obstacle.
+// WouldPreempt reports whether the scheduler might remove other pods for a new pod of a size, if no node had room otherwise. The scheduler
+// does so even against their PodDisruptionBudgets. While the new pod waits, a node may be uncordoned, and pods that its anti-affinity
+// avoids may leave, so neither rules out a node here.
 func (p *Placer) WouldPreempt(size pods.Size) bool {
 	return p.wouldPreemptOn(size, nodeFilter(p.pod))
 }
 
-// FitsBesideItself reports whether the pod's node is certain to take a successor while the pod is still there. A waiting pod that needs the
-// room of that one cannot come first then.
+// SuccessorFitsBesidePod reports whether the pod's node is certain to take the successor while the pod is still there. The successor then
+// does not depend on the room that the pod frees, which another waiting pod could take first.
 func (p *Placer) FitsBesideItself(size pods.Size) bool {
 	mayShareNode := len(keysBetween(p.self, p.self)) == 0 && len(p.spreads) == 0 && len(p.self.otherRequests) == 0
 	if !mayShareNode || p.ownNode() == nil || !p.ledger.inventory.SeesAllPods {
@@ -290,11 +301,12 @@ func (p *Placer) FitsBesideItself(size pods.Size) bool {
 	return both.WhyNoReturn(size) == ""
 }
 
-// WouldPreemptBesideItself is WouldPreempt for the moment in which a successor exists while the pod still has its node. Its peers are then
-// where they are, and the scheduler cannot remove one that keeps the successor off a node.
+// WouldPreemptBesidePod is WouldPreempt for the moment in which the successor exists while the pod still has its node. No other pod has
+// left by then. So a node is ruled out if it has a pod that the successor's anti-affinity avoids, and whose priority is too high to be
+// preempted.
 func (p *Placer) WouldPreemptBesideItself(size pods.Size) bool {
 	if p.FitsBesideItself(size) {
-		return false // It gets a node at once.
+		return false // The successor gets a node at once.
 	}
 	mayRunOn := nodeFilter(p.pod)
 	return p.wouldPreemptOn(size, func(node *corev1.Node) bool {
@@ -309,6 +321,7 @@ func (p *Placer) WouldPreemptBesideItself(size pods.Size) bool {
 	})
 }
 
+// wouldPreemptOn is WouldPreempt for the nodes that mayRunOn selects. If the agent does not see all pods and nodes, it assumes the worst.
 func (p *Placer) wouldPreemptOn(size pods.Size, mayRunOn func(*corev1.Node) bool) bool {
 	if !MayPreempt(p.pod) {
 		return false
@@ -326,7 +339,7 @@ func (p *Placer) wouldPreemptOn(size pods.Size, mayRunOn func(*corev1.Node) bool
 	})
 }
 
-// FitsOwnNode reports whether the pod's node has the CPU and memory for a size. It does if that is unknown.
+// FitsOwnNode reports whether the pod's node has the CPU and memory for a size. It returns true if the node is unknown.
 func (p *Placer) FitsOwnNode(size pods.Size) bool {
 	node := p.ownNode()
 	return node == nil || !freeBeside(node, p.podsOn(node.Name)).IsBelow(size)
@@ -340,11 +353,11 @@ func (p *Placer) ownNode() *corev1.Node {
 	return nil
 }
 
-// WhyNoReturn says why a successor with a size might not get the pod's node, or nothing.
+// WhyNotOwnNode says why a successor of a size might not be scheduled on the pod's node. It returns "" if nothing is known against that.
 func (p *Placer) WhyNoReturn(size pods.Size) string {
 	node := p.ownNode()
 	if node == nil {
-		return "" // The permissions of early releases do not include nodes.
+		return "" // The agent may not read nodes, as with the RBAC rules of early releases.
 	}
 	switch {
 	case !slices.Contains(p.nodes, node): // It has been cordoned or tainted since.
@@ -358,14 +371,15 @@ func (p *Placer) WhyNoReturn(size pods.Size) string {
 	}
 }
 
-// MakesRoomFor reports whether a waiting pod would fit on the pod's node once that has left, even if all other waiting pods came first.
+// MakesRoomFor reports whether a waiting pod would fit on this pod's node once this pod has left, even if all other waiting pods came
+// first.
 func (p *Placer) MakesRoomFor(waiting types.UID) bool {
 	node, i := p.ownNode(), slices.IndexFunc(p.rivals, func(other rival) bool { return other.UID == waiting })
 	if i < 0 || !slices.Contains(p.nodes, node) {
 		return false
 	}
 	if p.countOn(node, pods.Size{}) == 0 || !p.keepsSpreadOn(node) {
-		return false // The affinity or the spread of its workload closes the node.
+		return false // The workload's anti-affinity or topology spread rules out the node.
 	}
 	others := p.podsOn(node.Name)
 	free := freeBeside(node, others)
@@ -373,10 +387,12 @@ func (p *Placer) MakesRoomFor(waiting types.UID) bool {
 	return p.rivals[i].mayRunOn(node) && !free.IsBelow(p.rivals[i].size) && min(left[pods.CPU].Request, left[pods.Memory].Request) >= 0
 }
 
-// keepsAffinityOn reports whether the pods that a pod has to run beside are still there. The scheduler checks that only for a new pod.
+// keepsAffinityOn reports whether a new pod on a node would satisfy its required affinity to other pods. The running pod proves nothing:
+// the scheduler checks the affinity only once, and those pods may have left since.
 func (p *Placer) keepsAffinityOn(node *corev1.Node) bool {
 	for _, term := range requiredAffinity(&p.pod.Spec) {
 		counts := p.countByDomain(&term)
+		// The scheduler lets the first pod of a group with an affinity to itself go anywhere.
 		isFirst := p.self.selects(&term, p.self) && !slices.ContainsFunc(slices.Collect(maps.Values(counts)), func(n int32) bool { return n > 0 })
 		if counts[node.Labels[term.TopologyKey]] == 0 && !isFirst {
 			return false
@@ -385,7 +401,7 @@ func (p *Placer) keepsAffinityOn(node *corev1.Node) bool {
 	return true
 }
 
-// keepsSpreadOn reports whether a new pod on a node keeps to its required spread, even if all nodes count for that.
+// keepsSpreadOn reports whether a new pod on a node would satisfy its required topology spread, even if the domains of all nodes count.
 func (p *Placer) keepsSpreadOn(node *corev1.Node) bool {
 	for _, s := range p.spreads {
 		var fewest int32
@@ -400,13 +416,13 @@ func (p *Placer) keepsSpreadOn(node *corev1.Node) bool {
 	return true
 }
 
-// IsSpreadAway reports whether the pod's spread asks for its successor on another node, as after one has been added.
+// IsSpreadAway reports whether the pod's topology spread would send its successor to another node, for example after a node has been added.
 func (p *Placer) IsSpreadAway() bool {
 	node := p.ownNode()
 	return node != nil && !p.keepsSpreadOn(node)
 }
 
-// countByDomain returns how many other pods a term selects, for each value that nodes have of its label.
+// countByDomain returns how many other pods a term selects in each topology domain, that is for each value of the term's topology key.
 func (p *Placer) countByDomain(term *corev1.PodAffinityTerm) map[string]int32 {
 	counts := map[string]int32{}
 	for i := range p.ledger.inventory.Nodes {
@@ -455,6 +471,8 @@ func featureFilter(pod *corev1.Pod, nodes []corev1.Node) func(*corev1.Node) bool
 	return declares
 }
 
+// filterNodes returns a function that reports whether a pod's node affinity and tolerations allow a node. Only the taints that counts
+// selects have to be tolerated.
 func filterNodes(pod *corev1.Pod, counts func(*corev1.Taint) bool) func(*corev1.Node) bool {
 	affinity := nodeaffinity.GetRequiredNodeAffinity(pod)
 	repels := func(taint *corev1.Taint) bool {

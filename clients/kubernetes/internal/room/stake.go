@@ -8,19 +8,22 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// Stake is what a service has to do with the room that it shares with others. The planner returns one with each step.
+// Commitments tells other services how one service depends on the free capacity (room) of nodes and quotas. The planner returns it with
+// each step, and the agent collects those of all services, so that one service does not take the room that another needs more.
 type Stake struct {
+	// Loans are the CPU that the service's pods have only for a while, and can return.
 	Loans []Loan
-	// Claims are the places that have no room for a lasting raise of the service's CPU.
+	// Claims are the nodes and quotas that have no room for a lasting raise of the service's CPU. Loans there have to be returned.
 	Claims []Place
-	Kept   []KeptRoom
+	// Kept is the room that other services must leave free for the service's evicted or Pending pods.
+	Kept []KeptRoom
 }
 
 // IsEmpty reports whether the service has borrowed, lacks and keeps nothing.
 func (s *Stake) IsEmpty() bool { return len(s.Loans)+len(s.Claims)+len(s.Kept) == 0 }
 
-// KeptRoom is room on a node that the successor of an evicted pod may need. The scheduler keeps nothing for a pod that fits nowhere, so
-// the agent at least keeps its own raises and moves out.
+// KeptRoom is room on a node that the successor of an evicted pod may need. The scheduler reserves nothing for a pod that fits nowhere. The
+// agent cannot change that, but it keeps its own raises and evictions from using the room.
 type KeptRoom struct {
 	owner, node string
 	pod         types.UID
@@ -29,10 +32,11 @@ type KeptRoom struct {
 	leastMemory int64                   // 0 while there is no successor
 }
 
-// AnyNode stands for the node of a waiting pod that fits nowhere yet. It will take the first room of that size that becomes free.
+// AnyNode is the node name in the KeptRoom of a Pending pod that fits nowhere yet. The pod will take the first room of its size that
+// becomes free.
 const AnyNode = "*"
 
-// KeepRoom returns such room for a pod of a workload. The size is that of a whole pod.
+// KeepRoom returns the room to keep on a node for a pod of a workload. The size is that of the whole pod.
 func KeepRoom(w *pods.Workload, pod types.UID, node string, size pods.Size) KeptRoom {
 	return KeptRoom{owner: workloadOwner(w), node: node, pod: pod, size: size}
 }
@@ -40,8 +44,8 @@ func KeepRoom(w *pods.Workload, pod types.UID, node string, size pods.Size) Kept
 // IsOn reports whether the room is on a node.
 func (k KeptRoom) IsOn(node string) bool { return k.node == node }
 
-// LimitedTo cuts the room to what a successor requests. Nothing is left of it on a node that the successor cannot use now, or that lacks
-// even the least memory to which it would fall back.
+// LimitedTo reduces the room to what an existing successor requests. The result does not count on a node that the successor cannot use now,
+// or on one that lacks even leastMemory, the smallest amount to which the successor would fall back.
 func (k KeptRoom) LimitedTo(successor *corev1.Pod, leastMemory int64) KeptRoom {
 	k.size, k.mayRunOn = k.size.AtMost(pods.TotalOf(successor, podresource.PodResourcesOptions{})), schedulingFilter(successor)
 	k.leastMemory = min(leastMemory, k.size[pods.Memory].Request)

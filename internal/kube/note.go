@@ -143,7 +143,8 @@ type checkedNote struct {
 	Goal                                              struct{ Size, LentCPU CheckedResources }
 	Denial                                            struct{ Size, Instead CheckedResources }
 	Rollback                                          struct{ Resources CheckedResources }
-	Failure, TemporaryFailure, FixedCPU, Refusal      struct{ Size CheckedResources }
+	Failure, ResizeFailure, TemporaryFailure          struct{ Size CheckedResources }
+	FixedCPU, Refusal                                 struct{ Size CheckedResources }
 }
 
 // IsOn reports whether a node has refused the size.

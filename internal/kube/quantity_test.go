@@ -2,6 +2,7 @@ package kube_test
 
 import (
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -15,11 +16,40 @@ import (
 
 var hugeQuantities = []string{"1e999999999", "1e-999999999", "0E+999999999", strings.Repeat("9", 250_000)}
 
+// placesOfResources returns a JSON text for each place in a type that holds resources, with %s in that place.
+func placesOfResources(typ reflect.Type) (places []string) {
+	if typ == reflect.TypeFor[corev1.ResourceRequirements]() {
+		return []string{"%s"}
+	}
+	switch typ.Kind() {
+	case reflect.Pointer:
+		return placesOfResources(typ.Elem())
+	case reflect.Slice, reflect.Array:
+		for _, place := range placesOfResources(typ.Elem()) {
+			places = append(places, "["+place+"]")
+		}
+	case reflect.Map:
+		for _, place := range placesOfResources(typ.Elem()) {
+			places = append(places, `{"key": `+place+"}")
+		}
+	case reflect.Struct:
+		for field := range typ.Fields() {
+			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			if name == "" {
+				continue
+			}
+			for _, place := range placesOfResources(field.Type) {
+				places = append(places, `{"`+name+`": `+place+"}")
+			}
+		}
+	}
+	return places
+}
+
 func TestNoteWithAHugeQuantityIsIgnored(t *testing.T) {
-	for _, place := range []string{
-		`{"size": %s}`, `{"TEMPLATE": %s}`, `{"origin": %s}`, `{"previous": %s, "previous": null}`,
-		`{"rollback": {"resources": %s}}`, `{"failure": {"size": %s}}`, `{"temporaryFailure": {"size": %s}}`,
-	} {
+	places := placesOfResources(reflect.TypeFor[kube.Note]())
+	require.Contains(t, places, `{"rollback": {"resources": %s}}`)
+	for _, place := range append(places, `{"TEMPLATE": %s}`, `{"previous": %s, "previous": null}`) {
 		read := func(value string) *kube.Note {
 			text := fmt.Sprintf(place, `{"limits": {"memory": `+value+`}}`)
 			return kube.ReadNote(map[string]string{kube.NotePrefix + "db": text}, "db")

@@ -11,12 +11,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// OwnerAdvice is a change that would free requests, and that only the owner of a service can make. Tidemark never applies it. The
-// advised value must not drift with usage, since each change of it is published.
+// This file defines advice to a service's owner, and finds one kind of it: a smaller heap. A JVM with -Xmx8g that has never used more than
+// 1 GiB cannot be scaled down, because its heap may still grow to 8 GiB. Tidemark does not change -Xmx, so it tells the owner which value
+// would do, and how much memory that would free. hpa_advice.go finds the advice about autoscalers.
+
+// OwnerAdvice is a change that would free requests, and that only the owner of a service can make. Tidemark never applies it. The advised
+// value must not change with every small change of usage, because each new value is published.
 type OwnerAdvice struct {
 	Kind             AdviceKind
 	Setting          string // as its owner knows it, such as -Xmx
-	Present, Advised int64  // in the unit of the kind
+	Present, Advised int64  // the setting's current and advised values, in the unit that Kind says
 
 	// FreedCPUMillis and FreedMemoryBytes are by how much the recommended requests of all replicas would fall, on average.
 	FreedCPUMillis, FreedMemoryBytes int64
@@ -36,18 +40,18 @@ const (
 )
 
 const (
-	heapHeadroom = 0.25 // above the peak of all memory, of which the heap is only a part
+	heapHeadroom = 0.25 // the share added to the peak of all memory, of which the heap is only a part
 	smallestHeap = 64 << 20
-	// heapGrowth is by how much the peak of the last two days may exceed the earlier one, for usage to count as settled.
+	// heapGrowth is the share by which the peak of the last two days may exceed the earlier peak, for usage to count as stable.
 	heapGrowth = 0.1
 
-	// Advice has to be worth a release: it frees this share of the recommended request, and this amount.
+	// Following advice takes a release, so it has to free at least this share of the recommended request, and at least this amount.
 	leastFreedShare = 0.2
 	leastFreedBytes = 128 << 20
 )
 
-// smallerHeap advises a value for a fixed heap that is far above the usage. It decides again with that value, so the advice frees just
-// what following it would.
+// adviseSmallerHeap advises a lower value for a fixed heap that is far above the usage. It makes the decision a second time with that
+// value, so that the advice promises exactly what following it would free.
 func smallerHeap(p *Policy, h *History, d *Decision) []OwnerAdvice {
 	settings := h.EffectiveSettings()
 	if len(settings) == 0 || d.Modes.Memory == ModeOff || !h.mayAdviseHeap(settings) {
@@ -58,34 +62,34 @@ func smallerHeap(p *Policy, h *History, d *Decision) []OwnerAdvice {
 	if advised > times(1-leastFreedShare, s.Bytes) || !h.hasSettledMemory(peak) {
 		return nil
 	}
-	followed := *h
-	followed.Settings = slices.Clone(h.Settings)
-	for i := range followed.Settings {
-		followed.Settings[i].resize(advised)
+	withAdvice := *h
+	withAdvice.Settings = slices.Clone(h.Settings)
+	for i := range withAdvice.Settings {
+		withAdvice.Settings[i].resize(advised)
 	}
-	then := decide(p, &followed, &allStages)
-	freed := d.Recommended.MemoryBytes - then.Recommended.MemoryBytes
-	if then.Withheld[size.Memory] || freed < max(leastFreedBytes, times(leastFreedShare, d.Recommended.MemoryBytes)) {
+	newDecision := decide(p, &withAdvice, &allStages)
+	freed := d.Recommended.MemoryBytes - newDecision.Recommended.MemoryBytes
+	if newDecision.Withheld[size.Memory] || freed < max(leastFreedBytes, times(leastFreedShare, d.Recommended.MemoryBytes)) {
 		return nil
 	}
 	replicas := cmp.Or(h.MeanReplicas(), float64(h.Current.Replicas))
 	format := func(bytes int64) string { return size.FormatMemory(ceilDiv(bytes, 1<<20) << 20) }
 	return []OwnerAdvice{{
 		Kind: AdviceHeap, Setting: s.Name, Present: s.Bytes, Advised: advised,
-		FreedCPUMillis:   int64(replicas * float64(d.Recommended.CPUMillis-then.Recommended.CPUMillis)),
+		FreedCPUMillis:   int64(replicas * float64(d.Recommended.CPUMillis-newDecision.Recommended.CPUMillis)),
 		FreedMemoryBytes: int64(replicas * float64(freed)),
 		Sentence: fmt.Sprintf("Lowering `%s` from %s to %s would free %s for each replica, which used at most %s in the last %s, "+
 			"but leaves less heap for a higher load.", s.Name, format(s.Bytes), format(advised), format(freed), format(peak), h.DescribeWindow(Window)),
 	}}
 }
 
-// mayAdviseHeap reports whether the last of some settings is a fixed heap, and usage says how much of that the service needs.
+// mayAdviseHeap reports whether the latest of the settings is a fixed heap, and the usage shows how much of that heap the service needs.
 func (h *History) mayAdviseHeap(settings []Setting) bool {
 	s := settings[len(settings)-1]
-	isRecentAndOther := func(then Setting) bool {
+	isRecentOtherValue := func(then Setting) bool {
 		return h.Now.Sub(then.LastSeen) < Window && math.Abs(float64(then.Bytes-s.Bytes)) > settingTolerance*float64(s.Bytes)
 	}
-	isTrouble := func(t Trouble) bool {
+	isRecentIncident := func(t Trouble) bool {
 		return slices.Contains([]TroubleKind{TroubleCrash, TroubleEviction, TroubleThrashing}, t.Kind) && h.Now.Sub(t.Time) < Window
 	}
 	switch {
@@ -93,17 +97,18 @@ func (h *History) mayAdviseHeap(settings []Setting) bool {
 		return false
 	case h.Pods.Stateful:
 		return false // The heap of a database may hold a cache that is not warm yet.
-	case len(h.Signals) > 0, len(h.NearLimit) > 0, slices.ContainsFunc(h.Trouble, isTrouble):
-		return false // It may have ended before it showed its peak.
-	case slices.ContainsFunc(settings, isRecentAndOther):
-		return false // A part of the usage is from another heap.
+	case len(h.Signals) > 0, len(h.NearLimit) > 0, slices.ContainsFunc(h.Trouble, isRecentIncident):
+		return false // A replica may have been stopped before it reached its peak.
+	case slices.ContainsFunc(settings, isRecentOtherValue):
+		return false // A part of the usage was measured with another heap size.
 	default:
-		// A runtime collects earlier in a smaller heap, and then uses less. If that led to new advice, the heap would shrink until it is full.
+		// In a smaller heap, a runtime collects garbage earlier, and so uses less. If that led to new advice, the heap would shrink until
+		// it is full.
 		return !heapWasLowered(settings)
 	}
 }
 
-// heapWasLowered reports whether the last of some settings is a fixed heap that was larger before.
+// heapWasLowered reports whether the latest of the settings is a fixed heap that was larger before.
 func heapWasLowered(settings []Setting) bool {
 	if len(settings) == 0 {
 		return false
@@ -113,7 +118,7 @@ func heapWasLowered(settings []Setting) bool {
 	return s.Heap && s.Mode != SettingFollows && slices.ContainsFunc(settings, isLarger)
 }
 
-// hasSettledMemory reports whether memory usage is known for a week, and had all but reached its peak two days ago.
+// hasStableMemory reports whether a week of memory usage is known, and the usage had nearly reached the given peak two days ago already.
 func (h *History) hasSettledMemory(peak int64) bool {
 	var known time.Duration
 	for _, slot := range h.Since(h.Now.Add(-Window)) {
@@ -125,7 +130,7 @@ func (h *History) hasSettledMemory(peak int64) bool {
 	return known >= week && peak <= WithHeadroom(h.memoryPeak(earlier), heapGrowth)
 }
 
-// roundHeapUp rounds to one of eight steps between two powers of two.
+// roundHeapUp rounds up to one of eight even steps between two powers of two, such as 1024, 1152, 1280 MiB and so on.
 func roundHeapUp(bytes int64) int64 {
 	bytes = max(bytes, smallestHeap)
 	step := int64(1) << (bits.Len64(uint64(bytes)) - 4)

@@ -7,18 +7,19 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A request that follows the load or the usage changes every day, or many times a day. Such a step gets the cause ROUTINE, which is
-// stored with it. Events, the history, the brake and an undo pass over it, so that the changes that matter stay in sight.
+// Some requests are resized in place to follow the usage, so they change every day, or many times a day. This file gives such a small
+// change the cause ROUTINE, which is stored with the change. Events, the history, the brake (the limit on scale-downs per hour) and the
+// undo command skip routine changes, so that the changes that matter stay visible.
 
-// routineFactors bound a routine step: the larger request is at most so many times the smaller one.
+// routineFactors say how large a routine change may be: the larger request is at most this many times the smaller one.
 var routineFactors = [...]float64{size.CPU: 2, size.Memory: 1.5}
 
-// usageCauses are the causes that say nothing but that the usage has moved.
+// usageCauses are the causes which only say that the usage has changed.
 var usageCauses = []string{
 	reason.NeedsMoreCPU, reason.NeedsLessCPU, reason.CPUUsed, reason.NeedsMoreMemory, reason.NeedsLessMemory, reason.MemoryUsed,
 }
 
-// noteRoutine gives the routine steps of the target their cause, and adds a remark if the target has no other.
+// noteRoutine sets the cause ROUTINE on each routine change in the target. If the target has only such changes, it also adds a remark.
 func (d *draft) noteRoutine() {
 	hasRoutine, hasOther := false, false
 	for _, r := range size.Resources {
@@ -33,6 +34,8 @@ func (d *draft) noteRoutine() {
 	}
 }
 
+// isRoutine reports whether the change of a resource is small, is not urgent, and only follows the usage. A change of the memory limit is
+// never routine.
 func (d *draft) isRoutine(r size.Resource) bool {
 	a, from, to := d.Adjustment(r), d.Current.Get(r), d.Target.Get(r)
 	switch {
@@ -47,7 +50,8 @@ func (d *draft) isRoutine(r size.Resource) bool {
 	}
 }
 
-// hasLeftOwnersSize reports whether Tidemark has changed a resource since a person last did. Its first change is news, however small.
+// hasLeftOwnersSize reports whether Tidemark has changed a resource since a person last did. Tidemark's first change after a person's is
+// never routine, however small it is, because the person will want to know of it.
 func (h *History) hasLeftOwnersSize(r size.Resource) bool {
 	for i := range slices.Backward(h.Changes) {
 		if author := h.Changes[i].authors[r]; author == AuthorTidemark || author == AuthorPerson {

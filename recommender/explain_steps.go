@@ -7,17 +7,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Step is the way to a part of a decision, such as one resource, in words and numbers.
+// This file builds the explanation of how each recommended amount was calculated. The explanation of memory could have three lines: the
+// peak usage was 800 MiB; with headroom that is 920 MiB; rounded up, it is 1 GiB. Each stage of a decision appends its own line.
+
+// Step explains one part of a decision, such as the amount of one resource, in words and numbers.
 type Step struct {
-	Name   string
+	Name   string // for a step about a resource, the name of that resource
 	Text   string
 	Values []Value
-	// Lines are the parts of Text, if the step is about a resource. Each starts from the amount of the one before. In a Decision,
-	// the last one has the recommended amount.
+	// Lines are the parts of Text, if the step is about a resource. Each line continues from the amount of the line before it. In a
+	// Decision, the last line has the recommended amount.
 	Lines []Line
 }
 
-// Line is one rule that was applied to a resource, and the amount that it has left.
+// Line is one calculation that was applied to a resource, and the amount that resulted from it.
 type Line struct {
 	Text   string
 	Amount int64
@@ -35,7 +38,7 @@ func (s Step) resource() (r size.Resource, ok bool) {
 	return size.Resource(i), i >= 0
 }
 
-// findStep returns what has been said of a resource, or nil.
+// findStep returns the step about a resource, or nil.
 func findStep(steps []Step, r size.Resource) *Step {
 	i := slices.IndexFunc(steps, func(s Step) bool { return s.Name == r.String() })
 	if i < 0 {
@@ -44,7 +47,7 @@ func findStep(steps []Step, r size.Resource) *Step {
 	return &steps[i]
 }
 
-// addLine continues the step of a resource, or begins it.
+// addLine appends a line to the step about a resource. It creates the step if there is none yet.
 func addLine(steps *[]Step, r size.Resource, line Line) *Step {
 	step := findStep(*steps, r)
 	if step == nil {
@@ -55,13 +58,14 @@ func addLine(steps *[]Step, r size.Resource, line Line) *Step {
 	return step
 }
 
-// step returns what has been said of a resource, or nil.
+// step returns the decision's step about a resource, or nil.
 func (d *draft) step(r size.Resource) *Step { return findStep(d.Steps, r) }
 
-// note says something about a resource that changes nothing.
+// note adds a line to the explanation of a resource, without changing the amount.
 func (d *draft) note(r size.Resource, text string) { addLine(&d.Steps, r, Line{text, d.Need.Get(r)}) }
 
-// setNeed changes the need for a resource, and says why. Nothing else changes it, so the steps have no gaps.
+// setNeed changes the amount of a resource that the service needs, and adds a line that says why. Every change of the rule's amount goes
+// through setNeed, so that the explanation has no gaps.
 func (d *draft) setNeed(r size.Resource, amount int64, why string) {
 	d.Need.Set(r, amount)
 	d.note(r, why)

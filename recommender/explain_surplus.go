@@ -8,14 +8,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Surplus is a part of a recommended request that the usage does not ask for.
+// Surplus is a part of a recommended request that the usage does not call for. A floor keeps it: a minimum with a cause of its own, such as
+// a past OOM kill. Reports use it to show why a service requests more than it uses.
 type Surplus struct {
-	Code   string // of the floor that keeps it
+	Code   string // the reason code of the floor that keeps this part
 	Amount int64  // for each replica
 }
 
-// Surplus divides what a recommended request has above the usage and its headroom among the floors, the highest first. Each gets what
-// would be freed if it ended after those before it.
+// Surplus takes the part of a recommended request that is above the usage and its headroom, and divides it among the floors, the highest
+// first. Each floor gets the amount that would be freed if it ended, after all higher floors have ended.
+//
+// For example, usage calls for 1 GiB, a heap setting keeps 3 GiB, and a past OOM kill keeps 4 GiB. The kill then accounts for 1 GiB, and
+// the setting for 2 GiB.
 func (d *Decision) Surplus(r size.Resource) (parts []Surplus) {
 	top, bottom := d.Recommended.Get(r), d.askedByRule.Get(r)
 	var floors []Floor
@@ -23,7 +27,8 @@ func (d *Decision) Surplus(r size.Resource) (parts []Surplus) {
 		switch {
 		case f.Resource != r:
 		case f.Temporary && f.kind != kindHold: // Reports leave temporary CPU out.
-		case f.request > top && reason.IsWait(f.Cause.Code): // It holds the recommended change back, and is no part of that size.
+		// This floor only delays the recommended scale-down, and is no part of the recommended size.
+		case f.request > top && reason.IsWait(f.Cause.Code):
 		case f.isUsage():
 			bottom = max(bottom, f.request)
 		default:
@@ -31,7 +36,8 @@ func (d *Decision) Surplus(r size.Resource) (parts []Surplus) {
 			floors = append(floors, f)
 		}
 	}
-	// A hold at the amount that the service needs anyway keeps nothing.
+	// Among floors of the same height, the last one gets the amount. Holds, which only forbid a scale-down, are sorted before the floors
+	// for a real need, because ending a hold frees nothing while the service needs the amount anyway.
 	slices.SortStableFunc(floors, func(a, b Floor) int { return cmp.Or(cmp.Compare(b.request, a.request), cmp.Compare(b.kind, a.kind)) })
 	for i, f := range floors {
 		next := bottom

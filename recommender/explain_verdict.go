@@ -10,14 +10,21 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Verdict says what decides the amount of one resource. A decision has many reasons, but people ask only what wants the change and
-// what stands in its way. The Verdict is zero for a resource that simply fits its usage.
+// A decision has many reasons, but people ask only two things about a resource: what calls for a change, and what stands in its way. This
+// file picks those two from the finished decision. For example: usage calls for less memory, but a past OOM kill keeps it.
+//
+// The policy's rule computes an amount from usage. A floor is a minimum with another cause, such as that kill, and a hold is a floor that
+// only forbids a scale-down. The highest of these amounts is the need. Fitted to the sizes that the policy allows, it is the
+// recommendation. Guardrails, such as a cool-down, may then keep the target (what is applied now) from following the recommendation.
+
+// Verdict says what decides the amount of one resource. It is zero for a resource that simply fits its usage.
 type Verdict struct {
-	// Cause asks for another amount. It is zero if a plan keeps the amount whatever the usage, or if the Obstacle says it all.
+	// Cause is what calls for another amount. It is zero if a pin or a minimum keeps the amount whatever the usage is, or if the Obstacle
+	// explains everything.
 	Cause Finding
 	// Obstacle keeps the target from following the cause: a guardrail, a hold, a maximum, or a floor at the present amount.
 	Obstacle Finding
-	// Floor is where a scale-down ends, if that is above what the usage asks for.
+	// Floor is the floor at which a scale-down stops, if that is above what the usage calls for.
 	Floor Finding
 	// Urgent says that the service is short of the resource now.
 	Urgent bool
@@ -26,15 +33,16 @@ type Verdict struct {
 // Finding is a reason with the numbers that it is about.
 type Finding struct {
 	Reason
-	// Amount is the usage, the limit at which the service was hurt, or the bound that the reason names. It is 0 if there is none.
+	// Amount is the number that the reason is about: the usage, the limit that was too low, or a minimum or maximum. It is 0 if there is
+	// none.
 	Amount int64
-	// End is when time alone ends an obstacle or a pin, or zero.
+	// End is when an obstacle or a pin ends by itself, or zero.
 	End time.Time
 	// Release names the release that was short of memory, if it matters which one that was.
 	Release string
 }
 
-// findingOf returns the cause of a floor, without what its message says of other resources and of dates.
+// findingOf returns the cause of a floor as a Finding. It uses the short form of the floor's message if there is one.
 func (d *draft) findingOf(floor *Floor) Finding {
 	found := Finding{Reason: Reason{floor.Cause.Code, cmp.Or(floor.brief, floor.Cause.Message)}, Amount: floor.evidence, Release: floor.release}
 	if pin := d.pins[floor.Resource]; pin != nil && found.Code == reason.Pinned {
@@ -46,26 +54,26 @@ func (d *draft) findingOf(floor *Floor) Finding {
 	return found
 }
 
-// recordObstacle notes what holds the change of a resource back. The first one counts, unless it will pass by itself and the new one
+// recordObstacle records what holds the change of a resource back. The first obstacle is kept, unless it will end by itself and the new one
 // will not.
 func (v *Verdict) recordObstacle(why Reason, end time.Time) {
-	passes := func(code string) bool { return reason.OnlyDelays(code) && code != reason.ObserveOnly }
-	outlasts := passes(v.Obstacle.Code) && !passes(why.Code)
+	endsByItself := func(code string) bool { return reason.OnlyDelays(code) && code != reason.ObserveOnly }
+	outlasts := endsByItself(v.Obstacle.Code) && !endsByItself(why.Code)
 	if v.Obstacle.Code == "" || outlasts {
 		v.Obstacle = Finding{Reason: why, End: end}
 	}
 }
 
-// verdict returns the Verdict of a resource. The guardrails must have recorded their obstacle.
+// verdict returns the Verdict of a resource. It must be called after the guardrails have recorded their obstacle.
 func (d *draft) verdict(r size.Resource) Verdict {
 	isUrgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.isOld }) != nil
 	staysAsItIs := d.direction(r, d.Target, d.TargetLimits) == 0
-	limit := d.limitedBy[r]
+	bound := d.limitedBy[r]
 	switch {
 	case d.raises(r), d.raisesLimitAlone(r):
 		return Verdict{Cause: d.causeOfRaise(r), Obstacle: d.Verdicts[r].Obstacle, Urgent: isUrgent}
-	case staysAsItIs && limit.Code == reason.PolicyMaximum && d.lacks(r):
-		return Verdict{Cause: d.causeOfNeed(r), Obstacle: limit, Urgent: isUrgent}
+	case staysAsItIs && bound.Code == reason.PolicyMaximum && d.lacks(r):
+		return Verdict{Cause: d.causeOfNeed(r), Obstacle: bound, Urgent: isUrgent}
 	case d.changes(r):
 		v := Verdict{Cause: d.causeOfScaleDown(r), Obstacle: d.Verdicts[r].Obstacle}
 		endsSooner := d.Partial.Get(r) > d.Recommended.Get(r) // The policy allows only a part at once.
@@ -73,8 +81,8 @@ func (d *draft) verdict(r size.Resource) Verdict {
 			v.Floor = d.endOfScaleDown(r)
 		}
 		return v
-	case limit.Code != "" && limit.Code != reason.PolicyMaximum:
-		return Verdict{Obstacle: limit, Urgent: limit.Code != reason.DirectReads}
+	case bound.Code != "" && bound.Code != reason.PolicyMaximum:
+		return Verdict{Obstacle: bound, Urgent: bound.Code != reason.DirectReads}
 	default:
 		return d.verdictOfKept(r)
 	}
@@ -85,21 +93,24 @@ func (d *draft) raisesLimitAlone(r size.Resource) bool {
 	return d.limitFloor(r) != nil && d.RecommendedLimits.Get(r) > d.CurrentLimits.Get(r)
 }
 
-// lacks reports whether the service needs a higher request or limit than it has.
+// needsMoreThanItHas reports whether the service needs a higher request or limit than it has.
 func (d *draft) lacks(r size.Resource) bool {
 	return d.Need.Get(r) > d.Current.Get(r) || d.limitFloor(r) != nil
 }
 
+// causeOfRaise returns the main cause of a recommended raise: the policy's minimum, a need of the service, or the policy's choice of sizes.
 func (d *draft) causeOfRaise(r size.Resource) Finding {
 	if !d.raises(r) {
 		return d.findingOf(d.limitFloor(r))
 	}
 	least := d.policy.Min.Get(r)
-	decides := !d.lacks(r) || least > d.policy.roundUp(r, d.Need.Get(r)) // Then it gives more than even a kill would.
-	if least > d.Current.Get(r) && decides {
+	// The policy's minimum is the cause if nothing else calls for more, or if it gives more than the need does, even after an OOM kill.
+	minimumDecides := !d.lacks(r) || least > d.policy.roundUp(r, d.Need.Get(r))
+	if least > d.Current.Get(r) && minimumDecides {
 		return d.minimum(r)
 	}
-	// The other resource may ask for a much larger size than this one does. A shortage is still what people have to read.
+	// If the policy ties CPU to memory, the other resource may call for a much larger size than this one does. The policy is then the
+	// cause, unless the raise is urgent: people have to learn of a shortage.
 	followsOther := d.policy.relatesResources() && d.Recommended.Get(r) > d.policy.roundUp(r, d.Need.Get(r))
 	if d.Adjustments[r].Urgent || (d.lacks(r) && !followsOther) {
 		return d.causeOfNeed(r)
@@ -107,8 +118,8 @@ func (d *draft) causeOfRaise(r size.Resource) Finding {
 	return d.causeOfFit(r)
 }
 
-// causeOfNeed returns what asks for more than the service has. A shortage is the cause also where the usage that came with it asks for
-// a little more, but not where a person does.
+// causeOfNeed returns what calls for more than the service has. A pin or a minimum that decides the amount comes first. Next comes an
+// urgent shortage, such as an OOM kill, even if the usage that came with it calls for a little more.
 func (d *draft) causeOfNeed(r size.Resource) Finding {
 	deciding := d.highestFloor(r, func(f *Floor) bool { return f.Decides && d.asksForMore(f) })
 	if deciding != nil && reason.IsPlanned(deciding.Cause.Code) {
@@ -121,9 +132,10 @@ func (d *draft) causeOfNeed(r size.Resource) Finding {
 	return d.usage(r, needsMore[r])
 }
 
+// causeOfScaleDown returns the main cause of a recommended scale-down.
 func (d *draft) causeOfScaleDown(r size.Resource) Finding {
 	code := d.Adjustments[r].Cause
-	plan := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == code && reason.IsPlanned(code) })
+	override := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == code && reason.IsPlanned(code) })
 	switch {
 	case d.Recommended.Get(r) < d.Need.Get(r) && d.limitedBy[r].Code == reason.PolicyMaximum:
 		return d.limitedBy[r]
@@ -131,8 +143,8 @@ func (d *draft) causeOfScaleDown(r size.Resource) Finding {
 		return Finding{Reason: Reason{code, "the surge has eased"}}
 	case code == reason.CPUGivenBack:
 		return Finding{Reason: Reason{Code: code}}
-	case plan != nil && plan.Amount < d.Current.Get(r):
-		return d.findingOf(plan)
+	case override != nil && override.Amount < d.Current.Get(r):
+		return d.findingOf(override)
 	case d.Need.Get(r) < d.Current.Get(r):
 		return d.usage(r, needsLess[r])
 	default:
@@ -140,7 +152,7 @@ func (d *draft) causeOfScaleDown(r size.Resource) Finding {
 	}
 }
 
-// endOfScaleDown returns the floor that keeps more than the rule asks for, if one does.
+// floorOfScaleDown returns the floor that stops a scale-down above what the rule asks for, or the zero Finding.
 func (d *draft) endOfScaleDown(r size.Resource) Finding {
 	floor := d.highestFloor(r, func(f *Floor) bool { return f.request == d.Need.Get(r) && f.Cause.Code != reason.MemoryUsed })
 	if floor == nil || floor.request <= d.policy.roundUp(r, d.rule.Size.Get(r)) {
@@ -152,10 +164,11 @@ func (d *draft) endOfScaleDown(r size.Resource) Finding {
 // isUsage reports whether the floor only says that the service uses that much, which needs no mention beside its usage.
 func (f *Floor) isUsage() bool { return f.slides || f.Cause.Code == reason.MemoryUsed }
 
-// causeOfFit returns the cause of a change that nothing about the resource itself asks for.
+// causeFromPolicy returns the cause of a change that the need for the resource does not explain. That is a pin, or else the sizes that the
+// policy allows.
 func (d *draft) causeOfFit(r size.Resource) Finding {
 	if pin := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == reason.Pinned }); pin != nil && !d.policy.relatesResources() {
-		return d.findingOf(pin) // It sets only the limit.
+		return d.findingOf(pin) // The pin changes only the limit.
 	}
 	if r != size.Replicas && d.policy.relatesResources() {
 		return Finding{Reason: Reason{reason.PolicySize, "the policy sizes CPU and memory together"}}
@@ -163,15 +176,15 @@ func (d *draft) causeOfFit(r size.Resource) Finding {
 	return Finding{Reason: Reason{reason.PolicySize, "the policy allows only certain sizes"}}
 }
 
-// verdictOfKept says why a resource stays as it is, unless that is what its usage asks for.
+// verdictOfUnchanged says why a resource stays as it is. It returns the zero Verdict if the usage calls for just that amount.
 func (d *draft) verdictOfKept(r size.Resource) Verdict {
 	current := d.Current.Get(r)
 	keeps := func(f *Floor) bool { return f.request > 0 && d.policy.roundUp(r, f.request) >= current }
-	plan := d.highestFloor(r, func(f *Floor) bool {
+	override := d.highestFloor(r, func(f *Floor) bool {
 		return reason.IsPlanned(f.Cause.Code) && !reason.IsWayBack(f.Cause.Code) && keeps(f)
 	})
-	if plan != nil {
-		return Verdict{Obstacle: d.findingOf(plan)}
+	if override != nil {
+		return Verdict{Obstacle: d.findingOf(override)}
 	}
 	asked := d.rule.Size.Get(r)
 	wouldFall := asked > 0 && float64(d.policy.roundUp(r, asked)) < (1-d.policy.MinChange.Down)*float64(current)
@@ -179,20 +192,23 @@ func (d *draft) verdictOfKept(r size.Resource) Verdict {
 		return Verdict{}
 	}
 	v := Verdict{Cause: d.usage(r, needsLess[r])}
-	// A hold asks people to wait or to supply something, which would be in vain while the service needs the amount anyway.
+	// Prefer a floor for a real need to a hold. A hold tells people to wait or to supply data, which would be in vain while the service
+	// needs the amount anyway.
 	needed := d.highestFloor(r, func(f *Floor) bool { return f.kind == kindNeed && keeps(f) })
 	deciding := d.highestFloor(r, func(f *Floor) bool { return f.Decides })
 	if deciding != nil && !isProvisional(deciding.Cause) {
 		needed = deciding
 	}
-	// A person's raise after a kill is the later decision, and the kill alone would not explain so much.
+	// A size that the owner has chosen comes first. If a person raised memory after an OOM kill, that is the later decision, and the kill
+	// alone would not explain so much.
 	chosen := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == reason.OwnersSize && keeps(f) })
 	switch floor := cmp.Or(chosen, needed, deciding); {
 	case d.policy.Min.Get(r) >= current:
 		v.Obstacle = d.minimum(r)
 	case floor == nil, floor.isUsage():
 		return Verdict{}
-	case floor.Cause.Code == reason.PolicySize, reason.IsWayBack(floor.Cause.Code): // What is left to lower is too little for a resize.
+	// What is left to lower is too little for a resize.
+	case floor.Cause.Code == reason.PolicySize, reason.IsWayBack(floor.Cause.Code):
 		return Verdict{}
 	default:
 		v.Obstacle = d.findingOf(floor)
@@ -209,13 +225,15 @@ func (d *draft) minimum(r size.Resource) Finding {
 }
 
 func (d *draft) maximum(r size.Resource, most int64) Finding {
-	if d.policy.isTeamsMax(r) { // The team looks for what it has written, and not for the last step below that.
+	// Name the maximum as the service's team has written it, and not the largest allowed size below it, so that the team recognizes it.
+	if d.policy.isTeamsMax(r) {
 		most = max(most, d.policy.Max.Get(r))
 	}
 	return Finding{Reason: Reason{reason.PolicyMaximum, d.policy.describeMax(r, most)}, Amount: most}
 }
 
-// usage returns what the rule has gone by. Its amount is 0 if that is no usage, as with the advice of an outside recommender.
+// usageFinding returns the rule's explanation of a resource under the given code, with the usage as its Amount. The Amount is 0 if the rule
+// did not go by usage, as with the advice of an outside recommender.
 func (d *draft) usage(r size.Resource, code string) Finding {
 	if d.isReturning[r] {
 		return Finding{Reason: Reason{d.endCode(r), d.describeEnd(r)}}

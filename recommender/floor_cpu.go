@@ -9,22 +9,34 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has the lasting floors of CPU. They are the way up for a service that cannot get temporary CPU (floor_cpu_surge.go).
+// This file has floors (amounts that a service must at least have) for a service that is short of CPU. A container that is throttled at a
+// limit of 1 core shows a usage of 1 core, however much it needs. The policy's rule sees only usage, so it cannot find the right size.
+//
+// These floors are lasting: unlike the temporary CPU of floor_cpu_surge.go, what they add is not given back when the load is over. They are
+// how a service grows if it cannot get temporary CPU. Usage comes in slots of ten minutes.
 
-// CPU is at its limit when its use cannot be told from what it may use at most.
+// These constants say when a service counts as being at its CPU limit, and for how long that matters.
 const (
+	// Usage between these shares of the limit cannot be told from the limit itself.
 	atLimitFrom, atLimitTo = 0.95, 1.1
-	atLimitThrottled       = int32(throttledShare * float64(slotSeconds)) // seconds of a slot
-	atLimitSlots           = 3                                            // in a row
+	// A slot with this many seconds of throttling is at the limit.
+	atLimitThrottled = int32(throttledShare * float64(slotSeconds))
+	// A shortage of fewer consecutive slots than this counts as brief.
+	atLimitSlots = 3
 
-	notableThrottling = 30               // seconds of a slot
-	briefLifetime     = 24 * time.Hour   // of a raise for a single throttled slot, which may be a wrong sample
-	answerTime        = time.Hour        // after which a shortage that has got no temporary CPU asks for a lasting raise
-	peakDistance      = 30 * time.Minute // peaks that are closer are one
+	// notableThrottling is how many seconds of throttling in one slot are worth a mention in the explanation.
+	notableThrottling = 30
+	// shortFloorLifetime is how long a floor lasts that rests on little evidence, such as one throttled slot, which may be a wrong sample.
+	briefLifetime = 24 * time.Hour
+	// temporaryCPUWait is how long a shortage waits for temporary CPU. If none has come by then, the shortage asks for a lasting raise.
+	answerTime = time.Hour
+	// peakDistance is how far apart two peaks have to be to count as two.
+	peakDistance = 30 * time.Minute
 )
 
-// cpuAtLimit doubles the CPU of a service that was throttled, or used all it had for half an hour: what it would have used cannot be
-// seen. Each such step is slow, so it also goes at least halfway back to the owner's size.
+// cpuAtLimit doubles the CPU limit of a service that was throttled, or that used all of its CPU for half an hour. The amount is a guess,
+// because usage does not show how much more the service would have used. Each lasting raise is slow, so the floor is also at least halfway
+// between that limit and the CPU that the service's owner last chose.
 func cpuAtLimit(f *facts) []Floor {
 	if !f.limitHidesCPU() {
 		return nil
@@ -46,8 +58,8 @@ func cpuAtLimit(f *facts) []Floor {
 	return []Floor{{Resource: size.CPU, Amount: amount, Limit: true, Cause: cause, End: end, evidence: worst.limit}}
 }
 
-// raisedForThrottling keeps a raise that came within a throttled slot. If the raise has restarted the replicas, that slot looks like
-// a start, and no longer counts for cpuAtLimit.
+// raisedForThrottling keeps a CPU limit for a day if it was raised during a throttled slot. The raise may have restarted the replicas. The
+// slot then looks like a start, which cpuAtLimit ignores, so the reason for the raise would be lost.
 func raisedForThrottling(f *facts) []Floor {
 	if !f.limitHidesCPU() {
 		return nil
@@ -66,7 +78,8 @@ func raisedForThrottling(f *facts) []Floor {
 	return nil
 }
 
-// cpuStarved doubles the request of a service that waits for CPU on a busy node, and cannot get temporary CPU.
+// cpuStarved doubles the CPU request of a service that waits for CPU on a busy node and cannot get temporary CPU. As in cpuAtLimit, the
+// floor is at least halfway to the owner's request.
 func cpuStarved(f *facts) (floors []Floor) {
 	if f.isElastic || !f.ruleSizes(size.CPU) {
 		return nil
@@ -82,8 +95,8 @@ func cpuStarved(f *facts) (floors []Floor) {
 	return withoutCovered(floors)
 }
 
-// isLeftToSurge reports whether temporary CPU has answered the shortage of a slot, or still may. None comes if the service has no
-// agent, or one that cannot resize it in place.
+// isHandledByTemporaryCPU reports whether the service got temporary CPU for the shortage in a slot, or may still get some. The wait has a
+// deadline, because none ever comes if the service has no agent, or an agent that cannot resize it in place.
 func (f *facts) isLeftToSurge(slot *Slot) bool {
 	start := time.Unix(slot.Start, 0)
 	deadline := start.Add(SlotLength + answerTime)
@@ -95,11 +108,11 @@ func (h *History) lastingCPULimits() []resize {
 	return resizesOf(h.lastingChanges(), (*Change).cpuLimit)
 }
 
-// lowestCPULimit returns the limit that the throttling of a slot belongs to: the lowest one that the service had in it.
+// lowestCPULimit returns the lowest CPU limit that the service had during a slot. Throttling in the slot is attributed to that limit.
 func (h *History) lowestCPULimit(slot *Slot) int64 {
 	start := time.Unix(slot.Start, 0)
-	had := h.changeAt(start)
-	lowest := had.cpuLimit()
+	atStart := h.changeAt(start)
+	lowest := atStart.cpuLimit()
 	first, after := h.changesDuring(start, start.Add(SlotLength))
 	for _, change := range h.Changes[first:after] {
 		if limit := change.cpuLimit(); lowest == 0 || limit > 0 && limit < lowest {
@@ -109,10 +122,10 @@ func (h *History) lowestCPULimit(slot *Slot) int64 {
 	return lowest
 }
 
-// limitHidesCPU reports whether the rule sizes CPU by a usage that a limit may have cut off.
+// limitHidesCPU reports whether the rule sizes CPU, and the service may have a CPU limit. Usage may then be lower than the demand.
 func (f *facts) limitHidesCPU() bool { return f.ruleSizes(size.CPU) && !f.history.unlimited(size.CPU) }
 
-// noteThrottling names the latest throttling of the last hour in the steps, whether or not it raises anything.
+// noteThrottling mentions the latest throttling of the last hour in the explanation of CPU, whether or not it causes a raise.
 func (d *draft) noteThrottling() {
 	var text string
 	for past, slots := range d.history.stretches(d.history.Since(d.history.Now.Add(-time.Hour))) {
@@ -131,21 +144,24 @@ func (d *draft) noteThrottling() {
 	}
 }
 
-// shortage is a time in which CPU was at its limit, more than 30 minutes after a start.
+// cpuShortage is a period in which a service was at its CPU limit. The first 30 minutes after a start are never a part of one.
 type shortage struct {
-	limit        int64
+	limit        int64 // the highest CPU limit in the period, in millicores
 	end          int64 // Unix time
-	run, longest int   // slots without a gap: at its end, and at most
-	throttled    bool  // that was measured, and no replica was starting
-	inStart      bool  // it has lasted since the start
-	afterRaise   bool  // that start came with more CPU
-	passed       bool  // it ended at the same limit, and did not just go on in the next start
+	run, longest int   // consecutive slots: those at the end of the period, and the most that it had
+	throttled    bool  // throttling was measured, in a slot in which no replica was starting
+	inStart      bool  // the service has been at its limit ever since it started
+	afterRaise   bool  // the latest start came with a raise of CPU
+	passed       bool  // usage fell while the limit stayed the same; the period was not just cut off by the next start
 }
 
-// worstShortage returns the shortage with the highest limit among those that call for more CPU, and until when it does.
+// worstShortage returns the shortage with the highest limit among those that call for more CPU, and when it stops calling for more.
 //
-// Many services are at their limit while they start, and a raise starts them again. So a start does not count if it ended without a
-// raise, or took at most twice as long as one that did. After a raise, it has to last half an hour.
+// Many services are at their limit while they start. A raise restarts them, so raising for every start would never end. A shortage that
+// began with a start is therefore ignored in these cases:
+//   - It ended without a raise.
+//   - It took at most twice as long as an earlier start that ended without a raise.
+//   - The start came with a raise, and the shortage lasted less than half an hour.
 func (f *facts) worstShortage() (worst shortage, end time.Time) {
 	var counting []shortage
 	longestStart := 0
@@ -171,7 +187,8 @@ func (f *facts) worstShortage() (worst shortage, end time.Time) {
 	return worst, end
 }
 
-// shortages returns those of the last 8 days, oldest first. The slot that is not over counts once it has been throttled enough.
+// shortages returns the CPU shortages of the last 8 days, oldest first. The current slot, which is not over yet, counts only once it has
+// enough seconds of throttling.
 func (f *facts) shortages() (all []shortage) {
 	h := f.history
 	slots := h.Since(h.Now.Add(-Window))
@@ -181,28 +198,29 @@ func (f *facts) shortages() (all []shortage) {
 	if neverThrottled(slots) {
 		return nil
 	}
-	var open *shortage
+	var ongoing *shortage
 	for past, slots := range h.stretches(slots) {
 		for i := range slots {
 			slot := &slots[i]
 			throttled := slot.ThrottledSeconds >= atLimitThrottled
 			switch {
-			case slot.CPUMillis > past.mostCPU && !throttled: // there is no limit, or the value is wrong
+			case slot.CPUMillis > past.mostCPU && !throttled: // Usage is above the size, so there is no limit, or the value is wrong.
 			case slot.atLimit(past.cpuLimit) && f.isLeftToSurge(slot):
 			case past.settled && slot.atLimit(past.cpuLimit):
-				if open == nil {
+				if ongoing == nil {
 					all = append(all, shortage{})
-					open = &all[len(all)-1]
+					ongoing = &all[len(all)-1]
 				}
-				open.add(past, slot, h.lowestCPULimit(slot))
-			case open != nil:
-				open.passed, open = past.cpuLimit == open.limit && !slot.atLimit(past.cpuLimit), nil
+				ongoing.add(past, slot, h.lowestCPULimit(slot))
+			case ongoing != nil:
+				ongoing.passed, ongoing = past.cpuLimit == ongoing.limit && !slot.atLimit(past.cpuLimit), nil
 			}
 		}
 	}
 	return all
 }
 
+// add extends the shortage by a slot in which the service was at the given limit.
 func (s *shortage) add(past *stretch, slot *Slot, limit int64) {
 	if slot.Start != s.end {
 		s.run = 0
@@ -223,9 +241,13 @@ func neverThrottled(slots []Slot) bool {
 	return true
 }
 
-// cpuPeak keeps a CPU limit that moves with the request at half of a recurring one-minute peak. A percentile of ten-minute medians
-// does not see the start of a JVM, which would never end under a limit made for its idle time. Temporary CPU comes
-// too late for a start and for short peaks, so such a service keeps this much too, but its peaks raise nothing for good.
+// cpuPeakFloor keeps the CPU limit at half of a recurring one-minute peak or above, where the limit would fall with the request.
+//
+// The rule takes a percentile of ten-minute medians, so it does not see a short peak such as the start of a JVM. Under a limit made for its
+// idle time, the JVM would never finish starting.
+//
+// A service that can get temporary CPU needs this floor too, because that CPU comes too late for a start or a short peak. For such a
+// service the floor only prevents a scale-down, and never raises the lasting limit.
 func cpuPeak(f *facts) []Floor {
 	h := f.history
 	if !f.ruleSizes(size.CPU) || h.Limits.CPUMillis == 0 || f.keepsLimit(size.CPU) {
@@ -241,20 +263,19 @@ func cpuPeak(f *facts) []Floor {
 	}
 	end := h.leavesWindow(Window, func(slot *Slot) bool { return slot.cpuPeak() >= peak.usage })
 	if slots := slotsFrom(h.Usage, peak.start); len(slots) > 0 && slots[0].Starting {
-		end = time.Time{} // It may last until the next start.
+		end = time.Time{} // The peak of a start may count until the next start, however late that is.
 	}
 	return []Floor{{Resource: size.CPU, Amount: peak.limit, Limit: true, Cause: Reason{reason.CPUPeak, message}, End: end}}
 }
 
-// peak is the highest CPU usage of a slot, and the limit that it calls for.
+// usagePeak is the highest CPU usage within a slot, and the limit that this usage calls for. start is the slot's start in Unix time.
 type peak struct{ start, usage, limit int64 }
 
-// recurringPeak returns the peak that calls for the highest limit. The very highest is left out unless it belongs to a start, which
-// will come again. A peak that reached the limit of its time was cut by it, and may be as high as any earlier limit. Without that,
-// the limit would be halved every 8 days.
+// recurringPeak returns the peak that calls for the highest limit, among those that are likely to come again. The very highest peak may be
+// a one-off, so it is left out, unless it belongs to a start: the service will start again.
 func (f *facts) recurringPeak() peak {
 	slots := f.history.Since(f.history.Now.Add(-Window))
-	first, recurring := f.highestPeak(slots)
+	highest, recurring := f.highestPeak(slots)
 	if _, start := f.highestPeak(f.history.lastStartBeforeWindow()); start.limit > recurring.limit {
 		recurring = start
 	}
@@ -262,7 +283,7 @@ func (f *facts) recurringPeak() peak {
 		return recurring
 	}
 	distance := int64(peakDistance / time.Second)
-	before, after := slots[:len(slots)-len(slotsFrom(slots, first.start-distance+1))], slotsFrom(slots, first.start+distance)
+	before, after := slots[:len(slots)-len(slotsFrom(slots, highest.start-distance+1))], slotsFrom(slots, highest.start+distance)
 	for _, distant := range [][]Slot{before, after} {
 		if p, _ := f.highestPeak(distant); p.limit > recurring.limit {
 			recurring = p
@@ -271,8 +292,8 @@ func (f *facts) recurringPeak() peak {
 	return recurring
 }
 
-// lastStartBeforeWindow returns the slots of a start that has left the window, until the next start has been seen to its end. A JVM may
-// run for months, and then needs as much CPU to start as it did the last time.
+// lastStartBeforeWindow returns the slots of the service's last start if that is more than 8 days ago. It returns nil once a later start
+// has been measured to its end. A JVM may run for months, and then needs as much CPU to start as it did the last time.
 func (h *History) lastStartBeforeWindow() []Slot {
 	if len(h.OlderStart) == 0 {
 		return nil
@@ -286,8 +307,12 @@ func (h *History) lastStartBeforeWindow() []Slot {
 	return slotsFrom(h.OlderStart, last-length+1)
 }
 
-// highestPeak returns the earliest peak that calls for the highest limit: of all the slots, and of those that belong to a start.
-// A start that has a boost needs no floor.
+// highestPeak returns the earliest peak that calls for the highest limit: once among all the slots, and once among the slots of starts.
+// Starts are left out if the pods get a startup boost (extra CPU while they start), because they then need no floor.
+//
+// A peak normally calls for a limit of half its height. But a peak that reached the limit of its time was cut off, and its true height may
+// be that of any earlier limit. Such a peak calls for up to half of the highest limit that the service has had. Otherwise the limit would
+// be halved every 8 days.
 func (f *facts) highestPeak(slots []Slot) (ofAll, ofStarts peak) {
 	h, isBoosted := f.history, f.history.Pods.Known && f.startupBoost() != StartupBoost{} && !f.mayHavePinnedCores()
 	var highestLimit int64

@@ -10,10 +10,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// CPU has a lasting part, and may have a temporary one on top. While it has that, every change of CPU is temporary, and none goes
-// below the lasting part. Cool-downs, probation and backoffs see only the lasting sizes.
+// This file tells a service's lasting CPU from its temporary CPU. Suppose that a service with 1 core is throttled during a surge (load that
+// needs more CPU at once), and is resized in place to 2 cores. One core is lasting. The other is temporary, and is given back when the
+// surge is over. floor_cpu_surge.go decides when temporary CPU is added.
+//
+// While a service has temporary CPU, every change of its CPU is temporary, and none goes below the lasting part. Cool-downs, backoffs and
+// probation (the watch for harm after a scale-down) see only the lasting sizes.
 
-// CPU is the request and the limit of a replica. A limit of 0 is none, or unknown.
+// CPU is the CPU request and limit of a replica. A limit of 0 means that there is none, or that it is unknown.
 type CPU struct{ RequestMillis, LimitMillis int64 }
 
 func cpuOf(s size.Size, limits size.Limits) CPU { return CPU{s.CPUMillis, limits.CPUMillis} }
@@ -30,12 +34,12 @@ func (c CPU) atLeast(other CPU) CPU {
 	return CPU{max(c.RequestMillis, other.RequestMillis), max(c.LimitMillis, other.LimitMillis)}
 }
 
-// atMost also takes over whether there is a limit at all.
+// atMost returns the lower request and the lower limit of the two. The result has a limit only if other has one.
 func (c CPU) atMost(other CPU) CPU {
 	return CPU{min(c.RequestMillis, other.RequestMillis), min(cmp.Or(c.LimitMillis, other.LimitMillis), other.LimitMillis)}
 }
 
-// amountFor returns the amount that a floor compares with.
+// amountFor returns the amount to compare a floor with: the limit if the floor is for the limit and there is one, or else the request.
 func (c CPU) amountFor(floor *Floor) int64 {
 	if floor.Limit {
 		return c.capacity()
@@ -46,24 +50,24 @@ func (c CPU) amountFor(floor *Floor) int64 {
 // LastingCPU is the CPU of a decision without its temporary part. It is what belongs in templates and reports.
 type LastingCPU struct{ Current, Recommended, Target CPU }
 
-// withoutTemporaryCPU returns the changes with their lasting CPU.
+// withoutTemporaryCPU returns the changes with the CPU of each replaced by its lasting part.
 func withoutTemporaryCPU(changes []Change) []Change {
 	if !slices.ContainsFunc(changes, func(c Change) bool { return c.LastingCPU != CPU{} }) {
 		return changes
 	}
-	var had, lasting CPU
+	var previous, lasting CPU
 	changes = slices.Clone(changes)
 	for i := range changes {
 		c := &changes[i]
-		if c.cpu() != had {
-			had, lasting = c.cpu(), cmp.Or(c.LastingCPU, c.cpu()).atMost(c.cpu())
+		if c.cpu() != previous {
+			previous, lasting = c.cpu(), cmp.Or(c.LastingCPU, c.cpu()).atMost(c.cpu())
 		}
 		c.Size.CPUMillis, c.Limits.CPUMillis = lasting.RequestMillis, lasting.LimitMillis
 	}
 	return changes
 }
 
-// lastingChanges returns the Changes with their lasting CPU.
+// lastingChanges returns h.Changes without temporary CPU.
 func (h *History) lastingChanges() []Change {
 	if h.lasting == nil {
 		return withoutTemporaryCPU(h.Changes)
@@ -71,7 +75,7 @@ func (h *History) lastingChanges() []Change {
 	return h.lasting
 }
 
-// changesDuring returns the range of the Changes that were in force at some moment from one time until another.
+// changesDuring returns indexes such that h.Changes[first:after] are the sizes that the service had at some moment from begin to end.
 func (h *History) changesDuring(begin, end time.Time) (first, after int) {
 	first = max(0, sort.Search(len(h.Changes), func(i int) bool { return h.Changes[i].Time.After(begin) })-1)
 	after = sort.Search(len(h.Changes), func(i int) bool { return !h.Changes[i].Time.Before(end) })
@@ -84,7 +88,7 @@ func (h *History) hadTemporaryCPU(begin, end time.Time) bool {
 	return !slices.EqualFunc(h.Changes[first:after], h.lastingChanges()[first:after], func(a, b Change) bool { return a.cpu() == b.cpu() })
 }
 
-// growthTime is how long the rule has to ask for more CPU until that is lasting, although the service has temporary CPU.
+// growthTime is how long the rule has to keep asking for more CPU until temporary CPU of that amount becomes lasting.
 const growthTime = day
 
 // allowsTemporaryCPU reports whether CPU can be added for a while and taken back without harm.
@@ -93,7 +97,7 @@ func (f *facts) allowsTemporaryCPU() bool {
 	switch {
 	case h.Pods.SlowCPUResize: // Each step would restart the container.
 		return false
-	case p.relatesResources(): // Memory would follow, and that cannot be taken back as easily.
+	case p.relatesResources(): // The policy ties memory to CPU, and memory cannot be taken back as easily.
 		return false
 	case p.Signals.CPU == ModeObserveOnly:
 		return false
@@ -101,13 +105,13 @@ func (f *facts) allowsTemporaryCPU() bool {
 		return false
 	case h.Pods.Known, h.hadTemporaryCPU(h.Now, h.Now):
 		return true
-	default: // A service outside Kubernetes opts in by sending the signals of CPU.
+	default: // A service outside Kubernetes opts in by sending signals of CPU shortage.
 		return slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && h.Now.Sub(t.Time) < Window })
 	}
 }
 
-// findLastingCPU decides whether the service can get temporary CPU, and how much of its present CPU is lasting. What it has had
-// throughout the last 8 days is no surge any more, and neither is what it has grown to need.
+// findLastingCPU decides whether the service can get temporary CPU, and how much of its current CPU is lasting. CPU that was added as
+// temporary becomes lasting in two cases: the service has had it throughout the last 8 days, or its load has grown to need it (grownCPU).
 func (f *facts) findLastingCPU() {
 	h, p := f.history, f.policy
 	current := cpuOf(h.Current, h.Limits)
@@ -124,7 +128,9 @@ func (f *facts) findLastingCPU() {
 	if f.requestFollowsLoad() {
 		f.lastingCPU = f.underLastingLimit(current.RequestMillis)
 	}
-	// A rule keeps a size that is just enough, but would choose one with more headroom. That difference would never be given back.
+	// Ask the rule again, as if the service had only its lasting CPU. A rule keeps a current size that is just enough, but adds more
+	// headroom when it chooses a new one. Asked with the temporary size, it would choose anew, and the extra headroom would never be given
+	// back.
 	f.lastingRule = p.Rule.Need(f.lastingHistory())
 	if grown := f.grownCPU().atMost(current); grown.exceeds(f.lastingCPU) {
 		f.lastingCPU = grown
@@ -135,14 +141,15 @@ func (f *facts) findLastingCPU() {
 	}
 }
 
-// grownCPU returns the lasting CPU with what the rule has asked for throughout the last day. While a service has temporary CPU, no
-// lasting raise is made. Without this, one whose load has grown for good would stay in its surge, and its new pods would be scheduled
-// by a size that is too small.
+// grownCPU returns the lasting CPU, raised to the least that the rule has asked for throughout the last day.
+//
+// No ordinary lasting raise is made while a service has temporary CPU. Without this function, a service whose load has grown for good would
+// keep living on temporary CPU, and its new pods would be scheduled with a request that is too small.
 func (f *facts) grownCPU() CPU {
 	const samples = 4 // A rule looks back for days, so it changes little within six hours.
 	lasting, asked := f.lastingCPU, f.lastingRule.Size.CPUMillis
 	if f.followsLoad(size.CPU) {
-		return lasting // What such a rule asks for is temporary by its nature.
+		return lasting // A rule that follows the load asks only for temporary CPU.
 	}
 	for i := samples; i > 0 && asked > lasting.RequestMillis; i-- {
 		earlier := f.lastingHistory().until(f.history.Now.Add(-growthTime * time.Duration(i) / samples))
@@ -158,7 +165,7 @@ func (f *facts) grownCPU() CPU {
 	return grown
 }
 
-// until returns the history as far as a rule could see it at an earlier time. It keeps the current size.
+// asOf returns the history with only the usage before an earlier time, and with that time as Now. The current size stays as it is.
 func (h *History) until(end time.Time) *History {
 	earlier := *h
 	earlier.Now, earlier.Usage = end, h.Usage[:len(h.Usage)-len(h.Since(end))]
@@ -172,7 +179,8 @@ func (f *facts) lastingHistory() *History {
 	return &h
 }
 
-// underLastingLimit returns the lasting CPU with a request that follows the load, as far as that fits under the lasting limit.
+// underLastingLimit returns the lasting CPU with its request replaced, for a service whose request follows the load. If the given request
+// is not below the lasting limit, the lasting CPU is returned unchanged.
 func (f *facts) underLastingLimit(request int64) CPU {
 	limit := f.lastingCPU.LimitMillis
 	if limit > 0 && request >= limit {
@@ -196,17 +204,21 @@ func (f *facts) lastingSize() size.Size {
 	return lasting
 }
 
-// beforeSurge ends the giving back of temporary CPU at the lasting size. Anything less is a scale-down, which follows on its own.
+// lastingCPUFloor stops a service that gives temporary CPU back at its lasting request. Going lower is an ordinary scale-down, which is
+// decided separately once the temporary CPU is gone.
 func beforeSurge(f *facts) []Floor {
-	mayLowerRequest := f.requestFollowsLoad() && cmp.Or(f.modesInForce().CPU, ModeEnforce) == ModeEnforce // Otherwise it would hold the limit back too.
+	// A request that follows the load may go lower at once, but only if the policy enforces scale-downs of CPU. In any other mode, the
+	// lower request would be held back, and the return of the temporary limit with it.
+	mayLowerRequest := f.requestFollowsLoad() && cmp.Or(f.modesInForce().CPU, ModeEnforce) == ModeEnforce
 	if !f.hasTemporaryCPU() || mayLowerRequest {
 		return nil
 	}
 	return []Floor{{Resource: size.CPU, Amount: f.lastingCPU.RequestMillis, Cause: Reason{reason.LastingCPU, "it keeps the CPU that it had before the surge"}}}
 }
 
-// withoutLoan returns the facts and floors of a service that has temporary CPU under a mode that lends none. It returns all of that
-// first, whether or not its surge is over, as no later target could.
+// withoutForbiddenTemporaryCPU handles a service that still has temporary CPU although the mode for CPU is off or observe-only. It returns
+// facts and floors that ask for just the lasting CPU. The service then gives all temporary CPU back, even if its surge is not over, because
+// in these modes no later target could take it back. For any other service, the facts and floors are returned unchanged.
 func (f *facts) withoutLoan(floors []Floor) (*facts, []Floor) {
 	mode := f.modesInForce().CPU
 	if !f.hasTemporaryCPU() || (mode != ModeOff && mode != ModeObserveOnly) {
@@ -218,7 +230,7 @@ func (f *facts) withoutLoan(floors []Floor) (*facts, []Floor) {
 	return &returning, floors
 }
 
-// returnsLoan reports whether the recommended change of CPU only gives back some of what is temporary.
+// returnsTemporaryCPU reports whether the recommended change of CPU does no more than give temporary CPU back.
 func (d *draft) returnsLoan() bool {
 	return d.hasTemporaryCPU() && !d.raises(size.CPU) && d.Recommended.CPUMillis >= d.lastingCPU.RequestMillis
 }
@@ -239,14 +251,15 @@ func (d *draft) isTemporary(r size.Resource) bool {
 		return false
 	case d.isSurging():
 		return true
-	case d.planCause(r) == reason.TeamMinimum: // It has no end, so new pods need it too.
+	case d.planCause(r) == reason.TeamMinimum: // A team's minimum has no end, so new pods need that CPU too.
 		return false
 	default:
 		return d.isElastic && d.followsLoad(r)
 	}
 }
 
-// findTemporaryLimit notes what the floors ask of a CPU limit that moves without its request.
+// findTemporaryLimit sets d.temporaryLimit to the CPU limit that the floors ask for during a surge. It acts only if the limit is sized
+// separately from the request.
 func (d *draft) findTemporaryLimit() {
 	if !d.keepsLimit(size.CPU) || !d.isSurging() {
 		return
@@ -278,7 +291,7 @@ func (f *facts) withoutSurge(floors []Floor) (*facts, []Floor) {
 	return &lasting, floors
 }
 
-// noteLasting says which part of the decision is lasting, given the decision without the surge.
+// noteLasting records which part of the decision's CPU is lasting. without is the decision that the service would get without the surge.
 func (d *draft) noteLasting(without *Decision) {
 	target := cpuOf(d.Target, d.TargetLimits)
 	d.Lasting = LastingCPU{Current: d.lastingCPU, Recommended: cpuOf(without.Recommended, without.RecommendedLimits), Target: d.lastingCPU.atMost(target)}
@@ -289,7 +302,8 @@ func (d *draft) noteLasting(without *Decision) {
 		d.Lasting.Target = cpuOf(without.Target, without.TargetLimits).atLeast(d.lastingCPU).atMost(target)
 	}
 	d.Provisional, d.Partial, d.PartialLimits = without.Provisional, without.Partial, without.PartialLimits
-	// A surge stays one even if a lasting raise covers it, or else it would queue among OOM kills.
+	// If no CPU turns out to be temporary, Lasting is cleared. An urgent raise for a surge is the exception: it stays temporary even if a
+	// lasting raise covers it, because it would otherwise be queued together with the raises for OOM kills.
 	isUrgentSurge := d.isUrgent(size.CPU) && !d.isRescue(size.CPU)
 	if !isUrgentSurge && d.Lasting == (LastingCPU{cpuOf(d.Current, d.CurrentLimits), cpuOf(d.Recommended, d.RecommendedLimits), target}) {
 		d.Lasting, d.Adjustments[size.CPU].Temporary = LastingCPU{}, d.requestFollowsLoad() && d.changes(size.CPU)
@@ -297,7 +311,8 @@ func (d *draft) noteLasting(without *Decision) {
 	d.keepInPlace()
 }
 
-// keepInPlace forbids restarts if the target changes nothing but temporary CPU. That also stops agents that read no adjustments.
+// forbidRestartForTemporaryCPU forbids restarts if the target changes nothing but temporary CPU. It sets Disruption, because some agents do
+// not read Adjustment.Temporary.
 func (d *Decision) keepInPlace() {
 	changesNothingLasting := d.Lasting.Target == d.Lasting.Current && d.Target.MemoryBytes == d.Current.MemoryBytes
 	if d.Adjustment(size.CPU).Temporary && changesNothingLasting {

@@ -10,8 +10,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// No counter tells how much CPU a service lacks, so a raise is a search. Where CPU changes in place, each step is cheap, and what
-// was too much is soon given back.
+// This file adds temporary CPU during a surge, which is load that needs more CPU at once. For example, a source signals that a replica is
+// throttled at its limit of 1 core. That gives a floor (the least that the service should have) of 2 cores. The floor ends after the
+// policy's surge window, and the CPU is then given back, unless another signal has come.
+//
+// No counter tells how much CPU a service lacks, so the right amount is found by trial: double it, and see whether the shortage goes on.
+// Where CPU is resized in place, each step is cheap, and an excess is soon given back.
+//
+// The owner's size is the last one that a person chose. It caps the raises.
 
 // The default and the range of Policy.SurgeWindow.
 const (
@@ -21,29 +27,33 @@ const (
 )
 
 const (
-	peakHeadroom   = 1.25             // times the highest sample
-	shortageFactor = 2                // times the CPU that was too little
-	probeTime      = 10 * time.Minute // for which a saturated service gets the owner's size
-	growthInterval = time.Hour        // of throttling, between two raises beyond the cap of signals
-	burstLifetime  = day              // of a raise for throttling at low usage; with less, the limit would swing all day
+	peakHeadroom   = 1.25             // the factor by which a limit should exceed the highest usage
+	shortageFactor = 2                // the factor by which an amount of CPU is raised that was too little
+	probeTime      = 10 * time.Minute // how long a service that is throttled most of the time gets the owner's size
+	growthInterval = time.Hour        // how long a service has to be throttled for each raise beyond surgeCap
+	// burstLifetime is how long a raise lasts for short bursts that were throttled at a low usage. If it were shorter, the limit would go
+	// up and down all day.
+	burstLifetime = day
 )
 
 func (p *Policy) surgeWindow() time.Duration { return cmp.Or(p.SurgeWindow, DefaultSurgeWindow) }
 
-// surge gives temporary CPU to a service that is short of it. Under a pin, its floors raise nothing, but can object to a scale-down.
+// surgeFloors asks for temporary CPU for a service that is short of CPU. If a person has pinned the CPU, these floors raise nothing, but
+// they can still object to a scale-down.
 func surge(f *facts) (floors []Floor) {
 	if !f.allowsTemporaryCPU() {
 		return nil
 	}
 	h, window := f.history, f.policy.surgeWindow()
 	for _, signal := range f.cpuSignals(h.Now.Add(-signalRepeat - window)) {
-		delay := f.answerDelay(signal)
+		extension := f.answerDelay(signal)
 		for _, floor := range f.floorsFor(signal) {
-			floor.End = floor.End.Add(delay)
+			floor.End = floor.End.Add(extension)
 			floors = append(floors, floor)
 		}
 	}
-	// A slot is a long sample. It shows throttling at low usage, for which there is no signal, and stands in for a lost signal.
+	// Throttled slots (ten minutes of usage) count too. They show throttling at a low usage, for which sources send no signal, and they
+	// stand in for a signal that was lost.
 	for _, slot := range h.overlapping(burstLifetime) {
 		if slot.ThrottledSeconds >= atLimitThrottled && !slot.Starting {
 			floors = append(floors, f.floorsForSlot(&slot)...)
@@ -59,21 +69,22 @@ func surge(f *facts) (floors []Floor) {
 	return withoutCovered(floors)
 }
 
-// signalRepeat is the time within which a source repeats the signal of a shortage that goes on, with the slack by which it may be late.
+// signalRepeat is the longest time between two signals of a shortage that goes on: the interval of the sources, plus slack for delays.
 const signalRepeat = CPUSignalInterval + 3*time.Minute
 
-// answerDelay returns how much later the floors of a signal end, because the service has had to wait for its CPU. A surge window may be
-// shorter than the time between two signals. A service that gets nothing, as on a full node, would then lose its target although it is
-// still throttled.
+// floorExtension returns how much longer than the surge window the floors of a signal last.
+//
+// A policy's surge window may be shorter than the time between two signals. If the raise is not applied at once, as on a full node, the
+// floors would end before the next signal renews them. The target would then fall back although the service is still throttled.
 func (f *facts) answerDelay(signal Trouble) time.Duration {
 	h, window := f.history, f.policy.surgeWindow()
 	if window >= signalRepeat {
 		return 0
 	}
-	had := h.changeAt(signal.Time)
+	atSignal := h.changeAt(signal.Time)
 	first, after := h.changesDuring(signal.Time, h.Now)
 	for _, change := range h.Changes[first:after] {
-		if !change.cpu().exceeds(had.cpu()) {
+		if !change.cpu().exceeds(atSignal.cpu()) {
 			continue
 		}
 		if waited := change.Time.Sub(signal.Time); waited > window {
@@ -81,14 +92,14 @@ func (f *facts) answerDelay(signal Trouble) time.Duration {
 		}
 		return 0
 	}
-	if signal.CPUMillis < had.cpu().RequestMillis && signal.Kind != TroubleNearCPULimit {
-		return 0 // It is about a size that had been raised already.
+	if signal.CPUMillis < atSignal.cpu().RequestMillis && signal.Kind != TroubleNearCPULimit {
+		return 0 // The signal is about an earlier size, which had been raised already.
 	}
 	return signalRepeat - window
 }
 
-// cpuSignals returns the shortages of CPU after a time. One that names more than the service can have had is probably in the wrong
-// unit, and is left out.
+// cpuSignals returns the signals of CPU shortage after a time. A signal that names more CPU than the service can have had is probably in
+// the wrong unit, and is left out.
 func (f *facts) cpuSignals(after time.Time) (signals []Trouble) {
 	for _, t := range f.history.Trouble {
 		if !t.Kind.IsCPU() || !t.Time.After(after) {
@@ -101,7 +112,8 @@ func (f *facts) cpuSignals(after time.Time) (signals []Trouble) {
 	return signals
 }
 
-// floorsFor returns what a signal asks for.
+// floorsForSignal returns the floors that a signal of CPU shortage asks for. A service that was throttled most of the time may lack far
+// more than one doubling gives, so a second, short floor lets it try the owner's size.
 func (f *facts) floorsFor(signal Trouble) []Floor {
 	amount, date, window := Amount(size.CPU, signal.CPUMillis), Date(signal.Time), f.policy.surgeWindow()
 	floor := Floor{Resource: size.CPU, Amount: shortageFactor * signal.CPUMillis, Limit: true, End: signal.Time.Add(window), Urgent: true}
@@ -119,13 +131,14 @@ func (f *facts) floorsFor(signal Trouble) []Floor {
 	if signal.Kind != TroubleSaturated {
 		return []Floor{floor}
 	}
-	probe := floor
-	probe.Amount, probe.End = f.ownersCPU().capacity(), signal.Time.Add(min(probeTime, window))
-	probe.Cause.Message += ", for most of the time; the size that its owner gave it shows how much it lacked"
-	return []Floor{floor, probe}
+	trial := floor
+	trial.Amount, trial.End = f.ownersCPU().capacity(), signal.Time.Add(min(probeTime, window))
+	trial.Cause.Message += ", for most of the time; the size that its owner gave it shows how much it lacked"
+	return []Floor{floor, trial}
 }
 
-// floorsForSlot returns what a throttled slot asks for.
+// floorsForSlot returns the floors that a throttled slot asks for. With high usage, the slot counts like a signal. With low usage, short
+// bursts were throttled.
 func (f *facts) floorsForSlot(slot *Slot) []Floor {
 	start, limit := time.Unix(slot.Start, 0), f.history.lowestCPULimit(slot)
 	sample := CPUSample{Time: start, Size: CPU{limit, limit}, UsageMillis: slot.cpuPeak(), Throttled: float64(slot.ThrottledSeconds) / float64(slotSeconds)}
@@ -140,25 +153,30 @@ func (f *facts) floorsForSlot(slot *Slot) []Floor {
 	return []Floor{{Resource: size.CPU, Amount: shortageFactor * limit, Limit: true, Cause: cause, End: start.Add(SlotLength + burstLifetime)}}
 }
 
-// makeTemporary marks a floor as temporary, and cuts it to the cap. A busy loop takes all that it gets.
+// makeTemporary marks a floor as temporary, and lowers it to surgeCap. Without a cap, a busy loop would be raised without end, because it
+// uses all the CPU that it gets.
 func (f *facts) makeTemporary(floor *Floor) {
 	floor.Temporary, floor.InPlace = true, true
 	floor.Amount = min(floor.Amount, f.surgeCap().amountFor(floor))
 	floor.notable = floor.Amount > f.lastingCPU.amountFor(floor)
 }
 
-// surgeCap returns the most that signals may ask for.
+// surgeCap returns the most CPU that signals may ask for, which is about eight times the owner's size.
 func (f *facts) surgeCap() CPU {
 	owners := f.ownersCPU()
-	most := func(amount int64) int64 { // It is a multiple of the step, or else rounding up would pass it.
+	// The cap is a multiple of the policy's step, because a size that is rounded up to a step could otherwise exceed it.
+	most := func(amount int64) int64 {
 		step := max(f.policy.Step.CPUMillis, 1)
 		return max(maxGrowth*amount/step*step, shortageFactor*amount)
 	}
 	return CPU{most(owners.RequestMillis), most(owners.capacity())}
 }
 
-// beyondSurgeCap lets real growth go on, slowly, once signals have reached their cap. A rule raises CPU only when usage passes the
-// request, and a limit that equals the request prevents that. The service would stay throttled for good.
+// beyondSurgeCap raises the CPU limit by a quarter for each hour of throttling, once signals have taken it to surgeCap. That lets a service
+// whose load has really grown go on growing, slowly.
+//
+// The rule cannot do that: it raises CPU only when usage exceeds the request, which cannot happen under a limit that equals the request.
+// The service would stay throttled for good.
 func beyondSurgeCap(f *facts) []Floor {
 	h := f.history
 	limit := h.capacity(size.CPU)
@@ -166,7 +184,7 @@ func beyondSurgeCap(f *facts) []Floor {
 		return nil
 	}
 	if limit < f.surgeCap().LimitMillis {
-		return nil // Signals still raise it.
+		return nil // Signals can still raise the limit.
 	}
 	slots := complete(h.Since(later(h.lastCPUChange(), h.Now.Truncate(SlotLength).Add(-growthInterval))), h.Now)
 	if len(slots) < int(growthInterval/SlotLength) || slices.ContainsFunc(slots, func(slot Slot) bool { return !slot.atLimit(limit) }) {
@@ -176,7 +194,8 @@ func beyondSurgeCap(f *facts) []Floor {
 	return []Floor{{Resource: size.CPU, Amount: times(peakHeadroom, limit), Limit: true, Cause: cause, InPlace: true, Temporary: true}}
 }
 
-// withoutCovered leaves out each floor that another one makes pointless, by being as high, as urgent and lasting as long.
+// withoutRedundantFloors leaves out each floor for which another one is at least as high, is at least as urgent, and lasts at least as
+// long.
 func withoutCovered(floors []Floor) (left []Floor) {
 	slices.SortStableFunc(floors, compareFloors)
 	for _, floor := range floors {
@@ -193,7 +212,7 @@ func withoutCovered(floors []Floor) (left []Floor) {
 	return left
 }
 
-// noteShortage names a service that has stayed short of CPU, and what keeps it from getting more.
+// noteShortage adds a remark to the decision if the service has stayed short of CPU. The remark says why it does not get more.
 func (d *draft) noteShortage() {
 	what := d.lastingShortage()
 	if what == "" || d.policy.Modes.CPU == ModeOff {
@@ -213,13 +232,14 @@ func (d *draft) noteShortage() {
 		why = d.policy.describeMax(size.CPU, most)
 	case d.Current.CPUMillis >= d.surgeCap().RequestMillis || d.history.capacity(size.CPU) >= d.surgeCap().LimitMillis:
 		why = "beyond eight times the size that its owner gave it, its CPU grows only slowly: look for a busy loop, or set a larger size yourself"
-	default: // It is starting, or its raise is about to come.
+	default: // The service is starting, or its raise is about to come.
 		return
 	}
 	d.remarks = append(d.remarks, Reason{reason.CPUShortage, "it has been " + what + " for ten minutes or more, and " + why})
 }
 
-// lastingShortage says how the service has been short at its present CPU for about ten minutes, or returns "".
+// describeOngoingShortage says in which way the service has been short of CPU for the last ten minutes or so, without any change of its
+// CPU. It returns "" if there is no such shortage.
 func (f *facts) lastingShortage() string {
 	h := f.history
 	since := later(h.lastCPUChange(), h.Now.Add(-CPUSignalInterval-signalRepeat))

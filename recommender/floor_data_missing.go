@@ -10,12 +10,23 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-const (
-	minCoverage = 0.9   // of the slots of all replicas
-	recentSlots = 18    // in which no replica may be silent for more than one slot
-	leastMemory = 0.001 // of its size; a service that seems to use less is measured in KiB or MiB
+// This file keeps a service from being resized on usage data that cannot be trusted. If metrics arrive for only two of three replicas, for
+// example, the third may be the busiest one, and a scale-down could hurt it. The same holds for a service that is too new to have shown its
+// peaks, and for samples in the wrong unit.
+//
+// Most functions here return holds: floors at the current size, which forbid a scale-down and allow a scale-up. A slot is ten minutes of
+// usage. A service is asleep while it is scaled to zero replicas.
 
-	newServiceCPU    = 24 * time.Hour // until CPU may be lowered
+const (
+	// minCoverage is the share of the slots of all replicas that must have usage data.
+	minCoverage = 0.9
+	// recentSlots is three hours. At most one of that many latest slots may lack the data of a replica.
+	recentSlots = 18
+	// A service that seems to use less than this share of its memory request is probably measured in KiB or MiB instead of bytes.
+	leastMemory = 0.001
+
+	// These say for how long a new service has to be measured before its CPU and its memory may be scaled down.
+	newServiceCPU    = 24 * time.Hour
 	newServiceMemory = 3 * 24 * time.Hour
 )
 
@@ -24,13 +35,13 @@ const untilMeasured = "; it waits until all replicas have reported usage for the
 
 const notInBytes = "it seems to use nearly no memory; samples must be in bytes"
 
-// isGap reports whether a hold is only for gaps in the usage, which leave enough to estimate from. Without a whole series, such as
-// that of the page cache, or in the wrong unit, an estimate would be too low.
+// isGap reports whether the only cause of a hold is gaps in the usage, so that the remaining data are enough to estimate a size. If a whole
+// series is missing, such as that of the page cache, or if the unit is wrong, an estimate would be too low.
 func isGap(hold Reason) bool {
 	return hold.Code == reason.MissingData && strings.HasSuffix(hold.Message, untilMeasured) && !strings.Contains(hold.Message, notInBytes)
 }
 
-// missingData keeps a service from falling while a part of its usage is not known. A silent replica is not an idle one.
+// missingData forbids a scale-down while a part of the service's usage is unknown. A replica that reports nothing need not be idle.
 func missingData(f *facts) (floors []Floor) {
 	for _, r := range size.Resources {
 		if !f.ruleSizes(r) {
@@ -43,7 +54,8 @@ func missingData(f *facts) (floors []Floor) {
 	return floors
 }
 
-// noteGaps adds what the source of the usage has lacked within a day. Another source may report the size and the labels, and lack nothing.
+// noteMissingSeries records in the history which series the source of the usage has said, within the last day, that it lacks. The history
+// may not show that yet, because the size and the labels can come from another source, which lacks nothing.
 func (h *History) noteGaps() {
 	lacks := func(kind TroubleKind) bool { return len(h.troubleOf(kind, h.Now.Add(-day), h.Now)) > 0 }
 	h.Pods.CacheMayBeShared = h.Pods.CacheMayBeShared || lacks(TroubleSharedUnknown)
@@ -52,7 +64,8 @@ func (h *History) noteGaps() {
 	}
 }
 
-// missingFor says which missing data forbid scaling a resource down, and until when. Replicas depend on both CPU and memory.
+// describeMissingData says which missing data forbid scaling a resource down, and until when. It returns "" if none do. Replicas depend on
+// both CPU and memory.
 func (h *History) missingFor(r size.Resource) string {
 	if r == size.Replicas {
 		return cmp.Or(h.missingFor(size.CPU), h.missingFor(size.Memory))
@@ -69,12 +82,13 @@ func (h *History) missingFor(r size.Resource) string {
 	return ""
 }
 
-// missing says which part of the use of CPU or memory is not known, if it is too much to lower anything.
+// describeMissingUsage says which part of the usage of CPU or memory is unknown. It returns "" if enough is known for a scale-down.
 func (h *History) missing(r size.Resource) string {
 	slots := complete(h.Since(h.Now.Add(-Window)), h.Now)
 	if len(slots) == 0 {
-		if r == size.Memory && h.memoryPeakInWindow > 0 && h.Asleep && h.sleepBefore(h.Now).Before(h.Now.Add(-Window)) {
-			return ""
+		hasOlderPeak := r == size.Memory && h.memoryPeakInWindow > 0
+		if hasOlderPeak && h.Asleep && h.sleepBefore(h.Now).Before(h.Now.Add(-Window)) {
+			return "" // The service has slept for all 8 days, and a longer memory window still has its last run.
 		}
 		return "no usage data in the last 8 days"
 	}
@@ -83,14 +97,14 @@ func (h *History) missing(r size.Resource) string {
 	switch {
 	case c.expected == 0:
 		return "no usage data since it started"
-	case c.silent > 1 && h.Now.Sub(newest) > 2*SlotLength: // nobody measures, or a clock is wrong
+	case c.silent > 1 && h.Now.Sub(newest) > 2*SlotLength: // Nothing measures the service any more, or a clock is wrong.
 		return "its newest samples are from " + Date(newest)
 	case c.silent > 1:
 		return fmt.Sprintf("%s usage of %d of %d replicas seen in the last 3 hours, in a gap of about %d minutes from %s on",
 			r, c.fewest, c.replicas, int64(c.silent)*slotSeconds/60, Date(time.Unix(c.firstSilent, 0)))
 	case c.seen < minCoverage*c.expected:
 		return fmt.Sprintf("only %.0f %% of its %s usage in the last %s is known", 100*c.seen/c.expected, r, h.DescribeWindow(Window))
-	case h.isPlaceholder(): // It really uses nearly nothing.
+	case h.isPlaceholder(): // Pods that only reserve capacity really use nearly no memory.
 		return ""
 	case r == size.Memory && float64(h.memoryPeakInWindow) < leastMemory*float64(h.Current.MemoryBytes):
 		return notInBytes
@@ -99,15 +113,16 @@ func (h *History) missing(r size.Resource) string {
 	}
 }
 
-// coverage is how much is known of the use of CPU or memory.
+// coverage says how much of the usage of CPU or memory is known.
 type coverage struct {
-	expected, seen   float64 // slots in which the service ran; a part of its replicas counts as that part of a slot
-	silent           int     // slots of the last 3 hours in which a replica was not seen
-	firstSilent      int64   // the start of the first of them
-	fewest, replicas int64   // seen in the worst of them, and there
+	// expected counts the slots in which the service ran, and seen those with data. A slot with data of half of the replicas counts half.
+	expected, seen   float64
+	silent           int   // how many slots of the last 3 hours lack the data of a replica
+	firstSilent      int64 // the start of the first such slot, in Unix time
+	fewest, replicas int64 // in the worst such slot: how many replicas have data, and how many ran
 }
 
-// coverage compares the replicas that were seen with those that there were, also in the gaps between the slots.
+// coverage compares, for each slot, how many replicas have data with how many ran. Slots that are missing altogether count too.
 func (h *History) coverage(r size.Resource, known []Slot) (c coverage) {
 	recent := h.Now.Unix() - (recentSlots+1)*slotSeconds
 	for _, slots := range [][]Slot{known, gaps(known, h.Now)} {
@@ -115,7 +130,7 @@ func (h *History) coverage(r size.Resource, known []Slot) (c coverage) {
 			if !past.settled {
 				continue
 			}
-			if past.fewestReplicas == 0 && (h.Current.Replicas > 0 || h.Asleep) { // without pods, nothing is missing
+			if past.fewestReplicas == 0 && (h.Current.Replicas > 0 || h.Asleep) { // Without pods, no data are expected.
 				c.addWhatIsSeen(r, slots)
 				continue
 			}
@@ -142,7 +157,8 @@ func (h *History) coverage(r size.Resource, known []Slot) (c coverage) {
 	return c
 }
 
-// addWhatIsSeen counts the slots that have usage. A short job may run in no slot from beginning to end.
+// addMeasuredSlots counts the slots that have usage, and ignores the others. It is for slots in which the service had no replicas for some
+// of the time. They cannot all be ignored, because a short job may never run through a whole slot.
 func (c *coverage) addWhatIsSeen(r size.Resource, slots []Slot) {
 	for i := range slots {
 		if slots[i].replicas(r) > 0 {
@@ -155,7 +171,7 @@ func (c *coverage) addWhatIsSeen(r size.Resource, slots []Slot) {
 // gaps returns an empty slot for each ten minutes that are missing between the slots and since the last one.
 func gaps(slots []Slot, now time.Time) []Slot {
 	next := slots[0].Start
-	if (now.Unix()-next)/slotSeconds == int64(len(slots)) { // as nearly always
+	if (now.Unix()-next)/slotSeconds == int64(len(slots)) { // No slot is missing, which is nearly always so.
 		return nil
 	}
 	var empty []Slot
@@ -171,24 +187,25 @@ func gaps(slots []Slot, now time.Time) []Slot {
 	return empty
 }
 
-// newService keeps a service from falling until its habits are known. A memory window of more than 8 days is there for rare peaks,
-// so the history has to cover it.
+// newService forbids a scale-down until the service has been measured for long enough to show its usual peaks. A policy that looks at more
+// than 8 days of memory usage does so to catch rare peaks, so the history then has to cover nearly all of that time.
 func newService(f *facts) (floors []Floor) {
 	h := f.history
 	wait, recreated := [2]time.Duration{newServiceCPU, newServiceMemory}, h.recreated()
-	if h.limitProtects { // The limit stays for the peaks that have not been seen yet.
+	if h.limitProtects { // Only the request would fall. The limit stays, and covers the peaks that have not been seen yet.
 		wait[size.Memory] = h.requestWindow()
 	} else if window := h.evidenceWindow(size.Memory); window > Window {
-		wait[size.Memory] = window - 2*24*time.Hour // the oldest days may have expired, or be known only by their peaks
+		// Two days less are enough, because the oldest days may have expired, or be known only by their peaks.
+		wait[size.Memory] = window - 2*24*time.Hour
 	}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
-		until, untilOwn := h.knownSince(h.evidenceWindow(r)).Add(wait[r]), recreated.Add(wait[r])
+		until, untilRecreated := h.knownSince(h.evidenceWindow(r)).Add(wait[r]), recreated.Add(wait[r])
 		switch {
 		case !f.ruleSizes(r):
-		case h.Now.Before(untilOwn) && h.differsFromPredecessor(recreated):
+		case h.Now.Before(untilRecreated) && h.differsFromPredecessor(recreated):
 			message := "its workload was created again on " + Date(recreated) + "; it waits until its usage agrees with that of the earlier one, or until " +
-				Date(f.earliestScaleDown(r, untilOwn))
-			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, message}, untilOwn))
+				Date(f.earliestScaleDown(r, untilRecreated))
+			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, message}, untilRecreated))
 		case h.Now.Before(until):
 			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, f.tooNew(r, until)}, until))
 		}
@@ -196,8 +213,8 @@ func newService(f *facts) (floors []Floor) {
 	return floors
 }
 
-// knownSince returns when the usage in a window begins, or the zero time without any. A job that runs at least once in each window
-// is known since its run before that.
+// knownSince returns when the usage data within a window begin, or the zero time if there are none. A job may sleep at the beginning of the
+// window. If it runs at least once in each window, it counts as known since the end of its previous run.
 func (h *History) knownSince(window time.Duration) time.Time {
 	first := h.firstUsage(h.Now.Add(-window))
 	if slept := h.sleepBefore(first); first.Sub(slept) <= window {
@@ -226,7 +243,7 @@ func (h *History) sleepBefore(before time.Time) (slept time.Time) {
 	return slept
 }
 
-// asleep gives no replicas to a service that has none: whoever scaled it to zero also wakes it.
+// keepAsleep asks for no replicas for a service that has none. Whoever scaled it to zero is also the one to scale it up again.
 func asleep(d *draft) {
 	if d.history.Asleep {
 		if d.Need.Replicas != 0 {
@@ -240,7 +257,9 @@ func (f *facts) tooNew(r size.Resource, until time.Time) string {
 	return "the service is new and has too little history; it waits until " + Date(f.earliestScaleDown(r, until))
 }
 
-// unknownUsage lets no maximum scale a service down while nobody can tell what that would do.
+// unknownUsage is a guardrail: it returns a reason to hold a change back, or the zero Reason. A policy's maximum can cut CPU or replicas
+// below what the floors ask for, and so below a hold. This guardrail stops that scale-down while data are missing or the service is new,
+// because nobody can tell what it would do.
 func unknownUsage(d *draft, r size.Resource) Reason {
 	if r == size.Memory || d.raises(r) || d.Recommended.Get(r) >= d.Need.Get(r) {
 		return Reason{}
@@ -254,20 +273,25 @@ func unknownUsage(d *draft, r size.Resource) Reason {
 	return Reason{}
 }
 
-// unlikelyUse keeps a fleet from growing to its maximum when its use is suddenly reported in another unit, such as millicores.
+// implausibleUsage is a guardrail that holds a change back if a service seems to need at least 16 cores and ten times its CPU, or at least
+// 64 GiB and a hundred times its memory. Its usage is then probably reported in another unit, such as millicores instead of cores. Without
+// this guardrail, such a mistake would raise all services to their maximum.
 func unlikelyUse(d *draft, r size.Resource) Reason {
-	has, need := d.history.capacity(r), d.Need.Get(r)
-	if r == size.Memory && d.raises(r) { // A cap may have cut the need to a likely one.
+	capacity, need := d.history.capacity(r), d.Need.Get(r)
+	if r == size.Memory && d.raises(r) { // A cap may have lowered the need to a plausible one, so look at the usage too.
 		need = max(need, d.rule.Size.MemoryBytes, d.history.MemoryPeak(d.history.Now.Add(-d.history.requestWindow())))
 	}
-	if r == size.CPU { // Floors of CPU count from its size, and not from its usage.
+	if r == size.CPU { // Floors of CPU derive from the size. Only the rule's amount derives from the usage.
 		need = d.rule.Size.CPUMillis
 	}
-	cpu := r == size.CPU && need >= max(16_000, 10*has)
-	memory := r == size.Memory && need >= max(64<<30, 100*has)
-	if !cpu && !memory || has == 0 || d.rule.Advised {
+	isTooMuchCPU := r == size.CPU && need >= max(16_000, 10*capacity)
+	isTooMuchMemory := r == size.Memory && need >= max(64<<30, 100*capacity)
+	if !isTooMuchCPU && !isTooMuchMemory {
 		return Reason{}
 	}
+	if capacity == 0 || d.rule.Advised {
+		return Reason{} // There is no size to compare with, or the amount was asked for and does not come from usage.
+	}
 	return Reason{reason.UnlikelyUse, fmt.Sprintf("it has %s and seems to need %s; samples must be in cores and bytes. "+
-		"It waits until they are corrected or 8 days old, or until you set a larger size", Amount(r, has), Amount(r, need))}
+		"It waits until they are corrected or 8 days old, or until you set a larger size", Amount(r, capacity), Amount(r, need))}
 }

@@ -11,22 +11,27 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Three days of a Deployment are thousands of samples. Three days of a nightly job, or of a workload that sleeps, can be three.
+// This file forbids a scale-down of a service that has been known for days, but has hardly been measured. Three days of a Deployment are
+// thousands of samples. Three days of a nightly job, or of a workload that is mostly scaled to zero, can be three samples.
+//
+// The end of the file is about a related case: a workload that was deleted and created again, whose history may be that of another program.
+
 const (
-	// minRun is the shortest run that counts. A schedule and the scrapes keep their distance, so the few samples of a shorter run
-	// miss the same peak every time.
+	// minRun is the shortest run that counts. A job's schedule and the scrapes repeat with a fixed offset from each other, so the few
+	// samples of a shorter run would miss the same peak every time.
 	minRun = 3 * time.Minute
-	// minRunning is how long a service must have been measured in such runs.
+	// minRunning is for how long, in total, a service must have been measured in runs that count.
 	minRunning = 30 * time.Minute
 )
 
-// untilSeen says what ends a hold for too little running.
+// untilSeen ends the message of a hold from barelySeen, and says what the hold waits for.
 const untilSeen = ", so its peak may have been missed; it waits for 30 minutes of whole runs that last 3 minutes or more"
 
-// IsBarelySeen reports whether a hold is for too little running, which leaves nothing to estimate from.
+// IsBarelySeen reports whether a scale-down is held because too few of the service's runs were measured. There is then too little data even
+// for an estimate of its size.
 func IsBarelySeen(hold Reason) bool { return strings.HasSuffix(hold.Message, untilSeen) }
 
-// barelySeen keeps a service that runs only at times from falling until enough of its running has been measured.
+// barelySeen forbids a scale-down of a service that runs only at times, until enough of its runs have been measured.
 func barelySeen(f *facts) (floors []Floor) {
 	h := f.history
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
@@ -40,7 +45,7 @@ func barelySeen(f *facts) (floors []Floor) {
 	return floors
 }
 
-// tooLittleSeen says how little of its running a resource was measured in, or returns "" if that is enough.
+// describeTooFewRuns says for how short a time the usage of a resource was measured. It returns "" if that time is long enough.
 func (h *History) tooLittleSeen(r size.Resource) string {
 	if h.Pods.BriefRuns {
 		return "its runs are so short that each has at most three samples"
@@ -57,13 +62,14 @@ func (h *History) tooLittleSeen(r size.Resource) string {
 			continue
 		}
 		all, count = all+measured, count+1
-		// The peak of a job may be at any point of its run, so a part says little, unless that is a whole day.
+		// The peak of a job may be at any point of its run. So a run counts only if it is complete and at least half of it was measured, or
+		// if a whole day of it was measured.
 		length := run.end.Sub(run.start)
 		if measured >= day || (run.isWhole && length >= minRun && measured >= length/2) {
 			counted += measured
 		}
 	}
-	if count == 0 || counted >= minRunning { // Without any usage, the data is missing.
+	if count == 0 || counted >= minRunning { // A service without any usage is left to missingData.
 		return ""
 	}
 	seen := fmt.Sprintf("%s in %s", phrase.Count(int(all.Round(time.Minute).Minutes()), "minute"), phrase.Count(count, "run"))
@@ -81,10 +87,10 @@ func (h *History) evidenceWindow(r size.Resource) time.Duration {
 	return Window
 }
 
-// run is a time in which a service had replicas.
+// run is a period in which a service had replicas without interruption.
 type run struct {
 	start, end time.Time
-	isWhole    bool // it has ended, and the service was known before it began
+	isWhole    bool // the history has both its beginning and its end
 }
 
 // runsSince returns the runs that have not ended before a time, oldest first.
@@ -107,11 +113,12 @@ func (h *History) runsSince(since time.Time) (runs []run) {
 	return runs
 }
 
-// measuredIn returns how much of a run lies in slots with the usage of a resource.
+// measuredIn returns how much of a run lies in slots (ten minutes each) that have usage data for a resource.
 func (h *History) measuredIn(run run, r size.Resource) time.Duration {
 	start, end := run.start.Unix(), run.end.Unix()
 	older := slotsFrom(h.OlderUsage, start-slotSeconds+1)
-	if r == size.Memory && len(older) > 0 && older[0].Start < end { // Of older days, only the peaks are known.
+	// Only the daily peaks are kept of usage that is older than 8 days, so one such slot has to stand for the whole run.
+	if r == size.Memory && len(older) > 0 && older[0].Start < end {
 		return run.end.Sub(run.start)
 	}
 	var seconds int64
@@ -124,14 +131,16 @@ func (h *History) measuredIn(run run, r size.Resource) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// A workload that has replaced another of its name agrees with that one's history if an hour of its usage is within these bounds.
+// A workload that has replaced another of the same name may use the history of that one once it has shown a similar usage: for agreeSlots
+// slots (an hour), and within agreeFactor of the earlier range.
 const (
 	agreeSlots     = 6
 	agreeFactor    = 1.25
-	agreeCPUMillis = 50 // Small amounts of CPU vary by more than the factor.
+	agreeCPUMillis = 50 // further tolerance for CPU, because small amounts vary by more than the factor
 )
 
-// recreated returns when the service last got a new workload, or the zero time. A deletion leaves no size at all, unlike sleep.
+// recreatedAt returns when the service's workload was last created again after a deletion, or the zero time. In the history, a deletion is
+// a change to the zero size. A workload that is only scaled to zero keeps its CPU and memory.
 func (h *History) recreated() time.Time {
 	for i := len(h.Changes) - 1; i > 0 && h.Changes[i].Time.After(h.Pods.Recreated); i-- {
 		if h.Changes[i-1].Size == (size.Size{}) {
@@ -141,7 +150,8 @@ func (h *History) recreated() time.Time {
 	return h.Pods.Recreated
 }
 
-// differsFromPredecessor reports whether the service has usage from before its workload was created, which may be that of another program.
+// differsFromPredecessor reports whether the service has usage from before its workload was created, and the new workload has not yet shown
+// a similar usage. The earlier usage may then be that of another program.
 func (h *History) differsFromPredecessor(created time.Time) bool {
 	before, after := complete(h.Usage, created), complete(h.Since(created), h.Now)
 	if len(before) == 0 {
@@ -150,7 +160,7 @@ func (h *History) differsFromPredecessor(created time.Time) bool {
 	return !agrees(before, after, size.CPU) || !agrees(before, after, size.Memory)
 }
 
-// agrees reports whether the median usage of a resource in some slots is one that earlier slots commonly had.
+// hasSimilarUsage reports whether the median usage of a resource in the later slots is within the usual range of the earlier slots.
 func agrees(before, after []Slot, r size.Resource) bool {
 	earlier, own := usageIn(before, r), usageIn(after, r)
 	if len(earlier) == 0 {

@@ -10,29 +10,33 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Trouble is something that happened to a replica, and that may come from too little memory or CPU although it was no OOM kill.
+// This file defines incidents, and has the floors (amounts that a service must at least have) that follow from crashes and evictions. Such
+// incidents count for the length of the memory window: the time for which the rule looks back at memory usage, 8 days by default.
+
+// Incident is something that happened to a replica and that may come from too little memory or CPU, such as a crash, an eviction or
+// throttling. OOM kills are not incidents: they are a [Signal].
 type Trouble struct {
 	Kind    TroubleKind
 	Time    time.Time
-	Replica string // only that of a crash matters
+	Replica string // the replica's name, which is used only for crashes
 
-	// MemoryBytes is the limit of a replica that thrashed. For an eviction it is the usage that the kubelet saw, or 0 if that is
+	// MemoryBytes is, for thrashing, the memory limit of the replica. For an eviction it is the usage that the kubelet saw, or 0 if that is
 	// unknown or was within the request.
 	MemoryBytes int64
 	// ReadsPerCPUSecond is how often a replica that thrashed read from disk for each second of CPU that it used. 0 means unknown.
 	ReadsPerCPUSecond float64
-	// CPUMillis is the amount that a shortage of CPU names: see its kind.
+	// CPUMillis is, for a shortage of CPU, the usage, the request or the limit. The constant of each kind says which.
 	CPUMillis int64
-	// LostPercent is the share of the time that direct reads have cost.
+	// LostPercent is, for direct reads, the share of its time that the replica lost waiting for them.
 	LostPercent int64
-	// MayBeKill says that the cause of a crash is unknown.
+	// MayBeKill says that the cause of a crash is unknown, so that it may have been an OOM kill.
 	MayBeKill bool
 }
 
-// TroubleKind says what happened.
+// IncidentKind says what happened.
 type TroubleKind int
 
-// The kinds of trouble.
+// The incidents that may come from too little memory.
 const (
 	TroubleCrash     TroubleKind = iota // the container failed, for any reason but an OOM kill
 	TroubleEviction                     // the kubelet evicted the pod to free memory
@@ -41,17 +45,17 @@ const (
 
 // The shortages of CPU, the gravest last.
 const (
-	TroubleNearCPULimit = TroubleThrashing + 1 + iota // it used CPUMillis, which is more than 90 % of its limit
+	TroubleNearCPULimit = TroubleThrashing + 1 + iota // the replica used CPUMillis, which is more than 90 % of its limit
 	TroubleStarved                                    // it mostly waited for CPU on a busy node, above its request of CPUMillis
 	TroubleThrottled                                  // it was busy, and throttled for a quarter of the time at a limit of CPUMillis
 	TroubleSaturated                                  // the same, for more than half of the time
 )
 
-// What no size would cure.
+// The incidents that no other size would prevent. The last two only say what the source of the usage data could not measure.
 const (
-	TroubleDirectReads       = TroubleSaturated + 1 + iota // it lost much time to reads that bypass the page cache
-	TroubleSharedUnknown                                   // the source of its usage could not tell shared memory from the page cache
-	TroubleThrottlingUnknown                               // that source could not see throttling
+	TroubleDirectReads       = TroubleSaturated + 1 + iota // the replica lost much time to reads that bypass the page cache
+	TroubleSharedUnknown                                   // the source could not tell shared memory from the page cache
+	TroubleThrottlingUnknown                               // the source could not see throttling
 )
 
 // IsCPU reports whether the kind is a shortage of CPU.
@@ -59,13 +63,13 @@ func (k TroubleKind) IsCPU() bool { return k >= TroubleNearCPULimit && k <= Trou
 
 func (t Trouble) signal() Signal { return Signal{Time: t.Time, MemoryBytes: t.MemoryBytes} }
 
-// recentTrouble returns the trouble of a kind within the memory window.
+// recentIncidents returns the incidents of a kind within the memory window.
 func (h *History) recentTrouble(kind TroubleKind) []Trouble {
 	return h.troubleOf(kind, h.Now.Add(-h.traits.MemoryWindow), h.Now)
 }
 
-// evicted raises the request to what the kubelet saw when it evicted a replica. Scrapes often miss that peak, and the kubelet
-// evicts first those pods that use more than they request.
+// evictionFloor raises the memory request to the usage that the kubelet saw when it evicted a replica. Scrapes often miss that peak, and
+// the kubelet first evicts the pods that use more than they request.
 func evicted(f *facts) []Floor {
 	h := f.history
 	var worst Trouble
@@ -73,7 +77,8 @@ func evicted(f *facts) []Floor {
 	for _, eviction := range h.recentTrouble(TroubleEviction) {
 		need := h.evictedAt(eviction)
 		if limit := h.Limits.MemoryBytes; limit > 0 && need > limit {
-			need = f.largestRequest(limit) // A request at the limit would push that up, and then follow it, one step after the other.
+			// A request that reaches the limit would push the limit up. The request would then follow the new limit, and so on.
+			need = f.largestRequest(limit)
 		}
 		if need >= most {
 			worst, most = eviction, need
@@ -88,15 +93,16 @@ func evicted(f *facts) []Floor {
 	}}
 }
 
-// evictedAt returns the usage that an eviction counts at. One wrong sample must not ask for a whole node, nor raise the request to
-// each new limit in turn.
+// usageAtEviction returns the memory usage that an eviction reports, but at most the limit and eight times the request of that time.
+// Otherwise one wrong sample could ask for a whole node, or raise the request to each new limit in turn.
 func (h *History) evictedAt(eviction Trouble) int64 {
-	had := h.changeAt(eviction.Time)
-	return min(eviction.MemoryBytes, cmp.Or(maxGrowth*had.Size.MemoryBytes, uncapped), cmp.Or(had.Limits.MemoryBytes, uncapped))
+	sizeThen := h.changeAt(eviction.Time)
+	return min(eviction.MemoryBytes, cmp.Or(maxGrowth*sizeThen.Size.MemoryBytes, uncapped), cmp.Or(sizeThen.Limits.MemoryBytes, uncapped))
 }
 
-// pastTrouble holds a scale-down of memory for as long as trouble is within the memory window. A runtime whose heap is full, for
-// example, exits far below its limit, so its usage says that it has too much.
+// holdAfterIncidents forbids a scale-down of memory while repeated crashes, a restart of unknown cause, an eviction or thrashing are within
+// the memory window. Usage cannot be trusted then. For example, a runtime whose heap is full exits far below the container's limit, so its
+// usage suggests that it has too much memory.
 func pastTrouble(f *facts) (floors []Floor) {
 	h := f.history
 	hold := func(code, what string, all []Trouble) {
@@ -120,8 +126,10 @@ func pastTrouble(f *facts) (floors []Floor) {
 	return floors
 }
 
-// repeatedAt returns when crashes began to repeat, or the zero time. One crash of each replica at about the same time is no
-// repeat: a rollout or the outage of a dependency causes that. Each run of a job is another replica, so three over hours are.
+// firstRepeatedCrash returns the time of the first crash that counts as a repeat, or the zero time.
+//
+// The second crash of the same replica is a repeat. One crash of each replica at about the same time is not, because a rollout or the
+// outage of a dependency causes that. But each run of a job is a new replica, so three crashes over more than an hour count too.
 func repeatedAt(crashes []Trouble) time.Time {
 	seen := map[string]bool{}
 	for i, crash := range crashes {
@@ -134,14 +142,14 @@ func repeatedAt(crashes []Trouble) time.Time {
 	return time.Time{}
 }
 
-// crashing names a replica that keeps crashing at the size that it still has, whatever the cause.
+// reportCrashes adds a remark to the decision if a replica keeps crashing at the memory size that it still has, whatever the cause.
 func crashing(d *draft) {
 	h := d.history
 	counts := map[string]int{}
 	for _, crash := range h.troubleOf(TroubleCrash, h.Now.Add(-crashLoopWindow), h.Now) {
 		counts[crash.Replica]++
-		isPresent := h.Now.Sub(crash.Time) < restartTime && crash.Time.After(h.lastCapacityChange())
-		if counts[crash.Replica] >= crashLoopKills && isPresent {
+		isOngoing := h.Now.Sub(crash.Time) < restartTime && crash.Time.After(h.lastCapacityChange())
+		if counts[crash.Replica] >= crashLoopKills && isOngoing {
 			cause := "without an OOM kill"
 			if crash.MayBeKill {
 				cause = "perhaps for lack of memory"

@@ -10,7 +10,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// memoryUsed keeps a service at the memory that it has used, with some to spare if it has that.
+// This file sizes memory by what a service has used. memoryUsed is a floor (the least that the service should have) at its peak. capMemory
+// works in the other direction: it lowers what the policy's rule asks for, where more memory would only feed a cache or a leak.
+//
+// "Capacity" is the memory limit, or the request if there is no limit. h.limitProtects says that the limit stays above rare peaks, so that
+// the request has to cover only recent usage (floor_memory_burst.go).
+
+// memoryUsed keeps the memory request at the peak usage or above. It also keeps 5 % free above the peak, but raises nothing for that
+// margin.
 func memoryUsed(f *facts) []Floor {
 	h, window := f.history, f.history.requestWindow()
 	used, current := h.MemoryPeak(h.Now.Add(-window)), h.Current.MemoryBytes
@@ -21,6 +28,8 @@ func memoryUsed(f *facts) []Floor {
 
 		evidence: used,
 	}
+	// A peak above the request raises the request. That raise may take the capacity with it only if the limit is not managed separately,
+	// and the service is not known to fill whatever it gets.
 	switch {
 	case used <= current:
 	case h.limitProtects && !h.unlimited(size.Memory), h.fills(fullMemory):
@@ -31,8 +40,8 @@ func memoryUsed(f *facts) []Floor {
 	return []Floor{floor}
 }
 
-// capMemory lowers the memory that the rule asks for. A leak or a cache would otherwise get around the caps, as both use all that
-// they have.
+// capMemory lowers the memory that the rule asks for to the caps on raises. A leak or a cache uses all the memory that it gets, so the rule
+// would otherwise raise it again and again.
 func capMemory(d *draft) {
 	need := d.Need.MemoryBytes
 	if need <= d.Current.MemoryBytes || d.rule.Advised {
@@ -45,7 +54,8 @@ func capMemory(d *draft) {
 	if capacity := d.usageCap(); capacity != uncapped && d.largestRequest(capacity) < most {
 		most, why = d.largestRequest(capacity), atCap
 	}
-	if d.isNearLimit() { // Usage is rising, so memory that was free at its last peak proves nothing.
+	// Usage is rising towards the limit right now, so memory that was free at the last peak does not show that the service has enough.
+	if d.isNearLimit() {
 		if request := d.largestRequest(d.budget().capWithoutKill()); request > most {
 			most, why = request, atCap
 		}
@@ -58,8 +68,10 @@ func capMemory(d *draft) {
 	}
 }
 
-// isPendingRescueEnough reports whether usage would ask for no more if the service had its rescue already. A signal arrives at once,
-// and the usage that led to it up to minutes later. While the new size is not reported, that usage would cause a second raise.
+// isPendingRescueEnough reports whether an urgent raise (a rescue) is under way that already covers the peak usage.
+//
+// The signal that causes a rescue arrives at once, but the usage that led to it arrives up to minutes later. Until the new size is
+// reported, that usage would be compared with the old size, and cause a second raise.
 func (f *facts) isPendingRescueEnough() bool {
 	h := f.history
 	if h.PendingRescueBytes <= h.Current.MemoryBytes {
@@ -73,8 +85,8 @@ func (f *facts) isPendingRescueEnough() bool {
 
 const atCap = "a cache or a leak fills whatever it gets, so raises for usage stop at"
 
-// usageCap returns the capacity at which raises for usage stop. Without a limit there is nothing to fill, and a request that
-// stayed below the usage would only mislead the scheduler.
+// usageCap returns the capacity at which raises for usage stop. A container without a limit has no cap: a larger request does not let it
+// use more, and a request below its usage would only mislead the scheduler.
 func (f *facts) usageCap() int64 {
 	switch h := f.history; {
 	case h.Limits.MemoryBytes == 0:
@@ -86,14 +98,14 @@ func (f *facts) usageCap() int64 {
 	}
 }
 
-// DescribeMemoryPeak prints for sentences what MemoryPeak returns, and names a higher value that it has left out.
+// DescribeMemoryPeak returns the result of MemoryPeak as a part of a sentence. It mentions any higher value that MemoryPeak has ignored.
 func (h *History) DescribeMemoryPeak(since time.Time) string {
 	peak := h.MemoryPeak(since)
-	odd := h.lastSlot(since, func(slot *Slot) bool { return slot.MemoryBytes > peak })
+	outlier := h.lastSlot(since, func(slot *Slot) bool { return slot.MemoryBytes > peak })
 	switch {
-	case odd != nil && GiB(odd.MemoryBytes) != GiB(peak):
+	case outlier != nil && GiB(outlier.MemoryBytes) != GiB(peak):
 		return fmt.Sprintf("%s, apart from one peak of %s on %s, which is ignored until usage passes its size a second time",
-			GiB(peak), GiB(odd.MemoryBytes), Date(time.Unix(odd.Start, 0)))
+			GiB(peak), GiB(outlier.MemoryBytes), Date(time.Unix(outlier.Start, 0)))
 	case slices.ContainsFunc(h.Signals, func(s Signal) bool { return s.Kill && !s.Time.Before(since) }):
 		return GiB(peak) + ", except when it was OOM-killed"
 	default:
@@ -101,8 +113,10 @@ func (h *History) DescribeMemoryPeak(since time.Time) string {
 	}
 }
 
-// MemoryPeak returns the highest memory use of any replica since the given time. Values above the capacity count
-// from the second one on, or if a replica was killed then, which confirms them.
+// MemoryPeak returns the highest memory usage of any replica since the given time.
+//
+// A value above the capacity of its time may be a wrong sample, so the highest such value is ignored and the second highest counts. An OOM
+// kill at that time confirms a value of up to twice the capacity.
 func (h *History) MemoryPeak(since time.Time) int64 {
 	if h.memoryPeakInWindow > 0 && since.Equal(h.Now.Add(-h.traits.MemoryWindow)) {
 		return h.memoryPeakInWindow
@@ -114,13 +128,13 @@ func (h *History) memoryPeak(groups ...[]Slot) int64 {
 	var peak, highest, second int64
 	for _, slots := range groups {
 		for past, slots := range h.stretches(slots) {
-			most := past.mostMemory
+			plausible := past.mostMemory
 			if past.killed {
-				most *= 2
+				plausible *= 2
 			}
 			for i := range slots {
 				switch use := slots[i].MemoryBytes; {
-				case use <= most:
+				case use <= plausible:
 					peak = max(peak, use)
 				case use > highest:
 					highest, second = use, highest

@@ -10,14 +10,19 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A memory limit reserves nothing on a node. So where it is above the request, it can carry the protection against rare peaks,
-// and the request can follow recent usage.
+// This file lets a memory request follow recent usage, while the limit protects against rare peaks. Take a service that uses 1 GiB on most
+// days and 3 GiB once a week. Normally its request has to cover the 3 GiB. But a limit reserves nothing on a node, so the service can
+// instead keep a limit above 3 GiB, and request little more than 1 GiB. The code then says that "the limit protects" the service.
+//
+// The request then covers the peak of the request window, such as the last day. The limit covers the peak of the longer memory window,
+// which is 8 days by default.
 
-// LimitProtects reports whether the memory request of the service may fall below rare peaks, as its limit stays above them. That
-// takes a rule with a Traits.RequestWindow, and is known only within Decide.
+// LimitProtects reports whether the memory request of the service may fall below rare peaks, because its limit stays above them. That
+// requires a rule with a Traits.RequestWindow. The answer is valid only while Decide runs.
 func (h *History) LimitProtects() bool { return h.limitProtects }
 
-// checkBursts decides whether the limit protects the service, and says why not if its owner has asked for that in vain.
+// decideLimitProtection decides whether the limit protects the service. If the rule explicitly asks for that (Traits.Burstable) and it is
+// not possible, the reason is recorded for the owner.
 func (f *facts) checkBursts() {
 	h := f.history
 	isAskedFor := h.traits.Burstable || (h.traits.RequestWindow < h.traits.MemoryWindow && f.mayFollowUsage())
@@ -31,22 +36,22 @@ func (f *facts) checkBursts() {
 	}
 }
 
-// mayFollowUsage reports whether a memory request that follows the usage is harmless and cheap, although nobody has asked for one.
+// mayFollowUsage reports whether a memory request that follows the usage is harmless and cheap enough to be used without being asked for.
 func (f *facts) mayFollowUsage() bool {
 	h := f.history
 	switch {
 	case !h.HasInPlaceAgent, h.Pods.SlowMemoryResize, cmp.Or(f.policy.Modes.Memory, ModeEnforce) != ModeEnforce:
-		return false // The size may stay for weeks, or each change would restart something.
+		return false // The size might not be corrected for weeks, or each change would restart a container.
 	case f.keepsCache(), h.Pods.Stateful:
-		return false // An eviction costs more than a restart, and a cache fills what the limit allows.
+		return false // Evicting a pod with data costs more than a restart, and a cache fills all that the limit allows.
 	case h.Pods.BesideData && !f.mayMove():
-		return false // On a full node, what it uses above its request would come out of a database's page cache.
+		return false // On a full node, usage above the request would come out of the page cache of a neighbouring database.
 	case len(f.settings) > 0, h.Pods.Engine != "", h.Pods.SettingFollows:
-		return false // It may have been promised memory that it has not used today.
+		return false // The program may be configured with a heap or cache that it has not filled today.
 	case h.Autoscaler.scalesBy(size.Memory):
-		return false // The autoscaler would answer each change.
+		return false // The HPA would react to each change of the request.
 	default:
-		return !h.hasSleptSince(h.Now.Add(-Window)) // Otherwise the last day says little about the next run.
+		return !h.hasSleptSince(h.Now.Add(-Window)) // After a time without replicas, the last day says little about the next run.
 	}
 }
 
@@ -79,14 +84,17 @@ func (f *facts) whyLimitCannotProtect() string {
 	}
 }
 
-// onlyFollowsUsage reports whether the target changes nothing but a memory request that follows the usage. That is worth no restart.
+// onlyFollowsUsage reports whether the only lasting change in the target is that of a memory request that follows the usage. Such a change
+// is not worth a restart.
 func (d *draft) onlyFollowsUsage() bool {
 	keepsCPU := d.Adjustment(size.CPU) == Adjustment{} || d.Adjustment(size.CPU).Temporary
 	return d.history.limitProtects && keepsCPU && d.Target.MemoryBytes != d.Current.MemoryBytes && !d.isPlanned(size.Memory)
 }
 
-// noteManifestMemory adds the request for a size that nothing will correct for weeks. It is what the rule asks for without a limit that
-// protects the service. Like any request, it is not raised above the owner's while that has memory to spare.
+// noteManifestMemory sets the memory request that is recommended for manifests, such as those in Git. Nothing corrects a manifest for
+// weeks, so a request that covers only recent usage would be unsafe there. The manifest gets what the rule would ask for if the limit did
+// not protect the service. Like any request, that is not raised above the one that the owner chose, as long as the peak leaves 5 % of the
+// owner's request free.
 func (d *draft) noteManifestMemory() {
 	h := d.history
 	if !h.limitProtects {
@@ -99,13 +107,13 @@ func (d *draft) noteManifestMemory() {
 	d.ManifestMemoryBytes = max(d.Recommended.MemoryBytes, min(request, cmp.Or(d.RecommendedLimits.MemoryBytes, request)))
 }
 
-// limitAbovePeak raises a limit that protects a service before the peak of the memory window reaches it. Like the request of
-// any other service, it does not grow because a cache fills it.
+// limitAbovePeak raises a limit that protects a service once the peak of the memory window comes close to it. A cache fills any limit, so a
+// service that fills whatever it gets is not raised, just as the request of any other service would not be.
 func limitAbovePeak(f *facts) []Floor {
 	h := f.history
 	limit, peak := h.Limits.MemoryBytes, min(h.memoryPeakInWindow, h.Limits.MemoryBytes)
-	full := 1 / (1 + h.traits.LimitHeadroom/2)
-	if !h.limitProtects || limit == 0 || peak <= times(full, limit) {
+	fullShare := 1 / (1 + h.traits.LimitHeadroom/2)
+	if !h.limitProtects || limit == 0 || peak <= times(fullShare, limit) {
 		return nil
 	}
 	floor := Floor{
@@ -114,11 +122,11 @@ func limitAbovePeak(f *facts) []Floor {
 			GiB(peak), Amount(size.Memory, limit), h.DescribeWindow(h.traits.MemoryWindow))},
 		End: h.leavesWindow(h.traits.MemoryWindow, func(slot *Slot) bool { return slot.MemoryBytes >= peak }),
 	}
-	switch sinceRaise, fills := h.Now.Sub(h.lastCapacityChange()), h.fills(full); {
+	switch sinceRaise, fills := h.Now.Sub(h.lastCapacityChange()), h.fills(fullShare); {
 	case sinceRaise >= fillTime && !fills && h.hasNeared(peak):
 		floor.cap = f.budget().cap()
-	case f.isOutOfMemory() || f.isNearLimit(): // It gets a higher limit anyway, and no second change has to follow.
-	case sinceRaise < lastingTime: // It is too early to tell whether it fills the last raise.
+	case f.isOutOfMemory() || f.isNearLimit(): // A signal raises the limit anyway, so this floor joins in and spares a second change.
+	case sinceRaise < lastingTime: // It is too early to tell whether the service fills the last raise.
 		return nil
 	case fills:
 		floor.Amount = limit
@@ -127,8 +135,8 @@ func limitAbovePeak(f *facts) []Floor {
 	return []Floor{floor}
 }
 
-// hasNeared reports whether usage came near a peak on each of the last days. A service that grows does that. A job that fills
-// whatever it gets once a week does not, and leaves no other sign.
+// cameNearPeakDaily reports whether memory usage reached three quarters of a peak on each of the last three days. That is the only way to
+// tell a service that really grows from a weekly job that fills whatever it gets.
 func (h *History) hasNeared(peak int64) bool {
 	for ago := time.Duration(0); ago < fillTime; ago += day {
 		slots := h.Since(h.Now.Add(-ago - day))
@@ -139,20 +147,23 @@ func (h *History) hasNeared(peak int64) bool {
 	return true
 }
 
-// limitFellWithRequest reports whether an agent has recently lowered the memory limit together with the request, as those do that
-// know only requests.
+// limitFellWithRequest reports whether an agent has lowered the memory limit in proportion to the request within the last 8 days. Agents
+// that know only requests do that, and under such an agent the limit would not stay above the peaks.
 func (h *History) limitFellWithRequest() bool {
 	for i := len(h.Changes) - 1; i > 0 && h.Now.Sub(h.Changes[i].Time) < Window; i-- {
 		from, to := h.Changes[i-1], h.Changes[i]
-		kept := from.Limits.Scaled(from.Size, to.Size).MemoryBytes
-		if to.Origin == "" && to.Limits.MemoryBytes < from.Limits.MemoryBytes && kept > to.Size.MemoryBytes && nearly(to.Limits.MemoryBytes, kept) {
+		scaledLimit := from.Limits.Scaled(from.Size, to.Size).MemoryBytes
+		mayBeByAgent := to.Origin == ""
+		hasFallen := to.Limits.MemoryBytes < from.Limits.MemoryBytes
+		keptRatio := scaledLimit > to.Size.MemoryBytes && nearly(to.Limits.MemoryBytes, scaledLimit)
+		if mayBeByAgent && hasFallen && keptRatio {
 			return true
 		}
 	}
 	return false
 }
 
-// requestWindow returns how long used memory stays within the request.
+// requestWindow returns how far back the memory request has to cover the peak usage.
 func (h *History) requestWindow() time.Duration {
 	if h.limitProtects {
 		return min(h.traits.RequestWindow, h.traits.MemoryWindow)

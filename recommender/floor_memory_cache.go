@@ -9,17 +9,23 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Nothing shows how much of its page cache a database needs. It is as fast with 1 % more as with 100 % more, and loses most of its
-// throughput with 5 % less. So all of the cache counts as need, unless the policy allows an experiment.
-const (
-	cacheHeadroom = 0.15
+// This file keeps a scale-down of memory from taking away the page cache of a database. No metric shows how much of its page cache a
+// database needs. It is as fast with 1 % more than it needs as with 100 % more, and it loses most of its throughput with 5 % less. So all
+// of the cache counts as needed memory, and gives a floor: the least that the service should have.
+//
+// A policy can allow an experiment instead, with page_cache: probe. A probe lowers memory by one small step a day. If the service then
+// thrashes (reads the same data from disk again and again), floor_probation.go reverts the step.
 
-	probeStep     = 0.15 // of the memory; less after rounding
-	maxProbeStep  = 0.25 // where the policy's steps are too coarse for that
+const (
+	cacheHeadroom = 0.15 // the share that is kept above the peak of memory plus cache
+
+	probeStep     = 0.15 // the share of the memory that a probe takes away; rounding up makes it less
+	maxProbeStep  = 0.25 // the largest share that it may take, where the policy's sizes are too coarse for probeStep
 	probeInterval = probationTime
 )
 
-// keepsCache reports whether the page cache counts as need.
+// keepsCache reports whether the page cache counts as needed memory. Unless the policy says otherwise, it does for pods that have data, and
+// for a service outside Kubernetes whose source reports a cache. It always does if the reported cache may include shared memory.
 func (f *facts) keepsCache() bool {
 	h := f.history
 	switch mode := f.policy.PageCache; {
@@ -34,7 +40,8 @@ func (f *facts) keepsCache() bool {
 	}
 }
 
-// knowsCache reports whether any slot has a page cache. It remembers the answer, as a no takes a pass over all slots.
+// knowsCache reports whether the page cache was measured in any slot of usage. The answer is cached, because finding that it was not takes
+// a pass over all slots.
 func (f *facts) knowsCache() bool {
 	if f.cachedKnowsCache == nil {
 		f.cachedKnowsCache = new(slices.ContainsFunc(f.history.Usage, func(slot Slot) bool { return slot.CacheKnown }))
@@ -42,32 +49,33 @@ func (f *facts) knowsCache() bool {
 	return *f.cachedKnowsCache
 }
 
-// pageCache keeps memory above the peak of resident memory plus page cache, or a step below the present size if the policy probes.
+// pageCache keeps memory above the peak of resident memory plus page cache. If the policy allows probes and one is due, the floor is one
+// step below the current size instead.
 func pageCache(f *facts) []Floor {
 	floor, cache := f.wholeCache()
 	if floor.Amount == 0 || f.policy.PageCache != PageCacheProbe {
 		return []Floor{floor}
 	}
-	step, whyNot := f.probeSize()
+	probed, whyNot := f.probeSize()
 	next := f.history.lastResize(size.Memory).Add(probeInterval)
 	switch {
 	case whyNot != "":
 		floor.Cause.Message += "; " + whyNot
-	case step >= floor.Amount:
+	case probed >= floor.Amount: // Even the whole cache fits into less than the probe would leave.
 	case f.history.Now.Before(next):
 		floor.Cause.Message += "; there is no probe before " + Date(next)
 		floor.End = next
 	case f.probeNeedsRestart() && f.restartRemedy() != "":
 		return []Floor{f.holdForRestart("the kubelet lowers no limit into a page cache")}
 	default:
-		floor.Amount, floor.End = step, time.Time{}
+		floor.Amount, floor.End = probed, time.Time{}
 		floor.Cause = Reason{reason.CacheProbe, fmt.Sprintf("the policy probes in small steps whether it needs all %s of its page cache", GiB(cache))}
 	}
 	return []Floor{floor}
 }
 
-// wholeCache returns the floor that keeps all of the page cache, and the size of the cache. That floor raises nothing, as a cache
-// fills any limit.
+// wholeCacheFloor returns the floor that keeps all of the page cache, and the size of the cache. The floor is never above the current
+// request, because a cache fills any limit and would cause one raise after another.
 func (f *facts) wholeCache() (floor Floor, cache int64) {
 	if !f.keepsCache() {
 		return Floor{}, 0
@@ -95,7 +103,8 @@ func (f *facts) wholeCache() (floor Floor, cache int64) {
 	return Floor{Resource: size.Memory, Amount: need, Cause: Reason{reason.PageCache, message}, End: end}, cache
 }
 
-// probeSize returns the memory to try next, or why nothing is probed. Without the signal for thrashing, nothing would undo a step.
+// probeSize returns the memory to try next, or else why no probe is made. A probe requires that thrashing is seen and acted on, because
+// otherwise nothing would revert a step that hurts.
 func (f *facts) probeSize() (memory int64, whyNot string) {
 	h, current := f.history, f.history.Current.MemoryBytes
 	memory = f.policy.roundUp(size.Memory, times(1-probeStep, current))
@@ -114,7 +123,7 @@ func (f *facts) probeSize() (memory int64, whyNot string) {
 	}
 }
 
-// probes reports whether the need takes a part of the page cache away.
+// isProbingCache reports whether the decision takes a part of the page cache away as a probe.
 func (d *draft) probes() bool {
 	if d.highestFloor(size.Memory, func(f *Floor) bool { return f.Cause.Code == reason.CacheProbe }) == nil {
 		return false
@@ -123,8 +132,8 @@ func (d *draft) probes() bool {
 	return d.Need.MemoryBytes < whole.Amount
 }
 
-// unknownCache holds a scale-down until the page cache has been measured for as long as a new service waits. A database that has
-// just started has a small cache, whatever it needs.
+// unknownCache forbids a scale-down of memory until the page cache has been measured for 90 % of the last three days, which is as long as a
+// new service waits. A shorter time is not enough: a database that has just started has a small cache, whatever it needs.
 func unknownCache(f *facts) []Floor {
 	if !f.ruleSizes(size.Memory) || !f.keepsCache() {
 		return nil

@@ -10,29 +10,40 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A rule alone would chase its own changes, as usage often depends on the size. Each guard in this file ends one such loop.
+// The policy's rule computes a size from usage, but usage often depends on the size. That makes feedback loops, and each guard in this file
+// ends one of them:
+//   - A cache fills whatever memory it gets, so each raise would cause the next (enoughMemory).
+//   - A cache shrinks with its memory, so each scale-down would cause the next (memoryFollows).
+//   - A raise of CPU restarts the service, and the start looks like more load (tooManyRaises).
+//   - A platform undoes a change, and Tidemark asks for it again (revertBackoff).
+//
+// "Capacity" is the memory limit, or the request if there is no limit.
 
 const (
-	fullMemory  = 0.95               // of its size; a service that uses less has some memory free
-	fillTime    = 3 * 24 * time.Hour // after which a service uses what it will use of another size
-	lastingTime = time.Hour          // for which a cache stays full, unlike a spike
+	fullMemory  = 0.95               // memory counts as full when usage is above this share of it
+	fillTime    = 3 * 24 * time.Hour // how long usage takes to adapt to a new size
+	lastingTime = time.Hour          // a cache stays full for at least this long, and a spike does not
 	week        = 7 * day
 
-	cacheTrough = 0.85 // of its peak; a full cache varies no more than that
+	cacheTrough = 0.85 // the usage of a full cache stays above this share of its peak
 
-	maxRaisesPerDay = 3
-	maxTakenBack    = 3 // times in a day, until attempts become rare
+	maxRaisesPerDay = 3 // of CPU; see tooManyRaises
+	maxTakenBack    = 3 // how often a change may be undone within a day before revertBackoff delays the next attempt
 )
 
-// enoughMemory returns less than the rule's need if the service has memory free, and a sentence that ends before that amount. Many
-// databases fill a share of whatever they get: if that were a reason to raise, they would grow without end.
+// enoughMemory lowers the memory request that the rule asks for (need), if the service still has free memory or is known to fill whatever
+// it gets. Many databases fill a share of any memory that they have. If that were a reason to raise, they would grow without end.
+//
+// why is the beginning of a sentence, to which the caller appends the amount. It is "" if nothing speaks against need.
 func (f *facts) enoughMemory(need int64) (enough int64, why string) {
 	h := f.history
 	current, capacity := h.Current.MemoryBytes, h.capacity(size.Memory)
 	belowLimit := min(need, f.largestRequest(capacity))
 	switch {
 	case h.limitProtects && h.unlimited(size.Memory):
-	case h.limitProtects: // Its request changes nothing that it could fill, and limitAbovePeak decides about the limit.
+	// The request follows the usage below a separate limit. It does not change how much the service can fill, and limitAbovePeak decides
+	// about the limit.
+	case h.limitProtects:
 		return belowLimit, "the most below its limit is"
 	case float64(h.memoryPeakInWindow) <= fullMemory*float64(current):
 		return current, fmt.Sprintf("usage raises memory only when the peak passes %.0f %% of the request, and it is at %.0f %%, which leaves",
@@ -45,8 +56,9 @@ func (f *facts) enoughMemory(need int64) (enough int64, why string) {
 	return need, ""
 }
 
-// fills reports whether a service filled a share of its memory within days of its last raise: its use rose at least half
-// as much as its capacity. A container without a limit has nothing to fill.
+// fillsWhatItGets reports whether the service behaved like a cache after its last raise: within three days, its usage passed the given
+// share of the new capacity, and grew by at least half as many percent as the capacity did. A container without a limit has nothing to
+// fill.
 func (h *History) fills(share float64) bool {
 	if h.unlimited(size.Memory) {
 		return false
@@ -58,11 +70,11 @@ func (h *History) fills(share float64) bool {
 			continue
 		}
 		after := h.Since(raise.time)
-		before := float64(h.memoryPeak(h.Usage[:len(h.Usage)-len(after)])) // 0 if that was too long ago
+		before := float64(h.memoryPeak(h.Usage[:len(h.Usage)-len(after)])) // 0 if the raise is older than the usage data
 		early := after[:min(len(after), int(fillTime/SlotLength))]
 		filled := float64(h.memoryPeak(early))
-		// A spike that happens to follow a raise is no cache. One that has followed two raises in a row may be, and at first
-		// nobody can tell.
+		// A short spike that happens to follow a raise does not show a cache, so only usage that stayed high for an hour counts. There are
+		// two exceptions: a spike that follows the second raise in a row may be a cache, and in the first two hours nobody can tell.
 		isRepeat := i > 0 && resizes[i-1].to > resizes[i-1].from && raise.time.Sub(resizes[i-1].time) < fillTime
 		if !isRepeat && h.Now.Sub(raise.time) > 2*lastingTime {
 			filled = min(filled, float64(lastingPeak(early))/cacheTrough)
@@ -71,14 +83,15 @@ func (h *History) fills(share float64) bool {
 		if filled > share*float64(raise.to) && filled-before >= growth/2*before {
 			return true
 		}
-		if len(after) >= int(fillTime/SlotLength) { // else it is too early to tell, and the raise before counts
+		// With less than three days of usage since this raise, it is too early to tell, and the raise before it decides.
+		if len(after) >= int(fillTime/SlotLength) {
 			return false
 		}
 	}
 	return false
 }
 
-// lastingPeak returns the highest memory usage that lasted for lastingTime.
+// sustainedPeak returns the highest memory usage that was kept up for fullCacheTime.
 func lastingPeak(slots []Slot) (peak int64) {
 	const length = int(lastingTime / SlotLength)
 	for i := 0; i+length <= len(slots); i++ {
@@ -91,7 +104,7 @@ func lastingPeak(slots []Slot) (peak int64) {
 	return peak
 }
 
-// filledLastRaise reports whether memory was full within days of the last change of its capacity.
+// filledLastRaise reports whether usage passed 95 % of the current request within three days of the last change of the memory capacity.
 func (h *History) filledLastRaise() bool {
 	last := h.lastCapacityChange()
 	after := h.Since(last.Truncate(SlotLength))
@@ -99,8 +112,9 @@ func (h *History) filledLastRaise() bool {
 	return !last.IsZero() && peak > times(fullMemory, h.Current.MemoryBytes)
 }
 
-// memoryFollows gives back what was taken from a service that uses less because it has less, and takes nothing from it again.
-// Many databases size their caches by the memory they have: they would shrink without end.
+// memoryFollows handles a service whose memory usage fell because it was scaled down. Many databases size their caches by the memory that
+// they have, so they would be scaled down without end. The service gets its earlier memory back, and further scale-downs are held for up to
+// 90 days.
 func memoryFollows(f *facts) (floors []Floor) {
 	h := f.history
 	if !f.memoryLimitMayFall() {
@@ -108,9 +122,10 @@ func memoryFollows(f *facts) (floors []Floor) {
 	}
 	// If its owner has lowered a fixed heap, that is why usage fell, and more memory would stay unused.
 	isExplained := heapWasLowered(f.settings) && !f.settingMayFollow()
-	if had := h.followedFrom(); had > 0 && !isExplained { // This is urgent, as a part of the memory would soon be taken away again.
+	// The floor is urgent, so that the memory comes back at once. If only a part came back, that part would soon be taken away again.
+	if earlier := h.followedFrom(); earlier > 0 && !isExplained {
 		floors = append(floors, Floor{
-			Resource: size.Memory, Amount: had, End: h.lastResize(size.Memory).Add(h.scaled(week)), Urgent: true, cap: uncapped,
+			Resource: size.Memory, Amount: earlier, End: h.lastResize(size.Memory).Add(h.scaled(week)), Urgent: true, cap: uncapped,
 			Cause: Reason{reason.MemoryFollows, "memory usage fell with the last scale-down, as that of a cache does"},
 		})
 	}
@@ -121,40 +136,44 @@ func memoryFollows(f *facts) (floors []Floor) {
 	return floors
 }
 
-// followedFrom returns the memory that the service had a week ago, if it has had less for some days now, and its highest use has
-// fallen by the same share.
+// memoryBeforeUsageFell returns the memory request that the service had a week ago, if it has had less for at least three days, and its
+// peak usage has fallen by about the same share as the request. Otherwise it returns 0.
 func (h *History) followedFrom() int64 {
 	weekAgo, last := h.Now.Add(-h.scaled(week)), h.lastResize(size.Memory)
-	var had int64
+	var earlier int64
 	for _, change := range h.Changes {
 		if !change.Time.After(weekAgo) {
-			had = change.Size.MemoryBytes
+			earlier = change.Size.MemoryBytes
 		}
 	}
-	// Usage that falls with the end of a sale is no sign of a cache.
-	isPlanned := func(c resize) bool { return (c.to == had || c.time.After(weekAgo)) && h.isPlanned(size.Memory, c.time) }
-	if h.Current.MemoryBytes >= had || slices.ContainsFunc(h.resizes(size.Memory), isPlanned) || last.After(h.Now.Add(-h.scaled(fillTime))) {
+	// A pin or a minimum may have added memory for an event, such as a sale. When the event ends, size and usage fall together, and that is
+	// no sign of a cache.
+	isOverride := func(c resize) bool {
+		return (c.to == earlier || c.time.After(weekAgo)) && h.isPlanned(size.Memory, c.time)
+	}
+	if h.Current.MemoryBytes >= earlier || slices.ContainsFunc(h.resizes(size.Memory), isOverride) || last.After(h.Now.Add(-h.scaled(fillTime))) {
 		return 0
 	}
 	slots := h.Since(h.Now.Add(-h.scaled(Window)))
 	before := h.memoryPeak(slots[:len(slots)-len(h.Since(weekAgo))])
-	after := h.memoryPeak(h.Since(last.Add(time.Hour))) // when all replicas have the new size
-	taken := 1 - float64(h.Current.MemoryBytes)/float64(had)
+	after := h.memoryPeak(h.Since(last.Add(time.Hour))) // After an hour, all replicas have the new size.
+	taken := 1 - float64(h.Current.MemoryBytes)/float64(earlier)
 	fallen := 1 - float64(after)/float64(before)
 	if before == 0 || after == 0 || math.Abs(fallen-taken) > taken/5 {
 		return 0
 	}
-	return had
+	return earlier
 }
 
-// scaled shortens a time in proportion to a memory window of less than 8 days, in which memory is scaled down that much sooner.
+// scaleToMemoryWindow shortens a duration for a rule that looks at less than 8 days of memory usage. With a window of 2 days, memory is
+// scaled down four times as soon, so the duration is a quarter as long.
 func (h *History) scaled(length time.Duration) time.Duration {
 	share := min(1, h.traits.MemoryWindow.Hours()/Window.Hours())
 	return time.Duration(share * float64(length))
 }
 
-// lastGivenBack returns when the service last got back, within the window, at least half of the memory that it had lost, or the
-// zero time. It leaves out the scale-downs that probation has reverted, which knows why and for how long.
+// lastMemoryRestore returns when a raise last gave the service back at least half of the memory that it had lost in the 8 days before, or
+// the zero time. It ignores scale-downs that did harm: floor_probation.go reverts those, with its own reason and its own wait.
 func (f *facts) lastGivenBack() time.Time {
 	most := f.policy.bounds().high.MemoryBytes
 	resizes := capacityChanges(f.history.chosenChanges())
@@ -163,12 +182,12 @@ func (f *facts) lastGivenBack() time.Time {
 		if f.history.isPlanned(size.Memory, raise.time) {
 			continue
 		}
-		for _, left := range resizes[:i] {
-			if slices.ContainsFunc(failed, func(x failure) bool { return !x.time.Before(left.time) && x.time.Before(raise.time) }) {
+		for _, earlier := range resizes[:i] {
+			if slices.ContainsFunc(failed, func(x failure) bool { return !x.time.Before(earlier.time) && x.time.Before(raise.time) }) {
 				continue
 			}
-			lost, gained := min(left.from, most)-raise.from, raise.to-raise.from
-			if lost > 0 && gained >= lost/2 && raise.time.Sub(left.time) < f.history.scaled(Window) {
+			lost, gained := min(earlier.from, most)-raise.from, raise.to-raise.from
+			if lost > 0 && gained >= lost/2 && raise.time.Sub(earlier.time) < f.history.scaled(Window) {
 				return raise.time
 			}
 		}
@@ -176,8 +195,10 @@ func (f *facts) lastGivenBack() time.Time {
 	return time.Time{}
 }
 
-// tooManyRaises ends the loop of a service whose starts look like load. If the policy raises step by step, what counts is how
-// often CPU was doubled.
+// tooManyRaises is a guardrail that delays a raise of CPU after three raises within a day. It returns the reason and the end of the delay,
+// or zero values. A service that is busy while it starts would otherwise be raised, restart, and be raised again.
+//
+// A policy with MaxChange.Up splits a raise into many small ones. For such a policy, the guardrail counts how often CPU was doubled.
 func tooManyRaises(d *draft, r size.Resource) (Reason, time.Time) {
 	if r != size.CPU || !d.raises(r) || d.followsLoad(r) {
 		return Reason{}, time.Time{}
@@ -192,7 +213,7 @@ func tooManyRaises(d *draft, r size.Resource) (Reason, time.Time) {
 		if d.policy.MaxChange.Up > 0 {
 			count = int(math.Log2(float64(d.Current.CPUMillis) / float64(least)))
 		}
-		if count >= maxRaisesPerDay { // until this raise is a day old
+		if count >= maxRaisesPerDay { // The delay lasts until this raise is a day old.
 			end := d.earliest(r, raise.time.Add(day))
 			return Reason{reason.TooManyRaises, fmt.Sprintf("CPU was scaled up from %s within a day, and may be scaled up again on %s",
 				Amount(r, least), Date(end))}, end
@@ -201,30 +222,32 @@ func tooManyRaises(d *draft, r size.Resource) (Reason, time.Time) {
 	return Reason{}, time.Time{}
 }
 
-// revertBackoff waits longer and longer to ask again for what a service got several times today and soon lost again, unless it was
-// killed meanwhile. Some platforms round sizes or undo changes, and each attempt may restart the service.
+// revertBackoff is a guardrail that delays a change which was made and soon undone at least three times within a day. Some platforms round
+// sizes or undo changes, and each attempt may restart the service. The delay doubles with each revert. It does not apply if the service has
+// run out of memory since the last revert.
 func revertBackoff(d *draft, r size.Resource) (Reason, time.Time) {
-	if r == size.Replicas || d.followsLoad(r) { // these go up and down all the time
+	if r == size.Replicas || d.followsLoad(r) { // These are meant to go up and down all the time.
 		return Reason{}, time.Time{}
 	}
 	var reverts []time.Time
 	current, resizes := d.Current.Get(r), d.history.resizes(r)
 	for i := 1; i < len(resizes); i++ {
-		given, taken := resizes[i-1], resizes[i]
-		isBack := taken.to == current && (given.to > current) == d.raises(r)
-		if d.isPlanned(r) && !d.wasPlannedAt(r, taken.time) { // An earlier plan has ended.
+		attempt, revert := resizes[i-1], resizes[i]
+		isUndone := revert.to == current && (attempt.to > current) == d.raises(r)
+		if d.isPlanned(r) && !d.wasPlannedAt(r, revert.time) { // That was the end of an earlier pin or minimum, and not a revert.
 			continue
 		}
-		if isBack && taken.time.Sub(given.time) < time.Hour && d.history.Now.Sub(taken.time) < 24*time.Hour {
-			reverts = append(reverts, taken.time)
+		if isUndone && revert.time.Sub(attempt.time) < time.Hour && d.history.Now.Sub(revert.time) < 24*time.Hour {
+			reverts = append(reverts, revert.time)
 		}
 	}
 	if len(reverts) < maxTakenBack {
 		return Reason{}, time.Time{}
 	}
 	last, until := reverts[len(reverts)-1], time.Time{}
-	for times := maxTakenBack; times <= len(reverts); times++ { // each backoff ends early when its first revert is a day old
-		ends := []time.Time{last.Add(time.Minute << min(times, 10)), reverts[len(reverts)-times].Add(24 * time.Hour)}
+	// Reverts count for a day, so the backoff for a number of reverts ends early when the first of them is a day old.
+	for count := maxTakenBack; count <= len(reverts); count++ {
+		ends := []time.Time{last.Add(time.Minute << min(count, 10)), reverts[len(reverts)-count].Add(24 * time.Hour)}
 		until = later(until, slices.MinFunc(ends, time.Time.Compare))
 	}
 	killed := slices.ContainsFunc(d.history.Signals, func(s Signal) bool { return s.Time.After(last) })

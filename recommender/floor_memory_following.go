@@ -6,35 +6,41 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A request that follows the usage gives room away, which other pods take or a node autoscaler removes. When the usage returns, that
-// room comes back only if the replica moves to another node.
+// This file helps to decide whether a request may follow the usage, which means that it is lowered and raised in place as the usage
+// changes, up to many times a day.
+//
+// That has a risk. A lower request frees capacity on the node, which other pods take or a node autoscaler removes. When the usage returns,
+// the request can rise again only if the replica moves to another node.
 
-// NeedsCalmCPU reports whether the CPU request must not follow the load, whatever the rule is. It is known only within Decide.
+// NeedsCalmCPU reports whether the CPU request must stay steady and not follow the load, whatever the rule is. The answer is valid only
+// while Decide runs.
 func (h *History) NeedsCalmCPU() bool { return h.needsCalmCPU }
 
-// FollowsLoad reports whether the CPU request follows the load. It is known only within Decide.
+// FollowsLoad reports whether the CPU request follows the load. The answer is valid only while Decide runs.
 func (h *History) FollowsLoad() bool { return h.traits.FollowsLoad }
 
-// followsUnderAverageValue reports whether a rule that is otherwise calm follows the load. An autoscaler with an averageValue ignores
-// the request, and keeps the load of each replica in a narrow band, so the request has only a little way to go.
+// followsUnderAverageValue reports whether the CPU request may follow the load because the service's HPA has an averageValue target,
+// although the rule normally keeps the request steady. Such an HPA ignores the request, and keeps the load of each replica within a narrow
+// band, so the request changes only a little.
 func (f *facts) followsUnderAverageValue() bool {
 	h, a := f.history, &f.history.Autoscaler
 	switch {
 	case !h.traits.MayFollowLoad, f.policy.ForSidecar, !a.Scales(), a.CPU == AutoscalerTargets{}:
 		return false
 	case !h.HasInPlaceAgent, h.Pods.SlowCPUResize, cmp.Or(f.policy.Modes.CPU, ModeEnforce) != ModeEnforce:
-		return false // The size may stay for weeks, or each change would restart something.
+		return false // The size might not be corrected for weeks, or each change would restart a container.
 	case h.Pods.Stateful, !f.mayMove():
-		return false // Room that it gives away may not come back.
+		return false // The service may not get back the node capacity that it frees.
 	default:
 		return h.Limits.Known && !f.cpuLimitMayFall()
 	}
 }
 
-// losesRoomForGood reports whether a node autoscaler removes the room that the service gives away, and no agent may move it to get more.
+// mayLoseNodeCapacity reports whether capacity that the service frees may be gone for good: a node autoscaler can remove it, and no agent
+// may move a replica to a node that has more.
 func (f *facts) losesRoomForGood() bool { return f.history.Pods.Evictable && !f.mayMove() }
 
-// mayMove reports whether an agent may evict a replica that runs, to give it room on another node.
+// mayMove reports whether an agent may evict a running replica, so that it is scheduled on a node with more free capacity.
 func (f *facts) mayMove() bool {
 	switch h := f.history; {
 	case h.Pods.BoundToNodes:
@@ -46,10 +52,10 @@ func (f *facts) mayMove() bool {
 	}
 }
 
-// FollowedUsage is what the busiest replica uses of the resources whose request follows the usage. The others are 0.
+// FollowedUsage is the recent usage of the busiest replica, for those resources whose request follows the usage. It is 0 for the others.
 type FollowedUsage struct {
-	Sustained size.Size // the lower of the amounts in the last two slots
-	Latest    size.Size // the amount in the last slot, which may not be over
+	Sustained size.Size // the lower of the amounts in the last two slots, of ten minutes each
+	Latest    size.Size // the amount in the last slot, which may not be over yet
 }
 
 func (f *facts) followedUsage() (used FollowedUsage) {

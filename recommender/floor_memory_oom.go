@@ -10,25 +10,34 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file raises memory when a service runs out of it. For example, a replica is OOM-killed at a limit of 1 GiB. That gives a floor (the
+// least that the service should have) of 1.2 GiB, which lasts for 90 days. The raise is a rescue: it is urgent, and skips cool-downs.
+//
+// Three kinds of signal count: an OOM kill, a refusal (the program itself has rejected requests for lack of memory), and a near-limit
+// signal (usage is about to reach the limit). "Capacity" is the memory limit, or the request if no limit is known. The budget
+// (past_budget.go) adds up the past signals, and caps the raises so that a leak does not grow without end.
+
 const (
 	// SignalLifetime is how long kills, refusals, thrashing and failed scale-downs count. A History should reach back that far.
 	SignalLifetime = 90 * day
 
-	clearance          = 1.2  // of a size that has hurt
-	nearLimitBumpRatio = 1.25 // of a limit that usage is about to reach
+	clearance          = 1.2  // the factor by which a size has to exceed one that was too small
+	nearLimitBumpRatio = 1.25 // the factor by which a limit is raised when usage is about to reach it
 
-	rescueLifetime    = day              // for which memory is not scaled down after a kill
-	nearLimitLifetime = time.Hour        // after that, the usage shows what is needed
-	crashLoopWindow   = 30 * time.Minute // in which kills belong to one loop
-	crashLoopKills    = 3                // in that window, until the loop is named
-	restartTime       = 10 * time.Minute // twice the kubelet's longest backoff: without a kill for so long, a loop is over
-	resizeTime        = 2 * time.Minute  // for an agent to get a new limit into force
+	rescueLifetime    = day              // how long memory is not scaled down after a kill
+	nearLimitLifetime = time.Hour        // how long a near-limit signal counts; after that, the usage shows what is needed
+	crashLoopWindow   = 30 * time.Minute // kills within this time belong to one crash loop
+	crashLoopKills    = 3                // how many kills within that time are reported as a crash loop
+	restartTime       = 10 * time.Minute // twice the kubelet's longest backoff; after so long without a kill, a loop is over
+	resizeTime        = 2 * time.Minute  // how long an agent may take to apply a new limit
 
-	// Within ten minutes. Kubernetes waits longer and longer before it restarts a container, so real kills are fewer.
+	// More kills or raises than these within ten minutes are implausible, because Kubernetes waits longer and longer before it restarts a
+	// container.
 	maxKills, maxRescues = 7, 4
 )
 
-// killed gives a service more memory than a replica had that was killed or refused requests.
+// oomFloors asks for more memory than a replica had when it was OOM-killed or refused requests. That is normally 20 % more, and twice as
+// much if the replica was killed again soon after a raise.
 func killed(f *facts) []Floor {
 	h := f.history
 	worst := h.worstSignal()
@@ -51,7 +60,8 @@ func killed(f *facts) []Floor {
 	floor := clearOf(size.Memory, worst.MemoryBytes, cause, worst.Time.Add(SignalLifetime))
 	floor.release = release
 	floor.Urgent, floor.cap, floor.isOld = true, uncapped, h.Now.Sub(h.Signals[len(h.Signals)-1].Time) >= rescueLifetime
-	if !h.Limits.Known { // It is a guess which size a kill belongs to, and doubling would multiply the error.
+	// Without known limits, the size at which a replica was killed is only a guess. Doubling it would multiply the error.
+	if !h.Limits.Known {
 		return []Floor{floor}
 	}
 
@@ -61,7 +71,9 @@ func killed(f *facts) []Floor {
 		floor.Amount, floor.End = budget.doubled, budget.renewed.Add(Window)
 		floor.Cause.Message += ", within 30 minutes of the last raise"
 	}
-	if floor.Amount <= budget.seriesCap() { // A higher amount is from an earlier series, whose cap it has kept.
+	// The cap of the current series of raises does not apply to a higher amount. That amount is from an earlier series, and was within the
+	// cap of that series.
+	if floor.Amount <= budget.seriesCap() {
 		floor.cap = budget.seriesCap()
 	}
 	mayFall := f.policy.roundUp(size.Memory, f.resolve(floor).request) < h.Current.MemoryBytes
@@ -71,11 +83,12 @@ func killed(f *facts) []Floor {
 	return []Floor{floor}
 }
 
-// worstSignal returns the latest kill or refusal at the highest capacity, with the capacity that it counts at.
+// worstSignal returns the kill or refusal that happened at the highest capacity, and the latest one if there are several. Its MemoryBytes
+// is that capacity, according to MemoryAt.
 func (h *History) worstSignal() (worst Signal) {
 	for _, signal := range h.Signals {
-		if had := h.MemoryAt(signal); had >= worst.MemoryBytes {
-			worst = Signal{Time: signal.Time, Kill: signal.Kill, MemoryBytes: had}
+		if capacity := h.MemoryAt(signal); capacity >= worst.MemoryBytes {
+			worst = Signal{Time: signal.Time, Kill: signal.Kill, MemoryBytes: capacity}
 		}
 	}
 	return worst
@@ -91,12 +104,14 @@ func (h *History) killedMemory() (highest int64) {
 	return highest
 }
 
-// afterRescue returns a floor at the memory that a service has just got. Its usage does not show yet what would be enough.
+// keepAfterRescue returns a floor at the current memory request, for a service that has just been short of memory. Its usage does not show
+// yet how much would be enough.
 func (f *facts) afterRescue(cause Reason, end time.Time) Floor {
 	return Floor{Resource: size.Memory, Amount: f.ownMemory(), Cause: cause, End: end, notable: true}
 }
 
-// nearLimit raises memory before the kill. It may be a cache that fills whatever it gets, so nothing is restarted for that.
+// nearLimitFloor raises memory when usage is about to reach the limit, to prevent an OOM kill. The cause may be a harmless cache that fills
+// whatever it gets, so the raise is made only in place, and has a lower cap than a raise after a kill.
 func nearLimit(f *facts) []Floor {
 	h := f.history
 	signal, capacity := h.lastNearLimit(), h.capacity(size.Memory)
@@ -117,8 +132,8 @@ func nearLimit(f *facts) []Floor {
 	}}
 }
 
-// lastNearLimit returns the latest near-limit signal in force at the present limit, or else at a lower one, with the capacity that
-// it counts at.
+// lastNearLimit returns the latest near-limit signal of the last hour at the current limit. If there is none, it returns the latest at a
+// lower limit, or else the zero Signal. The result's MemoryBytes is the capacity according to MemoryAt.
 func (h *History) lastNearLimit() (last Signal) {
 	capacity := h.capacity(size.Memory)
 	for _, signal := range slices.Backward(h.NearLimit) {
@@ -136,7 +151,7 @@ func (h *History) lastNearLimit() (last Signal) {
 	return last
 }
 
-// isOutOfMemory reports whether a kill or a refusal still awaits its raise.
+// isOutOfMemory reports whether a kill or a refusal calls for more memory than the service has.
 func (f *facts) isOutOfMemory() bool {
 	h := f.history
 	if h.Limits.Known {
@@ -145,20 +160,21 @@ func (f *facts) isOutOfMemory() bool {
 	return times(clearance, h.worstSignal().MemoryBytes) > h.capacity(size.Memory)
 }
 
-// isNearLimit reports whether a near-limit signal still awaits its raise.
+// isNearLimit reports whether there is a near-limit signal at the current capacity, and the cap allows a raise for it.
 func (f *facts) isNearLimit() bool {
 	capacity := f.history.capacity(size.Memory)
 	return nearly(f.history.lastNearLimit().MemoryBytes, capacity) && f.budget().capWithoutKill() > capacity
 }
 
-// oomCap names a service that is still killed although its raises have reached their cap.
+// reportOOMCap adds a reason to the decision if the service still runs out of memory although its raises have reached their cap.
 func oomCap(d *draft) {
 	h := d.history
 	if !h.Limits.Known || len(h.Signals) == 0 {
 		return
 	}
 	budget, capacity := d.budget(), h.capacity(size.Memory)
-	if h.runsSeveralReleases() { // The size of the service is that of the earlier one, which does not follow the raises.
+	// While two releases run, as with a canary, the service's size is that of the earlier release, which does not get the raises.
+	if h.runsSeveralReleases() {
 		capacity = max(capacity, budget.killedAt)
 	}
 	if capacity >= d.reachable(budget.seriesCap()) && times(clearance, budget.killedAt) > capacity {
@@ -169,8 +185,9 @@ func oomCap(d *draft) {
 	}
 }
 
-// changeNotApplied says that a replica was killed with less memory than the service has. The service gets no more for that, as it has
-// enough, so an agent or a person has to raise that replica.
+// reportChangeNotApplied adds a reason to the decision if a replica ran out of memory with less than the service's size, which means that a
+// raise has not reached that replica. The service's size is enough, so it is not raised again. An agent or a person has to resize the
+// replica.
 func changeNotApplied(d *draft) {
 	h := d.history
 	signal, ok := h.lastSignalBelowSize()
@@ -186,7 +203,7 @@ func changeNotApplied(d *draft) {
 		replica, Amount(size.Memory, h.MemoryAt(signal)), Date(signal.Time), Amount(size.Memory, h.capacity(size.Memory)))})
 }
 
-// lastSignalBelowSize returns the latest kill or refusal of a replica that seems to have less memory than the service even now.
+// lastSignalBelowSize returns the latest kill or refusal of a replica that seems to still have less memory than the service's size.
 func (h *History) lastSignalBelowSize() (_ Signal, ok bool) {
 	grace, lifetime := time.Hour, 24*time.Hour
 	if h.Limits.Known {
@@ -197,14 +214,14 @@ func (h *History) lastSignalBelowSize() (_ Signal, ok bool) {
 		if h.Now.Sub(signal.Time) > lifetime {
 			break
 		}
-		had := h.MemoryAt(signal)
+		replicaCapacity := h.MemoryAt(signal)
 		switch {
-		case had >= capacity, nearly(had, capacity):
-		case h.Pods.Undersized != "": // The source sees the pod, so nothing has to be concluded from times.
+		case replicaCapacity >= capacity, nearly(replicaCapacity, capacity):
+		case h.Pods.Undersized != "": // The source reports such a pod, so there is no need to infer one from times.
 			return signal, true
 		case !signal.Time.After(h.Pods.UndersizedUntil): // The pod has been raised or removed since.
 		case signal.Time.Before(last.Add(grace)): // The last raise may have been on its way to the replica.
-		case signal.MemoryBytes < leastLimit && signal.Time.Before(last.Add(rolloutTime)): // Its limit is only a guess.
+		case signal.MemoryBytes < leastLimit && signal.Time.Before(last.Add(rolloutTime)): // The replica's limit is only a guess.
 		default:
 			return signal, true
 		}
@@ -212,7 +229,8 @@ func (h *History) lastSignalBelowSize() (_ Signal, ok bool) {
 	return Signal{}, false
 }
 
-// crashLoop names a service that is killed again and again at the size that it still has, whatever keeps it from getting more.
+// reportOOMLoop adds a reason to the decision if the service is OOM-killed again and again at the size that it still has, whatever keeps it
+// from getting more.
 func crashLoop(d *draft) {
 	h := d.history
 	kills := h.killsSince(h.Now.Add(-crashLoopWindow))
@@ -230,12 +248,18 @@ func crashLoop(d *draft) {
 	}
 }
 
-// unlikelyKills ends the loop of a service that is said to be killed all the time, whatever it gets, although it uses little.
-// Some exporters repeat an old kill in every sample. Sources that report limits do not, and the budget bounds their services.
+// unlikelyKills is a guardrail that holds back a rescue if OOM kills are reported all the time and at every size, although the service uses
+// little memory. Some exporters repeat an old kill in every sample, and each sample would cause another raise.
 func unlikelyKills(d *draft, r size.Resource) Reason {
 	peak := d.history.memoryPeakInWindow
-	if r != size.Memory || !d.raises(r) || !d.isUrgent(r) || d.history.Limits.Known || peak == 0 || 4*peak > d.Current.MemoryBytes {
+	if r != size.Memory || !d.raises(r) || !d.isUrgent(r) {
 		return Reason{}
+	}
+	if d.history.Limits.Known {
+		return Reason{} // Sources that report limits do not repeat kills, and the budget caps the raises of their services.
+	}
+	if peak == 0 || 4*peak > d.Current.MemoryBytes {
+		return Reason{} // The usage is unknown, or high enough for the kills to be real.
 	}
 	begin := d.history.Now.Add(-10 * time.Minute)
 	sameMinute := func(a, b Signal) bool { return a.Time.Unix()/60 == b.Time.Unix()/60 }
@@ -263,43 +287,53 @@ func (h *History) killsSince(since time.Time) []Signal {
 }
 
 const (
-	leastLimit  = 1 << 20          // a signal with less does not tell the limit
-	rolloutTime = 15 * time.Minute // in which some replicas may still have the size before
+	leastLimit  = 1 << 20          // a smaller value in a signal cannot be a memory limit
+	rolloutTime = 15 * time.Minute // for how long after a change some replicas may still have the previous size
 )
 
-// MemoryAt returns the memory that the replica could use when it sent the signal: its limit if that is known, and otherwise its
-// request. That is what the signal says, if the service has had that, or could plausibly have had it. Some exporters send
-// something else, such as what was used. Then it is the smallest size of the last 15 minutes, as not all replicas get a new size
-// at once. A signal never counts at a limit that the service only got later.
+// MemoryAt returns the memory that a replica could use when it sent a signal: its limit if that is known, and otherwise its request.
+//
+// The signal itself names an amount, but some exporters send something else there, such as the usage. So the amount is believed only if the
+// service has had that size, or could plausibly have had it. Otherwise MemoryAt returns the smallest size of the 15 minutes before the
+// signal, because replicas do not all get a new size at once. A signal never counts at a limit that the service only got later.
 func (h *History) MemoryAt(signal Signal) int64 {
-	smallest, inForce := int64(math.MaxInt64), int64(0)
+	smallest, limitAtSignal := int64(math.MaxInt64), int64(0)
 	for i, change := range h.Changes {
-		had := change.capacity(size.Memory)
-		if nearly(signal.MemoryBytes, had) {
-			if change.Limits.Known && inForce > 0 && change.Time.Unix() > signal.Time.Unix() { // kills are dated in seconds
-				return min(signal.MemoryBytes, inForce)
+		capacity := change.capacity(size.Memory)
+		if nearly(signal.MemoryBytes, capacity) {
+			if change.Limits.Known && limitAtSignal > 0 && change.Time.Unix() > signal.Time.Unix() { // Kills are dated in whole seconds.
+				return min(signal.MemoryBytes, limitAtSignal)
 			}
 			return signal.MemoryBytes
 		}
-		later := i > 0 && change.Time.After(signal.Time)
-		replaced := i+1 < len(h.Changes) && h.Changes[i+1].Time.Before(signal.Time.Add(-rolloutTime))
-		if had > 0 && !later && !replaced {
-			smallest = min(smallest, had)
+		isLater := i > 0 && change.Time.After(signal.Time)
+		wasReplaced := i+1 < len(h.Changes) && h.Changes[i+1].Time.Before(signal.Time.Add(-rolloutTime))
+		if capacity > 0 && !isLater && !wasReplaced {
+			smallest = min(smallest, capacity)
 		}
-		if !later {
-			inForce = change.Limits.MemoryBytes
+		if !isLater {
+			limitAtSignal = change.Limits.MemoryBytes
 		}
 	}
-	if smallest == math.MaxInt64 { // its size then is not known
+	if smallest == math.MaxInt64 { // The service's size at the time of the signal is unknown.
 		smallest = h.capacity(size.Memory)
 	}
-	isPlausible := smallest == 0 || signal.MemoryBytes > smallest && signal.MemoryBytes <= 2*smallest
-	if h.Limits.Known { // a size is recorded when all replicas have it, and one may be several raises ahead
+	isPlausible := smallest == 0 || (signal.MemoryBytes > smallest && signal.MemoryBytes <= 2*smallest)
+	// A size is recorded only when all replicas have it, so one replica may be several raises ahead of the recorded size.
+	if h.Limits.Known {
 		most := maxGrowth * smallest
-		if len(h.Releases) > 1 { // A canary gets all raises alone, and a limit above its request may end a little beyond the cap.
-			most = max(most, 2*maxGrowth*inForce)
+		// A canary gets all the raises alone, and a limit that is above its request may end a little beyond the cap.
+		if len(h.Releases) > 1 {
+			most = max(most, 2*maxGrowth*limitAtSignal)
 		}
-		isPlausible = signal.MemoryBytes >= leastLimit && (smallest == 0 || signal.MemoryBytes <= most && h.mayHaveHad(signal))
+		switch {
+		case signal.MemoryBytes < leastLimit:
+			isPlausible = false
+		case smallest == 0: // There is no size to compare with.
+			isPlausible = true
+		default:
+			isPlausible = signal.MemoryBytes <= most && h.mayHaveHad(signal)
+		}
 	}
 	if isPlausible {
 		return signal.MemoryBytes
@@ -307,7 +341,8 @@ func (h *History) MemoryAt(signal Signal) int64 {
 	return smallest
 }
 
-// mayHaveHad reports whether the service has had or was offered as much memory as a signal says, by the time of the signal.
+// mayHaveHad reports whether a replica can have had as much memory as a signal says: by the time of the signal, the service had that much,
+// or a target told agents to give it that much. If the limits of past targets are unknown, any amount is possible.
 func (h *History) mayHaveHad(signal Signal) bool {
 	covers := func(since time.Time, bytes int64) bool {
 		return since.Before(signal.Time.Add(resizeTime)) && (signal.MemoryBytes <= bytes || nearly(signal.MemoryBytes, bytes))
@@ -316,15 +351,18 @@ func (h *History) mayHaveHad(signal Signal) bool {
 		slices.ContainsFunc(h.Changes, func(c Change) bool { return covers(c.Time, c.capacity(size.Memory)) })
 }
 
-// unlikelyLimit names a recent signal that counts for less than it says. Its source is at fault, or a rollout to a size that the
-// owner has set does not get beyond its first replica.
+// reportUnlikelyLimit adds a remark to the decision if a signal of the last day names a limit that the service has never had, and therefore
+// counts at a lower one. Either the signal's source is at fault, or a rollout to a size that the owner has set is stuck at its first
+// replica.
 func unlikelyLimit(d *draft) {
 	h := d.history
 	for _, signal := range slices.Backward(h.Signals) {
 		if !h.Limits.Known || h.Now.Sub(signal.Time) > 24*time.Hour {
 			return
 		}
-		if counted := h.MemoryAt(signal); counted > 0 && signal.MemoryBytes > h.capacity(size.Memory) && !h.mayHaveHad(signal) && counted < signal.MemoryBytes {
+		counted := h.MemoryAt(signal)
+		countsForLess := counted > 0 && counted < signal.MemoryBytes
+		if countsForLess && signal.MemoryBytes > h.capacity(size.Memory) && !h.mayHaveHad(signal) {
 			d.remarks = append(d.remarks, Reason{reason.UnlikelyLimit, fmt.Sprintf(
 				"a signal of %s names a limit of %s, which the service has never had, and counts at %s: check its source, and for a rollout that is stuck",
 				Date(signal.Time), Amount(size.Memory, signal.MemoryBytes), Amount(size.Memory, counted))})

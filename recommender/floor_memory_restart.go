@@ -8,31 +8,39 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Some scale-downs of memory must not be applied to a running replica.
+// Some scale-downs of memory must not be applied to a running replica. For example, a JVM whose heap is 75 % of the limit computes that
+// heap once, when it starts. If its limit were lowered in place, the heap could outgrow the new limit, and the container would be
+// OOM-killed.
+//
+// Such a scale-down needs a restart, or has to wait for the new pods of the owner's next release. If neither is allowed, this file holds it
+// back. The "engine" is the program in the container, and its "setting" is the configured size of its heap or cache.
 
-// settingNeedsRestart reports whether a running engine would keep its share of the old limit.
+// settingNeedsRestart reports whether a scale-down may lower the limit, while a running engine would keep the setting that it computed from
+// the old limit.
 func (f *facts) settingNeedsRestart() bool {
 	return f.setting.Mode == SettingFollows && f.setting.ReadAtStart && f.memoryLimitMayFall()
 }
 
-// memoryMayAwaitRelease reports whether the agent may leave less memory to new pods, while it changes CPU in place.
+// memoryMayAwaitRelease reports whether the agent may give the lower memory only to new pods, while it goes on changing CPU in place.
 func (f *facts) memoryMayAwaitRelease() bool {
 	return f.settingNeedsRestart() && f.mayAwaitRelease() && !f.history.Pods.SlowCPUResize
 }
 
-// mayAwaitRelease reports whether a scale-down of memory may be left to new pods.
+// mayAwaitRelease reports whether a scale-down of memory may be applied to new pods only, so that no running replica is restarted.
 func (f *facts) mayAwaitRelease() bool {
 	switch h := f.history; {
 	case f.policy.relatesResources():
-		return false // CPU that moves with memory would not wait for it.
+		return false // The policy ties CPU to memory, and the change of CPU would not wait for new pods.
 	case h.Pods.Stateful && h.Current.Replicas == 1:
-		return false // The only replica of a database would first try the size after a drain or a failure, with none to stand in.
+		// The only replica of a database would first try the new size after a drain or a failure, when no other replica can stand in.
+		return false
 	default:
 		return h.CanAwaitRelease
 	}
 }
 
-// probeNeedsRestart reports whether a probe would lower a pod's limit into its page cache, which the kubelet refuses.
+// probeNeedsRestart reports whether a probe (a trial scale-down that takes page cache away) would lower a pod's memory limit. The kubelet
+// refuses to lower a limit in place below the usage, in which it counts the page cache.
 func (f *facts) probeNeedsRestart() bool { return f.history.Pods.Known && f.memoryLimitMayFall() }
 
 // restartForbidden holds a scale-down of memory if the engine would have to restart for it, and the policy does not allow that.
@@ -43,12 +51,14 @@ func restartForbidden(f *facts) []Floor {
 	return []Floor{f.holdForRestart(fmt.Sprintf("`%s` follows the limit only when %s starts", f.setting.Name, f.setting.Engine))}
 }
 
+// holdForRestart returns a floor at the current memory, whose message says why a restart is needed and how to allow one.
 func (f *facts) holdForRestart(why string) Floor {
 	message := fmt.Sprintf("%s, so it would have to restart; it waits until its policy has %s", why, f.restartRemedy())
 	return f.hold(size.Memory, Reason{reason.NeedsRestart, message}, time.Time{})
 }
 
-// restartRemedy returns what the policy lacks to allow a restart of the service, or "" if it lacks nothing or its agent needs no restart.
+// missingRestartPermission returns what the policy would have to say to allow a restart of the service, such as "disruption: rolling". It
+// returns "" if the policy allows the restart, or if the scale-down can do without one.
 func (f *facts) restartRemedy() string {
 	h, needed := f.history, DisruptionRolling
 	if h.Current.Replicas == 1 {
@@ -62,7 +72,9 @@ func (f *facts) restartRemedy() string {
 		allowed = f.policy.disruptionForPin(allowed)
 	}
 	switch {
-	case h.Asleep, allowed == DisruptionRestart, allowed != DisruptionNone && needed == DisruptionRolling:
+	case h.Asleep: // No replica is running.
+		return ""
+	case allowed == DisruptionRestart, allowed != DisruptionNone && needed == DisruptionRolling:
 		return ""
 	case f.mayAwaitRelease():
 		return ""

@@ -10,8 +10,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has the floors (amounts that a service must at least have) that follow from the memory setting of an engine. The engine is the
+// program in the container, and its setting is the configured size of its heap or cache, such as -Xmx of a JVM or shared_buffers of
+// PostgreSQL.
+//
+// A JVM with -Xmx4g may use only 1 GiB today. If it were scaled down by that usage, it would be OOM-killed as soon as its heap grows. In
+// the other direction, an engine that has filled its setting may refuse requests as out of memory (a "refusal"). More memory for the
+// container then helps only if the setting follows the limit.
+
 const (
-	// SettingLifetime is for how long a setting counts after its last report, while usage keeps coming.
+	// SettingLifetime is how long a setting counts after its last report. Only time in which usage keeps arriving is counted.
 	SettingLifetime = day
 	// refusalLifetime is for how long a refusal that no raise can prevent is shown as a problem.
 	refusalLifetime = time.Hour
@@ -19,19 +27,19 @@ const (
 	settingTolerance = 0.15
 )
 
-// Setting is how much memory an engine is configured to use for its cache or heap. The kernel's figures show neither this claim nor
-// that it is too small.
+// Setting is how much memory an engine is configured to use for its cache or heap. The kernel's metrics show neither how much the engine
+// may still take, nor that the setting is too small.
 type Setting struct {
 	Time     time.Time // when it was first reported with this value and limit
 	LastSeen time.Time
 
-	Engine, Name string // for people
-	Bytes        int64  // 0 is no maximum if the engine reports it or the mode is fixed, and is otherwise unknown
-	FloorBytes   int64  // with what the engine needs beside it
+	Engine, Name string // the names of the engine and of the setting, for messages
+	Bytes        int64  // 0 means no maximum if FromEngine is set or Mode is fixed, and otherwise unknown
+	FloorBytes   int64  // Bytes plus the overhead that the engine needs beside the setting
 	LimitBytes   int64  // the replica's memory limit at the time; 0 if it had none or that is unknown
 	Mode         SettingMode
-	ReadAtStart  bool // a running engine keeps its value
-	FromEngine   bool // the engine has reported it, and not the pod's spec
+	ReadAtStart  bool // the engine reads the setting only when it starts
+	FromEngine   bool // the value was reported by the engine itself, and not read from the pod's spec
 
 	// BesideBytes is the most memory that a replica was seen to use outside the setting while this report was in force, such as private
 	// memory beside shared buffers. It is 0 if the source cannot tell the two apart.
@@ -51,14 +59,16 @@ const (
 	SettingFollows SettingMode = "follows"
 )
 
-// EffectiveSettings returns the settings that count, oldest first. What the engine reports wins over the pod's spec. Only the spec
-// says how a value came about, so that still counts where the two agree.
+// EffectiveSettings returns the reports of the setting that count, oldest first.
+//
+// A setting can be reported by the engine itself, or be read from the pod's spec. The engine's reports win. But only the spec shows how a
+// value came about, for example as a share of the limit, so those details are taken from the spec where the two values agree.
 func (h *History) EffectiveSettings() []Setting {
 	if len(h.Settings) == 0 {
 		return nil
 	}
 	newest := h.Now
-	if len(h.Usage) > 0 { // nothing is reported of a service that is asleep
+	if len(h.Usage) > 0 { // A service without replicas reports nothing, and its setting must not expire because of that.
 		newest = time.Unix(h.Usage[len(h.Usage)-1].Start, 0)
 	}
 	reports := func(fromEngine bool) []Setting {
@@ -80,7 +90,8 @@ func (h *History) EffectiveSettings() []Setting {
 		if slices.ContainsFunc(specs, agrees) {
 			spec := settingAt(specs, s.LastSeen)
 			s.Mode, s.ReadAtStart, s.Name, s.Heap = spec.Mode, spec.ReadAtStart, spec.Name, spec.Heap
-			// Only the spec knows of a share that has reached its maximum. Its floor is higher, as it shrinks under a much lower limit.
+			// A setting may be a share of the limit up to some maximum. Once it has reached the maximum, it looks fixed, and only the spec
+			// shows that it would shrink under a much lower limit. The spec then has the higher FloorBytes.
 			if agrees(spec) && float64(spec.FloorBytes) > (1+settingTolerance)*float64(s.FloorBytes) {
 				s.FloorBytes = spec.FloorBytes
 			}
@@ -88,8 +99,8 @@ func (h *History) EffectiveSettings() []Setting {
 		if h.Pods.SettingFollows {
 			s.Mode = SettingFollows
 		}
-		if had := h.changeAt(s.Time); s.LimitBytes == 0 && !h.unlimited(size.Memory) {
-			s.LimitBytes = had.capacity(size.Memory)
+		if sizeThen := h.changeAt(s.Time); s.LimitBytes == 0 && !h.unlimited(size.Memory) {
+			s.LimitBytes = sizeThen.capacity(size.Memory)
 		}
 	}
 	return settings
@@ -105,7 +116,8 @@ func settingAt(settings []Setting, t time.Time) Setting {
 	return settings[0]
 }
 
-// readSettings finds the setting in force, and takes the refusals out of the history that more memory would not have prevented.
+// readSettings finds the setting in force. It also moves the refusals that more memory would not have prevented from the history's signals
+// to f.uselessRefusals, so that they cause no raise.
 func (f *facts) readSettings() {
 	h := f.history
 	settings := f.withStatedSetting(h.EffectiveSettings())
@@ -126,25 +138,29 @@ func (f *facts) readSettings() {
 	})
 }
 
-// mayHelp reports whether more memory may have prevented a refusal at a limit. Where it is unknown whether the setting follows the
-// limit, one raise finds out: it does not if it had the same value at a lower limit.
+// moreMemoryMayHelp reports whether a higher limit might have prevented a refusal at the given limit. That is so if the setting follows the
+// limit, or has no known value.
+//
+// If the setting's mode is unknown, one raise is allowed in order to find out. A setting that had the same value at a lower limit does not
+// follow the limit.
 func mayHelp(settings []Setting, refused time.Time, limit int64) bool {
 	setting := settingAt(settings, refused)
 	if setting.Bytes == 0 || setting.Mode != "" {
 		return setting.Bytes == 0 || setting.Mode == SettingFollows
 	}
 	for i, s := range settings {
-		// Limit and setting are scraped apart, so a setting that follows may show its new value beside the old limit for a moment.
-		isGlimpse := i > 0 && i+1 < len(settings) && s.LimitBytes == settings[i-1].LimitBytes && settings[i+1].Time.Sub(s.Time) < resizeTime
-		if s.Bytes == setting.Bytes && s.LimitBytes < limit && !nearly(s.LimitBytes, limit) && !isGlimpse {
+		// The limit and the setting are scraped separately, so a setting that follows may briefly show its new value with the old limit.
+		isTransient := i > 0 && i+1 < len(settings) && s.LimitBytes == settings[i-1].LimitBytes && settings[i+1].Time.Sub(s.Time) < resizeTime
+		hadLowerLimit := s.LimitBytes < limit && !nearly(s.LimitBytes, limit)
+		if s.Bytes == setting.Bytes && hadLowerLimit && !isTransient {
 			return false
 		}
 	}
 	return true
 }
 
-// hasFollowed reports whether the setting has kept its share of the limit since a refusal raised that. A person may change both at
-// once too, so other changes prove nothing.
+// settingHasFollowedLimit reports whether the setting has kept its share of the limit when the limit was raised after a refusal. Other
+// changes of the limit prove nothing, because a person may have changed the limit and the setting together.
 func (h *History) hasFollowed(settings []Setting) bool {
 	now := settings[len(settings)-1]
 	return slices.ContainsFunc(settings, func(then Setting) bool {
@@ -152,7 +168,7 @@ func (h *History) hasFollowed(settings []Setting) bool {
 	})
 }
 
-// hasKeptShareOf reports whether an earlier setting was the same share of another limit.
+// hasKeptShareOf reports whether the limit has changed since an earlier report, while the setting is still the same share of it.
 func (s *Setting) hasKeptShareOf(then Setting) bool {
 	if then.LimitBytes == 0 || nearly(then.LimitBytes, s.LimitBytes) {
 		return false
@@ -160,8 +176,8 @@ func (s *Setting) hasKeptShareOf(then Setting) bool {
 	return nearly(s.Bytes, times(float64(s.LimitBytes)/float64(then.LimitBytes), then.Bytes))
 }
 
-// settingMayFollow reports whether the setting follows the limit, or has done so once while nothing says that it is fixed. Such a
-// setting gets the floors of both modes. Otherwise each scale-down would shrink it, and so allow the next.
+// settingMayFollow reports whether the setting follows the limit, or has an unknown mode and has once changed in proportion to the limit.
+// In the second case, the floors of both modes apply. Otherwise each scale-down would shrink the setting, and so allow the next scale-down.
 func (f *facts) settingMayFollow() bool {
 	if f.setting.Mode != "" {
 		return f.setting.Mode == SettingFollows
@@ -169,7 +185,7 @@ func (f *facts) settingMayFollow() bool {
 	return slices.ContainsFunc(f.settings, f.setting.hasKeptShareOf)
 }
 
-// resize gives a known setting another value, with the overhead for that.
+// resize changes the value of the setting, and scales the overhead in FloorBytes with it. It does nothing if the value is unknown.
 func (s *Setting) resize(bytes int64) {
 	if s.Bytes > 0 {
 		overhead := max(1, float64(s.FloorBytes-s.BaseBytes)/float64(s.Bytes))
@@ -192,8 +208,10 @@ func (h *History) peakBesideSetting() (peak int64) {
 	return min(peak, h.memoryPeakInWindow)
 }
 
-// fixedSetting keeps the memory that an engine may use, although it has not touched it yet. The overhead is an estimate, so it only
-// holds a scale-down. Memory is raised if the setting itself does not fit, unless it is so large that its unit must be wrong.
+// fixedSetting keeps the memory that a fixed setting allows the engine to use, even if the engine has not touched it yet.
+//
+// The overhead beside the setting is only an estimate, so it prevents a scale-down but causes no raise. Memory is raised if the setting
+// itself does not fit into the limit, unless the setting is so large that its unit must be wrong.
 func fixedSetting(f *facts) []Floor {
 	h, s := f.history, &f.setting
 	if s.Bytes == 0 || s.Mode == SettingFollows {
@@ -217,12 +235,13 @@ func fixedSetting(f *facts) []Floor {
 	return floors
 }
 
-// followingSetting keeps a setting that is a share of the limit above the memory in use. A heap of a quarter of the limit would
-// otherwise shrink to a quarter of what it holds. The rest of the limit has to hold what the engine uses beside the setting.
+// followingSetting handles a setting that is a share of the limit. It keeps the limit so high that this share covers the peak usage.
+// Suppose that a heap is a quarter of the limit and holds 1 GiB. A limit near the usage of 1 GiB would shrink the heap to a quarter of what
+// it holds. The rest of the limit also has to cover what the engine uses beside the setting.
 func followingSetting(f *facts) []Floor {
 	h, s := f.history, &f.setting
 	if s.Bytes == 0 || s.LimitBytes == 0 {
-		return nil // Its share is unknown.
+		return nil // The setting's share of the limit is unknown.
 	}
 	if !f.settingMayFollow() || !f.memoryLimitMayFall() {
 		return nil
@@ -238,7 +257,8 @@ func followingSetting(f *facts) []Floor {
 	return []Floor{{Resource: size.Memory, Amount: int64(limit), Limit: true, Cause: Reason{reason.EngineSetting, message}}}
 }
 
-// uselessRefusals names a setting that is too small for the service, and keeps the memory that a larger one will need.
+// settingTooSmall handles refusals that more memory would not have prevented. It tells the owner to raise the setting, and forbids a
+// scale-down, because the larger setting will need the memory.
 func uselessRefusals(f *facts) (floors []Floor) {
 	h, s := f.history, &f.setting
 	if len(f.uselessRefusals) == 0 {

@@ -9,20 +9,27 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file raises memory for thrashing: a service reads the same data from disk again and again, because its page cache is too small. A
+// database can thrash without ever being OOM-killed, and its usage does not show how much memory would be enough. So the limit is raised by
+// half, and the reads from disk afterwards show whether that has helped.
+//
+// The functions return floors, which are amounts that the service must at least have. "Capacity" is the memory limit, or the request if no
+// limit is known.
+
 const (
-	thrashingBumpRatio = 1.5              // pressure tells that memory is short, but not by how much
-	thrashingLifetime  = 15 * time.Minute // a source repeats the signal every minute or two while it lasts
+	thrashingBumpRatio = 1.5              // the factor of a raise; thrashing shows that memory is short, but not by how much
+	thrashingLifetime  = 15 * time.Minute // how long a signal counts; a source repeats it every minute or two during thrashing
 
 	// Raises have helped if the reads in the hour after them are at most this share of those in the hour before.
 	helpedReads = 0.85
-	// A raise was not used if the service has stayed within this multiple of the limit before.
+	// A raise was not used if memory plus page cache has stayed within this multiple of the previous limit.
 	unusedRaise = 1.05
 
-	directReadsLifetime = time.Hour // a source repeats the signal every ten minutes while it lasts
+	directReadsLifetime = time.Hour // how long a signal of direct reads counts; a source repeats it every ten minutes
 )
 
-// thrashing raises memory in place while the page cache is too small for the data in use. That data may be far larger than any
-// limit, so the raises stop at twice the size that a person or a kill last set, unless they keep helping.
+// thrashingFloor raises memory in place while the service is thrashing. Its data may be far larger than any limit. So the raises stop at
+// twice the size that a person or an OOM kill last set, unless they keep helping, in which case they stop at eight times that size.
 func thrashing(f *facts) []Floor {
 	h := f.history
 	capacity := h.capacity(size.Memory)
@@ -49,8 +56,8 @@ func thrashing(f *facts) []Floor {
 	}}
 }
 
-// thrashingNeed returns the limit for a service that thrashed at the given time. Just after a scale-down, the limit before is known to
-// be enough. Otherwise each failed probe would leave a database larger than it was.
+// thrashingNeed returns the limit for a service that thrashed at the given time. Within a day of a scale-down, that is no more than the
+// previous limit, which is known to be enough. Otherwise each trial scale-down that fails would leave a database larger than it was.
 func (h *History) thrashingNeed(at time.Time) int64 {
 	capacity := h.capacity(size.Memory)
 	need := times(thrashingBumpRatio, capacity)
@@ -62,13 +69,14 @@ func (h *History) thrashingNeed(at time.Time) int64 {
 	return need
 }
 
-// thrashedAt keeps memory clear of the highest limit at which the service has thrashed, for as long as a failed scale-down does.
+// pastThrashingFloor keeps a scale-down 20 % above the highest limit at which the service has thrashed. It raises nothing. It lasts as long
+// as the floor for a failed scale-down does, which is up to 90 days.
 func thrashedAt(f *facts) []Floor {
 	h, lifetime := f.history, f.history.scaled(SignalLifetime)
 	var worst Trouble
 	for _, t := range h.provenThrashing(lifetime) {
-		if had := h.MemoryAt(t.signal()); had >= worst.MemoryBytes {
-			worst = Trouble{Time: t.Time, MemoryBytes: had}
+		if capacity := h.MemoryAt(t.signal()); capacity >= worst.MemoryBytes {
+			worst = Trouble{Time: t.Time, MemoryBytes: capacity}
 		}
 	}
 	if worst.MemoryBytes == 0 {
@@ -80,7 +88,7 @@ func thrashedAt(f *facts) []Floor {
 	return []Floor{floor}
 }
 
-// thrashingAt returns the thrashing at a capacity between two times.
+// thrashingAt returns the incidents of thrashing that happened at the given capacity between two times.
 func (h *History) thrashingAt(capacity int64, after, until time.Time) []Trouble {
 	return slices.DeleteFunc(h.troubleOf(TroubleThrashing, after, until), func(t Trouble) bool { return !nearly(h.MemoryAt(t.signal()), capacity) })
 }
@@ -89,14 +97,15 @@ func (h *History) thrashingAt(capacity int64, after, until time.Time) []Trouble 
 type thrashingRaise struct {
 	resize
 
-	// base is the capacity that the raise is compared with: the last one with at most half as much in a series of raises that has not
-	// ended the thrashing, or else the first. One step alone may change too little to be measured.
+	// base is the earlier capacity with which the raise is compared, to see whether it has helped. One raise alone may change too little to
+	// be measured. So in a series of raises that have not ended the thrashing, base is the last capacity that was at most half of the new
+	// one, or else the first of the series.
 	base             int64
-	readsAtBase      float64 // per second of CPU
-	readsAfter       float64
-	until            time.Time // of the next resize; zero without one
-	thrashesStill    bool
-	isLoweredFurther bool // a later scale-down has gone below what the thrashing would demand
+	readsAtBase      float64   // reads from disk per second of CPU, while it thrashed at base; 0 if unknown
+	readsAfter       float64   // the same, at the new capacity
+	until            time.Time // when the next resize came; zero if there is none
+	thrashesStill    bool      // the service thrashed at the new capacity too, within an hour
+	isLoweredFurther bool      // a later scale-down went to less than 20 % above the capacity before this raise
 }
 
 // thrashingRaises returns the raises for thrashing, oldest first.
@@ -132,8 +141,10 @@ func (h *History) thrashingRaises() (raises []thrashingRaise) {
 	return raises
 }
 
-// whyUseless describes a raise that is not known to have helped, or returns "". A saturated disk serves as many reads a second after a
-// raise that helps, and is waited for as long, only for more queries. So reads count per second of CPU.
+// whyUseless says why the raise is not known to have helped. It returns "" if the raise has ended the thrashing or reduced the reads.
+//
+// Reads are counted per second of CPU, which stands for the work done. Reads per second would not show an improvement: a saturated disk
+// serves as many reads after a raise that helps, and the service waits for it just as long. It only answers more queries meanwhile.
 func (r *thrashingRaise) whyUseless() string {
 	switch {
 	case !r.thrashesStill:
@@ -152,7 +163,7 @@ func (r *thrashingRaise) didNotHelp() bool {
 	return r.readsAtBase > 0 && r.readsAfter > helpedReads*r.readsAtBase
 }
 
-// meanReads returns 0 without any signals.
+// meanReads returns the mean of ReadsPerCPUSecond over the incidents, or 0 if there are none.
 func meanReads(thrashing []Trouble) (mean float64) {
 	for _, t := range thrashing {
 		mean += t.ReadsPerCPUSecond / float64(len(thrashing))
@@ -160,8 +171,8 @@ func meanReads(thrashing []Trouble) (mean float64) {
 	return mean
 }
 
-// provenThrashing returns the thrashing within some time that says how much memory the service needs. Thrashing says nothing about that
-// if the raise for it was not used, or if the last of several raises did not help.
+// provenThrashing returns those recent incidents of thrashing that show that the service needs more memory than it had. An incident does
+// not show that if the service never used the raise that followed, or if the last of a series of raises did not help.
 func (h *History) provenThrashing(within time.Duration) []Trouble {
 	all := h.troubleOf(TroubleThrashing, h.Now.Add(-within), h.Now)
 	if len(all) == 0 {
@@ -171,18 +182,21 @@ func (h *History) provenThrashing(within time.Duration) []Trouble {
 	for i, r := range raises {
 		isLast := i+1 == len(raises) || raises[i+1].from != r.to
 		all = slices.DeleteFunc(all, func(t Trouble) bool {
-			had := h.MemoryAt(t.signal())
+			capacity := h.MemoryAt(t.signal())
 			if isLast && r.didNotHelp() {
-				return had >= r.base && had <= r.to && t.Time.After(r.time.Add(-day)) && (r.until.IsZero() || t.Time.Before(r.until))
+				isAtSizeOfSeries := capacity >= r.base && capacity <= r.to
+				isAroundRaise := t.Time.After(r.time.Add(-day)) && (r.until.IsZero() || t.Time.Before(r.until))
+				return isAtSizeOfSeries && isAroundRaise
 			}
-			return nearly(had, r.from) && t.Time.Before(r.time.Add(rolloutTime)) && !r.thrashesStill && h.wasUnused(&r)
+			precedesRaise := nearly(capacity, r.from) && t.Time.Before(r.time.Add(rolloutTime))
+			return precedesRaise && !r.thrashesStill && h.wasUnused(&r)
 		})
 	}
 	return all
 }
 
-// wasUnused reports whether the service has been measured for an hour since a raise, and has never needed it. When that usage is no longer
-// known, a scale-down shows that it was so.
+// wasUnused reports whether the service has been measured for at least an hour since a raise, and has never used the added memory. After 8
+// days the usage of that time is gone. A later scale-down that took the raise back then shows that it was unused.
 func (h *History) wasUnused(r *thrashingRaise) bool {
 	if h.Now.Sub(r.time) > Window {
 		return r.isLoweredFurther
@@ -199,7 +213,8 @@ func (h *History) wasUnused(r *thrashingRaise) bool {
 	return measured >= int(time.Hour/SlotLength)
 }
 
-// directReads names a service whose reads bypass the page cache, and keeps the memory that a larger cache of its own will need.
+// directReads handles a service that loses time to reads that bypass the page cache (direct I/O). More memory alone would not help, so the
+// floor tells the owner to enlarge the program's own cache. It also keeps the current memory, which that larger cache will need.
 func directReads(f *facts) []Floor {
 	h := f.history
 	recent := h.troubleOf(TroubleDirectReads, h.Now.Add(-directReadsLifetime), h.Now)

@@ -11,14 +11,17 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// An engine touches its cache or heap only as it fills it, so usage says nothing about what it is allowed to take. A setting that no
-// source can read is therefore missing data, until a person states it.
+// This file handles a service whose memory setting no source can read. The setting is the configured size of the heap or cache of the
+// program in the container (the engine), such as -Xmx of a JVM.
+//
+// An engine touches that memory only as it fills it, so today's usage says nothing about how much it may take later. An unknown setting
+// therefore forbids a scale-down of memory, until a person states the setting in an annotation or in the policy.
 
-// statedOverhead is what an engine is taken to need beside a stated amount, as a share of that.
+// statedOverhead is the memory that an engine is assumed to need beside a stated setting, as a share of that setting.
 const statedOverhead = 0.25
 
-// StatedSetting is what a person says about the memory setting of a service. It has at most one of its fields, and the zero value says
-// nothing.
+// StatedSetting is what a person says about the memory setting of a service. At most one field is set. The zero value means that nothing
+// was stated.
 type StatedSetting struct {
 	None  bool    // the service has no such setting
 	Bytes int64   // a fixed amount
@@ -59,7 +62,8 @@ func (s *StatedSetting) String() string {
 	}
 }
 
-// statedSetting returns what the workload's annotation says, or else the policy. The annotation is about the main container.
+// statedSetting returns the setting from the workload's annotation, or else from the policy. The annotation is about the main container, so
+// it is ignored for a sidecar.
 func (f *facts) statedSetting() (stated StatedSetting, err error) {
 	if text := f.history.Pods.StatedSetting; text != "" && !f.policy.ForSidecar {
 		if err := stated.Set(text); err != nil {
@@ -69,8 +73,10 @@ func (f *facts) statedSetting() (stated StatedSetting, err error) {
 	return cmp.Or(stated, f.policy.MemorySetting), nil
 }
 
-// withStatedSetting returns the settings that count beside a person's statement. That fills in what is unknown, and replaces the default
-// of an engine. It hides nothing that a source has read, since it may be outdated, except that a larger amount replaces a smaller one.
+// withStatedSetting combines the settings that sources have reported with the one that a person has stated, and returns those that count.
+//
+// A statement fills in an unknown setting, and replaces one that is only the engine's default. It may be outdated, so it never replaces a
+// value that the engine has reported, and it replaces a value from the pod's spec only with an amount that is at least as large.
 func (f *facts) withStatedSetting(settings []Setting) []Setting {
 	h, read := f.history, Setting{ReadAtStart: true}
 	if len(settings) > 0 {
@@ -78,10 +84,15 @@ func (f *facts) withStatedSetting(settings []Setting) []Setting {
 	}
 	stated, _ := f.statedSetting()
 	isRead := read.Bytes > 0 && (read.FromEngine || !h.Pods.SettingIsDefault)
+	isDefault := read.Bytes > 0 && !isRead
+	hasAnnotation := h.Pods.StatedSetting != "" && !f.policy.ForSidecar
 	switch {
-	case stated.None && read.Bytes > 0 && !isRead && h.Pods.StatedSetting != "" && !f.policy.ForSidecar:
-		return nil // A policy's "none" may be for a whole fleet, and leaves defaults as they are.
-	case stated.Bytes == 0 && stated.Share == 0, isRead && (read.FromEngine || stated.Bytes < read.Bytes):
+	case stated.None && isDefault && hasAnnotation:
+		// Only an annotation cancels an engine's default. A policy's "none" may be meant for many services.
+		return nil
+	case stated.Bytes == 0 && stated.Share == 0:
+		return settings
+	case isRead && (read.FromEngine || stated.Bytes < read.Bytes):
 		return settings
 	}
 	s := Setting{
@@ -96,15 +107,18 @@ func (f *facts) withStatedSetting(settings []Setting) []Setting {
 	return []Setting{s}
 }
 
-// unknownSetting keeps the memory limit of a container that has data or shows signs of an engine, while its setting is unknown. It also keeps
-// a request below the limit if an operator compares that with the setting.
+// unknownSetting forbids a scale-down of memory for a container that probably has a setting, while that setting is unknown. A container
+// probably has one if its pods have data, or if it shows signs of a known engine.
+//
+// The hold applies where a scale-down would lower the limit. It also applies to the request alone, if the workload's operator refuses a
+// request that is below the setting.
 func unknownSetting(f *facts) []Floor {
 	h, s := f.history, &f.setting
 	engine := cmp.Or(s.Engine, h.Pods.Engine)
 	stated, err := f.statedSetting()
 	hasNoMaximum := s.FromEngine || s.Mode == SettingFixed
 	isKnown := s.Bytes > 0 || hasNoMaximum || stated.None || h.Pods.SettingFollows
-	mayHaveOne := engine != "" || h.Pods.Stateful && !f.policy.ForSidecar
+	mayHaveOne := engine != "" || (h.Pods.Stateful && !f.policy.ForSidecar)
 	if !h.Pods.Known || !f.ruleSizes(size.Memory) {
 		return nil
 	}

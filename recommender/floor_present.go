@@ -9,20 +9,27 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// No scale-down goes against what a service shows at present. A rule looks at days, in which the last minutes hardly count.
+// This file keeps a scale-down of CPU or replicas from going below what a service needs right now. The policy's rule looks at days of
+// usage, in which the last minutes hardly count. It could ask for 1 core just when the load has risen to 3.
+//
+// The functions return floors, which are amounts that the service must at least have. A slot is ten minutes of usage. The surge window is
+// how long the policy keeps CPU that was added for a sudden load (temporary CPU), which is an hour by default.
 
 const (
-	presentTime   = 10 * time.Minute // whose usage a request has to cover
-	calmShare     = 0.05             // of the surge window; a limit that throttles for longer is not lowered
-	worthLowering = 0.75             // of a limit that follows the load; it stays until this share of it is enough
+	// recentUsageTime is how far back the usage goes that a lower request has to cover.
+	presentTime = 10 * time.Minute
+	// A limit is not lowered if it has throttled the service for this share of the surge window, or more.
+	calmShare = 0.05
+	// A limit that moves with the load is lowered only once this share of it is enough.
+	worthLowering = 0.75
 )
 
-// overlapping returns the slots that reach into a time before now.
+// slotsInLast returns the slots that overlap the period of the given length that ends now.
 func (h *History) overlapping(length time.Duration) []Slot {
 	return h.Since(h.Now.Add(-length - SlotLength + time.Second))
 }
 
-// highestIn returns the highest value of the slots that reach into a time before now, and until when that slot does.
+// highestInLast returns the highest value among slotsInLast(length), and the time at which the slot with that value drops out of them.
 func (h *History) highestIn(length time.Duration, value func(*Slot) int64) (highest int64, until time.Time) {
 	slots := h.overlapping(length)
 	for i := range slots {
@@ -33,13 +40,13 @@ func (h *History) highestIn(length time.Duration, value func(*Slot) int64) (high
 	return highest, until
 }
 
-// perReplica returns what the busiest replica would have used of a slot's CPU if there had been only so many.
+// cpuPerReplica returns how much CPU the busiest replica would have used in a slot, if the given number of replicas had shared the load.
 func (h *History) perReplica(s *Slot, replicas int64) int64 {
 	measured := int64(s.CPUReplicas)
 	if replicas <= 0 || measured <= replicas {
 		return s.CPUMillis
 	}
-	// In a rollout, each replica and its successor are measured in the same slot, but they did not have their load at the same time.
+	// In a rollout, an old pod and its replacement are both measured in the same slot, but they did not carry their load at the same time.
 	together := min(measured, cmp.Or(h.mostReplicasIn(s), measured))
 	return max(s.CPUMillis, s.CPUTotalMillis*together/measured/replicas)
 }
@@ -57,7 +64,8 @@ func (h *History) mostReplicasIn(s *Slot) (most int64) {
 	return most
 }
 
-// cpuUsed keeps the request at the usage of the last minutes, and a limit above the highest sample of the surge window.
+// cpuUsed keeps the CPU request from falling below the usage of the last minutes. If the limit may fall too, a second floor keeps the limit
+// above the highest sample of the surge window.
 func cpuUsed(f *facts) []Floor {
 	h, window := f.history, f.policy.surgeWindow()
 	if !f.ruleSizes(size.CPU) {
@@ -72,7 +80,7 @@ func cpuUsed(f *facts) []Floor {
 		return floors
 	}
 	peak, end := h.highestIn(window, func(s *Slot) int64 {
-		if s.Starting && !f.hasTemporaryCPU() { // A start is no load, and has a floor of its own.
+		if s.Starting && !f.hasTemporaryCPU() { // The peak of a start is not load, and cpuPeakFloor covers it.
 			return s.CPUMillis
 		}
 		return s.cpuPeak()
@@ -93,23 +101,26 @@ func cpuUsed(f *facts) []Floor {
 	})
 }
 
-// replicasUsed keeps as many replicas as the load of the last minutes fills, each with the CPU that it is going to have.
+// replicasUsed keeps enough replicas for the load of the last minutes, given the CPU that each replica is going to have.
 func replicasUsed(f *facts) []Floor {
 	h := f.history
-	each := h.capacity(size.CPU)
-	if !f.ruleSizes(size.Replicas) || each == 0 {
+	cpuEach := h.capacity(size.CPU)
+	if !f.ruleSizes(size.Replicas) || cpuEach == 0 {
 		return nil
 	}
 	if asked := f.rule.Size.CPUMillis; asked > 0 && !f.keepsLimit(size.CPU) {
 		busiest, _ := h.highestIn(presentTime, func(s *Slot) int64 { return s.CPUMillis })
-		each = max(asked, min(busiest, each))
+		cpuEach = max(asked, min(busiest, cpuEach))
 	}
 	used, end := h.highestIn(presentTime, func(s *Slot) int64 { return s.CPUTotalMillis })
-	message := fmt.Sprintf("its replicas together used %s in the last minutes, and each has %s", Cores(used), Amount(size.CPU, each))
-	return []Floor{{Resource: size.Replicas, Amount: min(ceilDiv(used, each), h.Current.Replicas), Cause: Reason{reason.CPUUsed, message}, End: end, slides: true}}
+	message := fmt.Sprintf("its replicas together used %s in the last minutes, and each has %s", Cores(used), Amount(size.CPU, cpuEach))
+	return []Floor{{
+		Resource: size.Replicas, Amount: min(ceilDiv(used, cpuEach), h.Current.Replicas), Cause: Reason{reason.CPUUsed, message},
+		End: end, slides: true,
+	}}
 }
 
-// cpuThrottled keeps a limit that throttles already, however low the usage is.
+// cpuThrottled keeps a CPU limit from being lowered while it already throttles the service, however low the usage is.
 func cpuThrottled(f *facts) []Floor {
 	h, window := f.history, f.policy.surgeWindow()
 	if !f.limitHidesCPU() {
@@ -132,8 +143,8 @@ func cpuThrottled(f *facts) []Floor {
 	return nil
 }
 
-// unhealthy keeps the CPU and the replicas of a service whose replicas crash, as those use next to nothing. It also keeps the
-// replicas of one that is short of CPU, whose usage hides the demand.
+// holdWhileUnhealthy forbids scale-downs while usage is lower than the demand. Replicas that crash or cannot start use next to nothing, so
+// such a service keeps its CPU and its replicas. A service that is short of CPU cannot use all that it needs, so it keeps its replicas.
 func unhealthy(f *facts) (floors []Floor) {
 	h := f.history
 	hold := func(r size.Resource, cause Reason, end time.Time) {
@@ -155,8 +166,8 @@ func unhealthy(f *facts) (floors []Floor) {
 	return floors
 }
 
-// crashingUntil returns until when the service counts as crashing, which is an hour after repeated crashes or OOM kills at the
-// latest. It returns the zero time if it does not count so now.
+// crashingUntil returns the zero time unless the service has crashed or been OOM-killed repeatedly within the last hour. Otherwise it
+// returns the latest time at which that stops counting, which is an hour after the last crash or kill.
 func (h *History) crashingUntil() (end time.Time) {
 	since := h.Now.Add(-time.Hour)
 	if crashes := h.troubleOf(TroubleCrash, since, h.Now); !repeatedAt(crashes).IsZero() {

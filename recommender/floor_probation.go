@@ -9,47 +9,57 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Every scale-down is on probation. If trouble follows that it can have caused, the size before comes back at once. The next
-// attempt waits for a Window, and then stays clear of the size that hurt.
+// Every scale-down is on probation: for a day, it is watched for harm that it may have caused, such as an OOM kill or heavy throttling.
+//
+// Suppose that a limit is lowered from 4 GiB to 2 GiB, and a replica is OOM-killed an hour later. The service gets its 4 GiB back at once,
+// and keeps them for 8 days. Until 90 days after the kill, a new scale-down then stays 20 % above the 2 GiB that were too little. Each of
+// these steps is a floor: an amount that the service must at least have.
+//
+// "Capacity" is the limit, or the request if no limit is known. A slot is ten minutes of usage.
+
+// probationTime is how long a scale-down is watched.
 const probationTime = day
 
-// probationEnd returns when a replica has run for a day since it started with a lower memory limit. That is in the future if none has
-// started. A runtime reads its limit when it starts, and a resize in place starts nothing, so a smaller heap may first be tried weeks later.
+// probationEnd returns when the probation of a scale-down of memory ends: a day after the first start of a replica with the lower limit. If
+// no replica has started yet, the result is a day from now.
+//
+// The day does not count from the scale-down, because a runtime reads its limit only when it starts. A resize in place restarts nothing, so
+// the smaller heap may first be tried weeks later.
 func (h *History) probationEnd(scaleDown resize) time.Time {
 	first := h.Now
-	note := func(started time.Time) {
+	recordStart := func(started time.Time) {
 		if started.After(scaleDown.time) && started.Before(first) {
 			first = started
 		}
 	}
 	for _, slot := range h.Starts {
-		// A replica counts as starting for StartTime. In an earlier slot, it has started before the scale-down.
+		// A replica counts as starting for StartTime. So a slot soon after the scale-down may belong to a start from before it.
 		if slot.Sub(scaleDown.time) > StartTime-SlotLength {
-			note(slot)
+			recordStart(slot)
 		}
 	}
 	for _, crash := range h.troubleOf(TroubleCrash, scaleDown.time, h.Now) {
-		note(crash.Time)
+		recordStart(crash.Time)
 	}
 	for _, kill := range h.killsSince(scaleDown.time) {
-		note(kill.Time)
+		recordStart(kill.Time)
 	}
 	return first.Add(probationTime)
 }
 
-// failure is a scale-down that has hurt.
+// failedScaleDown is a scale-down, together with the harm that followed it.
 type failure struct {
 	resize
 	harm
 }
 
-// harm is the first trouble after a scale-down. The zero value means that there was none.
+// harm is the first bad event after a scale-down, such as an OOM kill. The zero value means that there was none.
 type harm struct {
 	noticed time.Time
-	what    string
+	what    string // for messages, such as "it was OOM-killed"
 }
 
-// failures returns those of the resizes that were scale-downs and have hurt.
+// findFailedScaleDowns returns those of the resizes that were scale-downs, and for which harmOf finds harm.
 func failures(resizes []resize, harmOf func(scaleDown resize) harm) (found []failure) {
 	for _, r := range resizes {
 		if r.to > r.from {
@@ -62,14 +72,15 @@ func failures(resizes []resize, harmOf func(scaleDown resize) harm) (found []fai
 	return found
 }
 
-// memoryProbation reverts a scale-down of memory that was followed by an OOM kill, a refusal, thrashing, an eviction or a new crash loop.
+// memoryProbation reverts a scale-down of memory that was followed by an OOM kill, requests refused as out of memory, thrashing, an
+// eviction or a new crash loop.
 func memoryProbation(f *facts) []Floor {
 	h := f.history
 	if len(h.Signals) == 0 && len(h.Trouble) == 0 {
 		return nil
 	}
 	floors := h.probation(size.Memory, h.capacity(size.Memory), capacityChanges(h.chosenChanges()), h.memoryHarm)
-	if f.keepsLimit(size.Memory) { // a lower request under the same limit can cause only evictions
+	if f.keepsLimit(size.Memory) { // The request can fall without the limit, and the only harm that this can cause is an eviction.
 		for _, floor := range h.probation(size.Memory, h.Current.MemoryBytes, h.resizes(size.Memory), h.evictionHarm) {
 			floor.Limit = false
 			floors = append(floors, floor)
@@ -78,11 +89,14 @@ func memoryProbation(f *facts) []Floor {
 	return floors
 }
 
-// cpuProbation reverts a scale-down of the CPU limit that was followed by heavy throttling. CPU that follows the load is meant to
-// go up and down.
+// cpuProbation reverts a scale-down of the CPU limit that was followed by heavy throttling. It leaves out CPU that follows the load,
+// because that is meant to go up and down.
 func cpuProbation(f *facts) []Floor {
 	h := f.history
-	if len(h.Changes) < 2 || !f.ruleSizes(size.CPU) || f.followsLoad(size.CPU) || h.unlimited(size.CPU) {
+	if len(h.Changes) < 2 || h.unlimited(size.CPU) {
+		return nil // The size has never changed, or there is no limit that could throttle.
+	}
+	if !f.ruleSizes(size.CPU) || f.followsLoad(size.CPU) {
 		return nil
 	}
 	limits := h.lastingCPULimits()
@@ -90,41 +104,44 @@ func cpuProbation(f *facts) []Floor {
 	return h.probation(size.CPU, f.lastingCPU.capacity(), limits, harmOf)
 }
 
-// probation returns what failed scale-downs demand of a limit that the service has. The way back to an earlier size has no cap.
-func (h *History) probation(r size.Resource, has int64, resizes []resize, harmOf func(resize) harm) (floors []Floor) {
+// probationFloors returns the floors that follow from the failed scale-downs among the resizes. current is the amount that the service has
+// now. The caps on raises do not apply to a revert, because the service has had that size before.
+func (h *History) probation(r size.Resource, current int64, resizes []resize, harmOf func(resize) harm) (floors []Floor) {
 	wait, lifetime := Window, SignalLifetime
 	if r == size.Memory {
 		wait, lifetime = h.scaled(wait), h.scaled(lifetime)
 	}
-	for _, f := range slices.Backward(failures(resizes, harmOf)) {
-		message := fmt.Sprintf("%s after its %s was scaled down from %s to %s on %s", f.what, r, Amount(r, f.from), Amount(r, f.to), Date(f.time))
+	for _, failed := range slices.Backward(failures(resizes, harmOf)) {
+		message := fmt.Sprintf("%s after its %s was scaled down from %s to %s on %s",
+			failed.what, r, Amount(r, failed.from), Amount(r, failed.to), Date(failed.time))
 		// If somebody has scaled it down again since, that attempt has its own probation.
 		isRetried := slices.ContainsFunc(resizes, func(later resize) bool {
-			return later.to < later.from && later.time.After(f.noticed) && later != f.resize
+			return later.to < later.from && later.time.After(failed.noticed) && later != failed.resize
 		})
-		floor := Floor{Resource: r, Amount: min(has, f.from), Limit: true, End: f.noticed.Add(wait)}
-		switch age := h.Now.Sub(f.noticed); {
-		case age < wait && has < f.from && !isRetried:
-			floor.Amount, floor.Cause, floor.Urgent, floor.cap = f.from, Reason{reason.ScaleDownReverted, message}, true, uncapped
-			floor.brief = f.what + " after the last scale-down"
+		floor := Floor{Resource: r, Amount: min(current, failed.from), Limit: true, End: failed.noticed.Add(wait)}
+		switch age := h.Now.Sub(failed.noticed); {
+		case age < wait && current < failed.from && !isRetried:
+			floor.Amount, floor.Cause, floor.Urgent, floor.cap = failed.from, Reason{reason.ScaleDownReverted, message}, true, uncapped
+			floor.brief = failed.what + " after the last scale-down"
 		case age < wait:
 			floor.Cause = Reason{reason.ScaleDownFailed, message + "; there is no new attempt before " + Date(floor.End)}
 		case age < lifetime:
-			end := f.noticed.Add(lifetime)
-			floor = clearOf(r, f.to, Reason{reason.ScaleDownFailed, message + "; it stays clear of that size until " + Date(end)}, end)
-			floor.Amount = min(floor.Amount, has, f.from)
+			end := failed.noticed.Add(lifetime)
+			floor = clearOf(r, failed.to, Reason{reason.ScaleDownFailed, message + "; it stays clear of that size until " + Date(end)}, end)
+			floor.Amount = min(floor.Amount, current, failed.from)
 		default:
 			continue
 		}
-		if len(floors) == 0 || floor.Amount > floors[len(floors)-1].Amount { // An older failure that asks for no more adds nothing.
+		if len(floors) == 0 || floor.Amount > floors[len(floors)-1].Amount { // An older failure matters only if it asks for more.
 			floors = append(floors, floor)
 		}
 	}
 	return floors
 }
 
-// rolloutBegin returns when the first replica may have got a lower memory capacity. A size is recorded when the last replica has it, so a
-// signal at the new limit may come before. But one from before the service had the larger size belongs to an earlier attempt.
+// rolloutBegin returns the earliest time at which a replica may have got the lower memory of a scale-down. A size is recorded only when the
+// last replica has it, so an OOM kill at the new limit may be dated before the scale-down. The result is never before the last raise: a
+// kill from before that raise belongs to an earlier attempt.
 func (h *History) rolloutBegin(scaleDown resize) time.Time {
 	begin := scaleDown.time.Add(-rolloutTime)
 	for _, change := range capacityChanges(h.Changes) {
@@ -136,11 +153,13 @@ func (h *History) rolloutBegin(scaleDown resize) time.Time {
 	return begin
 }
 
-// memoryHarm returns the trouble that a scale-down of the memory capacity can have caused.
+// memoryHarm returns the harm that a scale-down of the memory capacity may have caused.
 func (h *History) memoryHarm(scaleDown resize) harm {
 	begin, crashesEnd := h.rolloutBegin(scaleDown), h.probationEnd(scaleDown)
 	end := crashesEnd
-	if !h.Pods.Known && len(h.Starts) == 0 { // Nobody reports its starts, and only a crash points to one.
+	// No source reports when this service starts, so a probation that waits for a start might never end. Only crashes, which imply a start,
+	// are watched for longer than a day.
+	if !h.Pods.Known && len(h.Starts) == 0 {
 		end = scaleDown.time.Add(probationTime)
 	}
 	for _, signal := range h.Signals {
@@ -157,13 +176,14 @@ func (h *History) memoryHarm(scaleDown resize) harm {
 	}
 	loop := repeatedAt(h.troubleOf(TroubleCrash, scaleDown.time, crashesEnd))
 	isNew := repeatedAt(h.troubleOf(TroubleCrash, scaleDown.time.Add(-probationTime), scaleDown.time)).IsZero()
-	if had := h.changeAt(loop); !loop.IsZero() && isNew && had.capacity(size.Memory) <= scaleDown.to {
+	if sizeThen := h.changeAt(loop); !loop.IsZero() && isNew && sizeThen.capacity(size.Memory) <= scaleDown.to {
 		return harm{loop, "it began to crash"}
 	}
 	return h.evictionHarm(scaleDown)
 }
 
-// evictionHarm returns an eviction after a scale-down. A replica that was within its request was only a bystander.
+// evictionHarm returns the first eviction within a day of a scale-down. It ignores the eviction of a replica that was within its request
+// (MemoryBytes is 0), because other pods have caused that one.
 func (h *History) evictionHarm(scaleDown resize) harm {
 	for _, eviction := range h.troubleOf(TroubleEviction, scaleDown.time, scaleDown.time.Add(probationTime)) {
 		if eviction.MemoryBytes > 0 {
@@ -173,10 +193,10 @@ func (h *History) evictionHarm(scaleDown resize) harm {
 	return harm{}
 }
 
-// cpuHarm returns heavy throttling after a scale-down, which is one of the given changes of the CPU limit.
+// cpuHarm returns heavy throttling that followed a scale-down. limits are all changes of the CPU limit, and include the scale-down.
 //
-// Throttling is known for a Window only. Of an older scale-down, it shows in what followed: the limit came back within the
-// probation, and stayed for a Window.
+// Data on throttling are kept for only 8 days. For an older scale-down, the harm is inferred from the changes that followed: the limit was
+// raised back during the probation, and then stayed for 8 days, as it does after a revert.
 func (f *facts) cpuHarm(scaleDown resize, limits []resize) harm {
 	h := f.history
 	const what = "it was heavily throttled"
@@ -185,14 +205,14 @@ func (f *facts) cpuHarm(scaleDown resize, limits []resize) harm {
 		if len(following) == 0 || following[0].to < scaleDown.from || following[0].time.After(end.Add(time.Hour)) {
 			return harm{}
 		}
-		back := following[0].time
-		if raise := h.changeAt(back); raise.CPUCause != reason.ScaleDownReverted && h.changeAt(scaleDown.time).CPUCause != "" {
-			return harm{} // Causes were stored then, and the raise had another.
+		revertedAt := following[0].time
+		if raise := h.changeAt(revertedAt); raise.CPUCause != reason.ScaleDownReverted && h.changeAt(scaleDown.time).CPUCause != "" {
+			return harm{} // The history has the causes of these changes, and the raise was not a revert.
 		}
-		if slices.ContainsFunc(following, func(r resize) bool { return r.to < r.from && r.time.Sub(back) < Window-time.Hour }) {
+		if slices.ContainsFunc(following, func(r resize) bool { return r.to < r.from && r.time.Sub(revertedAt) < Window-time.Hour }) {
 			return harm{}
 		}
-		return harm{back, what}
+		return harm{revertedAt, what}
 	}
 	if len(following) > 0 && following[0].time.Before(end) {
 		end = following[0].time

@@ -11,8 +11,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A size is a request. OOM kills and throttling happen at the capacity: the limit if one is known, and otherwise the request.
-// This file turns the capacity that a service needs into a request and a limit.
+// The sizes that the recommender computes are requests. But OOM kills and throttling happen at the capacity: the limit if one is known, and
+// otherwise the request. So many floors (the least that a service should have for one cause) ask for a capacity. This file turns a capacity
+// into a request and a limit, and decides what happens to a limit when its request changes.
+//
+// For example, a container has a request of 1Gi and a limit of 2Gi. By default, a scale-down lowers only the request, and a raise after an
+// OOM kill lifts both. With LimitsRatio, the limit always stays at twice the request.
 
 func (c *Change) capacity(r size.Resource) int64 { return cmp.Or(c.Limits.Get(r), c.Size.Get(r)) }
 
@@ -24,10 +28,11 @@ func (c *Change) cpuLimit() int64 {
 	return c.Size.CPUMillis
 }
 
-// keepsLimit reports whether the limit of a resource is sized apart from its request, so that floors for the limit ask for no request.
+// keepsLimit reports whether the limit of a resource is sized apart from its request. A floor that the limit satisfies then does not keep
+// the request up.
 //
-// That is not yet so for a limit that equals its request, even if it is going to stay: see limitFalls. An agent that knows only
-// requests would take it down all the same, so the first scale-down has all the guards of one that lowers a limit.
+// As a rule, it is false for a limit that equals its request, even if limitFalls says that the limit is going to stay. An agent that knows
+// only requests would lower that limit anyway, so the first scale-down has to pass all checks for a lower limit.
 func (f *facts) keepsLimit(r size.Resource) bool {
 	h := f.history
 	if r == size.Memory && h.limitProtects {
@@ -36,8 +41,8 @@ func (f *facts) keepsLimit(r size.Resource) bool {
 	return h.bursts(r) && f.policy.Limits != LimitsRatio
 }
 
-// limitFalls reports whether an ordinary scale-down lowers the limit of a resource too. A limit reserves nothing, so a lower one saves
-// nothing, and may get the next release killed.
+// limitFalls reports whether an ordinary scale-down lowers the limit of a resource too. Usually it does not: a limit reserves nothing on a
+// node, so a lower one saves nothing, and may get the next release OOM-killed.
 func (f *facts) limitFalls(r size.Resource) bool {
 	h := f.history
 	switch {
@@ -56,8 +61,8 @@ func (h *History) mayBeGuaranteed() bool {
 	return isEqual(size.CPU) && isEqual(size.Memory) && !h.Pods.Burstable
 }
 
-// isBurstableAnyway reports whether the pods are not Guaranteed, whatever becomes of the request and the limit of a resource. Where
-// both resources have a limit above their request, it is CPU that stays so.
+// isBurstableAnyway reports whether something else keeps the pods from being Guaranteed, so that the request and the limit of r can change
+// without changing the QoS class. If both resources have a limit above their request, CPU is the one that has to keep its gap.
 func (h *History) isBurstableAnyway(r size.Resource) bool {
 	if r == size.CPU {
 		return h.Pods.Burstable || h.unlimited(size.Memory)
@@ -65,8 +70,8 @@ func (h *History) isBurstableAnyway(r size.Resource) bool {
 	return h.Pods.Burstable || h.unlimited(size.CPU) || h.bursts(size.CPU)
 }
 
-// sidecarLimits keeps the size of a sidecar that no policy names, where a limit would fall with it. A proxy or a log shipper may
-// need more for reasons that lie outside of its pod, and its failure is that of the whole pod.
+// sidecarLimits forbids a scale-down that would lower a limit of a sidecar which no policy names. A proxy or a log shipper may need more
+// for reasons that lie outside of its pod, and if it fails, the whole pod fails.
 func sidecarLimits(f *facts) (floors []Floor) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if name := f.policy.UnnamedSidecar; name != "" && f.ruleSizes(r) && f.limitFalls(r) {
@@ -92,13 +97,13 @@ func (f *facts) cpuLimitMayFall() bool {
 	return f.showsCPULimit
 }
 
-// NeedsCPURoom reports whether usage should stay well below the CPU request. It is known only within Decide.
+// NeedsCPUHeadroom reports whether usage should stay well below the CPU request. It is known only within Decide.
 func (h *History) NeedsCPURoom() bool { return h.needsCPURoom }
 
 // idleMillis is the mean usage below which a service counts as nearly idle.
 const idleMillis = 100
 
-// needsCPURoom reports whether a request that only just covers the usage would do harm.
+// needsCPUHeadroom reports whether a CPU request that only just covers the usage would do harm.
 func (f *facts) needsCPURoom() bool {
 	h := f.history
 	switch {
@@ -107,14 +112,15 @@ func (f *facts) needsCPURoom() bool {
 	case h.Pods.BoundToNodes && !f.policy.ForSidecar:
 		return true // Neither another replica nor another node can take its load.
 	case h.Autoscaler.Scales() && !h.Autoscaler.ByCPU && !f.policy.ForSidecar:
-		return true // Each replica takes more until the autoscaler has added one, and no replay has counted that.
+		return true // The load of each replica grows until the autoscaler adds one, and no simulation of it has counted that.
 	case !f.policy.ForSidecar && !h.Autoscaler.ByCPU && h.meanCPU() < idleMillis:
-		return true // A single request doubles its usage, and the room costs next to nothing.
+		return true // A single call from a client doubles its usage, and the headroom costs next to nothing.
 	case h.Pods.Engine != "":
-		return true // Its garbage collector needs CPU in bursts that no slot shows.
+		return true // A runtime such as a JVM collects garbage in bursts that ten-minute values do not show.
 	case h.Limits.Known:
-		return f.cpuLimitMayFall() && !h.bursts(size.CPU) // It would be near its limit all day, and live on temporary CPU.
-	default: // Without the throttling, usage near the request is taken for a shortage.
+		// A limit that equals the request would fall with it. The service would be near that limit all day, and keep needing temporary CPU.
+		return f.cpuLimitMayFall() && !h.bursts(size.CPU)
+	default: // There may be a limit. Where throttling is not measured, usage near the request is taken for a shortage.
 		return f.showsCPULimit || len(h.Usage) == 0 || !h.Usage[len(h.Usage)-1].ThrottlingKnown
 	}
 }
@@ -129,7 +135,8 @@ func (h *History) showsCPULimit() bool {
 	return slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && t.Kind != TroubleStarved })
 }
 
-// allowedLimit returns the limit that the policy gives for one that is needed.
+// allowedLimit rounds a needed limit up to the policy's steps. The result is at most the policy's maximum, or the present capacity if that
+// is higher.
 func (f *facts) allowedLimit(r size.Resource, needed int64) int64 {
 	steps := f.policy
 	if r == size.Memory {
@@ -138,7 +145,7 @@ func (f *facts) allowedLimit(r size.Resource, needed int64) int64 {
 	return min(steps.roundUp(r, needed), max(f.policy.bounds().high.Get(r), f.history.capacity(r)))
 }
 
-// limitFloor returns the highest floor that raises a limit which does not move with its request, or nil.
+// limitFloor returns the highest floor that raises a limit which is sized apart from its request, or nil.
 func (d *draft) limitFloor(r size.Resource) (highest *Floor) {
 	if !d.keepsLimit(r) {
 		return nil
@@ -170,8 +177,8 @@ func (d *draft) raiseLimit(r size.Resource) {
 	}
 }
 
-// nameRaisedLimits adds each new limit to the reason that has raised it. The limit is known only once the request is, as it has to
-// stay above that.
+// nameRaisedLimits appends each new limit to the message of the reason that has raised it. This happens late, because a limit has to stay
+// above its request, and so is known only once the request is.
 func (d *draft) nameRaisedLimits() {
 	for _, r := range size.Resources {
 		floor, limit := d.limitFloor(r), d.RecommendedLimits.Get(r)
@@ -184,7 +191,8 @@ func (d *draft) nameRaisedLimits() {
 	}
 }
 
-// requestFor returns the request that has today's ratio to a capacity. A rounding error of the ratio must not cost a whole step.
+// requestFor returns the request that goes with a capacity, at the present ratio of request to limit. It subtracts a little before it
+// rounds up, so that a floating-point error does not cost a whole step.
 func (f *facts) requestFor(r size.Resource, capacity int64) int64 {
 	if !f.history.bursts(r) {
 		return capacity
@@ -202,8 +210,8 @@ func (f *facts) largestRequest(capacity int64) int64 {
 	return max(f.policy.roundMemoryDown(request), f.history.Current.Get(r))
 }
 
-// reachable returns the highest memory capacity up to a cap that the service can get, but at least the current one. A limit that
-// keeps its ratio moves in larger steps than its request.
+// reachableCapacity returns the highest memory capacity up to most that the service can get, but at least the current one. That may be less
+// than most, because a limit that keeps its ratio moves in larger steps than its request.
 func (f *facts) reachable(most int64) int64 {
 	h := f.history
 	keepsRatio := h.bursts(size.Memory) && !f.keepsLimit(size.Memory)
@@ -216,14 +224,16 @@ func (f *facts) reachable(most int64) int64 {
 // limitsFor returns the limits that go with new requests. A pod stays in its QoS class.
 func (d *draft) limitsFor(requests size.Size) size.Limits {
 	limits := d.CurrentLimits.Scaled(d.Current, requests)
-	if requests.CPUMillis == d.lastingCPU.RequestMillis && requests.CPUMillis != d.Current.CPUMillis { // The ratio may have a rounding error.
+	if requests.CPUMillis == d.lastingCPU.RequestMillis && requests.CPUMillis != d.Current.CPUMillis {
+		// The service returns to the request from before its temporary CPU. Restore that limit exactly, as scaling may have a rounding
+		// error.
 		limits.CPUMillis = d.lastingCPU.LimitMillis
 	}
 	lasting := size.Limits{CPUMillis: d.lastingCPU.LimitMillis, MemoryBytes: d.CurrentLimits.MemoryBytes}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		isPinned := d.exactPin(r) != nil || d.endsPlan(r)
 		switch {
-		case isPinned && !d.history.bursts(r): // A person who pins such a size means both.
+		case isPinned && !d.history.bursts(r): // Request and limit are equal, so a person who pins the request means both.
 		case d.keepsLimit(r):
 			limits.Set(r, d.keptLimit(r, requests.Get(r), limits.Get(r)))
 		case !d.limitFalls(r):
@@ -240,10 +250,11 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 	return limits
 }
 
-// keptLimit returns the limit beside a new request, given the one that would keep their ratio. That bounds a raise, so a guardrail
-// that holds the request holds the limit too.
+// keptLimit returns the limit for a new request, where the limit is sized apart from the request. scaled is the limit that would keep their
+// present ratio. A lasting raise of the limit stops there, so a guardrail that holds the request back holds the limit back too.
 func (d *draft) keptLimit(r size.Resource, request, scaled int64) int64 {
 	if r == size.Memory && d.history.limitProtects && request > d.Current.MemoryBytes {
+		// This request follows the usage, so its ratio to the limit means nothing.
 		scaled = uncapped
 	}
 	limit := max(d.CurrentLimits.Get(r), min(d.neededLimits.Get(r), scaled))

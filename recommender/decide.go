@@ -9,22 +9,29 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has Decide, its result, and the order of its stages. A size is the CPU request, the memory request and the number of replicas
+// of a service, which is one container of a workload. Arrays of three are indexed by size.Resource.
+//
+// The policy's rule computes a need from the usage. Floors raise that need: each is the least that the service should have for one cause,
+// such as a past OOM kill. The need is rounded to a size that the policy allows, and guardrails such as a cool-down then hold back what may
+// not change yet. An override is a size that a person has set for a time: a pin (a chosen size) or a minimum.
+
 // Decision is how big a service should be, and why.
 type Decision struct {
 	Current     size.Size
-	Need        size.Size // before the policy's bounds and steps
-	Recommended size.Size // what it should have
+	Need        size.Size // what the rule and the floors ask for, before the policy's bounds and steps
+	Recommended size.Size // what the service should have
 	Target      size.Size // what to apply now; an amount of 0 stays as it is
 	State       State
-	Reasons     []Reason // the weightiest first
-	Steps       []Step
+	Reasons     []Reason  // the most important first
+	Steps       []Step    // how each amount was calculated, in words and numbers
 	DataTime    time.Time // the end of the newest usage; zero without any
 
 	CurrentLimits     size.Limits
-	RecommendedLimits size.Limits // beside Recommended
+	RecommendedLimits size.Limits // the limits that go with Recommended
 	TargetLimits      size.Limits // a limit changes only together with its request, unless the change is temporary
-	Disruption        Disruption  // what the change may do: that of the policy, or less
-	PolicyDisruption  Disruption  // what the policy allows, as for a rescue or a move to another node
+	Disruption        Disruption  // whether this change may restart replicas; never more than PolicyDisruption
+	PolicyDisruption  Disruption  // what the policy allows, such as for an urgent raise or a move to another node
 
 	// Modes are those of the policy, unless a pin overrules a mode that the service's team has set.
 	Modes Modes
@@ -32,10 +39,11 @@ type Decision struct {
 	// NeedsRestart says that a lower memory limit in Target must not be applied to running replicas.
 	NeedsRestart bool
 
-	Groups []Group // the complete plan, if the policy has groups
+	Groups []Group // all groups of replicas beside the service, if the policy has groups
 
-	// Provisional is what Recommended would be if the service were not too new for a scale-down, if its usage had no gaps, if
-	// an unknown memory setting were none, and if it could be restarted. It is zero if that is no different.
+	// Provisional estimates what Recommended will be once certain holds end. It assumes that the service is old enough for a scale-down,
+	// that its usage has no gaps, that an unknown memory setting does not exist, and that it can be restarted. It is zero if the estimate
+	// equals Recommended.
 	Provisional size.Size
 	// ManifestMemoryBytes is the memory request for a size that stays for weeks, such as one in Git. It covers the whole memory window.
 	// It is 0 unless Recommended follows the usage of the last day, which the reason FOLLOWS_USAGE says too.
@@ -43,20 +51,22 @@ type Decision struct {
 	// Withheld is true, by resource, where the recommended change should not be made by hand either: the policy forbids it, or the
 	// data are in doubt.
 	Withheld [3]bool
-	// Partial is the part of the way to Recommended that Policy.MaxChange allows at once, or zero if that is all of it.
+	// Partial is as much of the change to Recommended as Policy.MaxChange allows at once. It is zero if the whole change is allowed.
 	Partial       size.Size
 	PartialLimits size.Limits
 	// SizesReplicas says that the policy decides the number of replicas, also if that stays as it is.
 	SizesReplicas bool
-	// KilledMemoryBytes is the highest capacity at which a replica was OOM-killed, of the kills that count. It is 0 without any.
+	// KilledMemoryBytes is the highest capacity (the limit, or else the request) at which a replica was OOM-killed, among the kills that
+	// count. It is 0 without any.
 	KilledMemoryBytes int64
 
-	// EarlierReleases should not follow a raise of memory that only a later release needs.
+	// EarlierReleases names the running releases that should not get a raise of memory, because only a later release needs it.
 	EarlierReleases EarlierReleases
 
 	// Advice is what the service's owner could change to free more.
 	Advice []OwnerAdvice
-	// Replay is zero unless the replicas depend on the CPU request.
+	// Replay says how many more replicas an autoscaler would run with a smaller request. It is zero unless the replicas depend on the CPU
+	// request.
 	Replay ReplayedReplicas
 	// FollowedUsage tells agents whether a replica is above a request that follows the usage.
 	FollowedUsage FollowedUsage
@@ -69,15 +79,15 @@ type Decision struct {
 	Verdicts [3]Verdict
 	// Lasting is zero unless a part of the CPU in Current, Recommended or Target is temporary. Provisional and Partial have no such part.
 	Lasting LastingCPU
-	// Plans is zero unless the service has a minimum for certain hours, or a pin that ends.
+	// Overrides is zero unless the service has a minimum for certain hours, or a pin that ends.
 	Plans PlannedSizes
 	// StartupBoost is that of the policy, if the policy enforces CPU.
 	StartupBoost StartupBoost
-	// Expires is when a deciding floor or a guardrail's wait ends, or a plan begins, so that the service should be evaluated again. It
-	// is zero if none does. Floors from the load of the last minutes count only if they are temporary.
+	// Expires is when the service should be evaluated again: a deciding floor or a guardrail's wait ends, or an override begins. It is zero
+	// if nothing of that kind is due. Floors from the load of the last minutes count only if they are temporary.
 	Expires time.Time
 
-	askedByRule size.Size // before any floor
+	askedByRule size.Size // the need before any cap or floor
 }
 
 // Adjustment describes the change of one resource.
@@ -85,7 +95,8 @@ type Adjustment struct {
 	Cause string // the code of the reason that asks for it
 	// Urgent marks a raise that the service cannot wait for. It skips cool-downs, and agents apply it before other changes.
 	Urgent bool
-	// Temporary marks a change that another will soon replace. It is made in place, and does not count against the brake.
+	// Temporary marks a change that another will soon replace, such as CPU for a surge of load. It is made in place, and does not count
+	// against the brake, which limits how many services the server scales down within an hour.
 	Temporary bool
 }
 
@@ -125,7 +136,8 @@ var allStages = stages{
 	guardrails: guardrails,
 }
 
-// guardrails hold a recommended change back. All are asked, and their order is that of the reasons.
+// guardrails are the checks that can hold a recommended change back. The first one that objects does not end the list: all are checked, and
+// their reasons appear in this order.
 var guardrails = []guardrail{
 	{holds: unknownSize},
 	{holds: neededMemory},
@@ -147,6 +159,7 @@ func Decide(p *Policy, h *History) Decision {
 	if h.Group != "" {
 		return keepGroup(p, h)
 	}
+	// Kinds of signals that the policy only observes must not affect the size, so they are left out of the history.
 	enforced, observed := p.Signals.split(h)
 	if len(p.Groups.Templates) > 0 {
 		d := decideGroups(p, enforced)
@@ -160,6 +173,7 @@ func Decide(p *Policy, h *History) Decision {
 	d.Advice = append(smallerHeap(p, h, &d), f.autoscalerAdvice(&d)...)
 	d.Replay = f.replayedReplicas(&d)
 	if len(observed) > 0 {
+		// Decide once more with all signals, to tell people what enforcing them would change.
 		enforcing := *p
 		enforcing.Signals = SignalModes{}
 		d.noteObserved(observed, decide(&enforcing, h, &allStages))
@@ -168,9 +182,11 @@ func Decide(p *Policy, h *History) Decision {
 	return d
 }
 
+// decide runs the stages once, without what Decide adds before and after them.
 func decide(p *Policy, h *History, s *stages) Decision { return s.conclude(s.findFacts(p, h)) }
 
-// findFacts returns the facts with the way back from a plan, which takes decisions of its own.
+// prepareFacts returns the facts, including the revert of each override that has ended. Whether a service returns to its earlier size
+// depends on what it would have without the override, so this may run the stages on a history without it.
 func (s *stages) findFacts(p *Policy, h *History) *facts {
 	f := newFacts(p, *h)
 	f.findWayBack(h, func(without *History) Decision {
@@ -180,13 +196,14 @@ func (s *stages) findFacts(p *Policy, h *History) *facts {
 	return f
 }
 
-// conclude goes through the stages.
+// decideFromFacts finds the floors, computes the recommended size and the target, and fills in the rest of the decision.
 func (s *stages) conclude(f *facts) Decision {
 	f, floors := f.withoutLoan(f.findFloors(s.floors))
 	d := s.findTarget(f, floors)
 	followsLoadInPlace := d.isElastic && d.followsLoad(size.CPU)
 	lendsLimit := followsLoadInPlace && d.raisesCPULimit() && d.planCause(size.CPU) != reason.TeamMinimum
 	if d.isSurging() || lendsLimit {
+		// A part of the CPU is temporary. A second run without that part gives the lasting size, which belongs in templates and reports.
 		d.noteLasting(&s.findTarget(f.withoutSurge(floors)).Decision)
 	}
 	for _, r := range size.Resources {
@@ -206,13 +223,14 @@ func (s *stages) conclude(f *facts) Decision {
 	return d.Decision
 }
 
-// needsRestart reports whether the target has less memory than running replicas may count on.
+// needsRestart reports whether the target lowers memory that running replicas may rely on, such as for a heap that was sized at their
+// start.
 func (d *draft) needsRestart() bool {
 	if d.Target.MemoryBytes >= d.Current.MemoryBytes {
 		return false
 	}
 	if d.endsPlan(size.Memory) && !d.pins[size.Memory].isPartial {
-		return false
+		return false // It only reverts an override whose extra memory no running replica relies on.
 	}
 	if d.settingNeedsRestart() {
 		return true
@@ -220,7 +238,7 @@ func (d *draft) needsRestart() bool {
 	return d.probes() && d.probeNeedsRestart()
 }
 
-// findTarget returns a draft with all sizes and limits.
+// findTarget returns a draft with the recommended size, the target, and the partial and provisional sizes.
 func (s *stages) findTarget(f *facts, floors []Floor) *draft {
 	d := s.recommend(f, floors)
 	d.applyGuardrails(s.guardrails)
@@ -236,7 +254,7 @@ func (s *stages) findTarget(f *facts, floors []Floor) *draft {
 	return d
 }
 
-// isProvisional reports whether reports show the size that a hold keeps a service from.
+// isProvisional reports whether a hold is one of those that Decision.Provisional ignores.
 func isProvisional(hold Reason) bool {
 	if IsBarelySeen(hold) {
 		return false
@@ -261,20 +279,20 @@ func (s *stages) recommend(f *facts, floors []Floor) *draft {
 	return d
 }
 
-// draft is a decision under way.
+// draft is a Decision that is being computed, together with its inputs and intermediate results.
 type draft struct {
 	Decision
 	*facts
 
-	silent    []Step   // of the rule, about what it does not know
-	explained [3]bool  // by resource: a reason says why it needs what it does
+	silent    []Step   // the rule's steps that give no amount, and say what data it lacks
+	explained [3]bool  // by resource: one of the Reasons already explains the need
 	held      []Reason // why something does not change, or not yet
-	limited   []Reason // why it gets less than the evidence asks for
-	remarks   []Reason // the least weighty reasons
+	limited   []Reason // why the service gets less than it needs
+	remarks   []Reason // the least important reasons, which are listed last
 
-	neededLimits   size.Limits // of resources whose limit is above the request and has to rise
-	temporaryLimit int64       // of CPU, while that moves without its request
-	isLimitHeld    [3]bool     // by resource: what holds its change back is against a new limit too
+	neededLimits   size.Limits // what the floors ask of limits that are sized apart from their requests
+	temporaryLimit int64       // the CPU limit during a surge, if it changes without its request
+	isLimitHeld    [3]bool     // by resource: the guardrail that holds the request also holds the limit
 	heldBy         [3]Reason   // by resource: the first guardrail that holds its change back
 	limitedBy      [3]Finding  // by resource: the maximum or the cap that gives it less than it needs
 }
@@ -300,6 +318,7 @@ func newDraft(f *facts) *draft {
 	return d
 }
 
+// addReason adds a reason that explains the need for a resource.
 func (d *draft) because(r size.Resource, code, message string) {
 	d.explained[r] = true
 	d.Reasons = append(d.Reasons, Reason{code, message})
@@ -324,6 +343,7 @@ func (d *Decision) direction(r size.Resource, to size.Size, limits size.Limits) 
 	return cmp.Compare(to.Get(r), d.Current.Get(r))
 }
 
+// raisesCPULimit reports whether the recommended size comes with a higher CPU limit.
 func (d *draft) raisesCPULimit() bool {
 	if d.RecommendedLimits.CPUMillis > d.CurrentLimits.CPUMillis {
 		return true
@@ -331,7 +351,7 @@ func (d *draft) raisesCPULimit() bool {
 	return d.raises(size.CPU) && d.cpuLimitMayFall() // A limit that is unknown moves with the request.
 }
 
-// isRescue is like isUrgent, but leaves out temporary floors.
+// isRescue reports whether the recommended change of a resource is an urgent and lasting raise, such as after an OOM kill.
 func (d *draft) isRescue(r size.Resource) bool {
 	if r == size.CPU && d.isElastic {
 		return d.isUrgent(r) && d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.Temporary }) != nil
@@ -339,8 +359,8 @@ func (d *draft) isRescue(r size.Resource) bool {
 	return d.isUrgent(r)
 }
 
-// isSurge reports whether the recommended change of a resource answers a surge of load, or gives back what that has added. A rule
-// that follows the load has its own exemptions.
+// isSurge reports whether the recommended change adds temporary CPU for a surge of load, or gives that CPU back. The changes of a rule that
+// follows the load are temporary too, but do not count here: they have their own exemptions from the guardrails.
 func (d *draft) isSurge(r size.Resource) bool { return d.Adjustments[r].Temporary && !d.followsLoad(r) }
 
 // isUrgent reports whether the recommended change of the resource brings something that the service cannot wait for.

@@ -1,39 +1,56 @@
-// Package recommender decides how big a service should be. It is a pure function of numbers: it reads no clock, no file and
-// no network, so that a server, a backtest and a person with a calculator come to the same answer.
+// Package recommender decides how much CPU and memory, and how many replicas, a service should have. A service is one container of a
+// workload. The package reads no clock, no file and no network, so the server and a backtest get the same answer from the same input.
 //
-// [Decide] has five stages, in this order:
+// Begin with decide.go. [Decide] takes a [Policy] (input_policy.go) and a [History] (input_history.go), and returns a [Decision].
+// Then read floor.go, and floor_memory_oom.go as an example of a floor.
 //
-//  1. The policy's [Rule] computes a need from usage (input_rule.go), within the caps on memory (floor_memory.go).
-//  2. All other evidence gives a [Floor]. The highest of need and floors, within the caps, is Decision.Need (floor.go).
-//  3. The smallest size of the policy that covers it is Decision.Recommended (recommend.go, fit.go).
-//  4. The guardrails hold back what may not change now. What is left is Decision.Target (guardrails.go).
-//  5. Limits are derived from both sizes (capacity.go).
+// # Stages
 //
-// Signals that the policy only observes are left out beforehand (input_signals.go). Afterwards the server applies its holds and the brake
-// (hold.go). The caps come from past_budget.go, which asks past_cause.go who made each past change. Of all the reasons, explain_verdict.go picks the
-// one that decides each resource. What only the owner can change is advice (explain_advice.go).
+// Decide leaves out the signals, such as OOM kills, that the policy only observes. Then it goes through these stages:
 //
-// A floor sees only the policy and the history (facts.go), and lives in the file of its subject:
+//  1. Prepare the facts (facts.go). newFacts works on a copy of the history: it finds the author of each past change, and removes what
+//     no longer counts, such as the kills of a release that was rolled back. It then asks the policy's [Rule] what the usage calls for.
+//  2. Revert the overrides that have ended (override_revert.go). An override is a pin or a minimum that a person has set for a time.
+//  3. Find the floors (floor.go). A [Floor] is the least that the service should have for one cause, such as a past OOM kill.
+//     Each floor sees only the facts, and no other floor.
+//  4. Take the highest of the rule's amount and the floors, within the caps on raises (floor.go). That is Decision.Need.
+//  5. Round the need to a size that the policy allows (recommend.go, fit.go, range.go). That is Decision.Recommended.
+//  6. Hold back what may not change now, such as during a cool-down (guardrails.go). What is left is Decision.Target.
+//  7. Explain the result: pick the deciding reason for each resource, and add advice for the service's owner.
 //
-//	floor_memory_oom.go        OOM kills and raises before them
-//	floor_incidents.go    crashes and evictions
-//	floor_memory_thrashing.go  a page cache that is too small
-//	floor_probation.go  scale-downs that have hurt
-//	floor_memory.go     memory that was used
-//	floor_memory_burst.go      a memory limit that stays above rare peaks, while the request follows the usage
-//	capacity.go   the limits of a sidecar
-//	floor_memory_cache.go      the page cache
-//	floor_memory_setting.go    the size that an engine is configured to use
-//	floor_memory_restart.go    scale-downs that need a restart
-//	floor_cpu_surge.go      temporary CPU for a shortage; floor_cpu_lasting.go tells it from the rest
-//	floor_cpu.go        lasting CPU for throttling and short peaks
-//	floor_present.go    scale-downs that would go against the last minutes
-//	past_owner.go      the size that a person chose
-//	override_pin.go        a size that a person has pinned, which also overrules other floors; override_undo.go finds one
-//	override.go    minimums for certain hours, and what follows a plan; override_revert.go ends one
-//	hpa.go what is left to an autoscaler
-//	floor_memory_feedback.go   usage that depends on the size
-//	floor_data_missing.go    usage that is missing, too short, or in the wrong unit
+// These sizes are requests. capacity.go derives the limits for stages 5 and 6. After Decide, the server may hold back more (hold.go).
+// Under a policy with groups, the service keeps its size, and a [GroupRule] decides about groups of replicas beside it (groups.go).
 //
-// Under a policy with groups the service keeps its size, and a [Planner] says how many replicas there are beside it (groups.go).
+// One call of Decide may run all or some of the stages again, on changed input, to learn what the size would be:
+//
+//   - without an override that has ended, or with the minimums for certain hours in force never or all week;
+//   - without the temporary CPU for a surge of load;
+//   - without the holds for missing data or for a new service;
+//   - after a rollback to an earlier release, or if the owner followed the advice;
+//   - if the observed signals counted.
+//
+// # Files
+//
+// The files without a prefix, all named above, run the stages. The others are grouped by prefix:
+//
+//	input_     the input types, and helpers that rules and sources of usage use too (read by all stages)
+//	past_      what past changes mean: their authors, the owner's size, the caps, rollbacks (stage 1, and the caps of stage 4)
+//	override_  pins and minimums: their end (stage 2), their floors (stage 3) and their exemptions (stage 6)
+//	floor_     the floors, one subject in each file, with the caps and guardrails of that subject (mostly stage 3)
+//	hpa_       with hpa.go, services that an autoscaler scales: a floor (stage 3), a guardrail (stage 6) and advice (stage 7)
+//	explain_   the calculation in words, the deciding reasons and advice (mostly stage 7)
+//
+// # Subfolders
+//
+//	size       the types for sizes, limits and resources
+//	reason     the codes of the reasons
+//	policy     reads the policy file
+//	rules      the implementations of Rule
+//	follow     finds the target that a past change has followed
+//	labelname  the labels that sources give to services
+//	backtest   replays recorded usage, to judge a policy
+//
+// # Compatibility
+//
+// Of this package, the manual promises only [CPUDetector]. All else may change in any release.
 package recommender

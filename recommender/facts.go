@@ -4,6 +4,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has the first stage of Decide, which prepares the inputs of all later stages. The policy's rule computes a need from the usage,
+// and each floor is the least that a service should have for one cause, such as a past OOM kill. An override is a size that a person has
+// set for a time: a pin (a chosen size) or a minimum. Arrays of three are indexed by size.Resource.
+
 // facts is all that a floor may depend on: the policy, the history, and what follows from those two alone. It holds no other floor
 // and no part of the decision, so the order in which floors are found cannot matter.
 type facts struct {
@@ -11,27 +15,31 @@ type facts struct {
 	history *History
 	rule    Need // what the policy's rule asks for
 
-	policyForLimits *Policy // the same, without the fine steps for a memory request that follows the usage
+	// policyForLimits rounds memory limits. It is the policy without the fine steps of a request that follows the load or the usage.
+	policyForLimits *Policy
 
-	pins      [3]*Pin     // by resource
-	underPlan [3]*episode // by resource: the changes for plans since the service last had a size of its own, or nil
-	adopted   [2]int64    // for CPU and memory: the request of a plan that a person has since written into the manifest, or 0
+	pins      [3]*Pin     // the pin that decides each resource, or nil
+	underPlan [3]*episode // the changes that overrides have made, if the present amount still comes from them, or nil
+	adopted   [2]int64    // CPU and memory: an override's request that a person has since written into the manifest, or 0
 
-	releases  releaseLog        // nil unless they have changed
-	abandoned []abandonedPeriod // of the releases that have been rolled back
-	forgotten *release          // the last of those whose signals have left the history, or nil
+	releases  releaseLog        // nil unless the running releases have changed
+	abandoned []abandonedPeriod // when the releases ran that have been rolled back
+	forgotten *release          // the release that was rolled back last, among those whose signals were dropped, or nil
 
-	isReturning [3]bool // by resource: the amount from before a plan stands in for a rule that does not size it
+	// revertsUnsized is true for a resource that the rule does not size, and whose need is the amount from before an override.
+	isReturning [3]bool
 
-	settings        []Setting // those that count, oldest first
-	setting         Setting   // in force; the zero value if there is none
-	uselessRefusals []Signal  // those that more memory would not have prevented; they are not among the history's signals
-	whyNotBurstable string    // why the limit does not protect the service, although the rule asks for that
+	// A setting is the memory that the program in the container is configured to use, such as for its heap. A refusal is a request that
+	// this program rejected for lack of memory.
+	settings        []Setting // the settings that count, oldest first
+	setting         Setting   // the one in force; the zero value if there is none
+	uselessRefusals []Signal  // refusals that more memory would not have prevented; they are not among the history's signals
+	whyNotBurstable string    // why the memory request may not fall below rare peaks, although the rule asks for that
 
-	showsCPULimit bool // its limits are unknown, but it must have one for CPU
-	isElastic     bool // the service can get temporary CPU
+	showsCPULimit bool // the limits are unknown, but throttling or a signal shows that there is one for CPU
+	isElastic     bool // CPU can be added for a surge of load, and taken back afterwards
 	lastingCPU    CPU  // the current CPU without its temporary part
-	lastingRule   Need // what the rule would ask for with that
+	lastingRule   Need // what the rule would ask for if the service had only lastingCPU
 
 	cachedBudget     *budget
 	cachedOwnersCPU  CPU
@@ -39,11 +47,13 @@ type facts struct {
 	cachedKnowsCache *bool
 }
 
-// newFacts works on a copy of the history. Each of its steps needs those above it.
+// newFacts prepares a copy of the history, and asks the rule what the service needs. The order of the calls matters, because each may read
+// what those above it have set.
 func newFacts(p *Policy, h History) *facts {
 	f := &facts{policy: p.forPins(&h).withRoomFor(h.Current), history: &h}
 
-	// First the past is settled, as everything else reads it. Authors need all signals, of which later steps drop some.
+	// First prepare the past sizes, because everything else reads them. Finding the author of a change needs all signals, so it comes
+	// before the calls that drop some.
 	f.policyForLimits, h.traits = f.policy, p.Traits()
 	h.needsCalmCPU = f.losesRoomForGood() || h.Autoscaler.scalesBy(size.CPU)
 	h.traits.FollowsLoad = (h.traits.FollowsLoad || f.followsUnderAverageValue()) && !h.needsCalmCPU
@@ -57,12 +67,13 @@ func newFacts(p *Policy, h History) *facts {
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
 	h.needsCPURoom = f.needsCPURoom()
 
-	// A forced pin and a fixed setting take signals out of the history. What is left decides whether a limit protects the service.
+	// A forced pin and a fixed setting take signals out of the history. The remaining signals decide whether the memory limit protects the
+	// service against rare peaks, so that its request may follow the recent usage.
 	f.findPins()
 	f.readSettings()
 	f.checkBursts()
 
-	// The steps of the policy depend on that, and on what the rule asks for.
+	// The steps to which sizes are rounded depend on that decision, and on what the rule asks for.
 	f.rule = p.Rule.Need(&h)
 	f.useFineSteps(f.isTiny)
 	f.policyForLimits = f.policy
@@ -80,8 +91,8 @@ func (f *facts) ruleSizes(r size.Resource) bool {
 	return f.rule.Size.Get(r) > 0 || findStep(f.rule.Steps, r) != nil
 }
 
-// sizesReplicas reports whether the rule or the bounds decide the replicas. It does not ask what the rule has said this time, as a
-// gap in the data would then hand them back to their owner.
+// sizesReplicas reports whether the rule, the policy's bounds or an override decide the number of replicas. It ignores whether the rule has
+// asked for replicas this time. Otherwise a gap in the data would hand the replicas back to the service's owner.
 func (f *facts) sizesReplicas() bool {
 	p, h := f.policy, f.history
 	switch {
@@ -94,13 +105,14 @@ func (f *facts) sizesReplicas() bool {
 	}
 }
 
-// changesInPlace reports whether only a rescue or a move may restart a replica, because the rule of its pod makes many changes a day.
+// changesInPlace reports whether ordinary changes must not restart a replica, because the rule of the service or of its pod's main
+// container makes many changes a day. Only an urgent raise or a move to another node may then cause a restart.
 func (f *facts) changesInPlace() bool {
 	return f.history.traits.FollowsLoad || f.policy.MainFollowsLoad
 }
 
-// followsLoad reports whether a resource is resized often and in place. That is never a memory limit, nor CPU that is coupled
-// with memory.
+// followsLoad reports whether the request of a resource is resized often and in place, to track the recent usage. This never applies to a
+// memory limit, nor to CPU that the policy couples with memory.
 func (f *facts) followsLoad(r size.Resource) bool {
 	if r == size.CPU {
 		return f.history.traits.FollowsLoad && !f.policy.relatesResources()
@@ -112,7 +124,8 @@ func (f *facts) followsLoad(r size.Resource) bool {
 // the service nothing, so every change of it is temporary.
 func (f *facts) requestFollowsLoad() bool { return f.followsLoad(size.CPU) && !f.cpuLimitMayFall() }
 
-// startupBoost returns the policy's boost, if it allows more CPU and pods can give that back.
+// startupBoost returns the extra CPU that the policy gives to starting pods. It returns none if the policy's mode forbids raising CPU, or
+// if pods could not give the extra back in place.
 func (f *facts) startupBoost() StartupBoost {
 	boost, mode := f.policy.StartupBoost, f.policy.Modes.CPU
 	switch {
@@ -125,15 +138,15 @@ func (f *facts) startupBoost() StartupBoost {
 	}
 }
 
-// mayHavePinnedCores reports whether a pod may be Guaranteed with whole cores. The agent gives it no startup boost, because a kubelet
-// that has pinned them would not take that back.
+// mayHavePinnedCores reports whether the pods may be Guaranteed with whole cores, so that the kubelet may give them exclusive cores. The
+// agent gives such a pod no startup boost, because the kubelet would not take those cores back.
 func (f *facts) mayHavePinnedCores() bool {
 	cpu := f.lastingCPU
 	isGuaranteed := cpu.RequestMillis == cpu.LimitMillis && f.history.Current.MemoryBytes == f.history.Limits.MemoryBytes
 	return isGuaranteed && cpu.RequestMillis%core == 0
 }
 
-// useFineSteps gives the policy its fine step for each request that meets a condition.
+// useFineSteps replaces the policy by a copy that rounds to Policy.FineStep, for each resource that meets a condition.
 func (f *facts) useFineSteps(meets func(size.Resource) bool) {
 	for _, r := range size.Resources {
 		if step := f.policy.FineStep.Get(r); step > 0 && meets(r) {
@@ -144,8 +157,8 @@ func (f *facts) useFineSteps(meets func(size.Resource) bool) {
 	}
 }
 
-// isTiny reports whether a request has to grow, but stays below the first step of the policy. Rounding up to that would multiply the
-// request, for no need.
+// growsBelowFirstStep reports whether a request has to grow, but to less than one step of the policy. With steps of 50m, a request of 5m
+// that needs 8m would otherwise grow tenfold.
 func (f *facts) isTiny(r size.Resource) bool {
 	if f.policy.relatesResources() {
 		return false // The steps of CPU and memory belong together.

@@ -6,7 +6,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// span is a range of sizes, both ends included.
+// This file rounds amounts to the sizes that a policy allows. A policy has a minimum and a maximum, and one of three kinds of sizes between
+// them: multiples of a step for each resource, steps of CPU that each come with a fixed amount of memory (Policy.MemoryPerCore), or a list
+// of pairs (Policy.Catalogue). With the last two, CPU and memory are coupled: they change together.
+
+// sizeRange is a range of sizes, both ends included.
 type span struct{ low, high size.Size }
 
 func everySize() span {
@@ -29,29 +33,31 @@ func (p *Policy) bounds() span {
 	return allowed
 }
 
-// withRoomFor returns the policy with each soft maximum raised to what a service already has, and to the catalogue.
+// withSoftMaxRaisedTo returns the policy with each soft maximum raised to the current size, and to the largest entry of the catalogue. A
+// soft maximum is a default that nobody has chosen, so it must not scale down a service that is already larger.
 func (p *Policy) withRoomFor(current size.Size) *Policy {
 	if covers(p.bounds().high, current) && len(p.Catalogue) == 0 {
 		return p
 	}
-	room := current
+	largest := current
 	if p.MemoryPerCore > 0 {
-		room = larger(current, p.fit(current, size.Size{}, everySize()))
+		largest = larger(current, p.fit(current, size.Size{}, everySize()))
 	}
 	for _, entry := range p.Catalogue {
-		room = larger(room, entry)
+		largest = larger(largest, entry)
 	}
 	widened := *p
 	for _, r := range size.Resources {
 		if p.SoftMax[r] && p.Max.Get(r) > 0 {
-			widened.Max.Set(r, max(p.Max.Get(r), room.Get(r)))
+			widened.Max.Set(r, max(p.Max.Get(r), largest.Get(r)))
 		}
 	}
 	return &widened
 }
 
-// fit returns the smallest size within the span that covers the need, or else the one that covers most of it. What the
-// service has is a size, too: it is not raised if it has enough. Without any size in the span it keeps what it has.
+// fit returns the smallest allowed size within the range that covers the need, or else the one that covers most of it. The current size
+// counts as allowed, so a service that has enough is not raised just to reach a step. If the range contains no allowed size, the service
+// keeps its current one.
 func (p *Policy) fit(need, current size.Size, within span) size.Size {
 	fitted := size.Size{Replicas: fitStep(need.Replicas, current.Replicas, 1, within.low.Replicas, within.high.Replicas)}
 	if !p.coupled() {
@@ -63,16 +69,17 @@ func (p *Policy) fit(need, current size.Size, within span) size.Size {
 	if p.MemoryPerCore > 0 && len(p.Catalogue) == 0 {
 		pair, ok = p.fitRatio(need, within)
 	}
-	enough := within.contains(size.CPU, current.CPUMillis) && within.contains(size.Memory, current.MemoryBytes) &&
-		covers(current, need) && covers(pair, current)
-	if !ok || enough {
+	isCurrentInRange := within.contains(size.CPU, current.CPUMillis) && within.contains(size.Memory, current.MemoryBytes)
+	isNeedlessRaise := covers(current, need) && covers(pair, current)
+	if !ok || (isCurrentInRange && isNeedlessRaise) {
 		pair = current
 	}
 	fitted.CPUMillis, fitted.MemoryBytes = pair.CPUMillis, pair.MemoryBytes
 	return fitted
 }
 
-// fitStep fits one amount. The ends of the span are allowed even if they are no multiples of the step.
+// fitStep rounds one amount up to a multiple of the step between low and high. If no multiple lies between them, it returns the need,
+// limited to that range.
 func fitStep(need, current, step, low, high int64) int64 {
 	if need == 0 { // 0 means unknown: recommend no value
 		return 0
@@ -81,20 +88,21 @@ func fitStep(need, current, step, low, high int64) int64 {
 	need = min(max(need, low), high)
 	up, down := ceilDiv(need, step)*step, high/step*step
 	switch {
-	case need <= current && current < up && current <= high:
+	case need <= current && current < up && current <= high: // The service has enough, and less than the next step.
 		return current
 	case up <= high:
 		return up
 	case down < low:
 		return need
-	case down < current && current <= high: // The last step would take something from a service that needs more.
+	case down < current && current <= high: // The highest allowed step would take something from a service that needs more.
 		return current
 	default:
 		return down
 	}
 }
 
-// fitCatalogue returns the first entry in the span that covers the need. If there is none, memory counts more than CPU.
+// fitCatalogue returns the first entry in the range that covers the need. If none does, it returns the one that covers most of the memory,
+// and among those most of the CPU. ok is false if no entry is in the range.
 func (p *Policy) fitCatalogue(need size.Size, within span) (best size.Size, ok bool) {
 	var bestCPU, bestMemory int64
 	for _, entry := range p.Catalogue {
@@ -109,7 +117,8 @@ func (p *Policy) fitCatalogue(need size.Size, within span) (best size.Size, ok b
 	return best, ok
 }
 
-// fitRatio returns so many steps of CPU, each with its memory, as cover the need.
+// fitRatio returns the fewest steps of CPU, each with its memory, that cover the need, as far as the range allows. The second result is
+// false if no number of steps is in the range.
 func (p *Policy) fitRatio(need size.Size, within span) (size.Size, bool) {
 	step := p.coupledStep()
 	least := max(ceilDiv(within.low.CPUMillis, step.CPUMillis), ceilDiv(within.low.MemoryBytes, step.MemoryBytes), 1)
@@ -125,7 +134,8 @@ func (p *Policy) coupledStep() size.Size {
 	return size.Size{CPUMillis: cpu, MemoryBytes: max(cpu*p.MemoryPerCore/1000, 1)}
 }
 
-// neighbours returns the next smaller and the next larger amount of a resource that there is.
+// neighbours returns the next smaller and the next larger amount of a resource that the policy's steps or catalogue have. Beyond the ends
+// of a catalogue, those are 0 and math.MaxInt64.
 func (p *Policy) neighbours(r size.Resource, amount int64) (lower, higher int64) {
 	if r != size.Replicas && len(p.Catalogue) > 0 {
 		higher = math.MaxInt64
@@ -145,7 +155,7 @@ func (p *Policy) neighbours(r size.Resource, amount int64) (lower, higher int64)
 	return (amount - 1) / step * step, (amount/step + 1) * step
 }
 
-// roundUp returns the smallest amount of a resource that the policy gives and that covers the given one, maximum aside.
+// roundUp returns the smallest amount of a resource that the policy allows and that covers the given one. It ignores the maximum.
 func (p *Policy) roundUp(r size.Resource, amount int64) int64 {
 	_, higher := p.neighbours(r, max(amount, p.Min.Get(r))-1)
 	if higher == math.MaxInt64 { // beyond the catalogue
@@ -154,8 +164,8 @@ func (p *Policy) roundUp(r size.Resource, amount int64) int64 {
 	return higher
 }
 
-// roundMemoryDown returns the largest step or catalogue entry up to the given amount, or 0. Like roundUp, it leaves an amount beyond
-// the catalogue as it is, so that the policy is named as what limits the service.
+// roundMemoryDown returns the largest step or catalogue entry up to the given amount, or 0. Like roundUp, it does not change an amount
+// above the catalogue. The decision then names the policy as what limits the service, and not the caller's cap.
 func (p *Policy) roundMemoryDown(amount int64) int64 {
 	lower, _ := p.neighbours(size.Memory, amount+1)
 	if _, above := p.neighbours(size.Memory, amount); above == math.MaxInt64 {
@@ -164,6 +174,7 @@ func (p *Policy) roundMemoryDown(amount int64) int64 {
 	return lower
 }
 
+// covers reports whether a size has at least the CPU and the memory of another.
 func covers(have, need size.Size) bool {
 	return have.CPUMillis >= need.CPUMillis && have.MemoryBytes >= need.MemoryBytes
 }

@@ -10,30 +10,37 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has the type Floor, and the stage of Decide that raises the rule's need to the highest floor. The floors themselves are found
+// in other files, one function for each kind of evidence. For example, the rule asks for 600Mi, but the service was OOM-killed at 1Gi last
+// week: a floor then keeps its memory limit at 1.2Gi or more.
+//
+// A cap is the most that raises of memory may reach, so that a leak cannot grow for ever (past_budget.go). The capacity is the limit, or
+// else the request. CPU that is added for a surge of load is temporary, and the rest is lasting.
+
 // Floor is the least that a service should have of a resource, for one cause. A reason not to scale down is a floor at the present
 // size.
 type Floor struct {
 	Resource size.Resource
-	Amount   int64 // in a Decision, within the caps
+	Amount   int64 // in a Decision, already cut to its cap
 	Limit    bool  // the amount is a limit, and not a request; in a Decision, only if the service has a limit
 	Cause    Reason
 	// End is when the floor ends at the latest, unless new evidence renews it. It is zero if the floor lasts as long as its cause.
 	End     time.Time
-	Urgent  bool // the service cannot wait for the amount; in a Decision, only while it has less
+	Urgent  bool // the service cannot wait for the amount; in a Decision, only while the service has less
 	InPlace bool // the cause is too uncertain to restart a replica for it
 	// Temporary says that what the floor adds to the lasting CPU is given back when it ends.
 	Temporary bool
-	// Decides marks the floor that keeps the resource from being smaller. No floor has it if the rule asks for more than all of them.
+	// Decides marks the floor that keeps the resource from being smaller. No floor is marked if the rule asks for more than all of them.
 	Decides bool
 
 	kind    floorKind
-	slides  bool  // each slot of usage renews it
+	slides  bool  // it comes from the latest usage, so End moves on with each ten minutes of data
 	notable bool  // the cause is among the reasons even if the floor changes nothing
-	cap     int64 // the memory capacity at which its raises stop; 0 means budget.cap
-	request int64 // that satisfies it; set by resolve
+	cap     int64 // the memory capacity at which its raises stop; 0 means memoryBudget.cap
+	request int64 // the request that satisfies the floor; set by resolve
 
 	evidence int64  // see Finding.Amount
-	brief    string // stands for a message that is too long for a part of a sentence
+	brief    string // replaces a message that is too long to be a part of a sentence
 	release  string // see Finding.Release
 	isOld    bool   // the shortage is so long ago that the service does not seem to suffer now
 }
@@ -47,13 +54,13 @@ const (
 	kindLimited                  // the service needs more but cannot get it, which makes the state StateLimited
 )
 
-// uncapped is the cap of a floor to which none applies.
+// uncapped is the value of Floor.cap for a floor that no cap applies to.
 const uncapped = size.MaxMemoryBytes
 
-// floorFunc returns the floors that follow from one kind of evidence. Floors without an amount are ignored, unless they are notable.
+// floorFunc returns the floors that follow from one kind of evidence. A floor without an amount is ignored, unless it has isAlwaysReported.
 type floorFunc func(*facts) []Floor
 
-// floorFuncs find all floors. Their order means nothing.
+// floorFuncs find all floors. Their order does not matter.
 var floorFuncs = []floorFunc{
 	killed, nearLimit, thrashing, thrashedAt, directReads, evicted, pastTrouble, memoryProbation,
 	memoryUsed, limitAbovePeak, memoryFollows, pageCache, unknownCache,
@@ -81,14 +88,14 @@ func (f *facts) holdLasting(r size.Resource, cause Reason, end time.Time) Floor 
 	return Floor{Resource: r, Amount: f.lastingSize().Get(r), Cause: cause, End: end, kind: kindHold}
 }
 
-// cannotRaise returns a floor at the present memory of a service that is short of it, and that only a person can help.
+// limitedFloor returns a floor at the present memory, for a service that is short of memory and that only a person can help.
 func (f *facts) cannotRaise(cause Reason, end time.Time) Floor {
 	return Floor{Resource: size.Memory, Amount: f.history.Current.MemoryBytes, Cause: cause, End: end, kind: kindLimited, notable: true}
 }
 
-// clearOf returns a floor that keeps a limit clear of one that has hurt.
-func clearOf(r size.Resource, hurt int64, cause Reason, end time.Time) Floor {
-	return Floor{Resource: r, Amount: times(clearance, hurt), Limit: true, Cause: cause, End: end, evidence: hurt}
+// floorAboveLimit returns a floor that keeps the limit 20 % above one that proved too small.
+func clearOf(r size.Resource, tooSmall int64, cause Reason, end time.Time) Floor {
+	return Floor{Resource: r, Amount: times(clearance, tooSmall), Limit: true, Cause: cause, End: end, evidence: tooSmall}
 }
 
 // asksForMore reports whether a floor is above what the service has.
@@ -112,14 +119,17 @@ func (f *facts) resolve(floor Floor) Floor {
 	case !floor.Limit:
 		floor.request = floor.Amount
 	case !f.keepsLimit(r):
+		// The limit moves with the request.
 		floor.request = f.requestFor(r, floor.Amount)
 	case !f.asksForMore(&floor): // The limit satisfies it, whatever the request.
 	case floor.Temporary:
 		floor.request = h.Current.Get(r)
-	case r == size.Memory && h.limitProtects && !floor.Urgent: // A limit changes only with its request, for which one step is enough.
+	case r == size.Memory && h.limitProtects && !floor.Urgent:
+		// The request follows the usage, and only the limit has to rise. But a limit changes only together with its request, so ask for one
+		// byte more, which is rounded up to the next step.
 		floor.request = h.Current.MemoryBytes + 1
 	case r == size.Memory && h.limitProtects && f.allowedLimit(r, floor.Amount) > h.capacity(r):
-		// It has used all of its limit, although no sample may show that yet.
+		// The raise is urgent, so the service has used all of its limit, even if no sample shows that yet. The request has to cover that.
 		floor.request = max(h.capacity(r), f.requestFor(r, f.allowedLimit(r, floor.Amount)))
 	default:
 		floor.request = f.requestFor(r, f.allowedLimit(r, floor.Amount))
@@ -128,7 +138,7 @@ func (f *facts) resolve(floor Floor) Floor {
 	return floor
 }
 
-// cutToCap returns a floor of memory within its cap.
+// cutToCap lowers a floor of memory to its cap, and says so in the floor's message.
 func (f *facts) cutToCap(floor Floor) Floor {
 	most := cmp.Or(floor.cap, f.budget().cap())
 	if floor.Limit {
@@ -151,7 +161,8 @@ func (f *facts) cutToCap(floor Floor) Floor {
 	return f.cannotRaise(Reason{reason.MemoryCap, floor.Cause.Message + ": check its source, or set a larger size yourself"}, floor.End)
 }
 
-// compareFloors puts the floors of each resource together, with the one first that asks for most, or else lasts longest.
+// compareFloors sorts floors by resource. Within a resource, the floor that asks for most comes first, and among equal ones the floor that
+// lasts longest.
 func compareFloors(a, b Floor) int {
 	never := time.Unix(1<<40, 0)
 	return cmp.Or(
@@ -170,6 +181,7 @@ func (d *draft) applyFloors(floors []Floor) {
 		d.markDeciding(r)
 		d.applyNeeds(r)
 		d.raiseLimit(r)
+		// If all urgent floors are too uncertain to restart a replica for, the raise may only be made in place.
 		isUrgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.Temporary }) != nil
 		if isUrgent && d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.InPlace }) == nil {
 			d.Disruption = DisruptionNone
@@ -179,7 +191,8 @@ func (d *draft) applyFloors(floors []Floor) {
 		d.applyHold(r)
 	}
 	d.findTemporaryLimit()
-	d.Floors = slices.DeleteFunc(d.Floors, func(f Floor) bool { return f.Amount <= 0 }) // These are at a size that is unknown.
+	// A floor at the present size has no amount if that size is unknown.
+	d.Floors = slices.DeleteFunc(d.Floors, func(f Floor) bool { return f.Amount <= 0 })
 }
 
 // highestFloor returns the highest floor of a resource that meets a condition, or nil.
@@ -197,15 +210,19 @@ func (d *draft) markDeciding(r size.Resource) {
 	setsRequest := d.highestFloor(r, func(f *Floor) bool { return f.request >= d.Need.Get(r) })
 	if floor := cmp.Or(d.troubleAt(r, setsRequest), setsRequest, d.limitFloor(r)); floor != nil {
 		floor.Decides = true
-		// A fifth of a fleet would be due at the end of each slot, for a scale-down that can wait for the sweep.
+		// Floors from the latest usage end every ten minutes. If they set Expires, a fifth of all services would be due at the same moment,
+		// for a scale-down that can wait for the next routine evaluation.
 		if floor.Temporary || !floor.slides {
 			d.expireAt(floor.End)
 		}
 	}
 }
 
-// troubleAt returns a floor from trouble that gives the same size as the highest one, which may be nil. After a rescue, the page cache
-// and other floors keep whatever the service has. That is the amount for the kill, rounded up, so they would seem to be its cause.
+// incidentFloorAt returns a memory floor that comes from harm to the service, such as an OOM kill, and that rounds up to the same size as
+// the highest floor. It returns nil if there is none, or if highest is nil.
+//
+// After the raise for a kill, floors such as that for the page cache keep whatever the service has. That is the kill's amount rounded up,
+// so those floors are the highest, and would wrongly be named as the cause of the size.
 func (d *draft) troubleAt(r size.Resource, highest *Floor) *Floor {
 	if highest == nil || highest.request != d.Current.Get(r) || r != size.Memory {
 		return nil
@@ -215,7 +232,8 @@ func (d *draft) troubleAt(r size.Resource, highest *Floor) *Floor {
 	})
 }
 
-// applyNeeds applies the floors that are no holds. Each of the highest gives a reason, and so does each that tells of a shortage.
+// applyNeeds raises the need to the floors that are not holds. The highest floors add their causes to the reasons, and so does each floor
+// that reports a shortage.
 func (d *draft) applyNeeds(r size.Resource) {
 	byRule := d.Need.Get(r)
 	for i := range d.Floors {
@@ -224,7 +242,9 @@ func (d *draft) applyNeeds(r size.Resource) {
 			continue
 		}
 		isHighest := floor.request > byRule && floor.request >= d.Need.Get(r)
-		isShortage := floor.Urgent || floor.Limit && d.asksForMore(floor) || floor.request > byRule && reason.Risk(floor.Cause.Code) != ""
+		raisesLimit := floor.Limit && d.asksForMore(floor)
+		isRiskAboveRule := floor.request > byRule && reason.Risk(floor.Cause.Code) != ""
+		isShortage := floor.Urgent || raisesLimit || isRiskAboveRule
 		if floor.request > d.Need.Get(r) {
 			d.setNeed(r, floor.request, d.describeNeed(floor))
 		}
@@ -239,7 +259,7 @@ func (d *draft) applyNeeds(r size.Resource) {
 	}
 }
 
-// describeNeed returns the line of a step in which a floor sets the need.
+// describeNeed returns the line for Decision.Steps which says that a floor has set the need.
 func (d *draft) describeNeed(floor *Floor) string {
 	link := ", so it needs "
 	switch {
@@ -256,7 +276,8 @@ func (d *draft) applyHold(r size.Resource) {
 	hold := d.highestFloor(r, func(f *Floor) bool { return f.kind == kindHold })
 	switch current := d.Current.Get(r); {
 	case hold == nil || d.Need.Get(r) >= hold.Amount:
-	case d.explained[r] && d.policy.fit(d.Need, d.Current, d.policy.bounds()).Get(r) == current: // as after a rescue: nothing is held back
+	case d.explained[r] && d.policy.fit(d.Need, d.Current, d.policy.bounds()).Get(r) == current:
+		// The need rounds up to the present size anyway, as after the raise for an OOM kill. So the hold is not reported.
 		d.setNeed(r, current, "rounded up to "+Amount(r, current))
 	default:
 		d.held = append(d.held, Reason{hold.Cause.Code, fmt.Sprintf("no scale-down of %s: %s", r, hold.Cause.Message)})
@@ -270,8 +291,8 @@ func (d *draft) applyHold(r size.Resource) {
 	}
 }
 
-// listFloor lists what a later stage keeps a request from falling below, such as the policy's minimum or a cool-down. That is
-// more than the need, so the highest floor then decides.
+// listFloor adds a floor for something in a later stage that keeps a request up, such as the policy's minimum or a cool-down. That request
+// is above the need, so the highest floor of the resource is then marked as deciding.
 func (d *Decision) listFloor(r size.Resource, request int64, cause Reason, end time.Time) {
 	// Copies of a Decision share the list, so it is not changed in place.
 	d.Floors = append(slices.Clip(d.Floors), Floor{Resource: r, Amount: request, Cause: cause, End: end, request: request})

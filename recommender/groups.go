@@ -10,6 +10,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// Some services grow by getting groups of replicas beside them, each with a size of its own, as a TiDB cluster does. This file is Decide
+// for a policy with such groups. The service itself, called the base, keeps its size. The policy's rule names one group that should grow or
+// shrink, and that change is then limited by the policy's bounds and by guardrails, which are checks such as a cool-down.
+
 // Groups says which replicas may be added beside a service. The service itself, the base, then stays as its owner declared it,
 // and the policy's bounds on replicas are for base and groups together.
 type Groups struct {
@@ -41,9 +45,9 @@ type Group struct {
 	ChangeTime                   time.Time // when its number of replicas last changed; zero if it never had any
 }
 
-// Planner is a Rule that can plan groups.
+// GroupRule is implemented by a Rule that can size groups.
 type Planner interface {
-	// Plan says which group should change. It may ask for more than a template allows.
+	// NextGroupChange says which group should change. It may ask for more replicas than a template allows.
 	Plan(h *History, groups Groups) GroupNeed
 }
 
@@ -52,7 +56,7 @@ type GroupNeed struct {
 	Group    string // empty if all stay as they are
 	Replicas int64  // 0 removes the group
 	Why      string
-	Unknown  bool   // there is nothing to go by
+	Unknown  bool   // the rule has no data to decide by
 	Missing  string // which missing data keeps a replica from being removed, if any does
 }
 
@@ -64,7 +68,7 @@ func (h *History) GroupReplicas(name string) int64 {
 	return 0
 }
 
-// baseStages are those that still matter for a base: its owner should learn that it runs out of memory.
+// baseStages are the stages that run for a base. Its size never changes, but its owner should learn that it runs out of memory.
 var baseStages = stages{floors: []floorFunc{killed, nearLimit}, remarks: []func(*draft){crashLoop}, guardrails: []guardrail{{holds: baseKept}}}
 
 // keepGroup is the decision for a service that is a group of another one.
@@ -72,7 +76,8 @@ func keepGroup(p *Policy, h *History) Decision {
 	d := newDraft(&facts{policy: p, history: h})
 	d.Need, d.Recommended, d.Target, d.RecommendedLimits, d.TargetLimits = h.Current, h.Current, h.Current, h.Limits, h.Limits
 	d.State, d.Disruption = StateOK, DisruptionNone
-	d.Reasons = []Reason{{reason.IsGroup, fmt.Sprintf("it is the group %.80q of another service, whose plan sets its size", h.Group)}}
+	message := fmt.Sprintf("it is the group %.80q of another service, whose recommendation sets its size", h.Group)
+	d.Reasons = []Reason{{reason.IsGroup, message}}
 	return d.Decision
 }
 
@@ -81,91 +86,92 @@ func decideGroups(p *Policy, h *History) Decision {
 	base := &Policy{Rule: unchanged{}, Step: p.Step, Disruption: p.Disruption, Limits: p.Limits}
 	unpinned := *h
 	unpinned.Pins = nil
-	plan := &plan{Decision: decide(base, &unpinned, &baseStages), policy: p.forPins(h), history: h}
-	plan.listGroups()
-	plan.findBounds()
-	plan.expireAtNextPlan(p, h)
-	need := plan.askPlanner()
-	plan.applyBounds(need)
-	plan.applyGuardrails()
-	plan.Reasons = slices.Concat(plan.held, plan.Reasons)
-	if len(plan.held) > 0 && plan.State != StateLimited {
-		plan.State = StateHeld
+	d := &plan{Decision: decide(base, &unpinned, &baseStages), policy: p.forPins(h), history: h}
+	d.listGroups()
+	d.findBounds()
+	d.expireAtNextPlan(p, h)
+	need := d.askPlanner()
+	d.applyBounds(need)
+	d.applyGuardrails()
+	d.Reasons = slices.Concat(d.held, d.Reasons)
+	if len(d.held) > 0 && d.State != StateLimited {
+		d.State = StateHeld
 	}
-	return plan.Decision
+	return d.Decision
 }
 
-// unchanged is the rule of a base.
+// keepSizeRule is the rule of a base: it asks for the current size.
 type unchanged struct{}
 
 func (unchanged) Need(h *History) Need { return Need{Size: h.Current} }
 
+// baseKept is the guardrail that holds every change of a base.
 func baseKept(_ *draft, r size.Resource) Reason {
 	return Reason{reason.BaseKept, fmt.Sprintf("its policy has groups, so its %s stays until its owner changes it", r)}
 }
 
-// plan is the decision about groups under way.
+// groupDraft is a Decision about groups that is being computed.
 type plan struct {
 	Decision
 
 	policy  *Policy
 	history *History
-	held    []Reason
+	held    []Reason // why a group does not change, or not yet
 
-	low, high int64 // the replicas of base and groups together
-	isPlanned bool  // a pin or a minimum for certain hours asks for another number of them
-	isPinned  bool  // a pin does
+	low, high int64 // the bounds on the replicas of base and groups together
+	isPlanned bool  // a pin or a minimum for certain hours asks for another total than the present one
+	isPinned  bool  // it is a pin that asks for that
 }
 
-// findBounds notes what the policy and the pins allow.
-func (p *plan) findBounds() {
-	p.low, p.high = p.policy.Min.Replicas, cmp.Or(p.policy.Max.Replicas, size.MaxReplicas)
-	h := History{Now: p.history.Now, Pins: p.history.Pins, Asleep: p.history.Asleep}
-	f := &facts{policy: p.policy, history: &h}
+// findBounds sets low and high from the policy, its minimums for certain hours, and the pins (sizes that a person has chosen).
+func (gd *plan) findBounds() {
+	gd.low, gd.high = gd.policy.Min.Replicas, cmp.Or(gd.policy.Max.Replicas, size.MaxReplicas)
+	h := History{Now: gd.history.Now, Pins: gd.history.Pins, Asleep: gd.history.Asleep}
+	f := &facts{policy: gd.policy, history: &h}
 	f.findPins()
-	p.Modes = p.policy.Modes
+	gd.Modes = gd.policy.Modes
 	for _, floor := range append(pinned(f), minHours(f)...) {
 		if floor.Resource == size.Replicas {
-			p.low, p.Reasons = max(p.low, min(floor.Amount, p.high)), append(p.Reasons, floor.Cause)
-			p.isPlanned = p.isPlanned || p.total() < p.low
-			p.expireAt(floor.End)
+			gd.low, gd.Reasons = max(gd.low, min(floor.Amount, gd.high)), append(gd.Reasons, floor.Cause)
+			gd.isPlanned = gd.isPlanned || gd.total() < gd.low
+			gd.expireAt(floor.End)
 		}
 	}
 	if f.exactPin(size.Replicas) != nil {
-		p.high, p.isPlanned = p.low, p.total() != p.low
+		gd.high, gd.isPlanned = gd.low, gd.total() != gd.low
 	}
 	if pin := f.pins[size.Replicas]; pin != nil {
-		p.isPinned = p.isPlanned && (!pin.AtLeast || p.total() < pin.Size.Replicas)
+		gd.isPinned = gd.isPlanned && (!pin.AtLeast || gd.total() < pin.Size.Replicas)
 	}
-	if p.isPinned {
-		p.Modes = f.modesInForce()
+	if gd.isPinned {
+		gd.Modes = f.modesInForce()
 	}
 }
 
 // listGroups lists a group for each template, and then those that still exist although their template is gone.
-func (p *plan) listGroups() {
+func (gd *plan) listGroups() {
 	var others []string
-	for name, group := range p.history.Groups {
-		if _, ok := p.policy.Groups.Template(name); !ok && (group.Current.Replicas > 0 || group.Asleep) {
+	for name, group := range gd.history.Groups {
+		if _, ok := gd.policy.Groups.Template(name); !ok && (group.Current.Replicas > 0 || group.Asleep) {
 			others = append(others, name)
 		}
 	}
 	slices.Sort(others)
-	for _, template := range p.policy.Groups.Templates {
-		p.Groups = append(p.Groups, Group{Name: template.Name, StorageBytes: template.StorageBytes})
+	for _, template := range gd.policy.Groups.Templates {
+		gd.Groups = append(gd.Groups, Group{Name: template.Name, StorageBytes: template.StorageBytes})
 	}
 	for _, name := range others {
-		p.Groups = append(p.Groups, Group{Name: name})
+		gd.Groups = append(gd.Groups, Group{Name: name})
 	}
-	for i := range p.Groups {
-		g := &p.Groups[i]
-		if h := p.history.Groups[g.Name]; h != nil {
+	for i := range gd.Groups {
+		g := &gd.Groups[i]
+		if h := gd.history.Groups[g.Name]; h != nil {
 			g.ChangeTime = h.LastScaling()
 			if h.Current.Replicas > 0 {
 				g.Current = h.Current
 			}
 		}
-		p.recommend(g, g.Current.Replicas)
+		gd.recommend(g, g.Current.Replicas)
 	}
 }
 
@@ -180,12 +186,13 @@ func (h *History) LastScaling() (last time.Time) {
 	return last
 }
 
-// recommend gives a group so many replicas of its template. Without a template they stay as large as they are.
-func (p *plan) recommend(g *Group, replicas int64) {
+// recommend sets the recommended size of a group to a number of replicas of its template. If the template is gone, the replicas keep their
+// CPU and memory.
+func (gd *plan) recommend(g *Group, replicas int64) {
 	g.Recommended = g.Current
-	if t, ok := p.policy.Groups.Template(g.Name); ok {
-		g.Recommended.CPUMillis = cmp.Or(t.CPUMillis, p.Current.CPUMillis, g.Current.CPUMillis)
-		g.Recommended.MemoryBytes = cmp.Or(t.MemoryBytes, p.Current.MemoryBytes, g.Current.MemoryBytes)
+	if t, ok := gd.policy.Groups.Template(g.Name); ok {
+		g.Recommended.CPUMillis = cmp.Or(t.CPUMillis, gd.Current.CPUMillis, g.Current.CPUMillis)
+		g.Recommended.MemoryBytes = cmp.Or(t.MemoryBytes, gd.Current.MemoryBytes, g.Current.MemoryBytes)
 	}
 	g.Recommended.Replicas = replicas
 	if replicas == 0 {
@@ -193,116 +200,121 @@ func (p *plan) recommend(g *Group, replicas int64) {
 	}
 }
 
-func (p *plan) askPlanner() GroupNeed {
-	if p.history.Asleep {
-		for i := range p.Groups {
-			p.recommend(&p.Groups[i], 0)
+// askRule asks the policy's rule which group should change, and recommends that change. No group is scaled in while replicas keep crashing.
+func (gd *plan) askPlanner() GroupNeed {
+	if gd.history.Asleep {
+		for i := range gd.Groups {
+			gd.recommend(&gd.Groups[i], 0)
 		}
-		p.Reasons = append(p.Reasons, Reason{reason.Asleep, "it has no replicas at the moment, so its groups get none"})
+		gd.Reasons = append(gd.Reasons, Reason{reason.Asleep, "it has no replicas at the moment, so its groups get none"})
 		return GroupNeed{}
 	}
-	need := GroupNeed{Unknown: true, Why: "its rule plans no groups"}
-	if planner, ok := p.policy.Rule.(Planner); ok {
-		need = planner.Plan(p.history, p.policy.Groups)
+	need := GroupNeed{Unknown: true, Why: "its rule does not size groups"}
+	if rule, ok := gd.policy.Rule.(Planner); ok {
+		need = rule.Plan(gd.history, gd.policy.Groups)
 	}
-	p.Steps = append(p.Steps, Step{Name: "groups", Text: need.Why})
+	gd.Steps = append(gd.Steps, Step{Name: "groups", Text: need.Why})
 	if need.Unknown {
-		p.State, p.Reasons = StateNoData, append(p.Reasons, Reason{reason.NoData, need.Why})
+		gd.State, gd.Reasons = StateNoData, append(gd.Reasons, Reason{reason.NoData, need.Why})
 	}
 	if need.Missing != "" {
-		p.held = append(p.held, Reason{reason.MissingData, "no scale-in: " + need.Missing})
+		gd.held = append(gd.held, Reason{reason.MissingData, "no scale-in: " + need.Missing})
 	}
-	if end := p.crashingUntil(); !end.IsZero() && need.Replicas < p.history.GroupReplicas(need.Group) {
-		p.hold(Reason{reason.ReplicasDown, "its replicas keep crashing, so no group is scaled in before " + Date(end)})
-		p.expireAt(end)
+	if end := gd.crashingUntil(); !end.IsZero() && need.Replicas < gd.history.GroupReplicas(need.Group) {
+		gd.hold(Reason{reason.ReplicasDown, "its replicas keep crashing, so no group is scaled in before " + Date(end)})
+		gd.expireAt(end)
 		return GroupNeed{}
 	}
-	if g := p.group(need.Group); g != nil {
-		p.recommend(g, need.Replicas)
+	if g := gd.group(need.Group); g != nil {
+		gd.recommend(g, need.Replicas)
 	}
 	return need
 }
 
 // crashingUntil returns until when the base or any group counts as crashing, or the zero time. Replicas that crash use little, so
 // their usage says nothing about the load.
-func (p *plan) crashingUntil() time.Time {
-	end := p.history.crashingUntil()
-	for _, group := range p.history.Groups {
+func (gd *plan) crashingUntil() time.Time {
+	end := gd.history.crashingUntil()
+	for _, group := range gd.history.Groups {
 		end = later(end, group.crashingUntil())
 	}
 	return end
 }
 
-func (p *plan) group(name string) *Group {
-	i := slices.IndexFunc(p.Groups, func(g Group) bool { return g.Name == name })
+func (gd *plan) group(name string) *Group {
+	i := slices.IndexFunc(gd.Groups, func(g Group) bool { return g.Name == name })
 	if i < 0 {
 		return nil
 	}
-	return &p.Groups[i]
+	return &gd.Groups[i]
 }
 
-// total returns the recommended replicas of base and groups together.
-func (p *plan) total() int64 {
-	total := p.Current.Replicas
-	for _, g := range p.Groups {
+// totalReplicas returns the recommended replicas of base and groups together.
+func (gd *plan) total() int64 {
+	total := gd.Current.Replicas
+	for _, g := range gd.Groups {
 		total += g.Recommended.Replicas
 	}
 	return total
 }
 
-// room returns how many replicas a group may have at most.
-func (p *plan) room(g *Group) int64 {
-	if t, ok := p.policy.Groups.Template(g.Name); ok {
+// maxReplicas returns how many replicas a group may have. A group whose template is gone may not grow.
+func (gd *plan) room(g *Group) int64 {
+	if t, ok := gd.policy.Groups.Template(g.Name); ok {
 		return cmp.Or(t.MaxReplicas, size.MaxReplicas)
 	}
 	return g.Current.Replicas
 }
 
-// applyBounds fits the plan into the templates and the bounds on all replicas, and gives the reasons for what is left. A bound
-// first takes back what the planner has asked for, so that no replica merely moves between groups.
-func (p *plan) applyBounds(need GroupNeed) {
-	if p.history.Asleep || p.Current.Replicas == 0 {
+// applyBounds keeps each group within the maximum of its template, and the total within low and high. It then adds a reason for each group
+// that still changes.
+func (gd *plan) applyBounds(need GroupNeed) {
+	if gd.history.Asleep || gd.Current.Replicas == 0 {
 		return
 	}
-	low, high := p.low, p.high
+	low, high := gd.low, gd.high
 	var order []*Group
-	for i := range p.Groups {
-		g := &p.Groups[i]
-		p.recommend(g, min(g.Recommended.Replicas, p.room(g)))
+	for i := range gd.Groups {
+		g := &gd.Groups[i]
+		gd.recommend(g, min(g.Recommended.Replicas, gd.room(g)))
 		order = append(order, g)
 	}
-	asked := p.group(need.Group)
+	// If the rule's change would break a bound, take that change back first. Otherwise another group would make up for it, and a replica
+	// would merely move between groups.
+	asked := gd.group(need.Group)
 	if asked != nil {
-		has, gets := asked.Current.Replicas, asked.Recommended.Replicas
-		others := p.total() - gets
-		p.recommend(asked, max(min(gets, max(has, high-others)), min(has, low-others, p.room(asked))))
+		current, recommended := asked.Current.Replicas, asked.Recommended.Replicas
+		others := gd.total() - recommended
+		most, least := max(current, high-others), min(current, low-others, gd.room(asked))
+		gd.recommend(asked, max(min(recommended, most), least))
 	}
+	// Remove what is above the maximum from the last groups, and add what is missing to the minimum to the first ones.
 	for _, g := range slices.Backward(order) {
-		p.recommend(g, max(0, g.Recommended.Replicas-max(0, p.total()-high)))
+		gd.recommend(g, max(0, g.Recommended.Replicas-max(0, gd.total()-high)))
 	}
 	for _, g := range order {
-		p.recommend(g, min(p.room(g), g.Recommended.Replicas+max(0, low-p.total())))
+		gd.recommend(g, min(gd.room(g), g.Recommended.Replicas+max(0, low-gd.total())))
 	}
 
 	for _, g := range order {
-		has, gets := g.Current.Replicas, g.Recommended.Replicas
+		current, recommended := g.Current.Replicas, g.Recommended.Replicas
 		switch {
 		case g.Recommended == g.Current:
-		case g == asked && gets > has && need.Replicas > has:
-			p.Reasons = append(p.Reasons, Reason{reason.NeedsMoreReplicas, need.Why})
-		case g == asked && gets < has && need.Replicas < has:
-			p.Reasons = append(p.Reasons, Reason{reason.NeedsLessReplicas, need.Why})
+		case g == asked && recommended > current && need.Replicas > current:
+			gd.Reasons = append(gd.Reasons, Reason{reason.NeedsMoreReplicas, need.Why})
+		case g == asked && recommended < current && need.Replicas < current:
+			gd.Reasons = append(gd.Reasons, Reason{reason.NeedsLessReplicas, need.Why})
 		default:
-			p.Reasons = append(p.Reasons, Reason{reason.PolicySize, fmt.Sprintf("the policy gives the group %s %s", g.Name, describeGroup(g.Recommended))})
+			gd.Reasons = append(gd.Reasons, Reason{reason.PolicySize, fmt.Sprintf("the policy gives the group %s %s", g.Name, describeGroup(g.Recommended))})
 		}
 	}
 	if asked != nil && asked.Recommended.Replicas < need.Replicas {
-		bound := fmt.Sprintf("%s in the group %s", Amount(size.Replicas, p.room(asked)), asked.Name)
-		if asked.Recommended.Replicas < p.room(asked) {
+		bound := fmt.Sprintf("%s in the group %s", Amount(size.Replicas, gd.room(asked)), asked.Name)
+		if asked.Recommended.Replicas < gd.room(asked) {
 			bound = Amount(size.Replicas, high) + " in all"
 		}
-		p.State = StateLimited
-		p.Reasons = slices.Insert(p.Reasons, 0, Reason{reason.PolicyMaximum, need.Why + ", and the policy allows at most " + bound})
+		gd.State = StateLimited
+		gd.Reasons = slices.Insert(gd.Reasons, 0, Reason{reason.PolicyMaximum, need.Why + ", and the policy allows at most " + bound})
 	}
 }
 
@@ -313,60 +325,65 @@ func describeGroup(s size.Size) string {
 	return fmt.Sprintf("%s of %s and %s", Amount(size.Replicas, s.Replicas), Amount(size.CPU, s.CPUMillis), Amount(size.Memory, s.MemoryBytes))
 }
 
-// applyGuardrails sets the targets. The guardrails that know only a number of replicas are asked as if each group were a service.
-func (p *plan) applyGuardrails() {
-	for i := range p.Groups {
-		g := &p.Groups[i]
+// applyGuardrails sets the target of each group. It reuses the guardrails of ordinary services that need only a number of replicas, by
+// checking each group as if it were a service.
+func (gd *plan) applyGuardrails() {
+	for i := range gd.Groups {
+		g := &gd.Groups[i]
 		g.Target = g.Recommended
 		if g.Recommended == g.Current {
 			continue
 		}
 		d := &draft{facts: &facts{
 			policy: &Policy{
-				Modes: p.Modes, ModeMessages: p.policy.ModeMessages, LowerHours: p.policy.LowerHours, Remarks: p.policy.Remarks, Central: p.policy.Central,
+				Modes: gd.Modes, ModeMessages: gd.policy.ModeMessages, LowerHours: gd.policy.LowerHours,
+				Remarks: gd.policy.Remarks, Central: gd.policy.Central,
 			},
-			history: &History{Now: p.history.Now, Autoscaler: p.history.Autoscaler},
+			history: &History{Now: gd.history.Now, Autoscaler: gd.history.Autoscaler},
 		}}
+		// The guardrails look only at the direction of the change, so 1 to 2 stands for any scale-up, and 1 to 0 for any scale-down.
 		d.Current.Replicas, d.Recommended.Replicas = 1, 2
 		if g.Current.Exceeds(g.Recommended) {
 			d.Recommended.Replicas = 0
 		}
 		guardrails := []guardrail{{holds: mode}, {holds: autoscaler}}
-		if !p.isPinned {
+		if !gd.isPinned {
 			guardrails = slices.Insert(guardrails, 0, guardrail{holds: doubtfulPolicy})
 		}
-		if !p.isPlanned {
-			guardrails = append(guardrails, guardrail{delays: p.interval}, guardrail{delays: hours})
+		if !gd.isPlanned {
+			guardrails = append(guardrails, guardrail{delays: gd.interval}, guardrail{delays: hours})
 		}
 		for _, guardrail := range guardrails {
 			if why, end := guardrail.ask(d, size.Replicas); why.Code != "" {
-				p.expireAt(end)
-				p.hold(why)
+				gd.expireAt(end)
+				gd.hold(why)
 				g.Target = g.Current
 			}
 		}
-		restarts := g.Current.Replicas > 0 && g.Target.Replicas > 0 && (g.Target.CPUMillis != g.Current.CPUMillis || g.Target.MemoryBytes != g.Current.MemoryBytes)
-		if restarts && p.Disruption == DisruptionNone {
-			p.hold(Reason{reason.NeedsRestart, fmt.Sprintf("the group %s keeps its size until it is created again, as the policy allows no restart", g.Name)})
+		keepsRunning := g.Current.Replicas > 0 && g.Target.Replicas > 0
+		isResized := g.Target.CPUMillis != g.Current.CPUMillis || g.Target.MemoryBytes != g.Current.MemoryBytes
+		if keepsRunning && isResized && gd.Disruption == DisruptionNone {
+			gd.hold(Reason{reason.NeedsRestart, fmt.Sprintf("the group %s keeps its size until it is created again, as the policy allows no restart", g.Name)})
 			g.Target.CPUMillis, g.Target.MemoryBytes = g.Current.CPUMillis, g.Current.MemoryBytes
 		}
 	}
 }
 
-func (p *plan) hold(why Reason) {
-	if !slices.Contains(p.held, why) {
-		p.held = append(p.held, why)
+func (gd *plan) hold(why Reason) {
+	if !slices.Contains(gd.held, why) {
+		gd.held = append(gd.held, why)
 	}
 }
 
-// interval counts from the last change of any group. If each had its own, it would be skipped whenever a template is full or empty.
-func (p *plan) interval(d *draft, r size.Resource) (Reason, time.Time) {
+// waitForInterval delays a change until Groups.Interval has passed since the last change of any group. With an interval for each group, the
+// wait would be skipped whenever one group is full or empty and the rule moves on to the next.
+func (gd *plan) interval(d *draft, r size.Resource) (Reason, time.Time) {
 	var last time.Time
-	for _, h := range p.history.Groups {
+	for _, h := range gd.history.Groups {
 		last = later(last, h.LastScaling())
 	}
-	until := last.Add(byDirection(d, r, p.policy.Groups.Interval))
-	if last.IsZero() || !p.history.Now.Before(until) {
+	until := last.Add(byDirection(d, r, gd.policy.Groups.Interval))
+	if last.IsZero() || !gd.history.Now.Before(until) {
 		return Reason{}, time.Time{}
 	}
 	end := d.earliest(r, until)

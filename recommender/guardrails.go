@@ -11,16 +11,23 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// guardrail says why a resource must stay as it is for now, or nothing. It is asked about resources that would change.
+// This file has the stage of Decide that turns the recommended size into the target, which agents apply now. A guardrail is a check that
+// can hold back the change of a resource: for example, a service should shrink from 2Gi to 1Gi, but was resized an hour ago and is in its
+// cool-down. The list of all guardrails is in decide.go.
+
+// guardrail is one check of a recommended change. It has either holds or delays, which return the zero Reason if the change may be made.
+// They are called only for resources that would change.
 type guardrail struct {
-	holds        func(d *draft, r size.Resource) Reason
-	delays       func(d *draft, r size.Resource) (why Reason, end time.Time) // instead of holds, if time alone ends the wait
-	passesRescue bool                                                        // it does not hold back a lasting raise that the service cannot wait for
-	passesSurge  bool                                                        // it does not hold back temporary CPU, in either direction
-	passesPlan   bool                                                        // it does not hold back what a pin or a minimum for certain hours asks for
+	holds  func(d *draft, r size.Resource) Reason
+	delays func(d *draft, r size.Resource) (why Reason, end time.Time) // for a wait that time alone ends
+
+	// These say which changes the guardrail does not hold back.
+	passesRescue bool // an urgent and lasting raise, such as after an OOM kill
+	passesSurge  bool // temporary CPU for a surge of load, and its return
+	passesPlan   bool // what a pin or a minimum asks for
 }
 
-// passes reports whether the guardrail is not asked about the recommended change of a resource.
+// exempts reports whether the recommended change of a resource is exempt from the guardrail.
 func (g guardrail) passes(d *draft, r size.Resource) bool {
 	switch {
 	case g.passesRescue && d.isRescue(r):
@@ -39,7 +46,7 @@ func (g guardrail) ask(d *draft, r size.Resource) (why Reason, end time.Time) {
 	return g.holds(d, r), time.Time{}
 }
 
-// applyGuardrails sets the target: what the guardrails let pass of the recommended change.
+// applyGuardrails sets the target to the part of the recommended change that the guardrails and Policy.MaxChange allow.
 func (d *draft) applyGuardrails(guardrails []guardrail) {
 	target := d.Recommended
 	for _, r := range size.Resources {
@@ -53,7 +60,8 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 					target.Set(held, d.Current.Get(held))
 					d.holdBack(held, why, end)
 					d.heldBy[held] = cmp.Or(d.heldBy[held], why)
-					// An autoscaler goes by the request, and must not keep a throttled service from a higher limit.
+					// An autoscaler compares usage with the request, and ignores the limit. So a hold for the autoscaler must not keep a
+					// throttled service from getting a higher limit.
 					leavesLimit := why.Code == reason.Autoscaled && d.temporaryLimit > d.CurrentLimits.CPUMillis
 					d.isLimitHeld[held] = d.isLimitHeld[held] || !leavesLimit
 				}
@@ -76,7 +84,7 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 			}
 		}
 	}
-	if d.IsUrgent() || len(d.held) == 0 { // beside an urgent raise it matters little what is held back
+	if d.IsUrgent() || len(d.held) == 0 { // Beside an urgent raise, what is held back matters little.
 		d.Reasons = append(d.Reasons, d.held...)
 		return
 	}
@@ -86,19 +94,20 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 	}
 }
 
-// addHold notes why the change of a resource is held back. What keeps a service from relief weighs most, and so comes first: for an OOM
-// kill, people need to read why memory stays, and not why CPU does.
+// addHold records why the change of a resource is held back. A reason that keeps a suffering service from its raise is put first: after an
+// OOM kill, people need to read why memory stays, and not why CPU does.
 func (d *draft) addHold(r size.Resource, why Reason) {
 	isShort := d.highestFloor(r, func(f *Floor) bool { return f.Urgent || reason.Risk(f.Cause.Code) != "" }) != nil
 	isFirstHold := d.heldBy[r].Code == ""
-	lacksRelief := isShort && d.raises(r)
-	if lacksRelief && isFirstHold {
+	holdsNeededRaise := isShort && d.raises(r)
+	if holdsNeededRaise && isFirstHold {
 		d.held = slices.Insert(slices.DeleteFunc(d.held, func(other Reason) bool { return other == why }), 0, why)
 	} else if !slices.Contains(d.held, why) { // A mode or a wrong setting is the same for several resources.
 		d.held = append(d.held, why)
 	}
 }
 
+// unknownSize holds a resource whose current amount is unknown. It also holds one that has no request, unless the policy allows adding one.
 func unknownSize(d *draft, r size.Resource) Reason {
 	switch {
 	case d.Current.Get(r) > 0:
@@ -114,7 +123,7 @@ func unknownSize(d *draft, r size.Resource) Reason {
 	}
 }
 
-// neededMemory lets no maximum take away what a service needs.
+// neededMemory holds a scale-down of memory to less than the service needs, which the policy's maximum would otherwise cause.
 func neededMemory(d *draft, r size.Resource) Reason {
 	if r != size.Memory || d.raises(r) {
 		return Reason{}
@@ -126,6 +135,8 @@ func neededMemory(d *draft, r size.Resource) Reason {
 		d.policy.describeMax(r, d.Recommended.MemoryBytes), Amount(r, d.Need.MemoryBytes))}
 }
 
+// forbiddenByMode holds a change that the policy's mode for the resource forbids. A pin overrules a mode that only the service's team has
+// set.
 func mode(d *draft, r size.Resource) Reason {
 	if d.changeOverrulesTeam(r) && d.forbiddingMode(d.policy.Central, r) == "" {
 		return Reason{}
@@ -139,7 +150,7 @@ func mode(d *draft, r size.Resource) Reason {
 // forbiddingMode returns the code of a policy's mode if that forbids the recommended change of a resource, or else "".
 func (d *draft) forbiddingMode(p *Policy, r size.Resource) string {
 	switch mode := p.Modes.Of(r); {
-	case r == size.CPU && d.returnsLoan(): // That is no scale-down, and only ends a change of ours.
+	case r == size.CPU && d.returnsLoan(): // Returning temporary CPU only ends a change of Tidemark's, so it is no scale-down.
 		return ""
 	case mode == ModeOff:
 		return reason.Off
@@ -147,17 +158,19 @@ func (d *draft) forbiddingMode(p *Policy, r size.Resource) string {
 		return reason.ObserveOnly
 	case mode != ModeUpOnly, d.raises(r):
 		return ""
-	case d.endsPlan(r) && d.hasMinimumEnded(r): // A mistaken minimum could never be taken back.
+	// What is left is a scale-down under up-only. Three kinds of revert to an earlier size are allowed even so.
+	case d.endsPlan(r) && d.hasMinimumEnded(r): // Otherwise a team could never take back a mistaken minimum.
 		return ""
-	case d.endsPlan(r) && d.endCode(r) == reason.RolledBack: // Nor could the raises for a bad release.
+	case d.endsPlan(r) && d.endCode(r) == reason.RolledBack: // Otherwise the raises for a bad release would outlast it.
 		return ""
-	case p.ModeMessages[r] != "" && d.endsPlan(r): // Nobody chose the mode, and each pin would stay for good.
+	case p.ModeMessages[r] != "" && d.endsPlan(r): // Nobody chose the mode, and each pin would otherwise stay for good.
 		return ""
 	default:
 		return reason.UpOnly
 	}
 }
 
+// coolDown delays a change until the policy's cool-down since the last resize is over.
 func coolDown(d *draft, r size.Resource) (Reason, time.Time) {
 	until := d.coolDownEnd(r, byDirection(d, r, d.policy.CoolDown))
 	if !d.history.Now.Before(until) {
@@ -167,14 +180,19 @@ func coolDown(d *draft, r size.Resource) (Reason, time.Time) {
 	return Reason{reason.CoolDown, fmt.Sprintf("%s may change again on %s", r, Date(end))}, end
 }
 
+// coolDownEnd returns when a cool-down of the given length ends for a resource, or the zero time if it has none. Resizes for a pin or a
+// minimum start no cool-down.
 func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
 	lastResize := func(r size.Resource) time.Time { return lastOf(f.history.unplannedResizes(r)) }
 	last := lastResize(r)
-	if r != size.Replicas && !f.followsLoad(size.CPU) && !f.followsLoad(size.Memory) { // a change of CPU or of memory restarts the service
+	if r != size.Replicas && !f.followsLoad(size.CPU) && !f.followsLoad(size.Memory) {
+		// A change of either CPU or memory may restart the service, so the two share one cool-down.
 		last = later(lastResize(size.CPU), lastResize(size.Memory))
 	}
 	if r == size.Memory && f.memoryMayAwaitRelease() {
-		last = lastResize(r) // Running pods get the CPU of the same change at once, which must not hold back its memory.
+		// Less memory may have to wait for new pods, while running pods get the CPU of the same change at once. That resize of CPU must not
+		// start a cool-down for the memory.
+		last = lastResize(r)
 	}
 	if last.IsZero() || f.followsLoad(r) {
 		return time.Time{}
@@ -182,6 +200,7 @@ func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
 	return last.Add(length)
 }
 
+// outsideHours delays a scale-down until the hours at which the policy allows one.
 func hours(d *draft, r size.Resource) (Reason, time.Time) {
 	allowed := slices.ContainsFunc(d.policy.LowerHours, func(h Hours) bool { return h.Contain(d.history.Now) })
 	isRestricted := len(d.policy.LowerHours) > 0 && !allowed
@@ -192,8 +211,8 @@ func hours(d *draft, r size.Resource) (Reason, time.Time) {
 	return Reason{reason.OutsideHours, fmt.Sprintf("the policy allows a scale-down of %s only at certain hours, next on %s", r, Date(end))}, end
 }
 
-// earliest returns the first full minute from t on at which the cool-down and the hours allow the recommended change. Messages name
-// that time, so that they promise none at which the next guardrail takes over.
+// earliestChange returns the first full minute from t on at which both the cool-down and the policy's hours allow the recommended change.
+// Messages name this time. If each guardrail named its own end, the other one might still hold the change then.
 func (d *draft) earliest(r size.Resource, t time.Time) time.Time {
 	switch {
 	case d.isUrgent(r), d.isPlanned(r):
@@ -205,7 +224,7 @@ func (d *draft) earliest(r size.Resource, t time.Time) time.Time {
 	}
 }
 
-// earliestScaleDown is like earliest, for a scale-down.
+// earliestScaleDown is like earliestChange, for a scale-down.
 func (f *facts) earliestScaleDown(r size.Resource, t time.Time) time.Time {
 	t = nextMinute(later(t, f.coolDownEnd(r, f.policy.CoolDown.Down)))
 	if len(f.policy.LowerHours) == 0 {
@@ -220,7 +239,7 @@ func (f *facts) earliestScaleDown(r size.Resource, t time.Time) time.Time {
 
 func nextMinute(t time.Time) time.Time { return t.Add(time.Minute - 1).Truncate(time.Minute) }
 
-// nextPart returns when a change that is made in parts continues, if the target is applied now.
+// nextPartTime returns when a change that is made in parts continues, if the target is applied now.
 func (d *draft) nextPart(whole size.Size) time.Time {
 	var times []time.Time
 	for _, r := range size.Resources {
@@ -246,8 +265,8 @@ func byDirection[T any](d *draft, r size.Resource, values Directions[T]) T {
 	return values.Down
 }
 
-// largestChange returns as much of the way to the target as the policy allows at once. One step is always allowed, as a
-// service could else never change. A rescue and a planned change are made at once.
+// limitToMaxChange returns as much of the change to the target as Policy.MaxChange allows at once. One step is always allowed, or else a
+// small service could never change. Urgent raises, temporary CPU and the changes for a pin or a minimum are not limited.
 func (d *draft) largestChange(target size.Size) size.Size {
 	goal, near := target, span{}
 	for _, r := range size.Resources {
@@ -267,7 +286,8 @@ func (d *draft) largestChange(target size.Size) size.Size {
 	if goal == target {
 		return target
 	}
-	// Coupled, there may be no size on the way. Then it is the next one that has enough, or the whole change.
+	// If the policy couples CPU and memory, no allowed size may lie between the current one and the goal. Then take the next size that
+	// covers the goal, or else make the whole change.
 	for _, within := range []span{near, d.policy.bounds()} {
 		part := d.policy.fit(goal, d.Current, within)
 		part.Replicas = goal.Replicas

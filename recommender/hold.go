@@ -8,6 +8,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// The methods in this file work on a finished Decision. The server calls them after Decide, to hold back a change for reasons that the
+// recommender does not know: a person has stopped all changes of the service, or the brake is on. The brake limits how many services are
+// scaled down within an hour. They change the Target, which agents apply, and leave Recommended as it is.
+
 // Hold keeps the size as it is, whatever is recommended.
 func (d *Decision) Hold(why Reason) { d.HoldUntil(why, time.Time{}) }
 
@@ -26,8 +30,8 @@ func (d *Decision) HoldUntil(why Reason, end time.Time) {
 	}
 }
 
-// HoldScaleDown takes nothing away from the service, but lets resources rise. Where the policy couples CPU and memory, a change that
-// trades one for the other waits as a whole. A rescue cannot wait: it gets the next size that has enough of both.
+// HoldScaleDown takes nothing away from the service, but lets resources rise. Where the policy couples CPU and memory, a change that trades
+// one for the other waits as a whole. An urgent and lasting raise cannot wait, so it gets the next size that has enough of both.
 func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 	for _, r := range size.Resources {
 		if d.direction(r, d.Recommended, d.RecommendedLimits) < 0 {
@@ -61,15 +65,15 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 	d.Target, d.TargetLimits.CPUMillis = target, max(d.TargetLimits.CPUMillis, d.CurrentLimits.CPUMillis)
 	d.Lasting.Target = d.Lasting.Target.atLeast(d.Lasting.Current)
 	d.keepInPlace()
-	if d.IsUrgent() { // that stays the main reason
+	if d.IsUrgent() { // The urgent raise stays the main reason.
 		d.Reasons = append(d.Reasons, why)
 		return
 	}
 	d.State, d.Reasons = StateHeld, slices.Insert(d.Reasons, 0, why)
 }
 
-// holdBack notes that the recommended change of a resource waits, or is not to be made at all if the reason says that. What holds a
-// scale-down back is a floor at the present size.
+// holdBack records why the recommended change of a resource is not made, but does not change the target. Unless the reason only delays the
+// change, the resource is marked as Withheld. A reason against a scale-down is also listed as a floor at the present size.
 func (d *Decision) holdBack(r size.Resource, why Reason, end time.Time) {
 	if !d.changes(r) {
 		return
@@ -92,8 +96,8 @@ func (d *Decision) skipsBrake(r size.Resource) bool {
 	return d.Adjustment(r).Temporary || reason.IsPlanned(d.Adjustment(r).Cause)
 }
 
-// NeedsBrake reports whether the target takes something away that counts against the server's brake. A temporary change does not,
-// nor does one for a pin or for the end of a plan.
+// NeedsBrake reports whether the target takes something away that counts against the server's brake. A temporary change does not count, and
+// neither does one for a pin or for the end of a pin or a minimum.
 func (d *Decision) NeedsBrake() bool {
 	target := d.Target
 	for _, r := range size.Resources {
@@ -104,7 +108,7 @@ func (d *Decision) NeedsBrake() bool {
 	return d.Current.Exceeds(target) || slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Target.Replicas < g.Current.Replicas })
 }
 
-// Brake is like HoldScaleDown, for what counts against the brake.
+// Brake is like HoldScaleDown, but lets the changes pass that do not count against the brake.
 func (d *Decision) Brake(p *Policy, why Reason) {
 	if !d.NeedsBrake() {
 		return
@@ -150,7 +154,7 @@ func (d *Decision) Changes() bool {
 	return d.Target != d.Current || d.TargetLimits.CPUMillis != d.CurrentLimits.CPUMillis
 }
 
-// Applied returns the entry of History.Changes for a service that has got the target, without its time.
+// Applied returns the entry that History.Changes gets once the target has been applied. Its time is not set.
 func (d *Decision) Applied() Change {
 	return Change{
 		Size: d.Target, Limits: d.TargetLimits, LastingCPU: d.Lasting.Target,

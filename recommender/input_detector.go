@@ -4,6 +4,10 @@ import (
 	"time"
 )
 
+// This file turns the CPU counters of a container into signals, which are events for which the server evaluates a service at once. For
+// example, a container uses 900m of its limit of one core and is throttled for 30 % of the time. It is reported as throttled, and so can
+// get more CPU within seconds. Decide does not call this code: the programs that collect usage, called sources, do.
+
 // The thresholds of a shortage of CPU.
 const (
 	nearCPULimit = 0.9 // of the limit; usage above it is near the limit
@@ -19,8 +23,8 @@ const CPUSignalInterval = 10 * time.Minute
 
 // CPUSample is what the counters of a container say about the time between two measurements.
 type CPUSample struct {
-	Time        time.Time // its end
-	Size        CPU       // that the container had; after a raise within the sample, the smaller one
+	Time        time.Time // when the sample ends
+	Size        CPU       // the container's request and limit; after a raise within the sample, the smaller ones
 	UsageMillis int64
 	// Throttled is the share of wall time in which the limit held the container back: throttled periods times the length of a
 	// period, divided by the length of the sample.
@@ -29,17 +33,19 @@ type CPUSample struct {
 	Stalled float64
 }
 
-// shortage returns the gravest shortage that the sample shows, if there is one.
+// shortage returns the most severe shortage that the sample shows, if there is one.
 func (s *CPUSample) shortage() (Trouble, bool) {
 	request, limit := s.Size.RequestMillis, s.Size.LimitMillis
 	isAbove := func(share float64) bool { return limit > 0 && float64(s.UsageMillis) > share*float64(limit) }
+	usesMoreThanRequest := request > 0 && request != limit && s.UsageMillis > request
 	switch {
 	case isAbove(busyCPU) && s.Throttled > saturatedShare:
 		return Trouble{Kind: TroubleSaturated, Time: s.Time, CPUMillis: limit}, true
 	case isAbove(busyCPU) && s.Throttled >= throttledShare:
 		return Trouble{Kind: TroubleThrottled, Time: s.Time, CPUMillis: limit}, true
-	// The kernel counts throttled time as pressure too, and a larger request would not cure that part.
-	case request > 0 && request != limit && s.UsageMillis > request && s.Stalled-s.Throttled > starvedShare:
+	case usesMoreThanRequest && s.Stalled-s.Throttled > starvedShare:
+		// The container waits for a busy node. The kernel counts throttled time as pressure too, but a larger request would not cure
+		// that part, so it is subtracted.
 		return Trouble{Kind: TroubleStarved, Time: s.Time, CPUMillis: request}, true
 	case isAbove(nearCPULimit):
 		return Trouble{Kind: TroubleNearCPULimit, Time: s.Time, CPUMillis: min(s.UsageMillis, limit)}, true
@@ -50,14 +56,14 @@ func (s *CPUSample) shortage() (Trouble, bool) {
 
 // CPUDetector turns the samples of one container into signals. Sources and backtests share it. The zero value is ready to use.
 type CPUDetector struct {
-	// These are of the last signal.
+	// These fields describe the last signal that Add has returned.
 	kind TroubleKind
 	time time.Time
 	size CPU
 }
 
-// Add takes the next sample, and returns a signal if one is due: once for each size and CPUSignalInterval, unless the shortage
-// has become graver.
+// Add takes the next sample, and returns a signal if one is due. While the container keeps its size, a signal is repeated only after
+// CPUSignalInterval, unless the shortage has become more severe.
 func (d *CPUDetector) Add(sample CPUSample) (Trouble, bool) {
 	signal, ok := sample.shortage()
 	isRepeat := sample.Size == d.size && signal.Kind <= d.kind && sample.Time.Sub(d.time) < CPUSignalInterval

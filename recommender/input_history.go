@@ -9,10 +9,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has History, the input of Decide beside the policy. It describes one service, which is one container of a workload with all its
+// replicas. Usage comes in slots of ten minutes. A signal is an event such as an OOM kill. A source is a program that reports usage,
+// signals and sizes, and an agent is one that applies the target, the size that Decide wants the service to have now.
+
 const (
 	// SlotLength is the time that one row of usage covers.
 	SlotLength = 10 * time.Minute
-	// Window is how far back usage is looked at. After a week, a weekly job would leave it just before it returns.
+	// Window is how far back usage counts. It is longer than a week, or else the peak of a weekly job would be forgotten just before the
+	// job runs again.
 	Window = 8 * 24 * time.Hour
 	// StartTime is how long a replica is taken to be busy starting.
 	StartTime = 30 * time.Minute
@@ -29,8 +34,8 @@ type History struct {
 	Changes []Change  // its sizes, oldest first, as far back as the signals go; the last one is Current
 	Usage   []Slot    // oldest first, at most one for each ten minutes
 	Signals []Signal  // oldest first
-	Pins    []Pin     // by their start, as far back as the signals go, and those that begin later
-	Advice  *Advice   // the newest of an outside recommender, if there is one
+	Pins    []Pin     // sizes that people have chosen, by their start: as far back as the signals go, and future ones
+	Advice  *Advice   // the newest advice of an outside recommender, if there is one
 
 	// Releases say which releases have run when, oldest first. They are empty if the source cannot tell.
 	Releases []RunningReleases
@@ -39,11 +44,11 @@ type History struct {
 	// Changes has all sizes.
 	Original Change
 
-	Limits    size.Limits // beside Current
+	Limits    size.Limits // the limits that go with Current
 	NearLimit []Signal    // when memory usage was about to reach the limit, oldest first
 
-	// Offers are the memory limits that agents were told to give the service. With OffersKnown, no signal counts above those and the
-	// limits in Changes.
+	// TargetLimits are the memory limits of past targets. If TargetLimitsKnown is set, a signal does not count at a higher limit than the
+	// service can have had, according to these limits and those in Changes.
 	Offers      []Offer
 	OffersKnown bool
 	// PendingRescueBytes is the memory request of an urgent raise that agents have been told to make, and that no size shows yet.
@@ -57,25 +62,25 @@ type History struct {
 	// OlderUsage is the memory usage before the Window, oldest first, for a rule that looks further back. The two highest slots
 	// of each day are enough.
 	OlderUsage []Slot
-	// OlderStart is the slots before the Window in which a replica was starting, oldest first. The CPU peaks of the last
-	// StartSlots are enough, and they matter only under a CPU limit.
+	// OlderStart has the slots before the Window in which a replica was starting, oldest first. Only the CPU peaks of the last StartSlots
+	// of them are read, and only under a CPU limit.
 	OlderStart []Slot
 
 	Asleep     bool // the service has no replicas but still exists
 	Autoscaler Autoscaler
-	// MissingSeries names, for CPU and for memory, a series that the source lacks and that a scale-down would need.
+	// MissingSeries names, for CPU and for memory, a metric that the source lacks and that a scale-down would need.
 	MissingSeries [2]string
 	// MissingTables is the same for a table that cannot be read.
 	MissingTables [2]string
 
-	Trouble  []Trouble // oldest first, as far back as the signals go
-	Settings []Setting // of the engine that the service runs, oldest first
+	Trouble  []Trouble // crashes, evictions and other shortages; oldest first, as far back as the signals go
+	Settings []Setting // the memory that the container's program is configured to use, oldest first
 	Pods     Pods
-	// Starts are slots in which a replica was starting, oldest first and as far back as the signals go. The last of each hour is enough,
-	// and they matter only after a scale-down of memory, or a raise for a plan.
+	// Starts are the times of the slots in which a replica was starting, oldest first and as far back as the signals go. The last of each
+	// hour is enough. They matter only after a scale-down of memory, or after a raise for a pin or a minimum.
 	Starts []time.Time
 
-	// Groups are the sizes and usage of the service's groups by name, those that were removed included.
+	// Groups has the histories of the groups of replicas beside the service by name, also of removed ones: see [Groups].
 	Groups map[string]*History
 	// Containers are the other containers of the service's pods, if its autoscaler goes by CPU or memory.
 	Containers []*History
@@ -86,10 +91,10 @@ type History struct {
 	traits             Traits
 	memoryPeakInWindow int64    // what MemoryPeak returns for the memory window
 	lasting            []Change // see lastingChanges
-	limitProtects      bool
-	needsCPURoom       bool
-	needsCalmCPU       bool // see NeedsCalmCPU
-	exitsWhenFull      bool // a refusal is the exit of a runtime whose heap is full
+	limitProtects      bool     // see LimitProtects
+	needsCPURoom       bool     // see NeedsCPUHeadroom
+	needsCalmCPU       bool     // see NeedsCalmCPU
+	exitsWhenFull      bool     // the runtime exits when its heap is full, so a Signal without Kill means a restart too
 }
 
 // Change is a size that the service got.
@@ -102,12 +107,13 @@ type Change struct {
 	MemoryCause string
 	// CPUCause is the same for a change of the CPU request or limit.
 	CPUCause string
-	// LastingCPU is the Decision.Lasting.Target of that target. It is zero if no part of the CPU is temporary, and it is read only
-	// where the CPU differs from that of the change before.
+	// LastingCPU is the CPU without the temporary part that was added for a surge of load: the Decision.Lasting.Target of that target. It
+	// is zero if no part is temporary, and it is read only where the CPU differs from that of the change before.
 	LastingCPU CPU
 	// ReplicasCause is the same as MemoryCause for a change of the replicas.
 	ReplicasCause string
-	// TargetsKnown says that the change was compared with all targets of its time, so none explains a resource without a cause.
+	// TargetsKnown says that the change was compared with all targets of its time. An empty cause then means that no target explains the
+	// change of that resource.
 	TargetsKnown bool
 	// Revision is that of the latest recommendation that the change has followed, or 0.
 	Revision int64
@@ -124,7 +130,7 @@ func (c *Change) setCause(r size.Resource, cause string) {
 	*[...]*string{size.CPU: &c.CPUCause, size.Memory: &c.MemoryCause, size.Replicas: &c.ReplicasCause}[r] = cause
 }
 
-// Offer is a memory limit in a target, and when it first was there.
+// TargetLimit is the memory limit of a past target, with the time at which a target first had it.
 type Offer struct {
 	Time        time.Time
 	MemoryBytes int64
@@ -149,7 +155,7 @@ type Slot struct {
 	CPUReplicas      int32 // how many replicas CPU is known of
 	MemoryReplicas   int32 // how many replicas memory is known of
 	ThrottledSeconds int32 // of wall time
-	ThrottlingKnown  bool  // if not, use near the size is taken for a sign that CPU is at its limit
+	ThrottlingKnown  bool  // if not, usage near the size is taken for a sign that CPU is at its limit
 	CacheKnown       bool  // the page cache was measured
 	CacheBytes       int64 // the largest page cache of any replica; it is no part of MemoryBytes
 
@@ -171,11 +177,12 @@ type Advice struct {
 	Size    size.Size
 	Message string
 
-	// ForGroup says that Size.Replicas is the count of a group beside the service, where 0 means none, and that there is no more.
+	// ForGroup says that the advice is about a group beside the service. Size.Replicas is then the group's number of replicas, where 0
+	// means none, and the advice says nothing else.
 	ForGroup bool
 }
 
-// replicas returns how many replicas the use of CPU or memory is known of.
+// replicas returns for how many replicas the slot has the usage of CPU or of memory.
 func (s *Slot) replicas(r size.Resource) int32 {
 	if r == size.CPU {
 		return s.CPUReplicas
@@ -186,13 +193,13 @@ func (s *Slot) replicas(r size.Resource) int32 {
 // cpuPeak returns the highest CPU sample of any replica, as far as that is known.
 func (s *Slot) cpuPeak() int64 { return max(s.CPUPeakMillis, s.CPUMillis) }
 
-// atLimit reports whether the service used all the CPU it had, and would have used more. Without a limit, many use as much as
-// they have, and more: only throttling can tell.
-func (s *Slot) atLimit(had int64) bool {
+// atLimit reports whether the service used all the CPU that it had, and would have used more. Measured throttling decides that, because a
+// service without a limit often uses all of its request and more. Only if throttling is unknown does usage near the limit count.
+func (s *Slot) atLimit(limit int64) bool {
 	if s.ThrottlingKnown {
 		return s.ThrottledSeconds >= atLimitThrottled
 	}
-	usesAll := had > 0 && float64(s.CPUMillis) >= atLimitFrom*float64(had)
+	usesAll := limit > 0 && float64(s.CPUMillis) >= atLimitFrom*float64(limit)
 	return usesAll || s.ThrottledSeconds >= atLimitThrottled
 }
 
@@ -223,13 +230,14 @@ func (h *History) leavesWindow(window time.Duration, meets func(*Slot) bool) tim
 
 // slotsFrom returns the slots that begin at the given Unix time or later.
 func slotsFrom(slots []Slot, from int64) []Slot {
-	switch last := len(slots) - 1; { // mostly it is all or none
+	switch last := len(slots) - 1; { // Most calls want all slots or none.
 	case last < 0 || slots[0].Start >= from:
 		return slots
 	case slots[last].Start < from:
 		return nil
 	}
-	// Without gaps, the place follows from the time. A service that is resized all day asks thousands of times.
+	// If the slots have no gaps, the index follows from the time. That saves a search, which a decision about a service that is resized all
+	// day would make thousands of times.
 	if first := int((from - slots[0].Start + slotSeconds - 1) / slotSeconds); first > 0 && first < len(slots) {
 		if slots[first-1].Start < from && from <= slots[first].Start {
 			return slots[first:]
@@ -241,19 +249,19 @@ func slotsFrom(slots []Slot, from int64) []Slot {
 	return slots[first:]
 }
 
-// complete returns the slots but for the one that is not over. Until then its CPU use is that of a few minutes.
+// completeSlots returns the slots without the one that has not ended yet, whose CPU usage is that of only a few minutes.
 func complete(slots []Slot, now time.Time) []Slot {
 	return slots[:len(slots)-len(slotsFrom(slots, now.Unix()-slotSeconds+1))]
 }
 
-// CPU returns the CPU use of the busiest replica in each slot since the given time, oldest first. Left out are the slot that
-// is not over, the time in which the service was busy starting, and a single value above what it had, which may be a fault
-// of whoever measured it.
+// CPU returns the CPU usage of the busiest replica in each slot since the given time, oldest first. It leaves out the slot that has not
+// ended, and those in which the service was busy starting. If exactly one value is clearly above the CPU that the service had, that is left
+// out too, as it may be a wrong measurement.
 func (h *History) CPU(since time.Time) []int64 {
 	use := make([]int64, 0, len(h.Since(since)))
 	above, lastAbove := 0, 0
-	for past, slots := range h.stretches(complete(h.Usage, h.Now)) {
-		if past.starting {
+	for run, slots := range h.stretches(complete(h.Usage, h.Now)) {
+		if run.starting {
 			continue
 		}
 		slots = slotsFrom(slots, since.Unix())
@@ -262,7 +270,7 @@ func (h *History) CPU(since time.Time) []int64 {
 			if slot.CPUReplicas == 0 {
 				continue
 			}
-			if slot.CPUMillis > past.mostCPU {
+			if slot.CPUMillis > run.mostCPU {
 				above++
 				lastAbove = len(use)
 			}
@@ -280,15 +288,16 @@ func WithHeadroom(amount int64, share float64) int64 {
 	return int64(math.Ceil(float64(amount) * (1 + share)))
 }
 
+// capacity returns the current limit of a resource, or else its request.
 func (h *History) capacity(r size.Resource) int64 { return cmp.Or(h.Limits.Get(r), h.Current.Get(r)) }
 
-// bursts reports whether the limit of a resource is above its request.
+// hasLimitAboveRequest reports whether the current limit of a resource is above its request.
 func (h *History) bursts(r size.Resource) bool { return h.Limits.Get(r) > h.Current.Get(r) }
 
 // unlimited reports whether a resource is known to have no limit.
 func (h *History) unlimited(r size.Resource) bool { return h.Limits.Known && h.Limits.Get(r) == 0 }
 
-// troubleOf returns the trouble of a kind after one time and up to another, oldest first.
+// incidentsOf returns the incidents of a kind after one time and up to another, oldest first.
 func (h *History) troubleOf(kind TroubleKind, after, until time.Time) (found []Trouble) {
 	for _, t := range h.Trouble {
 		isInPeriod := t.Time.After(after) && !t.Time.After(until)
@@ -299,10 +308,10 @@ func (h *History) troubleOf(kind TroubleKind, after, until time.Time) (found []T
 	return found
 }
 
-// MeanReplicas returns how many replicas a service had on average, if their number has both risen and fallen within the window of usage.
-// Otherwise the present number says more about the next month, and it returns 0.
+// MeanReplicas returns how many replicas a service had on average, if their number has both risen and fallen within the Window. Otherwise
+// it returns 0, because the present number then predicts the next month better.
 //
-// The mean is that of the last week, or else of as many whole days as are known, so it is the same at every hour.
+// The mean covers the last week, or else as many whole days as are known, so that it does not depend on the time of day.
 func (h *History) MeanReplicas() float64 {
 	if len(h.Changes) == 0 {
 		return 0

@@ -4,15 +4,16 @@ import "time"
 
 const day = 24 * time.Hour
 
-// Hours are a time of the day on some days of the week.
+// Hours are a weekly schedule in a policy, such as Monday to Friday from 08:00 to 18:00 in Europe/Berlin. They say when scale-downs are
+// allowed, or when a higher minimum size applies. Most of the code in this file handles changes to and from daylight saving time.
 type Hours struct {
 	Days     [7]bool       // the days on which it begins, Sunday first
 	From, To time.Duration // since midnight; if To is not after From, it ends on the next day
 	Zone     *time.Location
 }
 
-// Contain reports whether the time lies within the hours. Hours that the clocks skip altogether are shifted by the length of the
-// skip, as the runs of a schedule are: 02:00 to 02:45 becomes 03:00 to 03:45.
+// Contain reports whether the time lies within the hours. When the clocks go forward and skip all of the hours, those take place later by
+// the length of the skip: 02:00 to 02:45 becomes 03:00 to 03:45.
 func (h Hours) Contain(t time.Time) bool {
 	t = t.In(h.Zone)
 	if start, end, ok := h.shifted(t); ok && !t.Before(start) && t.Before(end) {
@@ -23,7 +24,7 @@ func (h Hours) Contain(t time.Time) bool {
 	if h.From < h.To {
 		return today && h.From <= clock && clock < h.To
 	}
-	return today && h.From <= clock || yesterday && clock < h.To
+	return (today && h.From <= clock) || (yesterday && clock < h.To)
 }
 
 // shifted returns when the hours take place if the last change of the clocks before t has skipped all of them. t is in h.Zone.
@@ -32,11 +33,12 @@ func (h Hours) shifted(t time.Time) (start, end time.Time, ok bool) {
 	if change.IsZero() || t.Sub(change) > day {
 		return start, end, false
 	}
-	_, before := change.Add(-time.Second).Zone()
-	_, after := change.Zone()
-	firstSkipped := change.In(time.FixedZone("", before))
+	_, offsetBefore := change.Add(-time.Second).Zone()
+	_, offsetAfter := change.Zone()
+	skipped := time.Duration(offsetAfter-offsetBefore) * time.Second
+	firstSkipped := change.In(time.FixedZone("", offsetBefore)) // such as 02:00, which the clocks never show
 	delay, length := h.From-timeOfDay(firstSkipped), day-(h.From-h.To+day)%day
-	ok = h.Days[firstSkipped.Weekday()] && delay >= 0 && delay+length <= time.Duration(after-before)*time.Second
+	ok = h.Days[firstSkipped.Weekday()] && delay >= 0 && delay+length <= skipped
 	return change.Add(delay), change.Add(delay + length), ok
 }
 
@@ -44,6 +46,7 @@ func (h Hours) shifted(t time.Time) (start, end time.Time, ok bool) {
 func (h Hours) next(t time.Time) time.Time {
 	t = t.In(h.Zone)
 	for end := t.Add(15 * day); t.Before(end) && !h.Contain(t); {
+		// Jump to the next time at which the clock shows From. Stop earlier where the clocks change, or where shifted hours begin.
 		next := t.Add(day - (timeOfDay(t)-h.From+day)%day)
 		if _, clockChange := t.ZoneBounds(); clockChange.After(t) && clockChange.Before(next) {
 			next = clockChange
@@ -56,10 +59,11 @@ func (h Hours) next(t time.Time) time.Time {
 	return t
 }
 
-// end returns the first time after t that lies outside the hours, or the zero time if they cover all of the week. They contain t.
+// end returns the first time after t that lies outside the hours, or the zero time if they cover all of the week. t must lie within them.
 func (h Hours) end(t time.Time) time.Time {
 	t = t.In(h.Zone).Truncate(time.Minute)
 	for limit := t.Add(8 * day); t.Before(limit); {
+		// Jump to the next time at which the clock shows To, or else to where the clocks change or shifted hours end.
 		next := t.Add(day - (timeOfDay(t)-h.To+day)%day)
 		if _, clockChange := t.ZoneBounds(); clockChange.After(t) && clockChange.Before(next) {
 			next = clockChange

@@ -5,11 +5,13 @@ import (
 	"slices"
 )
 
-// guessedFrom is how many values a guess goes by.
+// pivotSampleSize is how many values the pivot is chosen from. So few values are also simply sorted.
 const guessedFrom = 16
 
-// Percentile returns the smallest of the values that the given share of them does not exceed, or 0 without values. It changes
-// their order, but does not sort them all: that would take most of the time of a decision.
+// Percentile returns the smallest of the values that the given share of them does not exceed, or 0 without values. For example, a share of
+// 0.95 gives the 95th percentile. It changes the order of the values.
+//
+// It uses quickselect, because sorting all values would take most of the time of a decision.
 func Percentile(values []int64, share float64) int64 {
 	if len(values) == 0 {
 		return 0
@@ -34,14 +36,14 @@ func Percentile(values []int64, share float64) int64 {
 	}
 }
 
-// guess returns a value that would be near the given place if all were sorted, going by a few of them.
-func guess(values []int64, place int) int64 {
-	var some [guessedFrom]int64
-	for i := range some {
-		some[i] = values[i*len(values)/len(some)]
+// estimatePivot returns a value that would be near the given index if the values were sorted. It looks only at an evenly spaced sample.
+func guess(values []int64, index int) int64 {
+	var sample [guessedFrom]int64
+	for i := range sample {
+		sample[i] = values[i*len(values)/len(sample)]
 	}
-	slices.Sort(some[:])
-	return some[place*len(some)/len(values)]
+	slices.Sort(sample[:])
+	return sample[index*len(sample)/len(values)]
 }
 
 // partition moves the values up to the given one to the front, and returns how many there are.

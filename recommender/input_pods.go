@@ -10,6 +10,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has what Kubernetes says about the pods of a service, which is one container of a workload. A source, the program that watches
+// the cluster, reports these facts. Below the type are the floors (the least that a service should have for one cause) and the remarks that
+// follow from these facts alone.
+
+// core is one CPU core in millicores.
 const core = 1000
 
 // Pods is what a source knows about the pods of a service. The zero value describes a service that has no workload.
@@ -19,30 +24,31 @@ type Pods struct {
 
 	OnePerNode bool // they belong to a DaemonSet, whose nodes a label can divide
 
+	// The engine is the program in the container, such as PostgreSQL or a JVM. Its setting is the memory that it is configured to use.
 	CacheMayBeShared bool   // the source cannot tell shared memory from the page cache, and reports both as cache
-	PressureUnknown  bool   // the source cannot see thrashing
+	PressureUnknown  bool   // the source cannot see thrashing: repeated disk reads because the page cache is too small
 	SettingFollows   bool   // the owner says that the engine's setting follows the memory limit
-	Engine           string // of which the container shows signs
-	SettingIsDefault bool   // nothing in its spec sets it, so its setting is the engine's default
-	SettingInRequest bool   // its operator refuses a memory request that is below the setting
+	Engine           string // the engine that the container seems to run, or ""
+	SettingIsDefault bool   // nothing in the container's spec configures the setting, so it is the engine's default
+	SettingInRequest bool   // the workload's operator refuses a memory request that is below the setting
 	StatedSetting    string // the workload's annotation; see [StatedSetting.Set]
 
 	SlowCPUResize  bool   // a change of CPU takes a restart or a new pod, or is applied by something that sets no limits
-	PinnedCores    bool   // the kubelet has given the container cores of its own, which it would lose with a fraction
-	CPUReadAtStart string // a variable that tells the program its cores, and keeps its value until a restart
+	PinnedCores    bool   // the kubelet has given the container exclusive cores, which it would lose with a fractional request
+	CPUReadAtStart string // an environment variable that tells the program its cores, and keeps its value until a restart
 
 	// Burstable says that another container keeps the pods from being Guaranteed. It matters only if this one's limits equal its requests.
 	Burstable        bool
 	SlowMemoryResize bool // a change of the memory request takes a restart, a new pod or a rollout
 	Evictable        bool // a node autoscaler may evict them to remove their nodes
 	LargeOnNode      bool // a pod requests more than a fifth of its node's memory
-	BesideData       bool // a pod has recently shared its node with one that has data
+	BesideData       bool // a pod has recently shared its node with a stateful pod
 	BoundToNodes     bool // each pod belongs to its node, as in a DaemonSet, so none can move
 
 	Undersized      string    // the name of a pod that was OOM-killed, and has less memory than the service
 	UndersizedUntil time.Time // when the last such pod was raised or removed; zero if that is unknown
 
-	// Adopted is, for CPU and for memory, when a person last wrote the request that the pods had already into their template.
+	// Adopted is, for CPU and for memory, when a person last changed the pod template to the request that the running pods already had.
 	Adopted [2]time.Time
 
 	PodLevelResources bool   // the pod has requests or limits as a whole
@@ -67,7 +73,8 @@ type Reservation struct {
 	Amount        int64
 }
 
-// reservedByInit keeps a request where less would free nothing, as a pod reserves the request of its largest init container.
+// reservedByInit stops a scale-down where a smaller request would free nothing. A pod reserves at least the request of its largest init
+// container, however little its other containers request.
 func reservedByInit(f *facts) (floors []Floor) {
 	for i, reserved := range f.history.Pods.Reserved {
 		if r := size.Resource(i); reserved.Amount > 0 && f.ruleSizes(r) {
@@ -79,7 +86,8 @@ func reservedByInit(f *facts) (floors []Floor) {
 	return floors
 }
 
-// copiedTemplate keeps the size of a workload that runs only to try a release. Its usage is not that of the pods that will get its size.
+// copiedTemplate forbids a scale-down of a workload that only tries out a release, such as a canary, and whose template is then copied to
+// the real workload. Its usage says nothing about the pods that would get its size.
 func copiedTemplate(f *facts) (floors []Floor) {
 	copied := f.history.Pods.CopiedTo
 	for _, r := range size.Resources {
@@ -98,8 +106,8 @@ const (
 	idleCPUMillis   = 5
 )
 
-// isPlaceholder reports whether the pods seem to exist only to be preempted, which is how users of node autoscalers keep spare room.
-// Batch work often has a negative priority too, but uses what it requests.
+// isPlaceholder reports whether the pods seem to exist only to be preempted. Users of node autoscalers run such pods to keep spare
+// capacity. A negative priority is not enough to tell: batch work often has one too, but uses what it requests.
 func (h *History) isPlaceholder() bool {
 	if !h.Pods.LowPriority {
 		return false
@@ -111,7 +119,7 @@ func (h *History) isPlaceholder() bool {
 	return len(use) == 0 || Percentile(use, 0.95) <= idleCPUMillis
 }
 
-// placeholder keeps the size of pods whose requests are their purpose.
+// placeholder forbids a scale-down of pods that exist only to reserve their requests.
 func placeholder(f *facts) (floors []Floor) {
 	if !f.history.isPlaceholder() {
 		return nil
@@ -128,7 +136,8 @@ func placeholder(f *facts) (floors []Floor) {
 	return floors
 }
 
-// useWholeCores gives a container with pinned cores a policy whose steps of CPU are whole cores. A catalogue stays as it is.
+// useWholeCores rounds the policy's step and bounds of CPU to whole cores, if the container has exclusive cores. A catalogue stays as it
+// is.
 func (f *facts) useWholeCores() {
 	if f.history.Pods.PinnedCores {
 		whole := *f.policy
@@ -140,7 +149,7 @@ func (f *facts) useWholeCores() {
 	}
 }
 
-// noteSideEffects says what the recommended change means for the rest of the pod.
+// noteSideEffects adds remarks on what the recommended change means for the rest of the pod.
 func (d *draft) noteSideEffects() {
 	pods, limit := &d.history.Pods, d.RecommendedLimits.CPUMillis
 	if pods.PinnedCores && d.ruleSizes(size.CPU) && d.Recommended.CPUMillis > d.Need.CPUMillis {
@@ -158,10 +167,18 @@ func (d *draft) noteSideEffects() {
 
 const podLevelResources = "its pods have pod-level resources (spec.resources), which Tidemark does not size: change those, or move them to the containers"
 
-// unsizedResources names the resources of a pod that belong to no service, so that nothing raises them.
+// failingInitFollows reports whether new pods give the failing init container the memory of the service's container.
+func (p *Pods) failingInitFollows() bool {
+	isFollowing := slices.Contains(strings.Split(p.FollowingInit, ","), p.FailingInit)
+	hasOwnMemory := p.Reserved[size.Memory].InitContainer == p.FailingInit
+	return isFollowing && !hasOwnMemory
+}
+
+// unsizedResources adds a remark about failing init containers and about pod-level resources. Neither is a service of its own, so Tidemark
+// makes no recommendation for them.
 func unsizedResources(d *draft) {
 	switch pods := d.history.Pods; {
-	case pods.InitKilled && slices.Contains(strings.Split(pods.FollowingInit, ","), pods.FailingInit) && pods.Reserved[size.Memory].InitContainer != pods.FailingInit:
+	case pods.InitKilled && pods.failingInitFollows():
 		d.remarks = append(d.remarks, Reason{reason.InitContainerFails, fmt.Sprintf(
 			"the init container %.63q was OOM-killed, so a pod does not start; the next pod gives it the memory of this container", pods.FailingInit)})
 	case pods.InitKilled:

@@ -6,10 +6,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Policy says how a class of services is sized. What is 0 or empty limits nothing.
+// Policy says how a class of services is sized. A service is one container of a workload. The package policy builds a Policy from the
+// policy file and from the settings of the service's team. A field that is 0 or empty sets no limit.
 type Policy struct {
 	Name string
-	Rule Rule
+	Rule Rule // computes what a service needs from its usage
 
 	Min, Max      size.Size   // memory that a service has and needs is not taken away, even above Max
 	MinHours      []Minimum   // higher minimums at certain hours
@@ -22,15 +23,17 @@ type Policy struct {
 	MinChange  Directions[float64]       // smaller changes are not made; a share of the present size
 	MaxChange  Directions[float64]       // the largest change at once; one step is always allowed
 	CoolDown   Directions[time.Duration] // since the last change
-	LowerHours []Hours                   // when a service may be lowered
+	LowerHours []Hours                   // when a service may be scaled down
 	Modes      Modes
 	Signals    SignalModes
 	Disruption Disruption
 	PageCache  PageCacheMode
 
-	// MemorySetting is that of services whose workload states none.
+	// MemorySetting is the memory that the container's program is configured to use, such as for its heap. It applies to services whose
+	// workload states no setting.
 	MemorySetting StatedSetting
-	// ForSidecar marks the policy of a container beside the main one. The data and the annotations of its workload are not about it.
+	// ForSidecar marks the policy of a container beside the main one. That the workload is stateful, and what its annotations say, does not
+	// apply to such a container.
 	ForSidecar bool
 	// UnnamedSidecar is the name of a sidecar for which nobody has written a policy. It is not scaled down where a limit would fall.
 	UnnamedSidecar string
@@ -41,10 +44,12 @@ type Policy struct {
 	// SurgeWindow is how long a service keeps the CPU that it got for a surge of load. 0 means an hour.
 	SurgeWindow  time.Duration
 	StartupBoost StartupBoost
-	// MoveWhenShort has a replica evicted that still runs, if it stays short for ten minutes on a node without room.
+	// MoveWhenShort lets the agent evict a running replica that stays short of resources for ten minutes, on a node with no room to raise
+	// it.
 	MoveWhenShort bool
 
-	// NodeLabel divides the nodes of a DaemonSet in place of their pools. Only sources read it.
+	// NodeLabel is the label by which a DaemonSet's nodes are divided for sizing, instead of by node pool. Decide does not read it: only
+	// the programs that report usage do.
 	NodeLabel string
 
 	Groups Groups // with templates, the service keeps its size and gets more replicas beside it
@@ -54,16 +59,16 @@ type Policy struct {
 
 	// SoftMax is true, by resource, where nobody chose Max. Such a maximum stops growth, but scales no larger service down.
 	SoftMax [3]bool
-	// FineStep takes the place of Step for a request that follows the load, as that is cheap to change, for one that grows but needs
-	// less than Step, and for CPU that falls to a few steps. It is 0 where somebody chose Step.
+	// FineStep is a smaller step that replaces Step in three cases: for a request that follows the load, as that is cheap to change; for a
+	// request that grows but needs less than one Step; and for CPU that falls to only a few steps. It is 0 where somebody chose Step.
 	FineStep size.Size
-	// ModeMessages explains, by resource, a mode that nobody chose, and says what lifts it.
+	// ModeMessages explains, by resource, a mode that nobody chose, and says how to get another mode.
 	ModeMessages [3]string
 	// Remarks say how the policy has come about, and are added to the reasons of each decision. One that reports a mistake, such as
 	// TEAM_SETTING_INVALID, holds scale-downs.
 	Remarks []Reason
-	// Central is the policy that the service would have without the settings of its team, which limit no pin. It is nil if the team
-	// has set nothing.
+	// Central is the policy that the service would have without the settings of its team. A pin, which is a size that a person has chosen,
+	// is limited only by this policy. Central is nil if the team has set nothing.
 	Central *Policy
 }
 
@@ -79,8 +84,8 @@ type LimitsMode string
 
 // The modes of limits. An empty one is LimitsKeep.
 const (
-	LimitsKeep  LimitsMode = "keep"  // it only rises, unless the pod is Guaranteed or a setting is a share of it
-	LimitsRatio LimitsMode = "ratio" // it keeps its ratio to the request
+	LimitsKeep  LimitsMode = "keep"  // the limit only rises, unless the pod is Guaranteed or the memory setting is a share of it
+	LimitsRatio LimitsMode = "ratio" // the limit keeps its ratio to the request
 )
 
 // PageCacheMode says whether a scale-down may take memory that the page cache uses.
@@ -88,10 +93,10 @@ type PageCacheMode string
 
 // The modes of the page cache. An empty one is PageCacheAuto.
 const (
-	PageCacheAuto   PageCacheMode = "auto"   // PageCacheKeep for services that have data, and otherwise PageCacheIgnore
+	PageCacheAuto   PageCacheMode = "auto"   // PageCacheKeep for stateful services, and otherwise PageCacheIgnore
 	PageCacheKeep   PageCacheMode = "keep"   // memory stays above resident memory plus page cache
 	PageCacheIgnore PageCacheMode = "ignore" // only resident memory counts
-	PageCacheProbe  PageCacheMode = "probe"  // like PageCacheKeep, and then a small step a day until one hurts
+	PageCacheProbe  PageCacheMode = "probe"  // like PageCacheKeep, but tries a little less each day until the service suffers
 )
 
 // coupled reports whether CPU and memory move together.
@@ -119,7 +124,7 @@ type Mode string
 // The modes. An empty one is ModeEnforce.
 const (
 	ModeEnforce     Mode = "enforce"
-	ModeObserveOnly Mode = "observe-only" // computed and shown, never a target
+	ModeObserveOnly Mode = "observe-only" // computed and shown, but never applied
 	ModeUpOnly      Mode = "up-only"
 	ModeOff         Mode = "off" // not sized
 )

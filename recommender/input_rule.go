@@ -9,26 +9,34 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has the interface between Decide and the rules in the folder rules. Each policy names one rule, which computes a size from the
+// usage alone, such as a percentile of CPU plus headroom. Decide then raises that size to the floors, each of which is the least that the
+// service should have for one cause, such as a past OOM kill.
+
 // Rule computes what a service needs.
 type Rule interface {
 	Need(h *History) Need
 }
 
-// Traits are what a rule changes in the stages after it. A rule has them if it has the method Traits() Traits.
+// Traits are the settings of a rule that affect the other stages of Decide. A rule provides them through an optional method, Traits()
+// Traits.
 type Traits struct {
-	// MemoryWindow is how long used memory is not taken away. 0 means Window. A longer one needs History.OlderUsage.
+	// MemoryWindow is for how long a peak of memory usage prevents a scale-down below it. 0 means Window. A longer time needs
+	// History.OlderUsage.
 	MemoryWindow time.Duration
 	// FollowsLoad says that CPU is resized often and in place. Nothing is restarted, so CPU has no cool-down, warm-up or
 	// smallest change.
 	FollowsLoad bool
-	// MayFollowLoad says that the rule does so only where History.FollowsLoad tells it to.
+	// MayFollowLoad says that the rule follows the load only for services for which History.FollowsLoad is true.
 	MayFollowLoad bool
-	// RequestWindow, if it is not 0, is how long used memory stays within the request of a service whose limit protects it: see
-	// History.LimitProtects. That request is resized like CPU that follows the load, and the MemoryWindow applies to the limit.
+	// RequestWindow, if it is not 0, lets the memory request cover only the peaks of this shorter time, while the limit covers those of the
+	// MemoryWindow. It applies only to a service whose limit stays up when its request falls: see History.LimitProtects. Such a request is
+	// resized often and in place, like CPU that follows the load.
 	RequestWindow time.Duration
 	// LimitHeadroom is how far such a limit is put above the peak of the MemoryWindow, as a share of it.
 	LimitHeadroom float64
-	// Burstable says that the owner wants such a request whatever the service runs, and vouches that it is changed in place.
+	// Burstable says that the owner wants the RequestWindow to apply whatever program the service runs, and vouches that the request is
+	// changed in place.
 	Burstable bool
 	// SizesReplicas says that the rule may ask for a number of replicas.
 	SizesReplicas bool
@@ -53,11 +61,11 @@ func (p *Policy) Traits() Traits {
 // Need is what a rule says a service needs. An amount of 0 says nothing: the service keeps what it has.
 type Need struct {
 	Size        size.Size
-	Steps       []Step // how it came about, one for each resource
-	Advised     bool   // somebody has asked for this size, whatever is used
+	Steps       []Step // how the size was calculated, one for each resource
+	Advised     bool   // the size comes from an outside recommender, and not from the usage
 	MaxReplicas int64  // how many the rule allows; 0 is no limit
 
-	// WindowMemoryBytes is what the rule would ask for if no limit protected the service. It is 0 unless one does.
+	// WindowMemoryBytes is the memory request that the rule would ask for by the MemoryWindow. It is 0 unless the RequestWindow applies.
 	WindowMemoryBytes int64
 }
 
@@ -69,7 +77,7 @@ func (n *Need) Set(r size.Resource, amount int64, why string, values ...Value) {
 	step.Values = append(step.Values, values...)
 }
 
-// applyRule sets the need to what the rule says. What it does not know stays as it is.
+// applyRule sets the need to what the rule asks for. A resource for which the rule gives no amount keeps its current one.
 func (d *draft) applyRule() {
 	need := d.rule
 	d.Need, d.State = d.Current, StateNoData
@@ -94,7 +102,7 @@ func (d *draft) applyRule() {
 	}
 }
 
-// addNoDataReasons says why the rule does not know what is needed, unless a floor has said that.
+// addNoDataReasons adds a reason for each amount that the rule could not compute, unless another reason already explains that resource.
 func (d *draft) addNoDataReasons() {
 	for _, step := range d.silent {
 		if r, ok := step.resource(); !ok || !d.explained[r] {

@@ -9,10 +9,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// SignalModes holds the mode of each kind of signal. A service is sized as if it had no signals of a kind that is ModeObserveOnly.
-// With any other mode they count.
-// Kill is also the mode of evictions, and Pressure that of thrashing. A service whose signals of CPU are only observed gets no
-// temporary CPU.
+// A signal is an event that shows a shortage, such as an OOM kill. A policy can have a kind of signal only observed, so that people can see
+// what Tidemark would do about it before they allow that. Decide then leaves those signals out of the history, and adds a reason such as
+// "the policy only observes OOM kills; otherwise the target would be ...".
+
+// SignalModes holds the mode of each kind of signal. A service is sized as if it had no signals of a kind that is ModeObserveOnly. With any
+// other mode they count.
+//
+// Kill covers OOM kills and evictions. Refusal covers requests that the service rejected for lack of memory. Pressure covers thrashing,
+// which is reading the same data from disk again and again. A service whose signals of CPU are only observed gets no temporary CPU.
 type SignalModes struct{ Kill, Refusal, NearLimit, Pressure, CPU Mode }
 
 // split returns the history without the signals that are only observed, and the names of the kinds that it has left out.
@@ -49,14 +54,14 @@ func drop[T any](list *[]T, matches func(T) bool) bool {
 	return len(*list) < before
 }
 
-// noteObserved says what the observed kinds of signals would change, given the decision in which they count.
-func (d *Decision) noteObserved(kinds []string, would Decision) {
+// noteObserved adds a reason that says what the observed kinds of signals would change. ifEnforced is the decision in which they count.
+func (d *Decision) noteObserved(kinds []string, ifEnforced Decision) {
 	var effect string
 	switch {
-	case would.Target != d.Target || would.TargetLimits != d.TargetLimits:
-		effect = "the target would be " + describeSize(would.Target, would.TargetLimits)
-	case would.Recommended != d.Recommended:
-		effect = "the recommendation would be " + describeSize(would.Recommended, would.RecommendedLimits)
+	case ifEnforced.Target != d.Target || ifEnforced.TargetLimits != d.TargetLimits:
+		effect = "the target would be " + describeSize(ifEnforced.Target, ifEnforced.TargetLimits)
+	case ifEnforced.Recommended != d.Recommended:
+		effect = "the recommendation would be " + describeSize(ifEnforced.Recommended, ifEnforced.RecommendedLimits)
 	default:
 		return
 	}

@@ -8,17 +8,19 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Cores prints CPU that was used for sentences, rounded: "4.1 cores", "40 millicores".
+// This file formats amounts and times for the messages that explain a decision, so that all rules write them alike.
+
+// Cores formats CPU usage, rounded: "4.1 cores", "40 millicores".
 func Cores(millis int64) string {
 	return cores(millis, 1)
 }
 
-// GiB prints memory that was used for sentences, rounded: "3.9 GiB".
+// GiB formats memory usage, rounded: "3.9 GiB", "640 MiB".
 func GiB(bytes int64) string {
 	return memory(bytes, 1)
 }
 
-// Amount prints a size for sentences: "4.75 cores", "4.5 GiB", "3 replicas".
+// Amount formats a request, a limit or a number of replicas: "4.75 cores", "4.5 GiB", "3 replicas".
 func Amount(r size.Resource, amount int64) string {
 	switch {
 	case r == size.CPU:
@@ -54,7 +56,7 @@ func memory(bytes int64, decimals int) string {
 	return number(float64(bytes)/(1024*mebibyte), decimals) + " GiB"
 }
 
-// number prints a number with so many decimals at most, and with one more below 1.
+// number formats a number with at most the given decimals. A number below 1 gets one more.
 func number(x float64, decimals int) string {
 	if x < 1 {
 		decimals++
@@ -63,15 +65,16 @@ func number(x float64, decimals int) string {
 	return strconv.FormatFloat(math.Round(x*unit)/unit, 'f', -1, 64)
 }
 
-// Date prints a time for sentences: "3 May 10:12 UTC".
+// Date formats a time: "3 May 10:12 UTC".
 func Date(t time.Time) string {
 	return t.UTC().Format("2 Jan 15:04 UTC")
 }
 
-// DescribeWindow prints for sentences how much of a window the usage covers: "8 days", "36 hours", "40 minutes".
+// DescribeWindow formats the length of a window that ends now: "8 days", "36 hours", "40 minutes". If the service's usage begins later than
+// the window, it gives only the time since then.
 func (h *History) DescribeWindow(window time.Duration) string {
 	precision := SlotLength
-	if window > Window { // of older days, only the peaks are known
+	if window > Window { // Of older days, only the daily peaks are known.
 		precision = 24 * time.Hour
 	}
 	if covered := h.Now.Sub(h.firstUsage(h.Now.Add(-window))); covered < window-precision {

@@ -10,7 +10,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Each change has one author for each resource. This file decides who that is, and everything else only reads the answer.
+// This file decides who has made each past change of a service's size: a person, Tidemark, or somebody else. The answer matters in many
+// places. For example, memory that a person has added is kept for 8 days, while Tidemark's own raises count against a cap.
+//
+// Each change has one author for each resource. The author follows from what is stored with the change: its origin, which the reporting
+// program may know, and its cause, which is the reason code of the target (the size that Tidemark asked for) that it has followed. Without
+// either, past_guess.go guesses. All other code only reads the answer.
 
 // Author says who has made a change of one resource.
 type Author uint8
@@ -18,14 +23,14 @@ type Author uint8
 // The authors.
 const (
 	AuthorNone     Author = iota // the resource has not changed
-	AuthorUnknown                // nothing tells, as for a scale-down that no target explains
+	AuthorUnknown                // nothing shows who it was, as for a scale-down that no target explains
 	AuthorPerson                 // a person or their tools chose the size, or took it back with an undo
-	AuthorTidemark               // it follows a recommendation, whoever has applied that
+	AuthorTidemark               // the change follows a recommendation, whoever has applied that
 	AuthorPlan                   // a pin, a minimum for certain hours or a team's minimum has begun or ended
 	AuthorTemplate               // new pods fell back to an earlier size, which nobody chose
 )
 
-// Authors returns the author of each of h.Changes, by resource, as Decide takes them.
+// Authors returns the authors that Decide assumes for each of h.Changes, by resource.
 func Authors(p *Policy, h *History) [][3]Author {
 	authors := make([][3]Author, len(h.Changes))
 	for i, change := range withAuthors(p, h) {
@@ -39,41 +44,41 @@ func withAuthors(p *Policy, h *History) []Change {
 	changes := slices.Clone(h.Changes)
 	for _, r := range size.Resources {
 		g := guesser{policy: p, history: h}
-		for step := range authoredSteps(changes, r) {
-			if step.author() == AuthorUnknown || step.mayBeFallback() {
-				step.change.authors[r] = g.guess(step)
+		for rc := range authoredSteps(changes, r) {
+			if rc.author() == AuthorUnknown || rc.mayBeFallback() {
+				rc.change.authors[r] = g.guess(rc)
 			}
-			g.note(step)
+			g.note(rc)
 		}
 	}
 	return changes
 }
 
-// step is the change of one resource, with its limit.
+// resourceChange is what one Change did to the request and the limit of one resource.
 type step struct {
 	resource size.Resource
-	index    int // of the change
+	index    int // of change in the list of changes
 	change   *Change
 	from, to follow.Amount
-	// isOnRecord says that the targets of its time are known, so it would have a cause if it were ours.
+	// hasKnownTargets says that the targets of that time are known, so the change would have a cause if Tidemark had made it.
 	isOnRecord bool
 }
 
-func (s step) author() Author { return s.change.authors[s.resource] }
+func (rc step) author() Author { return rc.change.authors[rc.resource] }
 
-func (s step) cause() string { return s.change.cause(s.resource) }
+func (rc step) cause() string { return rc.change.cause(rc.resource) }
 
-func (s step) resize() resize { return resize{s.change.Time, s.from.Request, s.to.Request} }
+func (rc step) resize() resize { return resize{rc.change.Time, rc.from.Request, rc.to.Request} }
 
-// raises reports whether the step adds anything. To remove a limit does.
-func (s step) raises() bool {
-	if s.from.Limit > 0 && s.to.Limit == 0 {
-		return s.change.Limits.Known
+// raises reports whether the change adds anything. Removing a limit counts as a raise.
+func (rc step) raises() bool {
+	if rc.from.Limit > 0 && rc.to.Limit == 0 {
+		return rc.change.Limits.Known
 	}
-	if s.from.Limit == 0 {
-		return s.to.Request > s.from.Request
+	if rc.from.Limit == 0 {
+		return rc.to.Request > rc.from.Request
 	}
-	return s.to.Exceeds(s.from)
+	return rc.to.Exceeds(rc.from)
 }
 
 func (c *Change) amount(r size.Resource) follow.Amount { return follow.AmountOf(r, c.Size, c.Limits) }
@@ -85,7 +90,7 @@ func (c *Change) setAmount(r size.Resource, amount follow.Amount) {
 	}
 }
 
-// stepsOf yields the changes of a resource, oldest first. A service that is stopped and started again has not changed, and neither has
+// changesOf yields the changes of one resource, oldest first. A service that is stopped and started again has not changed, and neither has
 // one whose limits only become known or unknown.
 func stepsOf(changes []Change, r size.Resource) iter.Seq[step] {
 	return func(yield func(step) bool) {
@@ -114,45 +119,47 @@ func differ(a, b *Change, r size.Resource) bool {
 	return a.Size.Get(r) != b.Size.Get(r)
 }
 
-// authoredSteps is like stepsOf, but first gives each step the author that follows from what is stored with it.
+// changesWithAuthors is like changesOf, but first writes into each change the author that follows from its origin and cause.
 func authoredSteps(changes []Change, r size.Resource) iter.Seq[step] {
 	return func(yield func(step) bool) {
-		for step := range stepsOf(changes, r) {
-			step.change.authors[r] = step.storedAuthor()
-			if !yield(step) {
+		for rc := range stepsOf(changes, r) {
+			rc.change.authors[r] = rc.storedAuthor()
+			if !yield(rc) {
 				return
 			}
 		}
 	}
 }
 
-// storedAuthor returns the author as far as the source and the stored targets tell.
-func (s step) storedAuthor() Author {
-	isReplicas := s.resource == size.Replicas // The origin is about CPU and memory, and autoscalers change replicas all day.
-	switch origin := s.change.Origin; {
+// storedAuthor returns the author as far as the stored origin and cause tell.
+func (rc step) storedAuthor() Author {
+	isReplicas := rc.resource == size.Replicas // The origin is about CPU and memory, and autoscalers change replicas all day.
+	switch origin := rc.change.Origin; {
 	case origin == OriginTemplate && !isReplicas:
 		return AuthorTemplate
-	case s.cause() == reason.OwnersSize:
+	case rc.cause() == reason.OwnersSize:
 		return AuthorPerson
-	case reason.IsPlanned(s.cause()):
+	case reason.IsPlanned(rc.cause()):
 		return AuthorPlan
-	case s.cause() != "":
+	case rc.cause() != "":
 		return AuthorTidemark
 	case origin == OriginOwner:
 		return AuthorPerson
-	case isReplicas, !s.isOnRecord:
+	case isReplicas, !rc.isOnRecord:
 		return AuthorUnknown
-	case s.raises(): // No target of ours explains it.
+	case rc.raises():
+		// No target of Tidemark's explains the raise.
 		return AuthorPerson
 	default:
 		return AuthorUnknown
 	}
 }
 
-// mayBeFallback reports whether the step is taken for a person's only because nothing else is known of it.
-func (s step) mayBeFallback() bool {
-	hasEvidence := s.cause() != "" || s.change.Origin != ""
-	return s.author() == AuthorPerson && !hasEvidence
+// mayBeFallback reports whether the change is attributed to a person only because nothing else is known about it. It may then really come
+// from new pods that fell back to the size in their template.
+func (rc step) mayBeFallback() bool {
+	hasEvidence := rc.cause() != "" || rc.change.Origin != ""
+	return rc.author() == AuthorPerson && !hasEvidence
 }
 
 // hasCause reports whether a target explains the change of any resource.

@@ -7,43 +7,49 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file computes the caps on raises of memory. A service with a leak, or with a cache that fills whatever it gets, asks for more after
+// every raise, and would grow until it fills a node. So a service that had 1Gi is raised to at most 8Gi, whatever the cause. Evidence that
+// a cache would produce too, such as usage near the limit, raises it to at most 2Gi until it is OOM-killed.
+//
+// All amounts are capacities: the memory limit, or else the request. The owner's size is the last one that a person chose. A refusal, which
+// is a request that the service rejected for lack of memory, counts as a kill.
+
 const (
-	maxGrowth            = 8   // times the capacity before the first raise; beyond that it is a leak, which needs a person
+	maxGrowth            = 8   // times the capacity before the first raise; more is probably a leak, which needs a person
 	maxGrowthWithoutKill = 2   // times the capacity that a person or a kill last set; caches fill whatever they get
-	busyMemory           = 0.6 // of the capacity; no rule raises it for less usage than that
-	mostHeadroom         = 1.5 // times the usage; no profile asks for more
+	busyMemory           = 0.6 // of the capacity; no rule raises memory for less usage than that
+	mostHeadroom         = 1.5 // times the usage; no preset rule asks for more
 )
 
-// budget says how far memory may be raised, whatever asks for it. It is computed anew for each decision, by going through
-// the signals and changes in their order. All amounts are capacities.
-//
-// A series of raises begins with a kill, or with any raise of ours. It ends when a person sets a size, or after 8 days without a kill.
+// memoryBudget says how far memory may be raised. Nothing of it is stored: each decision computes it anew, by replaying the service's
+// signals and changes in the order of their times.
 type budget struct {
 	policy  *Policy
 	history *History
-	advised bool // the rule passes on what somebody has asked for
+	advised bool // the rule passes on the advice of an outside recommender
 
-	capacity int64  // at the point that the replay has reached
+	capacity int64  // what the service had at the point that the replay has reached
 	owners   int64  // what a person last chose
-	anchor   int64  // what a person or a kill last set, and never less than the owner's size
-	floor    int64  // what all kills so far demand
+	anchor   int64  // what the caps count from: the capacity that a person or a kill last set, at least the owner's
+	floor    int64  // the least capacity that all kills so far demand
 	nearAt   int64  // the limit of the latest near-limit signal
-	thrashAt int64  // the limit at which it last thrashed
+	thrashAt int64  // the limit at which the service last thrashed, because its page cache was too small
 	lowered  resize // the scale-down from the highest capacity within the last 8 days
 	series
 }
 
-// series is a series of raises. The zero value means that none is under way.
+// series is a series of raises that share one cap. It begins with a kill, or with any raise by Tidemark. It ends when a person sets a size,
+// or after 8 days without a kill. The zero value means that no series is under way.
 type series struct {
-	base      int64 // before its first raise, or the owner's size if that is more
+	base      int64 // the capacity before its first raise, or the owner's if that is more
 	begun     time.Time
 	renewed   time.Time // its beginning, or its latest kill
 	killedAt  int64     // the highest capacity at a kill
 	loopUntil time.Time // a kill at a higher capacity before then is a crash loop
-	doubled   int64     // what the crash loop demands
+	doubled   int64     // twice the capacity at the latest kill in a crash loop, within the cap
 }
 
-// budget returns the budget as it is now.
+// memoryBudget returns the budget as it is now.
 func (f *facts) budget() *budget {
 	if f.cachedBudget == nil {
 		f.cachedBudget = newBudget(f)
@@ -75,8 +81,8 @@ func newBudget(f *facts) *budget {
 	for _, signal := range h.NearLimit {
 		events = append(events, event{h.replayTime(signal, changes), func() { b.nearAt = h.MemoryAt(signal) }})
 	}
-	for _, trouble := range h.troubleOf(TroubleThrashing, time.Time{}, h.Now) {
-		signal := trouble.signal()
+	for _, incident := range h.troubleOf(TroubleThrashing, time.Time{}, h.Now) {
+		signal := incident.signal()
 		events = append(events, event{h.replayTime(signal, changes), func() { b.thrashAt = h.MemoryAt(signal) }})
 	}
 	for _, change := range changes {
@@ -91,8 +97,9 @@ func newBudget(f *facts) *budget {
 	return b
 }
 
-// replayTime returns the time of a signal, or that of the raise which it has caused if that is dated a little earlier. Their times
-// come from different clocks, and a raise without a cause would pass for a person's.
+// replayTime returns the time at which a signal is replayed. Signals and changes are dated by different clocks, so a raise may be dated a
+// little before the signal that caused it. The signal then gets the time of that raise. Otherwise the raise would seem to have no cause,
+// and be taken for a person's.
 func (h *History) replayTime(signal Signal, changes []Change) time.Time {
 	i, _ := slices.BinarySearchFunc(changes, signal.Time.Add(-resizeTime), func(c Change, t time.Time) int { return c.Time.Compare(t) })
 	for i = max(i, 1); i < len(changes) && changes[i].Time.Before(signal.Time); i++ {
@@ -104,8 +111,8 @@ func (h *History) replayTime(signal Signal, changes []Change) time.Time {
 	return signal.Time
 }
 
-// cap returns the most that any evidence may ask for. A series ends after 8 days, but a wrong setting may be reported for ever. So
-// only kills take a service beyond eight times its anchor.
+// cap returns the most that any evidence may ask for. The cap of the series is not enough: a series ends after 8 days, but a wrong memory
+// setting may be reported for ever, and would begin one series after another. So only kills take a service beyond eight times its anchor.
 func (b *budget) cap() int64 {
 	return min(b.seriesCap(), b.grownFrom(b.anchor))
 }
@@ -126,6 +133,7 @@ func (b *budget) capWithoutKill() int64 {
 	return min(b.seriesCap(), b.policy.roundMemoryDown(maxGrowthWithoutKill*b.anchor))
 }
 
+// expire forgets the series and the scale-down once they are more than 8 days old.
 func (b *budget) expire(now time.Time) {
 	if now.Sub(b.renewed) > Window {
 		b.series = series{}
@@ -135,7 +143,7 @@ func (b *budget) expire(now time.Time) {
 	}
 }
 
-// begin begins a series unless one is under way.
+// beginSeries begins a series unless one is under way.
 func (b *budget) begin(base int64, at time.Time) {
 	if b.base == 0 {
 		b.series = series{base: max(base, b.owners), begun: at, renewed: at}
@@ -144,23 +152,25 @@ func (b *budget) begin(base int64, at time.Time) {
 
 // addKill adds a kill or a refusal.
 func (b *budget) addKill(signal Signal) {
-	had := b.history.MemoryAt(signal)
-	b.begin(max(had, b.capacity), signal.Time)
+	limit := b.history.MemoryAt(signal)
+	b.begin(max(limit, b.capacity), signal.Time)
 	b.renewed = signal.Time
-	// A full node or a quota may have allowed only a part of the last raise. A kill there does not show that all of it is too little.
+	// A full node or a quota may have allowed only a part of the last raise. A kill at that partial size does not show that the whole raise
+	// is too little.
 	demanded := max(b.floor, b.doubled)
-	hadWholeRaise := had >= demanded || nearly(had, demanded)
-	b.floor = max(b.floor, had, min(times(clearance, had), b.seriesCap()))
-	restarts := signal.Kill || b.history.exitsWhenFull // and waits longer each time, so small raises would take very long
-	isHigher := had > b.killedAt && !nearly(had, b.killedAt)
+	hadWholeRaise := limit >= demanded || nearly(limit, demanded)
+	b.floor = max(b.floor, limit, min(times(clearance, limit), b.seriesCap()))
+	// The kubelet waits longer before each restart, so small raises would take very long to end a crash loop. Memory is doubled instead.
+	restarts := signal.Kill || b.history.exitsWhenFull
+	isHigher := limit > b.killedAt && !nearly(limit, b.killedAt)
 	isInLoop := restarts && !signal.Time.After(b.loopUntil)
 	if isHigher && isInLoop && hadWholeRaise {
-		b.doubled = min(2*had, b.seriesCap())
+		b.doubled = min(2*limit, b.seriesCap())
 	}
-	b.killedAt, b.loopUntil = max(b.killedAt, had), signal.Time.Add(crashLoopWindow)
+	b.killedAt, b.loopUntil = max(b.killedAt, limit), signal.Time.Add(crashLoopWindow)
 }
 
-// addChange moves the caps as the cause of a change demands.
+// addChange replays a change of the memory capacity, and moves the caps according to its cause.
 func (b *budget) addChange(change Change) {
 	from, to := b.capacity, change.capacity(size.Memory)
 	if to == from {
@@ -171,18 +181,20 @@ func (b *budget) addChange(change Change) {
 		b.owners, b.anchor, b.series = to, to, series{}
 	case byUncapped:
 		b.anchor, b.series = to, series{}
-		// Without a record of its targets, as in the oldest stored history, a raise may have been a person's. One that is known to be ours
-		// must not become the owner's size, or the caps would still count from it when it has long been taken back.
+		// If the targets of that time are unknown, as in the oldest stored history, the raise may have been a person's. But a raise that is
+		// known to be Tidemark's must not become the owner's size, or the caps would still count from it long after it has been taken back.
 		if change.authors[size.Memory] != AuthorTidemark {
 			b.owners = max(b.owners, to)
 		}
-	case byPlan: // The caps count from it for as long as it lasts.
+	case byPlan: // The caps count from a pin or a minimum for as long as it lasts.
 		b.anchor, b.series = to, series{}
 	case byScaleDown:
 		b.anchor = min(b.anchor, to)
 	case byRevert:
 		b.anchor = to
-		if b.begun.After(b.lowered.time.Add(-rolloutTime)) || !b.isWithin(&change, b.seriesCap()) { // It counted from a size that was too small.
+		// The raise has undone a scale-down. A series that began with that scale-down or later has counted from a size that was too small,
+		// and so has one whose cap is below the restored size.
+		if b.begun.After(b.lowered.time.Add(-rolloutTime)) || !b.isWithin(&change, b.seriesCap()) {
 			b.series = series{}
 		}
 	case byKill:
@@ -192,7 +204,8 @@ func (b *budget) addChange(change Change) {
 		}
 	case byUsage:
 		b.begin(from, change.Time)
-		if !b.isWithin(&change, b.capWithoutKill()) { // it grows slowly, so it is no cache
+		if !b.isWithin(&change, b.capWithoutKill()) {
+			// Usage gets beyond this cap only if it grows slowly, so it does not come from a cache.
 			b.anchor = to
 		}
 	case byOtherFloor:

@@ -9,22 +9,27 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// changeCause says what a change of the memory capacity means for the caps. It follows from the author, and for ours from the cause.
+// The memory budget (past_budget.go) caps raises of memory, so that a leak cannot grow for ever. It replays all past changes, and has to
+// know why each was made: a raise after an OOM kill counts against the cap, while a size that a person sets starts the count anew. This
+// file finds that cause. All amounts are capacities: the memory limit, or else the request.
+
+// changeCause says what a change of the memory capacity means for the caps. It follows from the change's author, and for Tidemark's own
+// changes from the reason code that is stored with them.
 type changeCause int
 
 const (
-	byPerson     changeCause = iota // only if the author is one
+	byPerson     changeCause = iota // a change whose author is a person
 	byPlan                          // a raise for a pin or a minimum for certain hours
-	byUncapped                      // nothing with a cap explains it, so it may be for the policy's minimum or an outside recommender
-	byScaleDown                     // of ours, or one that may be
-	byRevert                        // of a scale-down
-	byKill                          // or a refusal
-	byUsage                         // the rule, or a floor that follows usage
-	byOtherFloor                    // such as thrashing, a setting or an eviction
+	byUncapped                      // no capped cause explains it; it may be for the policy's minimum or an outside recommender
+	byScaleDown                     // a scale-down that Tidemark has made, or may have made
+	byRevert                        // a raise that undoes a scale-down
+	byKill                          // a raise for an OOM kill, or for requests that were rejected for lack of memory
+	byUsage                         // a raise for high usage
+	byOtherFloor                    // a raise for other evidence, such as thrashing, a memory setting or an eviction
 )
 
-// causeOf returns the cause of the next change. A stored cause that it does not know counts against the caps, so a new kind of floor
-// cannot escape them.
+// causeOf returns the cause of the next change in the replay. A stored reason code that is not listed here counts against the caps, so that
+// a new kind of raise cannot escape them.
 func (b *budget) causeOf(change *Change) changeCause {
 	switch to, author := change.capacity(size.Memory), change.authors[size.Memory]; {
 	case author == AuthorPerson:
@@ -35,7 +40,8 @@ func (b *budget) causeOf(change *Change) changeCause {
 		return byUncapped
 	case to < b.capacity:
 		return byScaleDown
-	case !b.isWithin(change, b.grownFrom(cmp.Or(b.base, b.capacity))): // Something without a cap asked for more than the stored cause.
+	case !b.isWithin(change, b.grownFrom(cmp.Or(b.base, b.capacity))):
+		// The raise went beyond the cap, so something without a cap asked for more than the stored cause did.
 		return b.guessCause(change)
 	}
 	switch change.MemoryCause {
@@ -47,24 +53,25 @@ func (b *budget) causeOf(change *Change) changeCause {
 		return byRevert
 	case reason.NeedsMoreMemory, reason.MemoryUsed, reason.LimitAbovePeak:
 		hasNoCap := b.advised || change.Limits.MemoryBytes == 0
-		if hasNoCap || b.isWithin(change, b.lowered.from) { // Nor has the way back from a scale-down.
+		if hasNoCap || b.isWithin(change, b.lowered.from) {
+			// A raise for usage has no cap if it is advised, if there is no limit, or if it only undoes a scale-down.
 			return b.guessCause(change)
 		}
 		return byUsage
 	}
-	if b.capacity < b.floor { // The raise has answered a kill too.
+	if b.capacity < b.floor { // A kill was still waiting for its raise, so this raise has answered that too.
 		return byKill
 	}
 	return byOtherFloor
 }
 
-// guessCause returns which of our own causes explains a raise whose stored cause is missing, or does not tell whether it has a cap.
-// It says nothing about the author, which past_author.go has decided.
+// guessCause returns the cause of a raise whose stored reason code is missing, or does not tell whether a cap applies. It compares the
+// raise with what each kind of evidence at that time would have led to. It says nothing about the author, which past_author.go has decided.
 func (b *budget) guessCause(change *Change) changeCause {
 	from, peak := b.capacity, b.history.memoryPeakUntil(change.Time)
 	isUpTo := func(need int64) bool { return b.isWithin(change, b.roundUp(change, need)) }
-	// answers reports whether the raise is what a need of at least one amount and at most another would have led to.
-	answers := func(least, most int64) bool {
+	// matchesNeed reports whether a need between least and most would have led to this raise.
+	matchesNeed := func(least, most int64) bool {
 		reaches := b.roundUp(change, change.capacity(size.Memory)+1) > min(least, b.cap())
 		if most <= 0 || !reaches {
 			return false
@@ -75,7 +82,7 @@ func (b *budget) guessCause(change *Change) changeCause {
 	wasBusy := peak > times(busyMemory, from) || nearly(b.nearAt, from)
 	mayHaveBeenBusy := wasBusy || isForgotten
 	isForUsage := mayHaveBeenBusy && isUpTo(times(mostHeadroom, from))
-	// In a crash loop, kills and sizes may be reported out of order, so the kill behind a raise need not have come yet.
+	// In a crash loop, kills and sizes may be reported out of order, so the kill that caused a raise may come later in the replay.
 	isInCrashLoop := change.Time.Before(b.loopUntil) && !isForUsage
 	answersKill := from < b.floor && isUpTo(2*b.floor)
 	hasOnlyThrashed := from >= b.floor && nearly(b.thrashAt, from)
@@ -88,20 +95,20 @@ func (b *budget) guessCause(change *Change) changeCause {
 		return byUncapped
 	case isInCrashLoop, answersKill:
 		return byKill
-	case slices.ContainsFunc(b.reportedNeeds(change), func(need int64) bool { return answers(need, need) }):
+	case slices.ContainsFunc(b.reportedNeeds(change), func(need int64) bool { return matchesNeed(need, need) }):
 		return byOtherFloor
 	case isForUsage:
 		return byUsage
 	case b.isWithin(change, b.lowered.from):
 		return byRevert
-	case hasFilledLimit && answers(from, times(mostHeadroom, used)):
+	case hasFilledLimit && matchesNeed(from, times(mostHeadroom, used)):
 		return byUsage
 	default:
 		return byUncapped
 	}
 }
 
-// limitRatio returns by how much the limit of a change is above any request, if the policy keeps that ratio, and else 1.
+// limitRatio returns the memory limit of a change divided by its request, if the policy keeps that ratio. Otherwise it returns 1.
 func (b *budget) limitRatio(change *Change) float64 {
 	if b.policy.Limits != LimitsRatio || change.Size.MemoryBytes == 0 {
 		return 1
@@ -115,7 +122,8 @@ func (b *budget) roundUp(change *Change, need int64) int64 {
 	return times(ratio, b.policy.roundUp(size.Memory, times(1/ratio, need)))
 }
 
-// isWithin reports whether a change goes no further than a capacity, apart from the gap that keeps a limit above its request.
+// isWithin reports whether a change goes no higher than most. A limit that is only one step above its request was put there to keep the
+// pod's QoS class, so the request is compared instead.
 func (b *budget) isWithin(change *Change, most int64) bool {
 	capacity, request := change.capacity(size.Memory), change.Size.MemoryBytes
 	if gap := capacity - request; gap > 0 && gap <= b.policy.limitGap(size.Memory) {
@@ -124,8 +132,9 @@ func (b *budget) isWithin(change *Change, most int64) bool {
 	return capacity <= most
 }
 
-// memoryPeakUntil returns the highest peak that a decision at some time may have gone by. A lone impossible row has caused no raise,
-// unless its slot was still open then, and so may have had any lower value.
+// memoryPeakUntil returns the highest memory usage that a decision at the given time may have seen. Decisions ignore a single value above
+// the capacity as a wrong measurement, and so does this function. The exception is a slot (ten minutes of usage) that had not ended at that
+// time: it may still have had any lower value, which did count.
 func (h *History) memoryPeakUntil(end time.Time) int64 {
 	slots := h.until(end.Add(time.Second)).Usage
 	peak := h.memoryPeak(slots)

@@ -8,6 +8,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file answers simple questions about History.Changes, the list of sizes that a service has had: what it had at some time, and when a
+// resource last changed. The capacity is the limit, or else the request. CPU that is added for a surge of load is temporary, and the rest
+// of a size is lasting.
+
 // resize is a change of one resource.
 type resize struct {
 	time     time.Time
@@ -86,7 +90,8 @@ func lastOf(resizes []resize) time.Time {
 	return resizes[len(resizes)-1].time
 }
 
-// chosenChanges returns the changes of the memory capacity, apart from those in which new pods fell back to an old size.
+// chosenChanges returns the first known size, and the changes of the memory capacity that somebody has chosen. It leaves out those in which
+// new pods fell back to the old size in their template.
 func (h *History) chosenChanges() (chosen []Change) {
 	for i, change := range h.Changes {
 		capacity := change.capacity(size.Memory)
@@ -101,12 +106,12 @@ func (h *History) chosenChanges() (chosen []Change) {
 	return chosen
 }
 
-// isPlanned reports whether the change of a resource at a time has followed a plan.
+// isOverrideAt reports whether the change of a resource at a time was made for an override: a pin or a minimum that began or ended.
 func (h *History) isPlanned(r size.Resource, at time.Time) bool {
 	return h.authorAt(r, at) == AuthorPlan
 }
 
-// unplannedResizes is like resizes, without those that have followed a plan.
+// resizesWithoutOverrides is like resizes, without the changes that were made for an override.
 func (h *History) unplannedResizes(r size.Resource) []resize {
 	return slices.DeleteFunc(h.resizes(r), func(change resize) bool { return h.isPlanned(r, change.time) })
 }

@@ -9,22 +9,27 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// CPU that follows the load, the replicas of an autoscaler and the runs of a job change all day. Once such a change is older than
-// the usage, no rule can tell it from those around it. This file says which changes that holds for, so that they need not be read.
+// A decision reads 90 days of changes, and some services change all day: their CPU follows the load, an autoscaler sets their replicas, or
+// they are jobs that start and stop. Usage is read for only 8 days. Once such a change is older than that, it rarely affects a decision.
+// This file drops the old changes and signals that affect none, so that the server need not hold or read them again.
+//
+// Two uses of old changes decide what has to stay. The owner's size, which is the last one that a person chose, is what caps on raises
+// count from. And a scale-down that was soon followed by a raise counts as failed, which keeps CPU from being lowered again.
 
-// SettledAfter is the age from which a change may be condensed: the Window, and the longest start or probation that reaches into it.
+// CondenseAfter is the age from which a change may be condensed. It is the Window of usage plus a day, because a start or the probation
+// after a scale-down may last for a day and so reach into the Window.
 const SettledAfter = Window + day
 
-// An amount is restless while it falls so often within this time. That is less than the Window for which CPU stays after a failed
-// scale-down.
+// An amount changes frequently if it falls frequentFalls times within frequentFallsWindow. After a failed scale-down, CPU is not
+// lowered for the whole Window, which is longer. So no failed scale-down has held up an amount that falls this often.
 const (
 	restlessFalls = 3
 	restlessTime  = 6 * day
 )
 
-// Condense returns fewer changes that lead to the same decisions, given changes that are all older than SettledAfter. It thins out
-// each resource separately, so a change that is kept for one of them may have an outdated amount of another. The last change has all
-// its amounts.
+// Condense returns fewer changes that lead to the same decisions. All given changes must be older than CondenseAfter. It thins out each
+// resource separately, so a change that is kept for one resource may have an outdated amount of another. The last change has all its true
+// amounts.
 func Condense(changes []Change) []Change {
 	if len(changes) == 0 {
 		return nil
@@ -51,8 +56,8 @@ func Condense(changes []Change) []Change {
 	return kept
 }
 
-// notableCPU marks the changes of CPU that are kept: the last ones before a calm, and those that the owner's size or the highest
-// limit may come from.
+// cpuChangesToKeep marks the changes of CPU that are kept. Those are the changes that no frequent falls follow, those that have another
+// cause than the load, and those that the owner's size or the highest limit may come from.
 func notableCPU(changes []Change) []bool {
 	keep, lasting := make([]bool, len(changes)), withoutTemporaryCPU(changes)
 	for _, list := range [][]Change{changes, lasting} {
@@ -62,40 +67,44 @@ func notableCPU(changes []Change) []bool {
 	authored := slices.Clone(changes)
 	owners, highestLimit, hasCauses := lasting[0].cpu(), lasting[0].Limits.CPUMillis, false
 	// Another tool may resize a service all day, and each of its raises counts as a person's. Only the last one is the owner's size.
-	steps, lastByPerson := map[int]step{}, 0
-	for step := range authoredSteps(authored, size.CPU) {
-		steps[step.index] = step
-		if step.author() == AuthorPerson {
-			lastByPerson = step.index
+	byIndex, lastByPerson := map[int]step{}, 0
+	for rc := range authoredSteps(authored, size.CPU) {
+		byIndex[rc.index] = rc
+		if rc.author() == AuthorPerson {
+			lastByPerson = rc.index
 		}
 	}
-	previous, awaitsFall := 0, true // the index of the last change of CPU
+	previous, awaitsFall := 0, true // previous is the index of the last change of CPU.
 	for i := 1; i < len(changes); i++ {
 		if changes[i].cpu() == changes[i-1].cpu() {
 			continue
 		}
 		change, cpu, before := &authored[i], lasting[i].cpu(), lasting[i-1].cpu()
 		nextOwners := owners
-		if step, ok := steps[i]; ok {
-			nextOwners = nextOwnersCPU(owners, step)
+		if rc, ok := byIndex[i]; ok {
+			nextOwners = nextOwnersCPU(owners, rc)
 		}
-		isFirstCause := change.CPUCause != "" && !hasCauses // From then on, a raise without one is a person's.
+		isFirstCause := change.CPUCause != "" && !hasCauses // From then on, a raise without a cause counts as a person's.
 		isNotable := change.tellsOfMore() || isFirstCause
 		setsOwners := i == lastByPerson || nextOwners != owners
 		setsLastOwners := setsOwners && i >= lastByPerson
-		setsRecord := setsLastOwners || cpu.LimitMillis > highestLimit
-		// Without the next fall, a raise would look like the repair of a failed scale-down.
+		setsOwnersOrHighest := setsLastOwners || cpu.LimitMillis > highestLimit
+		// After a raise that is kept, keep the changes up to the next fall. Otherwise the raise would seem to have lasted, and look like
+		// the repair of a failed scale-down.
 		isAwaited := awaitsFall && cpu.capacity() != before.capacity()
 		switch {
-		case keep[i], isNotable, setsRecord, isAwaited: // A change counts by what it has changed from, so that is kept too.
-			keep[previous], keep[i], awaitsFall = true, true, cpu.capacity() >= before.capacity()
+		case keep[i], isNotable, setsOwnersOrHighest, isAwaited:
+			// What a change means depends on the amount before it, so the previous change is kept too.
+			keep[previous], keep[i] = true, true
+			awaitsFall = cpu.capacity() >= before.capacity()
 		}
 		previous, owners, highestLimit, hasCauses = i, nextOwners, max(highestLimit, cpu.LimitMillis), hasCauses || isFirstCause
 	}
 	return keep
 }
 
-// tellsOfMore reports whether a change of CPU tells of more than the load: of its owner, a plan, a fallback or a failed scale-down.
+// hasCauseBeyondLoad reports whether a change of CPU is known to come from something other than the load: the owner, a pin or a minimum,
+// new pods that fell back to their template, or the repair of a failed scale-down.
 func (c *Change) tellsOfMore() bool {
 	switch c.authors[size.CPU] {
 	case AuthorPlan, AuthorTemplate:
@@ -107,8 +116,9 @@ func (c *Change) tellsOfMore() bool {
 	}
 }
 
-// routineMemory marks the changes whose memory request is from a routine step, and is replaced by another. What counts of old memory is
-// its capacity, so the steps of a container without a limit are all kept.
+// memoryChangesToSkip marks the changes whose memory request only followed the usage under an unchanged limit, and was replaced by the next
+// such request. Decisions read only the capacity of old memory, which is the limit or else the request. So all changes of a container
+// without a limit are kept.
 func routineMemory(changes []Change) []bool {
 	skip := make([]bool, len(changes))
 	began := 0 // the index of the last change of memory if that was routine, and else 0
@@ -129,10 +139,11 @@ func routineMemory(changes []Change) []bool {
 	return skip
 }
 
-// notableReplicas marks the changes of replicas that are kept: the last ones before a calm, and each new low.
+// replicaChangesToKeep marks the changes of replicas that are kept: those that no frequent falls follow, and each new lowest number.
 func notableReplicas(changes []Change) []bool {
 	keep := make([]bool, len(changes))
 	var awake int64
+	// Stops and starts are judged apart from the number of replicas while the service runs.
 	markCalm(keep, changes, func(c *Change) int64 { return min(c.Size.Replicas, 1) })
 	markCalm(keep, changes, func(c *Change) int64 {
 		awake = cmp.Or(c.Size.Replicas, awake)
@@ -147,16 +158,17 @@ func notableReplicas(changes []Change) []bool {
 	return keep
 }
 
-// markCalm marks the changes of an amount after which it is not restless. It asks for the amounts in their order.
+// markInfrequentChanges marks each change of an amount, unless frequentFalls falls follow it within frequentFallsWindow. It calls amountOf
+// once for each change, oldest first.
 func markCalm(keep []bool, changes []Change, amountOf func(*Change) int64) {
 	amounts := make([]int64, len(changes))
 	for i := range changes {
 		amounts[i] = amountOf(&changes[i])
 	}
-	var falls []time.Time // the later ones, newest first
+	var falls []time.Time // the times of the falls after change i, newest first
 	for i := len(changes) - 1; i > 0; i-- {
-		isRestless := len(falls) >= restlessFalls && falls[len(falls)-restlessFalls].Sub(changes[i].Time) < restlessTime
-		if amounts[i] != amounts[i-1] && !isRestless {
+		fallsFrequently := len(falls) >= restlessFalls && falls[len(falls)-restlessFalls].Sub(changes[i].Time) < restlessTime
+		if amounts[i] != amounts[i-1] && !fallsFrequently {
 			keep[i] = true
 		}
 		if amounts[i] < amounts[i-1] {
@@ -165,8 +177,9 @@ func markCalm(keep []bool, changes []Change, amountOf func(*Change) int64) {
 	}
 }
 
-// CondenseSignals returns fewer signals that lead to the same decisions, given signals that are all older than SettledAfter. Of a
-// series at one limit, it keeps the first and the last, and one OOM kill and one refusal in every few hours.
+// CondenseSignals returns fewer signals that lead to the same decisions. All given signals must be older than CondenseAfter. Signals at the
+// same limit that are less than an hour apart form a series. Of each series, it keeps the first and the last signal, and one OOM kill and
+// one refusal (a request rejected for lack of memory) in every six hours.
 func CondenseSignals(signals []Signal) (kept []Signal) {
 	const interval = 6 * time.Hour
 	lastKept := map[bool]time.Time{} // by Kill

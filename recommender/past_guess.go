@@ -9,108 +9,116 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// guesser finds the authors of the steps that have neither a cause nor an origin. Those are the changes of sources that cannot tell,
-// sizes from before the tables had targets, and the changes of programs that call Decide with sizes alone.
+// This file guesses who has made a past change of a service's size, when neither a cause nor an origin is stored with it (past_author.go).
+// That is the case if the reporting program cannot tell, for sizes that were stored before targets were, and for programs that call Decide
+// with sizes alone.
+//
+// For example, Tidemark raises a pod in place from 1Gi to 2Gi after an OOM kill, and its replacement starts with 1Gi again. No person has
+// chosen that: the pod fell back to its template. The capacity is the limit, or else the request. An override is a size that a person has
+// set for a time: a pin or a minimum.
+
+// authorGuesser guesses the authors of the changes of one resource. It has to be shown all of them through remember, oldest first.
 type guesser struct {
 	policy  *Policy
 	history *History
 
 	chosen     []int64       // the capacities of memory that somebody chose, oldest first
-	beforePlan follow.Amount // what the service had before the plan that is under way; zero if none is
-	owners     CPU
-	beforeOurs follow.Amount // what the service had before our changes; zero if somebody else has changed it since
+	beforePlan follow.Amount // what the service had before the override that is under way; zero if none is
+	owners     CPU           // the CPU that a person last chose
+	beforeOurs follow.Amount // what the service had before Tidemark's changes; zero if somebody else has changed it since
 	lastAuthor Author
 }
 
-func (g *guesser) guess(s step) Author {
+func (g *guesser) guess(rc step) Author {
 	switch {
-	case !s.change.TargetsKnown && g.followsPlan(s):
+	case !rc.change.TargetsKnown && g.followsPlan(rc):
 		return AuthorPlan
-	case s.resource == size.Memory && g.isFallback(s):
+	case rc.resource == size.Memory && g.isFallback(rc):
 		return AuthorTemplate
-	case g.returnsToManifest(s):
+	case g.returnsToManifest(rc):
 		return AuthorTemplate
-	case g.restoresRescue(s):
+	case g.restoresRescue(rc):
 		return AuthorTidemark
-	case s.author() == AuthorPerson:
+	case rc.author() == AuthorPerson:
 		return AuthorPerson
-	case s.resource == size.CPU && s.raises():
-		return g.guessCPURaise(s)
+	case rc.resource == size.CPU && rc.raises():
+		return g.guessCPURaise(rc)
 	default:
 		return AuthorUnknown
 	}
 }
 
-// note remembers what later guesses depend on.
-func (g *guesser) note(s step) {
+// remember records what later guesses need to know about a change, whose author is set.
+func (g *guesser) note(rc step) {
 	switch {
-	case s.author() == AuthorTemplate:
-	case s.author() != AuthorPlan, s.to == g.beforePlan:
+	case rc.author() == AuthorTemplate:
+	case rc.author() != AuthorPlan, rc.to == g.beforePlan:
 		g.beforePlan = follow.Amount{}
 	case g.beforePlan == follow.Amount{}:
-		g.beforePlan = s.from
+		g.beforePlan = rc.from
 	}
-	g.lastAuthor = s.author()
-	switch s.author() {
+	g.lastAuthor = rc.author()
+	switch rc.author() {
 	case AuthorTidemark:
-		g.beforeOurs = cmp.Or(g.beforeOurs, s.from)
+		g.beforeOurs = cmp.Or(g.beforeOurs, rc.from)
 	case AuthorPerson, AuthorUnknown:
 		g.beforeOurs = follow.Amount{}
 	}
 	if len(g.chosen) == 0 {
-		g.chosen, g.owners = append(g.chosen, s.from.Capacity()), cpuFrom(s.from).atLeast(g.history.Original.cpu())
+		g.chosen, g.owners = append(g.chosen, rc.from.Capacity()), cpuFrom(rc.from).atLeast(g.history.Original.cpu())
 	}
-	if s.resource == size.Memory && s.author() != AuthorTemplate {
-		g.chosen = append(g.chosen, s.to.Capacity())
+	if rc.resource == size.Memory && rc.author() != AuthorTemplate {
+		g.chosen = append(g.chosen, rc.to.Capacity())
 	}
-	if s.resource == size.CPU {
-		g.owners = nextOwnersCPU(g.owners, s)
+	if rc.resource == size.CPU {
+		g.owners = nextOwnersCPU(g.owners, rc)
 	}
 }
 
 func cpuFrom(a follow.Amount) CPU { return CPU{a.Request, a.Limit} }
 
-// isFallback reports whether a step returns to an earlier capacity of memory that nobody can have wanted. A resize in place leaves the
-// template as it is, so a new pod may get an old size. That is soon changed again, or has already caused an OOM kill.
-func (g *guesser) isFallback(s step) bool {
-	h, capacity := g.history, s.to.Capacity()
-	if !slices.Contains(g.chosen, capacity) || capacity == s.from.Capacity() {
+// isFallback reports whether a change returns to an earlier memory capacity that nobody can have wanted. A resize in place leaves the
+// template as it is, so a new pod may get an old size. There are two signs of that: the change is undone within an hour, or it lowers
+// memory to a capacity that has already proved too small.
+func (g *guesser) isFallback(rc step) bool {
+	h, capacity := g.history, rc.to.Capacity()
+	if !slices.Contains(g.chosen, capacity) || capacity == rc.from.Capacity() {
 		return false
 	}
 	before := g.chosen[len(g.chosen)-1]
-	if h.isUndone(s.index, before) {
+	if h.isUndone(rc.index, before) {
 		return true
 	}
 	return capacity < before && slices.ContainsFunc(h.Signals, func(kill Signal) bool {
-		return kill.Time.Before(s.change.Time) && capacity <= h.MemoryAt(kill)
+		return kill.Time.Before(rc.change.Time) && capacity <= h.MemoryAt(kill)
 	})
 }
 
-// returnsToManifest reports whether a step only takes our own changes back. That happens without a target when sizing is turned off, and
-// when an agent that may no longer size a service gives a killed pod the memory of its manifest.
-func (g *guesser) returnsToManifest(s step) bool {
-	if s.resource == size.Replicas || s.to != g.beforeOurs {
+// returnsToManifest reports whether a change only takes Tidemark's own changes back. That happens without a target when sizing is turned
+// off, and when an agent that may no longer size a service gives a killed pod the memory of its manifest.
+func (g *guesser) returnsToManifest(rc step) bool {
+	if rc.resource == size.Replicas || rc.to != g.beforeOurs {
 		return false
 	}
-	return g.policy.Modes.Of(s.resource) == ModeOff || g.raisesKilledMemory(s)
+	return g.policy.Modes.Of(rc.resource) == ModeOff || g.raisesKilledMemory(rc)
 }
 
-// restoresRescue reports whether a step gives back memory that new pods had lost by falling back to a size that was killed. An agent does
-// that without waiting for a target.
-func (g *guesser) restoresRescue(s step) bool {
-	if g.lastAuthor != AuthorTemplate || !g.raisesKilledMemory(s) {
+// restoresRescue reports whether a change repeats an earlier raise, after new pods fell back to their template and were OOM-killed. An
+// agent does that without waiting for a target, so the change has no cause.
+func (g *guesser) restoresRescue(rc step) bool {
+	if g.lastAuthor != AuthorTemplate || !g.raisesKilledMemory(rc) {
 		return false
 	}
-	return s.to.Capacity() <= g.chosen[len(g.chosen)-1]
+	return rc.to.Capacity() <= g.chosen[len(g.chosen)-1]
 }
 
-// raisesKilledMemory reports whether a step raises memory from a capacity at which a replica has run out of it.
-func (g *guesser) raisesKilledMemory(s step) bool {
-	if s.resource != size.Memory || !s.raises() {
+// raisesKilledMemory reports whether a change raises memory from a capacity at which a replica has run out of memory.
+func (g *guesser) raisesKilledMemory(rc step) bool {
+	if rc.resource != size.Memory || !rc.raises() {
 		return false
 	}
 	return slices.ContainsFunc(g.history.Signals, func(kill Signal) bool {
-		return kill.Time.Before(s.change.Time.Add(resizeTime)) && nearly(g.history.MemoryAt(kill), s.from.Capacity())
+		return kill.Time.Before(rc.change.Time.Add(resizeTime)) && nearly(g.history.MemoryAt(kill), rc.from.Capacity())
 	})
 }
 
@@ -128,9 +136,10 @@ func (h *History) isUndone(i int, capacity int64) bool {
 	return false
 }
 
-// guessCPURaise tells a raise that has answered a signal from one that has gone beyond any answer to it.
-func (g *guesser) guessCPURaise(s step) Author {
-	at := s.change.Time
+// guessCPURaise returns the author of a raise of CPU. A raise just after a signal of a CPU shortage is Tidemark's, unless it is larger than
+// any raise that Tidemark would make for a signal: then it is a person's.
+func (g *guesser) guessCPURaise(rc step) Author {
+	at := rc.change.Time
 	followsSignal := slices.ContainsFunc(g.history.Trouble, func(t Trouble) bool {
 		isJustBefore := t.Time.Before(at.Add(resizeTime)) && at.Sub(t.Time) < CPUSignalInterval
 		return t.Kind.IsCPU() && isJustBefore
@@ -138,31 +147,32 @@ func (g *guesser) guessCPURaise(s step) Author {
 	if !followsSignal {
 		return AuthorUnknown
 	}
-	most := maxGrowth * max(s.from.Capacity(), g.owners.capacity())
-	if s.to.Capacity() > g.policy.roundUp(size.CPU, most) {
+	most := maxGrowth * max(rc.from.Capacity(), g.owners.capacity())
+	if rc.to.Capacity() > g.policy.roundUp(size.CPU, most) {
 		return AuthorPerson
 	}
 	return AuthorTidemark
 }
 
 const (
-	// lateResize is how long after the end of a plan a change may still follow it.
+	// lateResize is how long after the end of a pin or a minimum a change may still have been made for it.
 	lateResize = time.Hour
 	// clockSkew is how long before the start of a pin a change that follows it may be dated.
 	clockSkew = 10 * time.Second
 )
 
-// followsPlan reports whether a step went towards the amount of a pin of its time and no further, to that of a minimum, or back from there.
-func (g *guesser) followsPlan(s step) bool {
-	change := s.resize()
-	if s.to == g.beforePlan && !g.isPinnedAt(s.resource, change.time) { // Under a pin, that is a rescue or a person's doing.
+// followsOverride reports whether a change looks like one for an override. That is a change towards the amount of a pin of that time and no
+// further, a raise to a minimum within its hours, or the return to the amount from before an override.
+func (g *guesser) followsPlan(rc step) bool {
+	change := rc.resize()
+	if rc.to == g.beforePlan && !g.isPinnedAt(rc.resource, change.time) { // While a pin lasts, that is an urgent raise or a person's change.
 		return true
 	}
 	raisesTo := func(amount int64) bool {
-		return change.from < min(amount, change.to) && change.to <= g.policy.roundUp(s.resource, amount)
+		return change.from < min(amount, change.to) && change.to <= g.policy.roundUp(rc.resource, amount)
 	}
 	for _, pin := range g.history.Pins {
-		amount := pin.Size.Get(s.resource)
+		amount := pin.Size.Get(rc.resource)
 		reachesDownTo := amount > 0 && amount <= change.to
 		lowersTo := reachesDownTo && change.to < change.from
 		if pin.AtLeast {
@@ -175,10 +185,11 @@ func (g *guesser) followsPlan(s step) bool {
 	}
 	times := []time.Time{change.time.Add(-lateResize), change.time, change.time.Add(resizeTime)} // Sizes are dated by another clock.
 	return slices.ContainsFunc(g.policy.MinHours, func(m Minimum) bool {
-		// The minimum may be newer than the change. If any raise at its hours passed for its own, its end would take that back too.
-		amount := m.Size.Get(s.resource)
-		isReached := change.to >= min(amount, g.policy.bounds().high.Get(s.resource))
-		return isReached && raisesTo(amount) && slices.ContainsFunc(times, m.Hours.Contain)
+		// The raise has to reach the minimum, and go no further. The minimum may have been added to the policy after the change. If any
+		// raise within its hours were attributed to it, that raise would be reverted when the hours end.
+		amount := m.Size.Get(rc.resource)
+		reachesMinimum := change.to >= min(amount, g.policy.bounds().high.Get(rc.resource))
+		return reachesMinimum && raisesTo(amount) && slices.ContainsFunc(times, m.Hours.Contain)
 	})
 }
 

@@ -9,8 +9,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The owner's size is the last one that a person chose. The caps count from it, so the way back to it has none. A raise whose author is
-// unknown may have been a person's, so it lifts the owner's size too. The budget does the same for memory.
+// This file finds the owner's size, which is the last size that a person chose for a service, and protects what a person has added. The
+// caps on Tidemark's raises count from the owner's size, so a raise back to it is never capped. A raise whose author is unknown may have
+// been a person's, so it lifts the owner's size too. past_budget.go does the same for the memory limit.
 
 // ownersCPU returns the CPU of the owner's size.
 func (f *facts) ownersCPU() CPU {
@@ -30,22 +31,22 @@ func (f *facts) ownersCPU() CPU {
 			owners = change.cpu()
 		}
 	}
-	for step := range stepsOf(changes, size.CPU) {
-		owners = nextOwnersCPU(owners, step)
+	for rc := range stepsOf(changes, size.CPU) {
+		owners = nextOwnersCPU(owners, rc)
 	}
 	f.cachedOwnersCPU = owners
 	return owners
 }
 
-// nextOwnersCPU returns the owner's CPU after a step.
-func nextOwnersCPU(owners CPU, s step) CPU {
+// nextOwnersCPU returns the owner's CPU after a change, given that before it.
+func nextOwnersCPU(owners CPU, rc step) CPU {
 	switch {
-	case s.to.Request == 0:
+	case rc.to.Request == 0:
 		return owners
-	case s.author() == AuthorPerson:
-		return cpuFrom(s.to)
-	case s.author() == AuthorUnknown && s.raises():
-		return cpuFrom(s.to).atLeast(owners)
+	case rc.author() == AuthorPerson:
+		return cpuFrom(rc.to)
+	case rc.author() == AuthorUnknown && rc.raises():
+		return cpuFrom(rc.to).atLeast(owners)
 	default:
 		return owners
 	}
@@ -62,16 +63,17 @@ func (h *History) ownersMemoryRequest() int64 {
 	return request
 }
 
-// findAdoptions makes a person the author of a planned size that they have copied into the manifest. No pod changes for that, so it is
-// not among the changes, and the end of the plan would take the service below its manifest.
+// findAdoptions handles a person who has copied the size of a pin or a minimum into the manifest, and makes them the author of that size.
+// The pods have the size already, so the edit is not among the changes. Without this, the end of the pin or minimum would take the service
+// below its manifest.
 func (f *facts) findAdoptions() {
 	for r, at := range f.history.Pods.Adopted {
 		var last step
-		for step := range stepsOf(f.history.lastingChanges(), size.Resource(r)) {
-			if step.change.Time.After(at) {
+		for rc := range stepsOf(f.history.lastingChanges(), size.Resource(r)) {
+			if rc.change.Time.After(at) {
 				break
 			}
-			last = step
+			last = rc
 		}
 		if last.change != nil && last.author() == AuthorPlan {
 			last.change.authors[r], f.history.Changes[last.index].authors[r] = AuthorPerson, AuthorPerson
@@ -80,7 +82,8 @@ func (f *facts) findAdoptions() {
 	}
 }
 
-// raisedByOwner keeps what a person has added for 8 days. They may know of load that the usage does not show yet.
+// raisedByOwner forbids for 8 days a scale-down below a request that a person has raised. They may know of load that the usage does not
+// show yet.
 func raisedByOwner(f *facts) (floors []Floor) {
 	h := f.history
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
@@ -102,10 +105,10 @@ func raisedByOwner(f *facts) (floors []Floor) {
 
 // lastOwnersRaise returns the latest raise of a request that a person has made, or the zero value.
 func (h *History) lastOwnersRaise(r size.Resource) (last resize) {
-	for step := range stepsOf(h.lastingChanges(), r) {
-		raisesRequest := step.from.Request > 0 && step.to.Request > step.from.Request
-		if raisesRequest && step.author() == AuthorPerson {
-			last = step.resize()
+	for rc := range stepsOf(h.lastingChanges(), r) {
+		raisesRequest := rc.from.Request > 0 && rc.to.Request > rc.from.Request
+		if raisesRequest && rc.author() == AuthorPerson {
+			last = rc.resize()
 		}
 	}
 	return last

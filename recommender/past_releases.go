@@ -10,10 +10,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// An OOM kill is evidence about the release that was killed. Later releases inherit its floor, because most change nothing about memory.
-// Earlier ones do not, and a rollback to one of those takes the kills, the peaks and the raises of the abandoned release out of the history.
+// This file keeps one bad release from setting the size of a service for months. For example, release B has a leak, is OOM-killed, and gets
+// raised from 1Gi to 4Gi. The team rolls back to release A, which ran well with 1Gi. The service should then return to 1Gi.
+//
+// An OOM kill is evidence about the release that was killed. Later releases inherit the memory that it demands, because most releases
+// change nothing about memory. Earlier releases do not. A rollback to one of them abandons the later release, and takes its kills, peaks
+// and raises out of the history. A release "was short" if it ran out of memory or was about to. The capacity is the limit, or else the
+// request.
 
-// terminationTime is how long the last replica of a release may still be killed after that is no longer reported to run.
+// terminationTime is how long the last replica of a release may still be killed after the release is no longer reported as running.
 const terminationTime = 30 * time.Second
 
 // Release is one revision of a service's replicas, such as a ReplicaSet.
@@ -21,7 +26,8 @@ type Release struct {
 	Name string
 	// ShortBytes is the highest memory limit at which a replica of it has run out of memory or was about to, or else 0.
 	ShortBytes int64
-	// UsedBytes is the most that a replica of it has used beside another release that was short, since the load may have caused that.
+	// UsedBytes is the most memory that a replica of it has used while another release was short. If both needed as much, the load may have
+	// caused the shortage, and not that release.
 	UsedBytes int64
 }
 
@@ -31,7 +37,7 @@ type RunningReleases struct {
 	Releases []Release
 }
 
-// EarlierReleases are those that still run beside a later one which needs more memory. The zero value means that there are none.
+// EarlierReleases are the releases that still run beside a later one which needs more memory. The zero value means that there are none.
 type EarlierReleases struct {
 	Names []string
 	// MemoryBytes is the memory limit, or else the request, that would be recommended after a rollback to them.
@@ -42,7 +48,7 @@ type EarlierReleases struct {
 type release struct {
 	Release
 
-	order      int       // among the releases, by when they first ran
+	order      int       // 0 for the release that ran first, 1 for the next, and so on
 	begin, end time.Time // the end is zero while it runs
 	rolledBack time.Time // zero unless it has been abandoned for an earlier release
 }
@@ -50,24 +56,27 @@ type release struct {
 // releaseLog has the releases of a service by their name.
 type releaseLog map[string]*release
 
+// newReleaseLog goes through the reports of running releases, and finds the rollbacks. A release has been rolled back when only earlier
+// ones run.
 func newReleaseLog(h *History) releaseLog {
 	log := releaseLog{}
 	var ordered, running []*release
-	for _, now := range h.Releases {
+	for _, report := range h.Releases {
 		for _, r := range running {
-			r.end = now.Time
+			r.end = report.Time
 		}
 		running = running[:0]
 		newest, hasRunLately := 0, false
-		for _, reported := range now.Releases {
+		for _, reported := range report.Releases {
 			r := log[reported.Name]
 			if r == nil {
-				r = &release{Release: reported, order: len(ordered), begin: now.Time}
+				r = &release{Release: reported, order: len(ordered), begin: report.Time}
 				log[r.Name], ordered = r, append(ordered, r)
 			}
 			if r.order >= newest {
-				// After longer than the Window, the load may have grown, and nothing says that the earlier release would still do.
-				newest, hasRunLately = r.order, now.Time.Sub(r.end) <= Window
+				// A return to a release that has not run for longer than the Window is no rollback. The load may have grown since, and
+				// nothing shows that its old size would still be enough.
+				newest, hasRunLately = r.order, report.Time.Sub(r.end) <= Window
 			}
 			r.ShortBytes, r.UsedBytes = max(r.ShortBytes, reported.ShortBytes), max(r.UsedBytes, reported.UsedBytes)
 			r.end, r.rolledBack = time.Time{}, time.Time{}
@@ -75,30 +84,31 @@ func newReleaseLog(h *History) releaseLog {
 		}
 		for _, r := range ordered[min(newest+1, len(ordered)):] {
 			if hasRunLately && r.rolledBack.IsZero() {
-				r.rolledBack = now.Time
+				r.rolledBack = report.Time
 			}
 		}
 	}
 	return log
 }
 
-// abandonedPeriod is a time whose shortages of memory are those of a release that has been rolled back.
+// abandonedPeriod is a time in which shortages of memory are attributed to a release that has since been rolled back.
 type abandonedPeriod struct {
 	*release
 
 	from, to time.Time
-	// had is the memory capacity before the release. A shortage below it comes from a scale-down, and would hit any release.
+	// capacityBefore is the memory capacity before the release. A shortage below it comes from a scale-down, and would hit any release.
 	had int64
-	// othersNeed is the most that the other releases of that time were short at or have used.
+	// othersNeed is the highest ShortBytes or UsedBytes of the releases of that time that were not rolled back.
 	othersNeed int64
 }
 
-// findAbandonedPeriods returns the times in which an abandoned release has run alone, or beside others while it is known to have been short.
+// findAbandonedPeriods returns the times in which only abandoned releases ran. A time in which one ran beside others counts too, if it is
+// known to have been short.
 func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPeriod) {
-	for i, now := range h.Releases[:max(0, len(h.Releases)-1)] {
+	for i, report := range h.Releases[:max(0, len(h.Releases)-1)] {
 		var blamed *release
 		isAlone := true
-		for _, reported := range now.Releases {
+		for _, reported := range report.Releases {
 			r := log[reported.Name]
 			isAlone = isAlone && !r.rolledBack.IsZero()
 			if !r.rolledBack.IsZero() && (blamed == nil || r.ShortBytes > blamed.ShortBytes) {
@@ -109,11 +119,14 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 			continue
 		}
 		before := h.changeAt(blamed.begin.Add(-resizeTime))
-		period := abandonedPeriod{release: blamed, from: now.Time, to: h.Releases[i+1].Time, had: before.capacity(size.Memory)}
-		if blamed.ShortBytes > 0 { // Its source tells whose shortages are whose, also of a pod that has just started or is terminating.
+		period := abandonedPeriod{release: blamed, from: report.Time, to: h.Releases[i+1].Time, had: before.capacity(size.Memory)}
+		if blamed.ShortBytes > 0 {
+			// It is known which release had which shortage. So the period can be widened, to cover pods that had just started or were
+			// terminating.
 			period.from, period.to = period.from.Add(-resizeTime), period.to.Add(resizeTime)
 			period.othersNeed = log.highestNeed(h.releasesBetween(period.from, period.to))
 		} else if i > 0 && slices.ContainsFunc(h.Releases[i-1].Releases, log.isKept) {
+			// A kill in the first seconds may be that of a terminating pod of the previous release.
 			period.from = period.from.Add(terminationTime)
 		}
 		periods = append(periods, period)
@@ -123,7 +136,7 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 
 func (log releaseLog) isKept(r Release) bool { return log[r.Name].rolledBack.IsZero() }
 
-// releasesBetween returns what has run from one time to another.
+// releasesBetween returns the reports of the releases that ran from one time to another.
 func (h *History) releasesBetween(from, to time.Time) []RunningReleases {
 	after := func(t time.Time) int {
 		return sort.Search(len(h.Releases), func(i int) bool { return h.Releases[i].Time.After(t) })
@@ -131,10 +144,10 @@ func (h *History) releasesBetween(from, to time.Time) []RunningReleases {
 	return h.Releases[max(0, after(from)-1):after(to)]
 }
 
-// highestNeed returns the most that some releases were short at or have used. It leaves out those that have been abandoned.
+// highestNeed returns the highest ShortBytes or UsedBytes among some releases. It leaves out those that have been abandoned.
 func (log releaseLog) highestNeed(among []RunningReleases) (highest int64) {
-	for _, now := range among {
-		for _, reported := range now.Releases {
+	for _, report := range among {
+		for _, reported := range report.Releases {
 			if r := log[reported.Name]; r.rolledBack.IsZero() {
 				highest = max(highest, r.ShortBytes, r.UsedBytes)
 			}
@@ -143,7 +156,8 @@ func (log releaseLog) highestNeed(among []RunningReleases) (highest int64) {
 	return highest
 }
 
-// abandonedAt returns the abandoned release that alone has needed more than a memory capacity at a time, or nil.
+// abandonedAt returns the abandoned release that is to blame for a shortage at a time and a memory capacity, or nil. None is to blame if
+// other releases needed as much, or if the capacity had been scaled down.
 func (f *facts) abandonedAt(at time.Time, capacity int64) *release {
 	for _, period := range f.abandoned {
 		isWithin := !at.Before(period.from) && at.Before(period.to)
@@ -156,19 +170,19 @@ func (f *facts) abandonedAt(at time.Time, capacity int64) *release {
 	return nil
 }
 
-// abandonedRaise returns the abandoned release for which a step has raised memory, or nil.
-func (f *facts) abandonedRaise(s step) *release {
-	if s.resource != size.Memory || !s.raises() {
+// abandonedRaise returns the abandoned release for which a change has raised memory, or nil.
+func (f *facts) abandonedRaise(rc step) *release {
+	if rc.resource != size.Memory || !rc.raises() {
 		return nil
 	}
-	if s.author() == AuthorPerson || s.author() == AuthorTemplate || reason.IsPlanned(s.cause()) {
+	if rc.author() == AuthorPerson || rc.author() == AuthorTemplate || reason.IsPlanned(rc.cause()) {
 		return nil
 	}
-	return f.abandonedAt(s.change.Time, s.from.Capacity())
+	return f.abandonedAt(rc.change.Time, rc.from.Capacity())
 }
 
-// forgetAbandonedReleases takes what only those have caused out of the history. Their raises count as a plan that has ended, so the size
-// from before comes back at once.
+// forgetAbandonedReleases takes the signals, incidents and peaks that only abandoned releases have caused out of the history. It marks
+// their raises with AuthorOverride. Those are then treated like a pin that has ended, so the size from before comes back at once.
 func (f *facts) forgetAbandonedReleases() {
 	h := f.history
 	if len(h.Releases) < 2 {
@@ -190,23 +204,26 @@ func (f *facts) forgetAbandonedReleases() {
 	drop(&h.NearLimit, isAbandoned)
 	drop(&h.Trouble, func(t Trouble) bool {
 		had := h.changeAt(t.Time)
+		// These kinds are crashes, evictions and thrashing.
 		return t.Kind <= TroubleThrashing && f.abandonedAt(t.Time, had.capacity(size.Memory)) != nil
 	})
-	for step := range stepsOf(h.Changes, size.Memory) {
-		if f.abandonedRaise(step) != nil {
-			step.change.authors[size.Memory] = AuthorPlan
+	for rc := range stepsOf(h.Changes, size.Memory) {
+		if f.abandonedRaise(rc) != nil {
+			rc.change.authors[size.Memory] = AuthorPlan
 		}
 	}
 	f.cutAbandonedPeaks()
 }
 
-// cutAbandonedPeaks lowers the memory usage of those periods to what was usual at other times. A slot has only the busiest replica, so it
-// does not tell what the other releases have used meanwhile.
+// cutAbandonedPeaks lowers the memory usage in the abandoned periods to what the service has used at other times. It has to estimate,
+// because a slot (ten minutes of usage) records only the busiest replica, and does not tell what the other releases used meanwhile.
 func (f *facts) cutAbandonedPeaks() {
 	h := f.history
 	h.OlderUsage, h.Usage = slices.Clone(h.OlderUsage), slices.Clone(h.Usage)
-	var highest, resident, cache int64 // The highest may be an odd row, which a copy would confirm, so resident is the second highest.
-	cut := map[*Slot]int64{}           // the least to which each may fall
+	// Outside the periods, the highest value may be a wrong measurement. Such a value is ignored as long as it is the only one, but copying
+	// it into other slots would make it count. So resident is the second highest value.
+	var highest, resident, cache int64
+	cut := map[*Slot]int64{} // the slots to lower, each with the least that it may be lowered to
 	for _, slots := range [][]Slot{h.OlderUsage, h.Usage} {
 		for i := range slots {
 			slot := &slots[i]
@@ -229,7 +246,7 @@ func (f *facts) cutAbandonedPeaks() {
 	}
 }
 
-// rolledBack says for a day that the shortages of a release no longer count.
+// rolledBack adds a remark, for a day after a rollback, that the shortages of the abandoned release no longer count.
 func rolledBack(d *draft) {
 	r := d.forgotten
 	if r == nil || d.history.Now.Sub(r.rolledBack) >= day || d.endsPlan(size.Memory) {
@@ -239,7 +256,8 @@ func rolledBack(d *draft) {
 		"the release %s was rolled back on %s, so the memory that it needed no longer counts", r.Name, Date(r.rolledBack))})
 }
 
-// releaseOf returns the name of the release that has sent a signal, if people need that to tell it from another. Otherwise it returns "".
+// releaseOf returns the name of the release that a signal came from, for messages. It returns "" if that is unknown, or if the name would
+// not help, because only that release ran, it still runs, and it was not new.
 func (f *facts) releaseOf(signal Signal) string {
 	var found *release
 	var candidates int
@@ -268,7 +286,8 @@ func (h *History) runsSeveralReleases() bool {
 	return len(h.Releases) > 0 && len(h.Releases[len(h.Releases)-1].Releases) > 1
 }
 
-// noteEarlierReleases says what the releases need that still run beside a later one which has been short of memory.
+// noteEarlierReleases sets d.EarlierReleases while earlier releases run beside a later one that has been short of memory, as during a
+// canary. It finds what they need by deciding again, as if the service had just been rolled back to them.
 func (d *Decision) noteEarlierReleases(p *Policy, h *History) {
 	if !h.runsSeveralReleases() {
 		return

@@ -10,29 +10,35 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A service is taken to be busy starting for half an hour, and then for as long as CPU is at its limit, but not for more than
-// a day. An answer that took that for load would cause the next start. Times are in seconds.
+// Usage comes in slots of ten minutes. What a slot means depends on the state of the service at that time: which size it had, whether it
+// was OOM-killed, and whether it was still starting. This file walks through the slots, changes and signals together, and yields runs of
+// consecutive slots with that state.
+
+// A service is taken to be busy starting for half an hour, and then for as long as CPU is at its limit, but not for more than a day.
+// If that CPU counted as load, the service would be resized for it, which may restart it and cause the next peak. Times are in seconds.
 const (
 	settleTime   = int64(StartTime / time.Second)
 	maxStartTime = 24 * 60 * 60
 )
 
-// shortRun is the longest run of a job whose start counts as load. Little else would be left, and no resize causes that start.
+// shortRun is the longest run of a job whose start counts as load. Without its start, little usage would be left of such a run, and it is
+// not a resize that causes that start.
 const shortRun = 2 * time.Hour
 
-// stretch describes a service during some slots in a row.
+// slotRun describes a service during some consecutive slots.
 type stretch struct {
-	cpuLimit       int64 // at the end: the request if limits are unknown, and 0 if there is none
-	mostCPU        int64 // that a replica of this size can use
-	mostMemory     int64 // the highest capacity that the service had
-	fewestReplicas int64 // that it had
+	cpuLimit       int64 // the CPU limit at the end: the request if limits are unknown, and 0 if there is none
+	mostCPU        int64 // the highest CPU usage that is plausible for a replica of this size
+	mostMemory     int64 // the highest memory capacity (the limit, or else the request) that the service had
+	fewestReplicas int64 // the lowest number of replicas that the service had
 	killed         bool  // a replica was killed
-	settled        bool  // it began long enough after the latest start
-	starting       bool  // the service has been busy with nothing else since then
-	afterRaise     bool  // that start came with more CPU
+	settled        bool  // the slots begin at least minStartTime after the latest start
+	starting       bool  // the service is still taken to be busy starting
+	afterRaise     bool  // the latest start came with more CPU
 }
 
-// stretches yields the slots in groups, oldest first. Slots without a change or a kill form one group, as nearly all do.
+// slotRuns yields the slots in runs, oldest first. A slot with a change or a signal, or in which the service was starting, is a run of its
+// own. The slots between those, which are nearly all, form long runs. The next iteration overwrites the *slotRun.
 func (h *History) stretches(slots []Slot) iter.Seq2[*stretch, []Slot] {
 	return func(yield func(*stretch, []Slot) bool) {
 		t := timeline{history: h}
@@ -51,20 +57,20 @@ func (h *History) stretches(slots []Slot) iter.Seq2[*stretch, []Slot] {
 	}
 }
 
-// timeline is the place in the history that stretches has come to.
+// timeline is the state of the walk through the history that slotRuns makes.
 type timeline struct {
 	stretch
 
 	history          *History
-	current          Change // at the end of the slot
-	changes, signals int    // that had happened by the end of the slot
-	next             int64  // Unix time of the first one after that
+	current          Change // the size at the end of the slot
+	changes, signals int    // how many of each had happened by the end of the slot
+	next             int64  // Unix time of the first change or signal after the slot
 	started          int64  // Unix time of the latest start by then
 	wasBusy          bool   // CPU was at its limit in the slot before, or that is not known
-	above            int    // settled slots with more CPU than it had, while starting; two of them say that it has no limit
+	above            int    // slots after minStartTime, but during a start, whose usage was above mostCPU
 }
 
-// enter goes on to the first of the slots, and returns how many of them are like it.
+// enter moves the timeline to the first of the slots, and returns how many slots belong to its run.
 func (t *timeline) enter(slots []Slot) int {
 	slot := &slots[0]
 	end := slot.Start + slotSeconds
@@ -82,9 +88,8 @@ func (t *timeline) enter(slots []Slot) int {
 	if t.settled && t.starting && slot.CPUMillis > t.mostCPU {
 		t.above++
 	}
-	isLongAgo := slot.Start >= t.started+maxStartTime
 	isBusy := slot.atLimit(t.cpuLimit)
-	t.starting = !t.settled || t.starting && !isLongAgo && t.above < 2 && isBusy && t.wasBusy
+	t.starting = !t.settled || (isBusy && t.isStillStarting(slot))
 	t.wasBusy = isBusy || slot.CPUReplicas == 0
 	if happened || t.starting {
 		return 1
@@ -92,7 +97,19 @@ func (t *timeline) enter(slots []Slot) int {
 	return len(slots) - len(slotsFrom(slots, t.next-slotSeconds+1))
 }
 
-// pass goes past the changes and signals before the given time.
+// isStillStarting reports whether a slot after minStartTime, in which CPU is at its limit, still belongs to the latest start.
+func (t *timeline) isStillStarting(slot *Slot) bool {
+	switch {
+	case !t.starting, !t.wasBusy:
+		return false // The start has ended before this slot.
+	case slot.Start >= t.started+maxStartTime:
+		return false
+	default:
+		return t.above < 2 // Two slots above the CPU that the service has show that no limit slows its start down.
+	}
+}
+
+// passEvents applies the changes and signals before the given Unix time to the timeline.
 func (t *timeline) pass(end int64) {
 	t.next = math.MaxInt64
 	for ; t.changes < len(t.history.Changes); t.changes++ {
@@ -120,20 +137,24 @@ func (t *timeline) pass(end int64) {
 	}
 }
 
-// noteStart notes whether the replicas start anew with the next change.
+// noteStart records a start if the next change restarts the replicas, or starts a service that had none.
 func (t *timeline) noteStart(change *Change) {
 	from, to, at := t.current.Size, change.Size, change.Time.Unix()
 	wakes := t.changes == 0 || from.Replicas == 0
+	// A memory request that follows the usage is resized in place, as long as its limit stays.
+	onlyFollowsUsage := t.history.limitProtects && t.current.Limits.MemoryBytes == change.Limits.MemoryBytes
+	restartsForMemory := from.MemoryBytes != to.MemoryBytes && !onlyFollowsUsage
 	switch {
 	case wakes && to.Replicas > 0 && t.endsSoon():
-		t.started = 0
+		t.started = 0 // The start of a short run counts as load.
 	case !wakes && (to.Replicas == 0 || t.isInPlace(change)):
 		return
-	case wakes || from.MemoryBytes != to.MemoryBytes && (!t.history.limitProtects || t.current.Limits.MemoryBytes != change.Limits.MemoryBytes):
+	case wakes, restartsForMemory:
 		t.started = at
 	case from.CPUMillis == to.CPUMillis:
 		return
-	case t.history.traits.FollowsLoad: // nothing restarts, but the slot with the change had two sizes
+	case t.history.traits.FollowsLoad:
+		// Nothing restarts, but the slot with the change had two sizes. Backdate the start, so that only that slot counts as starting.
 		t.started = max(t.started, at-settleTime)
 	default:
 		t.started = at
@@ -141,8 +162,8 @@ func (t *timeline) noteStart(change *Change) {
 	t.afterRaise = change.capacity(size.CPU) > t.current.capacity(size.CPU)
 }
 
-// isInPlace reports whether the next change is known to have restarted nothing. Sources report the starts of pods that have a CPU
-// limit.
+// isInPlace reports whether the next change is known to have restarted nothing. That is true of temporary CPU, which is added for a surge
+// of load. For pods with a CPU limit, the slots also report each start, so it is true if they report none just after the change.
 func (t *timeline) isInPlace(change *Change) bool {
 	isTemporary := change.LastingCPU != CPU{} || change.CPUCause == reason.CPUGivenBack
 	if isTemporary && change.Size.MemoryBytes == t.current.Size.MemoryBytes {
@@ -155,7 +176,7 @@ func (t *timeline) isInPlace(change *Change) bool {
 	return !slices.ContainsFunc(slots[:min(len(slots), 2)], func(s Slot) bool { return s.Starting })
 }
 
-// endsSoon reports whether the next change begins a short run.
+// beginsShortRun reports whether the service stops again within shortRun after the next change.
 func (t *timeline) endsSoon() bool {
 	changes := t.history.Changes[t.changes:]
 	isLate := func(c Change) bool { return c.Time.Sub(changes[0].Time) > shortRun }

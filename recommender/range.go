@@ -7,10 +7,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file keeps sizes within Policy.MemoryPerCoreRange.
+// This file keeps sizes within Policy.MemoryPerCoreRange, for platforms that accept only certain ratios of memory to CPU. With a range of
+// 1Gi to 4Gi for each core, a service that needs 8Gi and 1 core gets 2 cores.
 
-// leastInRange returns the amount of the resource that would be too small for the policy's range of memory for each core, if one would.
-// What changes by too little stays as it is.
+// leastForMemoryPerCore returns the amount that CPU or memory must have to keep their ratio within the range. An amount is 0 if the
+// recommended one is enough. The resources marked in small change too little for a resize, so their present amounts count.
 func (d *draft) leastInRange(small [3]bool, allowed span) (least size.Size) {
 	perCore, next := d.policy.MemoryPerCoreRange, d.Recommended
 	for _, r := range size.Resources {
@@ -31,6 +32,7 @@ func (d *draft) leastInRange(small [3]bool, allowed span) (least size.Size) {
 			continue
 		}
 		if fitted < current && float64(current-fitted) < d.policy.MinChange.Down*float64(current) && allowed.contains(r, current) {
+			// What is left of the scale-down is below Policy.MinChange.
 			fitted = current
 		}
 		least.Set(r, fitted)
@@ -38,7 +40,8 @@ func (d *draft) leastInRange(small [3]bool, allowed span) (least size.Size) {
 	return least
 }
 
-// withinRange holds a scale-down of one resource that would leave the range because the other one is held. The platform would take it back.
+// holdForMemoryPerCore returns the target without a scale-down that would leave the range. That happens when CPU and memory should both
+// change, but a guardrail such as a cool-down holds one of them. The platform would undo the scale-down of the other.
 func (d *draft) withinRange(target size.Size) size.Size {
 	perCore := d.policy.MemoryPerCoreRange
 	if perCore == [2]int64{} || target.CPUMillis == 0 {

@@ -11,17 +11,24 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// fitNeed fits the need into what the policy allows.
+// This file has the stage of Decide that turns the need into the recommended size, and names the cause of each change. The need is the
+// highest of what the policy's rule computes from the usage and of the floors, each of which is the least for one cause, such as a past OOM
+// kill. For example, a need of 730Mi becomes 768Mi under a policy with steps of 128Mi. A service that has 800Mi keeps that if the policy
+// makes no changes of less than 10 %.
+
+// fitNeed sets the recommended size: the need within the policy's bounds, rounded to its steps. It also sets the recommended limits and the
+// adjustments, and adds the reasons.
 func (d *draft) fitNeed() {
 	allowed := d.policy.bounds()
 	if d.rule.MaxReplicas > 0 {
 		allowed.high.Replicas = min(allowed.high.Replicas, max(allowed.low.Replicas, d.rule.MaxReplicas))
 	}
-	known := d.Current // This needs no rounding.
+	// An amount that the service has, or had before it got temporary CPU, or is pinned to, is not rounded to a step.
+	unrounded := d.Current
 	if d.Need.CPUMillis <= d.lastingCPU.RequestMillis {
-		known = d.lastingSize()
+		unrounded = d.lastingSize()
 	}
-	d.Recommended = d.stepsForNeed().fit(d.Need, d.withPinnedAmounts(known), allowed)
+	d.Recommended = d.stepsForNeed().fit(d.Need, d.withPinnedAmounts(unrounded), allowed)
 	small := d.smallChanges(allowed)
 	least := d.leastInRange(small, allowed)
 	for _, r := range size.Resources {
@@ -66,8 +73,9 @@ func (d *draft) fitNeed() {
 // fineBelowSteps is the number of steps below which rounding a request up to the next one may add a quarter or more.
 const fineBelowSteps = 4
 
-// stepsForNeed returns the policy with fine steps for a CPU request that falls to only a few steps. A sidecar that needs 15m would
-// otherwise keep 50m. Where the limit falls too, that room is welcome.
+// policyForNeed returns the policy by which the need is rounded. That has fine steps if the CPU request falls to only a few ordinary steps.
+// A sidecar that needs 15m would otherwise keep 50m. If the limit falls with the request, the ordinary steps stay, because the extra CPU
+// then protects against throttling.
 func (d *draft) stepsForNeed() *Policy {
 	p, need := d.policy, d.Need.CPUMillis
 	isSmall := need < d.lastingCPU.RequestMillis && need < fineBelowSteps*p.Step.CPUMillis
@@ -79,8 +87,8 @@ func (d *draft) stepsForNeed() *Policy {
 	return &fine
 }
 
-// explainByUsage puts the usage before the floor at which a scale-down ends. The floor alone would say why the service keeps some of a
-// resource, but not why it loses the rest.
+// explainByUsage adds the usage as a reason for a scale-down that ends at a floor, in front of that floor's reason. The floor alone would
+// say why the service keeps some of a resource, but not why it loses the rest.
 func (d *draft) explainByUsage(r size.Resource, step *Step) {
 	if d.Recommended.Get(r) >= d.lastingSize().Get(r) || d.rule.Size.Get(r) == 0 {
 		return
@@ -96,7 +104,7 @@ func (d *draft) explainByUsage(r size.Resource, step *Step) {
 	}
 }
 
-// noteFit says how the need for a resource has become the recommended amount.
+// noteFit adds a line to Decision.Steps that says how the need for a resource has become the recommended amount.
 func (d *draft) noteFit(r size.Resource, text string) {
 	addLine(&d.Steps, r, Line{text, d.Recommended.Get(r)})
 }
@@ -118,7 +126,8 @@ func (d *draft) explainFit(r size.Resource, allowed span) {
 	}
 }
 
-// smallChanges returns what would change by less than the policy asks for.
+// smallChanges reports, by resource, whether the recommended change is below Policy.MinChange, and so is not worth a resize. If the policy
+// couples CPU and memory, their changes count as small only if both are.
 func (d *draft) smallChanges(allowed span) (small [3]bool) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		current, change := d.Current.Get(r), d.Recommended.Get(r)-d.Current.Get(r)
@@ -132,14 +141,14 @@ func (d *draft) smallChanges(allowed span) (small [3]bool) {
 	return small
 }
 
-// isMadeHoweverSmall reports whether the policy's smallest change does not apply to the recommended change of a resource.
+// skipsMinChange reports whether the recommended change of a resource is made even if it is below Policy.MinChange.
 func (d *draft) isMadeHoweverSmall(r size.Resource, allowed span) bool {
 	switch {
-	case d.Recommended.Get(r) == d.lastingSize().Get(r): // It gives temporary CPU back.
+	case d.Recommended.Get(r) == d.lastingSize().Get(r): // The service gives temporary CPU back.
 		return true
 	case d.isUrgent(r), d.isPlanned(r), d.followsLoad(r):
 		return true
-	case r == size.Memory && d.probes(): // A probe has a step of its own.
+	case r == size.Memory && d.probes(): // A trial with a smaller page cache has a step size of its own.
 		return true
 	default:
 		return !allowed.contains(r, d.Current.Get(r))
@@ -164,7 +173,8 @@ func (d *draft) adjustment(r size.Resource) Adjustment {
 	return a
 }
 
-// givesCPUBack reports whether the recommended CPU is less by what was lent, and not only because its request follows the load.
+// givesCPUBack reports whether the recommended size returns temporary CPU from a surge of load. A request that falls only because it
+// follows the load does not count.
 func (d *draft) givesCPUBack() bool {
 	if !d.hasTemporaryCPU() || d.raises(size.CPU) {
 		return false
@@ -172,8 +182,8 @@ func (d *draft) givesCPUBack() bool {
 	return !d.requestFollowsLoad() || d.RecommendedLimits.CPUMillis < d.CurrentLimits.CPUMillis
 }
 
-// planCause returns the cause of a change that a pin or a minimum decides, or "". It is stored with the target, and so says later who
-// has made the change.
+// overrideCause returns the reason code for a change that a pin or a minimum causes, by beginning or by ending. For other changes it
+// returns "". The code is stored with the target, so that later decisions can tell who has made the change.
 func (d *draft) planCause(r size.Resource) string {
 	moving := d.policy.movingWith(r)
 	if i := slices.IndexFunc(moving, d.endsPlan); i >= 0 && !d.isUrgent(r) {
@@ -189,7 +199,7 @@ func (d *draft) planCause(r size.Resource) string {
 		floor := d.highestFloor(other, func(f *Floor) bool { return f.Decides && d.asksForMore(f) })
 		switch {
 		case floor == nil, !reason.IsPlanned(floor.Cause.Code):
-		case other != r && d.isUrgent(r): // The rescue may be what has moved both.
+		case other != r && d.isUrgent(r): // The urgent raise of r may be what has moved both coupled resources.
 		case floor.Cause.Code == reason.Pinned && d.pins[other].Restores:
 			return reason.OwnersSize
 		default:

@@ -1,5 +1,8 @@
 package reason
 
+// This file is the table of all reason codes, which reason.go names. Each entry has the meaning that the manual and the console show, and
+// the traits by which programs treat the code: see traits.go.
+
 // Groups describes every code once. Among the codes that need a person, an earlier one is the cause of the later ones.
 var Groups = []Group{
 	{Title: "Why a size is recommended", Codes: []Code{
@@ -32,7 +35,7 @@ var Groups = []Group{
 		{Name: PageCache, resource: memory, Meaning: "Memory stays above resident memory plus page cache."},
 		{Name: CacheProbe, resource: memory, Meaning: "The policy tries whether the service does as well with less page cache."},
 		{Name: EngineSetting, resource: memory, Meaning: "Memory covers what the engine is configured to use."},
-		{Name: ScaleDownReverted, traits: outOfMemory, Meaning: "Trouble followed a scale-down that was on probation, so the size before comes back."},
+		{Name: ScaleDownReverted, traits: outOfMemory, Meaning: "An incident followed a scale-down on probation, so the size before comes back."},
 		{Name: ScaleDownFailed, Meaning: "The size stays clear of one that has hurt."},
 		{Name: PodLevelResources, Meaning: "The pod has requests or limits as a whole, which are not sized."},
 		{Name: InitReserves, traits: choice, Meaning: "A lower request would free nothing, as the pod reserves it for an init container."},
@@ -72,7 +75,7 @@ var Groups = []Group{
 		},
 		{Name: Asleep, Meaning: "The service has no replicas at the moment, and gets none."},
 		{Name: FewBusyPods, resource: cpu, Meaning: "A few pods of a DaemonSet use far more CPU than the others, and all get the size of those."},
-		{Name: IsGroup, Meaning: "The service is a group of another one, whose plan sets its size."},
+		{Name: IsGroup, Meaning: "The service is a group of another one, whose policy sets its size."},
 		{Name: SignalObserved, Meaning: "A kind of signal that the policy only observes would change the size."},
 		{Name: NoData, Meaning: "The rule has no data to go by."},
 	}},
@@ -193,7 +196,7 @@ var Groups = []Group{
 		{Name: LabelsDropped, traits: misconfigured, warning: "labels dropped", Meaning: "Some labels are ignored, as they are too large or not UTF-8."},
 		{
 			Name: UnlikelyLimit, resource: memory, warning: "unlikely signal",
-			Meaning: "A signal of the last day names a memory limit that the service has neither had nor been offered.",
+			Meaning: "A signal of the last day names a memory limit that the service has never had, not even as a target.",
 		},
 		{
 			Name: RepeatedCrashes, resource: memory, traits: objects, risk: "crashes", warning: "repeated crashes",

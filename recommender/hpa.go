@@ -10,44 +10,49 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// An autoscaler that compares usage with a request answers each change of that request with a change of the replicas. So such a request
-// is chosen by what the autoscaler would do with it: hpa_replay.go says that for CPU, and hpa_workingset.go for memory.
+// This file sizes services that have an autoscaler, such as a HorizontalPodAutoscaler (HPA). An HPA that aims at 50 % CPU utilization
+// compares the usage with the request. If Tidemark halves the request, the utilization doubles, and the HPA doubles the replicas.
+//
+// So such a request is not chosen from the usage alone, but by a replay, which computes what the autoscaler would have done with the
+// recorded usage and another request. hpa_replay.go does that for CPU, and hpa_workingset.go for memory. Here, "target" means the value
+// that the autoscaler aims at.
 
 // Autoscaler is what sets the replicas of a service, such as a HorizontalPodAutoscaler. The zero value means that there is none.
 type Autoscaler struct {
 	Name            string
-	ByCPU, ByMemory bool // it scales by usage as a share of that request, also if the target is unknown
+	ByCPU, ByMemory bool // it scales on the utilization of that request; true even if the target is unknown
 	Follows         bool // it sets the replicas that Tidemark asks for
-	// Gone says that it was deleted a short time ago, as KEDA does for a pause. It sets no replicas, but the requests stay fit for it.
+	// Gone says that it was deleted a short time ago, as KEDA does to pause scaling. It sets no replicas, but the requests are still chosen
+	// to suit it, in case it returns.
 	Gone bool
 
-	CPU, Memory AutoscalerTargets // those that count this container
+	CPU, Memory AutoscalerTargets // the targets whose metric includes this container
 	// HasOtherMetrics says that it also scales by something that the usage does not show, such as the length of a queue.
 	HasOtherMetrics bool
 	// TolerancePercent is how far a metric may be above its target before replicas are added, if that is more than the usual 10 %.
 	TolerancePercent int64
 
 	MinReplicas, MaxReplicas int64 // 0 if they are unknown
-	// NeededReplicas is the fewest that the service's disruption budgets and zones allow. It is 0 if that is unknown.
+	// NeededReplicas is the fewest replicas that the service's disruption budgets and zones allow. It is 0 if that is unknown.
 	NeededReplicas int64
 }
 
-// AutoscalerTargets are the mean usage of a resource that an autoscaler aims at. Those that it does not have are 0.
+// AutoscalerTargets are the targets of an autoscaler for one resource. A target that the autoscaler does not have is 0.
 type AutoscalerTargets struct {
-	Percent, Value       int64 // for all containers of a pod together: a share of their requests, and an amount
-	OwnPercent, OwnValue int64 // for this container alone
+	Percent, Value       int64 // averageUtilization and averageValue, for all containers of a pod together
+	OwnPercent, OwnValue int64 // the same for this container alone, as in a ContainerResource metric
 }
 
 func (t AutoscalerTargets) countsPod() bool { return t.Percent > 0 || t.Value > 0 }
 
 func (t AutoscalerTargets) hasPercent() bool { return t.Percent > 0 || t.OwnPercent > 0 }
 
-// lowestPercent returns the utilization at which replicas are added first, or 0.
+// lowestPercent returns the lower of the utilization targets, which is the first to add replicas, or 0 if there is none.
 func (t AutoscalerTargets) lowestPercent() int64 {
 	return min(cmp.Or(t.Percent, t.OwnPercent), cmp.Or(t.OwnPercent, t.Percent))
 }
 
-// DependsOnSize reports whether it has a target for CPU or memory, which the requests have to suit.
+// DependsOnSize reports whether the autoscaler has a target for CPU or memory, which the requests have to suit.
 func (a *Autoscaler) DependsOnSize() bool {
 	return a.ByCPU || a.ByMemory || a.CPU != AutoscalerTargets{} || a.Memory != AutoscalerTargets{}
 }
@@ -74,7 +79,7 @@ func (a *Autoscaler) upperTolerance() float64 {
 	return 1 + max(tolerance, float64(a.TolerancePercent)/100)
 }
 
-// tolerance is the share by which the controller of Kubernetes lets a metric differ from its target.
+// tolerance is the share by which the HPA controller lets a metric differ from its target, by default.
 const tolerance = 0.1
 
 // isAtMaximum reports whether an autoscaler can add no replica now.
@@ -82,7 +87,7 @@ func (h *History) isAtMaximum() bool {
 	return h.Autoscaler.MaxReplicas > 0 && h.Current.Replicas >= h.Autoscaler.MaxReplicas
 }
 
-// countedContainers returns the pod's other containers, if a target for a resource counts them.
+// countedContainers returns the pod's other containers whose usage of a resource the autoscaler adds to that of this container.
 func (h *History) countedContainers(r size.Resource) []*History {
 	if !h.Autoscaler.targets(r).countsPod() {
 		return nil
@@ -98,7 +103,8 @@ func (h *History) lastingRequest(r size.Resource) int64 {
 	return h.Current.Get(r)
 }
 
-// autoscaledSize keeps the replicas that an autoscaler sets, and gives each request that it depends on the amount that suits it.
+// autoscaledSize returns the floors of a service with an autoscaler. One keeps the replicas as the autoscaler has set them. The others keep
+// each request that the autoscaler depends on at an amount with which it can do its job.
 func autoscaledSize(f *facts) (floors []Floor) {
 	a := &f.history.Autoscaler
 	if why := a.replicasHold(); why.Code != "" && f.ruleSizes(size.Replicas) {
@@ -116,7 +122,8 @@ func autoscaledSize(f *facts) (floors []Floor) {
 	return floors
 }
 
-// forUtilization returns the floor for a request whose utilization decides the replicas.
+// floorForUtilization returns the floor for a request whose utilization decides the replicas. If no replay is possible, the floor keeps the
+// request as it is.
 func (f *facts) forUtilization(r size.Resource) Floor {
 	h := f.history
 	if lacking := h.whyNoReplay(r); lacking != "" {
@@ -137,7 +144,7 @@ func (f *facts) forUtilization(r size.Resource) Floor {
 	return floor
 }
 
-// whyNoReplay says what is missing to tell how the autoscaler would answer another request, or returns "".
+// whyNoReplay says what is missing for a replay of the autoscaler with another request. It returns "" if nothing is.
 func (h *History) whyNoReplay(r size.Resource) string {
 	a := &h.Autoscaler
 	if !a.targets(r).hasPercent() || a.MinReplicas == 0 || a.MaxReplicas < a.MinReplicas {
@@ -154,8 +161,8 @@ func (h *History) whyNoReplay(r size.Resource) string {
 	return ""
 }
 
-// aboveAverageValue keeps a request above the usage at which the autoscaler adds a replica. With less, a replica would be throttled,
-// killed or evicted before help comes.
+// aboveAverageValue returns a floor that keeps a request above the usage at which an averageValue target adds a replica. With a lower
+// request, a replica would be throttled, killed or evicted before the autoscaler reacts. The floor never raises the request.
 func (f *facts) aboveAverageValue(r size.Resource) Floor {
 	h, targets := f.history, f.history.Autoscaler.targets(r)
 	value := targets.OwnValue
@@ -172,7 +179,7 @@ func (f *facts) aboveAverageValue(r size.Resource) Floor {
 	}
 }
 
-// replicasHold returns why the replicas are the autoscaler's, or the zero value.
+// replicasHold returns the reason why Tidemark leaves the replicas to the autoscaler, or the zero value if it does not.
 func (a *Autoscaler) replicasHold() Reason {
 	if !a.setsReplicas() || a.Follows {
 		return Reason{}
@@ -180,7 +187,8 @@ func (a *Autoscaler) replicasHold() Reason {
 	return Reason{reason.Autoscaled, fmt.Sprintf("the autoscaler %.80q sets the replicas, until it is removed", a.Name)}
 }
 
-// autoscaler holds the changes that an autoscaler would answer, and that no replay has chosen.
+// autoscaler is the guardrail that leaves the replicas to an autoscaler. It also holds a change of a request to which the autoscaler would
+// react with other replicas, unless suitsAutoscaler allows that change.
 func autoscaler(d *draft, r size.Resource) Reason {
 	a := &d.history.Autoscaler
 	if r == size.Replicas {
@@ -196,19 +204,24 @@ func autoscaler(d *draft, r size.Resource) Reason {
 func (d *draft) suitsAutoscaler(r size.Resource) bool {
 	h, recommended := d.history, d.Recommended.Get(r)
 	if recommended <= d.Current.Get(r) {
-		// Only the limit moves, or temporary CPU is given back, unless the request falls. A maximum can take it below its floor.
+		// The change is harmless if only the limit moves, or temporary CPU is given back. If the lasting request falls, it must stay at or
+		// above the autoscaler's floor. A maximum of the policy can take it below that floor.
 		floor := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == reason.Autoscaled })
 		return recommended >= d.lastingSize().Get(r) || floor == nil || recommended >= floor.Amount
 	}
 	if r == size.Memory || h.isAtMaximum() || h.Autoscaler.Gone {
 		return true
 	}
-	isMinorPart := d.policy.ForSidecar && h.Autoscaler.CPU.OwnPercent == 0
-	if !d.Adjustments[r].Temporary && (isMinorPart || recommended <= d.ownersCPU().RequestMillis) {
-		return true // It gets back what was taken, or it is a sidecar, whose shortage the sum of the pod hides from the autoscaler.
+	isHiddenInPodSum := d.policy.ForSidecar && h.Autoscaler.CPU.OwnPercent == 0
+	if !d.Adjustments[r].Temporary && (isHiddenInPodSum || recommended <= d.ownersCPU().RequestMillis) {
+		// Either the raise only restores CPU that the owner had given the service, or the container is a sidecar. The autoscaler sees
+		// only the sum of the pod, in which a sidecar's shortage does not show.
+		return true
 	}
-	// More CPU for a higher usage would mean fewer replicas, each of which uses more again. That is the autoscaler's job. But it does not
-	// see short bursts that are throttled at a low usage, and a plan is a person's decision.
+	// Higher usage is the autoscaler's job. If the request rose too, there would be fewer replicas, each would use more, and the request
+	// would rise again. So a raise passes only for a floor that is not urgent, and only in three cases: the replay asks for it, a person
+	// does with a pin or a minimum, or the replicas are at their minimum. The last case covers short bursts that are throttled at a low
+	// usage, which the autoscaler does not see.
 	return d.highestFloor(r, func(f *Floor) bool {
 		if f.Urgent || !d.asksForMore(f) {
 			return false
@@ -217,13 +230,15 @@ func (d *draft) suitsAutoscaler(r size.Resource) bool {
 	}) != nil
 }
 
-// sittingTime is how long a service has to be at its autoscaler's maximum until it needs attention.
+// atMaximumGrace is how long a service has to be at its autoscaler's maximum before it needs a person's attention.
 const sittingTime = 30 * time.Minute
 
-// atAutoscalersMaximum says so if the autoscaler has had no replica left to add for a while, and names the metric that asks for more.
+// atAutoscalersMaximum adds the reason AT_MAX_REPLICAS if the autoscaler has had no replica left to add for atMaximumGrace. The message
+// names the metric that asks for more.
 func atAutoscalersMaximum(d *draft) {
 	h, a := d.history, &d.history.Autoscaler
-	if !a.Scales() || a.Gone || a.Follows || d.policy.ForSidecar || !h.isAtMaximum() {
+	decidesReplicas := a.Scales() && !a.Gone && !a.Follows
+	if !decidesReplicas || d.policy.ForSidecar || !h.isAtMaximum() {
 		return
 	}
 	since := h.replicasSince()
@@ -237,8 +252,8 @@ func atAutoscalersMaximum(d *draft) {
 	}
 }
 
-// explainMaximum returns the end of a sentence that says what keeps the replicas at the maximum, and what helps. It returns "" if nothing
-// does any more, so that the autoscaler is about to remove some.
+// explainMaximum returns the end of a sentence that says which metric keeps the replicas at the maximum, and what helps. It returns "" if
+// no metric does any more, which means that the autoscaler is about to remove replicas.
 func (h *History) explainMaximum() string {
 	const more = ": raise maxReplicas if the load is real"
 	for _, r := range []size.Resource{size.Memory, size.CPU} {
@@ -262,7 +277,8 @@ func (h *History) explainMaximum() string {
 	}
 }
 
-// holdingRatio returns the ratio of a metric to its target above which none of so many replicas is removed.
+// holdingRatio returns the ratio of a metric to its target above which an autoscaler with so many replicas removes none. To remove one, the
+// metric must be below the tolerance, and low enough for one replica fewer: below 0.75 of the target with 4 replicas.
 func holdingRatio(replicas int64) float64 {
 	return min(1-tolerance, float64(replicas-1)/float64(replicas))
 }
@@ -287,8 +303,8 @@ func (h *History) utilization(r size.Resource) (percent, target int64) {
 	return percent, target
 }
 
-// latestUsage returns what a replica has used in the newest slot, as an autoscaler counts it. A leap far beyond the size may be a sample
-// in the wrong unit, so it counts only when the next slot confirms it.
+// latestUsage returns what a replica has used in the newest slot, as an autoscaler counts it. A value far above both the capacity and the
+// slot before may be a sample in the wrong unit, so it counts only when the next slot confirms it.
 func (h *History) latestUsage(r size.Resource) (latest int64) {
 	var before int64
 	for _, slot := range h.Since(h.Now.Add(-3 * SlotLength)) {

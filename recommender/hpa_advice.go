@@ -8,27 +8,32 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Much of what an autoscaled service wastes is in the autoscaler's own settings, which only its owner may change. Each piece of advice is
-// replayed on top of those before it, so their worths add up.
+// Much of what an autoscaled service wastes comes from the autoscaler's own settings, such as a CPU target of 30 % or a minimum of 20
+// replicas. Only the service's owner may change those, so this file turns them into advice.
+//
+// It finds what an edit would free with a trial: a replay of the recorded load under the edited autoscaler (hpa_replay.go). Each piece of
+// advice is replayed on top of the pieces before it, so the amounts that they free can be added up.
 
 const (
-	// adviceAfter is how much usage is needed. An owner's edit is not taken back when the first peak comes, as a resize is.
+	// adviceAfter is how much usage history advice needs. Tidemark takes a resize back when the first peak comes, but it cannot take back
+	// an owner's edit.
 	adviceAfter = 3 * day
 
 	fewestAdvised = 3 // replicas, so that the loss of one leaves two
 
-	// Advice has to be worth an edit: it frees this share of the pods' requests, and as much as this CPU costs.
+	// Advice has to be worth an edit. It must free at least this share of the cost of the pods' requests, and at least the cost of so many
+	// millicores.
 	leastFreedOfPods = 0.08
 	leastFreedMillis = 100
 
-	// valueHeadroom is how far a request ends up above an averageValue, as a factor: the autoscaler's tolerance, and room for peaks.
+	// valueHeadroom is the factor by which a request stays above an averageValue. It covers the autoscaler's tolerance, and peaks.
 	valueHeadroom = 1.2
 )
 
-// adviceMargins allow more shortages than a resize may cause, as the owner is told about them.
+// adviceMargins allow more slots with a CPU shortage than the margins for a resize do, because the advice warns the owner of them.
 var adviceMargins = margins{shareOfMaximum: wideMargins.shareOfMaximum, growth: wideMargins.growth, shortShare: 0.04}
 
-// advisedPercents are the targets that may be advised, the boldest first.
+// advisedPercents are the targets that may be advised, the highest first.
 var advisedPercents = []int64{70, 60, 50}
 
 // adviser finds the advice for one autoscaler.
@@ -36,8 +41,8 @@ type adviser struct {
 	*facts
 	*replay
 
-	room    room
-	present trial // with the advice so far
+	room    room  // what the request under an edited autoscaler has to keep to
+	present trial // the autoscaler and the request after the advice so far
 	advice  []OwnerAdvice
 }
 
@@ -47,15 +52,17 @@ func (f *facts) autoscalerAdvice(d *Decision) []OwnerAdvice {
 	if !f.mayAdviseAutoscaler(d) {
 		return nil
 	}
-	p := f.replay()
-	if p == nil || len(p.rises) < int(adviceAfter/SlotLength) {
+	recorded := f.replay()
+	if recorded == nil || len(recorded.rises) < int(adviceAfter/SlotLength) {
 		return nil
 	}
-	// The memory that the recommendation frees must not count twice.
-	sized := *p
+	// The replay assumes that the recommended memory has been applied. Otherwise the memory that the recommendation frees would count as
+	// freed by the advice too.
+	sized := *recorded
 	sized.podMemory += float64(cmp.Or(d.Provisional.MemoryBytes, d.Recommended.MemoryBytes) - f.expectedMemory())
 	owners := f.ownersTrial(&sized)
-	ad := adviser{facts: f, replay: &sized, room: owners.roomFor(adviceMargins, owners.shortSlots(len(p.rises))), present: sized.try(a, d.expectedCPU())}
+	bounds := owners.roomFor(adviceMargins, owners.shortSlots(len(recorded.rises)))
+	ad := adviser{facts: f, replay: &sized, room: bounds, present: sized.try(a, d.expectedCPU())}
 	if !ad.adviseTarget() {
 		ad.adviseValue()
 	}
@@ -67,11 +74,11 @@ func (f *facts) mayAdviseAutoscaler(d *Decision) bool {
 	h, a := f.history, &f.history.Autoscaler
 	switch {
 	case !a.Scales(), a.Gone, a.Follows, a.MinReplicas == 0, a.MaxReplicas < a.MinReplicas:
-		return false
+		return false // No autoscaler with known bounds decides the replicas.
 	case d.Modes.CPU == ModeOff, f.policy.ForSidecar, !f.ruleSizes(size.CPU), h.Current.CPUMillis == 0:
-		return false
+		return false // Tidemark does not size the CPU request that the advice would be about.
 	case h.Pods.Stateful, h.isAtMaximum():
-		return false // Its replicas may hold data, or it needs more and not less.
+		return false // The replicas may hold data, or the service needs more replicas and not fewer.
 	case a.ByCPU:
 		return h.whyNoReplay(size.CPU) == ""
 	default:
@@ -79,7 +86,8 @@ func (f *facts) mayAdviseAutoscaler(d *Decision) bool {
 	}
 }
 
-// best returns the trial that Tidemark would choose under a changed autoscaler.
+// bestTrial returns the trial with the request that Tidemark would choose under a changed autoscaler, and whether any request is within the
+// bounds. If the best request is too close to the present one for the policy to resize, the trial keeps the present one.
 func (ad *adviser) best(changed *Autoscaler) (trial, bool) {
 	least := min(ad.lastingRule.Size.CPUMillis, int64(ad.present.request))
 	if !changed.CPU.hasPercent() {
@@ -95,30 +103,31 @@ func (ad *adviser) best(changed *Autoscaler) (trial, bool) {
 	return best, found
 }
 
-// offer adds a piece of advice if the changed autoscaler frees enough, and reports whether it does.
-func (ad *adviser) offer(changed *Autoscaler, advice OwnerAdvice, change string, price func(then *trial) string) bool {
-	then, found := ad.best(changed)
+// addIfWorthwhile adds a piece of advice if the changed autoscaler frees enough, and reports whether it has. The sentence of the advice
+// begins with change, which describes the edit, and ends with the drawback that describeDrawback returns.
+func (ad *adviser) offer(changed *Autoscaler, advice OwnerAdvice, change string, describeDrawback func(*trial) string) bool {
+	edited, found := ad.best(changed)
 	if !found {
 		return false
 	}
-	before, after := ad.present.meanRequests(), then.meanRequests()
+	before, after := ad.present.meanRequests(), edited.meanRequests()
 	if before.cost()-after.cost() < max(leastFreedMillis, leastFreedOfPods*before.cost()) {
 		return false
 	}
 	advice.FreedCPUMillis, advice.FreedMemoryBytes = int64(before.cpu-after.cpu), int64(before.memory-after.memory)
 	change += " in its HPA"
-	if then.request != ad.present.request {
-		change += ", and then a request of " + Amount(size.CPU, int64(then.request)) + ","
+	if edited.request != ad.present.request {
+		change += ", and then a request of " + Amount(size.CPU, int64(edited.request)) + ","
 	}
-	advice.Sentence = fmt.Sprintf("%s would free %s on average, but %s.", change, describeFreed(&advice), price(&then))
-	ad.present, ad.advice = then, append(ad.advice, advice)
+	advice.Sentence = fmt.Sprintf("%s would free %s on average, but %s.", change, describeFreed(&advice), describeDrawback(&edited))
+	ad.present, ad.advice = edited, append(ad.advice, advice)
 	return true
 }
 
-// describePeaks says how much room for a sudden rise of the load the owner gives up.
-func (ad *adviser) describePeaks(then *trial) string {
+// describePeaks says how much of the margin for a sudden rise of the load the owner would give up with an edit.
+func (ad *adviser) describePeaks(edited *trial) string {
 	return fmt.Sprintf("it leaves less room for a sudden rise: the busiest replica would have used %.0f %% of its request instead of %.0f %%",
-		100*then.worstPeak(), 100*ad.present.worstPeak())
+		100*edited.worstPeak(), 100*ad.present.worstPeak())
 }
 
 func describeFreed(a *OwnerAdvice) string {
@@ -133,7 +142,8 @@ func describeFreed(a *OwnerAdvice) string {
 	}
 }
 
-// onlyCPUTarget returns a copy of the autoscaler and its target for CPU. That is nil if it has several, as an edit of one may do nothing.
+// onlyCPUTarget returns a copy of the autoscaler, and a pointer to the CPU target in that copy. The pointer is nil unless there is exactly
+// one CPU target, because editing one of several may have no effect.
 func (ad *adviser) onlyCPUTarget() (*Autoscaler, *int64) {
 	changed := new(*ad.present.Autoscaler)
 	var only *int64
@@ -148,7 +158,7 @@ func (ad *adviser) onlyCPUTarget() (*Autoscaler, *int64) {
 	return changed, only
 }
 
-// adviseTarget advises a higher utilization, and reports whether it has.
+// adviseTarget advises a higher utilization target if that is worthwhile, and reports whether it has.
 func (ad *adviser) adviseTarget() bool {
 	for _, percent := range advisedPercents {
 		changed, target := ad.onlyCPUTarget()
@@ -165,8 +175,8 @@ func (ad *adviser) adviseTarget() bool {
 	return false
 }
 
-// adviseValue advises an averageValue at which the autoscaler adds replicas just as it does now. The request is then free to fit the
-// peaks of one replica.
+// adviseValue advises replacing the utilization target by an averageValue that adds replicas at the same usage. The replicas then no longer
+// depend on the request, so the request can be lowered to fit the peaks of one replica.
 func (ad *adviser) adviseValue() {
 	changed, target := ad.onlyCPUTarget()
 	if target == nil || !changed.CPU.hasPercent() {
@@ -182,7 +192,7 @@ func (ad *adviser) adviseValue() {
 	ad.offer(changed, advice, change, ad.describePeaks)
 }
 
-// roundValue rounds millicores up to two digits, so that the advice does not drift with a sidecar's request.
+// roundValue rounds millicores up to two significant digits, so that the advice does not drift with a sidecar's request.
 func roundValue(millis float64) int64 {
 	step := math.Max(10, math.Pow(10, math.Floor(math.Log10(millis))-1))
 	return int64(math.Ceil(millis/step) * step)

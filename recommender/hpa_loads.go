@@ -8,52 +8,59 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A replay needs the load of a whole service, which does not depend on how many replicas have shared it. This file computes that from the
-// usage of the containers that an autoscaler counts. It runs for each such service in each sweep, so it keeps only what trials ask for.
+// A replay computes what an autoscaler would have done if the service had had another CPU request (hpa_replay.go). Each request that it
+// tries is a trial. This file prepares the input of all trials: the load of the whole service in each ten-minute slot. Four replicas that
+// use 500m each are a load of 2 cores, and that load would be the same with any other number of replicas.
+//
+// The load includes all containers of the pod that the autoscaler's metric counts. This code runs for each autoscaled service in each
+// sweep, so it keeps only the numbers that trials need.
 
 // load is the CPU that the replicas used together in one slot.
 type load struct {
-	usual    float64
-	peak     float64 // in the busiest minute
-	replicas float64 // that there were
-	least    float64 // the replicas that another metric must have asked for, or 0
+	usual    float64 // millicores, in a typical minute
+	peak     float64 // millicores, in the busiest minute
+	replicas float64 // how many replicas shared the load
+	least    float64 // the replicas that a metric other than CPU must have asked for, or 0
 }
 
-// rise is what decides whether replicas run short in a slot.
+// slotPeak holds what is needed to tell whether the replicas would have run short of CPU in one slot. A peak is over before the autoscaler
+// reacts, so the replicas that were there for the base load have to serve it.
 type rise struct {
-	from    float32 // the lower usual load of this slot and the one before, for which the replicas are ready
-	ownPeak float32 // of this container alone
+	from    float32 // the usual load of this slot or of the one before, whichever is lower
+	ownPeak float32 // the peak load of this container alone
 	least   float32 // as in load
 }
 
 // replay is the recorded load of a service, and the facts about its pods.
 type replay struct {
-	rises   []rise // of all slots
-	samples []load // of a few, for means
-	highest load   // the one with the highest peak
+	rises   []rise // one for each slot
+	samples []load // the loads of some of the slots, from which means are computed
+	highest load   // the load with the highest peak
 
-	quietest, busiest load    // the lowest and the highest values of usual and least
+	quietest, busiest load    // the lowest and the highest values of the fields usual and otherMetricReplicas
 	ownHighest        float64 // the highest usual load of this container alone
-	ownShare          float64 // of the counted load
-	// idle is the lowest usage of one replica. Nothing shows how much of that each further replica would use too, so bounds assume all.
-	// It takes two slots in a row, because one is too low while its rates are measured only in part.
+	ownShare          float64 // this container's share of the load
+	// idle is the lowest usage of one replica. A part of that may be overhead, which each added replica would use too. The usage does not
+	// show how large that part is, so the bounds for a request assume that all of it is. A low value counts only if two slots in a row show
+	// it, because a slot whose rates are measured only in part is too low.
 	idle float64
-	// rollout is the slot in which a new replica used the most on top of its load, and startExtra is that amount.
+	// startExtra is the most CPU that a starting replica has used on top of its load in a rollout, and rollout is the load of that slot.
 	rollout    load
 	startExtra float64
 
-	othersCPU     float64 // the requests of the other containers that count
-	othersPlanned float64 // the least that those may be lowered to; only the main container has to allow for that
-	podMemory     float64 // the requests of all containers
+	othersCPU     float64 // the CPU requests of the other containers that the autoscaler counts
+	othersPlanned float64 // the least that those may be scaled down to; in a sidecar's replay, the same as othersCPU
+	podMemory     float64 // the memory requests of all containers
 }
 
-// sampleStride picks the slots for means. It shares no factor with the slots of an hour or a day.
+// sampleStride says that every eleventh slot goes into the means. It shares no factor with the number of slots in an hour or a day, so the
+// samples do not fall on the same times each day.
 const sampleStride = 11
 
 // cpuTotal returns the CPU of all replicas, also if a source has reported only the busiest one.
 func (s *Slot) cpuTotal() int64 { return cmp.Or(s.CPUTotalMillis, s.CPUMillis*int64(s.CPUReplicas)) }
 
-// replay returns the service's replay, or nil without usage.
+// replay returns the service's replay, or nil if it has no CPU usage. It is computed only once.
 func (f *facts) replay() *replay {
 	if f.cachedReplay == nil {
 		f.cachedReplay = &replay{idle: math.Inf(1), quietest: load{usual: math.Inf(1), least: math.Inf(1)}}
@@ -66,6 +73,8 @@ func (f *facts) replay() *replay {
 	return f.cachedReplay
 }
 
+// addPod fills in the requests of the pod's containers. Sidecars may be scaled down to about their mean usage, which makes the autoscaler
+// add replicas sooner, so the replay of the main container has to allow for that.
 func (p *replay) addPod(f *facts) {
 	p.podMemory = float64(f.expectedMemory())
 	for _, other := range f.history.Containers {
@@ -81,50 +90,56 @@ func (p *replay) addPod(f *facts) {
 	}
 }
 
-// addLoads leaves out the slots in which a replica has used more than is plausible, as those are faults of whoever measured them.
-func (p *replay) addLoads(h *History, plausible int64) {
+// addLoads fills in the loads from the usage of the Window. It leaves out the slots in which a replica has used more than plausibleMillis,
+// as those are errors of measurement.
+func (p *replay) addLoads(h *History, plausibleMillis int64) {
 	slots := h.Since(h.Now.Add(-Window))
 	p.rises, p.samples = make([]rise, 0, len(slots)), make([]load, 0, len(slots)/sampleStride+2)
 	sizes, others := sizeCursor{changes: h.lastingChanges(), had: h.Current}, newLoadCursor(h.countedContainers(size.CPU))
-	ownSum, sum, before, wholeBefore := 0.0, 0.0, math.Inf(1), math.Inf(1)
+	ownSum, sum, baseLoad, previousFullSlotUsage := 0.0, 0.0, math.Inf(1), math.Inf(1)
 	for i := range slots {
 		slot := &slots[i]
-		if slot.CPUReplicas == 0 || slot.CPUMillis == 0 || slot.CPUMillis > plausible {
+		if slot.CPUReplicas == 0 || slot.CPUMillis == 0 || slot.CPUMillis > plausibleMillis {
 			continue
 		}
-		during := sizes.during(slot.Start)
-		ownEach := float64(slot.cpuTotal()) / float64(slot.CPUReplicas)
-		each := ownEach + others.perReplica(slot.Start)
-		// In a rollout, each replica and its successor are measured in the same slot, but they did not have their load at the same time.
+		slotSize := sizes.during(slot.Start)
+		ownPerPod := float64(slot.cpuTotal()) / float64(slot.CPUReplicas)
+		perPod := ownPerPod + others.perReplica(slot.Start)
+		// In a rollout, each old replica and its replacement are measured in the same slot, but they did not have their load at the same
+		// time. So the number of replicas comes from the service's size if that is lower.
 		replicas := float64(slot.CPUReplicas)
-		if during.most > 0 && during.most < int64(slot.CPUReplicas) {
-			replicas = float64(during.most)
+		if slotSize.most > 0 && slotSize.most < int64(slot.CPUReplicas) {
+			replicas = float64(slotSize.most)
 		}
-		l := load{usual: each * replicas, replicas: replicas}
+		l := load{usual: perPod * replicas, replicas: replicas}
 		l.peak = l.usual * float64(slot.cpuPeak()) / float64(slot.CPUMillis)
-		if extra := float64(slot.cpuPeak() - slot.CPUMillis); slot.Starting && replicas < float64(slot.CPUReplicas) && extra > p.startExtra {
+		isRollout := slot.Starting && replicas < float64(slot.CPUReplicas)
+		if extra := float64(slot.cpuPeak() - slot.CPUMillis); isRollout && extra > p.startExtra {
 			p.rollout, p.startExtra = l, extra
 		}
 		if slot.Starting || h.Autoscaler.HasOtherMetrics {
-			l.correct(&h.Autoscaler, slot, during, threshold(h.Autoscaler.CPU, float64(during.request), p.othersCPU, ownEach/each))
+			l.correct(&h.Autoscaler, slot, slotSize, threshold(h.Autoscaler.CPU, float64(slotSize.request), p.othersCPU, ownPerPod/perPod))
 		}
-		if l.usual < before {
-			before = l.usual
+		// Up to here, baseLoad is the usual load of the slot before.
+		if l.usual < baseLoad {
+			baseLoad = l.usual
 		}
-		p.rises = append(p.rises, rise{float32(before), float32(l.peak * ownEach / each), float32(l.least)})
+		p.rises = append(p.rises, rise{float32(baseLoad), float32(l.peak * ownPerPod / perPod), float32(l.least)})
+		// With less than a day of usage, every slot is a sample.
 		if len(slots) < int(day/SlotLength) || len(p.samples) == 0 || slot.Start/slotSeconds%sampleStride == 0 {
 			p.samples = append(p.samples, l)
 		}
-		p.addExtremes(&l, ownEach*replicas)
-		whole := each
+		p.addExtremes(&l, ownPerPod*replicas)
+		// The lowest usage of a pod that has run throughout a slot becomes p.idle.
+		fullSlotUsage := perPod
 		if slot.Starting || sizes.had.Replicas < int64(slot.CPUReplicas) {
 			// Replicas that came or went have run for only a part of the slot and lower the mean, so the busiest one stands for all.
-			whole *= float64(slot.CPUMillis) / ownEach
+			fullSlotUsage *= float64(slot.CPUMillis) / ownPerPod
 		}
-		if whole < p.idle && wholeBefore < p.idle {
-			p.idle = max(whole, wholeBefore)
+		if fullSlotUsage < p.idle && previousFullSlotUsage < p.idle {
+			p.idle = max(fullSlotUsage, previousFullSlotUsage)
 		}
-		ownSum, sum, before, wholeBefore = ownSum+ownEach*replicas, sum+l.usual, l.usual, whole
+		ownSum, sum, baseLoad, previousFullSlotUsage = ownSum+ownPerPod*replicas, sum+l.usual, l.usual, fullSlotUsage
 	}
 	p.ownShare = ownSum / sum
 	if h.isAlwaysScaling() {
@@ -132,13 +147,18 @@ func (p *replay) addLoads(h *History, plausible int64) {
 	}
 }
 
-// correct takes from a load what the autoscaler's behaviour shows to be none, given the threshold that it had at the time.
-func (l *load) correct(a *Autoscaler, slot *Slot, during sizeInSlot, threshold float64) {
-	if slot.Starting && during.hasRisen {
-		// The peak may be that of a replica that starts. With more load than this, the autoscaler would have added further ones.
+// correctByAutoscaler corrects the load of a slot by what the autoscaler really did in it. The threshold is the usage of one pod at which
+// the autoscaler added replicas at that time. There are two corrections:
+//   - A peak that may come from a starting replica is lowered, because it is no load that other replicas would have shared.
+//   - If there were more replicas than CPU explains, another metric must have asked for them, and would do so under any request.
+func (l *load) correct(a *Autoscaler, slot *Slot, slotSize sizeInSlot, threshold float64) {
+	if slot.Starting && slotSize.hasRisen {
+		// Replicas were added, and the peak may be the start of one. If the real load had been above the threshold of all replicas, the
+		// autoscaler would have added even more.
 		l.peak = max(l.usual, min(l.peak, l.replicas*threshold))
 	} else if slot.Starting {
-		// The peak may be that of one replica that starts. What starts lead to is replayed on its own.
+		// The peak may be the start of a single replica, so it counts once and not for each replica. The effect of starts on the autoscaler
+		// is computed separately, from startExtra.
 		l.peak = l.usual + (l.peak-l.usual)/l.replicas
 	}
 	hasSpareReplica := l.replicas > float64(a.MinReplicas) && l.peak < (l.replicas-1)*threshold*(1-tolerance)
@@ -147,7 +167,8 @@ func (l *load) correct(a *Autoscaler, slot *Slot, during sizeInSlot, threshold f
 	}
 }
 
-// addExtremes uses comparisons, because min and max of floating-point numbers take several times as long.
+// addExtremes updates the lowest and the highest loads. It uses comparisons, because the built-in min and max of floating-point numbers
+// take several times as long.
 func (p *replay) addExtremes(l *load, own float64) {
 	lower := func(lowest *float64, value float64) {
 		if value < *lowest {
@@ -169,7 +190,8 @@ func (p *replay) addExtremes(l *load, own float64) {
 	}
 }
 
-// expectedMemory returns about the memory request that the service is going to have. A floor may keep more, but cannot be asked.
+// expectedMemory estimates the memory request that the service is going to have. A floor may keep it higher, but the replay is itself a
+// part of a floor, and floors must not depend on each other.
 func (f *facts) expectedMemory() int64 {
 	h := f.history
 	switch {
@@ -201,8 +223,8 @@ func (h *History) meanCPU() int64 {
 
 // sizeCursor goes through the sizes of a service, slot by slot.
 type sizeCursor struct {
-	changes []Change  // that have not been reached
-	had     size.Size // before those
+	changes []Change  // those that the cursor has not reached yet
+	had     size.Size // the size before those changes
 }
 
 // sizeInSlot is what a service had during one slot.
@@ -211,7 +233,7 @@ type sizeInSlot struct {
 	hasRisen      bool  // replicas were added
 }
 
-// during returns the size in a slot. Slots must come in their order.
+// during returns the size in the slot that begins at start. It must be called for the slots in the order of their time.
 func (c *sizeCursor) during(start int64) sizeInSlot {
 	for len(c.changes) > 0 && c.changes[0].Time.Unix() <= start {
 		c.had, c.changes = c.changes[0].Size, c.changes[1:]

@@ -10,12 +10,19 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The controller of Kubernetes divides the usage of all ready pods by the usage that its target allows one pod, and rounds up. It takes
-// the metric that asks for the most replicas, and leaves them as they are within its tolerance. A replay does the same with the usage of
-// the Window, for requests that the service has never had.
+// This file chooses the CPU request of a service whose HorizontalPodAutoscaler scales on CPU utilization. A smaller request means more
+// replicas there, so it saves something only as long as the replicas stay well below their maximum, and each can still serve a peak.
+//
+// The HPA controller divides the usage of all ready pods by the usage that its target allows one pod, and rounds up. With a load of 2
+// cores, a request of 1 core and a target of 50 %, that gives 4 replicas. It takes the metric that asks for the most replicas, and changes
+// nothing within its tolerance.
+//
+// A replay does the same with the recorded load of the Window (hpa_loads.go), for requests that the service has never had. Each such
+// request is a trial, and the cheapest trial that is safe wins.
 
-// threshold returns the counted usage of one pod that some targets allow, given this container's request, those of the others, and
-// this container's share of that usage.
+// threshold returns the usage of one pod above which an autoscaler with these targets wants more replicas, in millicores. Its arguments are
+// this container's request, the requests of the other containers that the autoscaler counts, and this container's share of the pod's usage.
+// Of several targets, the one that is reached first decides.
 func threshold(t AutoscalerTargets, request, others, ownShare float64) float64 {
 	lowest := math.Inf(1)
 	for _, allowed := range [...]float64{
@@ -29,49 +36,52 @@ func threshold(t AutoscalerTargets, request, others, ownShare float64) float64 {
 	return lowest
 }
 
-// trial is an autoscaler with one request.
+// trial is the replay of the recorded load with one autoscaler and one CPU request.
 type trial struct {
 	*replay
 	*Autoscaler
 
-	request   float64
-	threshold float64
+	request   float64 // millicores
+	threshold float64 // the usage of one pod that the autoscaler aims at with this request
 }
 
 func (p *replay) try(a *Autoscaler, request int64) trial {
 	return trial{p, a, float64(request), threshold(a.CPU, float64(request), p.othersCPU, p.ownShare)}
 }
 
-// bounded rounds replicas up, and keeps them within the autoscaler's bounds and above those that another metric asks for.
-func (t *trial) bounded(replicas, least float64) float64 {
-	return float64(min(max(int64(math.Ceil(replicas)), int64(least), t.MinReplicas), t.MaxReplicas))
+// clampReplicas rounds replicas up, raises them to those that another metric asks for, and keeps them within minReplicas and maxReplicas.
+func (t *trial) bounded(replicas, otherMetricReplicas float64) float64 {
+	return float64(min(max(int64(math.Ceil(replicas)), int64(otherMetricReplicas), t.MinReplicas), t.MaxReplicas))
 }
 
-// replicasFor returns the replicas that the autoscaler settles at under a load.
+// replicasFor returns the replicas that the autoscaler arrives at under a steady load.
 func (t *trial) replicasFor(l *load) float64 { return t.bounded(l.usual/t.threshold, l.least) }
 
-// mostReplicas returns how many replicas the highest peak or a rollout would ask for without any maximum, with the sidecars at their smallest.
+// mostReplicas returns how many replicas the autoscaler would want for the highest peak or in a rollout, if it had no maximum. It assumes
+// that the sidecars have their smallest requests. The result is infinite if the autoscaler would never stop adding replicas.
 func (t *trial) mostReplicas() float64 {
-	lowest := threshold(t.CPU, t.request, t.othersPlanned, t.ownShare)
-	if lowest <= max(t.idle, t.startExtra) {
+	lowestThreshold := threshold(t.CPU, t.request, t.othersPlanned, t.ownShare)
+	if lowestThreshold <= max(t.idle, t.startExtra) {
 		return math.Inf(1) // Each new replica would add more usage than it takes away.
 	}
-	withIdle := (t.highest.peak - t.highest.replicas*t.idle) / (lowest - t.idle)
-	// The autoscaler ignores replicas that are not ready, but usage does not show when they are. So in a rollout, half of the replicas are
-	// taken to be warming up at once, and so is each one that is added.
-	inRollout := (t.rollout.usual - t.rollout.replicas/2*t.startExtra) / (lowest - t.startExtra)
-	return math.Ceil(max(t.highest.peak/lowest, withIdle, inRollout))
+	// Each replica uses the idle amount whatever its load, so only the rest of its threshold is left for the load.
+	withIdle := (t.highest.peak - t.highest.replicas*t.idle) / (lowestThreshold - t.idle)
+	// The autoscaler ignores replicas that are not ready, but the usage does not show when they become ready. So this assumes that half of
+	// the replicas are warming up at once in a rollout, and that each added replica is warming up too.
+	inRollout := (t.rollout.usual - t.rollout.replicas/2*t.startExtra) / (lowestThreshold - t.startExtra)
+	return math.Ceil(max(t.highest.peak/lowestThreshold, withIdle, inRollout))
 }
 
-// returnsToMinimum reports whether the extra replicas go after a peak, even if each of them uses as much as an idle one does now.
+// returnsToMinimum reports whether the autoscaler would remove the added replicas after a peak, even if each of them keeps using as much as
+// an idle replica does now.
 func (t *trial) returnsToMinimum() bool { return t.idle <= holdingRatio(t.MinReplicas+1)*t.threshold }
 
-// worstPeak returns the highest usage of a replica, as a multiple of its request.
+// worstPeak returns the highest usage that a replica would have had, as a multiple of its request.
 func (t *trial) worstPeak() (worst float64) {
-	perReplica := 1 / (t.upperTolerance() * t.threshold)
-	for _, r := range t.rises {
-		if float64(r.ownPeak) > worst*t.request*float64(t.MinReplicas) {
-			worst = max(worst, float64(r.ownPeak)/t.request/t.bounded(float64(r.from)*perReplica, float64(r.least)))
+	replicasPerMilli := 1 / (t.upperTolerance() * t.threshold)
+	for _, slot := range t.rises {
+		if float64(slot.ownPeak) > worst*t.request*float64(t.MinReplicas) {
+			worst = max(worst, float64(slot.ownPeak)/t.request/t.bounded(float64(slot.from)*replicasPerMilli, float64(slot.least)))
 		}
 	}
 	return worst
@@ -80,17 +90,19 @@ func (t *trial) worstPeak() (worst float64) {
 // isShortIn reports whether a peak would take a replica above its request in more than so many slots.
 func (t *trial) isShortIn(slots int) bool { return t.shortSlots(slots+1) > slots }
 
-// shortSlots counts the slots in which a peak would come before the replicas that it needs. It stops at a limit.
+// shortSlots counts the slots in which a peak would take a replica above its request, because the autoscaler has not added enough replicas
+// yet. It stops counting at limit.
 func (t *trial) shortSlots(limit int) (count int) {
-	perReplica := 1 / (t.upperTolerance() * t.threshold)
-	// Without rounding, most slots are ruled out by two comparisons.
+	replicasPerMilli := 1 / (t.upperTolerance() * t.threshold)
+	// The first condition in the loop is a fast path. It rules most slots out without rounding the replicas: their peak fits into the
+	// requests of the fewest replicas, or into those of the replicas that their base load needs.
 	atMinimum, atMaximum := float32(float64(t.MinReplicas)*t.request), float32(float64(t.MaxReplicas)*t.request)
-	room := float32(perReplica * t.request)
-	for _, r := range t.rises {
-		if r.ownPeak <= atMinimum || (r.ownPeak <= room*r.from && r.ownPeak <= atMaximum) {
+	requestPerMilli := float32(replicasPerMilli * t.request)
+	for _, slot := range t.rises {
+		if slot.ownPeak <= atMinimum || (slot.ownPeak <= requestPerMilli*slot.from && slot.ownPeak <= atMaximum) {
 			continue
 		}
-		if float64(r.ownPeak) <= t.request*t.bounded(float64(r.from)*perReplica, float64(r.least)) {
+		if float64(slot.ownPeak) <= t.request*t.bounded(float64(slot.from)*replicasPerMilli, float64(slot.least)) {
 			continue
 		}
 		if count++; count == limit {
@@ -100,12 +112,13 @@ func (t *trial) shortSlots(limit int) (count int) {
 	return count
 }
 
-// requests are the means of what all replicas would request.
+// requests are what all replicas would request together, on average, in millicores and bytes.
 type requests struct{ cpu, memory float64 }
 
 // millisPerByte is the CPU that costs as much as a byte of memory. The large clouds charge about as much for a core as for 7 GiB.
 const millisPerByte = core / float64(7<<30)
 
+// cost returns the price of the requests, in millicores.
 func (r requests) cost() float64 { return r.cpu + millisPerByte*r.memory }
 
 func (t *trial) meanReplicas() float64 {
@@ -121,28 +134,31 @@ func (t *trial) meanRequests() requests {
 	return requests{mean * (t.request + t.othersCPU), mean * t.podMemory}
 }
 
-// margins say how much room a request has to leave.
+// margins say how far a request has to stay from the point at which the autoscaler can no longer serve the load.
 type margins struct {
-	shareOfMaximum float64 // that the replicas of the highest peak may reach
-	growth         float64 // of the highest usual load, for which the requests of all allowed replicas are enough
-	shortShare     float64 // of the slots, in which a peak may take a replica above its request
+	shareOfMaximum float64 // the highest peak may need at most this share of maxReplicas
+	growth         float64 // the requests of maxReplicas replicas must cover this multiple of the highest usual load
+	shortShare     float64 // a peak may take a replica above its request in at most this share of the slots
 }
 
-// A request is chosen with the wide margins, and stays until it misses the narrow ones. Otherwise it would change with each new peak.
+// A new request has to keep the wide margins, and then stays until it breaks the narrow ones. With only one set of margins, the request
+// would change with each new peak.
 var (
 	wideMargins   = margins{shareOfMaximum: 0.7, growth: 2.2, shortShare: 0.01}
 	narrowMargins = margins{shareOfMaximum: 0.85, growth: 2, shortShare: 0.025}
 )
 
-// room is what a request has to leave: the margins, or else as much as the owner's own choice did.
+// requestBounds are the margins as numbers for one service. Where the request that the owner has chosen breaks a margin already, the bound
+// is what that request reaches, so a new request only has to be no worse.
 type room struct {
-	mostReplicas float64
+	mostReplicas float64 // the most replicas that a peak or a rollout may ask for
 	leastRequest float64
-	shortSlots   int
-	before       trial
+	shortSlots   int   // the most slots in which a replica may be above its request
+	before       trial // the trial with the owner's request
 }
 
-// roomFor takes the slots in which the trial is short, as several rooms share that count.
+// boundsFor returns the bounds for a new request, given the trial with the owner's request. The caller passes that trial's number of slots
+// with a shortage, because counting them is slow, and several bounds need the same count.
 func (t *trial) roomFor(m margins, shortSlots int) room {
 	return room{
 		mostReplicas: max(math.Floor(m.shareOfMaximum*float64(t.MaxReplicas)), float64(t.MinReplicas), t.mostReplicas()),
@@ -152,33 +168,34 @@ func (t *trial) roomFor(m margins, shortSlots int) room {
 	}
 }
 
-// bounds reports whether a trial keeps to the room, apart from its shortages, which take longer to count.
-func (r *room) bounds(t *trial) bool {
-	if t.request < r.leastRequest {
+// allowsIgnoringShortages reports whether a trial is within the bounds. It leaves out the slots with a shortage, which are slow to count.
+func (b *room) bounds(t *trial) bool {
+	if t.request < b.leastRequest {
 		return false
 	}
-	if t.threshold >= r.before.threshold {
-		return true
+	if t.threshold >= b.before.threshold {
+		return true // The autoscaler adds no more replicas than with the owner's request.
 	}
 	most := t.mostReplicas()
-	return most <= r.mostReplicas && !math.IsInf(most, 1) && t.returnsToMinimum()
+	return most <= b.mostReplicas && !math.IsInf(most, 1) && t.returnsToMinimum()
 }
 
-func (r *room) fits(t *trial) bool { return r.bounds(t) && !t.isShortIn(r.shortSlots) }
+// allows reports whether a trial is within all of the bounds.
+func (b *room) fits(t *trial) bool { return b.bounds(t) && !t.isShortIn(b.shortSlots) }
 
 const (
-	requestStep = 0.92 // from one request that is tried to the next
-	// worthMoving is how much cheaper another request has to be. A smaller gain is not worth more pods, or a resize of all.
+	requestStep = 0.92 // the factor from one request that is tried to the next
+	// worthMoving is the share by which another request has to be cheaper. A smaller gain is not worth more pods, or a resize of all pods.
 	worthMoving = 0.05
 )
 
-// cheapest returns the cheapest trial of an autoscaler that keeps to the room, among the requests from least to most. Of requests that cost
+// cheapest tries the requests from most down to least, and returns the cheapest trial that is within the bounds. Of requests that cost
 // about the same it takes the largest, which needs the fewest replicas.
-func (p *replay) cheapest(a *Autoscaler, r *room, least, most int64, steps *Policy) (best trial, found bool) {
-	cheaper, lowestCost := make([]trial, 0, 16), math.Inf(1) // each than all before it
-	for request := most; request >= max(least, 1); request = nextRequest(steps, request) {
+func (p *replay) cheapest(a *Autoscaler, bounds *room, least, most int64, policy *Policy) (best trial, found bool) {
+	cheaper, lowestCost := make([]trial, 0, 16), math.Inf(1) // Each trial in it is cheaper than all before it.
+	for request := most; request >= max(least, 1); request = nextRequest(policy, request) {
 		t := p.try(a, request)
-		if !r.bounds(&t) {
+		if !bounds.bounds(&t) {
 			break
 		}
 		if cost := t.meanRequests().cost(); cost < (1-worthMoving/2)*lowestCost {
@@ -186,7 +203,7 @@ func (p *replay) cheapest(a *Autoscaler, r *room, least, most int64, steps *Poli
 		}
 	}
 	for _, t := range slices.Backward(cheaper) {
-		if !t.isShortIn(r.shortSlots) {
+		if !t.isShortIn(bounds.shortSlots) {
 			return t, true
 		}
 	}
@@ -194,29 +211,33 @@ func (p *replay) cheapest(a *Autoscaler, r *room, least, most int64, steps *Poli
 }
 
 // nextRequest returns a smaller request that the policy can give, or 0.
-func nextRequest(steps *Policy, request int64) int64 {
-	if next := steps.roundUp(size.CPU, times(requestStep, request)); next < request {
+func nextRequest(policy *Policy, request int64) int64 {
+	if next := policy.roundUp(size.CPU, times(requestStep, request)); next < request {
 		return next
 	}
-	next, _ := steps.neighbours(size.CPU, request)
+	next, _ := policy.neighbours(size.CPU, request)
 	return next
 }
 
-// ownersTrial returns the autoscaler with the largest request that a replay may choose. A larger pod than its owner has tried may be
-// unable to use its CPU, as with a single thread, and would then never reach the target.
+// ownersTrial returns the trial with the largest request that a replay may choose: the one that the owner has chosen, or the current one if
+// that is higher. A larger pod than the owner has tried may be unable to use its CPU, as with a single thread. It would then never reach
+// the target, and the autoscaler would never add a replica.
 func (f *facts) ownersTrial(p *replay) trial {
 	return p.try(&f.history.Autoscaler, max(f.ownersCPU().RequestMillis, f.lastingCPU.RequestMillis))
 }
 
-// chooseCPU returns the trial with the request that the service should have.
+// chooseCPU returns the trial with the request that the service should have. The present request stays unless it breaks the narrow margins,
+// or another one is clearly cheaper.
 func (f *facts) chooseCPU(p *replay) trial {
 	a, owners := &f.history.Autoscaler, f.ownersTrial(p)
 	short := owners.shortSlots(len(p.rises))
-	present, wide, narrow := p.try(a, f.lastingCPU.RequestMillis), owners.roomFor(wideMargins, short), owners.roomFor(narrowMargins, short)
+	present := p.try(a, f.lastingCPU.RequestMillis)
+	wide, narrow := owners.roomFor(wideMargins, short), owners.roomFor(narrowMargins, short)
 	least := min(max(f.lastingRule.Size.CPUMillis, f.policy.Min.CPUMillis), f.lastingCPU.RequestMillis)
 	if f.policy.ForSidecar && a.CPU.OwnPercent == 0 {
-		// The main container's replay has counted on a small sidecar. But that container may not be resized at all.
-		// And a smaller sum means more pods, whose memory may cost more than the sidecar's CPU.
+		// The main container's replay already assumes that this sidecar gets its smallest request. Two checks are still needed. The main
+		// container may not be resized at all, so the bounds have to hold with its present request. And a smaller sum of requests means
+		// more pods, whose memory may cost more than the sidecar's CPU saves.
 		smallest := p.try(a, least)
 		if wide.bounds(&smallest) && smallest.meanRequests().cost() < present.meanRequests().cost() {
 			return smallest
@@ -254,7 +275,8 @@ func (f *facts) replayedCPU() Floor {
 	return Floor{Resource: size.CPU, Amount: int64(chosen.request), Cause: Reason{reason.Autoscaled, message}, brief: brief}
 }
 
-// ReplayedReplicas say by which share an autoscaler adds replicas for a smaller request, on average. What those request is no saving.
+// ReplayedReplicas say by which share an autoscaler adds replicas for a smaller request, on average: 0.2 means 20 % more replicas. Reports
+// subtract the requests of those replicas from the savings.
 type ReplayedReplicas struct {
 	Growth      float64 // from the present request to the recommended one, or to the provisional one if there is that
 	GrowthSoFar float64 // from the owner's request to the present one

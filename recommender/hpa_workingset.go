@@ -8,22 +8,27 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The memory of a replica hardly falls when replicas are added. So the replay of a target for memory has only three outcomes. Above the
-// target, the autoscaler goes to its maximum. A little below, it keeps whatever replicas it has. Only further below does it let them go.
+// This file chooses the memory request of a service whose HorizontalPodAutoscaler scales on memory utilization. Unlike CPU, the memory of a
+// replica hardly falls when replicas are added. So there are only three outcomes:
+//   - Above the target, the autoscaler adds replicas until it reaches its maximum.
+//   - A little below the target, it keeps whatever replicas it has, even if they were added for a peak that is long over.
+//   - Only further below does it remove replicas.
+//
+// The request has to be large enough for the last case. With a target of 80 % and a working set of 1 GiB, that is well over 1.25 GiB.
 
 const (
-	// peakMargin is how far the peak of the working set stays under the target, and returnMargin how far its usual level stays under the
-	// utilization at which the last extra replica goes. Both are factors.
+	// peakMargin is the factor by which the peak of the working set stays below the target. returnMargin is the factor by which its usual
+	// level stays below the utilization at which the autoscaler returns to minReplicas.
 	peakMargin, returnMargin = 1.1, 1.05
 
-	// stuckTime is how long the replicas have to stand still above the minimum until the owner's request is raised for it.
+	// stuckTime is how long the replicas have to stay unchanged above the minimum before the request is raised beyond the owner's.
 	stuckTime = 6 * time.Hour
 )
 
 // workingSet returns the memory that an autoscaler reads, which includes the active page cache.
 func (s *Slot) workingSet() int64 { return s.MemoryBytes + s.CacheBytes }
 
-// aboveWorkingSet returns the memory request with which the autoscaler has no more replicas than the load asks for.
+// aboveWorkingSet returns the floor for the memory request with which the autoscaler keeps no more replicas than the load needs.
 func (f *facts) aboveWorkingSet() Floor {
 	h, targets := f.history, f.history.Autoscaler.Memory
 	percent, fewest := targets.lowestPercent(), h.Autoscaler.MinReplicas
@@ -39,7 +44,8 @@ func (f *facts) aboveWorkingSet() Floor {
 	}
 	request, peak := requestFor(h)
 	if !f.policy.ForSidecar {
-		// What the others have to spare does not count, because they may be scaled down at the same time.
+		// The autoscaler adds up the containers of the pod, so the main container makes up for what the others lack. What they have to
+		// spare does not count, because they may be scaled down at the same time.
 		for _, other := range h.countedContainers(size.Memory) {
 			theirs, _ := requestFor(other)
 			request += max(0, theirs-other.Current.MemoryBytes)
@@ -75,7 +81,8 @@ func (h *History) mostReplicasInWindow() int64 {
 	return most
 }
 
-// mostForAutoscaler returns how far the memory request may rise for the autoscaler's sake.
+// mostForAutoscaler returns how far the memory request may rise for the autoscaler's sake. It does not rise while memory has no effect on
+// the replicas. It rises beyond the owner's request only if the replicas are stuck.
 func (f *facts) mostForAutoscaler() int64 {
 	h := f.history
 	percent, target := h.utilization(size.Memory)
@@ -86,13 +93,14 @@ func (f *facts) mostForAutoscaler() int64 {
 		return h.Current.MemoryBytes
 	case holdsReplicas && f.isStuckOnMemory(ratio):
 		return uncapped
-	default: // It gets back what was taken.
+	default: // The service gets back what earlier scale-downs have taken.
 		return max(h.Current.MemoryBytes, h.ownersMemoryRequest())
 	}
 }
 
-// isStuckOnMemory reports whether replicas that their memory holds are there for no load, and more memory would let them go. Where the
-// memory of a replica does follow its load, the replicas keep changing, and the autoscaler works as its owner has meant it to.
+// isStuckOnMemory reports whether only the memory utilization keeps the autoscaler from removing replicas, so that a higher request would
+// let it remove them. The ratio is that of the utilization to its target. Where the memory of a replica does follow its load, the number of
+// replicas keeps changing, and the autoscaler works as its owner intends.
 func (f *facts) isStuckOnMemory(ratio float64) bool {
 	h := f.history
 	cpuPercent, cpuTarget := h.utilization(size.CPU)
@@ -100,15 +108,15 @@ func (f *facts) isStuckOnMemory(ratio float64) bool {
 	case h.Autoscaler.Gone:
 		return false // A person has set the replicas.
 	case f.policy.ForSidecar && h.Autoscaler.Memory.OwnPercent == 0:
-		return false // The main container makes up for it.
+		return false // The main container's request makes up for a sidecar's.
 	case f.settingMayFollow(), f.keepsCache(), h.fills(float64(h.Autoscaler.Memory.lowestPercent()) / 100):
-		return false // Its usage would grow with the memory.
+		return false // The usage would grow with the memory, so the utilization would not fall.
 	case h.isAtMaximum() && ratio > 1:
 		return true
 	case cpuTarget > 0 && float64(cpuPercent) > holdingRatio(h.Current.Replicas)*float64(cpuTarget):
-		return false // Its CPU needs them too.
+		return false // The CPU load needs these replicas too.
 	case h.Autoscaler.HasOtherMetrics:
-		return false // Something else may need them.
+		return false // Another metric may need these replicas.
 	default:
 		return h.Now.Sub(h.replicasSince()) >= stuckTime
 	}

@@ -9,11 +9,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Pins, minimums for certain hours and teams' minimums are plans. A change that follows one does not wait, and says nothing about what
-// the service needs: it starts no cool-down, and it is not taken for the repair of a scale-down. override_revert.go ends them, and
-// override_manifest.go says what they mean for files and reports.
+// An override is a size that a person has asked for, whatever the usage. There are three kinds:
+//   - a pin, such as 8 GiB until Monday (override_pin.go)
+//   - a minimum for certain hours in the policy, such as 10 replicas from 8:00 to 18:00 (this file)
+//   - a minimum that the service's team has set (override_teamminimum.go)
+//
+// A change that follows an override does not wait for a cool-down. It also says nothing about what the service needs, so it starts no
+// cool-down, and it is not taken for the repair of a failed scale-down.
+//
+// This file has what the three kinds share. override_revert.go restores the earlier size when an override ends, and override_manifest.go
+// says what overrides mean for manifests and reports.
 
-// planLead is how long before a plan begins no scale-down is made that it would undo.
+// overrideLookahead is how long before the start of an override a scale-down is held back, if the override would undo it.
 const planLead = time.Hour
 
 // Minimum is the least size at certain hours. Amounts of 0 ask for nothing.
@@ -22,7 +29,8 @@ type Minimum struct {
 	Size  size.Size
 }
 
-// mayPlan reports whether a plan can be about a resource. Only whoever has put a service to sleep wakes it.
+// mayOverride reports whether pins and minimums apply to a resource. They always apply to CPU and memory. They do not apply to the replicas
+// of a sidecar, nor to those of a service that is scaled to zero: only whoever has stopped a service may start it again.
 func (f *facts) mayPlan(r size.Resource) bool {
 	if r != size.Replicas {
 		return true
@@ -30,7 +38,7 @@ func (f *facts) mayPlan(r size.Resource) bool {
 	return !f.history.Asleep && !f.policy.ForSidecar
 }
 
-// minHours gives a service the minimums of the present hour.
+// minHours returns a floor for each amount in the policy's minimums whose hours include the present time.
 func minHours(f *facts) (floors []Floor) {
 	now := f.history.Now
 	for _, minimum := range f.policy.MinHours {
@@ -55,7 +63,7 @@ func minHours(f *facts) (floors []Floor) {
 	return floors
 }
 
-// expireAtNextPlan notes when the next pin or minimum begins.
+// expireAtNextOverride lets the decision expire when the next pin or minimum begins, so that the service is evaluated again then.
 func (d *Decision) expireAtNextPlan(p *Policy, h *History) {
 	for _, pin := range h.Pins {
 		if pin.Start.After(h.Now) && pin.isInForce(pin.Start) {
@@ -69,13 +77,15 @@ func (d *Decision) expireAtNextPlan(p *Policy, h *History) {
 	}
 }
 
-// planAhead holds a scale-down that a pin or a minimum would soon undo. Each of the two changes may restart the service.
+// planAhead is the guardrail for the code PLAN_AHEAD. It delays a scale-down that a pin or a minimum would undo within the next hour,
+// because both the scale-down and the raise after it may restart the service. It returns the reason and the start of the override, or zero
+// values.
 func planAhead(d *draft, r size.Resource) (Reason, time.Time) {
 	if d.raises(r) || d.Adjustments[r].Temporary {
 		return Reason{}, time.Time{}
 	}
 	if pin := d.exactPin(r); pin != nil && !pin.endsPlan {
-		return Reason{}, time.Time{} // A person has asked for the size now.
+		return Reason{}, time.Time{} // The scale-down is itself for a pin, which a person wants now.
 	}
 	begins := d.nextPlanAbove(r, d.Recommended.Get(r))
 	if begins.IsZero() || begins.Sub(d.history.Now) > planLead {
@@ -84,7 +94,7 @@ func planAhead(d *draft, r size.Resource) (Reason, time.Time) {
 	return Reason{reason.PlanAhead, fmt.Sprintf("no scale-down of %s: a pin or the policy's hours would undo it on %s", r, Date(begins))}, begins
 }
 
-// nextPlanAbove returns when the next pin or minimum begins that asks for more than an amount, or the zero time.
+// nextOverrideAbove returns the start of the next pin or minimum that asks for more than amount, or the zero time.
 func (f *facts) nextPlanAbove(r size.Resource, amount int64) time.Time {
 	now := f.history.Now
 	var starts []time.Time
@@ -105,7 +115,7 @@ func (f *facts) nextPlanAbove(r size.Resource, amount int64) time.Time {
 	return slices.MinFunc(starts, time.Time.Compare)
 }
 
-// plannedAmount returns the most that the pins and minimums in force ask for.
+// overrideAmount returns the highest amount of a resource that the pins and minimums in force ask for, or 0.
 func (f *facts) plannedAmount(r size.Resource) int64 {
 	amount := f.doubtfulMinimum(r)
 	for _, floor := range slices.Concat(pinned(f), minHours(f), teamMinimum(f)) {
@@ -116,7 +126,8 @@ func (f *facts) plannedAmount(r size.Resource) int64 {
 	return amount
 }
 
-// plansReplicas reports whether a plan decides the replicas, now or at other hours.
+// overridesReplicas reports whether a pin or a minimum decides the replicas, now or at other hours. That includes one that has ended, as
+// long as the service still has its replicas.
 func (f *facts) plansReplicas() bool {
 	if f.pins[size.Replicas] != nil || f.underPlan[size.Replicas] != nil {
 		return true
@@ -124,14 +135,16 @@ func (f *facts) plansReplicas() bool {
 	return slices.ContainsFunc(f.policy.MinHours, func(m Minimum) bool { return m.Size.Replicas > 0 })
 }
 
-// isPlanned reports whether a plan asks for the recommended change of a resource.
+// followsOverride reports whether a pin or a minimum is the cause of the recommended change of a resource. Where the policy couples CPU and
+// memory, an override of either is the cause for both.
 func (d *draft) isPlanned(r size.Resource) bool {
 	return d.followsPin(r) || slices.ContainsFunc(d.policy.movingWith(r), func(r size.Resource) bool {
 		return d.highestFloor(r, func(f *Floor) bool { return reason.IsPlanned(f.Cause.Code) && d.asksForMore(f) }) != nil
 	})
 }
 
-// followsPin reports whether a resource is pinned, or has to move because another one changes for its pin.
+// followsPin reports whether a resource is pinned to an exact amount, or has to change because the policy couples it with a resource that
+// changes for its pin.
 func (d *draft) followsPin(r size.Resource) bool {
 	return slices.ContainsFunc(d.policy.movingWith(r), func(other size.Resource) bool {
 		if d.exactPin(other) == nil {
@@ -141,7 +154,8 @@ func (d *draft) followsPin(r size.Resource) bool {
 	})
 }
 
-// wasPlannedAt reports whether the plan for a resource was already in force at an earlier time.
+// hadOverrideAt reports whether the present pin of a resource was already in force at an earlier time. If the resource has no pin, it
+// reports whether a minimum for certain hours was in force then.
 func (f *facts) wasPlannedAt(r size.Resource, at time.Time) bool {
 	if pin := f.pins[r]; pin != nil {
 		return pin.isInForce(at)

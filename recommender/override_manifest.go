@@ -10,19 +10,23 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A file in Git and a report outlast the minute of a decision, so they count the plans of all the time that they will last.
+// A recommendation is for the present minute, but a manifest in Git and a report stay valid for much longer. Suppose that a service needs 2
+// GiB, and that its policy has a minimum of 6 GiB from 8:00 to 14:00. A manifest that is exported at night must still have 6 GiB, and a
+// report should count the mean of 3 GiB at any hour. A pin that ends on Monday belongs in neither. This file computes those sizes.
 
-// PlannedSizes are the sizes of a service with plans that do not depend on the time of day. They have no temporary CPU.
+// PlannedSizes are the sizes for manifests and reports of a service that has minimums for certain hours, or a pin that ends. They do not
+// depend on the time of day, and they have no temporary CPU.
 type PlannedSizes struct {
-	// Manifest is what belongs in a manifest. It has the highest minimum of any hour, and no pin that ends. It goes only as far as the
-	// policy allows a change by hand.
+	// Manifest is the size that belongs in a manifest. It covers the highest minimum of any hour, and leaves out pins that end. It differs
+	// from the current size only as far as the policy allows a change by hand.
 	Manifest       size.Size
 	ManifestLimits size.Limits
 	// MeanCurrent and MeanRecommended are the means over a week, without pins that end.
 	MeanCurrent, MeanRecommended size.Size
 }
 
-// notePlans sets Plans.
+// setPlannedSizes fills in the PlannedSizes of a decision. It takes the effects of the overrides out of the history, and then decides twice
+// more: without the minimums for certain hours, and with all of them in force.
 func (d *Decision) notePlans(p *Policy, h *History) {
 	ends := func(pin Pin) bool { return !pin.End.IsZero() }
 	hasEndingPin := slices.ContainsFunc(h.Pins, func(pin Pin) bool { return ends(pin) && pin.isInForce(h.Now) })
@@ -30,21 +34,22 @@ func (d *Decision) notePlans(p *Policy, h *History) {
 		return
 	}
 	f := newFacts(p, *h)
-	var episodes []*episode
-	for r, e := range f.underPlan {
-		isForGood := f.pins[r] != nil && !ends(*f.pins[r])
-		if e == nil || isForGood {
+	var periods []*episode
+	for r, period := range f.underPlan {
+		isPinnedWithoutEnd := f.pins[r] != nil && !ends(*f.pins[r])
+		if period == nil || isPinnedWithoutEnd {
 			continue
 		}
-		if e.byTeam.Request > 0 && !f.hasMinimumEnded(e.resource) { // A team's minimum has no end, so what it gives is the usual size.
-			e = new(*e)
-			e.before = e.byTeam
+		// A team's minimum has no end, so the amount that it has given the service is the usual size, and is not taken out.
+		if period.byTeam.Request > 0 && !f.hasMinimumEnded(period.resource) {
+			period = new(*period)
+			period.before = period.byTeam
 		}
-		if f.mayUndo(e) {
-			episodes = append(episodes, e)
+		if f.mayUndo(period) {
+			periods = append(periods, period)
 		}
 	}
-	usual := f.without(h, episodes)
+	usual := f.without(h, periods)
 	usual.Pins = slices.DeleteFunc(slices.Clone(h.Pins), ends)
 
 	lowest := allStages.conclude(newFacts(p.withoutMinimums(), *usual))
@@ -64,6 +69,7 @@ func (d *Decision) notePlans(p *Policy, h *History) {
 	}
 }
 
+// withMinimumsAllWeek returns a copy of the policy in which each minimum for certain hours is always in force.
 func (p *Policy) withMinimumsAllWeek() *Policy {
 	always := *p
 	always.MinHours = slices.Clone(p.MinHours)
@@ -82,7 +88,8 @@ func (d *Decision) lastingSizes() (current, recommended size.Size) {
 	return current, recommended
 }
 
-// manifestSize returns the recommended size without temporary CPU, as far as it is not withheld and the policy allows at once.
+// manifestSize returns the size that this decision allows in a manifest: the recommended size without temporary CPU, cut to the largest
+// change that the policy allows at once. A resource whose change is withheld, or that has no recommendation, keeps its current amount.
 func (d *Decision) manifestSize() (size.Size, size.Limits) {
 	current, requests := d.lastingSizes()
 	currentLimits, limits := d.CurrentLimits, d.RecommendedLimits
@@ -93,16 +100,17 @@ func (d *Decision) manifestSize() (size.Size, size.Limits) {
 		requests, limits = d.Partial, d.PartialLimits
 	}
 	kept := Change{Size: current, Limits: currentLimits}
-	gets := Change{Size: requests, Limits: limits}
+	manifest := Change{Size: requests, Limits: limits}
 	for _, r := range size.Resources {
 		if d.Withheld[r] || requests.Get(r) == 0 {
-			gets.setAmount(r, kept.amount(r))
+			manifest.setAmount(r, kept.amount(r))
 		}
 	}
-	return gets.Size, gets.Limits
+	return manifest.Size, manifest.Limits
 }
 
-// followsMinimums reports whether an agent has recently raised the service for the policy's hours. Its size then comes and goes too.
+// followsMinimums reports whether an agent has raised the service for a minimum for certain hours within the Window. The current size then
+// rises and falls with those hours too, so a report needs its mean as well.
 func (h *History) followsMinimums() bool {
 	for _, change := range slices.Backward(h.Changes) {
 		if h.Now.Sub(change.Time) > Window {
@@ -115,24 +123,25 @@ func (h *History) followsMinimums() bool {
 	return false
 }
 
-// meanOverWeek returns the mean of a size that the policy's minimums raise at their hours.
+// meanOverWeek returns the mean size over a week of a service that has the usual size, except while a minimum for certain hours is higher.
 func (f *facts) meanOverWeek(usual size.Size) (mean size.Size) {
 	if len(f.policy.MinHours) == 0 {
 		return usual
 	}
 	var sums [3]float64
 	begin := time.Date(2026, time.January, 5, 0, 0, 0, 0, time.UTC) // Any week would do, but the mean should not move with the clock.
+	// Each round covers the time until the next minimum begins or ends.
 	for from, end := begin, begin.Add(week); from.Before(end); {
-		has, until := usual, end
+		inForce, until := usual, end
 		for _, minimum := range f.policy.MinHours {
-			changes := minimum.Hours.next(from)
+			nextChange := minimum.Hours.next(from)
 			if minimum.Hours.Contain(from) {
-				has, changes = larger(has, minimum.Size), cmp.Or(minimum.Hours.end(from), end)
+				inForce, nextChange = larger(inForce, minimum.Size), cmp.Or(minimum.Hours.end(from), end)
 			}
-			until = slices.MinFunc([]time.Time{until, changes}, time.Time.Compare)
+			until = slices.MinFunc([]time.Time{until, nextChange}, time.Time.Compare)
 		}
 		for _, r := range size.Resources {
-			sums[r] += float64(has.Get(r)) * until.Sub(from).Hours() / week.Hours()
+			sums[r] += float64(inForce.Get(r)) * until.Sub(from).Hours() / week.Hours()
 		}
 		from = until
 	}

@@ -7,10 +7,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The person on call comes before a service's team. So a pin, and the way back from it, may do all that the policy would allow without
-// the team. What a team allows beyond that counts too: many services are only sized because their team has turned that on.
+// This file lets a pin overrule the settings of a service's team. Suppose that a team has set a maximum of 4 GiB with an annotation, and
+// that the person on call pins the service to 8 GiB during an outage. The pin has to win.
+//
+// So a pin, and the revert to the earlier size when it ends, may do all that Policy.Central allows, which is the policy without the team's
+// settings. Where the team allows more than that policy, the team's setting still counts, because many services are only sized because
+// their team has turned that on.
 
-// forPins returns the policy without those bounds and fixed sizes of the team that stand against the pins in force.
+// forPins returns the policy without those bounds and fixed sizes of the team that conflict with the pins in force.
 func (p *Policy) forPins(h *History) *Policy {
 	if p.Central == nil {
 		return p
@@ -23,27 +27,32 @@ func (p *Policy) forPins(h *History) *Policy {
 	return p
 }
 
+// forPin returns a copy of the policy in which the team's settings do not obstruct the pin of one resource. The steps and the fixed sizes
+// become those of the central policy. The team's maximum is lifted if the pin may exceed it, and the team's minimums are removed unless the
+// pin is only a floor.
 func (p *Policy) forPin(pin *Pin, r size.Resource) *Policy {
-	wide, central := new(*p), p.Central
+	widened, central := new(*p), p.Central
 	if r != size.Replicas {
-		wide.Catalogue, wide.MemoryPerCore, wide.MemoryPerCoreRange = central.Catalogue, central.MemoryPerCore, central.MemoryPerCoreRange
-		wide.SetMissingRequests = p.SetMissingRequests || central.SetMissingRequests
+		widened.Catalogue = central.Catalogue
+		widened.MemoryPerCore, widened.MemoryPerCoreRange = central.MemoryPerCore, central.MemoryPerCoreRange
+		widened.SetMissingRequests = p.SetMissingRequests || central.SetMissingRequests
 	}
-	mayExceedMax := pin.Size.Get(r) > p.bounds().high.Get(r) || wide.coupled()
-	for _, moving := range wide.movingWith(r) {
-		wide.Step.Set(moving, central.Step.Get(moving))
+	mayExceedMax := pin.Size.Get(r) > p.bounds().high.Get(r) || widened.coupled()
+	for _, moving := range widened.movingWith(r) {
+		widened.Step.Set(moving, central.Step.Get(moving))
 		if mayExceedMax && p.isTeamsMax(moving) {
-			wide.Max.Set(moving, central.Max.Get(moving))
-			wide.SoftMax[moving] = central.SoftMax[moving]
+			widened.Max.Set(moving, central.Max.Get(moving))
+			widened.SoftMax[moving] = central.SoftMax[moving]
 		}
 		if !pin.AtLeast {
-			wide = wide.withoutTeamsMin(moving).withoutTeamsHours(moving)
+			widened = widened.withoutTeamsMin(moving).withoutTeamsHours(moving)
 		}
 	}
-	return wide
+	return widened
 }
 
-// withoutTeamsHours returns the policy without the minimums of a resource for certain hours that have come with the team's choice.
+// withoutTeamsHours returns a copy of the policy without some of its minimums for certain hours: those for the resource r that come from a
+// policy that the team has chosen.
 func (p *Policy) withoutTeamsHours(r size.Resource) *Policy {
 	without := *p
 	without.MinHours = slices.Clone(p.MinHours)
@@ -55,7 +64,8 @@ func (p *Policy) withoutTeamsHours(r size.Resource) *Policy {
 	return &without
 }
 
-// overrulesTeam reports whether the service's team has settings, and a resource moves with a person's pin or is on its way back from one.
+// overrulesTeam reports whether the team's settings are overruled for a resource. That is so if the team has settings, and the resource, or
+// one that is coupled with it, is pinned or is being reverted after a pin.
 func (f *facts) overrulesTeam(r size.Resource) bool {
 	if f.policy.Central == nil {
 		return false
@@ -68,7 +78,8 @@ func (f *facts) overrulesTeam(r size.Resource) bool {
 	})
 }
 
-// changeOverrulesTeam is like overrulesTeam, for the recommended change. A pin that is only a floor asks for none once it is met.
+// changeOverrulesTeam reports whether the recommended change of a resource is for a pin that overrules the team. A pin that is only a floor
+// asks for no change once the service has its amount, so the team's settings apply to any further change.
 func (d *draft) changeOverrulesTeam(r size.Resource) bool {
 	if !d.overrulesTeam(r) {
 		return false
@@ -78,7 +89,8 @@ func (d *draft) changeOverrulesTeam(r size.Resource) bool {
 	})
 }
 
-// modesInForce returns the modes that agents go by. Under a team's mode off, they would give new pods the manifest instead of the pin.
+// modesInForce returns the modes that agents are told. Where a pin overrules the team, the central policy's mode applies if it allows more.
+// Under a team's mode off, agents would otherwise give new pods the size in the manifest instead of the pinned one.
 func (f *facts) modesInForce() Modes {
 	var modes [3]Mode
 	for _, r := range size.Resources {
@@ -88,7 +100,9 @@ func (f *facts) modesInForce() Modes {
 		}
 		central := f.policy.Central.Modes.Of(r)
 		if central == ModeObserveOnly {
-			continue // That would not apply the pin either, and only keep a team's mode off from leading back to the manifest.
+			// This mode would not apply the pin either. Its only effect would be that a team's mode off no longer returns the pods to
+			// the size in the manifest.
+			continue
 		}
 		if central.allowsMoreThan(modes[r]) {
 			modes[r] = central
@@ -102,17 +116,18 @@ func (m Mode) allowsMoreThan(other Mode) bool {
 	return slices.Index(order, cmp.Or(m, ModeEnforce)) > slices.Index(order, cmp.Or(other, ModeEnforce))
 }
 
-// resizesForPin reports whether the target has a lasting change of CPU or memory that overrules the team.
+// resizesForPin reports whether the target changes CPU or memory for a pin that overrules the team. Temporary CPU does not count.
 func (d *draft) resizesForPin() bool {
 	return slices.ContainsFunc([]size.Resource{size.CPU, size.Memory}, func(r size.Resource) bool {
 		return d.Target.Get(r) != d.Current.Get(r) && !d.Adjustments[r].Temporary && d.changeOverrulesTeam(r)
 	})
 }
 
-// disruptionForPin returns what a change that overrules the team may do, given what it may do otherwise.
+// disruptionForPin returns the disruption that a change may cause if it is for a pin that overrules the team. The argument is the
+// disruption that any other change may cause. The central policy's disruption applies where it allows more.
 func (p *Policy) disruptionForPin(allowed Disruption) Disruption {
 	switch central := p.Central; {
-	case central.Traits().FollowsLoad: // That rule restarts nothing for a pin.
+	case central.Traits().FollowsLoad: // A rule that follows the load allows no restart, not even for a pin.
 		return allowed
 	case allowed == DisruptionNone, central.Disruption == DisruptionRestart:
 		return central.Disruption

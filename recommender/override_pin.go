@@ -11,25 +11,36 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// A person can pin a service to a size, as with `tidemark pin`. The pin replaces what the rule asks for, and overrules most floors. It does
+// not overrule a rescue from running out of memory. Unless the person has forced it, it also does not take away what the service is known
+// to need.
+//
+// The recommender makes pins of its own too. When a pin or a minimum has ended, a "revert" pin takes the service back to its earlier size
+// (override_revert.go).
+
 // Pin is a size that a person has given a service for some time. For each resource, the pin in force that began last decides.
 type Pin struct {
 	Size    size.Size   // amounts of 0 are not pinned
-	Limits  size.Limits // that come with a change of the request; 0 leaves a limit to the policy
+	Limits  size.Limits // apply only together with a change of the request; 0 leaves a limit to the policy
 	AtLeast bool        // the size is only a floor
 
 	Start, End time.Time // End is zero for a pin that lasts until it is released
-	// Forced is when the person overruled what the service was known to need, or zero. Earlier signals then raise no memory.
+	// Forced is when the person forced the pin against what the service was known to need, or zero. Signals from before that time, such as
+	// OOM kills, then raise no memory.
 	Forced time.Time
 
 	Author, Reason string
-	// Restores says that the pin takes back a change of Tidemark's for good. What it adds counts as added by hand, also after its release.
+	// Restores says that the pin permanently undoes a change that Tidemark has made. An amount that it adds counts as raised by hand, also
+	// after the pin is released.
 	Restores bool
-	// KeepsRaisesFrom is from when on the pin leaves a person's raise in place. Zero stands for Start.
+	// KeepsRaisesFrom is the time after which a raise by a person stays in place, although it exceeds the pin. Zero stands for Start.
 	KeepsRaisesFrom time.Time
 
-	endsPlan  bool // nobody has made it: it is the way back from a plan
-	isPartial bool // of a way back: running replicas may count on the extra
-	beside    *Pin // of a way back: the pin with AtLeast that is in force too, if any
+	endsPlan bool // no person has made the pin: it restores the size from before an override that has ended
+
+	// These are only set for a revert.
+	isPartial bool // running replicas may rely on the amount that is taken away, such as for a larger heap
+	beside    *Pin // a person's pin with AtLeast that is in force too, or nil
 }
 
 func (p *Pin) isInForce(at time.Time) bool {
@@ -49,7 +60,8 @@ func (h *History) decidingPin(r size.Resource) *Pin {
 	return nil
 }
 
-// findPins notes the pin that decides each resource.
+// findPins notes the pin that decides each resource. If memory has a forced pin, it also removes the earlier signals and incidents about
+// memory from the history, so that they raise nothing.
 func (f *facts) findPins() {
 	h := f.history
 	for _, r := range size.Resources {
@@ -73,7 +85,7 @@ func (f *facts) exactPin(r size.Resource) *Pin {
 	return nil
 }
 
-// pinned gives a service what its pins say.
+// pinned returns a floor for each pin in force, including reverts.
 func pinned(f *facts) (floors []Floor) {
 	for _, r := range size.Resources {
 		if pin := f.pins[r]; pin != nil {
@@ -82,17 +94,20 @@ func pinned(f *facts) (floors []Floor) {
 				cause = Reason{f.endCode(r), pin.Reason}
 			}
 			floors = append(floors, Floor{Resource: r, Amount: f.pinnedAmount(r), Cause: cause, End: pin.End, notable: true, cap: uncapped})
-			if least := pin.beside; least != nil {
-				cause = Reason{reason.Pinned, f.describePin(least)}
-				floors = append(floors, Floor{Resource: r, Amount: least.Size.Get(r), Cause: cause, End: least.End, notable: true, cap: uncapped})
+			if floorPin := pin.beside; floorPin != nil {
+				cause = Reason{reason.Pinned, f.describePin(floorPin)}
+				floors = append(floors, Floor{
+					Resource: r, Amount: floorPin.Size.Get(r), Cause: cause, End: floorPin.End, notable: true, cap: uncapped,
+				})
 			}
 		}
 	}
 	return floors
 }
 
-// pinnedAmount returns the amount of a pin, or more if a rescue or a person has raised the resource since. Taking that back would
-// bring the next OOM kill, or undo a later decision.
+// pinnedAmount returns the amount at which a pin keeps a resource. That is the pin's own amount, or more if a rescue or a person has raised
+// the resource since the pin began. Taking a rescue back would bring the next OOM kill, and taking a person's raise back would undo a later
+// decision.
 func (f *facts) pinnedAmount(r size.Resource) int64 {
 	h, pin := f.history, f.pins[r]
 	amount := pin.Size.Get(r)
@@ -100,8 +115,9 @@ func (f *facts) pinnedAmount(r size.Resource) int64 {
 		return amount
 	}
 	var raised int64
-	most := f.policy.roundUp(r, amount)
-	isReached := h.changeAt(pin.Start).Size.Get(r) <= most
+	rounded := f.policy.roundUp(r, amount)
+	// A rescue counts only if it came after the service had got down to the pinned amount.
+	hasReachedPin := h.changeAt(pin.Start).Size.Get(r) <= rounded
 	for step := range stepsOf(h.lastingChanges(), r) {
 		change := step.resize()
 		switch {
@@ -109,31 +125,32 @@ func (f *facts) pinnedAmount(r size.Resource) int64 {
 			continue
 		case change.to < change.from:
 			raised = min(raised, change.to)
-		case step.author() == AuthorPerson, isReached && h.mayBeRescue(step, pin):
+		case step.author() == AuthorPerson, hasReachedPin && h.mayBeRescue(step, pin):
 			raised = change.to
 		}
-		isReached = isReached || change.to <= most
+		hasReachedPin = hasReachedPin || change.to <= rounded
 	}
 	return max(amount, raised)
 }
 
-// mayBeRescue reports whether a raise under a pin was a rescue, or may have been one for all that is known. Other raises were pending
-// when the pin began.
+// mayBeRescue reports whether a raise during a pin was a rescue. If the author of the raise is unknown, it is taken for a rescue unless a
+// later pin explains it. A raise with any other known cause was already pending when the pin began.
 func (h *History) mayBeRescue(raise step, pin *Pin) bool {
 	if raise.author() != AuthorUnknown {
 		return reason.IsOutOfMemory(raise.cause())
 	}
-	return !slices.ContainsFunc(h.Pins, func(other Pin) bool { // A later pin may have asked for it.
+	return !slices.ContainsFunc(h.Pins, func(other Pin) bool {
 		isLater := other.Size.Get(raise.resource) > 0 && other.Start.After(pin.Start)
 		return isLater && other.isInForce(raise.change.Time)
 	})
 }
 
+// describePin returns a sentence such as "it is pinned to 8 GiB by ann until 3 May 10:12 UTC (sale)".
 func (f *facts) describePin(pin *Pin) string {
 	var amounts, raised []string
 	for _, r := range size.Resources {
-		isBesideWayBack := f.endsPlan(r) && f.pins[r].beside == pin
-		if f.pins[r] != pin && !isBesideWayBack {
+		isBesideRevert := f.endsPlan(r) && f.pins[r].beside == pin
+		if f.pins[r] != pin && !isBesideRevert {
 			continue
 		}
 		amounts = append(amounts, Amount(r, pin.Size.Get(r)))
@@ -186,7 +203,8 @@ func capToPins(d *draft) {
 	}
 }
 
-// withoutOverruled leaves out the floors that pins overrule. Rescues of memory and what the policy demands stay.
+// withoutOverruled removes the floors that an exact pin overrules, and lowers those that it overrules in part. The floors of overrides, of
+// rescues of memory and of what the policy demands stay as they are. It reuses the slice.
 func (f *facts) withoutOverruled(floors []Floor) []Floor {
 	kept := floors[:0]
 	for _, floor := range floors {
@@ -194,13 +212,14 @@ func (f *facts) withoutOverruled(floors []Floor) []Floor {
 		isRescue := floor.Resource == size.Memory && floor.Urgent
 		switch {
 		case pin == nil, reason.IsPlanned(code):
-		case pin.endsPlan: // The way back was checked against the floors of the size before.
+		// A revert has already been checked against the floors that the service would have with its earlier size.
+		case pin.endsPlan:
 			continue
 		case isRescue && reason.IsOutOfMemory(code):
-		case code == reason.NeedsRestart:
+		case code == reason.NeedsRestart: // The policy forbids the restart that a scale-down needs.
 		case pin.Forced.IsZero() && f.objects(pin, floor):
 			floor = f.againstPin(floor)
-		case floor.kind == kindLimited: // It names a shortage that needs a person.
+		case floor.kind == kindLimited: // It stays for its message, which names a shortage that needs a person.
 			floor.Amount = min(floor.Amount, f.pinnedAmount(floor.Resource))
 		default:
 			continue
@@ -210,16 +229,18 @@ func (f *facts) withoutOverruled(floors []Floor) []Floor {
 	return kept
 }
 
-// ownMemory returns the memory request without what a pin has added. The extra counts only once the service has been short with it.
+// memoryWithoutPin returns the memory request without what a pin has added. If the service has run short of memory even with the added
+// amount, it needs that amount, and the result is the whole request.
 func (f *facts) ownMemory() int64 {
-	has, e := f.history.Current.MemoryBytes, f.underPlan[size.Memory]
-	if e == nil || !e.isPinned || f.history.hadMemoryTrouble(e) {
-		return has
+	current, period := f.history.Current.MemoryBytes, f.underPlan[size.Memory]
+	if period == nil || !period.isPinned || f.history.hadMemoryTrouble(period) {
+		return current
 	}
-	return min(has, max(e.before.Request, e.byTeam.Request))
+	return min(current, max(period.before.Request, period.byTeam.Request))
 }
 
-// withoutPinnedCache cuts the floor for a page cache, which fills whatever it gets and would turn an earlier pin into a need.
+// withoutPinnedCache lowers the floor for the page cache to the memory that the service would have without a pin. A page cache fills any
+// memory that it gets, so the amount that an earlier pin has added would otherwise look like a need.
 func (f *facts) withoutPinnedCache(floor Floor) Floor {
 	if floor.Cause.Code == reason.PageCache {
 		floor.Amount = min(floor.Amount, f.ownMemory())
@@ -227,7 +248,8 @@ func (f *facts) withoutPinnedCache(floor Floor) Floor {
 	return floor
 }
 
-// objects reports whether a floor says that the service needs more than a pin would leave it.
+// objectsToPin reports whether a floor says that the service needs more than a pin would leave it. A floor that only holds a scale-down for
+// lack of knowledge, or that is somebody's choice, does not state a need.
 func (f *facts) objects(pin *Pin, floor Floor) bool {
 	h, r := f.history, floor.Resource
 	if floor.kind == kindHold || reason.IsChoice(floor.Cause.Code) {
@@ -246,29 +268,30 @@ func (f *facts) objects(pin *Pin, floor Floor) bool {
 	return f.pinnedCapacity(pin, r) < f.resolve(floor).Amount
 }
 
-// pinnedCapacity returns the limit that a service gets with a pin, or else the request.
+// pinnedCapacity returns the limit that a service would get under a pin, or the pinned request if it has no limit.
 func (f *facts) pinnedCapacity(pin *Pin, r size.Resource) int64 {
 	pinned := &facts{policy: f.policy, history: f.history, pins: [3]*Pin{pin, pin}}
 	return cmp.Or(newDraft(pinned).limitsFor(withAmounts(f.history.Current, pin.Size)).Get(r), pin.Size.Get(r))
 }
 
-// againstPin returns a floor that objects to a pin which nobody has forced. The pin may have been fine when it was made. The floor keeps
-// what the service has, but raises nothing, since the person has asked for no more.
+// limitObjectingFloor adapts a floor that objects to a pin which is not forced. Such a pin may have been large enough when it was made. The
+// returned floor keeps the service from falling to the pin, but raises nothing, since the person has not asked for more.
 func (f *facts) againstPin(floor Floor) Floor {
 	h, r := f.history, floor.Resource
-	has := h.Current.Get(r)
+	current := h.Current.Get(r)
 	if floor.Limit {
-		has = h.capacity(r)
+		current = h.capacity(r)
 	}
-	floor.Amount, floor.Urgent, floor.Temporary = min(floor.Amount, has), false, false
+	floor.Amount, floor.Urgent, floor.Temporary = min(floor.Amount, current), false, false
 	if h.Current.Get(r) > f.pinnedAmount(r) {
 		floor.Cause.Message += ", which only a pin with --force overrules"
 	}
 	return floor
 }
 
-// withPinnedAmounts returns a size in which the pinned resources have their amounts, so that those are not rounded to a step. A
-// resource that a floor keeps above its pin stays as it is, as that amount must not be rounded either.
+// withPinnedAmounts returns s with the pinned amount of each pinned resource. The caller passes the result on as the size that needs no
+// rounding to the policy's steps. If a floor keeps a resource above its pin, its amount in s stays, because that must not be rounded
+// either.
 func (d *draft) withPinnedAmounts(s size.Size) size.Size {
 	for _, r := range size.Resources {
 		needsWholeCores := r == size.CPU && d.history.Pods.PinnedCores
@@ -283,7 +306,7 @@ func (d *draft) withPinnedAmounts(s size.Size) size.Size {
 	return s
 }
 
-// pinnedLimit returns the limit that a pin has for a new request, or 0. It never changes a pod's QoS class.
+// pinnedLimit returns the limit that an exact pin gives to a new request, or 0 if the policy decides the limit.
 func (d *draft) pinnedLimit(r size.Resource, request int64) int64 {
 	if pin := d.exactPin(r); pin != nil && request == pin.Size.Get(r) {
 		return d.limitOfPin(pin, r, request)
@@ -291,7 +314,8 @@ func (d *draft) pinnedLimit(r size.Resource, request int64) int64 {
 	return 0
 }
 
-// restoredLimit returns the least limit for a service that was short under a pin and gets at least its request from before, or 0.
+// restoredLimit returns the limit from before a pin, as a lower bound for the new limit, or else 0. It applies when a pin has ended under
+// which the service had too little, and the new request is at least the one from before.
 func (d *draft) restoredLimit(r size.Resource, request int64) int64 {
 	if pin := d.pins[r]; d.endsPlan(r) && pin.AtLeast && request >= pin.Size.Get(r) {
 		return d.limitOfPin(pin, r, request)
@@ -299,6 +323,8 @@ func (d *draft) restoredLimit(r size.Resource, request int64) int64 {
 	return 0
 }
 
+// limitOfPin returns the limit in a pin if it can go with a new request, or else 0. It cannot if it is below the request, or if it would
+// change the QoS class of the pods.
 func (d *draft) limitOfPin(pin *Pin, r size.Resource, request int64) int64 {
 	if request == d.Current.Get(r) || d.CurrentLimits.Get(r) == 0 {
 		return 0 // A limit changes only with its request, and none is added.
@@ -312,27 +338,31 @@ func (d *draft) limitOfPin(pin *Pin, r size.Resource, request int64) int64 {
 	return 0
 }
 
-// Objections returns what speaks against a pin, if it began now. A person has to overrule needs, which are what the service is
-// known to lack with that size. Doubts are why Tidemark would not scale down by itself, to the pin or back from it.
+// Objections returns what speaks against a pin if it began now, as sentences for the person who makes it.
+//
+// Needs say what the service is known to lack with that size, or that the amount is probably a typo. The person has to overrule them.
+// Doubts are only warnings: they say why Tidemark would not scale down by itself, either to the pinned size or back from it afterwards.
 func (p Pin) Objections(policy *Policy, h *History) (needs, doubts []string) {
-	if cpu := p.Size.CPUMillis; cpu >= max(16*core, 20*h.Current.CPUMillis) && h.Current.CPUMillis > 0 && !p.Restores {
+	cpu := p.Size.CPUMillis
+	isFarAboveCurrent := h.Current.CPUMillis > 0 && cpu >= max(16*core, 20*h.Current.CPUMillis)
+	if isFarAboveCurrent && !p.Restores {
 		needs = append(needs, fmt.Sprintf("it has %s, so %s is unlikely: millicores are written like 500m",
 			Amount(size.CPU, h.Current.CPUMillis), Amount(size.CPU, cpu)))
 	}
 	enforced, _ := policy.Signals.split(h)
-	free := *enforced
-	free.Pins = nil
-	f := newFacts(policy, free)
+	unpinned := *enforced
+	unpinned.Pins = nil
+	f := newFacts(policy, unpinned)
 	var objecting []Floor
 	for _, floor := range slices.SortedFunc(slices.Values(f.findFloors(floorFuncs)), compareFloors) {
 		r, amount := floor.Resource, p.Size.Get(floor.Resource)
-		holdsForGood := floor.kind == kindHold && floor.End.IsZero()
+		holdsWithoutEnd := floor.kind == kindHold && floor.End.IsZero()
 		isDoubt := floor.kind == kindHold || floor.Cause.Code == reason.PageCache
 		switch {
 		case f.objects(&p, floor):
 			objecting = append(objecting, f.withoutPinnedCache(floor))
 		case !isDoubt, amount == 0:
-		case holdsForGood && amount > h.Current.Get(r):
+		case holdsWithoutEnd && amount > h.Current.Get(r):
 			doubts = append(doubts, fmt.Sprintf("after the pin, Tidemark would not scale %s down again if it has used the extra: %s", r, floor.Cause.Message))
 		case p.AtLeast, reason.IsChoice(floor.Cause.Code):
 		case amount < floor.Amount:
@@ -342,7 +372,7 @@ func (p Pin) Objections(policy *Policy, h *History) (needs, doubts []string) {
 	return append(needs, f.describeNeeds(objecting)...), doubts
 }
 
-// withAmounts returns a size with those amounts of another that are not 0.
+// withAmounts returns s with each amount replaced by that of other, unless that is 0.
 func withAmounts(s, other size.Size) size.Size {
 	for _, r := range size.Resources {
 		s.Set(r, cmp.Or(other.Get(r), s.Get(r)))

@@ -10,41 +10,50 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// When a plan ends, the size from before comes back. That takes nothing that the service had, so the guards against wrong scale-downs
-// are not for it, unless the service has come to use the extra. Afterwards the plan is forgotten.
+// This file takes a service back to its earlier size when an override ends. An override is a pin, a minimum for certain hours or a team's
+// minimum. A raise for a release that has since been rolled back is treated in the same way.
+//
+// Suppose that a service has 2 GiB, and is pinned to 8 GiB for a sale. When the pin ends, the service gets its 2 GiB back at once. This
+// revert takes away nothing that the service had before, so the guardrails against wrong scale-downs do not apply to it. The exception is a
+// service that has come to use the extra, which is the 6 GiB that the override has added. Such a service is scaled down in the ordinary
+// way.
+//
+// After a revert, an unused override is erased from the copy of the history that decisions read, as if it had never happened.
 
-// cacheNoise is by how much resident memory plus page cache may vary without the service having used anything extra.
+// cacheNoise is the factor by which resident memory plus page cache may exceed its earlier level before the extra counts as used.
 const cacheNoise = 1.05
 
-// episode is a row of changes of one resource that plans have made.
+// overridePeriod is a time in which overrides have set one resource. It begins with the first change for an override. It ends when the
+// resource is back at its earlier amount, and until then its end is the present.
 type episode struct {
 	resource     size.Resource
-	before       follow.Amount // what the service had until then
-	most         int64         // the highest capacity in it
-	first, after int           // the range of the Changes
+	before       follow.Amount // what the service had before the period
+	most         int64         // the highest limit in the period, or the highest request if there is no limit
+	first, after int           // the period is History.Changes[first:after]
 	begin, end   time.Time
-	hasNewLimit  bool          // a person has raised the limit meanwhile, and before has that one
-	byTeam       follow.Amount // what a team's minimum has raised it to, as far as that has not been given back
-	isPinned     bool          // its latest amount is that of a pin, or on the way back from one
-	abandoned    *release      // the release for which it has begun, if that is its plan
+	hasNewLimit  bool          // a person has raised the limit during the period, and before.Limit is that new limit
+	byTeam       follow.Amount // what a team's minimum has raised the resource to, or less after a partial revert
+	isPinned     bool          // the latest change was for a pin, or a part of the revert after one
+	abandoned    *release      // the rolled-back release whose raise began the period, or nil
 }
 
-// add notes a step that belongs to the episode.
-func (e *episode) add(s step) {
-	e.most = max(e.most, s.from.Capacity(), s.to.Capacity())
+// add notes a step, which is one change of the resource, as a part of the period.
+func (period *episode) add(s step) {
+	period.most = max(period.most, s.from.Capacity(), s.to.Capacity())
 	switch s.cause() {
 	case reason.TeamMinimum:
-		e.byTeam, e.isPinned = s.to, false
+		period.byTeam, period.isPinned = s.to, false
 	case reason.PlanEnded, reason.RolledBack:
-		if s.to.Request < e.byTeam.Request {
-			e.byTeam = s.to
+		if s.to.Request < period.byTeam.Request {
+			period.byTeam = s.to
 		}
 	default:
-		e.isPinned = s.cause() == reason.Pinned
+		period.isPinned = s.cause() == reason.Pinned
 	}
 }
 
-// findEpisodes takes the plans that have ended unused out of the history, and notes those whose size the service still has.
+// findOverridePeriods goes through the past changes of each resource. It notes the period that is still open, in which the service still
+// has an amount from an override. It erases from the history each period that has ended without the service using the extra.
 func (f *facts) findEpisodes() {
 	h := f.history
 	for _, r := range size.Resources {
@@ -52,16 +61,18 @@ func (f *facts) findEpisodes() {
 		var ended []*episode
 		for step := range stepsOf(h.lastingChanges(), r) {
 			switch {
-			case open == nil && step.author() == AuthorPlan && step.cause() != reason.RolledBack: // That only ends one.
+			case open == nil && step.author() == AuthorPlan && step.cause() != reason.RolledBack: // A rollback only ends a period.
 				open = &episode{resource: r, before: step.from, first: step.index, after: len(h.Changes), begin: step.change.Time, end: h.Now}
 				open.abandoned = f.abandonedRaise(step)
 			case open == nil:
 			case step.author() == AuthorPerson && step.raisesOnlyLimit():
-				open.before.Limit, open.hasNewLimit = step.to.Limit, true // The request is still only lent.
+				open.before.Limit, open.hasNewLimit = step.to.Limit, true // The request is still that of the override.
 			case !open.goesOnWith(step):
 				open = nil
 			case step.to == open.before && step.cause() == reason.Pinned && open.byTeam.Request > 0:
-				open = nil // An undo has overruled the minimum. That stays in the history, or a second undo would go further back.
+				// `tidemark undo` has overruled a team's minimum with a pin. The period is not erased, because a second undo would then
+				// miss the raise for that minimum, and go back to an even earlier size.
+				open = nil
 			case step.to == open.before:
 				open.after, open.end = step.index, step.change.Time
 				ended, open = append(ended, open), nil
@@ -71,13 +82,13 @@ func (f *facts) findEpisodes() {
 			}
 		}
 		f.underPlan[r] = open
-		for _, e := range ended {
+		for _, period := range ended {
 			switch {
-			case r == size.Replicas: // The replicas of the past say how much usage there should be.
-			case e.hasNewLimit, f.hasUsed(e): // It has left a trace.
+			case r == size.Replicas: // Past replicas stay, as they say how much usage should have been reported.
+			case period.hasNewLimit, f.hasUsed(period): // The period has had an effect that outlasts it.
 			default:
-				e.erase(h.Changes)
-				e.erase(h.lasting)
+				period.erase(h.Changes)
+				period.erase(h.lasting)
 			}
 		}
 	}
@@ -87,61 +98,68 @@ func (s step) raisesOnlyLimit() bool {
 	return s.to.Request == s.from.Request && s.to.Limit > s.from.Limit
 }
 
-// goesOnWith reports whether a step belongs to the episode. Any other gives the service a size of its own.
-func (e *episode) goesOnWith(s step) bool {
+// continuesWith reports whether a step belongs to the period. After any other step, the amount no longer comes from an override, so there
+// is nothing left to revert.
+func (period *episode) goesOnWith(s step) bool {
 	if s.author() == AuthorPlan || s.author() == AuthorTemplate {
 		return true
 	}
-	if e.abandoned != nil && (s.author() != AuthorPerson || s.mayBeFallback()) { // A quota or a node may admit only a part of the raise.
-		return !s.raises() && s.to.Request >= e.before.Request
+	// A quota or a node may admit only a part of the raise for a release, so a step down towards the earlier amount belongs to the period
+	// too, unless a person is known to have made it.
+	if period.abandoned != nil && (s.author() != AuthorPerson || s.mayBeFallback()) {
+		return !s.raises() && s.to.Request >= period.before.Request
 	}
 	if s.resource != size.Replicas || s.author() == AuthorPerson {
 		return false
 	}
-	// No rule may size the replicas, so they have to remember where they are going while the guards let them go only a part of the way.
-	low, high := min(e.before.Request, s.from.Request), max(e.before.Request, s.from.Request)
+	// The guardrails may let the replicas go only a part of the way back at a time. The period has to stay open during those steps. There
+	// may be no rule that sizes the replicas, and then only the period says how many there should be.
+	low, high := min(period.before.Request, s.from.Request), max(period.before.Request, s.from.Request)
 	return low < s.to.Request && s.to.Request < high
 }
 
-// erase gives the changes of the episode the amount from before.
-func (e *episode) erase(changes []Change) {
-	for i := e.first; i < e.after; i++ {
-		if change := &changes[i]; change.amount(e.resource) != (follow.Amount{}) {
-			change.setAmount(e.resource, e.before)
-			change.authors[e.resource] = AuthorNone
+// erase rewrites the changes of the period, so that the resource seems to have had its earlier amount throughout.
+func (period *episode) erase(changes []Change) {
+	for i := period.first; i < period.after; i++ {
+		if change := &changes[i]; change.amount(period.resource) != (follow.Amount{}) {
+			change.setAmount(period.resource, period.before)
+			change.authors[period.resource] = AuthorNone
 		}
 	}
 }
 
-// hasUsed reports whether the size of an episode has made a difference to the service. The history would then be another without it.
-func (f *facts) hasUsed(e *episode) bool {
+// hasUsedExtra reports whether the amount during a period has made a difference to the service: its usage went beyond the earlier amount,
+// or it ran short. For replicas, the test is whether the earlier replicas would have had enough CPU. If the amount has made a difference,
+// the history would not be the same without the period.
+func (f *facts) hasUsed(period *episode) bool {
 	h := f.history
-	slots := e.slotsOf(h)
-	switch e.resource {
+	slots := period.slotsOf(h)
+	switch period.resource {
 	case size.Memory:
-		return h.hadMemoryTrouble(e) || f.hasUsedMemory(e, slots)
+		return h.hadMemoryTrouble(period) || f.hasUsedMemory(period, slots)
 	case size.CPU:
-		return h.hasUsedCPU(e, slots)
+		return h.hasUsedCPU(period, slots)
 	default:
-		enough := e.before.Request * h.capacity(size.CPU)
+		enough := period.before.Request * h.capacity(size.CPU)
 		return slices.ContainsFunc(slots, func(s Slot) bool { return s.CPUTotalMillis > enough })
 	}
 }
 
-func (e *episode) slotsOf(h *History) []Slot {
-	slots := h.Since(e.begin.Truncate(SlotLength))
-	return slots[:len(slots)-len(slotsFrom(slots, e.end.Unix()+1))]
+// slotsOf returns the usage during the period.
+func (period *episode) slotsOf(h *History) []Slot {
+	slots := h.Since(period.begin.Truncate(SlotLength))
+	return slots[:len(slots)-len(slotsFrom(slots, period.end.Unix()+1))]
 }
 
-// exceeds reports whether some usage was above the capacity from before. A single row that was even above what the service had is taken
-// for a wrong one.
-func (e *episode) exceeds(slots []Slot, usage func(*Slot) int64) bool {
-	hasOddRow := false
+// usageExceeds reports whether the usage in any slot was above the capacity from before the period. A single value that is even above the
+// highest capacity in the period is ignored, as it is probably wrong.
+func (period *episode) exceeds(slots []Slot, usage func(*Slot) int64) bool {
+	hasSkippedOne := false
 	for i := range slots {
 		switch used := usage(&slots[i]); {
-		case used <= e.before.Capacity():
-		case used > e.most && !hasOddRow:
-			hasOddRow = true
+		case used <= period.before.Capacity():
+		case used > period.most && !hasSkippedOne:
+			hasSkippedOne = true
 		default:
 			return true
 		}
@@ -149,61 +167,71 @@ func (e *episode) exceeds(slots []Slot, usage func(*Slot) int64) bool {
 	return false
 }
 
-// isMeasured reports whether enough of the usage in the episode is known to tell what the service has used.
-func (e *episode) isMeasured(h *History) bool {
+// isMeasured reports whether about half of the period or more has usage data. With less, nobody can tell what the service has used.
+func (period *episode) isMeasured(h *History) bool {
 	const lag = 3 // slots that may not be complete or stored yet
 	measured := 0
-	for _, slot := range e.slotsOf(h) {
-		measured += int(min(1, slot.replicas(e.resource)))
+	for _, slot := range period.slotsOf(h) {
+		measured += int(min(1, slot.replicas(period.resource)))
 	}
-	return 2*(measured+lag) >= int(min(e.end.Sub(e.begin), Window)/SlotLength)
+	return 2*(measured+lag) >= int(min(period.end.Sub(period.begin), Window)/SlotLength)
 }
 
-func (e *episode) contains(t time.Time) bool { return t.After(e.begin) && !t.After(e.end) }
+func (period *episode) contains(t time.Time) bool {
+	return t.After(period.begin) && !t.After(period.end)
+}
 
-func (h *History) hadMemoryTrouble(e *episode) bool {
-	if slices.ContainsFunc(slices.Concat(h.Signals, h.NearLimit), func(s Signal) bool { return e.contains(s.Time) }) {
+// hadMemoryIncident reports whether the service ran out of memory, came near its limit, crashed, thrashed or was evicted during a period.
+func (h *History) hadMemoryTrouble(period *episode) bool {
+	if slices.ContainsFunc(slices.Concat(h.Signals, h.NearLimit), func(s Signal) bool { return period.contains(s.Time) }) {
 		return true
 	}
-	return slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return !t.Kind.IsCPU() && e.contains(t.Time) })
+	return slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return !t.Kind.IsCPU() && period.contains(t.Time) })
 }
 
-func (f *facts) hasUsedMemory(e *episode, slots []Slot) bool {
-	h, had := f.history, e.before.Capacity()
+// hasUsedMemory reports whether the service has used more memory during a period than it had before. That can show in a larger setting of
+// its engine, in its resident memory, or in its page cache if that counts as need.
+func (f *facts) hasUsedMemory(period *episode, slots []Slot) bool {
+	h, earlierCapacity := f.history, period.before.Capacity()
 	hasGrown := func(s Setting) bool {
-		isNew := s.FromEngine && e.contains(s.Time)
-		return isNew && s.Bytes > had
+		isNew := s.FromEngine && period.contains(s.Time)
+		return isNew && s.Bytes > earlierCapacity
 	}
-	older := slices.DeleteFunc(slices.Clone(h.OlderUsage), func(s Slot) bool { return !e.contains(time.Unix(s.Start, 0)) })
-	if slices.ContainsFunc(h.Settings, hasGrown) || e.exceeds(append(older, slots...), func(s *Slot) int64 { return s.MemoryBytes }) {
+	older := slices.DeleteFunc(slices.Clone(h.OlderUsage), func(s Slot) bool { return !period.contains(time.Unix(s.Start, 0)) })
+	if slices.ContainsFunc(h.Settings, hasGrown) || period.exceeds(append(older, slots...), func(s *Slot) int64 { return s.MemoryBytes }) {
 		return true
 	}
 	if !f.keepsCache() {
 		return false
 	}
-	usual := had // The peaks of the two parts are from different moments, so their sum may have been above the size before.
-	for _, s := range h.Since(e.begin.Add(-day)) {
-		if s.Start+slotSeconds > e.begin.Unix() {
+	// The peaks of resident memory and of the page cache in a slot are from different moments, so their sum may have been above the
+	// capacity even before the period. The comparison is therefore with the highest sum of the day before, if that is higher.
+	usual := earlierCapacity
+	for _, s := range h.Since(period.begin.Add(-day)) {
+		if s.Start+slotSeconds > period.begin.Unix() {
 			break
 		}
-		usual = max(usual, min(s.MemoryBytes, had)+s.CacheBytes)
+		usual = max(usual, min(s.MemoryBytes, earlierCapacity)+s.CacheBytes)
 	}
-	return slices.ContainsFunc(slots, func(s Slot) bool { return min(s.MemoryBytes, had)+s.CacheBytes > times(cacheNoise, usual) })
+	return slices.ContainsFunc(slots, func(s Slot) bool {
+		return min(s.MemoryBytes, earlierCapacity)+s.CacheBytes > times(cacheNoise, usual)
+	})
 }
 
-func (h *History) hasUsedCPU(e *episode, slots []Slot) bool {
-	if h.hadTemporaryCPU(e.begin, e.end) {
+// hasUsedCPU reports whether the service was short of CPU during a period, or has used more than it had before.
+func (h *History) hasUsedCPU(period *episode, slots []Slot) bool {
+	if h.hadTemporaryCPU(period.begin, period.end) {
 		return true
 	}
-	if slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && e.contains(t.Time) }) {
+	if slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && period.contains(t.Time) }) {
 		return true
 	}
 	wasThrottled := slices.ContainsFunc(slots, func(s Slot) bool { return s.ThrottledSeconds >= atLimitThrottled })
-	return wasThrottled || e.exceeds(slots, func(s *Slot) int64 { return s.CPUMillis })
+	return wasThrottled || period.exceeds(slots, func(s *Slot) int64 { return s.CPUMillis })
 }
 
-// hasStartedSince reports whether a replica has started after a time. A start in the same slot shows only 20 minutes later, as it cannot
-// be told from one just before.
+// hasStartedSince reports whether a replica has started after a time. A start in the same slot as that time is recognized only 20 minutes
+// later, because until then the usage looks the same as after a start just before that time.
 func (h *History) hasStartedSince(since time.Time) bool {
 	if slices.ContainsFunc(h.Starts, func(slot time.Time) bool { return slot.Sub(since) > StartTime-SlotLength }) {
 		return true
@@ -217,13 +245,16 @@ func (h *History) hasStartedSince(since time.Time) bool {
 	return false
 }
 
-// findWayBack pins each resource whose plan has ended unused to its amount from before. The history is the one that the facts were made
-// from, and decide is asked what the service would have without its plans.
+// revertEndedOverrides finds the resources whose override has ended, and that can safely return to their earlier amount. It pins each of
+// them to that amount.
+//
+// The argument original is the history that the facts were made from. The function decide is called with a history without the ended
+// overrides, to learn which size the service would have by now if they had never happened.
 func (f *facts) findWayBack(original *History, decide func(*History) Decision) {
 	var over []*episode
-	for _, e := range f.underPlan {
-		if e != nil && f.isOver(e) && f.mayUndo(e) {
-			over = append(over, e)
+	for _, period := range f.underPlan {
+		if period != nil && f.isOver(period) && f.mayUndo(period) {
+			over = append(over, period)
 		}
 	}
 	if len(over) == 0 {
@@ -233,100 +264,110 @@ func (f *facts) findWayBack(original *History, decide func(*History) Decision) {
 	without.Pins = nil
 	wanted := decide(without).Target
 	var goesBack [3]bool
-	for _, e := range over {
-		r, has := e.resource, f.history.Current.Get(e.resource)
-		wouldHaveGrown := has > e.before.Request && wanted.Get(r) > e.before.Request
-		wouldHaveShrunk := has < e.before.Request && wanted.Get(r) < e.before.Request
-		if !wouldHaveGrown && !wouldHaveShrunk { // Otherwise the ordinary change goes straight to where it would be.
+	for _, period := range over {
+		r, current := period.resource, f.history.Current.Get(period.resource)
+		wouldHaveGrown := current > period.before.Request && wanted.Get(r) > period.before.Request
+		wouldHaveShrunk := current < period.before.Request && wanted.Get(r) < period.before.Request
+		// If the service would have moved in the direction of the override anyway, there is no revert. An ordinary change then goes
+		// straight to the size that it needs.
+		if !wouldHaveGrown && !wouldHaveShrunk {
 			goesBack[r] = true
 		}
 	}
-	staysUnderPlan := func(r size.Resource) bool { return f.underPlan[r] != nil && !goesBack[r] }
-	for _, e := range over {
-		if r := e.resource; !slices.ContainsFunc(f.policy.movingWith(r), staysUnderPlan) { // Coupled resources go back together.
-			back := f.wayBack(e, f.plannedAmount(r))
-			back.AtLeast = f.hasUsed(e) // It was short under a pin, and may need even more than it had.
-			back.isPartial = e.abandoned != nil
-			back.beside, f.pins[r] = f.pins[r], back
+	keepsOverride := func(r size.Resource) bool { return f.underPlan[r] != nil && !goesBack[r] }
+	for _, period := range over {
+		// If the policy couples CPU and memory, either both are reverted or neither is.
+		if r := period.resource; !slices.ContainsFunc(f.policy.movingWith(r), keepsOverride) {
+			revert := f.wayBack(period, f.plannedAmount(r))
+			// A service that had too little under a pin may need even more than before, so its revert is only a floor.
+			revert.AtLeast = f.hasUsed(period)
+			revert.isPartial = period.abandoned != nil
+			revert.beside, f.pins[r] = f.pins[r], revert
 		}
 	}
 }
 
-// isOver reports whether no plan asks for the size of an episode any more.
-func (f *facts) isOver(e *episode) bool {
-	r, has := e.resource, f.history.Current.Get(e.resource)
+// isOver reports whether no override asks for the amount of a period any more, so that a revert is due.
+func (f *facts) isOver(period *episode) bool {
+	r, current := period.resource, f.history.Current.Get(period.resource)
 	if f.exactPin(r) != nil || !f.mayPlan(r) {
 		return false
 	}
 	if r == size.CPU && f.followsLoad(r) && !f.hasMinimumEnded(r) {
-		return false // It has no size from before.
+		return false // A request that follows the load has no fixed earlier amount to return to.
 	}
-	if has > e.before.Request && f.policy.roundUp(r, f.plannedAmount(r)) >= has {
-		return false // A plan still asks for it.
+	if current > period.before.Request && f.policy.roundUp(r, f.plannedAmount(r)) >= current {
+		return false // Another pin or minimum still asks for the current amount.
 	}
-	if f.policy.coupled() && f.policy.roundUp(r, e.before.Request) == has {
-		return false // The policy has no size that is nearer.
+	if f.policy.coupled() && f.policy.roundUp(r, period.before.Request) == current {
+		return false // None of the policy's sizes is nearer to the earlier amount.
 	}
-	return f.policy.teamsMin(r) <= max(has, e.before.Request) // Otherwise the next change is a raise for that minimum.
+	// If the team's minimum is above both amounts, the next change is a raise for that minimum, and not a revert.
+	return f.policy.teamsMin(r) <= max(current, period.before.Request)
 }
 
-// mayUndo reports whether the service would do as well with the amount from before an episode as it did then.
-func (f *facts) mayUndo(e *episode) bool {
+// mayRevert reports whether the service would do as well with the amount from before a period as it did then.
+func (f *facts) mayUndo(period *episode) bool {
 	h := f.history
-	if e.hasTakenAway(h) {
-		return true // Whatever has happened since, it does no harm to get that back.
+	if period.hasTakenAway(h) {
+		return true // The revert is a raise, which does no harm whatever has happened since.
 	}
-	hasMoreMemory := e.resource == size.Memory && h.capacity(size.Memory) > e.before.Capacity()
-	startMatters := !f.hasMinimumEnded(e.resource) || f.settingMayFollow() // Under a team's minimum, every service starts sooner or later.
-	if e.abandoned != nil {
-		startMatters = false // A rollback starts replicas with the extra. Those that may count on it keep it until they restart.
+	hasMoreMemory := period.resource == size.Memory && h.capacity(size.Memory) > period.before.Capacity()
+	// A replica that has started with the extra memory may have sized a heap or a cache for it. Under a team's minimum, every service
+	// restarts sooner or later, so there a start counts only if the engine's setting may follow the memory limit.
+	startMatters := !f.hasMinimumEnded(period.resource) || f.settingMayFollow()
+	if period.abandoned != nil {
+		// A rollback always starts replicas with the extra. Those that may rely on it keep it until they restart: see Pin.mayNeedRestart.
+		startMatters = false
 	}
-	if hasMoreMemory && startMatters && h.hasStartedSince(e.begin) {
-		return false // A heap or a cache may have been sized for the extra.
+	if hasMoreMemory && startMatters && h.hasStartedSince(period.begin) {
+		return false
 	}
-	// A minimum usually comes with a release, and a start in its first minutes shows only later.
-	mayHideStart := f.hasMinimumEnded(e.resource) && h.Now.Sub(e.begin) < StartTime+SlotLength
+	// A team's minimum usually comes with a release, which restarts the replicas. A start in the first minutes of the period is recognized
+	// only later, so a minimum that is removed that soon may hide one.
+	mayHideStart := f.hasMinimumEnded(period.resource) && h.Now.Sub(period.begin) < StartTime+SlotLength
 	if hasMoreMemory && mayHideStart && f.settingNeedsRestart() {
 		return false
 	}
-	if h.Current.Get(e.resource) > e.before.Request && !e.isMeasured(h) {
+	if h.Current.Get(period.resource) > period.before.Request && !period.isMeasured(h) {
 		return false
 	}
-	return e.before.Request > 0 && !f.hasUsed(e)
+	return period.before.Request > 0 && !f.hasUsed(period)
 }
 
-// hasTakenAway reports whether a pin has left the service with less than it had.
-func (e *episode) hasTakenAway(h *History) bool {
+// hasTakenAway reports whether the service has less now than before the period, as after a pin to a smaller size.
+func (period *episode) hasTakenAway(h *History) bool {
 	now := Change{Size: h.Current, Limits: h.Limits}
-	has := now.amount(e.resource)
-	return has.Request < e.before.Request && !has.Exceeds(e.before)
+	current := now.amount(period.resource)
+	return current.Request < period.before.Request && !current.Exceeds(period.before)
 }
 
-// without returns the history that the facts were made from, as if some episodes had not happened.
-func (f *facts) without(original *History, episodes []*episode) *History {
+// historyWithout returns a copy of the history that the facts were made from, as if some periods had not happened.
+func (f *facts) without(original *History, periods []*episode) *History {
 	h := *original
 	h.Changes = slices.Clone(f.history.Changes)
-	for _, e := range episodes {
-		e.erase(h.Changes)
+	for _, period := range periods {
+		period.erase(h.Changes)
 		now := Change{Size: h.Current, Limits: h.Limits}
-		now.setAmount(e.resource, e.before)
+		now.setAmount(period.resource, period.before)
 		h.Current, h.Limits = now.Size, now.Limits
 	}
 	return &h
 }
 
-// wayBack returns the pin that ends an episode. It goes no lower than an amount, such as what other plans ask for.
-func (f *facts) wayBack(e *episode, least int64) *Pin {
-	r, pin := e.resource, &Pin{Start: f.history.Now, endsPlan: true}
-	pin.Size.Set(r, max(e.before.Request, least))
-	if r != size.Replicas && least <= e.before.Request {
-		pin.Limits.Set(r, e.before.Limit)
+// newRevertPin returns the pin that takes a resource back to its amount from before a period. The pin goes no lower than least, which is
+// for example what other overrides still ask for.
+func (f *facts) wayBack(period *episode, least int64) *Pin {
+	r, pin := period.resource, &Pin{Start: f.history.Now, endsPlan: true}
+	pin.Size.Set(r, max(period.before.Request, least))
+	if r != size.Replicas && least <= period.before.Request {
+		pin.Limits.Set(r, period.before.Limit)
 	}
-	pin.Reason = fmt.Sprintf("%s, and before %s it had %s", f.describeEnd(r), Date(e.begin), Amount(r, e.before.Request))
+	pin.Reason = fmt.Sprintf("%s, and before %s it had %s", f.describeEnd(r), Date(period.begin), Amount(r, period.before.Request))
 	return pin
 }
 
-// describeEnd says which plan for a resource has ended.
+// describeEnd returns a sentence that says which override of a resource has ended.
 func (f *facts) describeEnd(r size.Resource) string {
 	switch {
 	case f.endCode(r) == reason.RolledBack:
@@ -340,29 +381,31 @@ func (f *facts) describeEnd(r size.Resource) string {
 	}
 }
 
-// endCode returns the cause of the way back of a resource.
+// endCode returns the reason code for the revert of a resource.
 func (f *facts) endCode(r size.Resource) string {
-	if e := f.underPlan[r]; e != nil && e.abandoned != nil {
+	if period := f.underPlan[r]; period != nil && period.abandoned != nil {
 		return reason.RolledBack
 	}
 	return reason.PlanEnded
 }
 
-// endsPlan reports whether a resource is on its way back from a plan.
+// isReverting reports whether a resource is being taken back to its amount from before an override.
 func (f *facts) endsPlan(r size.Resource) bool { return f.pins[r] != nil && f.pins[r].endsPlan }
 
-// returnUnsized has a resource that the rule does not size go back also if the service has used it. Nothing else would lower the
-// replicas that it has got for a sale. That is an ordinary change, with all its guards.
+// revertUnsizedResources handles a resource that an override has changed, and that the policy's rule does not size, which is usual for
+// replicas. It lets the rule ask for the earlier amount, even if the service has used the extra. Nothing else would ever remove the
+// replicas that were added for a sale. The result is an ordinary change, to which all floors and guardrails apply.
 func (f *facts) returnUnsized() {
-	for r, e := range f.underPlan {
-		if r := size.Resource(r); e != nil && !f.ruleSizes(r) {
+	for r, period := range f.underPlan {
+		if r := size.Resource(r); period != nil && !f.ruleSizes(r) {
 			f.isReturning[r] = true
-			before := e.before.Request
+			before := period.before.Request
 			f.rule.Set(r, before, fmt.Sprintf("its rule does not size %s, and before a pin or a minimum it had %s", r, Amount(r, before)))
 		}
 	}
 }
 
+// withoutMinHours returns a copy of the policy without its minimums for certain hours.
 func (p *Policy) withoutMinimums() *Policy {
 	without := *p
 	without.MinHours = nil

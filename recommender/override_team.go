@@ -8,9 +8,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has what a decision needs to know about the settings of a service's team. Package policy applies them.
+// The team that owns a service can adapt its policy with annotations, such as tidemark.dev/min-memory. Package policy applies those
+// settings, and keeps the policy without them in Policy.Central. This file has what is left to the decision: it is cautious while a setting
+// is wrong, and its messages say whether a bound or a mode comes from the team or from the policy file.
 
-// objection returns the first of the policy's remarks that says that it may not be the intended one, or nothing.
+// policyDoubt returns the first of the policy's remarks that says that the policy may not be the intended one, such as TEAM_SETTING_INVALID
+// for a misspelled annotation. It returns the zero value if there is none.
 func (p *Policy) objection() Reason {
 	for _, remark := range p.Remarks {
 		if reason.IsWait(remark.Code) {
@@ -20,7 +23,8 @@ func (p *Policy) objection() Reason {
 	return Reason{}
 }
 
-// doubtfulPolicy takes nothing away from a service whose policy has a mistake, because that may be in a minimum.
+// doubtfulPolicy is the guardrail that holds scale-downs while the policy has a mistake. The mistake may be in a minimum, which would have
+// forbidden the scale-down.
 func doubtfulPolicy(d *draft, r size.Resource) Reason {
 	if d.raises(r) {
 		return Reason{}
@@ -37,10 +41,12 @@ func (d *Decision) addRemarks(p *Policy) {
 	}
 }
 
-// settleDisruption says what the target may do to the service. If a setting of the team has a mistake, that may be in what forbids
-// restarts, so only a rescue or a pin may cause one.
+// decideDisruption decides whether applying the target may restart replicas. It forbids restarts for a service whose requests are changed
+// often and in place. It also forbids them while a setting of the team is wrong, because that setting may be the one that was meant to
+// forbid them. A rescue is exempt from both rules, and a pin that overrules the team gets what the central policy allows.
 func (d *draft) settleDisruption() {
-	needsInPlace := d.Disruption != d.PolicyDisruption // for a cause of its own
+	// An earlier stage has forbidden restarts for this particular change, and a pin does not lift that.
+	needsInPlace := d.Disruption != d.PolicyDisruption
 	if (d.changesInPlace() || d.onlyFollowsUsage()) && !d.IsRescue() {
 		d.Disruption = DisruptionNone
 	}
@@ -70,7 +76,7 @@ func (p *Policy) describeMin(r size.Resource, amount int64) string {
 	return "the policy gives at least " + Amount(r, amount)
 }
 
-// describeMax does the same for a maximum.
+// describeMax is like describeMin, for a maximum.
 func (p *Policy) describeMax(r size.Resource, amount int64) string {
 	if p.isTeamsMax(r) {
 		return "its team allows at most " + Amount(r, amount)
@@ -78,7 +84,8 @@ func (p *Policy) describeMax(r size.Resource, amount int64) string {
 	return "the policy allows at most " + Amount(r, amount)
 }
 
-// describeMode does the same for the mode of a resource. Resources that have one mode from one author get the same words.
+// describeMode is like describeMin, for the mode of a resource. Resources that have the same mode from the same source get the same
+// sentence.
 func (p *Policy) describeMode(r size.Resource) string {
 	if p.ModeMessages[r] != "" {
 		return p.ModeMessages[r]
@@ -97,7 +104,7 @@ func (p *Policy) describeMode(r size.Resource) string {
 	switch {
 	case p.Central == nil, p.Central.Modes.Of(r) == mode:
 		return "the policy's mode is " + text
-	case mode.allowsMoreThan(p.Central.Modes.Of(r)): // The team may have asked for more than it has got.
+	case mode.allowsMoreThan(p.Central.Modes.Of(r)): // The platform may have cut the mode that the team has set.
 		return "its team's settings give it the mode " + text
 	default:
 		return "its team has set the mode to " + text

@@ -8,10 +8,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A team's minimum is a plan without a known end. It may last for months, in which replicas restart and usage grows, so its way back
-// asks for less than that of a pin: whatever the service does not need of the extra goes.
+// A team can give its service a minimum with an annotation, such as tidemark.dev/min-memory. This file turns that minimum into a floor, and
+// scales the service back down when the team removes or lowers it.
+//
+// A pin usually lasts for hours, and its revert requires that the service has not used the added amount (override_revert.go). A team's
+// minimum has no known end. It may last for months, in which replicas restart and usage grows. So its revert is less strict: it takes away
+// whatever part of the added amount the service does not need.
 
-// teamMinimum gives a service the minimums that its team has set, or has chosen with a policy.
+// teamMinimum returns a floor for each minimum that the team has set, or that comes with a policy that the team has chosen.
 func teamMinimum(f *facts) (floors []Floor) {
 	for _, r := range size.Resources {
 		if amount := f.policy.teamsMin(r); amount > 0 && f.mayPlan(r) {
@@ -22,7 +26,7 @@ func teamMinimum(f *facts) (floors []Floor) {
 	return floors
 }
 
-// teamsMin returns the minimum of a resource if that is the team's, or else 0.
+// teamsMin returns the minimum of a resource if the team has raised it above that of the central policy, or else 0.
 func (p *Policy) teamsMin(r size.Resource) int64 {
 	if p.Central == nil || p.Min.Get(r) <= p.Central.Min.Get(r) {
 		return 0
@@ -41,8 +45,9 @@ func (p *Policy) withoutTeamsMin(resources ...size.Resource) *Policy {
 	return &without
 }
 
-// doubtfulMinimum returns what a team's minimum has given the service, while a setting is wrong. The mistake may be in that minimum,
-// which has then not been removed.
+// doubtfulTeamMinimum returns the request to which a team's minimum has raised a resource, but only while the policy is in doubt, as when a
+// setting of the team is wrong. Otherwise it returns 0. A minimum with a typo is missing from the policy, although the team has not removed
+// it, so the service must keep that request.
 func (f *facts) doubtfulMinimum(r size.Resource) int64 {
 	if f.underPlan[r] == nil || f.policy.objection().Code == "" {
 		return 0
@@ -50,7 +55,7 @@ func (f *facts) doubtfulMinimum(r size.Resource) int64 {
 	return f.underPlan[r].byTeam.Request
 }
 
-// hasMinimumEnded reports whether a team's minimum has raised a resource, and has since been removed or lowered.
+// hasTeamMinimumEnded reports whether a team's minimum has raised a resource, and has since been removed or lowered.
 func (f *facts) hasMinimumEnded(r size.Resource) bool {
 	if f.underPlan[r] == nil || f.doubtfulMinimum(r) > 0 {
 		return false
@@ -59,21 +64,27 @@ func (f *facts) hasMinimumEnded(r size.Resource) bool {
 		return false // The policy may lack the minimum only because a pin overrules it.
 	}
 	before := f.sizeBeforePlans()
+	// The minimum has ended if the present minimums would not raise the earlier size as far as the team's minimum did.
 	return f.policy.fit(larger(f.policy.Min, before), before, everySize()).Get(r) < f.underPlan[r].byTeam.Request
 }
 
+// sizeBeforeOverrides returns the size that the service had before pins and minimums changed it, without temporary CPU.
 func (f *facts) sizeBeforePlans() size.Size {
 	before := f.lastingSize()
-	for _, e := range f.underPlan {
-		if e != nil {
-			before.Set(e.resource, e.before.Request)
+	for _, period := range f.underPlan {
+		if period != nil {
+			before.Set(period.resource, period.before.Request)
 		}
 	}
 	return before
 }
 
-// findPartOfWayBack ends a team's minimum for a service that cannot simply have its size from before, as it has grown or had trouble
-// since. It keeps what its rule and its floors ask for. Only the holds for what was unknown before the minimum too do not count.
+// revertTeamMinimumsPartly handles an ended team's minimum where the service cannot simply return to its earlier size, because its usage
+// has grown or it has had an incident since. It pins the resource to what the rule and the floors ask for, if that is less than the service
+// has.
+//
+// Two floors do not count here: those that hold a scale-down because the memory setting is unknown, or because the service is new. Both
+// were just as true before the minimum.
 func (f *facts) findPartOfWayBack(s *stages) {
 	var ended []size.Resource
 	for _, r := range size.Resources {
@@ -89,15 +100,15 @@ func (f *facts) findPartOfWayBack(s *stages) {
 	})
 	ordinary := s.recommend(f, floors)
 	for _, r := range ended {
-		e, needed := f.underPlan[r], max(ordinary.Need.Get(r), ordinary.Recommended.Get(r))
-		if max(needed, e.before.Request) >= f.lastingSize().Get(r) {
+		period, needed := f.underPlan[r], max(ordinary.Need.Get(r), ordinary.Recommended.Get(r))
+		if max(needed, period.before.Request) >= f.lastingSize().Get(r) {
 			continue
 		}
-		back := f.wayBack(e, needed)
-		back.Limits, back.isPartial = size.Limits{}, true // It may need its present limit.
-		if needed > max(e.before.Request, f.plannedAmount(r)) {
-			back.Reason = fmt.Sprintf("%s, and it keeps the %s that it needs", f.describeEnd(r), Amount(r, needed))
+		revert := f.wayBack(period, needed)
+		revert.Limits, revert.isPartial = size.Limits{}, true // The service may need its present limit.
+		if needed > max(period.before.Request, f.plannedAmount(r)) {
+			revert.Reason = fmt.Sprintf("%s, and it keeps the %s that it needs", f.describeEnd(r), Amount(r, needed))
 		}
-		back.beside, f.pins[r] = f.pins[r], back
+		revert.beside, f.pins[r] = f.pins[r], revert
 	}
 }

@@ -10,21 +10,24 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file finds the size for `tidemark undo`, which pins a service to what it had before Tidemark's last change. One change may show in
+// the history as several steps, where a step is one change of one resource. For example, a scale-down from 8 to 2 GiB may arrive by way of
+// 4 GiB, and its CPU may arrive minutes after its memory. The undo has to go back before all of those steps.
+
 // PastTarget is a change that agents were told to make.
 type PastTarget struct {
 	Time            time.Time
 	Current, Target size.Size
 }
 
-// Undo returns a pin with the size from before Tidemark's last lasting change, and the time of that change. Changes for a pin or for
-// the policy's hours do not count, so undoing twice gives the same size. Nor do routine ones. A resource that somebody else has changed
-// since is left out.
-// The pin has no size if nothing is left.
+// Undo returns a pin with the size from before Tidemark's last lasting change, and the time of that change. If since is not zero, the pin
+// goes back before all of Tidemark's changes since that time.
 //
-// The targets are oldest first. They say which steps belong to one change, and they explain changes that have no stored cause.
+// Changes for a pin or for a minimum for certain hours do not count, so undoing twice gives the same size. Routine changes do not count
+// either. A resource that somebody else has changed since is left out of the pin, and so is one that is pinned to a higher amount. The
+// result whyLeft says so, by resource. The pin has no size if no resource remains.
 //
-// With a time other than zero, it goes back before all of Tidemark's changes since then. The last result says, by resource, why the pin
-// leaves a change of Tidemark's in place.
+// The targets must be oldest first. They say which steps belong to one change, and they explain changes that have no stored cause.
 func Undo(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin, changed time.Time, whyLeft [3]string) {
 	explained := *h
 	explained.Changes = withPastTargets(p, h, targets)
@@ -42,10 +45,10 @@ func Undo(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin
 	for _, r := range size.Resources {
 		switch before := found[r].before; {
 		case found[r].last.IsZero():
-		case since.IsZero() && !found[r].belongsTo(newest):
+		case since.IsZero() && !found[r].belongsTo(newest): // Its last step was a part of an earlier change.
 		case before == follow.Amount{}:
 			whyLeft[r] = "somebody else has changed that since"
-		case f.isPinnedAbove(r, before.Request): // The undo would take the place of that pin.
+		case f.isPinnedAbove(r, before.Request): // The undo would replace that pin, as the newest pin decides.
 			whyLeft[r] = f.describePin(f.pins[r])
 		default:
 			restored := Change{Size: pin.Size, Limits: pin.Limits}
@@ -60,16 +63,17 @@ func (f *facts) isPinnedAbove(r size.Resource, amount int64) bool {
 	return f.pins[r] != nil && f.pins[r].Size.Get(r) > amount
 }
 
-// undone is what an undo finds of one resource.
+// resourceUndo says how to undo Tidemark's last change of one resource.
 type undone struct {
 	resource size.Resource
-	last     time.Time     // of Tidemark's last step
-	before   follow.Amount // what it goes back to; zero if somebody else has changed the resource since
-	target   PastTarget    // that the last step has followed; zero if it is unknown
+	last     time.Time     // the time of Tidemark's last step; zero if there is none
+	before   follow.Amount // the amount to restore; zero if somebody else has changed the resource since
+	target   PastTarget    // the target that the last step has followed; zero if it is unknown
 }
 
-// belongsTo reports whether the last step is a part of the same change as a later one of another resource. The resources of one target
-// may arrive one after the other, but so may two changes. It is one change if the earlier target has asked for both.
+// belongsTo reports whether the last step of this resource and a later step of another resource are parts of one change. The time alone
+// does not tell: the resources of one target may arrive one after the other, but so may two separate changes. They are one change if the
+// target of the earlier step has already asked for the later step too.
 func (u undone) belongsTo(later undone) bool {
 	if u.last.Equal(later.last) {
 		return true
@@ -83,17 +87,20 @@ func (u undone) belongsTo(later undone) bool {
 	return hasAsked && u.target.Current.Get(r) == later.before.Request
 }
 
-// findUndone goes back through Tidemark's steps: all since a time, or else those towards its last target.
+// findResourceUndo goes backwards through the steps of a resource, to find the amount from before Tidemark's changes. It passes all of
+// Tidemark's steps after since. If since is zero, it passes only the steps that led to the last target. It never goes back before a step
+// that somebody else has made.
 func (f *facts) findUndone(r size.Resource, targets []PastTarget, since time.Time) (found undone) {
 	steps := slices.Collect(stepsOf(f.history.lastingChanges(), r))
 	matches := matchPast(steps, targets)
-	goalOf := func(i int) int64 { return cmp.Or(matches[i].Goal.Request, steps[i].to.Request) } // its own if no target is known
+	// The goal of a step is the request in its target, or else the request that the step has reached.
+	goalOf := func(i int) int64 { return cmp.Or(matches[i].Goal.Request, steps[i].to.Request) }
 	var goal int64
-	isReplaced := false
+	isReplaced := false // Somebody else has changed the resource after Tidemark's last step.
 	for i, step := range slices.Backward(steps) {
 		author := step.author()
 		if step.cause() == reason.TeamMinimum {
-			author = AuthorTidemark // Unlike other plans, the person on call has no other way to end it.
+			author = AuthorTidemark // It can be undone, as the person on call has no other way to end a team's minimum.
 		}
 		switch {
 		case author == AuthorPlan, author == AuthorTemplate, step.cause() == reason.OwnersSize, step.cause() == reason.Routine:
@@ -117,12 +124,12 @@ func (f *facts) findUndone(r size.Resource, targets []PastTarget, since time.Tim
 	return found
 }
 
-// isPartOfTheWay reports whether a step was towards the same target as a later one, and has not reached it.
+// isPartOfTheWay reports whether a step had the same goal as a later step, and has stopped short of that goal.
 func isPartOfTheWay(s step, ownGoal, laterGoal int64) bool {
 	return ownGoal == laterGoal && s.to.Request != laterGoal
 }
 
-// targetAt returns the target of a time, or the zero value.
+// targetAt returns the target with the given time, or the zero value.
 func targetAt(targets []PastTarget, at time.Time) PastTarget {
 	if i := slices.IndexFunc(targets, func(t PastTarget) bool { return t.Time.Equal(at) }); i >= 0 {
 		return targets[i]
@@ -130,7 +137,8 @@ func targetAt(targets []PastTarget, at time.Time) PastTarget {
 	return PastTarget{}
 }
 
-// matchPast returns the target of each step of one resource. Past targets have neither limits nor causes.
+// matchPastTargets returns, for each step of one resource, the target that the step has followed. A PastTarget has neither limits nor a
+// cause, so only requests are compared, and each target gets the neutral cause POLICY_SIZE.
 func matchPast(steps []step, past []PastTarget) []follow.Match {
 	if len(steps) == 0 {
 		return nil
@@ -155,7 +163,8 @@ func matchPast(steps []step, past []PastTarget) []follow.Match {
 	return matches
 }
 
-// withPastTargets returns the changes with a cause for each step that only the past targets explain, as it was stored without one.
+// withPastTargets returns a copy of the changes in which missing causes are filled in from the past targets. Without a cause, a step that
+// has followed a target would not be recognized as Tidemark's.
 func withPastTargets(p *Policy, h *History, targets []PastTarget) []Change {
 	changes := withAuthors(p, h)
 	for _, r := range size.Resources {
@@ -171,7 +180,7 @@ func withPastTargets(p *Policy, h *History, targets []PastTarget) []Change {
 	return changes
 }
 
-// describeNeeds returns the deciding cause of each resource, given the floors that object to a pin or an undo.
+// describeNeeds takes the floors that object to a pin or an undo, and returns one sentence for each resource, about the floor that decides.
 func (f *facts) describeNeeds(objecting []Floor) (needs []string) {
 	var d Decision
 	for _, floor := range objecting {
@@ -183,7 +192,8 @@ func (f *facts) describeNeeds(objecting []Floor) (needs []string) {
 		if floor == nil {
 			continue
 		}
-		// After a rescue, the page cache and other floors keep whatever the service has got. They are not why it has got that.
+		// After a rescue, the page cache and some other floors rise to whatever amount the service has. They are then the highest floors,
+		// but the person should read about the cause of the rescue, such as an OOM kill.
 		if floor.request == f.history.Current.Get(r) || floor.Cause.Code == reason.PageCache {
 			floor = cmp.Or(d.highestFloor(r, func(other *Floor) bool { return reason.Risk(other.Cause.Code) != "" }), floor)
 		}

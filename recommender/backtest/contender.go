@@ -8,7 +8,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Contender is one way to size services.
+// Contender is one of the ways to size services that a backtest compares, such as a policy or a simple baseline.
 type Contender struct {
 	Name   string
 	Params map[string]any

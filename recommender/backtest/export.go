@@ -17,6 +17,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file reads recorded usage that a user has exported from their monitoring: a CSV file from Grafana, or the JSON response to a range
+// query in Prometheus.
+
 const (
 	unknownResource size.Resource = -1
 

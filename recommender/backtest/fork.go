@@ -12,8 +12,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Fork is the history of a live service, and a time at which a policy takes it over. Unlike a recording, it has the sizes, signals
-// and throttling that really happened. Changes take effect at once.
+// Fork asks what would have happened if a policy had taken a live service over at some time in the past. It holds the service's history and
+// that time. Unlike a recording, the history has the sizes, signals and throttling that really happened. Changes take effect at once.
 type Fork struct {
 	Past *recommender.History // with at least one change; the first also holds for earlier usage
 	At   time.Time            // the start of a slot
@@ -38,8 +38,8 @@ func (f Fork) Actual() ServiceResult {
 
 // Play scores the sizes that a policy would have chosen after the fork. It fails only if the context ends.
 //
-// Recorded signals, trouble and throttling recur unless the simulated limit is higher than the real one was. Usage above a lower limit is an
-// OOM kill too, or is throttled. Replicas follow the record until the policy changes them.
+// Recorded signals, incidents and throttling recur unless the simulated limit is higher than the real one was. Usage above a lower limit
+// is an OOM kill too, or is throttled. Replicas follow the record until the policy changes them.
 func (f Fork) Play(ctx context.Context, policy *recommender.Policy) (ServiceResult, error) {
 	b := f.branch()
 	b.sizing = func(h *recommender.History) target {
@@ -103,7 +103,7 @@ type branch struct {
 	points       []Point
 	kills        int64
 	ownsReplicas bool // the policy has changed them
-	overLimit    bool // in the slot before; slots in a row count as one OOM kill
+	overLimit    bool // usage was above the memory limit in the slot before; slots in a row count as one OOM kill
 }
 
 type recordedSignal struct {
@@ -138,20 +138,20 @@ func (f Fork) branch() *branch {
 	for _, signal := range f.Past.NearLimit {
 		add(signal, func(s recommender.Signal) { h.NearLimit = append(h.NearLimit, s) })
 	}
-	for _, trouble := range f.Past.Trouble {
-		if trouble.Kind.IsCPU() && !trouble.Time.Before(f.At) {
-			b.signals = append(b.signals, recordedSignal{trouble.Time, func() bool { return b.repeatCPU(trouble) }})
+	for _, incident := range f.Past.Trouble {
+		if incident.Kind.IsCPU() && !incident.Time.Before(f.At) {
+			b.signals = append(b.signals, recordedSignal{incident.Time, func() bool { return b.repeatCPU(incident) }})
 			continue
 		}
-		signal := recommender.Signal{Time: trouble.Time}
-		if trouble.Kind != recommender.TroubleThrashing { // its bytes, if any, are no limit
-			add(signal, func(recommender.Signal) { h.Trouble = append(h.Trouble, trouble) })
+		signal := recommender.Signal{Time: incident.Time}
+		if incident.Kind != recommender.TroubleThrashing { // Only for thrashing is the incident's MemoryBytes a limit.
+			add(signal, func(recommender.Signal) { h.Trouble = append(h.Trouble, incident) })
 			continue
 		}
-		signal.MemoryBytes = trouble.MemoryBytes
+		signal.MemoryBytes = incident.MemoryBytes
 		add(signal, func(s recommender.Signal) {
-			trouble.Time, trouble.MemoryBytes = s.Time, s.MemoryBytes
-			h.Trouble = append(h.Trouble, trouble)
+			incident.Time, incident.MemoryBytes = s.Time, s.MemoryBytes
+			h.Trouble = append(h.Trouble, incident)
 		})
 	}
 	slices.SortStableFunc(b.signals, func(a, b recordedSignal) int { return a.time.Compare(b.time) })
@@ -173,6 +173,8 @@ func (b *branch) playSignals(until int64) {
 // exceeds reports whether a simulated limit is higher than that of a signal. Reporters round limits.
 func exceeds(simulated, reported int64) bool { return simulated-simulated/100 > reported }
 
+// repeatMemory records a real signal about memory in the simulated history, and reports whether it has. It does not if the simulated
+// service has more memory than the real one had.
 func (b *branch) repeatMemory(signal recommender.Signal, record func(recommender.Signal)) bool {
 	capacity := cmp.Or(b.history.Limits.MemoryBytes, b.history.Current.MemoryBytes)
 	if exceeds(capacity, signal.MemoryBytes) {
@@ -186,6 +188,7 @@ func (b *branch) repeatMemory(signal recommender.Signal, record func(recommender
 	return true
 }
 
+// repeatCPU is like repeatMemory, for a shortage of CPU.
 func (b *branch) repeatCPU(signal recommender.Trouble) bool {
 	h := &b.history
 	has := cmp.Or(h.Limits.CPUMillis, h.Current.CPUMillis)
@@ -203,6 +206,8 @@ func (b *branch) repeatCPU(signal recommender.Trouble) bool {
 	return true
 }
 
+// playSlot simulates one recorded slot, in which the real service had the size in actual. It adapts the usage to the simulated replicas and
+// limits, and adds it to the simulated history.
 func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
 	h := &b.history
 	b.playSignals(slot.Start)
@@ -234,7 +239,9 @@ func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
 	}
 	h.Usage = append(h.Usage, slot)
 
-	// The real service survived this usage. If it was above the request, an unknown limit cannot equal the request.
+	// The real service survived this usage, so the simulated one can only be OOM-killed if it has less memory, or the real one had no
+	// limit. If the limits are unknown, the request stands for the limit, unless the real usage was above the real request and so disproves
+	// that.
 	hasLess := point.capacity(size.Memory) < actual.capacity(size.Memory) || actual.memoryLimit() == 0
 	overLimit := hasLess && (point.Limits.Known || !actual.killed()) && b.checkMemory(&point)
 	if overLimit && !b.overLimit {

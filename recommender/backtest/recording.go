@@ -31,9 +31,9 @@ type Service struct {
 	Behave func(recorded Sample, has size.Size, started int64) Sample
 }
 
-// Sample is what a service used on average over a stretch of time, all replicas together.
+// Sample is what a service used on average over an interval, all replicas together.
 type Sample struct {
-	Time        int64 // the end of the stretch, Unix time in seconds
+	Time        int64 // the end of the interval, Unix time in seconds
 	Seconds     int64 // how long it is
 	CPUMillis   float64
 	MemoryBytes float64
@@ -210,7 +210,8 @@ func mayBeMemory(column string) bool {
 	return slices.ContainsFunc([]string{"mem", "byte", "rss", "ram", "gib", "mib", "working"}, func(part string) bool { return strings.Contains(strings.ToLower(column), part) })
 }
 
-// setSeconds says how long a stretch each sample speaks of: the time since the one before it. After a gap it is the median.
+// setSeconds sets the interval that each sample covers, which is the time since the sample before it. After a gap in the recording, it is
+// the median interval.
 func (s *Service) setSeconds() {
 	var steps []int64
 	for i := range s.Samples[1:] {

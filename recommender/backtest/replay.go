@@ -1,13 +1,14 @@
 // Package backtest replays recorded usage of services, and says how well a policy or another way to size them would have done.
 //
 // Each service is replayed by itself, sample after sample. Its size is asked for every ten minutes, and at once when it runs
-// out of memory; a change takes effect five minutes later. A sample speaks of the time before it, so it is judged by the size
+// out of memory; a change takes effect five minutes later. A sample covers the time before it, so it is judged by the size
 // that was in effect until then. The first day is not judged.
 //
 // Recorded usage is taken for what the service would have used whatever its size. It is the sum over all replicas: each is
 // taken to use an equal part. The first size is what the owner had provisioned, or else what covers the peak of the first day.
 //
-// The service is taken to have an agent that resizes it in place. A size is a request. A service is OOM-killed above its memory limit, or above its request if the limits are unknown.
+// The service is taken to have an agent that resizes it in place. A size is a request. A service is OOM-killed above its memory limit,
+// or above its request if the limits are unknown.
 //
 // A CPU limit cuts usage off. Demand above it is throttled all the time and lost, and demand below it is never throttled. Signals
 // come from the sources' own detector, so temporary CPU follows half a minute after a shortage begins, also within a sample.
@@ -25,10 +26,10 @@ import (
 
 const (
 	slotSeconds     = int64(recommender.SlotLength / time.Second)
-	questionSeconds = 600
-	changeSeconds   = 300
-	signalSeconds   = 30 // from a shortage to temporary CPU: a scrape, the age of its counters, and a resize in place
-	warmupSeconds   = 24 * 3600
+	questionSeconds = 600       // from one routine evaluation to the next
+	changeSeconds   = 300       // until a change takes effect
+	signalSeconds   = 30        // from a shortage to temporary CPU: a scrape, the age of its counters, and a resize in place
+	warmupSeconds   = 24 * 3600 // at the beginning, which are not judged
 )
 
 // Sizing returns the size that a service should have. Amounts of 0 stay as they are.
@@ -76,7 +77,7 @@ type target struct {
 
 	cpu         recommender.Adjustment
 	lastingCPU  recommender.CPU
-	memoryCause string // without it, a raise would pass for a person's
+	memoryCause string // is stored with the change, or the recommender would take a raise for a person's
 }
 
 func decide(policy *recommender.Policy, h *recommender.History) target {
@@ -112,8 +113,8 @@ func play(service *Service, sizing func(*recommender.History) target) Track {
 		points = append(points, point)
 		killed := r.checkMemory(&point)
 		r.advance(sample.Time)
-		justAsked := r.question == sample.Time+questionSeconds
-		if killed && !justAsked {
+		isJustEvaluated := r.question == sample.Time+questionSeconds
+		if killed && !isJustEvaluated {
 			r.ask(sample.Time)
 		}
 	}
@@ -147,20 +148,20 @@ func (s *Service) firstSize(until int64) size.Size {
 	return first
 }
 
-// replay is a service under way.
+// replay is the state of one simulated service.
 type replay struct {
 	sizing          func(*recommender.History) target
 	throttlingKnown bool // false if Service.Behave may hold CPU back unseen
 	detector        recommender.CPUDetector
-	signalled       bool  // by the detector, since the last question
-	restarted       int64 // by the last change that was not made in place
+	signalled       bool  // the detector has given a signal since the last evaluation
+	restarted       int64 // the time of the last change that was not made in place
 	history         recommender.History
 	minutes         []float64 // the highest CPU sample of each minute of the newest slot that has one
 	minute          int64     // the last of them, counted from 1970
-	question        int64     // when the next one is due
+	question        int64     // when the next routine evaluation is due
 	wanted          target
 
-	// One change is under way at a time; of what is wanted meanwhile, the latest waits for it.
+	// Only one change is under way at a time. The latest target from the meantime waits until that change has taken effect.
 	change  target
 	delay   int64 // seconds until a change takes effect
 	due     int64 // 0 when no change is under way
@@ -188,7 +189,7 @@ func (r *replay) playSample(service *Service, sample Sample) Point {
 	return Point{sample, r.history.Current, r.wanted.size, r.history.Limits, cpu.shortSeconds}
 }
 
-// advance lets time pass: changes take effect and questions are asked.
+// advance lets time pass: changes take effect, and routine evaluations are made.
 func (r *replay) advance(until int64) {
 	for ; r.question <= until; r.question += questionSeconds {
 		r.finishChanges(r.question)
@@ -197,6 +198,7 @@ func (r *replay) advance(until int64) {
 	r.finishChanges(until)
 }
 
+// evaluate asks for the size that the service should have now, and starts the change to it.
 func (r *replay) ask(now int64) {
 	h := &r.history
 	h.Now = time.Unix(now, 0).UTC()
@@ -219,7 +221,7 @@ func (r *replay) ask(now int64) {
 	r.startChange(now, r.wanted)
 }
 
-// resizeCPUInPlace applies the wanted CPU ahead of a change that is under way, and keeps that change from undoing it.
+// resizeCPUInPlace applies the wanted CPU without waiting for a change that is under way, and keeps that change from undoing it.
 func (r *replay) resizeCPUInPlace(now int64) {
 	to := target{allocation: r.current()}.withCPUOf(r.wanted)
 	if to.allocation == r.current() {

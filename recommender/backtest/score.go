@@ -7,7 +7,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// score is how well one service was sized.
+// score is how well one service was sized in a replay: how much of its size was idle, how long it had too little, and how often it was
+// resized.
 type score struct {
 	service      string
 	seconds      int64
@@ -141,8 +142,8 @@ func (s *resourceScore) add(point *Point, r size.Resource) {
 	s.shortSeconds += point.shortSeconds(r)
 }
 
-// A descent begins when the highest demand of 3 hours comes to lie below half of the size. It counts when the demand then
-// stays below that half for at least a day: what had justified the size was gone for good.
+// A descent is a lasting fall of the demand, which the size should follow. It begins when the highest demand of the last 3 hours falls
+// below half of the size. It counts only if the demand then stays below that half for at least a day.
 const (
 	descentPeakSeconds = 3 * 3600
 	descentSeconds     = 24 * 3600
@@ -152,7 +153,7 @@ const (
 func descents(points []Point, r size.Resource, from int64) []float64 {
 	var hours []float64
 	var recent recentPeak
-	low, busy := false, points[0].Sample.Time+descentPeakSeconds
+	low, busyUntil := false, points[0].Sample.Time+descentPeakSeconds
 	for i := range points {
 		use, known := points[i].Sample.use(r)
 		peak := recent.add(points[i].Sample.Time, use)
@@ -161,19 +162,19 @@ func descents(points []Point, r size.Resource, from int64) []float64 {
 		}
 		now, wasLow := points[i].Sample.Time, low
 		low = peak < points[i].had(r)/2
-		if !low || wasLow || now <= from || now < busy {
+		if !low || wasLow || now <= from || now < busyUntil {
 			continue
 		}
 		fell, end := follow(points[i:], r)
 		if end-now >= descentSeconds {
 			hours = append(hours, (fell-float64(now))/3600)
 		}
-		busy = end
+		busyUntil = end
 	}
 	return hours
 }
 
-// recentPeak has the usage of the last 3 hours that no later usage has reached, so the highest comes first.
+// recentPeak is a sliding maximum. It keeps the usage of the last 3 hours that no later usage has reached, so the highest comes first.
 type recentPeak []usageAt
 
 type usageAt struct {
@@ -195,7 +196,7 @@ func (p *recentPeak) add(now int64, amount float64) float64 {
 	return peaks[0].amount
 }
 
-// follow returns when the size fell after the first point, and when the descent that began there was over.
+// followDescent returns when the size first fell after the first point, or infinity, and when the descent that began there was over.
 func follow(points []Point, r size.Resource) (fell float64, end int64) {
 	began, had := points[0].Sample.Time, points[0].had(r)
 	fell = math.Inf(1)

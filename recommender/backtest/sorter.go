@@ -14,6 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// A recording is read from files whose rows may come in any order, but a backtest replays one service at a time. This file groups the rows
+// by service, and sorts them by time.
+
 // Limits of a recording.
 const (
 	maxServices    = 500_000
@@ -61,7 +64,7 @@ func decodeRow(b []byte) row {
 // sorter groups rows by service. The last row of a file may belong to any service, and a fleet's usage does not fit in
 // memory, so it spills to a temporary file.
 type sorter struct {
-	paths  []string // rows are added from the last
+	paths  []string // the files so far; new rows come from the last one
 	series []*series
 	byName map[string]*series
 

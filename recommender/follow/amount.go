@@ -26,13 +26,14 @@ func (m *Matcher) same(a, b Amount) bool {
 
 func (m *Matcher) isClose(a, b int64) bool { return max(a-b, b-a) <= m.slack() }
 
-// slack returns by how much two reports of one amount may differ. Sources convert from cores and from a cgroup's shares, the kernel
-// counts pages, and the agent nudges limits by a few of those.
+// slack returns by how much two reports of one amount may differ. Sources convert CPU from cores or from a cgroup's shares, the kernel
+// rounds memory to pages, and the agent nudges a memory limit, which moves it by a few pages on purpose.
 func (m *Matcher) slack() int64 {
 	return [...]int64{size.CPU: 1, size.Memory: 64 << 10, size.Replicas: 0}[m.Resource]
 }
 
-// roundedUp returns the most that a platform makes of an amount: the next whole core, or the next size of memory that it has.
+// roundedUp returns the highest amount to which a platform may round an amount up: the next whole core, or a quarter more memory for the
+// next size that the platform has.
 func (m *Matcher) roundedUp(amount int64) int64 {
 	return [...]int64{size.CPU: (amount + 999) / 1000 * 1000, size.Memory: amount + amount/4, size.Replicas: amount}[m.Resource]
 }

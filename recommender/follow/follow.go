@@ -1,7 +1,12 @@
 // Package follow finds the target that a change of size has followed. Sources report only the size that a service got, so this is the
 // one place that tells Tidemark's own changes from all others.
 //
-// In doubt, a change is ours: a raise that passed for a person's would lift the caps, and stay for 8 days.
+// A target is the size that a recommendation has asked for, and a step is a reported change of one resource. If a target has asked for
+// 4 GiB at 10:00 and the service gets 4 GiB at 10:02, that step has followed the target. It is harder when an agent gets only a part of
+// the way, a platform rounds the amount up, a person merges an export days later, or the source's clock is off.
+//
+// In doubt, a change counts as Tidemark's. A raise that was taken for a person's would lift the caps on further raises, and would stay
+// for 8 days.
 package follow
 
 import (
@@ -17,7 +22,7 @@ import (
 const (
 	// EarlyStep is how much earlier than its target a step may be dated, as the two come from different clocks.
 	EarlyStep = 10 * time.Minute
-	// lateStep is how long after its end a target may still take effect.
+	// lateStep is how long a target may still take effect after the next one has replaced it.
 	lateStep = time.Hour
 	// Lifetime is how long after a target a person may still apply it, as by merging an export.
 	Lifetime = 8 * 24 * time.Hour
@@ -28,13 +33,14 @@ type Target struct {
 	Time          time.Time
 	Cause         string
 	Current, Goal Amount
-	Lasting       Amount // of Goal; zero if nothing is temporary
+	Lasting       Amount // Goal without its temporary CPU; zero if nothing is temporary
 }
 
 // Targets is what was asked of one resource. Both lists are oldest first.
 type Targets struct {
-	Offered []Target // to agents
-	// Recommended are the scale-downs that may never have been offered, as under the mode observe-only. Only a person applies those.
+	Offered []Target // the targets that were sent to agents
+	// Recommended are the scale-downs that may never have been sent to an agent, as under the mode observe-only. Only a person applies
+	// those.
 	Recommended []Target
 }
 
@@ -43,9 +49,9 @@ type Step struct {
 	Time     time.Time
 	From, To Amount
 	ByOwner  bool // its source knows that a person or their tools have made it
-	// Undone is when the service next had From again. It may be zero if that was not within EarlyStep.
+	// Undone is when the service next returned to the amount From. It may be zero if that was not within EarlyStep.
 	Undone time.Time
-	// Arrived is when the step was stored, if that was more than EarlyStep after its time. No clock of a source has a part in it.
+	// Arrived is when the step was stored, if that was more than EarlyStep after its Time. It does not depend on the source's clock.
 	Arrived time.Time
 }
 
@@ -54,16 +60,16 @@ type Match struct {
 	Cause   string
 	Time    time.Time // of the target; zero if the agent has undone something without one
 	Goal    Amount
-	Lasting Amount // the lasting part of what the step has given; zero if all is lasting
+	Lasting Amount // the new amount without its temporary CPU; zero if nothing is temporary
 }
 
 // Matcher goes through the steps of one resource in their order. A copy can go on from where the original has got to.
 type Matcher struct {
 	Resource size.Resource
 
-	last     Match
-	followed time.Time // the last target that a step has followed
-	reached  time.Time // the last target whose goal the service has had
+	last     Match     // of the previous step
+	followed time.Time // the time of the last target that a step has followed
+	reached  time.Time // the time of the last target whose goal the service has reached
 }
 
 // Next returns the target of the next step. It needs the targets from Lifetime before the step on.
@@ -77,7 +83,7 @@ func (m *Matcher) Skip() { m.last = Match{} }
 
 func (m *Matcher) match(step Step, targets Targets) Match {
 	if m.same(step.From, step.To) && !step.ByOwner {
-		return m.last // It is the same size again, as a source has converted it.
+		return m.last // The size has not really changed. A source has only converted or rounded it differently.
 	}
 	if t := cmp.Or(m.findOffered(step, targets.Offered), m.findByArrival(step, targets.Offered)); t != nil {
 		m.followed = t.Time
@@ -85,8 +91,8 @@ func (m *Matcher) match(step Step, targets Targets) Match {
 			m.reached = t.Time
 		}
 		match := Match{Cause: t.Cause, Time: t.Time, Goal: t.Goal, Lasting: m.lastingPart(t, step.To)}
-		isBack := m.same(step.To, t.Lasting) && step.From.Exceeds(step.To)
-		if isBack && t.Goal.Exceeds(t.Current) {
+		isBackAtLasting := m.same(step.To, t.Lasting) && step.From.Exceeds(step.To)
+		if isBackAtLasting && t.Goal.Exceeds(t.Current) {
 			match.Cause = reason.CPUGivenBack // A new pod has started without the temporary part.
 		}
 		return match
@@ -103,7 +109,8 @@ func (m *Matcher) match(step Step, targets Targets) Match {
 	return Match{}
 }
 
-// findOffered returns the target for agents that a step has followed, or nil.
+// findAgentTarget returns the target for agents that a step has followed, or nil. It looks first for an open target that the step reaches,
+// then for one that it approaches, and last for an older target that a person may have applied.
 func (m *Matcher) findOffered(step Step, targets []Target) *Target {
 	open := m.findOpen(step, targets)
 	for _, t := range open {
@@ -112,7 +119,7 @@ func (m *Matcher) findOffered(step Step, targets []Target) *Target {
 		}
 	}
 	for _, t := range open {
-		if !step.ByOwner && m.approaches(step, t) { // A person's tools apply a target as it is.
+		if !step.ByOwner && m.approaches(step, t) { // A person's tools would have applied the target exactly.
 			return t
 		}
 	}
@@ -120,15 +127,16 @@ func (m *Matcher) findOffered(step Step, targets []Target) *Target {
 	for k := next - 1; k >= 0 && !targets[k].Time.Before(m.followed); k-- {
 		t := &targets[k]
 		mayExplain := t.Cause != "" && !m.isSpent(step, t)
-		isMade := mayExplain && m.same(step.To, cmp.Or(t.Lasting, t.Goal))
+		isReached := mayExplain && m.same(step.To, cmp.Or(t.Lasting, t.Goal))
 		if step.Time.Sub(t.Time) < Lifetime {
-			if isMade { // An export may be merged days later.
+			if isReached { // An export may be merged days later.
 				return t
 			}
 			continue
 		}
-		isStillOffered := k == next-1 && m.same(step.From, t.Current) // A target that stays the same keeps its time.
-		if isStillOffered && isMade {
+		// A target that stays the same keeps its time, so the newest target may be older than Lifetime and still be in force.
+		isStillInForce := k == next-1 && m.same(step.From, t.Current)
+		if isStillInForce && isReached {
 			return t
 		}
 		break
@@ -136,8 +144,9 @@ func (m *Matcher) findOffered(step Step, targets []Target) *Target {
 	return nil
 }
 
-// findByArrival returns the target that a step has followed if the clock of its source is far behind, or nil. Imported history arrives
-// late too, so the target must have started from the size that the step leaves, or be one that is already being followed.
+// findByArrival handles a source whose clock is far behind. It returns the target that a step has followed if the step is dated by its
+// arrival, or nil. Imported history arrives late too, and must not match by chance. So the target must have started from the amount that
+// the step leaves, or be the one that is already being followed.
 func (m *Matcher) findByArrival(step Step, targets []Target) *Target {
 	if step.Arrived.IsZero() {
 		return nil
@@ -164,7 +173,9 @@ func (m *Matcher) findOpen(step Step, targets []Target) (open []*Target) {
 		open = append(open, &targets[k])
 	}
 	for k, end := next, after(EarlyStep); k < end; k++ {
-		// It is probably about a later time with the same size. Under a slow clock, a surge and its end look alike, so a raise stays ours.
+		// These targets are dated shortly after the step, and may explain it if the source's clock is slow. A target from after the step
+		// was undone is probably about a later time with the same size. But under a slow clock a surge and its end look alike, so such a
+		// target may still explain a raise.
 		isAfterReturn := !step.Undone.IsZero() && targets[k].Time.After(step.Undone)
 		if isAfterReturn && !step.To.Exceeds(step.From) {
 			break
@@ -174,15 +185,16 @@ func (m *Matcher) findOpen(step Step, targets []Target) (open []*Target) {
 		}
 	}
 	return slices.DeleteFunc(open, func(t *Target) bool {
-		// Whoever goes back to a lasting target from before the last one that was followed undoes our change.
+		// A return to a lasting target that is older than the last followed one does not follow that target. It undoes Tidemark's change.
 		isOvertaken := t.Time.Before(m.followed) && t.Lasting == Amount{}
 		isOver := isOvertaken || m.isSpent(step, t)
 		return t.Cause == "" || isOver
 	})
 }
 
-// isSpent reports whether a lasting target has been reached, and cannot explain another step. An agent does repeat a change after new pods
-// have fallen back to their template, but it never goes the other way.
+// isSpent reports whether a lasting target has been reached already, and cannot explain this further step. An agent does repeat a change
+// after new pods have started with the size in their template. But it never goes in the opposite direction, and a scale-down is not
+// repeated from a larger size than the one that it was made for.
 func (m *Matcher) isSpent(step Step, t *Target) bool {
 	if !t.Time.Equal(m.reached) || t.Lasting != (Amount{}) {
 		return false
@@ -199,14 +211,14 @@ func indexAfter(targets []Target, t time.Time) int {
 	return sort.Search(len(targets), func(k int) bool { return targets[k].Time.After(t) })
 }
 
-// findRecommended returns the recommended scale-down that a person has applied with a step, or nil. That is not their own choice, and
-// must not become the size that the caps count from.
+// findRecommended returns the recommended scale-down that a person has applied with a step, or nil. That size is not the person's own
+// choice, so it must not become the size that the caps on raises count from.
 func findRecommended(step Step, recommended []Target) *Target {
 	if !step.ByOwner || step.To.Request >= step.From.Request {
 		return nil
 	}
 	if step.To.Limit > step.From.Limit {
-		return nil // They have added something of their own.
+		return nil // The person has raised the limit, which is a choice of their own.
 	}
 	for k := indexAfter(recommended, step.Time) - 1; k >= 0; k-- {
 		if recommended[k].Goal.Request == step.To.Request {
@@ -216,8 +228,8 @@ func findRecommended(step Step, recommended []Target) *Target {
 	return nil
 }
 
-// givesWay reports whether a step takes away some of what a service had beyond its lasting CPU. The agent does that without a target
-// if another pod needs the room, and what is left is still temporary.
+// reclaimsTemporaryCPU reports whether a step takes away some or all of a service's temporary CPU. The agent does that without a target if
+// another pod needs the room on the node. Whatever is left above the lasting CPU is still temporary.
 func (m *Matcher) givesWay(step Step) bool {
 	lasting := m.last.Lasting
 	if step.ByOwner || lasting == (Amount{}) {
@@ -226,8 +238,8 @@ func (m *Matcher) givesWay(step Step) bool {
 	return !step.To.Exceeds(step.From) && !lasting.Exceeds(step.To)
 }
 
-// undoesWithdrawn reports whether a step returns from a scale-down that was withdrawn, as by a hold, before the server had seen it
-// take effect. The agent then gives the pods the size that the server still has, for which there is no target.
+// undoesWithdrawn reports whether a step undoes a scale-down that was withdrawn, as by a hold, before the server had seen it take effect.
+// The server then still reports the earlier size as current, and the agent gives the pods that size. No target asks for that raise.
 func (m *Matcher) undoesWithdrawn(step Step, targets []Target) bool {
 	if step.ByOwner || m.last.Time.IsZero() || !step.To.Exceeds(step.From) {
 		return false
@@ -265,7 +277,7 @@ func (m *Matcher) addsOwnLimit(step Step, t *Target) bool {
 	return step.To.Limit > m.roundedUp(max(step.From.Limit, t.Goal.Limit, int64(scaled)))+m.slack()
 }
 
-// lastingPart returns how much of what a service got for a target is lasting, or zero if all is.
+// lastingPart returns the amount that a service got for a target without its temporary CPU, or zero if nothing of it is temporary.
 func (m *Matcher) lastingPart(t *Target, got Amount) Amount {
 	part := t.Lasting.AtMost(got)
 	isLastingRaise := t.Lasting == t.Goal && t.Goal.Exceeds(t.Current)

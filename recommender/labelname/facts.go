@@ -10,7 +10,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The labels by which a source tells the recommender about a service.
+// A source, which is what reports services to the server, sees facts that the usage does not show, such as an HPA or a failing init
+// container. It passes them to the recommender in these labels of the service.
 const (
 	// Autoscaler names the HorizontalPodAutoscaler that sets the service's replicas.
 	Autoscaler = OwnPrefix + "autoscaler"
@@ -18,15 +19,16 @@ const (
 	AutoscaledBy = OwnPrefix + "autoscaled-by"
 	// AutoscalerFollows is "true" if that autoscaler takes the number of replicas from Tidemark.
 	AutoscalerFollows = OwnPrefix + "autoscaler-follows"
-	// AutoscalerTargets are what it aims at: see [FormatTargets].
+	// AutoscalerTargets are the targets of that autoscaler: see [FormatTargets].
 	AutoscalerTargets = OwnPrefix + "autoscaler-targets"
 	// AutoscalerNeeds is the fewest replicas that the workload's disruption budgets and zones allow, up to the present minimum.
 	AutoscalerNeeds = OwnPrefix + "autoscaler-needs"
-	// AutoscalerGoneUntil says that the autoscaler has been deleted. It is the date on which its labels go too.
+	// AutoscalerGoneUntil says that the autoscaler has been deleted. It is the date on which the source will remove its labels.
 	AutoscalerGoneUntil = OwnPrefix + "autoscaler-gone-until"
-	// AutoscalerCPUIndex is the place of CPU among its metrics, or among the triggers of its owner, unless that is the first or unknown.
+	// AutoscalerCPUIndex is the index of CPU among the autoscaler's metrics, or among the triggers of its ScaledObject. It is absent if CPU
+	// is the first, or the index is unknown.
 	AutoscalerCPUIndex = OwnPrefix + "autoscaler-cpu-index"
-	// AutoscalerOwner names the ScaledObject from which KEDA has made it.
+	// AutoscalerOwner names the ScaledObject from which KEDA has made the autoscaler.
 	AutoscalerOwner = OwnPrefix + "autoscaler-owner"
 	// AutoscalerMin and AutoscalerMax are the bounds of its replicas.
 	AutoscalerMin = OwnPrefix + "autoscaler-min"
@@ -43,7 +45,7 @@ const (
 	// LargeOnNodeUntil is there for some days after a pod has requested more than a fifth of its node's memory. It is the date on which
 	// the source will remove it.
 	LargeOnNodeUntil = OwnPrefix + "large-on-node-until"
-	// BesideDataUntil is the same for a pod without data that has shared its node with a pod with data.
+	// BesideDataUntil is there for some days after a stateless pod has shared its node with a stateful one. It is such a date too.
 	BesideDataUntil = OwnPrefix + "beside-data-until"
 	// CPUReadAtStart names a variable that gets the CPU limit when the container starts, and bounds the cores that its program uses.
 	CPUReadAtStart = OwnPrefix + "cpu-read-at-start"
@@ -142,7 +144,7 @@ const (
 	UnknownPriority  = "unknown"
 )
 
-// derived are the labels with fixed names for which IsDerived holds.
+// derived are the labels with fixed names that sources compute themselves: see IsDerived.
 var derived = []string{
 	Autoscaler, AutoscaledBy, AutoscalerFollows, CPUDataMissing, MemoryDataMissing, SharedDataMissing, PressureDataMissing,
 	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer, UndersizedPod, UndersizedUntil, ConfirmedKill,
@@ -155,7 +157,7 @@ var derived = []string{
 	NodePool, NodePools, NodeLabel, OnePoolSince,
 }
 
-// AddFacts adds to a history what those labels say.
+// AddFacts adds to a history the facts in a service's labels.
 func AddFacts(h *recommender.History, labels map[string]string) {
 	h.Autoscaler = ReadAutoscaler(labels)
 	h.MissingSeries[size.CPU], h.MissingSeries[size.Memory] = labels[CPUDataMissing], labels[MemoryDataMissing]

@@ -13,13 +13,13 @@ import (
 // the ShortBytes of a recommender.Release, and the one after "~" its UsedBytes.
 const Releases = OwnPrefix + "releases"
 
-// maxReleases is how many of them count. Those are the last ones.
+// maxReleases is how many of the newest releases count.
 const maxReleases = 8
 
 var releaseName = regexp.MustCompile(`^[\w.+-]{1,63}$`)
 
-// ParseReleases returns the releases in the value of that label. It returns none if a name is invalid, because a release that seemed to
-// be missing would count as rolled back.
+// ParseReleases returns the releases in a value of the label Releases. It returns none if a name is invalid, because a release that
+// seemed to be missing would count as rolled back.
 func ParseReleases(text string) (releases []recommender.Release) {
 	entries := strings.Split(text, ",")
 	for _, entry := range entries[max(0, len(entries)-maxReleases):] {
@@ -35,7 +35,7 @@ func ParseReleases(text string) (releases []recommender.Release) {
 	return releases
 }
 
-// FormatReleases returns the value of that label.
+// FormatReleases returns the value of the label Releases.
 func FormatReleases(releases []recommender.Release) string {
 	var entries []string
 	for _, r := range releases[max(0, len(releases)-maxReleases):] {

@@ -7,10 +7,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 )
 
-// An Origin is a place where a team can write its settings. Its value begins the names of the labels in which they travel.
+// An Origin is a place where the team that owns a service can write its settings, such as tidemark.dev/min-memory. Sources pass each
+// setting on as a label of the service, whose name begins with the Origin: tidemark.dev/workload.min-memory for an annotation of the
+// workload.
 //
-// An annotation does not become the label of its own name. A policy that selects by that label would take the annotation for it, and
-// so let teams choose what the platform has not offered. The name also tells which object has a wrong value.
+// An annotation does not become the label of its own name. A policy that selects services by that label would take the annotation for it,
+// and so let teams choose what the platform has not offered. The name also tells which object has a wrong value.
 type Origin string
 
 // The origins.
@@ -45,7 +47,7 @@ func (o Origin) Describe(fullName string) string {
 }
 
 const (
-	// HasTeamSettings is "true" for a service from Kubernetes that has any, so that a watch can select those.
+	// HasTeamSettings is "true" for a service from Kubernetes whose team has any settings, so that a watch can select those.
 	HasTeamSettings = OwnPrefix + "has-team-settings"
 	// AnnotationsMissing names a series or a resource that the source cannot read, and that may have settings of a team.
 	AnnotationsMissing = OwnPrefix + "annotations-missing"
@@ -60,7 +62,7 @@ var TeamSettings = []string{
 // TeamSettingKinds are the first words of TeamSettings.
 var TeamSettingKinds = []string{"policy", "profile", "mode", "disruption", "min", "max"}
 
-// OptOut is the name of the opt-out, without OwnPrefix. It travels like a setting, but no policy has to allow it.
+// OptOut is the name of the opt-out, without OwnPrefix. Sources pass it on like a setting, but no policy has to allow it.
 const OptOut = "opt-out"
 
 // HoldUntil is the name of a hold, without OwnPrefix.
@@ -121,8 +123,8 @@ func HasWrongDomain(key string) bool {
 	return yamlfile.Nearest(first, []string{"tidemark", "tidemark-dev"}) != ""
 }
 
-// CutTeamSetting returns the origin and the name of the setting in a label, if it has one. The name may be misspelled, and it has
-// its domain if that is.
+// CutTeamSetting returns the origin and the name of the team's setting in a label, and whether the label is one. The name may be
+// misspelled. If its domain is misspelled, the name includes that domain.
 func CutTeamSetting(label string) (origin Origin, name string, ok bool) {
 	own, ok := strings.CutPrefix(label, OwnPrefix)
 	if !ok {

@@ -13,18 +13,23 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// The platform writes the policy file, and the policy in it that selects a service is the central policy. That policy may let the team that
+// owns the service adapt it with annotations or labels, such as tidemark.dev/mode or tidemark.dev/min-memory. Each of those is a setting.
+// This file applies a team's settings to a copy of the central policy, as far as its field teams allows.
+
 // adaptation is the policy of one service, with what its team has set.
 type adaptation struct {
 	set *Set
-	// central is the policy that selects the service. Only its field teams counts, or a team could widen its rights by naming another.
+	// central is the policy that selects the service. Only its field teams says what the team may set. Otherwise a team could widen its
+	// rights by choosing another policy.
 	central *entry
-	base    *entry // the one that the team has named, or else the central one
+	base    *entry // the policy that the team has chosen by name, or else the central one
 
 	policy    *recommender.Policy // shared, if there are no settings
 	unbounded recommender.Policy  // the same before the team's minimums and maximums
 	settings  []*setting
-	setBy     map[string]*setting // by field
-	optOut    *setting            // nil unless one holds the targets
+	setBy     map[string]*setting // the setting that has won, by field of the policy
+	optOut    *setting            // nil unless the service has opted out
 }
 
 // adapt finds the policy of a service, and applies the settings of its team.
@@ -79,7 +84,7 @@ func (a *adaptation) applyOptOut(p *recommender.Policy) {
 	}
 }
 
-// checkRights sets aside what teams may not set, and what is no setting at all.
+// checkRights gives their outcome to the settings that teams may not use, and to those with an unknown name, so that neither applies.
 func (a *adaptation) checkRights() {
 	rules := &a.central.teams
 	for _, s := range a.settings {
@@ -96,7 +101,7 @@ func (a *adaptation) checkRights() {
 	}
 }
 
-// apply gives the settings of some kinds their turn. A setting that fails changes nothing.
+// apply calls set for each setting of some kinds that no other setting overrides. A setting that fails changes nothing.
 func (a *adaptation) apply(set func(*setting) error, kinds ...string) {
 	for _, s := range a.settings {
 		if s.Outcome != "" || !slices.Contains(kinds, s.kind()) {
@@ -135,7 +140,8 @@ func (a *adaptation) winnerOver(s *setting, field string) *setting {
 	if s.kind() != "max" {
 		return nil
 	}
-	// The workload's wrong maximum may have been meant to lift that of the namespace, which would now block a rescue.
+	// An invalid maximum on the workload still overrides the maximum of the namespace. It may have been meant to lift that maximum, which
+	// would otherwise block a rescue.
 	for _, other := range a.settings[:slices.Index(a.settings, s)] {
 		if other.Name == s.Name && other.Outcome == TeamInvalid {
 			return other
@@ -144,7 +150,8 @@ func (a *adaptation) winnerOver(s *setting, field string) *setting {
 	return nil
 }
 
-// writes is like gives, and also takes the field rule, which has a place only for each of its parameters.
+// writes reports whether a policy in the file sets a field itself. Unlike gives, it also works for the field rule, of which only the single
+// parameters have a place in the file.
 func (s *Set) writes(e *entry, field string) bool {
 	if field != "rule" {
 		return s.gives(e, field)
@@ -222,13 +229,15 @@ func (a *adaptation) setDisruptionTo(wanted recommender.Disruption, s *setting) 
 	}
 }
 
-// atMost cuts a choice to a bound. What the service would have without its team is always allowed.
+// atMost returns the wanted mode or disruption, but no later one in order than the bound for teams. What the central policy has is always
+// allowed.
 func atMost[T comparable](order []T, wanted, bound, central T) T {
 	highest := max(slices.Index(order, bound), slices.Index(order, central))
 	return order[min(slices.Index(order, wanted), highest)]
 }
 
-// restrain keeps the policy of a sidecar from allowing more than the team has chosen. Its restart would be that of the team's pod.
+// restrain keeps the policy of a sidecar from allowing more than the team has chosen for its workload, because a restart of the sidecar is
+// a restart of the team's pod.
 func (a *adaptation) restrain(sidecar *recommender.Policy) {
 	isChosen := func(field string) bool {
 		return a.setBy[field] != nil || (a.base != a.central && a.set.gives(a.base, field))

@@ -23,7 +23,7 @@ type checker struct {
 
 	path   string // of the policy, such as policies[0]
 	policy *recommender.Policy
-	failed *bool // if it is not nil, a problem only sets it
+	failed *bool // if it is not nil, a problem sets it to true and is not reported
 }
 
 // fitsTogether reports whether a policy that a team has changed still passes some checks.
@@ -101,8 +101,8 @@ func (c checker) checkLive(rule usagerule.Live, name string) {
 		"the rule "+name+" moves CPU alone: remove catalogue and memory_per_core, or choose another rule", "rule."+name, "catalogue", "memory_per_core")
 }
 
-// require notes a problem unless ok, at the first of the fields that the policy itself gives. What it inherits as a whole has
-// been noted where it comes from.
+// require reports a problem unless ok is true. The problem is placed at the first of the fields that the policy itself sets. If the policy
+// inherits all of them, nothing is reported, because the check of the defaults has reported it already.
 func (c checker) require(ok bool, text string, fields ...string) {
 	if ok {
 		return
@@ -244,7 +244,7 @@ func (c checker) checkThreshold(rule threshold.Rule) {
 	}
 }
 
-// checkWindow checks a stretch of the past.
+// checkWindow checks the length of a window of usage.
 func (c checker) checkWindow(length time.Duration, field string) {
 	c.require(length > 0 && length%recommender.SlotLength == 0 && length <= recommender.Window, "must be a multiple of 10m, up to 8d", field)
 }

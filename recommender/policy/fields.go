@@ -12,6 +12,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file maps each field of a policy in the file to the variable that it is read into. The same list is used to read a policy, and to
+// print it.
+
 // fields are the fields of a policy and of the defaults, without name and selectors.
 func (e *entry) fields() yamlfile.Fields { return append(policyFields(&e.policy), e.teams.field()) }
 

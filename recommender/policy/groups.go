@@ -12,6 +12,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/rules/threshold"
 )
 
+// This file reads and checks the field groups of a policy. A group is a set of further replicas beside a service, made from a template that
+// may have another size.
+
 const maxTemplates = 20
 
 func groupFields(g *recommender.Groups) yamlfile.Fields {
@@ -76,7 +79,7 @@ func (c checker) checkGroups() {
 	case external.Rule:
 		c.require(len(templates) <= 1, "an outside recommender gives the count of one group: write one template", field, "rule")
 	default:
-		c.require(len(templates) == 0, "only the rules threshold and external plan groups: write rule: threshold, or groups: {templates: []}", field, "rule")
+		c.require(len(templates) == 0, "only the rules threshold and external can size groups: write rule: threshold, or groups: {templates: []}", field, "rule")
 	}
 }
 

@@ -11,6 +11,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file decides which services a policy is for, by its globs for names, labels and containers. It also finds a policy that an earlier
+// one hides, and a service that may have got the wrong policy because its labels are missing.
+
 // glob is a pattern for a label's value or a container's name.
 type glob struct {
 	text    string
@@ -144,7 +147,7 @@ func (e *entry) covers(other *entry) bool {
 // LabelNames returns the sorted names of all labels that a policy selects by. The slice is shared and must not be changed.
 func (s *Set) LabelNames() []string { return s.labelNames }
 
-// Uncertain returns an error if a policy ahead of the one that a service gets may be meant for it: either labelsMissing is set and the
+// Uncertain returns an error if a policy before the one that a service gets may be meant for it: either labelsMissing is set and the
 // policy selects by a label that is absent, or the name is not of the form tenant/name and resembles one of its patterns. It also
 // fails if the service's team may have settings that could not be read. Such a service should not be scaled down.
 //

@@ -11,7 +11,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file applies a policy that the platform offers, and that a team has chosen.
+// The platform can offer policies to teams, in the field teams.policies. A team chooses one with the annotation tidemark.dev/policy. This
+// file applies such an offer: the fields that it spells out replace those of the central policy, which is the one that selects the service.
 
 // setPolicy lays an offered policy over the one that selects the service, within the bounds for teams.
 func (a *adaptation) setPolicy(s *setting) error {
@@ -110,8 +111,8 @@ func (a *adaptation) cutMinimums(s *setting) {
 	}
 }
 
-// keepOwnBounds narrows an offer to the bounds that were written for this very service. The list of offers is often inherited from the
-// defaults, and would otherwise be a way around those.
+// keepOwnBounds narrows an offer to the minimums and maximums that the central policy itself sets. A policy often inherits its list of
+// offers from the defaults, and a team could otherwise escape those bounds by choosing one.
 func (a *adaptation) keepOwnBounds() {
 	own := &a.central.policy
 	if own.Name == builtIn.Name {

@@ -14,7 +14,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/rules/usagerule"
 )
 
-// parameters returns the name of a rule in the file and its fields. After these are read, changed returns the rule that they make.
+// This file reads the field rule of a policy. Its value is either the name of a profile, such as `lean`, or one rule with parameters, such
+// as `{usage: {cpu_headroom: 20%}}`.
+
+// parameters returns the name that a rule has in the file, and the fields of its parameters. The fields point into a copy of the rule.
+// After the caller has set some, changed returns that copy.
 func parameters(r recommender.Rule) (name string, values yamlfile.Fields, changed func() recommender.Rule) {
 	switch r := r.(type) {
 	case usagerule.Rule:
@@ -129,12 +133,13 @@ func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 	r.Failf(key, "unknown rule: %s", yamlfile.Suggest(key.Value, slices.Compact(known)))
 }
 
-// replacedBy lists the parameters that a fixed headroom turns off, so that it is what the service gets.
+// replacedBy maps a parameter to the fixed headroom that turns it off. Whoever writes `cpu_headroom: 20%` expects that headroom, and no
+// further one for noise.
 var replacedBy = map[string]string{
 	"noise_headroom": "cpu_headroom", "spiky_memory_headroom": "memory_headroom", "request_window": "memory_headroom",
 }
 
-// honourHeadrooms sets those parameters to 0, unless the policy gives them too.
+// honourHeadrooms sets each parameter in replacedBy to 0 if the policy gives its fixed headroom, but not the parameter itself.
 func honourHeadrooms(r *yamlfile.Reader, path string, fields yamlfile.Fields) {
 	for _, field := range fields {
 		where, isReplaced := r.Places[path+"."+replacedBy[field.Name]]

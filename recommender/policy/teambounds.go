@@ -11,9 +11,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file applies the minimums and maximums of a team.
+// A team can narrow the range of its service's sizes with settings such as tidemark.dev/min-memory and tidemark.dev/max-cpu. This file
+// applies those, within the bounds that the platform has written in the policy file.
 
-// rejectCrossedBounds finds the objects with a minimum above their maximum. Either may have the typo, so neither applies.
+// rejectCrossedBounds rejects a minimum and a maximum on the same object if the minimum is higher. Either may have the typo, so neither
+// applies.
 func (a *adaptation) rejectCrossedBounds() {
 	find := func(origin labelname.Origin, field string) (*setting, int64) {
 		for _, s := range a.settings {
@@ -76,8 +78,9 @@ func (a *adaptation) setBound(s *setting) error {
 	return nil
 }
 
-// reservesTooMuch reports whether the smallest size of the policy is beyond teams.up_to.min, unlike that of an earlier one. That can
-// happen with fixed sizes, or where CPU and memory go together, although each minimum is within its bound.
+// reservesTooMuch reports whether the team's settings have pushed the smallest size of the policy above teams.up_to.min, while that of the
+// earlier policy was within it. That can happen although each minimum is within its bound: the next size of a catalogue may be larger, or
+// more memory may bring more CPU with it.
 func (a *adaptation) reservesTooMuch(earlier recommender.Policy) bool {
 	hasSmallSize := func(p recommender.Policy) bool {
 		for _, r := range size.Resources {
@@ -95,8 +98,8 @@ func (a *adaptation) grant(kind string, r size.Resource, wanted int64) int64 {
 	if kind == "min" {
 		granted = min(granted, cmp.Or(a.central.teams.highestMin.Get(r), granted))
 	} else {
-		for _, planned := range base.MinHours {
-			granted = max(granted, planned.Size.Get(r))
+		for _, minimum := range base.MinHours {
+			granted = max(granted, minimum.Size.Get(r))
 		}
 	}
 	return max(granted, base.Min.Get(r))

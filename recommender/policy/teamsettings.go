@@ -51,7 +51,7 @@ func (s *Set) SidecarTeamSettings(service string, labels map[string]string) (all
 	return all
 }
 
-// setting is a TeamSetting under way. It has no outcome until it has had its turn.
+// setting is a TeamSetting while the policy is being adapted. Its Outcome is empty until it has been applied or set aside.
 type setting struct {
 	TeamSetting
 
@@ -59,7 +59,7 @@ type setting struct {
 	shortName string // min-memory
 }
 
-// maxSettings is more than all origins can have without a misspelled one.
+// maxSettings is how many settings of a service are read. All origins together can only exceed it with misspelled names.
 const maxSettings = 64
 
 // readSettings returns the settings in labels. One that wins over another comes before it.

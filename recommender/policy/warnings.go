@@ -62,8 +62,9 @@ func (s *Set) lacksMode(e *entry) bool {
 
 func (e *entry) isForSidecars() bool { return len(e.containers) > 0 && !e.includesMain }
 
-// findBolderMode finds a mode that a policy has for its services, and returns a bolder one that their teams can choose instead, or "".
-// Such a policy looks like a protection. One that bounds the teams' modes itself has been thought about.
+// findBolderMode looks for a policy that sets a cautious mode, such as observe-only, which its teams can replace by one that allows more.
+// It returns the resource and that mode, or "". Such a policy looks like a protection, but is none. A policy that sets teams.up_to.mode
+// itself gets no warning, because its author has thought of teams.
 func (s *Set) findBolderMode(e *entry) (size.Resource, recommender.Mode) {
 	if e.selectors() == 0 || e.isForSidecars() {
 		return 0, ""
@@ -109,7 +110,8 @@ func findShortHours(all []recommender.Hours) (warnings []string) {
 	return warnings
 }
 
-// findMissingMornings finds mornings that are left out between a night and other hours.
+// findMissingMornings warns of hours that end at midnight by mistake. Suppose that a policy lists nights from Monday to Friday, and the
+// whole weekend. A night belongs to the day on which it begins, so Monday morning is left out.
 func findMissingMornings(all []recommender.Hours) (warnings []string) {
 	covered := func(t time.Time) bool {
 		return slices.ContainsFunc(all, func(h recommender.Hours) bool { return h.Contain(t) })

@@ -21,13 +21,14 @@ type Code struct {
 
 const cpu, memory, replicas = "cpu", "memory", "replicas"
 
+// traits are the properties by which programs treat a code, as a set of bits.
 type traits uint
 
 const (
 	stopsAll      traits = 1 << iota // it forbids every change, including the repair of an earlier resize
 	onlyDelays                       // it only says when or by whom a change may be made
-	objects                          // it holds a change back, and objects to the change itself
-	planned                          // a person has asked for a size at a time
+	objects                          // it holds a change back because the change itself may be wrong or is forbidden
+	planned                          // the change is for an override, which is a pin or a minimum, or reverts one
 	choice                           // its floor is somebody's choice, and not what the service needs
 	outOfMemory                      // the service has run out of memory, or is about to
 	shortage                         // the service suffers, and needs a person while the raise is held back
@@ -64,13 +65,15 @@ func IsHold(code string) bool { return has(code, stopsAll) }
 // IsWait reports whether a code says that a change waits.
 func IsWait(code string) bool { return has(code, stopsAll|onlyDelays|objects) }
 
-// OnlyDelays reports whether a code only says when or by whom a change may be made. Other holds object to the change itself.
+// OnlyDelays reports whether a code only says when or by whom a change may be made, such as COOL_DOWN. The other codes for which a change
+// waits are against the change itself.
 func OnlyDelays(code string) bool { return has(code, onlyDelays) }
 
-// IsPlanned reports whether a code says that a change is for a pin, a minimum for certain hours or a team's minimum, or for its end.
+// IsOverride reports whether a code says that a change is for an override, or for its end. An override is a pin, a minimum for certain
+// hours or a team's minimum. The revert after a rolled-back release counts too.
 func IsPlanned(code string) bool { return has(code, planned) }
 
-// IsWayBack reports whether a code says that the size from before a plan or a release comes back.
+// IsRevert reports whether a code says that the size from before a pin, a minimum or a rolled-back release comes back.
 func IsWayBack(code string) bool { return code == PlanEnded || code == RolledBack }
 
 // IsChoice reports whether a floor with the code is somebody's choice, and says nothing about what the service needs.
@@ -103,7 +106,7 @@ func ProblemTitle(code string) string { return find(code).problem }
 // WarningTitle returns the title of a code that the status lists among its warnings, or "".
 func WarningTitle(code string) string { return find(code).warning }
 
-// Alerts are the codes that need a person. Of several, the first one is the cause of the others.
+// Alerts are the codes that need a person. If a service has several, the one that comes first here is the cause of the others.
 var Alerts = func() (codes []string) {
 	for _, group := range Groups {
 		for _, code := range group.Codes {

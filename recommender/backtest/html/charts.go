@@ -184,12 +184,13 @@ func (l line) pick(indexes []int) line {
 	return picked
 }
 
-// thinOut cuts lines into stretches and returns where each line is lowest and highest in each of them, so that no peak is lost.
-func thinOut(lines []line, stretches int) []int {
+// thinOut picks the points to draw. It cuts the lines into buckets, and returns the indexes at which each line is lowest and highest in
+// each bucket, so that no peak is lost.
+func thinOut(lines []line, buckets int) []int {
 	var kept []int
 	length := len(lines[0])
-	for stretch := range stretches {
-		from, to := stretch*length/stretches, (stretch+1)*length/stretches
+	for bucket := range buckets {
+		from, to := bucket*length/buckets, (bucket+1)*length/buckets
 		if from == to {
 			continue
 		}

@@ -51,7 +51,8 @@ func (r Rule) Need(h *recommender.History) recommender.Need {
 	return need
 }
 
-// Plan implements recommender.Planner. The advice is the count of the first group. Once that has it, any other is removed.
+// NextGroupChange implements recommender.GroupRule. The advice is the number of replicas of the first group. Once that group has them, any other group
+// is removed.
 func (r Rule) Plan(h *recommender.History, groups recommender.Groups) recommender.GroupNeed {
 	if why := r.checkAge(h); why != "" {
 		return recommender.GroupNeed{Unknown: true, Why: why}

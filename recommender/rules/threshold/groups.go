@@ -11,8 +11,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Plan implements recommender.Planner. It adds replicas to the first template that has room, or removes one from the last
-// group that has any.
+// A group is a set of further replicas beside a service, made from a template in the policy that may have another size. The service's own
+// replicas are the "base", and stay as they are. This file applies the thresholds to the base and its groups together, and decides which
+// group gets or loses a replica.
+
+// NextGroupChange implements recommender.GroupRule. It adds replicas to the first template that is below its maximum, or removes one from the
+// last group that has any.
 //
 // CPU is the usage of base and groups together, as a share of what they have now. The load does not depend on how many replicas
 // share it, so usage from before the last change counts, and the next step need not wait for new usage. Memory is that of the
@@ -43,7 +47,7 @@ func (r Rule) Plan(h *recommender.History, groups recommender.Groups) recommende
 	return recommender.GroupNeed{Group: last, Replicas: h.GroupReplicas(last) - 1, Why: why + "; one replica fewer in the group " + last + " is enough"}
 }
 
-// choice returns the templates that a threshold fills, in order.
+// templatesToFill returns the templates that a threshold fills, in order.
 func choice(groups recommender.Groups, names []string) []string {
 	if len(names) > 0 {
 		return names
@@ -54,7 +58,7 @@ func choice(groups recommender.Groups, names []string) []string {
 	return names
 }
 
-// firstWithRoom returns the first template that has room, or else the last one.
+// firstBelowMaximum returns the first template whose group is below its maximum, or else the last one.
 func firstWithRoom(h *recommender.History, groups recommender.Groups, names []string) (template recommender.Template) {
 	for _, name := range choice(groups, names) {
 		template, _ = groups.Template(name)
@@ -65,16 +69,16 @@ func firstWithRoom(h *recommender.History, groups recommender.Groups, names []st
 	return template
 }
 
-// addReplicas asks for as many replicas of a template as the usage needs. What does not fit is left to the next plan.
+// addReplicas asks for as many replicas of a template as the usage needs. What does not fit is left to the next evaluation.
 func (l load) addReplicas(h *recommender.History, template recommender.Template, u use, why string) recommender.GroupNeed {
 	replica := size.Size{CPUMillis: cmp.Or(template.CPUMillis, h.Current.CPUMillis), MemoryBytes: cmp.Or(template.MemoryBytes, h.Current.MemoryBytes)}
-	has := h.GroupReplicas(template.Name)
+	current := h.GroupReplicas(template.Name)
 	added := u.missingReplicas(h, float64(l.capacity.Get(u.resource))/float64(replica.Get(u.resource)))
-	if has < template.MaxReplicas {
-		added = min(added, template.MaxReplicas-has)
+	if current < template.MaxReplicas {
+		added = min(added, template.MaxReplicas-current)
 	}
 	why += fmt.Sprintf("; it needs %s in the group %s", moreReplicas(added), template.Name)
-	return recommender.GroupNeed{Group: template.Name, Replicas: has + added, Why: why}
+	return recommender.GroupNeed{Group: template.Name, Replicas: current + added, Why: why}
 }
 
 // lastFilled returns the group that loses the next replica, or "". Groups that no threshold fills go first.
@@ -173,8 +177,9 @@ func (l load) isLowWithout(replica size.Size) bool {
 		if u.resource == size.Memory && u.Thresholds == (Thresholds{}) {
 			continue
 		}
-		has := float64(l.capacity.Get(u.resource))
-		if u.resource == size.Memory && l.hasChanged || !u.isLow(has, has-float64(replica.Get(u.resource))) {
+		capacity := float64(l.capacity.Get(u.resource))
+		isOutdated := u.resource == size.Memory && l.hasChanged // Memory usage from before a change says nothing about the time after.
+		if isOutdated || !u.isLow(capacity, capacity-float64(replica.Get(u.resource))) {
 			return false
 		}
 	}

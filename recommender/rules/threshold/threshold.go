@@ -120,10 +120,10 @@ type use struct {
 
 	resource    size.Resource
 	least, most float64
-	newest      float64 // also of the slot that is not over; it only holds a scale-in
+	newest      float64 // the latest usage, even of the slot that is not over; it can only prevent a scale-in
 	saturated   bool    // a limit has hidden how much more was needed
-	known       bool    // in every slot
-	complete    bool    // of every replica in every slot
+	known       bool    // the usage is known in every slot
+	complete    bool    // the usage of every replica is known in every slot
 }
 
 func (r Rule) uses(h *recommender.History, begin, end time.Time) (cpu, memory use) {
@@ -175,8 +175,9 @@ func (u *use) add(share float64, seen, replicas int64) {
 
 func (u use) above() bool { return u.known && u.Max > 0 && u.least > u.Max }
 
-// missingReplicas returns how many replicas bring the usage that has lasted down to the upper threshold. The present capacity is
-// counted in such replicas. It at least doubles if a limit hides the demand.
+// missingReplicas returns how many more replicas bring the lowest usage of the window down to the upper threshold. The argument capacity is
+// what the service has, counted in replicas of the size that is added. If a CPU limit hides the demand, the result at least doubles that
+// capacity.
 func (u use) missingReplicas(h *recommender.History, capacity float64) int64 {
 	if !u.above() {
 		return 0

@@ -12,10 +12,10 @@ import (
 
 // These shape the CPU request of Live.
 const (
-	levelSlots  = 3       // whose mean is the present load
-	pullToMean  = 1.0 / 3 // of the way from a lull up to the mean of the day, as load tends to come back
+	levelSlots  = 3       // the mean of so many of the newest slots is the present load
+	pullToMean  = 1.0 / 3 // a low load is raised by this share of its gap to the day's mean, as load tends to come back
 	noiseWeight = 1.5     // headroom for each share by which usage differs from one slot to the next
-	oddFactor   = 10      // times the request and the second highest slot, above which a slot is no part of the day's mean
+	oddFactor   = 10      // a slot this many times above both the request and all other slots is left out of the day's mean
 
 	// The request stays while it is between these shares of its target.
 	stayFrom, stayTo = 0.93, 1.1
@@ -30,7 +30,7 @@ type Live struct {
 	CPUHeadroom float64       // above a steady load, as a share of it; noisy usage gets more
 	Memory      Memory
 
-	// Burstable says that the owner vouches for the pods: their memory request follows the usage wherever a limit protects them.
+	// Burstable says that the owner has opted in to a memory request that follows the usage, wherever a limit protects the pods.
 	Burstable bool
 }
 
@@ -52,7 +52,8 @@ func (r Live) Need(h *recommender.History) recommender.Need {
 	return need
 }
 
-// needCPU counts every slot, also that of a start and the one that is not over: a raise for either is cheap, and soon taken back.
+// needCPU counts every slot, even one in which a replica started, and the one that is not over yet. A needless raise for either is cheap,
+// and is soon taken back.
 func (r Live) needCPU(h *recommender.History, need *recommender.Need) {
 	window := h.DescribeWindow(r.CPUWindow)
 	recent := cpuSince(h, r.CPUWindow)
@@ -69,7 +70,7 @@ func (r Live) needCPU(h *recommender.History, need *recommender.Need) {
 		window, recommender.Cores(peak), recommender.Cores(expected)),
 		recommender.Value{Name: "used_cpu_millis", Value: float64(peak)})
 	target := float64(addHeadroom(need, size.CPU, withNoise(r.CPUHeadroom, noiseWeight*noiseOf(today))))
-	if has := float64(h.Current.CPUMillis); has != target && stayFrom*target <= has && has <= stayTo*target {
+	if current := float64(h.Current.CPUMillis); current != target && stayFrom*target <= current && current <= stayTo*target {
 		need.Set(size.CPU, h.Current.CPUMillis, "the request is close enough to that, so it keeps "+recommender.Amount(size.CPU, h.Current.CPUMillis))
 	}
 }
@@ -81,7 +82,7 @@ func cpuSince(h *recommender.History, length time.Duration) []int64 {
 	for i := range slots {
 		switch slot := &slots[i]; {
 		case slot.CPUReplicas == 0:
-		case h.Autoscaler.DependsOnSize(): // Its owner keeps room for the minutes until a replica is added.
+		case h.Autoscaler.DependsOnSize(): // The request has to cover the peaks in the minutes until a replica is added.
 			use = append(use, max(slot.CPUMillis, slot.CPUPeakMillis))
 		default:
 			use = append(use, slot.CPUMillis)

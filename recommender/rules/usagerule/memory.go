@@ -15,8 +15,8 @@ const (
 	steadyShare = 0.98
 	// spikyFrom is how far the mean lies below the peak, as a share of it, where the headroom for spiky usage applies in full.
 	spikyFrom = 0.1
-	// largePodHeadroom is the least headroom of a request that follows the usage, for a pod with few neighbours. Those of a small pod
-	// rarely have their peaks at once, and so lend it the memory for its own.
+	// largePodHeadroom is the least headroom of a request that follows the usage, for a pod that takes a large part of its node. A small
+	// pod needs less: its many neighbours rarely have their peaks at once, so the node has memory free for its peak.
 	largePodHeadroom = 0.15
 )
 
@@ -24,12 +24,12 @@ const (
 // to change, the request covers only the recent peak: see recommender.History.LimitProtects.
 type Memory struct {
 	Window        time.Duration // how far back the peak is looked for; 0 means 8 days
-	Headroom      float64       // more than the peak, as a share of it
+	Headroom      float64       // is added to the peak, as a share of it
 	SpikyHeadroom float64       // if it is higher, it takes the place of Headroom as the mean falls below the peak
 
 	RequestWindow   time.Duration // how far back the recent peak is looked for; 0 means that the request always covers the Window
-	RequestHeadroom float64       // more than that peak; the request stays while from half of it to 1.5 times as much is left
-	LimitHeadroom   float64       // more than the peak of the Window; the limit rises when less than half of it is left
+	RequestHeadroom float64       // is added to the recent peak; the request stays while it has 0.5 to 1.5 times this headroom
+	LimitHeadroom   float64       // is added to the peak of the Window; the limit rises when less than half of this is left
 }
 
 func (m Memory) traits() recommender.Traits {
@@ -60,9 +60,9 @@ func (m Memory) followUsage(h *recommender.History, need *recommender.Need) {
 	}
 	amount := addHeadroom(need, size.Memory, headroom)
 	least, most := recommender.WithHeadroom(peak, 0.5*headroom), recommender.WithHeadroom(peak, 1.5*headroom)
-	if has := h.Current.MemoryBytes; has != amount && least <= has && has <= most {
-		need.Set(size.Memory, has, fmt.Sprintf("the request stays while its headroom is from %.4g to %.4g %%, so it keeps %s",
-			50*headroom, 150*headroom, recommender.Amount(size.Memory, has)))
+	if current := h.Current.MemoryBytes; current != amount && least <= current && current <= most {
+		need.Set(size.Memory, current, fmt.Sprintf("the request stays while its headroom is from %.4g to %.4g %%, so it keeps %s",
+			50*headroom, 150*headroom, recommender.Amount(size.Memory, current)))
 	}
 }
 

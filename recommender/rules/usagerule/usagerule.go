@@ -11,12 +11,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Rule gives a service the CPU that was enough most of the time, or throughout the last hour if that is more, with some headroom. A
-// size that still covers the use without the fixed headroom, and with half of that for noise, is not raised.
+// Rule gives a service the CPU that was enough most of the time, or throughout the last hour if that is more, with some headroom.
+//
+// It does not raise a request merely to restore the full headroom. A request stays as long as it covers the usage without CPUHeadroom, and
+// with half of the headroom for noise.
 type Rule struct {
 	CPUPercentile float64       // the share of the time for which CPU has to be enough
-	CPUWindow     time.Duration // of that time; a shorter one follows the load closer and changes sizes more often
-	CPUHeadroom   float64       // more than that, as a share of it
+	CPUWindow     time.Duration // how far back usage counts; a shorter window follows the load closer and changes sizes more often
+	CPUHeadroom   float64       // is added to that percentile, as a share of it
 
 	// NoiseHeadroom, if it is not 0, keeps CPU above the usual load too, by this multiple of how much usage varies from slot to slot.
 	// A fixed headroom would be wasted on a steady service, and too little for a noisy one.
@@ -53,7 +55,7 @@ const (
 
 	usualPercentile = 0.9
 	leastHeadroom   = 0.04 // above the usual load of a service without any noise
-	mostHeadroom    = 0.5  // that noise may lead to
+	mostHeadroom    = 0.5  // the most headroom that noise may lead to
 
 	// roomyHeadroom replaces the headroom for noise where usage has to stay well below the request.
 	roomyHeadroom = 0.2
@@ -65,7 +67,8 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 		need.Set(size.CPU, 0, "its typical CPU usage is not known yet")
 		return
 	}
-	// The least of an hour, and not its mean: a burst is over before a change would help, and comes back after it.
+	// The last hour counts with its lowest slot, and not with its mean. A burst would raise the mean, but it is over before a resize could
+	// help, and comes back after the next scale-down.
 	var lasting int64
 	if len(use) >= slotsPerHour {
 		lasting = slices.Min(use[len(use)-slotsPerHour:])
@@ -101,8 +104,9 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 				recommender.Cores(usual), 100*headroom, recommender.Amount(size.CPU, amount)))
 		}
 	}
-	if has := h.Current.CPUMillis; enough <= has && has < need.Size.CPUMillis {
-		need.Set(size.CPU, has, "CPU grows only when usage comes closer to the request, so it keeps "+recommender.Amount(size.CPU, has))
+	if current := h.Current.CPUMillis; enough <= current && current < need.Size.CPUMillis {
+		need.Set(size.CPU, current,
+			"CPU grows only when usage comes closer to the request, so it keeps "+recommender.Amount(size.CPU, current))
 	}
 }
 

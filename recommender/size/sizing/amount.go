@@ -37,8 +37,8 @@ func (a Amount) Capacity() int64 { return max(a.Request, a.Limit) }
 // IsGuaranteed reports whether there is a limit, and the request equals it.
 func (a Amount) IsGuaranteed() bool { return a.Limit > 0 && a.Request == a.Limit }
 
-// Resized returns the amount of a container when it has got a target. The limit changes only with the request, and falls only if that
-// falls. A limit that the target does not give keeps its ratio to the request. None is added or removed.
+// Resized returns the amount that a container has after a target is applied to it. The limit changes only if the request does, and falls
+// only if the request falls. If the target has no limit, the limit keeps its ratio to the request. No limit is added or removed.
 func (a Amount) Resized(target Amount) Amount {
 	if target.Request == 0 || target.Request == a.Request {
 		return a

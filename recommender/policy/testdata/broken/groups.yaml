@@ -15,7 +15,7 @@ policies:
     rule: {threshold: {templates: [{name: small, cpu: 1, memory: 1Gi}]}}
     groups: {templates: [{name: small}]}
 # Problems:
-# 4:25: policies[0].groups.templates: only the rules threshold and external plan groups: write rule: threshold, or groups: {templates: []}
+# 4:25: policies[0].groups.templates: only the rules threshold and external can size groups: write rule: threshold, or groups: {templates: []}
 # 7:42: policies[1].rule.threshold.cpu.templates[0]: there is no template "smal": did you mean small?
 # 8:41: policies[1].groups.templates[1]: has the name of another one: give each template its own
 # 8:63: policies[1].groups.templates[2].name: "storage_big" is not the name of a group: write up to 20 lower-case letters, digits and dashes, such as high-cpu

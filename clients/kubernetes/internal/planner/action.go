@@ -16,6 +16,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model/sentence"
 )
 
+// This file defines what the planner returns to the agent: an Action, and the kinds of Write that an action can ask the agent to make.
+
 // These are the delays before the next step.
 const (
 	NextStepDelay   = 50 * time.Millisecond // a step is done, and another follows
@@ -31,25 +33,25 @@ type Outcome int
 // The outcomes of a step.
 const (
 	Done   Outcome = iota // nothing is left to do
-	Change                // the writes are a step, and the next follows after the delay
+	Change                // the agent makes the writes, and asks again after the delay
 	Wait                  // the next step has to wait for something that ends by itself
-	Refuse                // a person has to act; the writes take back what cannot be finished
+	Refuse                // a person has to act; any writes undo a change that cannot be finished
 )
 
 // Event says what the writes of an Action do. It is the reason of the Kubernetes Event.
 type Event string
 
-// The events. Their values are released, so some keep an older word for the rule that has them: GaveWay is from reclaimLentCPU,
+// The events. Users see these values, so some differ from the name of the function that causes them: GaveWay comes from reclaimLentCPU,
 // TookBackResize from withdrawResize, and Restored from unblockRefusedPods, unblockPendingPods and revertField.
 const (
 	ResizedPod       Event = "Resized"
 	TookBackResize   Event = "TookBackResize"
 	SizedNewPod      Event = "SizedNewPod"
 	EndedBoost       Event = "EndedBoost"
-	Recorded         Event = "Recorded" // It changes no size or is routine, so it is only logged.
+	Recorded         Event = "Recorded" // The writes change no size or are routine, so they are only logged.
 	GaveWay          Event = "GaveWay"
 	Moved            Event = "Moved"
-	NodeFull         Event = "NodeFull" // of Action.Notice
+	NodeFull         Event = "NodeFull" // the reason for a Decision.Notice
 	Nudged           Event = "Nudged"
 	Replaced         Event = "Replaced"
 	Restored         Event = "Restored"
@@ -61,8 +63,10 @@ const (
 	SettingIgnored   Event = "SettingIgnored"
 )
 
-// Action is the answer of a rule: a step, or an obstacle. Checks return a nil *Action if nothing stands in the way, so cmp.Or picks the
-// first obstacle. Only a refusal that takes back what cannot be finished has both.
+// Action is what a part of the planner has decided: either a Step with writes, or an Obstacle that makes the agent wait or refuse. Only a
+// refusal that undoes an unfinished change has both.
+//
+// The check functions of this package return a nil *Action if nothing stands in the way, so cmp.Or picks the first obstacle.
 type Action struct {
 	Outcome Outcome
 	Reason  string // for people
@@ -78,24 +82,24 @@ type Step struct {
 	Event    Event
 	MovedPod string // the pod that the writes evict for want of room
 
-	mayBeNudged bool              // the writes raise a memory limit that may have to be repaired
+	mayBeNudged bool              // the writes raise a memory limit that may need a nudge to take effect; see repair.go
 	isQuiet     bool              // the writes change nothing that a person would notice
 	isRescue    bool              // the writes give memory to a pod that was OOM-killed
-	isLeaving   bool              // they give a pod back what its template has, as its sizing is turned off
-	changes     []sentence.Change // of the size, if the writes follow the recommendation
-	method      string            // how the writes make those, such as "resized the pod db-0 in place"
+	isLeaving   bool              // the writes give a pod its template's size again, as its sizing is turned off
+	changes     []sentence.Change // how the size changes, if the writes follow the recommendation
+	method      string            // how the writes make those changes, such as "resized the pod db-0 in place"
 }
 
 // Obstacle is what an Action waits for, or why it refuses.
 type Obstacle struct {
-	Constraint string // what has cut the target, such as "LimitRange small"
-	Cause      error  // of a refusal because something could not be read
-	Delegated  bool   // see agent.Error
+	Constraint string // the name of what limits the change, such as "LimitRange small"
+	Cause      error  // the error, if the action refuses because something could not be read
+	Delegated  bool   // another agent applies the change; see agent.Error
 
-	budget    *room.Budget // if the constraint is one
-	cut       *cut         // what it has cut
-	lacksRoom bool         // it is a node or a quota
-	fullNode  string       // it is this node
+	budget    *room.Budget // the node's capacity or the quota that is exhausted, or nil
+	cut       *cut         // which resource the constraint has cut, or nil
+	lacksRoom bool         // the constraint is a full node or a full quota
+	fullNode  string       // the name of the node, if the constraint is a full node
 }
 
 func write(event Event, delay time.Duration, reason string, writes ...Write) *Action {
@@ -110,19 +114,19 @@ func refuse(format string, args ...any) *Action {
 	return &Action{Outcome: Refuse, Delay: RefusedInterval, Reason: fmt.Sprintf(format, args...)}
 }
 
-// delegate refuses a change that another agent of Tidemark applies.
+// delegate refuses a change because another agent of Tidemark applies it.
 func delegate(format string, args ...any) *Action {
 	action := refuse(format, args...)
 	action.Delegated = true
 	return action
 }
 
-// reason returns "" for a nil action.
+// reason returns the action's Reason, or "" for a nil action.
 func (a *Action) reason() string { return cmp.Or(a, &Action{}).Reason }
 
 func (a *Action) isRefusal() bool { return a != nil && a.Outcome == Refuse }
 
-// onlyGoesBack reports whether the writes restore a size or end a loan, which takes no recommendation.
+// onlyReverts reports whether the writes restore an earlier size or take back lent CPU. Neither needs a recommendation.
 func (a *Action) onlyGoesBack() bool {
 	return a.Event == Restored || a.Event == GaveWay || a.Event == EndedBoost
 }
@@ -139,7 +143,8 @@ func (a *Action) EvictedPod() *corev1.Pod {
 	return nil
 }
 
-// Rejection returns the error of the first of the action's writes that has been rejected, or nil. The action may be nil.
+// Rejection returns the error of the first of the action's writes that the API server has rejected, or nil. The rejections are keyed by
+// Write.ID. The action may be nil.
 func (a *Action) Rejection(rejections map[string]error) error {
 	if a == nil {
 		return nil
@@ -152,7 +157,8 @@ func (a *Action) Rejection(rejections map[string]error) error {
 	return nil
 }
 
-// Write is a change of one object. Writes with the same ID would get the same answer.
+// Write is a change of one object. The API server is expected to answer writes with the same ID alike, so a rejection of one counts for
+// all.
 type Write interface{ ID() string }
 
 // ResizePod resizes a container in place.
@@ -162,20 +168,22 @@ type ResizePod struct {
 	Resources corev1.ResourceRequirements
 }
 
-// EvictPod removes a pod, unless it has changed since it was read or a PodDisruptionBudget forbids it. Only the gate makes one.
+// EvictPod removes a pod, unless the pod has changed since it was read or a PodDisruptionBudget forbids it. Only the evictionChecker may
+// create an EvictPod.
 type EvictPod struct {
 	Pod *corev1.Pod
 
-	recorded *note.Note // the note that has the eviction; nil for a pod without a node
+	recorded *note.Note // the note in which this eviction is recorded; nil for a pod without a node
 }
 
-// ProbeEviction is a dry run of an eviction, and of the creation of a successor whose container has a size.
+// ProbeEviction consists of two dry runs: the eviction of Pod, and the creation of its successor (the pod that replaces it), in which
+// Container has Size.
 type ProbeEviction struct {
 	Pod          *corev1.Pod
 	Container    string
 	Size         pods.Size
 	NeedsWebhook bool // the API server must be known to call the webhook, or the successor would have the wrong size
-	Serves       bool // the pod is of use, so it stays unless its successor is known to be admitted
+	Serves       bool // the pod does useful work, so it stays unless its successor is known to be admitted
 }
 
 // AnnotatePod sets an annotation of a pod. A nil value removes it.
@@ -185,7 +193,7 @@ type AnnotatePod struct {
 	Value *string
 }
 
-// SetNote replaces the note of the container. A nil note removes it.
+// SetNote replaces the container's note, which is the agent's annotation on the workload. A nil note removes the annotation.
 type SetNote struct{ Note *kube.Note }
 
 // SetTemplate applies the agent's part of the pod template, and its annotations of the workload.
@@ -195,13 +203,14 @@ type SetTemplate struct {
 	From, To    pods.Size // of the container; both are empty if the write restores the template
 }
 
-// SetReplicas scales the workload and annotates it, unless it has changed since it was read.
+// SetReplicas scales the workload and annotates it, unless the workload has changed since it was read.
 type SetReplicas struct {
 	Replicas    int32
 	Annotations map[string]string
 }
 
-// PatchField changes a custom resource, and records that in an annotation.
+// PatchField changes a field of a custom resource, and stores Record, which describes the change, in the annotation that is named
+// Annotation.
 type PatchField struct {
 	Field              *operator.Field
 	Patch              []operator.Operation
@@ -245,25 +254,27 @@ func (SetReplicas) ID() string { return "replicas" }
 // ID implements Write.
 func (w PatchField) ID() string { return "patch " + w.Annotation }
 
-// constrain refuses because of something that status and list name, such as "LimitRange small".
+// refuseForConstraint returns a refusal with the name of a constraint, such as "LimitRange small". The commands status and list show that
+// name.
 func constrain(name, format string, args ...any) *Action {
 	action := refuse(format, args...)
 	action.Constraint = name
 	return action
 }
 
+// refuseUnreadable returns the refusal for an object that could not be read.
 func unreadable(err error) *Action {
 	return &Action{Outcome: Refuse, Reason: err.Error(), Obstacle: Obstacle{Cause: err}}
 }
 
-// lackRoom returns the constraint that the node of a pod is full.
+// refuseForFullNode returns a refusal whose constraint is that the pod's node is full.
 func lackRoom(pod *replica, format string, args ...any) *Action {
 	action := constrain("node "+pod.Spec.NodeName, format, args...)
 	action.lacksRoom, action.fullNode = true, pod.Spec.NodeName
 	return action
 }
 
-// refuseForBudget returns the constraint that a node or a quota is full, or nil if the budget is nil.
+// refuseForBudget returns a refusal whose constraint is a full node or quota, or nil if the budget is nil.
 func refuseForBudget(b *room.Budget) *Action {
 	if b == nil {
 		return nil
@@ -273,24 +284,24 @@ func refuseForBudget(b *room.Budget) *Action {
 	return action
 }
 
-// cut says how much of a resource a constraint has kept from a pod.
+// cut describes a resource of which a pod gets another amount than it should, because of a constraint.
 type cut struct {
 	resource pods.Resource
 	wanted   pods.Amount
 	cause    string
 }
 
-// adding returns a constraint whose cause has a further remark.
+// withRemark returns a copy of a refusal from refuseWithCut, with a remark appended to the cause of its cut.
 func (a *Action) adding(remark string) *Action {
 	extended := *a
 	extended.cut = &cut{a.cut.resource, a.cut.wanted, a.cut.cause + "; " + remark}
 	return &extended
 }
 
-// cutTo returns the constraint of a change that an obstacle has cut.
-func cutTo(obstacle *Action, r pods.Resource, gets, wanted pods.Amount) *Action {
+// refuseWithCut returns a copy of an obstacle that also says how much of a resource the pod gets instead of the wanted amount.
+func cutTo(obstacle *Action, r pods.Resource, allowed, wanted pods.Amount) *Action {
 	constraint := *obstacle
 	constraint.cut = &cut{r, wanted, obstacle.Reason}
-	constraint.Reason = fmt.Sprintf("it gets %s of %s instead of %s: %s", r.Describe(gets), r, r.Describe(wanted), obstacle.Reason)
+	constraint.Reason = fmt.Sprintf("it gets %s of %s instead of %s: %s", r.Describe(allowed), r, r.Describe(wanted), obstacle.Reason)
 	return &constraint
 }

@@ -13,33 +13,38 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has what the webhook asks about a new pod that has got its noted size. The snapshot needs all constraints, with the pods
-// of all nodes and the new pod's volumes.
+// The agent's admission webhook calls this file while a pod is being created, after it has given the pod the noted size (the size for new
+// pods in the agent's annotation on the workload). The functions decide whether the pod must start smaller so that it preempts no other
+// pod, and how much extra CPU it gets for its start.
+//
+// The snapshot must have all Constraints, including the pods of all nodes and the new pod's volumes.
 
-// WithoutPreemption returns as much of a container's size as makes the pod preempt no other: the noted size, the one before, or what it
-// had before the webhook. The agent raises the pod in place afterwards, as far as its node has room.
-func WithoutPreemption(s *Snapshot, admitted *corev1.Pod, had pods.Size, now time.Time) pods.Size {
-	p, pod := newPlanner(loadFacts(s, now)), newReplica(pods.NewReplica(admitted, s.Container))
+// WithoutPreemption returns a size for the container with which the new pod preempts no other pod. It tries the noted size, then the
+// previous noted size, and last the original size, which the container had before the webhook changed it. The agent raises the pod in place
+// afterwards, as far as its node has room.
+func WithoutPreemption(s *Snapshot, newPod *corev1.Pod, original pods.Size, now time.Time) pods.Size {
+	p, pod := newPlanner(loadFacts(s, now)), newReplica(pods.NewReplica(newPod, s.Container))
 	previous, hasPrevious := p.note.Previous()
-	gets := pod.Size.AtMost(had)
+	allowed := pod.Size.AtMost(original)
 	count := p.countNewPods()
 	if p.Workload.Ordered {
-		count = 1 // The next pod comes only when this one is ready, and is judged then.
+		count = 1 // The StatefulSet creates the next pod only when this one is ready, and that pod gets its own check.
 	}
 	switch {
-	case !p.placement.wouldPreempt(pod, count, gets, pod.Size):
+	case !p.placement.wouldPreempt(pod, count, allowed, pod.Size):
 		return pod.Size
-	case hasPrevious && !previous.IsBelow(gets) && !p.placement.wouldPreempt(pod, count, gets, pod.Size.AtMost(previous)):
-		gets = pod.Size.AtMost(previous)
+	case hasPrevious && !previous.IsBelow(allowed) && !p.placement.wouldPreempt(pod, count, allowed, pod.Size.AtMost(previous)):
+		allowed = pod.Size.AtMost(previous)
 	}
-	if !pod.IsGuaranteed() { // A limit takes no room, and it is what prevents the next OOM kill.
+	if !pod.IsGuaranteed() { // Keep the noted limits: a limit takes no room on a node, and it is what prevents the next OOM kill.
 		for _, r := range pods.Resources {
-			if kept := (pods.Amount{Request: gets[r].Request, Limit: pod.Size[r].Limit}); p.budgets.checkLimitRanges(pod, r, kept) == nil {
-				gets[r] = kept
+			withNotedLimit := pods.Amount{Request: allowed[r].Request, Limit: pod.Size[r].Limit}
+			if p.budgets.checkLimitRanges(pod, r, withNotedLimit) == nil {
+				allowed[r] = withNotedLimit
 			}
 		}
 	}
-	return gets
+	return allowed
 }
 
 // countNewPods returns how many pods the workload's controller is about to create, which all have to find room.
@@ -54,12 +59,16 @@ func (p *planner) countNewPods() int64 {
 	}
 }
 
-// Boost returns as much of the recommendation's startup boost as the container can have in a pod that is being admitted. It returns
-// nil if that is nothing, or if the boost could not be taken back in place. The successor of a pod that has moved for temporary CPU gets
-// that CPU in the same way.
-func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
-	p, pod, policy := newPlanner(loadFacts(s, now)), newReplica(pods.NewReplica(admitted, s.Container)), s.Recommendation.GetStartupBoost()
-	missing, atOnce, isForMove := max(1, p.set.CountMissing()), p.countNewPods(), p.booster.isMovingForCPU()
+// Boost returns the startup boost (extra CPU while a pod starts) for the container of a pod that is being admitted. That is as much of the
+// recommendation's boost as LimitRanges, quotas and nodes allow. It returns nil if they allow nothing, or if the boost could not be taken
+// back in place.
+//
+// If the pod replaces one that was evicted to get temporary CPU for a surge of load, the boost is that temporary CPU.
+func Boost(s *Snapshot, newPod *corev1.Pod, now time.Time) *kube.Boost {
+	p, pod := newPlanner(loadFacts(s, now)), newReplica(pods.NewReplica(newPod, s.Container))
+	policy := s.Recommendation.GetStartupBoost()
+	missing, newPods, isForMove := max(1, p.set.CountMissing()), p.countNewPods(), p.booster.isMovingForCPU()
+	// From here on, the planner sees the new pod as the only replica.
 	p.set, p.pods, p.isBorrowing = p.set.With(pod.Replica), []*replica{pod}, true
 	if !p.booster.mayBoost(pod) {
 		return nil
@@ -72,32 +81,33 @@ func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
 		p.target[pods.CPU] = p.withLentCPU(pod.Size)[pods.CPU]
 	}
 	fitting, _ := p.fitter.fit(nil, pods.Size{pods.CPU: pod.CPU}, p.target, func(_ pods.Resource, amount pods.Amount) *Action {
-		return cmp.Or(p.budgets.checkLimitRanges(pod, pods.CPU, amount), p.budgets.checkQuotas(nil, missing, room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}),
-			p.checkRoomForBoost(pod, atOnce, pod.Size.With(pods.CPU, amount)))
+		return cmp.Or(p.budgets.checkLimitRanges(pod, pods.CPU, amount),
+			p.budgets.checkQuotas(nil, missing, room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}),
+			p.checkRoomForBoost(pod, newPods, pod.Size.With(pods.CPU, amount)))
 	})
-	gets := fitting[pods.CPU]
-	if pod.IsGuaranteed() && gets.Request%pods.Core == 0 { // The kubelet might pin whole cores, and would not give them back.
-		gets = lessAMillicore(gets)
+	cpu := fitting[pods.CPU]
+	if pod.IsGuaranteed() && cpu.Request%pods.Core == 0 { // The kubelet might pin whole cores, and would not give them back.
+		cpu = lessAMillicore(cpu)
 	}
-	if !gets.Exceeds(pod.CPU) {
+	if !cpu.Exceeds(pod.CPU) {
 		return nil
 	}
 	return &kube.Boost{
-		Request: pod.CPU.Request, Limit: pod.CPU.Limit, BoostedRequest: gets.Request, BoostedLimit: gets.Limit,
+		Request: pod.CPU.Request, Limit: pod.CPU.Limit, BoostedRequest: cpu.Request, BoostedLimit: cpu.Limit,
 		Seconds: int64(policy.GetDuration().AsDuration().Seconds()), IsForMove: isForMove,
 	}
 }
 
-// checkRoomForBoost keeps a boost from making one of a number of new pods Pending. An autoscaler would order a node for such a pod, and
-// the scheduler might preempt another, before the agent could end the boost.
+// checkRoomForBoost refuses a boost that might leave one of count new pods Pending. An autoscaler would order a node for such a pod, and
+// the scheduler might preempt another pod, before the agent could end the boost.
 func (p *planner) checkRoomForBoost(pod *replica, count int64, boosted pods.Size) *Action {
 	noRoom, known := refuse("no node is known to have room"), p.requireConstraints()
 	switch {
-	case !pod.Size.IsBelow(boosted): // A limit takes no room.
+	case !pod.Size.IsBelow(boosted): // The boost raises only the limit, which takes no room on a node.
 		return nil
 	case !known.SeesAllPods && room.MayPreempt(pod.Pod), p.placement.wouldPreempt(pod, count, pod.Size, boosted):
 		return noRoom
-	case p.booster.isMovingForCPU(): // The gate has decided that this pod may wait for a node.
+	case p.booster.isMovingForCPU(): // The eviction check has decided that this pod may wait for a node.
 		return nil
 	case !known.SeesAllPods && p.placement.canAddNode(pod, boosted):
 		return noRoom
@@ -108,6 +118,7 @@ func (p *planner) checkRoomForBoost(pod *replica, count int64, boosted pods.Size
 	}
 }
 
+// minusOneMillicore lowers the request, and the limit if there is one, by one millicore.
 func lessAMillicore(cpu pods.Amount) pods.Amount {
 	return pods.Amount{Request: cpu.Request - 1, Limit: max(0, cpu.Limit-1)}
 }

@@ -12,21 +12,27 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// A size is allowed only if a new pod would be admitted with it. The rules plan as if it were. Before an action is made, each size that it
-// writes becomes a question, and Next is called again with the answers. What those have cut then bounds the rules like any other constraint.
+// The agent may give a pod a size only if the API server would admit a new pod with that size. Most admission policies do not see a resize
+// in place, so the agent would otherwise bypass them.
+//
+// The planner first decides as if every size were admitted. Each size that the action writes then becomes a question, which the agent
+// answers with dry runs before it calls Next again. If an answer admits only a part of the change, that part limits the next decision like
+// any other constraint.
+//
+// An answer is unknown if the dry run is refused with the present size too, or if the API server has not answered in time.
 
-// admissionConstraint names that constraint.
+// admissionConstraint is the Obstacle.Constraint of a change that such an answer has cut.
 const admissionConstraint = "admission policy"
 
-// Answered is a question of this step with its answer.
+// AnsweredQuestion is a question of this step with its answer.
 type Answered struct {
 	dryrun.Question
 
 	Answer dryrun.Answer
 }
 
-// isAbout reports whether the answer bounds a container of a pod, as it does for all pods of a revision that have one size. The pod is nil
-// for the workload's next pods.
+// appliesTo reports whether the answer holds for a container of a pod. An answer about one pod holds for all pods of the same controller
+// and revision whose container has the same size. A nil pod stands for the pods that the workload creates next.
 func (a *Answered) isAbout(pod *corev1.Pod, container string) bool {
 	if pod == nil || a.Pod == nil {
 		return pod == a.Pod && container == a.Container
@@ -38,19 +44,21 @@ func (a *Answered) isAbout(pod *corev1.Pod, container string) bool {
 	return owner.UID == other.UID && kube.ReleaseOf(pod) == kube.ReleaseOf(a.Pod)
 }
 
-// forbids reports whether a change goes further than was admitted, in a direction in which more was refused.
-func (a *Answered) forbids(r pods.Resource, has, amount pods.Amount) bool {
-	isBeyond := func(wanted, admitted, has, amount int64) bool {
+// forbids reports whether the answer rules out a change of a resource from present to amount. For example, if a raise to 8Gi was asked for
+// and 6Gi was admitted, it forbids a raise beyond 6Gi, but says nothing against a decrease.
+func (a *Answered) forbids(r pods.Resource, present, amount pods.Amount) bool {
+	isBeyond := func(wanted, admitted, present, amount int64) bool {
 		if wanted > admitted {
-			return amount > max(admitted, has)
+			return amount > max(admitted, present)
 		}
-		return wanted < admitted && amount < min(admitted, has)
+		return wanted < admitted && amount < min(admitted, present)
 	}
 	wanted, admitted := a.To[r], a.Answer.Size[r]
-	return isBeyond(wanted.Request, admitted.Request, has.Request, amount.Request) || isBeyond(wanted.Limit, admitted.Limit, has.Limit, amount.Limit)
+	return isBeyond(wanted.Request, admitted.Request, present.Request, amount.Request) ||
+		isBeyond(wanted.Limit, admitted.Limit, present.Limit, amount.Limit)
 }
 
-// HasNoAnswer reports whether the API server has not said in this step what it would admit for a container of a pod.
+// HasNoAnswer reports whether a question of this step about a container of a pod has got an unknown answer.
 func (s *Snapshot) HasNoAnswer(pod *corev1.Pod, container string) bool {
 	return slices.ContainsFunc(s.Answers, func(a Answered) bool { return a.Answer.IsUnknown && a.isAbout(pod, container) })
 }
@@ -78,7 +86,8 @@ func (fs *facts) requireAnswer(q dryrun.Question) (dryrun.Answer, bool) {
 	return dryrun.Answer{}, false
 }
 
-// questionFor returns what has to be asked before a write of an action. It returns false if that gives nobody a new size.
+// questionFor returns the question that has to be answered before a write of an action is made. It returns false if the write gives no pod
+// a new size.
 func (fs *facts) questionFor(action *Action, write Write) (dryrun.Question, bool) {
 	q := dryrun.Question{Container: fs.Container}
 	switch write := write.(type) {
@@ -86,10 +95,10 @@ func (fs *facts) questionFor(action *Action, write Write) (dryrun.Question, bool
 		status := kube.StatusOf(write.Pod, write.Container)
 		q = dryrun.Question{Pod: write.Pod, Container: write.Container, To: pods.SizeOf(write.Resources), Since: pods.KillTime(status)}
 		q.From, q.MayBeNudged = pods.SizeOf(pods.FindAnyContainer(&write.Pod.Spec, write.Container).Resources), action.mayBeNudged
-		if action.Event == Nudged { // Sizes leave nudges out.
+		if action.Event == Nudged { // A nudge adds a few KiB to the memory limit (repair.go), which a pods.Size does not show.
 			q.To = dryrun.WithNudges(q.From)
 		} else if status.Resources != nil && pods.SizeOf(*status.Resources) == q.To {
-			return q, false // It takes back a resize that the kubelet has not made.
+			return q, false // The write only withdraws a resize that the kubelet has not applied.
 		}
 	case SetNote:
 		if write.Note == nil || action.Event == Restored {
@@ -110,7 +119,7 @@ func (fs *facts) questionFor(action *Action, write Write) (dryrun.Question, bool
 	return q, q.From != q.To
 }
 
-// askAbout adds the questions for the writes of an action to the findings.
+// addQuestionsFor adds the unanswered questions about the writes of an action to the findings.
 func (fs *facts) askAbout(action *Action) {
 	for _, write := range action.Writes {
 		if q, ok := fs.questionFor(action, write); ok {
@@ -119,8 +128,10 @@ func (fs *facts) askAbout(action *Action) {
 	}
 }
 
-// checkWritesAdmitted refuses an action that goes beyond the answers. It lets a note pass, as a rescue may come with that. The pods that get
-// its size are new ones, and go through admission themselves.
+// checkWritesAdmitted returns an obstacle if an action writes a size that the answers do not allow.
+//
+// A write of the note (the annotation with the size for new pods) always passes, because the same action may also give memory to a pod that
+// was OOM-killed. Only new pods get the note's size, and they go through admission themselves.
 func (fs *facts) checkWritesAdmitted(action *Action) (obstacle *Action) {
 	if action == nil || action.Event == Nudged || len(fs.Answers) == 0 {
 		return nil
@@ -141,8 +152,10 @@ func (fs *facts) checkWritesAdmitted(action *Action) (obstacle *Action) {
 	return obstacle
 }
 
-// whyNudgeIsRefused goes only by the answers about the nudges themselves, since those about a raise stop short of them. Without an answer, a
-// nudge belongs to the raise that it brings into force.
+// whyNudgeIsRefused returns the API server's words if it would refuse a pod with the few extra KiB of a nudge, and otherwise "".
+//
+// Only the answers about the nudges themselves count, because an answer about a raise ends just below the nudged amount. If the answer is
+// unknown, the nudge is allowed as a part of the raise that it brings into force.
 func (fs *facts) whyNudgeIsRefused(action *Action) string {
 	for _, write := range action.Writes {
 		q, _ := fs.questionFor(action, write)
@@ -153,12 +166,13 @@ func (fs *facts) whyNudgeIsRefused(action *Action) string {
 	return ""
 }
 
-// checkBounds refuses a change that the answers about a pod forbid. It also returns an answer that is unknown, if there is one.
-func (fs *facts) checkBounds(pod *corev1.Pod, container string, r pods.Resource, has, amount pods.Amount) (obstacle *Action, unknown *dryrun.Answer) {
+// checkAnswers refuses a change of a resource from present to amount if an answer about the pod forbids it. Otherwise it returns an unknown
+// answer about the pod, if there is one, and the caller decides what that allows.
+func (fs *facts) checkBounds(pod *corev1.Pod, container string, r pods.Resource, present, amount pods.Amount) (obstacle *Action, unknown *dryrun.Answer) {
 	for i := range fs.Answers {
 		switch a := &fs.Answers[i]; {
-		case amount == has, !a.isAbout(pod, container):
-		case a.Answer.IsBound() && a.forbids(r, has, amount):
+		case amount == present, !a.isAbout(pod, container):
+		case a.Answer.IsBound() && a.forbids(r, present, amount):
 			return constrain(admissionConstraint, "no new pod would be admitted with that (%s)", a.Answer.Refusal), nil
 		case a.Answer.IsUnknown:
 			unknown = &a.Answer
@@ -167,32 +181,36 @@ func (fs *facts) checkBounds(pod *corev1.Pod, container string, r pods.Resource,
 	return nil, unknown
 }
 
-// checkNoteAdmitted stops a size with which new pods are known to be refused. Without an answer they get it, and if that keeps one out, they
-// fall back to an earlier size (cannotstart.go). No other size is tried while that pod is still missing, or the two would take turns.
-func (fs *facts) checkNoteAdmitted(r pods.Resource, has, amount pods.Amount) *Action {
-	obstacle, unknown := fs.checkBounds(nil, fs.Container, r, has, amount)
+// checkNoteAdmitted keeps a size out of the note if new pods are known to be refused with it.
+//
+// If the answer is unknown, new pods get the size. Should one of them be refused, they fall back to an earlier size (cannotstart.go). No
+// other size is tried while that pod is still missing, or the note would alternate between the two sizes.
+func (fs *facts) checkNoteAdmitted(r pods.Resource, present, amount pods.Amount) *Action {
+	obstacle, unknown := fs.checkBounds(nil, fs.Container, r, present, amount)
 	if unknown != nil && fs.note.StartFailure() != nil && !fs.missingSince.IsZero() {
 		return fs.lackAnswer(unknown)
 	}
 	return obstacle
 }
 
-// checkSuccessorsAdmitted stops the change of a template or a field unless its pods are known to be admitted, as it replaces those that run.
-func (fs *facts) checkSuccessorsAdmitted(r pods.Resource, has, amount pods.Amount) *Action {
-	obstacle, unknown := fs.checkBounds(nil, fs.Container, r, has, amount)
+// checkSuccessorsAdmitted stops a change of the pod template or of a custom resource unless pods with the new size are known to be
+// admitted. An unknown answer is not enough, because such a change replaces the running pods.
+func (fs *facts) checkSuccessorsAdmitted(r pods.Resource, present, amount pods.Amount) *Action {
+	obstacle, unknown := fs.checkBounds(nil, fs.Container, r, present, amount)
 	if unknown != nil {
 		return fs.lackAnswer(unknown)
 	}
 	return obstacle
 }
 
-// checkResizeAdmitted stops a resize in place with which a new pod would be refused.
+// checkResizeAdmitted stops a resize in place to a size with which a new pod would be refused.
 //
-// Without an answer, a pod may be lowered, and may return to what it has had. An OOM kill also raises its memory up to the policy's
-// maximum, or without one to twice its first limit. A team can bring that state about, so this is all that it can get past a policy.
-func (fs *facts) checkResizeAdmitted(pod *corev1.Pod, container string, r pods.Resource, has, amount pods.Amount) *Action {
-	obstacle, unknown := fs.checkBounds(pod, container, r, has, amount)
-	if unknown == nil || !amount.Exceeds(has) {
+// If the answer is unknown, a pod may be lowered, and may return to the largest size that it has had. After an OOM kill, its memory may
+// also rise up to the maximum in Tidemark's policy or, without a maximum, to twice its first limit. The team that owns the workload can
+// cause an unknown answer on purpose, so these bounds are all that it can get past an admission policy.
+func (fs *facts) checkResizeAdmitted(pod *corev1.Pod, container string, r pods.Resource, present, amount pods.Amount) *Action {
+	obstacle, unknown := fs.checkBounds(pod, container, r, present, amount)
+	if unknown == nil || !amount.Exceeds(present) {
 		return obstacle
 	}
 	replica := pods.NewReplica(pod, container)
@@ -209,19 +227,21 @@ func (fs *facts) checkResizeAdmitted(pod *corev1.Pod, container string, r pods.R
 	return nil
 }
 
-// checkAdmitted is checkResizeAdmitted for a size that the pod is to keep. Without an answer, its memory limit also stays at least its first.
-// If the record of its sizes were lost, a pod that is killed could not get back what it needs.
+// checkAdmitted is checkResizeAdmitted for a size that the pod is to keep. If the answer is unknown, it also keeps the memory limit from
+// falling below the pod's first limit. If the record of the pod's sizes were lost after such a decrease, an OOM-killed pod could not get
+// back the memory that it needs.
 func (fs *facts) checkAdmitted(pod *replica, r pods.Resource, amount pods.Amount) *Action {
-	has := pods.SizeOf(pod.Container.Resources)[r]
-	if r == pods.Memory && amount.Limit < has.Limit {
-		_, unknown := fs.checkBounds(pod.Pod, fs.Container, r, has, amount)
+	present := pods.SizeOf(pod.Container.Resources)[r]
+	if r == pods.Memory && amount.Limit < present.Limit {
+		_, unknown := fs.checkBounds(pod.Pod, fs.Container, r, present, amount)
 		if unknown != nil && amount.Limit < fs.SizeRecordOf(pod.Replica).FirstMemory {
 			return fs.lackAnswer(unknown)
 		}
 	}
-	return fs.checkResizeAdmitted(pod.Pod, fs.Container, r, has, amount)
+	return fs.checkResizeAdmitted(pod.Pod, fs.Container, r, present, amount)
 }
 
+// obstacleForUnknownAnswer waits if the answer is only late, and otherwise refuses.
 func (fs *facts) lackAnswer(unknown *dryrun.Answer) *Action {
 	if unknown.IsLate {
 		fs.revisitAfter(2 * PollInterval)

@@ -12,17 +12,20 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// booster gives new pods their startup boost, and takes it back.
+// booster decides whether a new pod may get a startup boost, and ends the boost later. A boost is extra CPU with which a pod starts, for
+// example 2 cores instead of 500m while a JVM warms up. The webhook adds it (webhook.go) and records it in an annotation of the pod. Once
+// the pod has started, the agent takes the boost back with a resize in place.
 type booster struct {
 	*facts
 
 	placement *placement
 }
 
+// mayBoost reports whether a new pod may get a boost. Most cases rule out a pod whose boost could not be taken back without harm.
 func (b *booster) mayBoost(pod *replica) bool {
 	w := b.Workload
 	switch {
-	case IsHeld(b.Recommendation): // A boost ends with a resize, so none begins while people want no changes.
+	case IsHeld(b.Recommendation): // A boost ends with a resize, and a hold forbids changes.
 		return false
 	case pod.CPU.Request == 0, w.Kind == pods.CronJob, w.CheckOwnership() != nil, b.requireConstraints().Vertical != nil:
 		return false
@@ -36,29 +39,32 @@ func (b *booster) mayBoost(pod *replica) bool {
 		return true
 	case b.hasWholeCores(), b.note.ExtraCPUFailure() != nil:
 		return false
-	case pod.IsGuaranteed() && b.mayRunOnFixedCPU(pod): // It would keep the boost for its whole life.
+	case pod.IsGuaranteed() && b.mayRunOnFixedCPU(pod): // The pod might keep the boost for its whole life.
 		return false
 	case pod.Spec.OS != nil && pod.Spec.OS.Name == corev1.Windows, pod.Spec.NodeSelector[corev1.LabelOSStable] == string(corev1.Windows):
 		return false
-	case w.Operated != nil && w.Resource() == nil: // Nobody knows what its operator does about a resize.
+	case w.Operated != nil && w.Resource() == nil: // The custom resource cannot be read, so the operator's reaction to a resize is unknown.
 		return false
 	default:
 		return !b.Workload.RestartsStuckResizes()
 	}
 }
 
-// isMovingForCPU reports whether the next pod is the successor of one that was evicted to get temporary CPU.
+// isMovingForCPU reports whether the next new pod replaces one that was evicted because its node had no room for temporary CPU (extra CPU
+// for a surge of load). The new pod gets that CPU in the form of a boost.
 func (b *booster) isMovingForCPU() bool {
 	if !b.note.IsMovingForCPU() || !b.temporary.isWanted {
 		return false
 	}
-	return !slices.ContainsFunc(b.set.All, func(pod *corev1.Pod) bool { // Further pods are from a scale-out.
+	// If a pod with such a boost already waits for a node, that pod is the replacement, and any further pod comes from a scale-out.
+	return !slices.ContainsFunc(b.set.All, func(pod *corev1.Pod) bool {
 		boost := kube.ReadBoost(pod.Annotations, b.Container)
 		return pod.Spec.NodeName == "" && boost != nil && boost.IsForMove
 	})
 }
 
-// mayRunOnFixedCPU reports whether a pod may get a node whose kubelet has kept a boost of the service.
+// mayRunOnFixedCPU reports whether a pod may be scheduled to a node whose kubelet has refused to take back an earlier boost of the service,
+// as a kubelet with the static CPU manager does.
 func (b *booster) mayRunOnFixedCPU(pod *replica) bool {
 	fixed := b.note.FixedCPUNodes()
 	if b.requireConstraints().Nodes == nil {
@@ -82,8 +88,8 @@ func (r *replica) boostEnd() (end time.Time, why string) {
 	return r.Status.StartTime.Add(longestStart + duration), "it has not become ready in ten minutes"
 }
 
-// endBoost takes back the boost of the next pod that has started, takes too long for that, or finds no node with it. The pod's
-// annotation has all that it takes, so this needs no recommendation.
+// endBoost takes back the boost of the first pod that has started, takes too long to start, or finds no node with the boost. The pod's
+// annotation has the CPU to return to, so this needs no recommendation.
 func (b *booster) endBoost() *Action {
 	return b.firstAction(func(pod *replica) *Action {
 		if pod.Boost == nil {
@@ -95,7 +101,7 @@ func (b *booster) endBoost() *Action {
 			return nil
 		}
 		end, why := pod.boostEnd()
-		keeps := pod.Size[pods.CPU]
+		remaining := pod.Size[pods.CPU]
 		switch {
 		case pod.FindsNoRoom() && pod.Boost.IsForMove && !b.placement.isStranded(pod, time.Time{}):
 			return nil
@@ -107,21 +113,26 @@ func (b *booster) endBoost() *Action {
 			b.revisitAfter(end.Sub(b.now))
 			return nil
 		case pod.Boost.IsForMove && b.temporary.isWanted:
-			// The CPU stays as temporary CPU, or an autoscaler would take the room away again. Only a resize ends a boost.
-			keeps = keeps.AtLeast(lessAMillicore(pod.CPU))
+			// The pod was moved to get this CPU, so it keeps the CPU as temporary CPU. Otherwise a node autoscaler would remove the room
+			// again. Only a resize marks a boost as ended, so the pod loses one millicore.
+			remaining = remaining.AtLeast(lessAMillicore(pod.CPU))
 		}
-		b.revisitAfter(BlockedInterval)                          // in case the API server rejects it
-		if keeps = b.admittedCPU(pod, keeps); keeps == pod.CPU { // A team can write the annotation, with any amount to return to.
+		b.revisitAfter(BlockedInterval) // The API server may reject the resize.
+		// The pod's owner can write any amount to return to into the annotation, so that amount has to pass admission too.
+		remaining = b.admittedCPU(pod, remaining)
+		if remaining == pod.CPU {
 			return nil
 		}
-		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: keeps})
+		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: remaining})
 		reason := fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change)
-		return write(EndedBoost, NextStepDelay, reason, pod.resizeCPU(keeps))
+		return write(EndedBoost, NextStepDelay, reason, pod.resizeCPU(remaining))
 	})
 }
 
-// recordBoosts writes on the next pod what its kubelet has made of a resize of its boost. It has to come before the rule that withdraws
-// a refused resize, after which nothing else would tell the boost from a size. A rejection is no obstacle to any size.
+// recordBoosts annotates the first boosted pod whose kubelet has applied or refused a resize of its CPU.
+//
+// It has to run before withdrawBlockedResizes. Once a refused resize is withdrawn, only the annotation tells that the pod's CPU is still a
+// boost, and not its size. If the API server rejects the annotation, the pod is skipped, so that no resize is held up.
 func (b *booster) recordBoosts() *Action {
 	for _, pod := range b.pods {
 		if action := pod.recordBoost(b.now); action != nil && action.Rejection(b.Rejections) == nil {
@@ -131,6 +142,7 @@ func (b *booster) recordBoosts() *Action {
 	return nil
 }
 
+// recordBoost removes the annotation of a boost that has ended. If the kubelet has refused to end the boost, it records when to try again.
 func (r *replica) recordBoost(now time.Time) *Action {
 	boost := kube.ReadBoost(r.Annotations, r.Container.Name)
 	if boost == nil || r.ContainerStatus.Resources == nil {
@@ -138,7 +150,7 @@ func (r *replica) recordBoost(now time.Time) *Action {
 	}
 	boosted := pods.Amount{Request: boost.BoostedRequest, Limit: boost.BoostedLimit}
 	switch {
-	case r.CPU == boosted: // Nobody asks for other CPU.
+	case r.CPU == boosted: // The pod's spec still has the boost.
 		return nil
 	case r.GrantedCPU() != boosted:
 		removal := AnnotatePod{Pod: r.Pod, Name: kube.BoostPrefix + r.Container.Name}
@@ -154,19 +166,20 @@ func (r *replica) recordBoost(now time.Time) *Action {
 	return write(Recorded, NextStepDelay, "recorded that the pod "+r.Name+" still has its startup boost", mark)
 }
 
-// boostRetryDelay returns how long to leave the CPU of a boosted pod alone after its kubelet has not made a resize.
+// boostRetryDelay returns how long to leave the CPU of a boosted pod alone after its kubelet has not applied a resize.
 func (r *replica) boostRetryDelay() time.Duration {
 	switch {
 	case !r.IsBlocked(), !r.IsSeen(), r.Obstacle().Reason != corev1.PodReasonInfeasible: // Nothing says that the boost cannot end.
 		return 0
-	case r.CPU.Exceeds(r.GrantedCPU()), r.Size[pods.Memory] != r.Granted[pods.Memory]: // The refusal may be about those.
+	case r.CPU.Exceeds(r.GrantedCPU()), r.Size[pods.Memory] != r.Granted[pods.Memory]:
+		// The resize also raises the CPU or changes the memory, which may be what the kubelet refuses.
 		return retryFullNode
 	default:
 		return note.RetryFixedCPU
 	}
 }
 
-// endBoosts needs no recommendation, and no hold stops it.
+// endBoosts returns the next write that records or ends a boost. It needs no recommendation, and also runs while changes are on hold.
 func (b *booster) endBoosts() *Action {
 	if b.Agent.DryRun {
 		return nil

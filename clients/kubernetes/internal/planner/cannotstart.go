@@ -19,18 +19,23 @@ import (
 const (
 	// maxMissing is how long a pod may be missing until it counts as refused.
 	maxMissing = 20 * time.Second
-	// maxFallbacks is how long it takes until a pod that is refused has had all earlier sizes.
+	// maxFallbackTime is how long it takes to try all earlier sizes for a pod that is refused.
 	maxFallbacks = 3 * maxMissing
 	// maxPending is how long a new pod may wait for a node if no cluster autoscaler says that it adds one. The agent waits twice as
 	// long if it may not read the Events.
 	maxPending = time.Minute
-	// maxAnnouncement is how long Karpenter may take to say so. It drops Events beyond a burst, and repeats them after two minutes.
+	// maxAnnouncement is how long Karpenter may take to announce a node in an Event. It drops Events beyond a burst, and repeats them after
+	// two minutes.
 	maxAnnouncement = 150 * time.Second
-	// maxNodeStart is how long such a node may take. It is the Cluster Autoscaler's --max-node-provision-time.
+	// maxNodeStart is how long an announced node may take to start. It is the Cluster Autoscaler's --max-node-provision-time.
 	maxNodeStart = 15 * time.Minute
 )
 
-// starter goes back to an earlier size if a new pod is refused or finds no node.
+// starter helps new pods that cannot start with a size from the agent. For example, the agent has raised the memory of new pods to 8Gi, and
+// a quota that was lowered afterwards refuses them. The starter then goes back to an earlier size, and records the failure in the note (the
+// agent's annotation on the workload, whose size the webhook gives to new pods).
+//
+// This file deals mainly with pods that the API server refuses, and pending.go with pods that find no node.
 type starter struct {
 	*facts
 
@@ -42,8 +47,10 @@ type starter struct {
 	templateChanger *templateChanger
 }
 
-// reviewFailure returns the note without a failure for want of a node, as soon as one has room. The caches cannot tell that. A failure
-// also ends when a person has removed the annotation that it names.
+// clearResolvedFailure returns the note without a failure whose cause is gone, so that the failed size can be tried again:
+//
+//   - A resize has failed with a message that names sizeAnnotation, and a person has removed that annotation since.
+//   - A pod has found no node, and a node has room by now. A snapshot from the caches has no nodes, so it never clears this failure.
 func (s *starter) reviewFailure() note.Note {
 	refusal, failure := s.note.ResizeFailure(), s.note.StartFailure()
 	if refusal != nil && strings.Contains(refusal.Reason, sizeAnnotation) && s.Workload.Annotations[sizeAnnotation] == "" {
@@ -59,12 +66,12 @@ func (s *starter) reviewFailure() note.Note {
 func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 	failed, since := pods.SizeOf(failure.Size), failure.NoNodeSince.Time
 	if s.findPod(func(pod *replica) bool { return pod.Size.Has(failed) && pod.FindsNoRoom() }) != nil {
-		return false // The scheduler says that there is none.
+		return false // The scheduler still finds no node for a pod of that size.
 	}
-	hasGotIt := func(pod *replica) bool {
+	wasResizedToIt := func(pod *replica) bool {
 		return pod.OwnResize.After(since) && pod.IsGranted() && !pod.Granted.IsBelow(failed)
 	}
-	if s.findPod(hasGotIt) != nil {
+	if s.findPod(wasResizedToIt) != nil {
 		return true
 	}
 	pod := s.findPod(func(pod *replica) bool {
@@ -73,9 +80,12 @@ func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 	if pod == nil {
 		return false
 	}
-	isAnyAway := s.set.LacksPod() || s.set.Others > 0 || s.set.CountPlaced() < len(s.pods) // The room that it has left is not new.
-	canTell := s.requireConstraints().SeesAllPods && !failure.SeemedToFit && !isAnyAway
-	return s.placement.findNodeWithRoom(pod, failed, func(node *corev1.Node) bool { return canTell || !node.CreationTimestamp.Time.Before(since) }) != nil
+	// A node that is newer than the failure always counts. Room on an older node may be an illusion: the agent may not see all pods, the
+	// scheduler may have rejected a node that seemed to fit, or the room may belong to a replica that is missing, terminating or Pending.
+	isAnyAway := s.set.LacksPod() || s.set.Others > 0 || s.set.CountPlaced() < len(s.pods)
+	trustsOldNodes := s.requireConstraints().SeesAllPods && !failure.SeemedToFit && !isAnyAway
+	counts := func(node *corev1.Node) bool { return trustsOldNodes || !node.CreationTimestamp.Time.Before(since) }
+	return s.placement.findNodeWithRoom(pod, failed, counts) != nil
 }
 
 // findMissingSince returns since when the workload has lacked a pod, or zero.
@@ -87,7 +97,9 @@ func (fs *facts) findMissingSince() time.Time {
 	case fs.set.LacksPod():
 		return cmp.Or(since, fs.now)
 	case fs.Workload.Ordered && fs.set.CountMissing() > 0 && !fs.hasPodSince(since):
-		return since // An ordered StatefulSet tries only while its earlier pods are ready, which may be for seconds at a time.
+		// An ordered StatefulSet tries to create a pod only while its earlier pods are ready, which may be for seconds at a time. The time
+		// in between counts too, or the pod would never be overdue.
+		return since
 	default:
 		return time.Time{}
 	}
@@ -98,7 +110,7 @@ func (fs *facts) hasPodSince(t time.Time) bool {
 	return fs.findPod(func(pod *replica) bool { return !pod.CreationTimestamp.Time.Before(t.Truncate(time.Second)) }) != nil
 }
 
-// watchMissingPods has the agent look again while a pod is missing or Pending. No event says that it still is.
+// watchMissingPods schedules another step while a pod is missing or Pending. No event tells the agent that this state has lasted too long.
 func (s *starter) watchMissingPods() {
 	if s.set.LacksPod() {
 		s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(s.missingSince)/10)))
@@ -111,13 +123,14 @@ func (s *starter) watchMissingPods() {
 	}
 }
 
-// isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
+// isPodOverdue reports whether a pod has been missing for too long. The time counts from changed, the last change of the size of new pods,
+// if that is later.
 func (s *starter) isPodOverdue(changed time.Time) bool {
 	return s.set.LacksPod() && min(s.since(s.missingSince), s.since(changed)) > maxMissing+time.Duration(s.Workload.MinReadySeconds)*time.Second
 }
 
-// findRefusal says why the API server refuses a pod that is overdue, in its own words where those are known. It returns "" if the pod may
-// only be late.
+// findRefusal says why the API server refuses an overdue pod, in the API server's own words where those are known. It returns "" if the pod
+// may only be late.
 func (s *starter) findRefusal() string {
 	if words := s.set.FindRefusal(s.requireConstraints().FailedCreates); words != "" {
 		return dryrun.Quote(words)
@@ -136,8 +149,8 @@ func (s *starter) findRefusal() string {
 	}
 }
 
-// unblockRefusedPods gives new pods an earlier size while they are refused with the agent's. That size was admitted when it was noted, but
-// a policy or a quota may have changed since.
+// unblockRefusedPods gives new pods an earlier size while they are refused with the noted size. That size was admitted when it was noted,
+// but an admission policy or a quota may have changed since.
 func (s *starter) unblockRefusedPods() *Action {
 	fallbacks := s.note.Fallbacks()
 	if len(fallbacks) == 0 || !s.isPodOverdue(s.note.Changed()) {
@@ -148,7 +161,8 @@ func (s *starter) unblockRefusedPods() *Action {
 	}
 	for _, r := range pods.Resources {
 		if s.isOff(r) {
-			fallbacks[0][r] = s.note.Size()[r] // It would be given back to the template at once.
+			// Sizing is turned off for this resource, so an earlier amount would be reset to the template's at once.
+			fallbacks[0][r] = s.note.Size()[r]
 		}
 	}
 	if fallbacks[0] == s.note.Size() {
@@ -156,7 +170,8 @@ func (s *starter) unblockRefusedPods() *Action {
 	}
 	why, obstacle, fallback := s.findRefusal(), s.budgets.checkNewPod(s.nextSize()), fallbacks[0]
 	isByPolicy := obstacle == nil
-	if obstacle != nil && obstacle.budget != nil { // A policy comes before a quota that is full.
+	if obstacle != nil && obstacle.budget != nil {
+		// A quota is full. Admission policies are checked before quotas, so the refusal may still come from a policy.
 		isByPolicy = why != obstacle.Reason && !strings.Contains(why, "exceeded quota")
 		if i := slices.IndexFunc(fallbacks, func(size pods.Size) bool { return size.IsBelow(s.note.Size()) }); i >= 0 {
 			fallback = fallbacks[i]
@@ -171,14 +186,16 @@ func (s *starter) unblockRefusedPods() *Action {
 		if fallback = s.chooseFallback(fallbacks, why); fallback == s.note.Size() {
 			return nil
 		}
-	case obstacle != nil && obstacle.budget != nil && !fallback.IsBelow(s.note.Size()): // A quota admits no larger pod either.
+	case obstacle != nil && obstacle.budget != nil && !fallback.IsBelow(s.note.Size()):
+		// No earlier size is smaller, so the quota would refuse those too.
 		return nil
 	}
 	return s.unlessRejected(s.restoreSize(note.CannotStart{Failed: s.note.Size(), Fallback: fallback, Reason: "new pods were refused (" + why + ")"}))
 }
 
-// chooseFallback asks whether the noted size is why a pod is refused with some words, and returns the size that gets it in. If the size is
-// not the cause, or the answers are not there yet, that is the noted one.
+// chooseFallback uses dry runs to find out whether the noted size is the cause of a refusal, and returns a size with which the pod is
+// admitted. It returns the noted size if the size is not the cause, or if the dry runs have not been made yet. The argument why is the
+// message with which the real pod was refused.
 func (s *starter) chooseFallback(fallbacks []pods.Size, why string) pods.Size {
 	noted := s.note.Size()
 	ask := func(from, to pods.Size) (dryrun.Answer, bool) {
@@ -193,7 +210,7 @@ func (s *starter) chooseFallback(fallbacks []pods.Size, why string) pods.Size {
 		if s.isRefusedDespiteDryRun() {
 			return fallbacks[0]
 		}
-		return noted // Its controller has yet to try again.
+		return noted // The noted size is admitted by now, and the controller has yet to try again.
 	}
 	meetsSamePolicy := dryrun.IsQuotedIn(why, answer.Refusal)
 	for _, size := range fallbacks {
@@ -204,31 +221,36 @@ func (s *starter) chooseFallback(fallbacks []pods.Size, why string) pods.Size {
 			meetsSamePolicy = meetsSamePolicy || dryrun.IsQuotedIn(why, answer.Refusal)
 			continue
 		}
+		// This earlier size is admitted. Keep as much of the way from there to the noted size as is admitted too.
 		if part, ok := ask(size, noted); !ok || part.Size != noted {
 			return cmp.Or(part.Size, noted)
 		}
-		return size // It is a quota that refuses the noted size.
+		return size // No policy objects to the noted size, so a quota refuses it.
 	}
 	if meetsSamePolicy {
-		return noted
+		return noted // The policy that refuses the real pod refuses the dry runs too, and no earlier size helps.
 	}
-	return fallbacks[0] // The dry runs are refused for another cause than the pod, such as who makes them, so only trying tells.
+	// The dry runs are refused for another cause than the real pod, such as the agent's identity, so only trying a size tells.
+	return fallbacks[0]
 }
 
-// isRefusedDespiteDryRun reports whether a controller has failed to create a pod since its dry run is admitted. A policy may exempt the agent.
+// isRefusedDespiteDryRun reports whether the controller has tried and failed to create a pod since the agent's dry run was first admitted.
+// That happens if an admission policy exempts the agent, but not the controller.
 func (s *starter) isRefusedDespiteDryRun() bool {
 	since := s.History.admittedSince
 	return !since.IsZero() && s.LastNewPod.After(since) && !s.hasPodSince(since)
 }
 
-// hasReclaimedQuota reports whether a quota has refused a pod, and lent CPU has returned there. Its controller has yet to try again.
+// hasReclaimedQuota reports whether a quota has refused a pod, and lending is paused in the namespace, so that pods return their lent CPU.
+// That may free enough of the quota, and the controller has yet to try again.
 func (s *starter) hasReclaimedQuota(refusal string) bool {
 	loan := room.Loan{Namespace: s.Workload.Namespace, Amount: pods.Amount{Request: 1, Limit: 1}}
-	_, isResting := s.Rests.Forbid(loan)
-	return isResting && strings.Contains(refusal, "exceeded quota")
+	_, isPaused := s.Rests.Forbid(loan)
+	return isPaused && strings.Contains(refusal, "exceeded quota")
 }
 
-// restoreSize puts an earlier size in force: in the note, in the template if the agent has changed that, and in pods without a node.
+// restoreSize goes back to the fallback size of a failure: in the note, in the template if the agent has changed that, and in the pods that
+// have no node.
 func (s *starter) restoreSize(failure note.CannotStart) *Action {
 	n := s.note.RecordCannotStart(failure)
 	writes := []Write{s.setNote(n)}
@@ -247,7 +269,8 @@ func (s *starter) restoreSize(failure note.CannotStart) *Action {
 	return write(Restored, PollInterval, n.Describe(n.StartFailure()), append(writes, s.withdrawer.askForGranted()...)...)
 }
 
-// revertField reverts a recent change of the field with which a new pod is refused or finds no node.
+// revertField reverts the agent's recent change of the size in a custom resource (sizefield.go), if a new pod is refused or finds no node
+// with that size. After a revert, it still shrinks the pods that are Pending with the failed size.
 func (s *starter) revertField() *Action {
 	f, _ := s.findField()
 	if f == nil || !f.isAsRecorded() {
@@ -263,7 +286,8 @@ func (s *starter) revertField() *Action {
 	var why string
 	var writes []Write
 	switch pod := s.findPod(func(pod *replica) bool { return pod.Size.Has(bad) && s.placement.isStranded(pod, time.Time{}) }); {
-	case pod != nil && isReverted && s.hasGivenMoreThan(pod, good): // The note has kept the memory, and has to let go of it too.
+	case pod != nil && isReverted && s.hasGivenMoreThan(pod, good):
+		// The note still has the larger memory too. unblockPendingPods lowers both the note and the pod.
 		return nil
 	case pod != nil && bad.IsAbove(good): // Operators wait for a Pending pod rather than replace it.
 		why, writes = pod.DescribeNoRoom(), s.shrinkPending(pod, good)
@@ -280,7 +304,8 @@ func (s *starter) revertField() *Action {
 	return s.unlessRejected(write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, revert.DescribeFailure()), writes...))
 }
 
-// isRefusedFor reports whether the last change of a field may be why a pod is refused. A revert replaces pods, so it is no mere trial.
+// mayBeRefusedBecauseOf reports whether the last change of a custom resource's size may be why a pod is refused. A revert makes the
+// operator replace pods, so the agent needs evidence and does not simply try one.
 func (s *starter) isRefusedFor(f *field) bool {
 	from, to := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To)
 	if !s.isPodOverdue(f.last.Time.Time) {

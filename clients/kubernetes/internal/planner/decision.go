@@ -15,33 +15,34 @@ import (
 type Decision struct {
 	Action
 
-	// IsOpen says that the action is a step or the outcome of the admitted change. The next fields are set only then.
+	// HasActiveChange says that the action is a step or the outcome of an active change: one that has passed the agent's rate limit, and
+	// has had no outcome so far. The other fields of this group are set only then.
 	IsOpen     bool
-	Size       pods.Size // what the service has
-	Remainder  *Action   // the refusal with a Constraint in which the change will end, or nil
-	NotStarted bool      // see agent.Error
+	Size       pods.Size // the service's size once the change is over
+	Remainder  *Action   // the refusal with which the change will end because a constraint has cut it short, or nil
+	NotStarted bool      // a scale-down waits, and has taken nothing away yet; see agent.Error
 	Notice     string    // what people should read as an Event, although nothing is written
-	// NeedsServer says that the writes must not be made for a recommendation that may have been withdrawn.
+	// NeedsServer says that the server has to confirm the recommendation before the writes are made, as it may have been withdrawn.
 	NeedsServer bool
 
-	HurriesChange bool          // the recommendation should wait neither for its turn nor for the end of its delay
-	Revisit       time.Duration // when to look again without an event, whatever becomes of a change
+	HurriesChange bool          // the recommendation should skip the rate limit and the delay before its retry
+	Revisit       time.Duration // when to call Next again without an event, whatever becomes of a change
 
-	Outage           string // why the workload lacks a pod, or one is killed below its size
-	Problem, Warning string // what people should know of the service
-	Stake            room.Stake
-	History          History
+	Outage           string     // why the workload lacks a pod, or a pod is OOM-killed because its resize has not taken effect
+	Problem, Warning string     // what people should know about the service; see diagnosis
+	Stake            room.Stake // the CPU that the service has borrowed or lacks, and the room that is kept for it
+	History          History    // for the next Snapshot
 
-	// These say that the snapshot was too little to decide: it needs Constraints at all, those with HasAllNodes, or the volumes of
-	// some claims.
+	// These say what the snapshot lacked for a decision: Constraints, Constraints with HasAllNodes, or the volumes of the named claims. The
+	// agent reads what is missing, and calls Next again.
 	NeedsConstraints bool
 	NeedsAllPods     bool
 	NeedsVolumes     []string
-	// Questions have to be answered before the action is made, and Next has to be called again with the answers.
+	// Questions have to be answered by dry runs before the action is executed. Next has to be called again with the answers.
 	Questions []dryrun.Question
 }
 
-// conclude turns the action of the first rule that had one into the decision.
+// conclude turns the action of the first phase that had one into the decision. The action is nil if no phase had anything to do.
 func (p *planner) conclude(decided *Action) Decision {
 	d := Decision{Action: *cmp.Or(decided, &Action{Outcome: Done, Delay: Never}), IsOpen: p.isOpen}
 	if len(d.Writes) > 0 && !p.mayWrite(&d.Action) {
@@ -51,7 +52,9 @@ func (p *planner) conclude(decided *Action) Decision {
 		d.Action = *obstacle
 	}
 	isEnding := p.isOpen && len(d.Writes) == 0 && d.Outcome != Wait
-	if isEnding && p.found.lateAnswer != nil { // Nothing would make the write once the change is over.
+	if isEnding && p.found.lateAnswer != nil {
+		// A write was left out because its dry run is late. Nothing would make that write once the change is over, so the change has to
+		// wait.
 		d.Action = *p.found.lateAnswer
 	}
 	p.askAbout(&d.Action)
@@ -59,8 +62,8 @@ func (p *planner) conclude(decided *Action) Decision {
 		d.Size, d.Notice = p.resultingSize(), p.explainer.notice(&d.Action)
 		d.NotStarted = d.Outcome == Wait && model.ScalesDown(p.Recommendation) && !p.hasBegunScaleDown()
 		d.NeedsServer = len(d.Writes) > 0 && !d.isRescue && !d.onlyGoesBack()
-		if remainder := p.explainer.explainRemainder(); remainder != nil && remainder.Constraint != "" && d.Outcome != Refuse {
-			d.Remainder = remainder
+		if unapplied := p.explainer.explainRemainder(); unapplied != nil && unapplied.Constraint != "" && d.Outcome != Refuse {
+			d.Remainder = unapplied
 		}
 	} else {
 		d.HurriesChange = p.isRescueOverdue()
@@ -77,28 +80,32 @@ func (p *planner) conclude(decided *Action) Decision {
 	return d
 }
 
-// isRescueOverdue reports whether a pod was OOM-killed, and its raise should wait neither for the limit on the rate nor for a retry. A
-// kill that leaves the target as it is brings no new recommendation.
+// isRescueOverdue reports whether a pod was OOM-killed, and the recommended raise of memory should wait neither for the rate limit nor for
+// a retry. The agent has to notice that itself, because the server sends no new recommendation if a kill leaves the target as it is.
 func (p *planner) isRescueOverdue() bool {
 	if !p.raises(pods.Memory) {
 		return false
 	}
+	// A target that the agent has not attempted yet is urgent after any recent kill. Otherwise only a kill since the attempt counts.
 	if p.History.attemptedMemory != p.offered[pods.Memory] {
 		return p.isRescue() && p.findPod(p.isShort) != nil
 	}
 	return p.findPod(func(pod *replica) bool { return pod.KillTime().After(p.History.attempted) }) != nil
 }
 
-// mayWrite reports whether a pause allows an action.
+// mayWrite reports whether the agent may make the writes of an action, given that it may be paused: by a person, or because it has lost its
+// connection to the server.
 func (p *planner) mayWrite(action *Action) bool {
 	switch {
 	case IsStopped(p.Agent.Pause):
 		return false
-	case action.Event == EndedBoost, action.Event == Recorded: // They need no server.
+	case action.Event == EndedBoost, action.Event == Recorded: // These writes do not depend on the server.
 		return true
-	case action.onlyGoesBack(): // Nor does that, but a new agent first waits to hear of holds.
+	case action.onlyGoesBack():
+		// A revert does not depend on the server either, but an agent that has just started first waits to learn whether changes are on
+		// hold.
 		return p.Recommendation != nil || !p.isStarting()
-	case p.Agent.Pause == agent.PausedByReconnect: // Rescues and repairs go on for a while.
+	case p.Agent.Pause == agent.PausedByReconnect: // In the first minute of an outage, urgent raises, evictions and repairs go on.
 		isEviction := action.Event == Moved || action.Event == Replaced
 		isRescue := action.isRescue || (p.isOpen && p.isRescue())
 		return isRescue || isEviction || p.findPod(p.repairer.needsRepair) != nil
@@ -113,12 +120,13 @@ func (p *planner) hasBegunScaleDown() bool {
 		return true
 	}
 	if p.fieldChanger.hasLoweredField() || p.note.IsRollingOut() {
-		return true // Its pods are being replaced by smaller ones.
+		return true // The pods are being replaced by smaller ones.
 	}
 	return p.Workload.Replicas < p.Recommendation.GetCurrent().GetReplicas()
 }
 
-// resultingSize returns what the service has when a change is over. That is not the target if somebody else's size was left alone.
+// resultingSize returns the service's size when a change is over. That differs from the target if the agent has left alone a size that
+// somebody else has set.
 func (p *planner) resultingSize() pods.Size {
 	switch {
 	case p.Workload.IsAsleep() && p.set.Declared() != nil:

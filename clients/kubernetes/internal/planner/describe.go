@@ -13,9 +13,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file gives an action the text of its Event.
+// This file chooses the reason and the message of the Kubernetes Event that the agent emits for an action.
 
-// resizing returns the action with the change of CPU and memory that it makes. Its Reason has to say only how it does that.
+// withResize adds to the action the change of CPU and memory that it makes, and returns the action. The action's Reason must say only how
+// the change is made, such as "resized the pod db-0 in place". The amounts are appended here.
 func (a *Action) resizing(from, to pods.Size) *Action {
 	a.method, a.Reason = a.Reason, a.Reason+": "+from.DescribeChange(to)
 	a.changes = []sentence.Change{
@@ -25,14 +26,15 @@ func (a *Action) resizing(from, to pods.Size) *Action {
 	return a
 }
 
-// scaling returns the action with the change of replicas that it makes.
+// withScaling adds to the action the change of replicas that it makes, and returns the action.
 func (a *Action) scaling(from, to int32) *Action {
 	a.method = a.Reason
 	a.changes = []sentence.Change{{Resource: size.Replicas, From: pods.Amount{Request: int64(from)}, To: pods.Amount{Request: int64(to)}}}
 	return a
 }
 
-// EventFor returns the action's Event while a recommendation is applied. The steps of a routine change are only logged.
+// EventFor returns the action's Event while a recommendation is applied. It returns Recorded, which is only logged, for the steps of a
+// routine change, and for a change of the agent's annotation that nobody would notice.
 func (a *Action) EventFor(r *tidemarkv1.Recommendation) Event {
 	if a.Event == Noted && a.isQuiet {
 		return Recorded
@@ -43,11 +45,14 @@ func (a *Action) EventFor(r *tidemarkv1.Recommendation) Event {
 	return a.Event
 }
 
-// Describe returns the message of the action's Event. A change of size begins with the sentence that the Sizing and the history have for
-// it. Other actions have causes of the agent's own, which their Reason names.
+// Describe returns the message of the action's Event. For a change of size, the message begins with the same sentence that the Sizing
+// object and the server's history show for the change. Other actions have causes that only the agent knows, so their message is their
+// Reason.
 func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string {
 	changes := slices.Clone(a.changes)
 	for i, change := range changes {
+		// Prefer the recommendation's cause. If the recommendation asks for no change now, its cause may not be the one for this action, so
+		// the cases below go back to the agent's own cause.
 		change.Cause = a.causeWithoutTarget(change)
 		changes[i] = change.Following(r)
 		isKill := changes[i].Cause.GetCode() == reason.KilledForMemory
@@ -56,9 +61,9 @@ func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string
 		case a.isLeaving:
 			changes[i] = change
 		case a.isRescue && change.Resource == size.Memory && !isKill:
-			changes[i] = change // A raise for another cause, such as a pin, is recommended too, but that one is held back.
+			changes[i] = change // The recommended raise has another cause than this kill, such as a pin, and is held back.
 		case !a.isRescue && isKill && change.From.Capacity() > r.GetKilledMemoryBytes():
-			changes[i] = change // A kill counts at the limit that it hit, and this pod has more.
+			changes[i] = change // The recommendation cites a kill at a lower limit than this pod has.
 		}
 	}
 	if text := sentence.Made(changes...); text != "" {
@@ -67,7 +72,8 @@ func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string
 	return "container " + container + ": " + a.Reason
 }
 
-// causeWithoutTarget returns why a pod is resized although the recommendation asks for no such change, as after a release.
+// causeWithoutTarget returns why a pod is resized although the recommendation asks for no such change, as when a release has created the
+// pod with the template's size.
 func (a *Action) causeWithoutTarget(change sentence.Change) *tidemarkv1.Reason {
 	if a.isRescue && change.Resource == size.Memory {
 		return sentence.Clause(size.Memory, recommender.Finding{Reason: recommender.Reason{Code: reason.KilledForMemory}})

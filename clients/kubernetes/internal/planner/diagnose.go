@@ -10,10 +10,11 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// maxRepair is how long a resize may fail to take effect until it is a problem.
+// maxResizeDelay is how long a resize may fail to take effect before the agent reports it.
 const maxRepair = 30 * time.Second
 
-// diagnoser says what is wrong with a service between two changes.
+// diagnoser describes what is wrong with the pods of a service, for people to read. It also runs between two changes, when no outcome of a
+// change would report, for example, that a kubelet has not applied a resize or that a pod is missing.
 type diagnoser struct {
 	*facts
 
@@ -21,35 +22,38 @@ type diagnoser struct {
 	starter  *starter
 }
 
-// diagnosis is what people should know. Too little for a container is a problem; a scale-down that fails is a warning.
+// diagnosis is what people should know. It is a problem if a container has less than it needs. Lesser faults, such as a scale-down that
+// fails, are warnings.
 type diagnosis struct {
 	problem, warning string
-	isSettled        bool // no pod is on its way to a size
+	isSettled        bool // no pod is waiting for another size
 }
 
+// diagnose checks all pods, and keeps the last problem and the last warning that it finds. The outage is the result of describeOutage.
 func (d *diagnoser) diagnose(outage string) diagnosis {
 	var problem, warning string
-	report := func(has, lacks pods.Size, text string) {
-		if has.IsBelow(lacks) {
+	report := func(actual, wanted pods.Size, text string) {
+		if actual.IsBelow(wanted) {
 			problem = text
 		} else {
 			warning = text
 		}
 	}
-	isSettled := true
+	isStable := true
 	isOverdue := func(since time.Time) bool {
-		isSettled = false
+		isStable = false
 		d.revisitAfter(min(RefusedInterval, max(5*PollInterval, d.since(since)/30)))
 		return d.since(since) > maxRepair
 	}
 	cause := strings.TrimSuffix(": "+cmp.Or(d.found.obstacle, d.History.obstacle), ": ")
 	for _, pod := range d.pods {
 		switch cgroup, isStale := d.staleCgroup(pod); {
-		case pod.IsDeferred() && !isStale && pod.Granted[pods.Memory].Limit >= pod.Size[pods.Memory].Limit: // It suffers no OOM kill for that.
+		case pod.IsDeferred() && !isStale && pod.Granted[pods.Memory].Limit >= pod.Size[pods.Memory].Limit:
+			// The resize that waits does not raise the memory limit, so the wait causes no OOM kill.
 			if d.since(pod.Obstacle().LastTransitionTime.Time) > maxRepair {
 				warning = fmt.Sprintf("the resize of the pod %s waits for room on its node: %s", pod.Name, pod.Obstacle().Message)
 			}
-			isSettled = false
+			isStable = false
 			d.revisitAfter(BlockedInterval)
 		case pod.IsBlocked():
 			if isOverdue(pod.Obstacle().LastTransitionTime.Time) {
@@ -60,20 +64,21 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 				problem = describeEarlierLimit(pod) + cause
 			}
 		case d.podSizer.owedMemory(pod).Capacity() > pod.Wanted[pods.Memory].Capacity() && !pod.IsReady():
-			isSettled = false
+			isStable = false
 			problem = fmt.Sprintf("the pod %s was OOM-killed with less memory than its service has%s", pod.Name, cause)
 		case d.findKilledFollower(pod) != nil && cause != "":
-			isSettled = false
+			isStable = false
 			problem = fmt.Sprintf("an init container of the pod %s is OOM-killed%s", pod.Name, cause)
 		case pod.rejection != nil && d.isShort(pod):
-			isSettled = false
+			isStable = false
 			problem = fmt.Sprintf("the pod %s was OOM-killed, and %s", pod.Name, describeRejection(pod.rejection))
 		case d.isShortBehindARollout(pod) && cause != "":
-			isSettled = false
+			isStable = false
 			warning = fmt.Sprintf("the pod %s was OOM-killed, and lacks its raise during a rollout%s", pod.Name, cause)
 		case pod.IsBoostKept:
 			warning = d.podSizer.awaitStart(pod).Reason
-		case pod.temporaryConstraint != nil && d.temporary.current == d.temporary.target: // No change is left whose report would say so.
+		case pod.temporaryConstraint != nil && d.temporary.current == d.temporary.target:
+			// The server sees no change left to make, so no outcome would report this.
 			warning = fmt.Sprintf("the pod %s lacks a part of the temporary CPU that its service has: %s", pod.Name, pod.temporaryConstraint.Reason)
 		case d.lagsBehind(pod):
 			if isOverdue(pod.CreationTimestamp.Time) {
@@ -86,12 +91,14 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 		report(d.note.Size(), pods.SizeOf(failure.Size), d.note.Describe(failure))
 	}
 	if d.note.IsStored() {
-		return diagnosis{cmp.Or(outage, problem), warning, isSettled}
+		return diagnosis{cmp.Or(outage, problem), warning, isStable}
 	}
-	return diagnosis{problem, cmp.Or(outage, warning), isSettled} // New pods have no size from the agent.
+	// Without a note (the agent's annotation on the workload), new pods have no size from the agent, so an outage is only a warning.
+	return diagnosis{problem, cmp.Or(outage, warning), isStable}
 }
 
-// isShortBehindARollout reports whether a pod lacks its rescue, while the change only says that it waits for somebody else's rollout.
+// lacksRaiseDuringRollout reports whether an OOM-killed pod has less memory than the target while the workload is rolling out or paused.
+// The change itself only reports that it waits for somebody else's rollout.
 func (d *diagnoser) isShortBehindARollout(pod *replica) bool {
 	if !d.Workload.RollingOut && !d.Workload.Paused {
 		return false
@@ -99,8 +106,8 @@ func (d *diagnoser) isShortBehindARollout(pod *replica) bool {
 	return d.isShort(pod) && pod.Size[pods.Memory].Capacity() < d.target[pods.Memory].Capacity()
 }
 
-// describeOutage quotes the API server for a pod that is refused, or the scheduler for one that finds no node with the agent's size or
-// after its eviction. Otherwise it returns "".
+// describeOutage says why the workload lacks a running pod, or returns "". It quotes the API server if a pod is refused. It quotes the
+// scheduler if a pod finds no node with a size from the agent, or after the agent has evicted its predecessor.
 func (d *diagnoser) describeOutage() string {
 	if d.starter.isPodOverdue(time.Time{}) {
 		if why := d.starter.findRefusal(); why != "" {
@@ -119,8 +126,8 @@ func (d *diagnoser) describeOutage() string {
 	return ""
 }
 
-// describeStaleCgroup names a pod that keeps being killed because its resize has not taken, or returns "". Its spec and its status show
-// the service's size, so the server may not be able to tell.
+// describeStaleCgroup names a pod that keeps being OOM-killed because its cgroup still has the memory limit from before a resize, or
+// returns "". The pod's spec and status show the new limit, so the server may not be able to tell.
 func (d *diagnoser) describeStaleCgroup() string {
 	for _, pod := range d.pods {
 		cgroup, isStale := d.staleCgroup(pod)
@@ -135,7 +142,8 @@ func describeEarlierLimit(pod *replica) string {
 	return "the resize of the pod " + pod.Name + " did not take, so it still has its earlier memory limit"
 }
 
-// lagsBehind reports whether a pod lacks a goal that is no longer a change of the service.
+// lagsBehind reports whether a started pod lacks the size that all pods should have (the goal), although the server no longer asks for a
+// change to that size.
 func (d *diagnoser) lagsBehind(pod *replica) bool {
 	goal := d.podSizer.goalOf(pod)
 	return pod.HasStarted() && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {

@@ -12,60 +12,66 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// facts is what all parts of the planner know in one call of Next. The loader and the router complete them before the first rule runs, and
-// they are read-only from then on. What the rules come across goes into the findings, or to the replica that it is about.
+// facts is what all parts of the planner know about one service (a container of a workload) during one call of Next. loadFacts and the
+// router complete the facts before the first phase runs, and they are read-only from then on. What a phase finds out later goes into the
+// findings, or into the replica that it is about.
 type facts struct {
 	*Snapshot
 
 	now  time.Time
-	note note.Note
+	note note.Note // the agent's annotation on the workload, with the size for new pods
 	set  *pods.Set
-	pods []*replica // those of the set, in its order
+	pods []*replica // the replicas of the set, in the same order
 
-	isOpen bool // a change has been admitted, the server still asks for it or has seen it made, and it has no outcome yet
+	// hasActiveChange says that a change has passed the agent's rate limit, that the server still asks for it or has seen it made, and
+	// that it has no outcome yet.
+	isOpen bool
 
-	current, offered pods.Size // of the recommendation: its current size and its target
-	target           pods.Size // leaves out of that what must stay
+	current, offered pods.Size // the recommendation's current size and its target
+	target           pods.Size // the server's target without the resources that must stay as they are
 	remainder        *Action   // why the target is less than was recommended
 	replicas         int32     // what the workload should have
-	field            *field    // nil unless the change goes through a custom resource
-	whyInPlace       string    // why it does not
+	field            *field    // the field of a custom resource through which the change is made, or nil
+	whyInPlace       string    // why the change is not made through such a field
 
-	temporary    temporaryCPU // what the snapshot's recommendation, current and target leave out
-	seesExtraCPU bool         // see withExtraCPU
-	isBorrowing  bool         // it asks only for temporary CPU or a boost
+	temporary    temporaryCPU // the CPU for a surge of load, which Recommendation, current and target leave out
+	seesExtraCPU bool         // the sizes of the pods include temporary CPU and boosts; see withExtraCPU
+	isBorrowing  bool         // the CPU that is being fitted is only temporary CPU or a startup boost
 
-	kept          []room.KeptRoom // for the pod that the service has evicted
+	kept          []room.KeptRoom // the room on nodes for the pod that replaces an evicted one
 	cachedLedger  *room.Ledger    // see ledger
 	cachedAccount *room.Account   // see account
 
 	missingSince time.Time        // see History
-	awaited      awaitedSuccessor // likewise
+	awaited      awaitedSuccessor // see History
 
 	found *findings
 }
 
-// looksAfterPods reports whether the agent does more for the service than apply its recommendation.
+// maintainsPods reports whether the agent also acts on the service's pods between changes, for example to replace a pod that keeps being
+// OOM-killed. An agent that is only called to apply recommendations does not, and neither does a dry run.
 func (fs *facts) looksAfterPods() bool {
 	return fs.Agent.watches() && !fs.Agent.DryRun && (fs.Recommendation != nil || fs.IsLeaving)
 }
 
-// isChanging reports whether this step may begin a lasting change.
+// isChanging reports whether this step may begin a lasting change, that is, whether the active change is more than temporary CPU.
 func (fs *facts) isChanging() bool { return fs.isOpen && !fs.temporary.isAlone }
 
-// isResizingInPlace reports whether that change goes to the pods, and not through a custom resource.
+// isResizingInPlace reports whether a lasting change is applied to the pods directly, and not through a custom resource.
 func (fs *facts) isResizingInPlace() bool { return fs.isChanging() && fs.field == nil }
 
-// isStarting reports whether the agent may not have all recommendations yet.
+// isStarting reports whether the agent has only just started, and so may not have all recommendations yet.
 func (fs *facts) isStarting() bool { return fs.Agent.IsStarting(fs.now) }
 
-// requireConstraints returns what only the API server knows. In a snapshot from the caches it is empty, and Next has to be called again.
+// requireConstraints returns the quotas, nodes and other objects that the agent reads only on demand. If the snapshot is from the caches
+// and lacks them, it returns empty constraints, and makes the agent read them and call Next again.
 func (fs *facts) requireConstraints() *Constraints {
 	fs.found.needsConstraints = fs.Constraints == nil
 	return cmp.Or(fs.Constraints, &Constraints{})
 }
 
-// ledger returns what is free on nodes and under quotas. Like requireConstraints, it has Next called again if the snapshot is from the caches.
+// ledger returns what is free on nodes and under quotas. Like requireConstraints, it makes the agent call Next again if the snapshot is
+// from the caches.
 func (fs *facts) ledger() *room.Ledger {
 	known := fs.requireConstraints()
 	if fs.cachedLedger == nil {
@@ -77,7 +83,7 @@ func (fs *facts) ledger() *room.Ledger {
 	return fs.cachedLedger
 }
 
-// account returns the part of the ledger that the service can draw on.
+// account returns the part of the ledger that the service can use: the quotas of its pods, and the nodes on which they run.
 func (fs *facts) account() *room.Account {
 	if fs.cachedAccount == nil {
 		fs.cachedAccount = fs.ledger().Account(fs.model().Replica)
@@ -87,11 +93,12 @@ func (fs *facts) account() *room.Account {
 
 func (fs *facts) since(t time.Time) time.Duration { return fs.now.Sub(t) }
 
-// pollSince returns how long to wait for something that has been going on since a time.
+// pollSince returns how long to wait before the next look at something that began at t. The delay grows with the time since then.
 func (fs *facts) pollSince(t time.Time) time.Duration {
 	return min(BlockedInterval, max(PollInterval, fs.since(t)/4))
 }
 
+// revisitAfter makes the agent call Next again after a delay at the latest, even if no event arrives.
 func (fs *facts) revisitAfter(delay time.Duration) { fs.found.revisit = min(fs.found.revisit, delay) }
 
 // findPod returns the first pod that matches, or nil.
@@ -106,8 +113,8 @@ func (fs *facts) allPods(matches func(*replica) bool) bool {
 	return fs.findPod(func(pod *replica) bool { return !matches(pod) }) == nil
 }
 
-// firstAction returns the action of the first pod that has one. It passes over those that the API server has rejected, so that one
-// pod does not hold up the others.
+// firstAction returns the first action that decide returns for a pod. It skips actions that the API server has rejected, so that one pod
+// does not hold up the others.
 func (fs *facts) firstAction(decide func(*replica) *Action) *Action {
 	for _, pod := range fs.pods {
 		if action := fs.unlessRejected(decide(pod)); action != nil {
@@ -117,7 +124,7 @@ func (fs *facts) firstAction(decide func(*replica) *Action) *Action {
 	return nil
 }
 
-// unlessRejected returns nil in place of an action that the API server has rejected or would not admit, and remembers the reason.
+// unlessRejected returns the action, or nil if the API server has rejected it or would not admit it. The reason goes into the findings.
 func (fs *facts) unlessRejected(action *Action) *Action {
 	if err := action.Rejection(fs.Rejections); err != nil {
 		fs.found.addObstacle(err.Error())
@@ -133,7 +140,8 @@ func (fs *facts) unlessRejected(action *Action) *Action {
 	return action
 }
 
-// model returns a pod like the next one, with any sidecars that are injected.
+// sampleNewPod returns a pod like the next one that the workload creates. It is based on an existing pod if there is one, because the
+// template does not show injected sidecars.
 func (fs *facts) model() *replica {
 	if len(fs.pods) > 0 {
 		return fs.successor(fs.pods[0])
@@ -144,7 +152,8 @@ func (fs *facts) model() *replica {
 	return fs.successor(newReplica(pods.NewReplica(&corev1.Pod{Spec: fs.Workload.Template.Spec}, fs.Container)))
 }
 
-// findField returns the field that sets the service's size, or why that cannot be read. Both are nil if there is none.
+// findField returns the field of a custom resource that sets the service's size, or a refusal if that field cannot be read. Both results
+// are nil if there is no such field.
 func (fs *facts) findField() (*field, *Action) {
 	o := fs.Workload.Operated
 	switch {
@@ -160,14 +169,14 @@ func (fs *facts) findField() (*field, *Action) {
 	return &field{Field: o.SizeFields[fs.Container], declared: declared, last: note.ReadFieldChange(o, o.SizeFields[fs.Container])}, nil
 }
 
-// hasWholeCores reports whether the kubelet's static CPU manager may have given the container cores of its own, which it would lose
-// with a fraction. The server knows whether it has, and rounds its targets. The agent does not, so the amounts that it chooses itself,
-// by a cut or a boost, keep the cores whole.
+// hasWholeCores reports whether the kubelet's static CPU manager may have given the container exclusive cores, which it would lose with a
+// fractional request. The server knows whether the container has such cores, and rounds its targets. The agent does not know, so it keeps
+// the cores whole wherever it chooses an amount itself: when it cuts a target, and for a boost.
 func (fs *facts) hasWholeCores() bool {
 	return fs.model().Size[pods.CPU].Request%pods.Core == 0 && fs.model().IsGuaranteed()
 }
 
-// unit returns the step of an amount that is cut.
+// unit returns the step to which an amount is rounded when a constraint cuts it.
 func (fs *facts) unit(r pods.Resource) int64 {
 	switch {
 	case r == pods.Memory:
@@ -179,7 +188,8 @@ func (fs *facts) unit(r pods.Resource) int64 {
 	}
 }
 
-// fieldSize returns the size in a field. What it leaves out comes from the pods, which got it from a default.
+// fieldSize returns the size in a custom resource's field. Amounts that the field leaves out are taken from the pods, which got them from a
+// default.
 func (fs *facts) fieldSize(f *field) pods.Size {
 	var defaults pods.Size
 	if len(fs.pods) > 0 {
@@ -198,7 +208,8 @@ func (fs *facts) isOwnRollout() bool {
 	return sizeText(pods.SizeOf(declared.Resources)) == fs.Workload.Annotations[sizeAnnotation]
 }
 
-// mayHaveEarlierPods reports whether a pod may have a resource from an earlier template. Not every operator says which are outdated.
+// mayHaveEarlierPods reports whether a pod may still have its amount of a resource from an earlier template. Not every operator says which
+// pods are outdated, so for a custom workload any pod that differs from the template counts.
 func (fs *facts) mayHaveEarlierPods(r pods.Resource) bool {
 	if !fs.set.HasOutdatedPods() && !fs.Workload.IsCustom() {
 		return false
@@ -210,10 +221,10 @@ func (fs *facts) mayHaveEarlierPods(r pods.Resource) bool {
 // nextSize returns what the container gets in a new pod at the moment.
 func (fs *facts) nextSize() pods.Size { return fs.note.Size() }
 
-// withLentCPU returns a size with the temporary CPU that is recommended.
+// withLentCPU returns a size whose CPU is raised to the recommended temporary CPU.
 func (fs *facts) withLentCPU(size pods.Size) pods.Size {
-	has := size[pods.CPU]
-	return size.With(pods.CPU, has.AtLeast(has.MovedTo(fs.temporary.target)))
+	cpu := size[pods.CPU]
+	return size.With(pods.CPU, cpu.AtLeast(cpu.MovedTo(fs.temporary.target)))
 }
 
 // setNote returns the write that stores a note.
@@ -221,7 +232,8 @@ func (fs *facts) setNote(n note.Note) Write {
 	return SetNote{n.ToStore(note.Followers{IsMain: fs.isMain(), Own: fs.findOwnInit(n.Template().Requirements())})}
 }
 
-// setNoteIfChanged returns no write for a note that is stored already, or that the API server does not take. The pods do without it then.
+// setNoteIfChanged returns the write that stores a note. It returns no write if the note is stored already, or if the API server has
+// rejected a note in this step. The pods are then changed without the note.
 func (fs *facts) setNoteIfChanged(n note.Note) []Write {
 	if !n.NeedsWrite() || fs.Rejections[SetNote{}.ID()] != nil {
 		return nil
@@ -229,10 +241,14 @@ func (fs *facts) setNoteIfChanged(n note.Note) []Write {
 	return []Write{fs.setNote(n)}
 }
 
-// withExtraCPU returns facts that show the pods as they are, to check what fits.
+// withExtraCPU returns facts in which the pods have all their CPU, including the temporary CPU and boosts that the usual facts hide. They
+// are used to check how much extra CPU fits.
 func (fs *facts) withExtraCPU() *facts {
 	fs.requireConstraints()
-	actual := &facts{Snapshot: fs.Snapshot, now: fs.now, note: fs.note, kept: fs.kept, found: fs.found, target: pods.Size{pods.CPU: fs.temporary.target}, seesExtraCPU: true, isBorrowing: true}
+	actual := &facts{
+		Snapshot: fs.Snapshot, now: fs.now, note: fs.note, kept: fs.kept, found: fs.found,
+		target: pods.Size{pods.CPU: fs.temporary.target}, seesExtraCPU: true, isBorrowing: true,
+	}
 	var replicas []*pods.Replica
 	for _, pod := range fs.pods {
 		whole := pods.NewReplica(pod.Pod, fs.Container)

@@ -14,10 +14,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// maxOperatorDelay is how long an operator that shows no rollout has to replace pods, until the agent resizes them in place.
+// An operator takes the size of its pods from a field of its custom resource, such as spec.resources. For an operator that the agent is set
+// up to work with, a lasting change goes into that field, and the operator then replaces the pods. Urgent raises are made in place first,
+// and the field gets them later.
+
+// maxOperatorDelay is how long the agent waits for an operator that shows no rollout to replace the pods. After that time, the agent
+// resizes them in place.
 const maxOperatorDelay = 10 * time.Minute
 
-// field is the place in a custom resource that sets the size of a service. When it changes, the operator replaces the pods.
+// sizeField is the place in a custom resource that sets the size of a container. When it changes, the operator replaces the pods.
 type field struct {
 	*operator.Field
 
@@ -35,16 +40,18 @@ type fieldChanger struct {
 	sharedField *sharedField
 }
 
+// patchField returns the write that applies a patch to a field, and records the change in an annotation.
 func patchField(now time.Time, field *operator.Field, patch []operator.Operation, change note.FieldChange) PatchField {
 	return PatchField{Field: field, Patch: patch, Annotation: note.FieldAnnotation(field), Record: change.Encode(field, now)}
 }
 
-// isAsRecorded reports whether the field still has what the agent gave it.
+// isAsRecorded reports whether the field still has the size that the agent last wrote into it.
 func (f *field) isAsRecorded() bool {
 	return f.last != nil && pods.SizeOf(f.last.To) == pods.SizeOf(f.declared)
 }
 
-// checkFieldRoute refuses if the operator must not replace the pods, or if a deployer has applied the field or that of a follower.
+// checkMayUseField refuses a change through the field if the operator must not replace the pods. It also refuses if a deployer, such as
+// Helm, owns the field, or the field of an init container whose size follows this container's.
 func (c *fieldChanger) checkFieldRoute(f *field) *Action {
 	obstacle := c.guard.checkTake(pods.ResourcesIn(f.Field))
 	for _, container := range c.followerNames() {
@@ -58,35 +65,40 @@ func (c *fieldChanger) checkFieldRoute(f *field) *Action {
 	return c.sharedField.checkReplaced(newPlanner(c.facts))
 }
 
-// changeField gives the field as much of the target as its new pods can have, and then waits for the operator.
+// changeField writes as much of the target into the field as new pods can get. Once the field has that size, it waits for the operator.
 func (c *fieldChanger) changeField(f *field) *Action {
 	var replicas []*pods.Replica
 	for _, m := range c.sharedField.members() {
 		replicas = append(replicas, m.set.Replicas...)
 	}
-	has := c.fieldSize(f)
-	gets, constraint := c.fitter.fitSuccessors(replicas, has, has.Resized(c.sharedField.sharedTarget(has)))
-	if gets == has {
+	present := c.fieldSize(f)
+	fitted, constraint := c.fitter.fitSuccessors(replicas, present, present.Resized(c.sharedField.sharedTarget(present)))
+	if fitted == present {
 		c.found.addRemainder(constraint)
-		return c.awaitOperator(f, has)
+		return c.awaitOperator(f, present)
 	}
-	if obstacle := cmp.Or(c.sharedField.checkMembers(f), c.checkField(f, has, gets), c.guard.checkRescueOver("the operator would replace its pods")); obstacle != nil {
+	const why = "the operator would replace its pods"
+	if obstacle := cmp.Or(c.sharedField.checkMembers(f), c.checkField(f, present, fitted), c.guard.checkRescueOver(why)); obstacle != nil {
 		return obstacle
 	}
-	if has.IsAbove(gets) && c.replicas > c.Workload.Replicas {
-		return c.scaler.scale() // Smaller pods count on them.
+	if present.IsAbove(fitted) && c.replicas > c.Workload.Replicas {
+		return c.scaler.scale() // The smaller size assumes more replicas, so those are added first.
 	}
-	patch := patchField(c.now, f.Field, c.setFields(f, gets), note.FieldChange{From: has.Requirements(), To: gets.Requirements()})
-	patch.From, patch.To = has, gets
-	writes := append(c.fitter.probes(has, gets), patch)
-	if c.note.IsStored() || len(c.findOwnInit(gets.Requirements())) > 0 { // Only a note can say that init containers do not follow.
-		writes = append(writes, c.setNote(c.note.RecordField(has, gets)))
+	patch := patchField(c.now, f.Field, c.setFields(f, fitted), note.FieldChange{From: present.Requirements(), To: fitted.Requirements()})
+	patch.From, patch.To = present, fitted
+	writes := append(c.fitter.probes(present, fitted), patch)
+	if c.note.IsStored() || len(c.findOwnInit(fitted.Requirements())) > 0 {
+		// The note (the agent's annotation on the workload) is needed if the new size equals that of an init container by chance. Only the
+		// note can say that this init container does not follow the main container.
+		writes = append(writes, c.setNote(c.note.RecordField(present, fitted)))
 	}
-	return write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods", f), writes...).resizing(has, gets)
+	method := fmt.Sprintf("changed %s, so that the operator replaces the pods", f)
+	return write(ChangedField, PollInterval, method, writes...).resizing(present, fitted)
 }
 
-// followRescue gives the field the raise that the pods have got in place, once that is an ordinary change and allowed. It does
-// not repeat that after a revert.
+// copyRaiseToField writes into the field a raise that the pods have got in place, such as after an OOM kill. That replaces the pods, so it
+// waits until the raise is rescueDelay old and the policy allows a rolling restart. It does not write the raise again after the field has
+// been reverted.
 func (c *fieldChanger) followRescue() *Action {
 	f, _ := c.findField()
 	if f == nil || !c.note.IsStored() || c.isOpen {
@@ -97,9 +109,10 @@ func (c *fieldChanger) followRescue() *Action {
 	}
 	noted, declared := c.note.Size(), pods.SizeOf(f.declared)
 	isReverted := c.note.IsOrigin(declared)
-	isRaised := noted[pods.Memory].Request > declared[pods.Memory].Request || (noted[pods.CPU].Request > declared[pods.CPU].Request && !c.followsLoad())
-	isSettled := noted.Has(c.current) && noted.Has(c.target)
-	if !isRaised || isReverted || !isSettled {
+	isRaised := noted[pods.Memory].Request > declared[pods.Memory].Request ||
+		(noted[pods.CPU].Request > declared[pods.CPU].Request && !c.followsLoad())
+	isStable := noted.Has(c.current) && noted.Has(c.target) // The server has seen the raise, and asks for nothing else.
+	if !isRaised || isReverted || !isStable {
 		return nil
 	}
 	if remaining := rescueDelay - c.since(c.note.Changed()); remaining > 0 {
@@ -114,18 +127,18 @@ func (c *fieldChanger) followRescue() *Action {
 	return c.unlessRejected(action)
 }
 
-// awaitOperator waits until all pods run with the size of the field, or at least as close to the target.
+// awaitOperator waits until each pod runs with the size of the field, or with a size that is at least as close to the target.
 func (c *fieldChanger) awaitOperator(f *field, size pods.Size) *Action {
 	done, all := 0, max(len(c.pods), int(c.Workload.Replicas))
 	for _, pod := range c.pods {
-		lacks := func(r pods.Resource) bool {
-			has, target := pod.Size[r].Request, c.target[r].Request
+		lacksChange := func(r pods.Resource) bool {
+			request, target := pod.Size[r].Request, c.target[r].Request
 			if c.raises(r) {
-				return has < min(target, size[r].Request)
+				return request < min(target, size[r].Request)
 			}
-			return c.lowers(r) && has > max(target, size[r].Request)
+			return c.lowers(r) && request > max(target, size[r].Request)
 		}
-		if !lacks(pods.CPU) && !lacks(pods.Memory) && pod.IsGranted() {
+		if !lacksChange(pods.CPU) && !lacksChange(pods.Memory) && pod.IsGranted() {
 			done++
 		}
 	}
@@ -137,18 +150,18 @@ func (c *fieldChanger) awaitOperator(f *field, size pods.Size) *Action {
 }
 
 // checkField returns what keeps the field from getting another size now.
-func (c *fieldChanger) checkField(f *field, has, gets pods.Size) *Action {
+func (c *fieldChanger) checkField(f *field, from, to pods.Size) *Action {
 	obstacle := c.guard.checkResourceOwner(f.Field)
 	if f.last != nil && !f.isAsRecorded() {
 		obstacle = cmp.Or(obstacle, checkFieldNotUndone(c.Workload.Operated, f.Field, f.last))
 	}
-	if f.last != nil && !f.last.MayTry(gets, c.now) {
+	if f.last != nil && !f.last.MayTry(to, c.now) {
 		obstacle = cmp.Or(obstacle, refuse("%s: %s", f, f.last.DescribeFailure()))
 	}
-	return cmp.Or(obstacle, c.sharedField.checkMembersQuiet(f, has, gets))
+	return cmp.Or(obstacle, c.sharedField.checkMembersQuiet(f, from, to))
 }
 
-// hasLoweredField reports whether the agent has given the field less than was evaluated.
+// hasLoweredField reports whether the agent's last change has lowered the field below the recommendation's current size.
 func (c *fieldChanger) hasLoweredField() bool {
 	f, _ := c.findField()
 	if f == nil || !f.isAsRecorded() {
@@ -157,14 +170,15 @@ func (c *fieldChanger) hasLoweredField() bool {
 	return pods.SizeOf(f.last.From).IsAbove(pods.SizeOf(f.last.To)) && c.current.IsAbove(pods.SizeOf(f.declared))
 }
 
-// setFields returns the patch that gives a size to a field, and to the fields of the init containers that follow it.
+// setFields returns the patch that writes a size into a field, and into the fields of the init containers that follow this container.
 func (c *fieldChanger) setFields(f *field, size pods.Size) []operator.Operation {
 	patch, following := f.SetResources(size.Requirements()), c.ownFollowers()
 	for _, init := range c.Workload.DeclaredInit(c.model().Pod) {
-		other, gets := c.Workload.Operated.SizeFields[init.Name], pods.Follow(init.Resources, size.Requirements(), following[init.Name])
+		other, resources := c.Workload.Operated.SizeFields[init.Name], pods.Follow(init.Resources, size.Requirements(), following[init.Name])
 		hasOwnField := other != nil && !slices.Equal(other.Path, f.Path)
-		if hasOwnField && !pods.SameResources(gets, init.Resources) {
-			patch = append(patch, other.SetResources(gets)[1:]...)
+		if hasOwnField && !pods.SameResources(resources, init.Resources) {
+			// The first operation checks that the object is unchanged, and the patch has that one already.
+			patch = append(patch, other.SetResources(resources)[1:]...)
 		}
 	}
 	return patch

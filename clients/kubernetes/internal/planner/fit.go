@@ -11,7 +11,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// fitter cuts a size to what is allowed, has room and has not failed.
+// fitter cuts a wanted size down to the part that is possible. For example, a pod should grow from 2Gi to 8Gi, but its quota has room for
+// only 3Gi more, so it gets 5Gi. A size has to be allowed by LimitRanges, admission policies and operators, needs room on nodes and under
+// quotas, and must not have failed recently.
+//
+// There are three kinds of size to fit: that of a running pod (fitPod), the size for new pods in the note, which is the agent's annotation
+// on the workload (fitNote), and that of a template or a custom resource (fitSuccessors).
 type fitter struct {
 	*facts
 
@@ -19,40 +24,43 @@ type fitter struct {
 	budgets   *budgets
 }
 
-// fit returns as much of a change as a check allows, for each resource on its own, and a constraint that has cut it. The pod is the one
-// that is resized in place, or nil for the size of new pods.
-func (ft *fitter) fit(pod *replica, has, want pods.Size, check func(pods.Resource, pods.Amount) *Action) (gets pods.Size, constraint *Action) {
+// fit returns as much of the change from present to want as check allows, for each resource on its own. It also returns the first
+// constraint that has cut the change, or nil. The pod is the one that is resized in place, or nil for the size of new pods.
+func (ft *fitter) fit(pod *replica, present, want pods.Size, check func(pods.Resource, pods.Amount) *Action) (fitted pods.Size, constraint *Action) {
 	for _, r := range pods.Resources {
 		var obstacle *Action
-		gets[r], obstacle = ft.fitAmount(pod, r, has[r], want[r], func(a pods.Amount) *Action { return check(r, a) })
+		fitted[r], obstacle = ft.fitAmount(pod, r, present[r], want[r], func(a pods.Amount) *Action { return check(r, a) })
 		if obstacle != nil && constraint == nil {
-			constraint = cutTo(obstacle, r, gets[r], want[r])
+			constraint = cutTo(obstacle, r, fitted[r], want[r])
 		}
 	}
-	return gets, constraint
+	return fitted, constraint
 }
 
-// fitAmount is fit for one resource. It returns the obstacle that binds, or nil if nothing is cut.
+// fitAmount is fit for one resource. It returns the obstacle that stops the amount from going further, or nil if nothing is cut.
 //
-// Request and limit move together as far as they can. Unless they have to be equal, each then goes on alone: a quota of requests
-// is no reason to keep the limit of a container that is being killed.
-func (ft *fitter) fitAmount(pod *replica, r pods.Resource, has, want pods.Amount, check func(pods.Amount) *Action) (pods.Amount, *Action) {
-	if want == has {
+// Request and limit first move together as far as they can. Unless they have to stay equal, each then goes on alone: a quota on requests is
+// no reason to withhold a higher limit from a container that is being OOM-killed.
+func (ft *fitter) fitAmount(pod *replica, r pods.Resource, present, want pods.Amount, check func(pods.Amount) *Action) (pods.Amount, *Action) {
+	if want == present {
 		return want, nil
 	}
 	obstacle := check(want)
 	if obstacle == nil {
 		return want, nil
 	}
-	mayPart := func() bool {
+	// maySeparate reports whether a request and a limit that should be equal may differ.
+	maySeparate := func() bool {
 		if pod == nil || !ft.mayRaiseLimitAlone(pod, r) {
 			return false
 		}
-		// Under a quota, the limit leaves the request only for the pod that was killed.
+		// If a quota is full, the limit rises above the request only in a pod that was OOM-killed since its last resize.
 		isLastResort := obstacle.lacksRoom && ft.isShort(pod) && pod.WasKilledSinceResize()
 		return obstacle.isOnFullNode() || isLastResort || pod.Size[r].Limit > pod.Size[r].Request
 	}
-	hasParted := false // A bound that the limit alone meets afterwards does not end the lack of room.
+	// Once request and limit may differ, that holds for the rest of the search. The limit may then meet another obstacle, such as a
+	// LimitRange, but the lack of room for the request remains.
+	hasSeparated := false
 	fits := func(a pods.Amount) bool {
 		if a.Limit > 0 && a.Request > a.Limit {
 			return false
@@ -61,24 +69,26 @@ func (ft *fitter) fitAmount(pod *replica, r pods.Resource, has, want pods.Amount
 			return false // The pod could become Guaranteed.
 		}
 		staysEqual := a.Request == a.Limit || want.Request != want.Limit
-		if !staysEqual && !hasParted && !mayPart() {
+		if !staysEqual && !hasSeparated && !maySeparate() {
 			return false
 		}
-		hasParted = hasParted || !staysEqual
+		hasSeparated = hasSeparated || !staysEqual
 		nearer := check(a)
-		obstacle = cmp.Or(nearer, obstacle) // The last one is the one that binds.
+		obstacle = cmp.Or(nearer, obstacle) // The obstacle that the search meets last is the closest to the result.
 		return nearer == nil
 	}
-	gets := approach(has, want, ft.unit(r), fits)
-	gets = approach(gets, pods.Amount{Request: want.Request, Limit: gets.Limit}, ft.unit(r), fits)
-	if want.Limit > has.Limit && ft.target[r].Limit > 0 { // A limit that only keeps its ratio would rise with every step.
-		gets = approach(gets, pods.Amount{Request: gets.Request, Limit: want.Limit}, ft.unit(r), fits)
+	fitted := approach(present, want, ft.unit(r), fits)
+	fitted = approach(fitted, pods.Amount{Request: want.Request, Limit: fitted.Limit}, ft.unit(r), fits)
+	if want.Limit > present.Limit && ft.target[r].Limit > 0 {
+		// The limit rises alone only if the target states one. A limit that is derived from its ratio to the request would rise again with
+		// every step.
+		fitted = approach(fitted, pods.Amount{Request: fitted.Request, Limit: want.Limit}, ft.unit(r), fits)
 	}
-	return gets, obstacle
+	return fitted, obstacle
 }
 
-// approach returns the furthest amount on the way from one to another that fits. The request moves in whole units and the limit with
-// it, so that a second call gets no further.
+// furthestFitting returns the amount that is closest to `to` on the way from `from`, and for which fits returns true. The request moves in
+// whole units, and the limit in proportion, so that a second call that starts at the result gets no further.
 func approach(from, to pods.Amount, unit int64, fits func(pods.Amount) bool) pods.Amount {
 	if from == to || fits(to) {
 		return to
@@ -97,7 +107,7 @@ func approach(from, to pods.Amount, unit int64, fits func(pods.Amount) bool) pod
 	return at(sort.Search(int(distance)/int(unit), func(units int) bool { return !fits(at(units + 1)) }))
 }
 
-// fitPod cuts a resize of a pod in place. Pods that were OOM-killed come first, and get their share before the others.
+// fitPod cuts the resize of a running pod. Where replicas compete for room, those that were OOM-killed get their share before the others.
 func (ft *fitter) fitPod(pod *replica, want pods.Size) (pods.Size, *Action) {
 	return ft.fit(pod, pod.Size, want, func(r pods.Resource, amount pods.Amount) *Action {
 		raise := room.Raise{Resource: r, From: pod.Size[r], To: ft.withNudges(pod, r, amount)}
@@ -106,7 +116,7 @@ func (ft *fitter) fitPod(pod *replica, want pods.Size) (pods.Size, *Action) {
 	})
 }
 
-// fitAllowed returns what fitPod would if nodes and quotas had room.
+// fitAllowed returns the size that fitPod would return if nodes and quotas had room.
 func (ft *fitter) fitAllowed(pod *replica, want pods.Size) pods.Size {
 	allowed, _ := ft.fit(pod, pod.Size, want, func(r pods.Resource, amount pods.Amount) *Action { return ft.checkAllowed(pod, r, want[r], amount) })
 	return allowed
@@ -118,53 +128,63 @@ func (ft *fitter) checkAllowed(pod *replica, r pods.Resource, want, amount pods.
 		ft.checkInPlace(pod, r, pod.Size[r], amount), ft.checkRelease(pod, r, amount), ft.checkAdmitted(pod, r, amount))
 }
 
-// fitNote cuts the size that new pods get from the note to what any pod could be replaced with. The last argument is that of newPodSize.
-func (ft *fitter) fitNote(has, want, asked pods.Size) (pods.Size, *Action) {
+// fitNote cuts the size that new pods get from the note, so that any pod could be replaced by one of that size. The argument asked has the
+// raise that a running pod asks for in this step, and is otherwise empty.
+func (ft *fitter) fitNote(present, want, asked pods.Size) (pods.Size, *Action) {
 	pod := ft.model()
-	// The successor of a pod whose limit has risen alone needs that limit too.
-	parted := ft.findPod(func(pod *replica) bool { return ft.note.HasLimitAlone() && !pod.Size[pods.Memory].IsGuaranteed() })
-	return ft.fit(parted, has, want, func(r pods.Resource, amount pods.Amount) *Action {
+	// If a pod's limit has been raised without its request, the pod that replaces it needs that limit too.
+	withLimitAlone := ft.findPod(func(pod *replica) bool { return ft.note.HasLimitAlone() && !pod.Size[pods.Memory].IsGuaranteed() })
+	return ft.fit(withLimitAlone, present, want, func(r pods.Resource, amount pods.Amount) *Action {
 		tried := want[r]
-		// A pod that is short gets what its node has, whatever has failed, and its successor must not have less. But a replica that has
-		// just fallen back has to start first.
+		// A pod that was OOM-killed gets what its node has room for, even if the wanted size has failed before, and the pod that replaces
+		// it must not have less. So only the amount itself is compared with earlier failures. The exception is a missing replica that has
+		// just fallen back to an earlier size, which has to start first.
 		awaitsFallback := ft.note.StartFailure() != nil && ft.set.CountMissing() > 0
 		isAskedFor := r == pods.Memory && amount.Request <= asked[r].Request
 		if isAskedFor && ft.findPod(ft.isShort) != nil && !awaitsFallback {
 			tried = amount
 		}
-		return cmp.Or(ft.checkNotFailed(nil, r, tried), ft.budgets.checkLimitRanges(pod, r, amount), ft.checkInPlace(pod, r, has[r], amount),
-			ft.checkNoteAdmitted(r, has[r], amount), ft.budgets.checkRoomForAll(ft.set.Replicas, room.Raise{Resource: r, From: has[r], To: amount}),
-			ft.checkNextNodes(r, has[r], amount, want))
+		return cmp.Or(
+			ft.checkNotFailed(nil, r, tried),
+			ft.budgets.checkLimitRanges(pod, r, amount),
+			ft.checkInPlace(pod, r, present[r], amount),
+			ft.checkNoteAdmitted(r, present[r], amount),
+			ft.budgets.checkRoomForAll(ft.set.Replicas, room.Raise{Resource: r, From: present[r], To: amount}),
+			ft.checkNextNodes(r, present[r], amount, want),
+		)
 	})
 }
 
-// fitSuccessors cuts the size of a template or a field. LimitRanges, quotas and policies judge only pods, so the API server would
-// refuse a successor only after its predecessor is gone. The pods are all that would be replaced.
-func (ft *fitter) fitSuccessors(replicas []*pods.Replica, has, want pods.Size) (pods.Size, *Action) {
-	return ft.fit(nil, has, want, func(r pods.Resource, amount pods.Amount) *Action {
-		raise := room.Raise{Resource: r, From: has[r], To: amount}
-		obstacle := cmp.Or(ft.budgets.checkLimitRanges(ft.model(), r, amount), ft.budgets.checkRoomForAll(replicas, raise), ft.budgets.checkSuccessorNodes(r, has, want))
-		if ft.Workload.NeedsSurge && amount.Exceeds(has[r]) {
+// fitSuccessors cuts the size for a pod template or a custom resource, whose change replaces the given replicas. LimitRanges, quotas and
+// admission policies judge only pods, so without this check the API server would refuse a new pod only after the old one is gone.
+func (ft *fitter) fitSuccessors(replicas []*pods.Replica, present, want pods.Size) (pods.Size, *Action) {
+	return ft.fit(nil, present, want, func(r pods.Resource, amount pods.Amount) *Action {
+		raise := room.Raise{Resource: r, From: present[r], To: amount}
+		obstacle := cmp.Or(ft.budgets.checkLimitRanges(ft.model(), r, amount), ft.budgets.checkRoomForAll(replicas, raise),
+			ft.budgets.checkSuccessorNodes(r, present, want))
+		if ft.Workload.NeedsSurge && amount.Exceeds(present[r]) {
 			obstacle = cmp.Or(obstacle, ft.budgets.checkQuotas(replicas, ft.set.CountMissing()+1, raise))
 		}
 		if failure := ft.note.StartFailure(); failure != nil && ft.note.FindFailure(ft.attempt(nil, r, want[r])) == failure {
-			obstacle = ft.checkNotFailed(nil, r, want[r]) // What kubelets refuse in place says nothing against new pods.
+			// Only a failure of new pods counts. A resize that kubelets have refused says nothing against new pods.
+			obstacle = ft.checkNotFailed(nil, r, want[r])
 		}
-		if amount.Request < has[r].Request {
+		if amount.Request < present[r].Request {
 			obstacle = cmp.Or(obstacle, ft.checkProbe(r))
 		}
-		return cmp.Or(obstacle, ft.checkSuccessorsAdmitted(r, has[r], amount))
+		return cmp.Or(obstacle, ft.checkSuccessorsAdmitted(r, present[r], amount))
 	})
 }
 
-// mayRaiseLimitAlone reports whether a pod's limit may rise above a request that it equals, where its node or quota has no room for that. No
-// kubelet defers it. It overcommits the node, so it is only for a pod that suffers.
+// mayRaiseLimitAlone reports whether a pod whose request equals its limit may get a higher limit alone, if its node or quota has no room
+// for a higher request. No kubelet defers such a resize. It overcommits the node, so it is allowed only for lent CPU, and for memory after
+// an OOM kill or in another urgent raise.
 func (ft *fitter) mayRaiseLimitAlone(pod *replica, r pods.Resource) bool {
 	if pod.IsGuaranteedBut(r) {
 		return false // The API server refuses a resize that changes the QoS class.
 	}
 	if pod.IsOnFargate() {
-		return false // The machine has no more.
+		return false // The pod has a machine of its own size, so there is nothing to overcommit.
 	}
 	if r == pods.CPU {
 		return ft.isBorrowing
@@ -172,12 +192,13 @@ func (ft *fitter) mayRaiseLimitAlone(pod *replica, r pods.Resource) bool {
 	return ft.isShort(pod) || ft.isRescue()
 }
 
-// fitKubelet cuts a blocked resize to the requests that the kubelet says it has room for. If it names no amount, only limits are sure
-// to be granted. If that cuts nothing, the result is the size before.
-func (ft *fitter) fitKubelet(pod *replica, has, asked pods.Size) pods.Size {
+// fitKubelet cuts a resize that the kubelet has not applied to the requests for which the kubelet's message says it has room. If the
+// message names no amount, only the limits rise, because those are sure to be granted. If nothing is cut, the kubelet would refuse the same
+// resize again, so the result is the size from before the resize.
+func (ft *fitter) fitKubelet(pod *replica, before, asked pods.Size) pods.Size {
 	shortage := room.ShortageOf(pod.Replica)
-	size, _ := ft.fit(pod, has, asked, func(r pods.Resource, amount pods.Amount) *Action {
-		if amount.Request <= has[r].Request {
+	size, _ := ft.fit(pod, before, asked, func(r pods.Resource, amount pods.Amount) *Action {
+		if amount.Request <= before[r].Request {
 			return nil
 		}
 		if shortage.Allows(r, ft.withNudges(pod, r, amount)) {
@@ -186,15 +207,15 @@ func (ft *fitter) fitKubelet(pod *replica, has, asked pods.Size) pods.Size {
 		return lackRoom(pod, "the node has no room")
 	})
 	if size == asked {
-		return has
+		return before
 	}
 	return size
 }
 
-// checkInPlace stops a decrease without a new template or field that would free nothing even in the next pod, or get around the
-// workload's owner.
-func (ft *fitter) checkInPlace(pod *replica, r pods.Resource, has, amount pods.Amount) *Action {
-	if !has.Exceeds(amount) {
+// checkInPlace checks a decrease that is made without a change of the template or the custom resource. It refuses one that would free
+// nothing even in the next pod, because an init container requests more, and one that would bypass the workload's operator.
+func (ft *fitter) checkInPlace(pod *replica, r pods.Resource, present, amount pods.Amount) *Action {
+	if !present.Exceeds(amount) {
 		return nil
 	}
 	resource, declared := ft.Workload.Resource(), ft.model().Size[r]
@@ -202,9 +223,10 @@ func (ft *fitter) checkInPlace(pod *replica, r pods.Resource, has, amount pods.A
 		declared = pods.SizeOf(container.Resources)[r]
 	}
 	switch next := ft.successor(pod); {
-	case amount.Request < has.Request && next.Total(r, amount).Request == next.Total(r, pods.Amount{Request: amount.Request + 1}).Request:
+	case amount.Request < present.Request && next.Total(r, amount).Request == next.Total(r, pods.Amount{Request: amount.Request + 1}).Request:
+		// The pod's total request no longer depends on this container, so an init container sets it.
 		return ft.refuseForInit(pod, r)
-	case amount.Limit < has.Limit && ft.Workload.RestartsStuckResizes():
+	case amount.Limit < present.Limit && ft.Workload.RestartsStuckResizes():
 		return constrain(resource.String(), "the operator restarts a pod whose limit the kubelet cannot lower at once")
 	case !declared.Exceeds(amount):
 		return nil
@@ -219,7 +241,8 @@ func (ft *fitter) checkInPlace(pod *replica, r pods.Resource, has, amount pods.A
 	}
 }
 
-// refuseForInit names the init container whose own request a pod reserves anyway.
+// refuseForInit returns the refusal of a decrease that would free nothing. It names the init container whose request the pod reserves
+// anyway.
 func (ft *fitter) refuseForInit(pod *replica, r pods.Resource) *Action {
 	name, largest, following := "", int64(0), ft.followersIn(pod)
 	for _, init := range pod.Spec.InitContainers {
@@ -234,23 +257,24 @@ func (ft *fitter) refuseForInit(pod *replica, r pods.Resource) *Action {
 		"or declare it with the request and limit of the main container, which it then follows", r.Quantity(largest), name)
 }
 
-// probes returns dry runs that ask the operator whether its field may have a size, for each resource that falls below it.
-func (ft *fitter) probes(has, gets pods.Size) (probes []Write) {
+// operatorDryRuns returns dry runs of a patch of the custom resource, one for each resource that falls below the amount declared there.
+// They show whether the operator would accept that amount.
+func (ft *fitter) probes(from, to pods.Size) (probes []Write) {
 	f, _ := ft.findField()
 	if f == nil {
 		return nil
 	}
 	for _, r := range pods.Resources {
 		lowered := ft.fieldSize(f)
-		if gets[r].Request < min(has[r].Request, lowered[r].Request) {
-			lowered[r] = gets[r]
+		if to[r].Request < min(from[r].Request, lowered[r].Request) {
+			lowered[r] = to[r]
 			probes = append(probes, ProbeField{f.Field, f.SetResources(lowered.Requirements())[1:], r})
 		}
 	}
 	return probes
 }
 
-// checkProbe stops a decrease that the operator's webhook or schema has refused for its field.
+// checkOperatorDryRun refuses a decrease if the operator's webhook or schema has rejected its dry run.
 func (ft *fitter) checkProbe(r pods.Resource) *Action {
 	if err := ft.Rejections[ProbeField{Resource: r}.ID()]; err != nil {
 		return constrain(ft.Workload.Resource().String(), "the operator does not accept that: %v", err)
@@ -258,15 +282,15 @@ func (ft *fitter) checkProbe(r pods.Resource) *Action {
 	return nil
 }
 
-// checkNextNodes stops a raise of the note with which new pods would find no node. A size that is larger than every node is cut to
-// what the present nodes can grant, or to the room that another is known to have.
-func (ft *fitter) checkNextNodes(r pods.Resource, has, amount pods.Amount, want pods.Size) *Action {
-	obstacle := cmp.Or(ft.checkGranted(r, has, amount), ft.budgets.checkNodes(r, has, amount, want))
+// checkNodesForNewPods stops a raise of the note's size with which new pods would find no node. A size that is larger than every node is
+// cut to what the present nodes of the pods can grant, or to the room that another node is known to have.
+func (ft *fitter) checkNextNodes(r pods.Resource, present, amount pods.Amount, want pods.Size) *Action {
+	obstacle := cmp.Or(ft.checkGranted(r, present, amount), ft.budgets.checkNodes(r, present, amount, want))
 	if obstacle == nil || !ft.placement.mayRunElsewhere() {
 		return obstacle
 	}
 	if ft.placement.canAddNode(ft.pods[0], want) || ft.placement.checkLargestNode(want, nil) == nil {
-		return nil // An autoscaler that is not known can still add a node like one that exists.
+		return nil // Even an autoscaler that the agent does not know of can add a node like an existing one.
 	}
 	size := ft.pods[0].Size
 	size[r] = amount
@@ -277,8 +301,8 @@ func (ft *fitter) checkNextNodes(r pods.Resource, has, amount pods.Amount, want 
 }
 
 // checkGranted keeps new pods from a raise that a kubelet has refused for a running one.
-func (ft *fitter) checkGranted(r pods.Resource, has, amount pods.Amount) *Action {
-	if !amount.Exceeds(has) {
+func (ft *fitter) checkGranted(r pods.Resource, present, amount pods.Amount) *Action {
+	if !amount.Exceeds(present) {
 		return nil
 	}
 	pod := cmp.Or(ft.findUngranted(r, amount), ft.findPod(func(pod *replica) bool { return ft.checkNotRefused(pod, r, amount) != nil }))
@@ -288,7 +312,8 @@ func (ft *fitter) checkGranted(r pods.Resource, has, amount pods.Amount) *Action
 	return wait(BlockedInterval, "the node of the pod %s has not granted it", pod.Name)
 }
 
-// findUngranted returns a pod whose kubelet refuses it a raise, and has granted less than an amount. It returns nil if there is none.
+// findUngranted returns a pod whose kubelet does not apply a raise, and has granted less than amount. It prefers a pod whose raise is
+// refused to one whose raise only waits for room. It returns nil if there is no such pod.
 func (ft *fitter) findUngranted(r pods.Resource, amount pods.Amount) *replica {
 	goesThroughNewPods := r == pods.Memory && ft.isRescuedByNewPods()
 	isUngranted := func(pod *replica) bool {
@@ -300,7 +325,8 @@ func (ft *fitter) findUngranted(r pods.Resource, amount pods.Amount) *replica {
 	return cmp.Or(ft.findPod(func(pod *replica) bool { return isUngranted(pod) && !pod.IsDeferred() }), ft.findPod(isUngranted))
 }
 
-// isRescuedByNewPods reports whether a replica counts on a successor with more memory, so that no refusal in place may take that away.
+// isRescuedByNewPods reports whether a replica that lacks memory depends on being replaced by a larger pod. A kubelet's refusal to resize
+// in place must then not lower the size of new pods.
 func (ft *fitter) isRescuedByNewPods() bool {
 	if !ft.note.IsAhead() {
 		return ft.findPod(ft.needsNewPod) != nil
@@ -308,7 +334,7 @@ func (ft *fitter) isRescuedByNewPods() bool {
 	return ft.isRescue() || ft.note.Leaving() != nil || ft.findPod(ft.isShort) != nil
 }
 
-// attempt describes a change to the note. The pod is nil for new pods.
+// attempt describes a change in the form in which the note compares it with earlier failures. The pod is nil for new pods.
 func (ft *fitter) attempt(pod *replica, r pods.Resource, amount pods.Amount) note.Attempt {
 	if pod == nil {
 		return note.Attempt{Resource: r, To: amount, IsShort: ft.findPod(ft.isShort) != nil}
@@ -317,7 +343,8 @@ func (ft *fitter) attempt(pod *replica, r pods.Resource, amount pods.Amount) not
 	return note.Attempt{Resource: r, From: pod.Size[r], To: amount, Node: pod.Spec.NodeName, IsShort: ft.isShort(pod), AwaitsRepair: isStale}
 }
 
-// checkNotRefused keeps a pod from asking its kubelet again at once for a request that it had no room for.
+// checkNotRefused refuses a request for which the pod's kubelet has just said that it has no room, so that the agent does not ask again at
+// once.
 func (ft *fitter) checkNotRefused(pod *replica, r pods.Resource, amount pods.Amount) *Action {
 	if why := ft.note.WhyNoRoom(ft.attempt(pod, r, amount)); why != "" {
 		return lackRoom(pod, "%s", why)
@@ -325,7 +352,8 @@ func (ft *fitter) checkNotRefused(pod *replica, r pods.Resource, amount pods.Amo
 	return nil
 }
 
-// checkNotFailed refuses an amount that goes at least as far as one that was taken back. The pod is nil for new pods.
+// checkNotFailed refuses an amount that goes at least as far as one that has recently failed and was taken back. The pod is nil for new
+// pods.
 func (ft *fitter) checkNotFailed(pod *replica, r pods.Resource, want pods.Amount) *Action {
 	failure := ft.note.FindFailure(ft.attempt(pod, r, want))
 	if failure == nil {

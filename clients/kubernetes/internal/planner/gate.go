@@ -28,8 +28,13 @@ const (
 	needsWebhook    = "without the admission webhook (--admission-listen), a new pod would have the template's size"
 )
 
-// gate decides every eviction, and no other code makes an EvictPod. The agent cannot know what the scheduler, an autoscaler or a policy
-// engine will do, so it evicts only where being wrong is harmless.
+// evictionChecker decides every eviction, and no other code creates an EvictPod. The agent evicts a pod that cannot get its size in place,
+// so that the controller creates a successor. The webhook gives that new pod the noted size, which is stored in the note, the agent's
+// annotation on the workload.
+//
+// The agent cannot know what the scheduler, an autoscaler or a policy engine will do with the successor, so it evicts only where being
+// wrong is harmless. The methods whose names begin with "why" return a reason against the eviction, for people to read, or "" if they have
+// none.
 type gate struct {
 	*facts
 
@@ -38,143 +43,147 @@ type gate struct {
 	budgets   *budgets
 }
 
-// eviction is a pod that a rule would like to have replaced by one with the noted size.
+// eviction is a request to replace a pod by one with the noted size.
 type eviction struct {
 	pod *replica
-	// isHealthy says that the pod is not being killed, so that its eviction is a restart like any other.
+	// isHealthy says that the pod is not being OOM-killed, so that its eviction is a restart like any other.
 	isHealthy bool
-	// takesLentCPU says that the successor also starts with the service's temporary CPU.
+	// takesLentCPU says that the successor also starts with the temporary CPU that is recommended for a surge of load.
 	takesLentCPU bool
-	// givesWayTo is a pod of the agent's own rollout that waits for the pod's room, and so is its successor. It may be nil.
+	// makesRoomFor is a Pending pod of the agent's own rollout that needs the room of the evicted pod, and so is its successor. It may be
+	// nil.
 	givesWayTo *replica
 }
 
 // evict returns the writes of an eviction, or says why the pod stays.
-func (g *gate) evict(e eviction) (writes []Write, whyNot string) {
+func (c *gate) evict(e eviction) (writes []Write, whyNot string) {
 	pod := e.pod
 	if pod.Spec.NodeName == "" {
-		return []Write{EvictPod{Pod: pod.Pod}}, "" // It has never run, and has neither data nor room to lose.
+		return []Write{EvictPod{Pod: pod.Pod}}, "" // The pod has never run, and has neither data nor room to lose.
 	}
-	if why := g.whyStays(e); why != "" {
+	if why := c.whyStays(e); why != "" {
 		return nil, why
 	}
-	leaving := kube.Leaving{Pod: pod.UID, Name: pod.Name, From: pod.Spec.NodeName, Placed: g.set.CountPlaced(), TakesLentCPU: e.takesLentCPU}
-	if node := g.findCertainRoom(e); node != nil && node.Name != leaving.From {
+	leaving := kube.Leaving{Pod: pod.UID, Name: pod.Name, From: pod.Spec.NodeName, Placed: c.set.CountPlaced(), TakesLentCPU: e.takesLentCPU}
+	if node := c.findCertainRoom(e); node != nil && node.Name != leaving.From {
 		leaving.To = node.Name
 	}
-	n := g.note.RecordEviction(note.Eviction{Leaving: leaving, Has: pod.Granted, LacksRoom: g.needsOtherNode(e)})
-	if g.returnsFromEarlierTemplate(pod) {
-		n = n.RecordLeastMemory(g.successorSize(e)[pods.Memory])
+	n := c.note.RecordEviction(note.Eviction{Leaving: leaving, Has: pod.Granted, LacksRoom: c.needsOtherNode(e)})
+	if c.returnsFromEarlierTemplate(pod) {
+		n = n.RecordLeastMemory(c.successorSize(e)[pods.Memory])
 	}
-	probe := ProbeEviction{Pod: pod.Pod, Container: g.Container, Size: g.successorSize(e), NeedsWebhook: g.needsWebhook(e), Serves: g.serves(e)}
-	return slices.Concat([]Write{probe}, g.setNoteIfChanged(n), []Write{EvictPod{Pod: pod.Pod, recorded: &n}}), ""
+	probe := ProbeEviction{Pod: pod.Pod, Container: c.Container, Size: c.successorSize(e), NeedsWebhook: c.needsWebhook(e), Serves: c.serves(e)}
+	return slices.Concat([]Write{probe}, c.setNoteIfChanged(n), []Write{EvictPod{Pod: pod.Pod, recorded: &n}}), ""
 }
 
-// whyStays says why a pod that has a node is not evicted now, or nothing if it may be.
-func (g *gate) whyStays(e eviction) string {
-	if why := g.whyNotAllowed(e); why != "" {
+// whyStays runs all checks for a pod that has a node. It says why the pod is not evicted now, or returns "" if it may be.
+func (c *gate) whyStays(e eviction) string {
+	if why := c.whyNotAllowed(e); why != "" {
 		return why
 	}
-	if why := g.whyDataAreLost(e); why != "" {
+	if why := c.whyDataAreLost(e); why != "" {
 		return why
 	}
 	if e.givesWayTo != nil {
-		return cmp.Or(g.whyNotGivingWay(e), g.whyRefused(e.pod))
+		return cmp.Or(c.whyNotGivingWay(e), c.whyRefused(e.pod))
 	}
-	if why := g.whyNoSuccessor(e); why != "" {
+	if why := c.whyNoSuccessor(e); why != "" {
 		return why
 	}
-	if g.gainsTooLittle(e) {
+	if c.gainsTooLittle(e) {
 		return "it still serves, and a new pod would have hardly more memory"
 	}
-	if why := g.whyNotItsTurn(e); why != "" {
+	if why := c.whyNotItsTurn(e); why != "" {
 		return why
 	}
-	if g.findCertainRoom(e) == nil {
-		if why := g.whyNotLeftPending(e); why != "" {
-			return g.placement.describeUncertainty(e.pod) + ", and " + why
+	if c.findCertainRoom(e) == nil {
+		if why := c.whyNotLeftPending(e); why != "" {
+			return c.placement.describeUncertainty(e.pod) + ", and " + why
 		}
 	}
-	return g.whyRefused(e.pod)
+	return c.whyRefused(e.pod)
 }
 
-// whyNotGivingWay is about a pod whose successor exists already, and has been admitted.
-func (g *gate) whyNotGivingWay(e eviction) string {
+// whyNotMakingRoom checks an eviction that makes room for a pod of a rollout. That successor exists already, and has passed admission.
+func (c *gate) whyNotGivingWay(e eviction) string {
 	switch {
-	case g.serves(e):
+	case c.serves(e):
 		return "it still serves, and its rollout replaces it once a node has room"
-	case g.set.Others > 0:
+	case c.set.Others > 0:
 		return "another pod is being replaced"
-	case !g.note.IsLeaving(e.pod.Replica) && g.note.Moves().AreUsedUp(g.Workload.Replicas):
+	case !c.note.IsLeaving(e.pod.Replica) && c.note.Moves().AreUsedUp(c.Workload.Replicas):
 		return "its earlier moves have not helped"
-	case g.placement.whyUncertain(e.pod) != "", !g.placement.requirePlacer(e.pod).MakesRoomFor(e.givesWayTo.UID):
+	case c.placement.whyUncertain(e.pod) != "", !c.placement.requirePlacer(e.pod).MakesRoomFor(e.givesWayTo.UID):
 		return "the new pod " + e.givesWayTo.Name + " might not get its room"
 	default:
 		return ""
 	}
 }
 
-// whyCannotMove says what would keep a healthy pod on its node once that is full, whatever room the others have.
-func (g *gate) whyCannotMove(pod *replica) string {
-	if g.Agent.Webhook == NoWebhook {
+// whyCannotMove says what would keep a healthy pod on its node once that node is full, even if other nodes have room.
+func (c *gate) whyCannotMove(pod *replica) string {
+	if c.Agent.Webhook == NoWebhook {
 		return needsWebhook
 	}
 	e := eviction{pod: pod, isHealthy: true}
-	return cmp.Or(g.whyNotAllowed(e), g.whyDataAreLost(e))
+	return cmp.Or(c.whyNotAllowed(e), c.whyDataAreLost(e))
 }
 
-// whyNotAllowed is about the policies of the pod's services, and what the pod asks for itself.
-func (g *gate) whyNotAllowed(e eviction) string {
+// whyNotAllowed checks the policies of all containers in the pod, and the pod's own annotations against disruption.
+func (c *gate) whyNotAllowed(e eviction) string {
 	pod := e.pod
-	if IsHeld(g.Recommendation) {
+	if IsHeld(c.Recommendation) {
 		return "its changes are on hold"
 	}
-	if g.Workload.Kind == pods.CronJob {
+	if c.Workload.Kind == pods.CronJob {
 		return "its Job would lose its work"
 	}
-	if !e.isHealthy && !g.isSized(pods.Memory) {
+	if !e.isHealthy && !c.isSized(pods.Memory) {
 		return "its policy does not size its memory"
 	}
 	// A pod that has never got past its init containers is not disrupted by a replacement, but its owner may not want it to move.
-	isDisruption := pod.HasStarted() || g.needsOtherNode(e)
-	if disruption, whose := g.strictestDisruption(); disruption < rolling && isDisruption {
-		if g.ledger().IsUnderKarpenter(pod.Replica) && pod.protection(g.now) == "" {
+	isDisruption := pod.HasStarted() || c.needsOtherNode(e)
+	if disruption, whose := c.strictestDisruption(); disruption < rolling && isDisruption {
+		if c.ledger().IsUnderKarpenter(pod.Replica) && pod.protection(c.now) == "" {
 			return whose + allowsNoRestart + ", which does not keep the node autoscaler from evicting it"
 		}
 		return whose + allowsNoRestart
 	}
-	if annotation := pod.protection(g.now); annotation != "" && g.serves(e) {
+	if annotation := pod.protection(c.now); annotation != "" && c.serves(e) {
 		return fmt.Sprintf("it serves, and asks not to be disrupted (%s)", annotation)
 	}
 	if e.isHealthy {
-		return g.whyNotRestarted(pod)
+		return c.whyNotRestarted(pod)
 	}
-	if g.isMain() || !g.guard.hasWorkToLose(pod) {
+	if c.isMain() || !c.guard.hasWorkToLose(pod) {
 		return ""
 	}
-	if pod.UnreadyFor(g.now) < sidecarOutage {
+	// Only a sidecar is being OOM-killed, and the eviction would interrupt the main container.
+	if pod.UnreadyFor(c.now) < sidecarOutage {
 		return "its main container runs, and the pod has been unready for less than 30 seconds"
 	}
-	return g.guard.checkUnprotected("its main container runs", pod).reason()
+	return c.guard.checkUnprotected("its main container runs", pod).reason()
 }
 
-func (g *gate) whyNotRestarted(pod *replica) string {
+// whyNotRestarted checks the conditions for the restart of a healthy pod.
+func (c *gate) whyNotRestarted(pod *replica) string {
 	const why = "it would restart"
-	if disruption, whose := g.strictestDisruption(); disruption < restart && g.Workload.Replicas <= 1 {
+	if disruption, whose := c.strictestDisruption(); disruption < restart && c.Workload.Replicas <= 1 {
 		return why + ", but " + whose + " does not allow restarting a single replica"
 	}
-	return cmp.Or(g.guard.checkQuiet(), g.guard.checkAllReady(), g.guard.checkDisruptionBudgets(why, pod)).reason()
+	return cmp.Or(c.guard.checkQuiet(), c.guard.checkAllReady(), c.guard.checkDisruptionBudgets(why, pod)).reason()
 }
 
-// strictestDisruption returns what all services of the pod allow, and whose policy that is.
-func (g *gate) strictestDisruption() (strictest tidemarkv1.Disruption, whose string) {
-	strictest, whose = g.Recommendation.GetPolicyDisruption(), "its policy"
-	for _, container := range slices.Sorted(maps.Keys(g.PodRecommendations)) {
-		other := g.PodRecommendations[container].GetPolicyDisruption()
+// strictestDisruption returns the most disruption that the policies of all containers in the pod allow, and names the strictest policy for
+// a message.
+func (c *gate) strictestDisruption() (strictest tidemarkv1.Disruption, whose string) {
+	strictest, whose = c.Recommendation.GetPolicyDisruption(), "its policy"
+	for _, container := range slices.Sorted(maps.Keys(c.PodRecommendations)) {
+		other := c.PodRecommendations[container].GetPolicyDisruption()
 		if other == tidemarkv1.Disruption_DISRUPTION_UNSPECIFIED {
-			continue // It has not been evaluated.
+			continue // The server has not evaluated that container.
 		}
-		if other < strictest && container != g.Container {
+		if other < strictest && container != c.Container {
 			whose = "the policy of its container " + container
 		}
 		strictest = min(strictest, other)
@@ -182,16 +191,17 @@ func (g *gate) strictestDisruption() (strictest tidemarkv1.Disruption, whose str
 	return strictest, whose
 }
 
-// whyDataAreLost is about the volumes that the successor would not get.
-func (g *gate) whyDataAreLost(e eviction) string {
+// whyDataAreLost checks whether the successor would lose access to data: on the pod's node, in a claim that is deleted with the pod, or in
+// an ephemeral volume.
+func (c *gate) whyDataAreLost(e eviction) string {
 	pod := e.pod
-	if why := g.placement.whyBound(pod); why != "" && !g.returnsToItsNode(e) {
+	if why := c.placement.whyBound(pod); why != "" && !c.returnsToItsNode(e) {
 		return why
 	}
-	if name, _ := g.placement.findVolume(pod, func(volume Volume) bool { return volume.GoesWithPod }); name != "" {
+	if name, _ := c.placement.findVolume(pod, func(volume Volume) bool { return volume.GoesWithPod }); name != "" {
 		return "the claim of its volume " + name + " would be deleted with it"
 	}
-	if disruption, _ := g.strictestDisruption(); disruption >= restart || !pod.HasStarted() {
+	if disruption, _ := c.strictestDisruption(); disruption >= restart || !pod.HasStarted() {
 		return ""
 	}
 	for _, name := range pod.EphemeralData() {
@@ -202,81 +212,84 @@ func (g *gate) whyDataAreLost(e eviction) string {
 	return ""
 }
 
-// returnsToItsNode reports whether the successor fits on the pod's node, and the scheduler has no other for it.
-func (g *gate) returnsToItsNode(e eviction) bool {
-	if g.needsOtherNode(e) {
+// returnsToItsNode reports whether the successor fits on the pod's node, and the scheduler can choose no other node for it.
+func (c *gate) returnsToItsNode(e eviction) bool {
+	if c.needsOtherNode(e) {
 		return false
 	}
-	if g.placement.whyPinned(e.pod) != "" {
+	if c.placement.whyPinned(e.pod) != "" {
 		return true
 	}
-	return len(g.requireConstraints().Nodes) == 1 && !g.placement.canAddNode(e.pod, e.pod.Size)
+	return len(c.requireConstraints().Nodes) == 1 && !c.placement.canAddNode(e.pod, e.pod.Size)
 }
 
-// whyNoSuccessor is about whether the pod's controller would create a pod with the noted size, and the API server admit it.
-func (g *gate) whyNoSuccessor(e eviction) string {
-	pod, w := e.pod, g.Workload
-	if g.needsWebhook(e) && g.Agent.Webhook != WebhookRegistered {
+// whyNoSuccessor checks that the pod's controller would create a pod with the noted size, and that the API server would admit that pod.
+func (c *gate) whyNoSuccessor(e eviction) string {
+	pod, w := e.pod, c.Workload
+	if c.needsWebhook(e) && c.Agent.Webhook != WebhookRegistered {
 		return needsWebhook
 	}
 	if resource := w.Resource(); resource != nil && resource.Paused() != "" {
 		return "its operator is paused, and would make no successor"
 	}
-	if w.OnDelete && g.set.HasOutdatedPods() {
+	if w.OnDelete && c.set.HasOutdatedPods() {
 		return "a new pod would also get changes of the template that the update strategy OnDelete holds back"
 	}
-	if g.set.WaitsForEarlierPod(pod.Replica) {
+	if c.set.WaitsForEarlierPod(pod.Replica) {
 		return "its StatefulSet creates no successor until the pods before it are ready"
 	}
-	if err := g.requireConstraints().Err; err != nil {
+	if err := c.requireConstraints().Err; err != nil {
 		return fmt.Sprintf("the agent cannot tell whether a successor would be admitted (%v)", err)
 	}
-	if name := g.ledger().FindExceededQuota(pod.Replica); name != "" {
+	if name := c.ledger().FindExceededQuota(pod.Replica); name != "" {
 		return "the ResourceQuota " + name + " is exceeded already, and would admit no successor"
 	}
 	var obstacle *Action
-	size := g.successorSize(e)
+	size := c.successorSize(e)
 	for _, r := range pods.Resources {
 		raise := room.Raise{Resource: r, From: pod.Size[r], To: size[r]}
-		obstacle = cmp.Or(obstacle, g.budgets.checkLimitRanges(pod, r, size[r]), g.budgets.checkQuotas([]*pods.Replica{pod.Replica}, 0, raise))
+		obstacle = cmp.Or(obstacle, c.budgets.checkLimitRanges(pod, r, size[r]), c.budgets.checkQuotas([]*pods.Replica{pod.Replica}, 0, raise))
 	}
 	return obstacle.reason()
 }
 
-// gainsTooLittle reports whether a pod that serves between its kills would restart for nothing.
-func (g *gate) gainsTooLittle(e eviction) bool {
-	if _, isStale := g.staleCgroup(e.pod); isStale || e.isHealthy || !g.serves(e) {
+// gainsTooLittle reports whether a pod that still does useful work between its OOM kills would be restarted for hardly more memory.
+func (c *gate) gainsTooLittle(e eviction) bool {
+	if _, isStale := c.staleCgroup(e.pod); isStale || e.isHealthy || !c.serves(e) {
 		return false
 	}
-	return !isUsefulRaise(e.pod.Granted[pods.Memory].Capacity(), g.successorSize(e)[pods.Memory].Capacity())
+	return !isUsefulRaise(e.pod.Granted[pods.Memory].Capacity(), c.successorSize(e)[pods.Memory].Capacity())
 }
 
-// whyNotItsTurn lets pods go one at a time, and no fault of the cluster make them go for ever.
-func (g *gate) whyNotItsTurn(e eviction) string {
-	pod, moves := e.pod, g.note.Moves()
-	isCounted := g.note.IsLeaving(pod.Replica) // Its eviction is among the moves already, and has only failed.
-	// A pod that is down has nothing to lose, and where its node has room, each successor has more memory than the last.
-	onlyGains := !g.serves(e) && !g.needsOtherNode(e) && len(pod.EphemeralData()) == 0
-	areUsedUp := moves.AreUsedUp(g.Workload.Replicas)
+// whyNotItsTurn lets the agent evict only one pod at a time. It also limits the number of evictions (the note's moves), so that a fault of
+// the cluster cannot cause evictions without end.
+func (c *gate) whyNotItsTurn(e eviction) string {
+	pod, moves := e.pod, c.note.Moves()
+	isCounted := c.note.IsLeaving(pod.Replica) // An earlier attempt to evict this pod has failed, and is among the moves already.
+	// A pod that is down and has no data loses nothing, and if its node has room, each successor has more memory than the last. Such
+	// evictions have a higher limit.
+	onlyGains := !c.serves(e) && !c.needsOtherNode(e) && len(pod.EphemeralData()) == 0
+	areUsedUp := moves.AreUsedUp(c.Workload.Replicas)
 	if onlyGains {
-		areUsedUp = moves.AreAllUsedUp(g.Workload.Replicas)
+		areUsedUp = moves.AreAllUsedUp(c.Workload.Replicas)
 	}
 	if !isCounted && areUsedUp {
 		return "its earlier moves have not helped"
 	}
-	if !isCounted && !e.takesLentCPU && g.hasReplacementFailed(pod) {
+	if !isCounted && !e.takesLentCPU && c.hasReplacementFailed(pod) {
 		return "replacing its predecessor did not help"
 	}
-	if g.isReplacingOtherPod(pod) || g.racesWithRollout(pod) {
+	if c.isReplacingOtherPod(pod) || c.racesWithRollout(pod) {
 		return "another pod is being replaced"
 	}
-	if !g.serves(e) && len(pod.EphemeralData()) == 0 {
+	if !c.serves(e) && len(pod.EphemeralData()) == 0 {
 		return ""
 	}
-	// The last successor may still be copying its data from this pod, or this pod may be doing its work.
-	starting := g.findPod(func(other *replica) bool {
+	// The successor of the last evicted pod is not ready yet: it may still be copying its data from this pod, or this pod may be doing its
+	// work.
+	starting := c.findPod(func(other *replica) bool {
 		isNewer := other.CreationTimestamp.After(pod.CreationTimestamp.Time)
-		return isNewer && !other.IsReady() && g.anyNote(func(n note.Note) bool { return n.Moves().MayHaveLedTo(other.Replica, time.Time{}) })
+		return isNewer && !other.IsReady() && c.anyNote(func(n note.Note) bool { return n.Moves().MayHaveLedTo(other.Replica, time.Time{}) })
 	})
 	if starting != nil {
 		return "the new pod " + starting.Name + " has to be ready first"
@@ -284,104 +297,109 @@ func (g *gate) whyNotItsTurn(e eviction) string {
 	return ""
 }
 
-// hasReplacementFailed reports whether a pod may be the successor of an evicted one, and no such pod has started with the noted size. The
-// next one would not either.
-func (g *gate) hasReplacementFailed(pod *replica) bool {
-	if g.Agent.IsStarting(pod.CreationTimestamp.Time) {
-		return false // It may have been created before the webhook was there to give it that size.
+// hasReplacementFailed reports whether the pod may itself be the successor of a recently evicted pod, and no such successor has started
+// with more memory than this pod has. The noted size then does not reach new pods, and another eviction would not help either.
+func (c *gate) hasReplacementFailed(pod *replica) bool {
+	if c.Agent.IsStarting(pod.CreationTimestamp.Time) {
+		return false // The pod may have been created before the webhook was there to give it the noted size.
 	}
-	lately := g.now.Add(-min(note.RetrySize, g.since(g.note.Changed())))
+	lately := c.now.Add(-min(note.RetrySize, c.since(c.note.Changed())))
 	mayBeSuccessor := func(other *replica) bool {
-		return other.CreationTimestamp.After(lately) && g.note.Moves().MayHaveLedTo(other.Replica, lately)
+		return other.CreationTimestamp.After(lately) && c.note.Moves().MayHaveLedTo(other.Replica, lately)
 	}
-	hasStartedWell := func(other *replica) bool {
+	hasStartedWithMore := func(other *replica) bool {
 		return mayBeSuccessor(other) && !other.HasOwnAmount(pods.Memory) && other.Granted[pods.Memory].Exceeds(pod.Granted[pods.Memory])
 	}
-	return mayBeSuccessor(pod) && g.findPod(hasStartedWell) == nil
+	return mayBeSuccessor(pod) && c.findPod(hasStartedWithMore) == nil
 }
 
-// anyNote reports whether the note of any container matches. Each of the pod's services records its own evictions.
-func (g *gate) anyNote(matches func(note.Note) bool) bool {
-	return slices.ContainsFunc(note.Containers(g.Workload), func(container string) bool {
-		return matches(note.Read(g.Workload, container, g.now).RecordReplicas(g.set))
+// anyNote reports whether the note of any container of the workload matches. Each container has its own note, which records only the
+// evictions that were made for that container.
+func (c *gate) anyNote(matches func(note.Note) bool) bool {
+	return slices.ContainsFunc(note.Containers(c.Workload), func(container string) bool {
+		return matches(note.Read(c.Workload, container, c.now).RecordReplicas(c.set))
 	})
 }
 
-// isReplacingOtherPod reports whether a replica is missing or has yet to start.
-func (g *gate) isReplacingOtherPod(own *replica) bool {
-	if !g.note.IsLeaving(own.Replica) && g.anyNote(func(n note.Note) bool { return n.Leaving() != nil }) {
+// isReplacingOtherPod reports whether another eviction is unfinished, or a replica is missing or has yet to start.
+func (c *gate) isReplacingOtherPod(own *replica) bool {
+	if !c.note.IsLeaving(own.Replica) && c.anyNote(func(n note.Note) bool { return n.Leaving() != nil }) {
 		return true
 	}
-	if !g.Workload.Ordered && len(g.pods) < int(g.Workload.Replicas) {
+	if !c.Workload.Ordered && len(c.pods) < int(c.Workload.Replicas) {
 		return true
 	}
-	if g.set.Others > 0 && !g.Workload.HasReplicaSets() { // Only a ReplicaSet creates a successor while a pod terminates.
+	if c.set.Others > 0 && !c.Workload.HasReplicaSets() { // Only a ReplicaSet creates a successor while a pod terminates.
 		return true
 	}
-	return g.findPod(func(pod *replica) bool {
-		if pod.HasStarted() || g.findKilledFollower(pod) != nil {
+	return c.findPod(func(pod *replica) bool {
+		if pod.HasStarted() || c.findKilledFollower(pod) != nil {
 			return false
 		}
 		if pod.IsBarredFromNodes() {
-			return false // It may wait for good.
+			return false // The pod waits for something other than room, possibly for ever.
 		}
-		return g.since(pod.CreationTimestamp.Time) < maxNodeStart
+		return c.since(pod.CreationTimestamp.Time) < maxNodeStart
 	}) != nil
 }
 
-// racesWithRollout reports whether a rollout may be about to remove a pod's successor. That would hold its room while it terminates, and
-// its next pod would preempt others for the lack of it.
-func (g *gate) racesWithRollout(own *replica) bool {
-	if !g.Workload.HasReplicaSets() || !room.MayPreempt(own.Pod) {
+// racesWithRollout reports whether a rollout may be about to remove the pod's successor. The successor would hold its room while it
+// terminates, and the rollout's next pod would preempt other pods for lack of that room.
+func (c *gate) racesWithRollout(own *replica) bool {
+	if !c.Workload.HasReplicaSets() || !room.MayPreempt(own.Pod) {
 		return false
 	}
-	return !g.Workload.Seen || g.findPod(func(pod *replica) bool {
-		isStarting := !pod.IsReady() && g.since(pod.CreationTimestamp.Time) < usualStart
+	// A rollout may be active if the controller has not seen the latest change, or a pod of another revision is starting.
+	return !c.Workload.Seen || c.findPod(func(pod *replica) bool {
+		isStarting := !pod.IsReady() && c.since(pod.CreationTimestamp.Time) < usualStart
 		return isStarting && kube.ReleaseOf(pod.Pod) != kube.ReleaseOf(own.Pod)
 	}) != nil
 }
 
-// findCertainRoom returns a node that is certain to take the successor, or nil. The pod's own comes first.
-func (g *gate) findCertainRoom(e eviction) *corev1.Node {
-	pod, size := e.pod, g.successorSize(e)
+// findCertainRoom returns a node that is certain to take the successor, or nil. It prefers the pod's own node.
+func (c *gate) findCertainRoom(e eviction) *corev1.Node {
+	pod, size := e.pod, c.successorSize(e)
 	if pod.IsOnFargate() {
 		return &corev1.Node{} // Each pod gets a machine of its size.
 	}
-	if g.placement.whyUncertain(pod) != "" {
+	if c.placement.whyUncertain(pod) != "" {
 		return nil
 	}
-	// A ReplicaSet makes the successor while the pod still holds its room, and the scheduler would not wait for that before it preempts.
-	placer, total := g.placement.requirePlacer(pod), g.successor(pod).TotalSize(size)
-	overlaps := g.Workload.HasReplicaSets()
+	// A ReplicaSet creates the successor while the evicted pod still holds its room. The scheduler would not wait for that room before it
+	// preempts other pods.
+	placer, total := c.placement.requirePlacer(pod), c.successor(pod).TotalSize(size)
+	overlaps := c.Workload.HasReplicaSets()
 	preempts := overlaps && placer.WouldPreemptBesideItself(total)
-	comesAtOnce := overlaps && placer.FitsBesideItself(total) && g.budgets.checkNewPod(size) == nil
-	if !preempts && !g.needsOtherNode(e) && (comesAtOnce || placer.WhyNoReturn(total) == "") {
-		return g.ledger().NodeOf(pod.Replica)
+	comesAtOnce := overlaps && placer.FitsBesideItself(total) && c.budgets.checkNewPod(size) == nil
+	if !preempts && !c.needsOtherNode(e) && (comesAtOnce || placer.WhyNoReturn(total) == "") {
+		return c.ledger().NodeOf(pod.Replica)
 	}
-	if g.placement.whyBound(pod) != "" {
+	if c.placement.whyBound(pod) != "" {
 		return nil
 	}
-	return g.placement.findOtherNode(pod, size)
+	return c.placement.findOtherNode(pod, size)
 }
 
-// whyNotLeftPending says what would be lost if the successor found no node.
-func (g *gate) whyNotLeftPending(e eviction) string {
-	mayWaitForNode := (e.isHealthy || g.Recommendation.GetMovesWhenShort()) && g.placement.canAddNode(e.pod, g.successorSize(e))
-	if g.serves(e) && !mayWaitForNode {
+// whyNotLeftPending checks an eviction whose successor may find no node. It says what would be lost in that case.
+func (c *gate) whyNotLeftPending(e eviction) string {
+	mayWaitForNode := (e.isHealthy || c.Recommendation.GetMovesWhenShort()) && c.placement.canAddNode(e.pod, c.successorSize(e))
+	if c.serves(e) && !mayWaitForNode {
 		return "it still serves, which is better than to wait for a node"
 	}
-	return g.whyPendingHarms(e)
+	return c.whyPendingHarms(e)
 }
 
-// whyPendingHarms is about the way back of a successor that finds no node, and about the pods that it could preempt.
-func (g *gate) whyPendingHarms(e eviction) string {
-	pod, placer, next := e.pod, g.placement.requirePlacer(e.pod), g.successor(e.pod)
-	if why := placer.WhyNoReturn(next.TotalSize(pod.Granted)); why != "" && !g.followsItsSpread(e) {
+// whyPendingHarms checks that a successor which finds no node could fall back to the evicted pod's size and node, and that it would preempt
+// no other pod.
+func (c *gate) whyPendingHarms(e eviction) string {
+	pod, placer, next := e.pod, c.placement.requirePlacer(e.pod), c.successor(e.pod)
+	if why := placer.WhyNoReturn(next.TotalSize(pod.Granted)); why != "" && !c.followsItsSpread(e) {
 		return why
 	}
-	gets := g.successorSize(e)
-	keepsEdit := g.note.IsEdited(pods.Memory) && gets[pods.Memory] == g.note.Template()[pods.Memory] // The agent takes none back.
-	if keepsEdit && gets[pods.Memory].Request > pod.Granted[pods.Memory].Request && !g.placement.canAddNode(pod, gets) {
+	gets := c.successorSize(e)
+	// The agent never goes below an amount that somebody has just written into the template.
+	keepsEdit := c.note.IsEdited(pods.Memory) && gets[pods.Memory] == c.note.Template()[pods.Memory]
+	if keepsEdit && gets[pods.Memory].Request > pod.Granted[pods.Memory].Request && !c.placement.canAddNode(pod, gets) {
 		return "its successor would have the memory of its edited template, and could not go back to less"
 	}
 	if placer.WouldPreempt(next.TotalSize(gets)) {
@@ -390,20 +408,21 @@ func (g *gate) whyPendingHarms(e eviction) string {
 	return ""
 }
 
-// followsItsSpread reports whether a replica is down, and its spread closes its own node for the sake of one that has room. It would stay
-// down for good if it waited for a way back.
-func (g *gate) followsItsSpread(e eviction) bool {
-	placer := g.placement.requirePlacer(e.pod)
-	if g.serves(e) || placer.UnknownConstraint() != room.UnknownSpread || g.set.HasOutdatedPods() {
+// mustMoveForSpread reports whether a replica is down, its topology spread constraints rule out its own node for the successor, and another
+// node has room. The successor could never fall back to the old node, so the replica would stay down for good if the eviction required
+// that.
+func (c *gate) followsItsSpread(e eviction) bool {
+	placer := c.placement.requirePlacer(e.pod)
+	if c.serves(e) || placer.UnknownConstraint() != room.UnknownSpread || c.set.HasOutdatedPods() {
 		return false
 	}
-	return placer.IsSpreadAway() && g.placement.findOtherNode(e.pod, g.successorSize(e)) != nil
+	return placer.IsSpreadAway() && c.placement.findOtherNode(e.pod, c.successorSize(e)) != nil
 }
 
-// whyRefused has the API server's answer to the last attempt, with the remedy if a PodDisruptionBudget is in the way. Only the words of
-// that answer tell a budget from other causes.
-func (g *gate) whyRefused(pod *replica) string {
-	switch err := cmp.Or(g.Rejections[EvictPod{Pod: pod.Pod}.ID()], g.Rejections[SetNote{}.ID()]); {
+// whyRefused returns the API server's answer if it has rejected the eviction or the note in this step, with the remedy if a
+// PodDisruptionBudget is in the way. Only the text of the answer tells a PodDisruptionBudget from other causes.
+func (c *gate) whyRefused(pod *replica) string {
+	switch err := cmp.Or(c.Rejections[EvictPod{Pod: pod.Pod}.ID()], c.Rejections[SetNote{}.ID()]); {
 	case err == nil:
 		return ""
 	case strings.Contains(err.Error(), "more than one PodDisruptionBudget"):
@@ -415,43 +434,46 @@ func (g *gate) whyRefused(pod *replica) string {
 	}
 }
 
-// lastRefusal returns why the API server has refused the last eviction or its successor, apart from budgets, or "".
-func (g *gate) lastRefusal() string {
-	for _, pod := range g.pods {
-		if err := g.Rejections[EvictPod{Pod: pod.Pod}.ID()]; err != nil && g.whyRefused(pod) == err.Error() {
+// lastRefusal returns why the API server has refused the last eviction or the dry run of its successor, or "". Refusals because of a
+// PodDisruptionBudget are left out.
+func (c *gate) lastRefusal() string {
+	for _, pod := range c.pods {
+		if err := c.Rejections[EvictPod{Pod: pod.Pod}.ID()]; err != nil && c.whyRefused(pod) == err.Error() {
 			return err.Error()
 		}
 	}
-	return g.History.refusedEviction
+	return c.History.refusedEviction
 }
 
-func (g *gate) serves(e eviction) bool { return e.isHealthy || e.pod.Serves(g.now) }
+// serves reports whether the pod does useful work, if only between its OOM kills.
+func (c *gate) serves(e eviction) bool { return e.isHealthy || e.pod.Serves(c.now) }
 
-func (g *gate) successorSize(e eviction) pods.Size {
-	size := e.pod.Size.Overlaid(g.nextSizeOf(e.pod))
+func (c *gate) successorSize(e eviction) pods.Size {
+	size := e.pod.Size.Overlaid(c.nextSizeOf(e.pod))
 	if e.takesLentCPU {
-		return g.withLentCPU(size)
+		return c.withLentCPU(size)
 	}
 	return size
 }
 
-func (g *gate) needsWebhook(e eviction) bool {
-	return e.takesLentCPU || g.nextSizeOf(e.pod) != g.note.Template()
+func (c *gate) needsWebhook(e eviction) bool {
+	return e.takesLentCPU || c.nextSizeOf(e.pod) != c.note.Template()
 }
 
-// needsOtherNode reports whether the pod's node has no room for the successor, by the word of its kubelet or by the pods there.
-func (g *gate) needsOtherNode(e eviction) bool {
-	pod, size := e.pod, g.successorSize(e)
+// needsOtherNode reports whether the pod's node has no room for the successor, according to its kubelet or to the requests of the pods on
+// that node.
+func (c *gate) needsOtherNode(e eviction) bool {
+	pod, size := e.pod, c.successorSize(e)
 	switch {
-	case e.isHealthy: // Nothing but a full node makes such a pod leave.
+	case e.isHealthy: // A healthy pod is evicted only because its node is full.
 		return true
 	case !pod.Granted.IsBelow(size):
 		return false
 	case pod.IsDeferred(), pod.IsOnFargate():
 		return true
-	case g.note.HadNoRoomOn(pod.Spec.NodeName) && !g.requireConstraints().SeesAllPods: // The kubelet knows pods that the agent does not.
+	case c.note.HadNoRoomOn(pod.Spec.NodeName) && !c.requireConstraints().SeesAllPods: // The kubelet knows pods that the agent does not.
 		return true
 	default:
-		return !g.placement.requirePlacer(pod).FitsOwnNode(g.successor(pod).TotalSize(size))
+		return !c.placement.requirePlacer(pod).FitsOwnNode(c.successor(pod).TotalSize(size))
 	}
 }

@@ -7,13 +7,19 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
+// The goal is the size that all pods of a service should have. It is stored in the note, the agent's annotation on the workload. It differs
+// from the server's target in that it stays when the recommendation asks for no change, so a pod that is created with the template's 1Gi a
+// week after a raise to 2Gi still gets 2Gi.
+//
+// The goal has a lasting size and, during a surge of load, a higher amount of lent CPU that the pods return afterwards.
+
 // nextGoal returns the goal of the service. It reads the note, the newest recommendation and the template, and never a pod.
 func (fs *facts) nextGoal() note.Goal {
-	had := fs.note.Goal()
+	last := fs.note.Goal()
 	if fs.Recommendation == nil && !fs.IsLeaving {
-		return had
+		return last
 	}
-	goal := had
+	goal := last
 	for _, r := range pods.Resources {
 		goal.Size[r] = fs.lastingGoal(r)
 	}
@@ -21,21 +27,24 @@ func (fs *facts) nextGoal() note.Goal {
 		goal.NeedsRestart = fs.Recommendation.GetNeedsRestart() && fs.lowers(pods.Memory)
 	}
 	goal.LentCPU = fs.lentGoal()
-	if fs.isOpen && goal != had {
+	if fs.isOpen && goal != last {
 		goal.Revision = fs.Recommendation.GetRevision()
 	}
 	return goal
 }
 
-// takesTarget reports whether the target of a resource has been admitted, and goes to the pods in place.
+// adoptsTarget reports whether the target of a resource becomes the goal: the change has passed the agent's rate limit, and is applied to
+// the pods in place.
 func (fs *facts) takesTarget(r pods.Resource) bool {
 	if !fs.isResizingInPlace() || fs.target[r].Request == 0 {
 		return false
 	}
-	// Without a source, the server's current size is only the agent's last report, so its target counts as a whole.
+	// If no source of metrics reports the service's size, the server's current size is only the agent's last report, and may be outdated.
+	// The target then counts even where it equals that size.
 	return fs.raises(r) || fs.lowers(r) || !fs.IsReported
 }
 
+// lastingGoal returns the goal for a resource, without lent CPU.
 func (fs *facts) lastingGoal(r pods.Resource) pods.Amount {
 	goal, noted, declared := fs.note.Goal().Size[r], fs.note.Size()[r], fs.note.Template()[r]
 	switch {
@@ -44,13 +53,15 @@ func (fs *facts) lastingGoal(r pods.Resource) pods.Amount {
 	case fs.takesTarget(r):
 		return fs.target[r]
 	case r == pods.Memory && !fs.isSized(r) && fs.wasKilledAt(noted) && declared.Capacity() > noted.Capacity():
-		return declared // Our scale-down has got it killed, and its policy no longer allows a rescue.
+		// The container was OOM-killed after the agent had lowered it, and its policy no longer allows a raise. The template has more.
+		return declared
 	case r == pods.CPU && fs.hasBecomeLasting():
 		return noted.MovedTo(fs.temporary.lasting)
-	case goal == pods.Amount{}, goal == declared: // The resource is its owner's until a recommendation changes it.
+	case goal == pods.Amount{}, goal == declared: // The template decides until a recommendation changes the resource.
 		return goal
 	case goal.Request < noted.Request && goal.Request < fs.leastOffered(r).Request:
-		// The server has withdrawn a scale-down that had not reached all pods. One before it may have, although the note lacks it.
+		// The server has withdrawn a scale-down that had not reached all pods. The goal goes back up to the size of new pods, or to the
+		// server's size if that is lower: an earlier scale-down may have reached all pods without being noted.
 		if least := fs.leastOffered(r); least.Request < noted.Request {
 			return least
 		}
@@ -60,7 +71,8 @@ func (fs *facts) lastingGoal(r pods.Resource) pods.Amount {
 	}
 }
 
-// hasBecomeLasting reports whether the lasting CPU has changed under a surge. That takes no resize, so no target asks for it.
+// hasLastingCPUChanged reports whether the lasting CPU has changed while the pods have lent CPU on top of it. Their total stays the same,
+// so no resize is needed and no target asks for the change, but the goal has to follow it.
 func (fs *facts) hasBecomeLasting() bool {
 	n, t := fs.note, &fs.temporary
 	switch noted := n.Size()[pods.CPU]; {
@@ -68,15 +80,18 @@ func (fs *facts) hasBecomeLasting() bool {
 		return false
 	case n.IsRollingOut(), n.IsEdited(pods.CPU), fs.raises(pods.CPU), fs.lowers(pods.CPU):
 		return false
-	case noted.Exceeds(t.lasting): // The server may only have yet to see a raise that the surge hides.
+	case noted.Exceeds(t.lasting):
+		// The server's lasting CPU is below the note's. The lent CPU may only hide a raise from the server, so the lower amount counts only
+		// if no change of CPU is pending, and no pod is still waiting for the noted size.
 		return t.current == t.target && !n.IsAhead()
 	default:
 		return true
 	}
 }
 
-// withinRecommendation moves a goal to the nearest amount that the server has as current, target or recommended. So it follows a pin or
-// a person's resize, but outlasts a cool-down or a hold.
+// withinRecommendation clamps a goal to the range of the recommendation's current, target and recommended amounts. The goal thus follows a
+// pin or a person's resize, which move that range. It stays during a cool-down or a hold, which only keep the target from reaching the
+// recommended amount.
 func (fs *facts) withinRecommendation(r pods.Resource, goal pods.Amount) pods.Amount {
 	least, most := fs.leastOffered(r), fs.mostOffered(r)
 	if recommended := fs.recommended()[r]; recommended.Request > 0 {
@@ -91,7 +106,8 @@ func (fs *facts) withinRecommendation(r pods.Resource, goal pods.Amount) pods.Am
 	case goal.Request < least.Request:
 		return least
 	case r == pods.Memory && fs.note.HasLimitAlone() && goal.Request <= most.Limit:
-		return goal // The server knows nothing of a request that has yet to follow its limit.
+		// A pod's limit was raised without its request for lack of room. The server does not know that the request is to follow.
+		return goal
 	case goal.Request > most.Request:
 		return most
 	case most.Limit > 0:
@@ -101,7 +117,8 @@ func (fs *facts) withinRecommendation(r pods.Resource, goal pods.Amount) pods.Am
 	}
 }
 
-// lentGoal returns the CPU with its temporary part. Until a new amount is admitted, the last one stays as far as it is on the way there.
+// lentGoal returns the goal for the CPU including its lent part, or an empty amount if no CPU is lent. Until a new amount passes the
+// agent's rate limit, the last amount stays, clamped to the range between the current CPU and the target.
 func (fs *facts) lentGoal() pods.Amount {
 	t, lent := &fs.temporary, fs.note.Goal().LentCPU
 	isLent := lent != pods.Amount{}
@@ -119,21 +136,21 @@ func (fs *facts) lentGoal() pods.Amount {
 	}
 }
 
-// leastOffered returns the lower of the server's current size and its target.
+// minOfCurrentAndTarget returns the lower of the recommendation's current amount and its target.
 func (fs *facts) leastOffered(r pods.Resource) pods.Amount {
-	if offered := fs.offered[r]; offered.Request > 0 && offered.Request < fs.current[r].Request {
-		return offered
+	if target := fs.offered[r]; target.Request > 0 && target.Request < fs.current[r].Request {
+		return target
 	}
 	return fs.current[r]
 }
 
-// mostOffered returns the higher of the two.
+// maxOfCurrentAndTarget returns the higher of the recommendation's current amount and its target.
 func (fs *facts) mostOffered(r pods.Resource) pods.Amount {
 	return fs.current[r].AtLeast(fs.offered[r])
 }
 
-// The note is a copy and no authority, because a team can write it. So a running pod is raised no further than the following functions
-// confirm, even where a new pod would be admitted with more (admitted.go).
+// Whoever may edit the workload can write any goal into its note, so the agent does not trust the note alone. A running pod is raised only
+// as far as the following functions confirm, even where a new pod would be admitted with more (dryruns.go).
 
 // confirmedGoal cuts the goal to what a running pod may be raised to: the server's target, its current size, or the template.
 func (fs *facts) confirmedGoal(pod *replica, r pods.Resource) pods.Amount {
@@ -153,8 +170,8 @@ func (fs *facts) confirmedGoal(pod *replica, r pods.Resource) pods.Amount {
 	return goal.AtMost(most)
 }
 
-// confirmedCurrent returns the server's current size. While a workload has no pods, a source takes that from the note. So beyond what a
-// pod has, it counts only as far as the server recommends it.
+// confirmedCurrent returns the recommendation's current amount, as far as it can be trusted. While a workload has no pods, the server's
+// source reads that amount from the note. So unless a pod really has the amount, it counts only up to the recommended amount.
 func (fs *facts) confirmedCurrent(r pods.Resource) pods.Amount {
 	current, recommended := fs.current[r], fs.recommended()[r]
 	switch {
@@ -169,8 +186,9 @@ func (fs *facts) confirmedCurrent(r pods.Resource) pods.Amount {
 	}
 }
 
-// confirmedTemplate returns what the template has. For a pod of an earlier revision, that is no more than its own template has, since the
-// rollout may be paused or refused. If that one cannot be read, the note may know it.
+// confirmedTemplate returns the amount in the workload's template. A pod of an earlier revision gets no more than the template of that
+// revision has, because the rollout of the new one may be paused or refused. If the earlier template cannot be read, the amount that the
+// note remembers from before the edit takes its place.
 func (fs *facts) confirmedTemplate(pod *replica, r pods.Resource) pods.Amount {
 	declared := fs.note.Template()[r]
 	if fs.set.Declared() == nil {

@@ -12,11 +12,13 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// guard says whether the workload may be changed now, and whether its pods may restart.
+// guard checks the preconditions of a change: that nobody else is changing the workload, that its replicas are ready, and that its policy
+// and its PodDisruptionBudgets allow a restart. Each check returns nil if the change may go on, and otherwise an action that waits or
+// refuses. An argument named why says why pods would restart, and begins the message.
 type guard struct{ *facts }
 
-// checkVerticalAutoscaler refuses if a VerticalPodAutoscaler resizes the pods. It would replace them whenever the agent has resized
-// them.
+// checkVerticalAutoscaler refuses a change if a VerticalPodAutoscaler resizes the pods. That autoscaler would replace them whenever the
+// agent has resized them.
 func (g *guard) checkVerticalAutoscaler() *Action {
 	if !g.isOpen {
 		return nil
@@ -31,7 +33,8 @@ func (g *guard) checkVerticalAutoscaler() *Action {
 	}
 }
 
-// awaitConstraints keeps a rescue that lacks some constraints from taking anything away.
+// awaitConstraints makes a scale-down wait if some of the quotas, nodes and other constraints could not be read. Only a rescue (an urgent
+// raise, as after an OOM kill) gets this far without them, and its target may also lower another resource.
 func (g *guard) awaitConstraints() *Action {
 	if err := g.requireConstraints().Err; err != nil && model.ScalesDown(g.Recommendation) {
 		return wait(PollInterval, "nothing is taken away while its constraints are unknown: %v", err)
@@ -39,7 +42,7 @@ func (g *guard) awaitConstraints() *Action {
 	return nil
 }
 
-// checkQuiet waits while somebody else is changing the workload.
+// checkNoOtherChange waits while somebody else is changing the workload.
 func (g *guard) checkQuiet() *Action {
 	switch w := g.Workload; {
 	case checkOperatorIdle(w) != nil:
@@ -55,7 +58,7 @@ func (g *guard) checkQuiet() *Action {
 	}
 }
 
-// checkSteady waits until all replicas are ready and no container of theirs is being resized.
+// checkPodsStable waits until all replicas are ready and none of their containers is being resized.
 func (g *guard) checkSteady() *Action {
 	if obstacle := g.checkAllReady(); obstacle != nil {
 		return wait(obstacle.Delay, "%s: pods are not resized until all are", obstacle.Reason)
@@ -73,7 +76,7 @@ func (g *guard) checkAllReady() *Action {
 	return nil
 }
 
-// checkScheduled waits while no node takes a pod.
+// checkScheduled waits while a pod is unschedulable.
 func (g *guard) checkScheduled() *Action {
 	if pod := g.findPod(func(pod *replica) bool { return pod.Unschedulable() != nil }); pod != nil {
 		return wait(BlockedInterval, "there is no node for the pod %s: %s", pod.Name, pod.Unschedulable().Message)
@@ -81,10 +84,10 @@ func (g *guard) checkScheduled() *Action {
 	return nil
 }
 
-// checkRestart refuses if the recommendation does not allow to restart the service. The argument says why it would restart.
+// checkRestart refuses if the recommendation does not allow a restart of the workload's pods.
 func (g *guard) checkRestart(why string) *Action { return g.checkRestartOf(g.Workload.Replicas, why) }
 
-// checkRestartOf is checkRestart for a service whose work a number of replicas share.
+// checkRestartOf is checkRestart with an explicit number of replicas that can do each other's work. They may belong to several workloads.
 func (g *guard) checkRestartOf(replicas int32, why string) *Action {
 	switch {
 	case g.allows(restart):
@@ -100,7 +103,8 @@ func (g *guard) checkRestartOf(replicas int32, why string) *Action {
 	}
 }
 
-// checkRescueOver waits while restarting healthy pods would be part of a rescue, or come right after one.
+// checkRescueOver delays a restart of healthy pods during a rescue and right after one, so that the pod that was OOM-killed can recover
+// first.
 func (g *guard) checkRescueOver(why string) *Action {
 	isNewRescue := g.isRescue() && g.since(g.Recommendation.GetEvaluateTime().AsTime()) < rescueDelay
 	if !isNewRescue && !g.isRecovering() {
@@ -112,7 +116,8 @@ func (g *guard) checkRescueOver(why string) *Action {
 	return wait(BlockedInterval, "%s, and a rescue restarts no healthy pod: that follows after %s", why, rescueDelay)
 }
 
-// checkDisruptionBudgets waits while a replica that serves must not be restarted. The pods are those that would restart.
+// checkDisruptionBudgets waits while the given replicas must not restart: one of them asks not to be disrupted, not all replicas are ready,
+// or a PodDisruptionBudget allows no disruption.
 func (g *guard) checkDisruptionBudgets(why string, replicas ...*replica) *Action {
 	if obstacle := g.checkUnprotected(why, replicas...); obstacle != nil {
 		return obstacle
@@ -137,8 +142,8 @@ func (g *guard) checkDisruptionBudgets(why string, replicas ...*replica) *Action
 	return nil
 }
 
-// checkUnprotected waits while one of some pods runs and asks not to be disrupted. That counts like a PodDisruptionBudget that allows
-// nothing. The argument says why the pods would restart.
+// checkUnprotected waits while one of the given pods runs and has an annotation that asks not to disrupt it. Such an annotation counts like
+// a PodDisruptionBudget that allows nothing.
 func (g *guard) checkUnprotected(why string, replicas ...*replica) *Action {
 	for _, pod := range replicas {
 		if annotation := pod.protection(g.now); annotation != "" && g.hasWorkToLose(pod) {
@@ -157,7 +162,7 @@ func (g *guard) hasWorkToLose(pod *replica) bool {
 	return main.State.Running != nil && g.since(pods.KillTime(main)) > restartTime
 }
 
-// protection returns the annotation by which the pod asks not to be disrupted now, or "".
+// doNotDisruptAnnotation returns the name of the annotation by which the pod asks not to be disrupted now, or "".
 func (r *replica) protection(now time.Time) string {
 	if r.Annotations[kube.SafeToEvictAnnotation] == "false" {
 		return kube.SafeToEvictAnnotation
@@ -166,7 +171,7 @@ func (r *replica) protection(now time.Time) string {
 	if value == "true" {
 		return kube.DoNotDisruptAnnotation
 	}
-	length, err := time.ParseDuration(value) // Karpenter also takes a time from the start of the pod.
+	length, err := time.ParseDuration(value) // Karpenter also accepts a duration, which counts from the start of the pod.
 	if err != nil || r.Status.StartTime == nil {
 		return ""
 	}

@@ -10,26 +10,31 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// History is what the agent remembers of a service between steps. Losing it only repeats a wait or an attempt.
+// History is what the agent remembers of a service from one call of Next to the next: each Decision has the History for the next Snapshot.
+// It is kept only in memory. Losing it only repeats a wait or an attempt.
 type History struct {
-	missingSince    time.Time // since when a pod is missing
-	admittedSince   time.Time // since when the dry run of that pod is admitted
-	refusedEviction string    // why the API server has refused the last eviction or its successor, apart from budgets
-	obstacle        string    // what last kept the agent from giving a pod its size
-	awaited         awaitedSuccessor
-	pendingRoom     pendingRoom
-	kept            []room.KeptRoom // all room that is kept for the service
+	missingSince  time.Time // since when the workload has had fewer pods than it should
+	admittedSince time.Time // since when the API server has admitted a dry run of the missing pod
+	obstacle      string    // what last kept the agent from giving a pod its size
+	// refusedEviction says why the API server has refused the last eviction, or the dry run of the pod that would replace the evicted
+	// one. Refusals because of a PodDisruptionBudget are left out.
+	refusedEviction string
 
-	// These say when the agent last worked on a change, and for which memory.
+	// These describe the free capacity on nodes that the agent keeps for the service's next pods. See keptroom.go.
+	awaited     awaitedSuccessor
+	pendingRoom pendingRoom
+	kept        []room.KeptRoom // all room that is kept for the service
+
+	// These say when the agent last worked on a change, and which memory the target of that change had.
 	attempted       time.Time
 	attemptedMemory pods.Amount
 
-	shortSince time.Time // since when a pod is short on a full node
+	shortSince time.Time // since when a pod has needed more CPU or memory than its full node can give
 	notice     string    // the last Decision.Notice
-	noticed    time.Time
+	noticed    time.Time // when that notice was given
 }
 
-// nextHistory returns the history after a decision. No other code changes one.
+// nextHistory returns the history after a decision. No other code changes a History.
 func (p *planner) nextHistory(d *Decision, diagnosis diagnosis) History {
 	h := p.History
 	h.missingSince, h.awaited = p.missingSince, p.awaited
@@ -55,21 +60,23 @@ func (p *planner) nextHistory(d *Decision, diagnosis diagnosis) History {
 	if p.isOpen {
 		h.attempted, h.attemptedMemory = p.now, p.offered[pods.Memory]
 	}
-	if len(d.Writes) == 0 { // Only such a step has looked at all that the pods lack.
+	if len(d.Writes) == 0 { // Only a step without writes has run far enough to find all that the pods lack.
 		h.shortSince = p.mover.shortSince()
 	}
 	return h
 }
 
-// findings is what the rules come across on their way to an action. They only add to it, and the decision has the result.
+// findings collects what the parts of the planner notice during one call of Next, beside the action that they return. The parts only add to
+// it, and conclude copies the result into the Decision.
 type findings struct {
-	obstacle             string        // what last kept a rule from giving a pod its size
-	remainder            *Action       // why a change gets less than its route allows
+	obstacle             string        // what last kept a pod from getting its size
+	remainder            *Action       // the first obstacle that leaves a part of the change unapplied
 	rejectedRaise        *Action       // the first resize that the API server has rejected
-	lateAnswer           *Action       // the wait for a dry run without which a write is left out
-	revisit              time.Duration // when to look again without an event
-	isMissingPodAdmitted bool          // a pod is overdue, although the dry run of one is admitted
+	lateAnswer           *Action       // the wait for a late dry run, if a write was left out for lack of its answer
+	revisit              time.Duration // when to call Next again without an event
+	isMissingPodAdmitted bool          // a pod has been missing for too long, although a dry run of it is admitted
 
+	// These say what the snapshot lacks. See the fields of the same names in Decision.
 	needsConstraints, needsAllPods bool
 	needsVolumes                   []string
 	questions                      []dryrun.Question
@@ -77,4 +84,4 @@ type findings struct {
 
 func (f *findings) addObstacle(text string) { f.obstacle = text }
 
-func (f *findings) addRemainder(remainder *Action) { f.remainder = cmp.Or(f.remainder, remainder) }
+func (f *findings) addRemainder(obstacle *Action) { f.remainder = cmp.Or(f.remainder, obstacle) }

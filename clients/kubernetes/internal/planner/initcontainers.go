@@ -11,8 +11,13 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// isMain reports whether the service is the main container. No init container follows a sidecar, though charts often give both the
-// same default.
+// A pod reserves the request of its largest init container if that is more than its other containers request together. Charts often give an
+// init container the same resources as the main container, so lowering only the main container would free nothing. An init container that
+// is declared with the main container's amount of a resource therefore follows it: in new pods, it gets whatever amount the main container
+// gets. Such an init container is called a follower.
+
+// isMain reports whether the container that is being sized is the workload's main container. Only that one has followers. No init container
+// follows a sidecar, although charts often give both the same default.
 func (fs *facts) isMain() bool {
 	if fs.Recommendation == nil {
 		return fs.note.IsMain()
@@ -21,7 +26,7 @@ func (fs *facts) isMain() bool {
 	return !isSidecar
 }
 
-// ownFollowers returns the init containers that follow the service.
+// ownFollowers returns the init containers that follow the container that is being sized.
 func (fs *facts) ownFollowers() pods.Followers {
 	if !fs.isMain() {
 		return nil
@@ -29,7 +34,7 @@ func (fs *facts) ownFollowers() pods.Followers {
 	return fs.Workload.FollowersOf(fs.Container, fs.model().Pod)
 }
 
-// followersIn returns the init containers of a pod that follow its main container, which need not be the service.
+// followersIn returns the init containers of a pod that follow its main container, even if a sidecar is being sized.
 func (fs *facts) followersIn(pod *replica) pods.Followers {
 	return fs.Workload.FollowersOf(fs.mainContainer(), pod.Pod)
 }
@@ -42,7 +47,7 @@ func (fs *facts) mainContainer() string {
 	return fs.Main
 }
 
-// successor returns the pod as it would be made again.
+// successor returns the pod as its controller would create it again, with followers that have the size of the main container.
 func (fs *facts) successor(pod *replica) *replica {
 	if len(pod.Spec.InitContainers) == 0 {
 		return pod
@@ -50,22 +55,25 @@ func (fs *facts) successor(pod *replica) *replica {
 	return &replica{Replica: pod.Successor(fs.Workload, fs.mainContainer())}
 }
 
-// findOwnInit returns the value of kube.Note.OwnInit for a template.
+// findIndependentInit returns the init containers that would look like followers if the main container were declared with the given
+// resources, but have a size of their own. That happens when the agent writes a size that equals theirs by chance. The result is indexed by
+// name and resource, and is stored as kube.Note.OwnInit.
 func (fs *facts) findOwnInit(template corev1.ResourceRequirements) map[string][2]bool {
-	own, following := map[string][2]bool{}, fs.ownFollowers()
+	independent, following := map[string][2]bool{}, fs.ownFollowers()
 	for _, init := range fs.Workload.DeclaredInit(fs.model().Pod) {
 		isEqual := pods.FollowsIn(init.Resources, template)
 		for _, r := range pods.Resources {
 			isEqual[r] = isEqual[r] && !following[init.Name][r]
 		}
 		if fs.isMain() && isEqual != [2]bool{} {
-			own[init.Name] = isEqual
+			independent[init.Name] = isEqual
 		}
 	}
-	return own
+	return independent
 }
 
-// findKilledFollower returns an init container that keeps a pod from starting, as it is OOM-killed with the service's memory, or nil.
+// findKilledFollower returns an init container that follows the main container's memory, and keeps a pod from starting because it is
+// OOM-killed. It returns nil if there is none.
 func (fs *facts) findKilledFollower(pod *replica) *corev1.Container {
 	if pod.HasStarted() {
 		return nil

@@ -9,27 +9,32 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// This file says which room is kept for the successor of an evicted or a Pending pod.
+// When the agent evicts a pod, the pod's successor needs room on a node: either on the node that is expected to take it, or on the old node
+// if it has to fall back to its old size. The scheduler reserves nothing meanwhile, so the agent at least keeps its own raises of other
+// workloads out of that room. This file computes this kept room, for the successor of an evicted or a Pending pod.
+//
+// Evictions are recorded in the note, which is the agent's annotation on the workload.
 
 // maxAwaitedSuccessor is how long room is kept for a successor that its controller has not created.
 const maxAwaitedSuccessor = 10 * time.Minute
 
 // awaitedSuccessor is what the agent remembers of an eviction, for the time in which no pod shows what the successor needs.
 type awaitedSuccessor struct {
-	evicted time.Time // as in the note
-	until   time.Time
-	kept    []room.KeptRoom // that on the pod's own node first
+	evicted time.Time       // the time of the eviction, as in the note
+	until   time.Time       // when the agent stops keeping the room
+	kept    []room.KeptRoom // the room on the evicted pod's own node comes first
 }
 
-// pendingRoom is the room that was kept when a pod last found no node. If that pod is replaced, no pod shows the need for a while.
+// pendingRoom is the room that was kept when a pod last found no node. The agent remembers it, because no pod shows the need for a while if
+// the Pending pod is replaced.
 type pendingRoom struct {
 	kept   []room.KeptRoom
 	seen   time.Time
 	placed int // how many replicas had a node
 }
 
-// KeptRoom returns the room that the notes of a workload keep for evicted pods. It is for an agent that has yet to take its first step
-// for the workload. From then on, the Stake has that room.
+// KeptRoom returns the room that the notes of a workload keep for evicted pods. The agent calls it for a workload for which it has not
+// called Next yet. From then on, Decision.Commitments has that room.
 func KeptRoom(w *pods.Workload, agent Agent, now time.Time) (kept []room.KeptRoom) {
 	for _, container := range note.Containers(w) {
 		kept = append(kept, loadFacts(&Snapshot{Service: Service{Workload: w, Container: container}, Agent: agent}, now).kept...)
@@ -37,10 +42,11 @@ func KeptRoom(w *pods.Workload, agent Agent, now time.Time) (kept []room.KeptRoo
 	return kept
 }
 
-// loadKeptRoom finds the room for the last eviction in the note.
+// loadKeptRoom computes the room to keep for the last eviction in the note.
 //
-// Whoever may edit a workload can write its note, and must not hold up the rescues of other teams with that. So the note keeps only
-// what a Pending pod could take anyway. Before there is such a pod, the agent goes by its own memory, which a new agent takes from the note.
+// Whoever may edit a workload can write its note, and must not be able to block urgent raises of other teams with a made-up eviction. So
+// the note alone keeps only the room that an existing Pending pod could take anyway. Before there is such a pod, the agent relies on its
+// own History. Only an agent that has just started, and so has no History, believes the note.
 func (l *loader) loadKeptRoom() {
 	if l.note.Leaving() == nil {
 		l.keepRoomForLaterPod()
@@ -48,7 +54,7 @@ func (l *loader) loadKeptRoom() {
 	}
 	l.awaited = l.History.awaited
 	if slices.ContainsFunc(l.set.Replicas, l.note.IsLeaving) {
-		return // The eviction has failed.
+		return // The pod is still there, so the eviction has failed.
 	}
 	if successor := l.findNewestPendingPod(); successor != nil {
 		if l.hasLostItsRoom(successor) {
@@ -58,7 +64,7 @@ func (l *loader) loadKeptRoom() {
 		for _, kept := range l.notedRoom(l.note) {
 			l.kept = append(l.kept, kept.LimitedTo(successor.Pod, leastMemory))
 		}
-		// That pod may have to be replaced to get a smaller size, and then nothing shows the need for a moment.
+		// The Pending pod may have to be replaced to get a smaller size, and then no pod shows the need for a moment.
 		l.awaited = awaitedSuccessor{evicted: l.note.Moves().Last(), until: l.now.Add(maxAwaitedSuccessor), kept: l.kept}
 		return
 	}
@@ -73,8 +79,8 @@ func (l *loader) loadKeptRoom() {
 	}
 }
 
-// keepRoomForLaterPod goes on keeping the room that an evicted pod has left, while its ordered StatefulSet lacks a pod. That is created
-// only once the successor is ready, which may have taken its node.
+// keepRoomForLaterPod goes on keeping the room that an evicted pod has left, while its ordered StatefulSet lacks another pod. The
+// StatefulSet creates that pod only once the successor is ready, and the successor may have taken that pod's node.
 func (l *loader) keepRoomForLaterPod() {
 	if !l.Workload.Ordered || l.set.CountMissing() == 0 {
 		return // No pod waits for another to be ready.
@@ -83,24 +89,24 @@ func (l *loader) keepRoomForLaterPod() {
 	if len(awaited.kept) == 0 || !l.now.Before(awaited.until) {
 		return // No pod has been evicted lately.
 	}
-	left := awaited.kept[0]
-	hasTakenIt := func(pod *replica) bool {
-		return left.IsOn(pod.Spec.NodeName) && pod.CreationTimestamp.Unix() >= awaited.evicted.Unix()
+	vacated := awaited.kept[0]
+	hasTakenRoom := func(pod *replica) bool {
+		return vacated.IsOn(pod.Spec.NodeName) && pod.CreationTimestamp.Unix() >= awaited.evicted.Unix()
 	}
-	if l.findPod(hasTakenIt) == nil {
-		l.awaited, l.kept = awaited, []room.KeptRoom{left}
+	if l.findPod(hasTakenRoom) == nil {
+		l.awaited, l.kept = awaited, []room.KeptRoom{vacated}
 	}
 }
 
-// hasLostItsRoom reports whether a successor finds no node even with its smallest size, as when another pod has taken a part of its
-// room. The rest is then of no use to it, and may rescue a replica that is down.
+// hasLostItsRoom reports whether a successor finds no node even with its smallest size, as when another pod has taken a part of its room.
+// The rest of the room is then of no use to the successor, and is better spent on a replica that is down for lack of memory.
 func (fs *facts) hasLostItsRoom(successor *replica) bool {
 	mayShrink := successor.HasExtraCPU || fs.hasGivenMoreThan(successor, fs.smallestSize())
 	triedFor := min(fs.since(fs.note.Moves().Last()), fs.since(successor.CreationTimestamp.Time), fs.since(successor.OwnResize))
 	return successor.FindsNoRoom() && !mayShrink && triedFor >= maxPending
 }
 
-// smallestSize returns the last size to which a successor falls back.
+// smallestFallback returns the last and smallest size to which a successor falls back if it finds no node.
 func (fs *facts) smallestSize() pods.Size {
 	if previous, ok := fs.note.Previous(); ok && fs.note.IsAhead() {
 		return fs.note.Template().AtMost(previous)
@@ -113,19 +119,21 @@ func (fs *facts) awaitSuccessor(n note.Note) awaitedSuccessor {
 	return awaitedSuccessor{evicted: n.Moves().Last(), until: fs.now.Add(maxAwaitedSuccessor), kept: fs.notedRoom(n)}
 }
 
-// notedRoom returns the room that the successor of an evicted pod may need: where the pod was, and where it is expected.
+// notedRoom returns the room that the successor of the note's last evicted pod may need: on the old node, and on the node that is expected
+// to take it.
 func (fs *facts) notedRoom(n note.Note) []room.KeptRoom {
 	leaving := n.Leaving()
-	had, needs := n.Size(), n.Size()
-	if previous, ok := n.Previous(); ok && n.IsAhead() && n.Moves().HaveLeft(leaving.From) { // Otherwise it may return with its new size.
-		had = previous
+	onOldNode, onNewNode := n.Size(), n.Size()
+	if previous, ok := n.Previous(); ok && n.IsAhead() && n.Moves().HaveLeft(leaving.From) {
+		// The old node was full, so only the previous size fits there. In any other case, the successor may return with its new size.
+		onOldNode = previous
 	}
 	if leaving.TakesLentCPU {
-		needs = fs.withLentCPU(needs)
+		onNewNode = fs.withLentCPU(onNewNode)
 	}
-	kept := []room.KeptRoom{room.KeepRoom(fs.Workload, leaving.Pod, leaving.From, fs.model().TotalSize(had))}
+	kept := []room.KeptRoom{room.KeepRoom(fs.Workload, leaving.Pod, leaving.From, fs.model().TotalSize(onOldNode))}
 	if leaving.To != "" {
-		kept = append(kept, room.KeepRoom(fs.Workload, leaving.Pod, leaving.To, fs.model().TotalSize(needs)))
+		kept = append(kept, room.KeepRoom(fs.Workload, leaving.Pod, leaving.To, fs.model().TotalSize(onNewNode)))
 	}
 	return kept
 }
@@ -141,8 +149,8 @@ func (fs *facts) findNewestPendingPod() (newest *replica) {
 	return newest
 }
 
-// pendingRoom returns the room that was kept for a Pending pod, until another replica has got a node, none is missing, or no successor
-// has come.
+// pendingRoom returns the room that was last kept for a Pending pod. It returns nothing once another replica has got a node, all
+// replicas have one, or no Pending pod has been seen for maxAwaitedSuccessor.
 func (fs *facts) pendingRoom() pendingRoom {
 	last, placed := fs.History.pendingRoom, fs.set.CountPlaced()
 	if placed > last.placed || placed >= int(fs.Workload.Replicas) || fs.since(last.seen) >= maxAwaitedSuccessor {
@@ -151,8 +159,8 @@ func (fs *facts) pendingRoom() pendingRoom {
 	return last
 }
 
-// carryOverRoom returns the room to keep, given what the note and the pods ask for now, and what to remember of it. The room of a Pending
-// pod passes to its successor, whoever has removed the pod.
+// carryOverRoom returns the room to keep now, and the pendingRoom for the next History. The argument is the room that the note and the pods
+// call for in this step. If that is empty, the room of an earlier Pending pod passes to its successor, whoever has removed that pod.
 func (fs *facts) carryOverRoom(asked []room.KeptRoom) (kept []room.KeptRoom, pending pendingRoom) {
 	pending = fs.pendingRoom()
 	if fs.findPod((*replica).FindsNoRoom) != nil {

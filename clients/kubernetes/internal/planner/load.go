@@ -12,40 +12,50 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// loader completes the facts when they are made.
+// loader has the methods with which loadFacts fills in the facts.
 type loader struct{ *facts }
 
+// loadFacts turns a snapshot into the facts on which the planner decides. Beyond copying, it does two things:
+//
+//   - It separates extra CPU from the lasting size. If a pod of 1 core has 3 during a surge of load or for its startup boost, the facts
+//     show 1 core, so that no other code stores the extra CPU or restarts a pod for it.
+//   - It reads the note, the agent's annotation on the workload, which has the size for new pods and the goal (the size that all pods
+//     should have). If the note was lost, it reconstructs as much as the pods show.
 func loadFacts(s *Snapshot, now time.Time) *facts {
 	lasting, r := *s, model.Lasting(s.Recommendation)
 	lasting.Recommendation = r
-	p := &loader{&facts{
+	l := &loader{&facts{
 		Snapshot: &lasting, now: now, note: note.Read(s.Workload, s.Container, now), found: &findings{revisit: Never}, replicas: s.Workload.Replicas,
 		current: pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
 	}}
-	p.set = pods.NewSet(s.Workload, s.Container, s.Pods)
-	for _, pod := range p.set.Replicas {
-		p.pods = append(p.pods, newReplica(pod))
+	l.set = pods.NewSet(s.Workload, s.Container, s.Pods)
+	for _, pod := range l.set.Replicas {
+		l.pods = append(l.pods, newReplica(pod))
 	}
-	p.readTemporaryCPU(s.Recommendation)
-	p.readAdmission(s.Recommendation)
-	p.hideExtraCPU(s.Recommendation)
-	p.roundCPU()
-	p.keepLimitAndRequestEqual()
-	p.offered = p.target
-	p.note = p.readNote()
-	p.note = p.recoverGoal()
-	p.missingSince = p.findMissingSince()
-	p.loadKeptRoom()
-	if p.note.Leaving() != nil || len(p.kept) > 0 || len(p.pendingRoom().kept) > 0 {
-		p.revisitAfter(BlockedInterval) // Those states also end with time.
+	l.readTemporaryCPU(s.Recommendation)
+	l.readAdmission(s.Recommendation)
+	l.hideExtraCPU(s.Recommendation)
+	l.roundCPU()
+	l.keepLimitAndRequestEqual()
+	l.offered = l.target
+	l.note = l.readNote()
+	l.note = l.recoverGoal()
+	l.missingSince = l.findMissingSince()
+	l.loadKeptRoom()
+	if l.note.Leaving() != nil || len(l.kept) > 0 || len(l.pendingRoom().kept) > 0 {
+		l.revisitAfter(BlockedInterval) // An eviction and its kept room also expire, which causes no event.
 	}
-	if s.Workload.IsCustom() && p.findPod(func(pod *replica) bool { return pod.HasExtraCPU }) != nil {
-		p.revisitAfter(BlockedInterval) // Custom resources are not watched, and a loan could not end if its note stayed removed.
+	if s.Workload.IsCustom() && l.findPod(func(pod *replica) bool { return pod.HasExtraCPU }) != nil {
+		// Custom resources are not watched, so no event says that the note was removed. Without the note, lent CPU would never be taken
+		// back.
+		l.revisitAfter(BlockedInterval)
 	}
-	return p.facts
+	return l.facts
 }
 
-// readAdmission compares what has been admitted with the newest recommendation. That may be its surge alone, which goes first.
+// findActiveChange decides whether the change that has passed the agent's rate limit is still active, that is, whether the newest
+// recommendation has the same target. The change may consist of only the temporary CPU of a recommendation, which is applied before the
+// rest.
 func (l *loader) readAdmission(newest *tidemarkv1.Recommendation) {
 	if l.Admitted == nil || newest == nil || IsHeld(newest) {
 		return
@@ -60,8 +70,9 @@ func (l *loader) readAdmission(newest *tidemarkv1.Recommendation) {
 	l.isOpen = hasSameCPU && (l.temporary.isAlone || !model.Differs(admitted.GetTarget(), l.Recommendation.GetTarget()))
 }
 
-// recoverGoal returns the note with the goal that it has lost. A rollback or a person may have removed the note, or the agent may have
-// stopped between a rescue and the note. The server's current size is then the goal, if a pod shows that it is from the agent.
+// recoverGoal returns the note with its goal restored, if the goal was lost. A rollback or a person may have removed the note, or the agent
+// may have stopped after an urgent resize and before it wrote the note. The server's current size becomes the goal, if a pod shows that
+// this size came from the agent.
 func (l *loader) recoverGoal() note.Note {
 	n, goal := l.note, l.note.Goal()
 	for _, r := range pods.Resources {
@@ -78,26 +89,30 @@ func (l *loader) recoverGoal() note.Note {
 	return n.RecordGoal(goal)
 }
 
+// showsLostGoal reports whether a pod runs with the server's current amount of a resource, and has got that amount from the agent.
 func (l *loader) showsLostGoal(pod *replica, r pods.Resource) bool {
-	has, declared := pod.Size[r], l.note.Template()[r]
-	// During a rollout, the amount may be that of the pod's own template, to which the agent has only returned it after a boost or a loan.
-	mayBeItsTemplates := l.note.IsEdited(r) || (r == pods.CPU && l.set.HasOutdatedPods())
-	isOurs := pod.HasOwnAmount(r) && !mayBeItsTemplates
+	amount, declared := pod.Size[r], l.note.Template()[r]
+	// During a rollout, the amount may come from the pod's own, earlier template. The agent then looks like its author only because it has
+	// taken back extra CPU.
+	mayBeFromOwnTemplate := l.note.IsEdited(r) || (r == pods.CPU && l.set.HasOutdatedPods())
+	isFromAgent := pod.HasOwnAmount(r) && !mayBeFromOwnTemplate
 	switch {
-	case has.Request != l.current[r].Request, !pod.IsGranted():
+	case amount.Request != l.current[r].Request, !pod.IsGranted():
 		return false
-	case r == pods.Memory && l.wasKilledAt(declared) && has.Capacity() > declared.Capacity():
-		// It is a rescue. Without a note, only a resize of the agent tells a rollback from a commit that lowers the template.
+	case r == pods.Memory && l.wasKilledAt(declared) && amount.Capacity() > declared.Capacity():
+		// The pod has more memory than the template, whose amount was OOM-killed. If the template has changed, that may be a rollback, or a
+		// commit that lowers the memory on purpose. Without a note, only a resize by the agent shows that it is a rollback.
 		return !l.note.IsEdited(r) || (!l.note.IsStored() && pod.HasOwnAmount(r))
-	case has.Request < declared.Request:
-		return isOurs && l.wasNoteOnlyInMemory()
+	case amount.Request < declared.Request:
+		return isFromAgent && l.wasNoteOnlyInMemory()
 	default:
-		return isOurs && has.Request > declared.Request
+		return isFromAgent && amount.Request > declared.Request
 	}
 }
 
-// hasLostScaleDown reports whether some pods have a scale-down whose note is gone, and a new one has started with the template. The replicas
-// would differ for good, as the server sees only one size. So all return to the template, and the server lowers them together again.
+// hasLostScaleDown reports whether the agent has lowered some pods, the note of that scale-down is gone, and a new pod has started with the
+// template's amount. The replicas would differ for good, because the server sees only one size. So all pods return to the template's
+// amount, and the server then lowers them together again.
 func (l *loader) hasLostScaleDown(r pods.Resource) bool {
 	declared := l.note.Template()[r]
 	if l.set.Declared() == nil || l.set.HasOutdatedPods() || l.note.Size()[r] != declared {
@@ -108,21 +123,23 @@ func (l *loader) hasLostScaleDown(r pods.Resource) bool {
 	return l.findPod(isLowered) != nil && l.findPod(hasTemplate) != nil
 }
 
-// wasNoteOnlyInMemory reports whether a scale-down lacks its note because the last agent has stopped. Otherwise somebody has removed the
-// note, and wants the template.
+// wasNoteOnlyInMemory reports whether the note is missing because the agent has restarted. That happens under an operator that tolerates no
+// annotation on its workload, for which the agent keeps the note in memory. In any other case, somebody has removed the note and wants the
+// template's size.
 func (l *loader) wasNoteOnlyInMemory() bool {
 	return !l.note.IsStored() && l.Workload.StrictOperator != "" && l.Workload.Resource() == nil
 }
 
-// readNote returns the note of the service, completed by what only its pods tell.
+// readNote returns the note of the service, completed by what only its pods show.
 func (l *loader) readNote() note.Note {
 	n := l.note
 	if n.IsStored() {
 		return n.RecordReplicas(l.set)
 	}
-	if l.set.Declared() == nil && len(l.pods) > 0 {
+	if l.set.Declared() == nil && len(l.pods) > 0 { // A webhook injects the container, so only a pod shows its size without the agent.
 		if pod := l.findPod(func(pod *replica) bool { return l.isShort(pod) && !pod.WasResized() }); pod != nil {
-			return n.AssumeTemplate(pod.Size.Requirements()) // It shows what the injector gives, which may be less than the service has.
+			// This pod was never resized, so it shows what the injector gives, which may be less than the service has.
+			return n.AssumeTemplate(pod.Size.Requirements())
 		}
 		return n.AssumeTemplate(l.pods[0].Size.Resized(l.current).Requirements())
 	}
@@ -131,23 +148,25 @@ func (l *loader) readNote() note.Note {
 			n = n.RecordEdit(r)
 		}
 	}
-	if pod := l.findPod(l.waitsWithARescue); pod != nil { // The note was removed during a move, and the pod still needs its way back.
+	if pod := l.findPod(l.waitsWithARescue); pod != nil {
+		// The note was removed after an eviction. The Pending pod can fall back to a smaller size only if the note shows that its memory
+		// came from the agent.
 		n = n.RecordSize(n.Size().With(pods.Memory, pod.Size[pods.Memory]), l.set.Replicas).RecordAhead()
 		n = n.RecordGoal(note.Goal{Size: pods.Size{pods.Memory: pod.Size[pods.Memory]}})
 	}
 	return n
 }
 
-// waitsWithARescue reports whether a pod waits for a node with the recommended memory, after a kill at the memory of its template.
+// isPendingWithRaise reports whether a pod waits for a node with the recommended memory, after an OOM kill at the memory of its template.
 func (l *loader) waitsWithARescue(pod *replica) bool {
-	has, declared := pod.Size[pods.Memory], l.note.Template()[pods.Memory]
-	if !l.looksAfterPods() || pod.Unschedulable() == nil || has.Request <= declared.Request {
+	memory, declared := pod.Size[pods.Memory], l.note.Template()[pods.Memory]
+	if !l.looksAfterPods() || pod.Unschedulable() == nil || memory.Request <= declared.Request {
 		return false
 	}
-	return l.wasKilledAt(declared) && (has.Request == l.current[pods.Memory].Request || has.Request == l.target[pods.Memory].Request)
+	return l.wasKilledAt(declared) && (memory.Request == l.current[pods.Memory].Request || memory.Request == l.target[pods.Memory].Request)
 }
 
-// roundCPU allows for sources that read requests as floating-point numbers, and turn 8050m into 8051m.
+// roundCPU corrects the recommendation for sources of metrics that read requests as floating-point numbers, and turn 8050m into 8051m.
 func (l *loader) roundCPU() {
 	reported, target := l.current[pods.CPU].Request, &l.target[pods.CPU].Request
 	if reported <= 1 || *target == reported-1 {
@@ -162,8 +181,8 @@ func (l *loader) roundCPU() {
 	}
 }
 
-// keepLimitAndRequestEqual gives a raise of memory a request that equals its limit, while the two are apart only because of a full
-// node. The server sees a limit above the request, and would keep it so for good.
+// keepLimitAndRequestEqual makes the request of a memory raise equal to its limit, if the agent has earlier raised a limit without its
+// request only because a node was full. The server sees a limit above the request, and would keep that gap for good.
 func (l *loader) keepLimitAndRequestEqual() {
 	if !l.note.HasLimitAlone() {
 		return
@@ -173,7 +192,8 @@ func (l *loader) keepLimitAndRequestEqual() {
 	}
 }
 
-// hideExtraCPU takes the extra CPU out of the sizes of the pods. The recommendation is the whole one.
+// hideExtraCPU takes temporary CPU and startup boosts out of the sizes of the pods. The recommendation must still include its temporary
+// CPU.
 func (l *loader) hideExtraCPU(r *tidemarkv1.Recommendation) {
 	t := &l.temporary
 	t.lasting = l.findLastingCPU(r)
@@ -189,7 +209,8 @@ func (l *loader) hideExtraCPU(r *tidemarkv1.Recommendation) {
 	}
 }
 
-// lastingCPUOf returns what a pod returns to. Once sizing is turned off, that is the CPU of its own template, whose rollout may be stuck.
+// lastingCPUOf returns the CPU to which a pod returns when its temporary CPU ends. Once sizing is turned off, that is at least the CPU of
+// the template from which the pod was made, because the rollout of a newer template may be stuck.
 func (l *loader) lastingCPUOf(pod *replica) pods.Amount {
 	if l.temporary.isActive && l.isOff(pods.CPU) && l.set.HasOutdatedPods() {
 		return l.temporary.lasting.AtLeast(l.requireConstraints().Declared[pod.UID][pods.CPU])
@@ -197,6 +218,7 @@ func (l *loader) lastingCPUOf(pod *replica) pods.Amount {
 	return l.temporary.lasting
 }
 
+// readTemporaryCPU fills in facts.temporary from a recommendation that still includes its temporary CPU.
 func (l *loader) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 	t := &l.temporary
 	t.current, t.target = pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[pods.CPU], pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits())[pods.CPU]
@@ -209,13 +231,14 @@ func (l *loader) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 	t.keepInPlace = model.IsSurge(r) || followsLoad
 }
 
-// mayHaveLostLoan reports whether sizing is turned off, and the note is gone that would tell a loan from a lasting raise. All CPU that the
-// agent has added returns then, because a loan would otherwise stay for the life of its pod.
+// mayHaveLostLoan reports whether sizing is turned off, the note is gone, and the agent has given a pod more CPU than the template has.
+// Only the note could tell temporary CPU from a lasting raise. So the agent takes back all CPU that it has added, because temporary CPU
+// would otherwise stay for the life of the pod.
 func (l *loader) mayHaveLostLoan() bool {
 	if !l.isOff(pods.CPU) || l.note.IsStored() {
 		return false
 	}
-	if l.set.Declared() == nil || l.set.HasOutdatedPods() { // It is not known what the pods began with.
+	if l.set.Declared() == nil || l.set.HasOutdatedPods() { // It is not known with how much CPU the pods have started.
 		return false
 	}
 	return l.findPod(func(pod *replica) bool { return pod.HasOwnAmount(pods.CPU) && pod.CPU.Exceeds(l.declaredCPU()) }) != nil
@@ -229,25 +252,25 @@ func (l *loader) declaredCPU() pods.Amount {
 	return pods.Amount{}
 }
 
-// findLastingCPU returns what the pods return to. Temporary CPU hides lasting changes from the source, so the agent may know better
-// than the recommendation.
+// findLastingCPU returns the CPU to which the pods return when their temporary CPU ends. While they have temporary CPU, the server's source
+// of metrics cannot see a change of the lasting CPU beneath it, so the note may be more accurate than the recommendation.
 func (l *loader) findLastingCPU(r *tidemarkv1.Recommendation) pods.Amount {
-	t, next, current, target := &l.temporary, l.note.Size()[pods.CPU], l.current[pods.CPU], l.target[pods.CPU]
+	t, noted, current, target := &l.temporary, l.note.Size()[pods.CPU], l.current[pods.CPU], l.target[pods.CPU]
 	if l.isOff(pods.CPU) {
 		return l.note.Template()[pods.CPU]
 	}
 	if r == nil || !l.isSized(pods.CPU) {
-		return next
+		return noted
 	}
-	isFromTemplate := l.note.IsStored() && next == l.declaredCPU()
-	isWithinSurge := current.Request < next.Request && next.Request < t.current.AtLeast(t.target).Request
+	isFromTemplate := l.note.IsStored() && noted == l.declaredCPU()
+	isWithinSurge := current.Request < noted.Request && noted.Request < t.current.AtLeast(t.target).Request
 	if isFromTemplate && isWithinSurge {
-		return next // The template was raised during the surge.
+		return noted // The template was raised during the surge.
 	}
 	isLowering := l.lowers(pods.CPU) && !l.set.HasOutdatedPods()
-	isOnTheWay := target.Request <= next.Request && next.Request < current.Request
+	isOnTheWay := target.Request <= noted.Request && noted.Request < current.Request
 	if isLowering && isOnTheWay {
-		return next // A lasting scale-down has been made.
+		return noted // A lasting scale-down has been made.
 	}
 	if target.Request == current.Request && r.GetTargetLimits() != nil {
 		return target
@@ -255,16 +278,18 @@ func (l *loader) findLastingCPU(r *tidemarkv1.Recommendation) pods.Amount {
 	return current
 }
 
-// hasTemporaryCPU reports whether what a pod has beyond a lasting amount is from a surge.
+// hasTemporaryCPU reports whether the CPU that a pod has beyond the lasting amount is temporary CPU for a surge.
 func (l *loader) hasTemporaryCPU(pod *replica, lasting pods.Amount) bool {
 	switch {
 	case !l.temporary.isActive, !pod.CPU.Exceeds(lasting):
 		return false
-	case pod.CPU == l.target[pods.CPU] && l.isSized(pods.CPU): // It has got a lasting raise.
+	case pod.CPU == l.target[pods.CPU] && l.isSized(pods.CPU): // The pod has got a lasting raise.
 		return false
-	case l.Recommendation != nil && l.isSized(pods.CPU) && pod.CPU == pod.CPU.MovedTo(l.temporary.current): // The server says so.
+	case l.Recommendation != nil && l.isSized(pods.CPU) && pod.CPU == pod.CPU.MovedTo(l.temporary.current):
+		// The pod has the amount that the server reports as current, including the temporary part.
 		return true
-	case pod.CPU == l.declaredCPU(): // It has started with that, unless a surge has just reached the template's amount.
+	case pod.CPU == l.declaredCPU():
+		// The pod has started with the template's CPU, unless the agent has raised it to the same amount for a surge.
 		return pod.HasOwnAmount(pods.CPU) && pod.CPU == pod.CPU.MovedTo(l.temporary.target)
 	default:
 		return pod.IsOwnResize()

@@ -10,13 +10,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// One field may set the size of several services, such as the hosts of a ClickHouse cluster. They are its members.
+// One field of a custom resource may set the size of several services (containers of workloads). For example, each host of a ClickHouse
+// cluster is a StatefulSet of its own with its own recommendation, but all take their size from one pod template. These services are the
+// members of the field. The field has to be large enough for the busiest member, and a change of it replaces the pods of all members.
 
-// sharedField says what all members of a field need and allow.
+// sharedField computes the size that all members of a field need, and checks that all of them allow a change.
 type sharedField struct{ *facts }
 
-// SharedContainers returns the containers of a workload that are other members of the service's field. The workload is the
-// service's own, or one of its siblings.
+// SharedContainers returns the containers of a workload whose size is set by the same field as the service's, without the service itself.
+// The workload is the service's own, or another workload of the same custom resource.
 func (s *Service) SharedContainers(w *pods.Workload) []string {
 	own := s.Workload.Operated.SizeFields[s.Container]
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(w.Operated.SizeFields)), func(container string) bool {
@@ -27,7 +29,8 @@ func (s *Service) SharedContainers(w *pods.Workload) []string {
 	})
 }
 
-// members returns a planner for each member, this service first. Its recommendation is nil if the agent has none that it may apply.
+// members returns a planner for each member, beginning with this service. A member's Recommendation is nil if the agent has none that it
+// may apply.
 func (s *sharedField) members() []*planner {
 	members := []*planner{newPlanner(s.facts)}
 	for _, service := range s.requireConstraints().Members {
@@ -36,26 +39,29 @@ func (s *sharedField) members() []*planner {
 	return members
 }
 
-// checkReplaced refuses if the operator must not replace the pods of a member. The replicas of other workloads count if they
-// serve the same shard.
-func (s *sharedField) checkReplaced(m *planner) *Action {
+// checkMayReplacePods refuses if the operator must not replace the pods of a member. A policy may forbid restarting a single replica. For
+// that check, the replicas of other workloads count too if they serve the same shard.
+func (s *sharedField) checkReplaced(member *planner) *Action {
 	var peers int32
 	labels := s.Workload.Resource().Kind.ShardLabels
 	for _, w := range append([]*pods.Workload{s.Workload}, s.requireConstraints().Siblings...) {
-		differs := func(label string) bool { return w.Labels[label] == "" || w.Labels[label] != m.Workload.Labels[label] }
+		differs := func(label string) bool {
+			return w.Labels[label] == "" || w.Labels[label] != member.Workload.Labels[label]
+		}
 		servesSameShard := len(labels) > 0 && !slices.ContainsFunc(labels, differs)
-		if w == m.Workload || servesSameShard {
+		if w == member.Workload || servesSameShard {
 			peers += w.Replicas
 		}
 	}
-	if why := s.Workload.Resource().Downtime(); why != "" && m.Recommendation.GetDisruption() == rolling {
+	if why := s.Workload.Resource().Downtime(); why != "" && member.Recommendation.GetDisruption() == rolling {
 		return refuse("the operator would replace its pods with an outage (%s), which takes `disruption: restart`", why)
 	}
 	const why = "the operator would replace its pods"
-	if obstacle := m.guard.checkRestartOf(peers, why); obstacle != nil {
+	if obstacle := member.guard.checkRestartOf(peers, why); obstacle != nil {
 		return obstacle
 	}
-	if protected := m.guard.checkUnprotected(why, m.pods...); protected != nil { // An operator knows nothing of these annotations.
+	if protected := member.guard.checkUnprotected(why, member.pods...); protected != nil {
+		// An operator would ignore the annotations by which a pod asks not to be disrupted.
 		return refuse("%s", protected.Reason)
 	}
 	return nil
@@ -86,12 +92,13 @@ func (s *sharedField) checkMember(f *field, m *planner) *Action {
 	}
 }
 
-// checkMembersQuiet waits while anything else happens to the pods of the field, or if it would take away what was not evaluated.
-func (s *sharedField) checkMembersQuiet(f *field, has, gets pods.Size) *Action {
+// checkMembersStable waits while anything else happens to the pods of any member. For a decrease, it also waits while a member has another
+// size than the one that its recommendation was computed for.
+func (s *sharedField) checkMembersQuiet(f *field, from, to pods.Size) *Action {
 	for _, m := range s.members() {
 		obstacle := m.guard.checkQuiet()
-		if has.IsAbove(gets) {
-			obstacle = cmp.Or(obstacle, m.guard.checkSteady(), m.podSizer.checkEvaluated(), m.sharedField.checkFieldEvaluated(has, gets))
+		if from.IsAbove(to) {
+			obstacle = cmp.Or(obstacle, m.guard.checkSteady(), m.podSizer.checkEvaluated(), m.sharedField.checkFieldEvaluated(from, to))
 		} else if !m.allows(restart) {
 			obstacle = cmp.Or(obstacle, m.guard.checkSteady())
 		}
@@ -105,18 +112,19 @@ func (s *sharedField) checkMembersQuiet(f *field, has, gets pods.Size) *Action {
 	return nil
 }
 
-// checkFieldEvaluated waits if the field would be lowered, and has been raised since the member was evaluated.
-func (s *sharedField) checkFieldEvaluated(has, gets pods.Size) *Action {
+// checkFieldEvaluated makes a decrease of the field wait if the field has been raised since the member's recommendation was computed.
+func (s *sharedField) checkFieldEvaluated(from, to pods.Size) *Action {
 	for _, r := range pods.Resources {
-		wasRaised := has[r].Request > s.current[r].Request && s.givenInPlace(r) == 0
-		if gets[r].Request < has[r].Request && wasRaised {
+		wasRaised := from[r].Request > s.current[r].Request && s.givenInPlace(r) == 0
+		if to[r].Request < from[r].Request && wasRaised {
 			return wait(BlockedInterval, "it is not scaled down, as the custom resource has more %s than was evaluated", r)
 		}
 	}
 	return nil
 }
 
-// givenInPlace returns the highest request that the agent has given the member without the field, or 0.
+// givenInPlace returns the highest request that the agent has given the member without changing the field, by a resize or through the
+// webhook. It returns 0 if there is none.
 func (s *sharedField) givenInPlace(r pods.Resource) (request int64) {
 	if s.note.Size()[r] != s.note.Template()[r] {
 		request = s.note.Size()[r].Request
@@ -129,8 +137,8 @@ func (s *sharedField) givenInPlace(r pods.Resource) (request int64) {
 	return request
 }
 
-// needs returns the request that the field must have for the member. A target that is no raise may be older than the field, so it
-// exceeds that only by what the member has got in place.
+// neededRequest returns the request that the member needs the field to have. A target that is no raise may date from before the field was
+// lowered. Such a target therefore counts only up to the field's request, or up to what the agent has given the member in place.
 func (s *sharedField) needs(r pods.Resource, declared int64) int64 {
 	switch target := s.target[r].Request; {
 	case target == 0:
@@ -142,42 +150,45 @@ func (s *sharedField) needs(r pods.Resource, declared int64) int64 {
 	}
 }
 
-// sharedTarget returns the largest requests and limits that the members need. A request falls only if this service's target asks
-// for that.
-func (s *sharedField) sharedTarget(has pods.Size) (shared pods.Size) {
+// sharedTarget returns the largest requests and limits that the members need. A request falls below the field's present one only if this
+// service's target lowers it.
+func (s *sharedField) sharedTarget(present pods.Size) (shared pods.Size) {
 	members := s.members()
 	for _, r := range pods.Resources {
 		if s.target[r].Request == 0 {
 			continue
 		}
 		if !s.lowers(r) {
-			shared[r].Request = has[r].Request
+			shared[r].Request = present[r].Request
 		}
 		for _, m := range members {
-			shared[r] = pods.Amount{Request: max(shared[r].Request, m.sharedField.needs(r, has[r].Request)), Limit: max(shared[r].Limit, m.target[r].Limit)}
+			shared[r] = shared[r].AtLeast(pods.Amount{Request: m.sharedField.needs(r, present[r].Request), Limit: m.target[r].Limit})
 		}
 	}
 	return shared
 }
 
-// explainKept returns why the service loses nothing although its target is lower, or nil.
+// explainNotLowered returns why the field is not lowered although this service's target is lower. It returns nil if the field is lowered,
+// or if the target lowers nothing.
 //
-// It refuses, which gives the service's share of the brake's budget to another; the member that is last to fall changes the field
-// for all. Only for a member that waits for the brake does it keep the share, as they need theirs at the same time.
-func (s *sharedField) explainKept(f *field, shared pods.Size) (kept *Action) {
+// The server's brake limits how many services are scaled down within an hour. The result is usually a refusal, which frees this service's
+// place under the brake for another service. The field is then lowered for all members when the last of them gets a lower target. The
+// result is a wait only if the other member is itself waiting for the brake, because both need their places at the same time.
+func (s *sharedField) explainKept(f *field, shared pods.Size) (obstacle *Action) {
 	for _, r := range pods.Resources {
 		switch {
 		case !s.lowers(r):
 		case shared[r].Request < s.current[r].Request:
 			return nil
-		case kept == nil || kept.isRefusal():
-			kept = s.explainNeed(f, r)
+		case obstacle == nil || obstacle.isRefusal():
+			obstacle = s.explainNeed(f, r)
 		}
 	}
-	return kept
+	return obstacle
 }
 
-// explainNeed names a member that needs as much of a resource as the service has.
+// explainNeed returns an obstacle that names another member which still needs this service's current amount of a resource, or nil if no
+// member does.
 func (s *sharedField) explainNeed(f *field, r pods.Resource) (need *Action) {
 	amount := s.current[r].Request
 	for _, m := range s.members()[1:] {

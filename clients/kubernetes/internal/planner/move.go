@@ -10,23 +10,28 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// A replica that cannot get its memory where it is moves: the agent evicts it, and its successor has the full size. If no node has
-// room, that pod is Pending, which is what makes an autoscaler add one. If none comes, pending.go gives it the size that it had.
+// A replica that cannot get its size on its node is moved: the agent evicts the pod, and the webhook gives the successor (the pod that
+// replaces it) the full size. That is the noted size, which the agent stores in the note, its annotation on the workload. If no node has
+// room, the successor is Pending, which is what makes an autoscaler add a node. If no node comes, pending.go gives the successor the size
+// of the evicted pod.
+//
+// A pod is moved if it keeps being OOM-killed (moveKilledPod), or if it runs but is short of CPU or memory on a full node (moveShortPod).
 
 const (
-	// DownInterval is how often the agent looks for room while a replica is down for lack of it.
+	// DownInterval is how often the agent looks for room while a replica is down for lack of room.
 	DownInterval = 5 * time.Second
-	// makeRoomTime is how long others have to make room on a node before a pod leaves it.
+	// makeRoomTime is how long the agent waits for other pods to free room on a node before it evicts a pod from that node.
 	makeRoomTime = 5 * time.Second
-	// restartTime is how long after an OOM kill a container that runs again has nothing to lose yet.
+	// restartTime is how long after an OOM kill a restarted container is assumed to have no work to lose yet.
 	restartTime = 30 * time.Second
-	// maxResize is how long a kubelet may take for a resize without naming an obstacle.
+	// maxResizeTime is how long a kubelet may take for a resize without naming an obstacle.
 	maxResize = 2 * time.Minute
-	// shortageTime is how long a replica that runs has to suffer until it moves, and also the time between two such moves.
+	// shortageTime is how long a running replica has to be short of CPU or memory before it is moved, and also the least time between two
+	// such moves.
 	shortageTime = 10 * time.Minute
 )
 
-// mover asks the gate to evict the pods that cannot get their size in place.
+// mover chooses the pods to evict because they cannot get their size in place. The evictionChecker has the last word.
 type mover struct {
 	*facts
 
@@ -34,8 +39,8 @@ type mover struct {
 	gate   *gate
 }
 
-// moveKilledPod evicts the next pod that was OOM-killed again because it cannot get more memory in place, whatever the obstacle is.
-// Those that fit on their own nodes go first, because no pod leaves while the successor of another is Pending.
+// moveKilledPod evicts the next pod that was OOM-killed again because it cannot get more memory in place, whatever the obstacle is. Pods
+// whose successors fit on the same node go first, because no further pod is evicted while a successor is Pending.
 func (m *mover) moveKilledPod() *Action {
 	if action := m.moveKilledPodThat(func(pod *replica) bool { return !m.gate.needsOtherNode(eviction{pod: pod}) }); action != nil {
 		return action
@@ -85,16 +90,17 @@ func (m *mover) makeRoomForRollout() *Action {
 
 // lacksNotedMemory reports whether a successor of a pod would have more memory.
 func (m *mover) lacksNotedMemory(pod *replica) bool {
-	isTemplates := !m.note.IsStored() || m.note.IsEdited(pods.Memory)
-	if m.note.IsRollingOut() || (isTemplates && !m.returnsFromEarlierTemplate(pod)) {
+	templateDecides := !m.note.IsStored() || m.note.IsEdited(pods.Memory)
+	if m.note.IsRollingOut() || (templateDecides && !m.returnsFromEarlierTemplate(pod)) {
 		return false // The template decides, and its controller replaces the pod.
 	}
-	// A raise in place stops a mebibyte short of a bound, to leave room for nudges. That is not worth an eviction.
+	// A raise in place stops a mebibyte short of a bound, to leave room for nudges (see repair.go). That difference is not worth an
+	// eviction.
 	const mebibyte = 1 << 20
 	return m.nextSizeOf(pod)[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()+mebibyte
 }
 
-// isKilledAgain reports whether a pod has just been OOM-killed although it had got all that there was for it.
+// isKilledAgain reports whether a pod has just been OOM-killed although it already had all the memory that it can get in place.
 func (m *mover) isKilledAgain(pod *replica) bool {
 	killed := pod.KillTime()
 	awaitsRaise := pod.IsDeferred() && pod.Size != pod.Granted
@@ -102,15 +108,16 @@ func (m *mover) isKilledAgain(pod *replica) bool {
 	case killed.IsZero():
 		return false
 	case pod.IsRunning() && m.since(killed) > restartTime:
-		return false // It has got past what killed it.
+		return false // The container has run for a while since the kill.
 	case pod.IsReady() && m.set.CountReady() == 1 && !pod.Serves(m.now):
-		return false // It may have recovered, and no other replica would take its traffic. Otherwise its next kill is only seconds away.
+		return false // This is the only ready replica, and it may have recovered. If it has not, its next kill is only seconds away.
 	case !pod.HasTriedResize() && !awaitsRaise && !m.needsNewPod(pod):
-		return false // It has got more since, which may be enough.
+		return false // The pod has got more memory since the kill, which may be enough.
 	case killed.After(m.note.Changed()):
 		return true
 	}
-	// The agent may have come late. It does not wait for one more kill then, as the kubelet backs off for up to five minutes.
+	// The kill is older than the noted size, as when the agent has reacted late. The kubelet backs off for up to five minutes, so the agent
+	// does not wait for one more kill if the container has run more than once, and its last run was short.
 	runs := pod.ContainerStatus.RestartCount
 	if pod.IsDown() {
 		runs++
@@ -118,7 +125,8 @@ func (m *mover) isKilledAgain(pod *replica) bool {
 	return runs > 1 && killed.Sub(pods.LastTermination(pod.ContainerStatus).StartedAt.Time) < shortTime
 }
 
-// mayGrowInPlace reports whether a pod is getting more memory where it is, or can by now. The next step of its change gives it that.
+// mayGrowInPlace reports whether a pod is getting more memory on its node, or could get more by now. In that case the next step resizes the
+// pod, and no eviction is needed.
 func (m *mover) mayGrowInPlace(pod *replica) bool {
 	switch {
 	case pod.IsBlocked(), pod.rejection != nil:
@@ -126,29 +134,29 @@ func (m *mover) mayGrowInPlace(pod *replica) bool {
 	case pod.Size[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity():
 		return !pod.IsOwnResize() || m.since(pod.OwnResize) < maxResize
 	}
-	gets, _ := m.fitter.fitPod(pod, pod.Size.GrownTo(m.nextSizeOf(pod)))
-	return gets[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
+	fitted, _ := m.fitter.fitPod(pod, pod.Size.GrownTo(m.nextSizeOf(pod)))
+	return fitted[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
 }
 
-// move evicts a pod, or returns nil if the gate keeps it.
+// move evicts a pod, or returns nil if the eviction check does not allow that.
 func (m *mover) move(e eviction, why string) *Action {
 	writes, whyNot := m.gate.evict(e)
 	if whyNot != "" {
 		m.found.addObstacle("it is not moved: " + whyNot)
 		return nil
 	}
-	pod, gets := e.pod, m.gate.successorSize(e)
+	pod, size := e.pod, m.gate.successorSize(e)
 	if !m.gate.needsOtherNode(e) {
-		reason := fmt.Sprintf("evicted the pod %s, as %s, and cannot be resized in place; its successor gets %s", pod.Name, why, gets)
+		reason := fmt.Sprintf("evicted the pod %s, as %s, and cannot be resized in place; its successor gets %s", pod.Name, why, size)
 		return write(Replaced, PollInterval, reason, writes...)
 	}
-	reason := fmt.Sprintf("evicted the pod %s, as %s, and its node %s has no room for more; its successor gets %s", pod.Name, why, pod.Spec.NodeName, gets)
+	reason := fmt.Sprintf("evicted the pod %s, as %s, and its node %s has no room for more; its successor gets %s", pod.Name, why, pod.Spec.NodeName, size)
 	action := write(Moved, PollInterval, reason, writes...)
 	action.MovedPod = pod.Name
 	return action
 }
 
-// moveShortPod evicts a pod that runs but has stayed short on its node.
+// moveShortPod evicts a running pod that has been short of CPU or memory for too long, because its node has no room for a raise.
 func (m *mover) moveShortPod() *Action {
 	if m.shortSince().IsZero() {
 		return nil
@@ -164,7 +172,7 @@ func (m *mover) moveShortPod() *Action {
 	return nil
 }
 
-// whyShouldLeave says why a pod that runs has waited long enough for room on its node, or nothing.
+// whyShouldLeave says why a running pod should leave its node, or returns "" if it has no cause to or has not waited long enough for room.
 func (m *mover) whyShouldLeave(pod *replica) string {
 	waited := m.since(m.shortSince())
 	switch {
@@ -179,12 +187,13 @@ func (m *mover) whyShouldLeave(pod *replica) string {
 	}
 }
 
-// movesWhenShort reports whether a pod that suffers on its node is moved. CPU that follows the load has given the room away itself.
+// movesWhenShort reports whether a running pod may be moved because it is short of CPU or memory. The policy can ask for that. It is also
+// allowed if the CPU request follows the load, because the agent itself has then given the room away while the load was low.
 func (m *mover) movesWhenShort() bool {
 	return m.Recommendation.GetMovesWhenShort() || m.hasFollowingCPU()
 }
 
-// shortSince returns since when a pod has been short on its node, or zero if none is.
+// shortSince returns since when a pod has been short of CPU or memory on a full node, or zero if none is.
 func (m *mover) shortSince() time.Time {
 	if !m.looksAfterPods() || cmp.Or(m.findPod(m.suffersOnItsNode), m.findPod(m.lacksFollowedRequest)) == nil {
 		return time.Time{}
@@ -192,7 +201,8 @@ func (m *mover) shortSince() time.Time {
 	return cmp.Or(m.History.shortSince, m.now)
 }
 
-// lacksFollowedRequest reports whether a pod is above a request that follows the usage, and only a new pod can get the raise.
+// lacksFollowedRequest reports whether a pod uses more than it requests, and only a new pod can get a useful raise because the node is
+// full. It applies only to a request that follows the usage, that is, one that the server lowers and raises as the usage changes.
 func (m *mover) lacksFollowedRequest(pod *replica) bool {
 	if !pod.constraint.isOnFullNode() || !m.note.IsAhead() {
 		return false
@@ -202,7 +212,7 @@ func (m *mover) lacksFollowedRequest(pod *replica) bool {
 	})
 }
 
-// suffersOnItsNode reports whether a pod is throttled or running out of memory, and its node has no room for the raise that would end that.
+// isStarvedOnFullNode reports whether a pod is throttled or running out of memory, and its node has no room for the raise that would help.
 func (m *mover) suffersOnItsNode(pod *replica) bool {
 	isThrottled := HasReason(m.Recommendation, reason.CPUShortage)
 	if pod.temporaryConstraint.isOnFullNode() {
@@ -217,14 +227,15 @@ func (m *mover) suffersOnItsNode(pod *replica) bool {
 	return m.isUrgentFor(pod) && m.lacksNotedMemory(pod)
 }
 
-// evictionOfShort has a throttled pod leave with its temporary CPU. Its successor would otherwise fit on the same node again.
+// evictionOfShortPod returns the eviction of a running pod. If the pod lacks temporary CPU for a surge of load, its successor requests that
+// CPU from the start. Otherwise the successor would fit on the same full node again.
 func (m *mover) evictionOfShort(pod *replica) eviction {
 	return eviction{pod: pod, isHealthy: true, takesLentCPU: pod.temporaryConstraint.isOnFullNode() && !m.lacksFollowedRequest(pod)}
 }
 
-// whyStaysShort says what keeps a pod that serves on its node, although it should move. It says nothing if it may move.
+// whyStaysShort says what keeps a running pod on its node although it should move, or returns "" if it may move.
 func (m *mover) whyStaysShort(pod *replica) string {
-	// A daily wave leaves many replicas short within minutes. They go one at a time, as in a rollout.
+	// A daily peak of load leaves many replicas short within minutes. They move one at a time, as in a rollout.
 	if m.note.Moves().CountWithin(shortageTime) > 0 && !m.lacksFollowedRequest(pod) {
 		return "another pod has moved within ten minutes"
 	}

@@ -6,7 +6,9 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// newPodSizer says what a new pod should get.
+// newPodSizer computes the noted size: the size that the agent stores in the note, its annotation on the workload, and that the webhook
+// gives to new pods. The noted size follows the goal (the size that all pods should have), but cautiously, because a wrong size can keep a
+// new pod from starting. It rises as soon as the first pod is raised, and falls only after all pods run with the lower size.
 type newPodSizer struct {
 	*facts
 
@@ -15,16 +17,18 @@ type newPodSizer struct {
 	podSizer  *podSizer
 }
 
-// newPodSize answers what a new pod should get, and says why if that differs from the note. Going back to a size is always allowed.
-// Going on is cut to what any pod could be replaced with. The argument has what a pod asks for in this step, and is otherwise empty.
+// newPodSize returns the size that a new pod should get, and the reason if that differs from the note. It first takes back what is no
+// longer wanted, which is always allowed. It then moves towards the goal, as far as any pod could be replaced by one of that size.
+//
+// The argument has the raise that a running pod asks for in this step, and is otherwise empty.
 func (s *newPodSizer) newPodSize(asked pods.Size) (size pods.Size, why string) {
 	kept := s.note.Size()
 	from, want := kept, kept
 	for _, r := range pods.Resources {
-		amount, whyBack := s.keptAmount(r)
+		amount, whyTakenBack := s.keptAmount(r)
 		kept[r], from[r] = amount, s.withDefaults(r, amount)
-		amount, whyOn := s.nextAmount(r, from[r], asked[r])
-		want[r], why = amount, cmp.Or(why, whyBack, whyOn)
+		amount, whyAdvanced := s.nextAmount(r, from[r], asked[r])
+		want[r], why = amount, cmp.Or(why, whyTakenBack, whyAdvanced)
 	}
 	if want == from || s.requireConstraints().Vertical != nil {
 		return kept, why
@@ -38,7 +42,7 @@ func (s *newPodSizer) newPodSize(asked pods.Size) (size pods.Size, why string) {
 	return size, why
 }
 
-// keptAmount returns what is left of a noted amount.
+// keptAmount returns the noted amount of a resource. If that amount has to be taken back, it returns the amount to go back to, and why.
 func (s *newPodSizer) keptAmount(r pods.Resource) (pods.Amount, string) {
 	noted, declared := s.note.Size()[r], s.note.Template()[r]
 	switch {
@@ -53,7 +57,7 @@ func (s *newPodSizer) keptAmount(r pods.Resource) (pods.Amount, string) {
 		return wanted, "no pod has had more, and that is no longer called for"
 	}
 	if noted.Request <= s.current[r].Request && s.findPod(func(pod *replica) bool { return !noted.Exceeds(pod.Granted[r]) }) != nil {
-		return noted, "" // The service runs with it, so one pod that cannot catch up must not cost all others their size.
+		return noted, "" // Some pod runs with the noted amount, so one pod that cannot get it must not cost all new pods their size.
 	}
 	if pod := s.fitter.findUngranted(r, noted); pod != nil && !s.onlyLacksRoom(pod) {
 		return pod.Granted[r].AtLeast(s.amountBeforeRaise(r)), "the node of the pod " + pod.Name + " has granted no more"
@@ -61,8 +65,8 @@ func (s *newPodSizer) keptAmount(r pods.Resource) (pods.Amount, string) {
 	return noted, ""
 }
 
-// amountBeforeRaise returns the least that is left of a raise which is withdrawn. The pod that cannot get it may be from an earlier
-// template, and new pods must not lose what their owner has added since.
+// amountBeforeRaise returns the lowest amount to which new pods go back when a raise is withdrawn. The pod that cannot get the raise may be
+// from an earlier template, and new pods must not lose what the workload's owner has added to the template since.
 func (s *newPodSizer) amountBeforeRaise(r pods.Resource) pods.Amount {
 	least := s.note.Size().AtMost(s.note.Template())
 	if previous, ok := s.note.Previous(); ok {
@@ -71,8 +75,9 @@ func (s *newPodSizer) amountBeforeRaise(r pods.Resource) pods.Amount {
 	return least[r]
 }
 
-// stillWanted cuts an amount that is ahead of the pods to the goal, or to what they have. Under a hold only what they have counts, since a
-// new pod might find no node with more.
+// stillWanted lowers a noted amount that running pods could not get in place, if it is no longer needed. The result is the goal, or the
+// most that a pod has if that is more. While changes are on hold, only what the pods have counts, because a new pod might find no node with
+// more.
 func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 	noted := s.note.Size()[r]
 	if !s.note.IsAhead() || noted == s.note.Template()[r] {
@@ -97,28 +102,32 @@ func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 	return wanted.AtMost(noted)
 }
 
-// awaitsSuccessor reports whether an evicted pod has no successor yet. The server forgets the kills of a release while that has no pod, and
-// the eviction would be for nothing if the note followed it.
+// awaitsSuccessor reports whether the agent has evicted a pod, and its replacement has not been created yet. The noted size must not fall
+// in that time: the server forgets the OOM kills of a release while the release has no pod, and the eviction would be for nothing if the
+// note followed the lower recommendation.
 func (s *newPodSizer) awaitsSuccessor() bool {
 	return s.note.Leaving() != nil && s.set.CountMissing() > 0
 }
 
-// isSizeOfSuccessorFixed reports whether no pod has been created since an eviction. The gate has found room for the noted size, and for
-// no more. During a rollout, the note does not wait for that pod, which a ReplicaSet creates at once.
+// isSizeOfSuccessorFixed reports whether the noted size must stay because no pod has been created since an eviction. The eviction check has
+// found room for the noted size, and for no more. If no pod is missing, as during a rollout, the size stays only briefly, because a
+// ReplicaSet creates the replacement at once.
 func (s *newPodSizer) isSizeOfSuccessorFixed() bool {
-	evicted, patience := s.note.Moves().Last(), PollInterval
+	evicted, maxWait := s.note.Moves().Last(), PollInterval
 	if s.awaitsSuccessor() {
-		patience = maxAwaitedSuccessor
+		maxWait = maxAwaitedSuccessor
 	}
-	return s.since(evicted).Abs() < patience && !s.hasPodSince(evicted)
+	return s.since(evicted).Abs() < maxWait && !s.hasPodSince(evicted)
 }
 
-// onlyLacksRoom reports whether new pods may have a size that the kubelet of a pod has not granted.
+// onlyLacksRoom reports whether a pod's resize only waits for room on its node, and new pods may get the size all the same because they can
+// run elsewhere.
 func (s *newPodSizer) onlyLacksRoom(pod *replica) bool {
-	return pod.IsDeferred() && (s.note.IsAhead() || s.placement.mayRunElsewhere()) // The first saves reading the cluster while the resize waits.
+	// The note is asked first, which saves reading the cluster in each step while the resize waits.
+	return pod.IsDeferred() && (s.note.IsAhead() || s.placement.mayRunElsewhere())
 }
 
-// withDefaults completes an amount by what the pods have got from a LimitRange.
+// withDefaults completes an amount that has no limit with the defaults that the pods have got from a LimitRange.
 func (s *newPodSizer) withDefaults(r pods.Resource, amount pods.Amount) pods.Amount {
 	if len(s.pods) == 0 || amount.Limit > 0 {
 		return amount
@@ -126,7 +135,8 @@ func (s *newPodSizer) withDefaults(r pods.Resource, amount pods.Amount) pods.Amo
 	return s.pods[0].Size[r].Resized(cmp.Or(amount, s.current[r]))
 }
 
-// nextAmount returns the amount that takes the place of a noted one: the goal, once new pods may have it.
+// nextAmount returns the amount that replaces a noted one, and why. That is the goal once new pods may have it, or the memory that is owed
+// to an OOM-killed pod. Otherwise the noted amount stays.
 func (s *newPodSizer) nextAmount(r pods.Resource, noted, asked pods.Amount) (pods.Amount, string) {
 	if s.isOff(r) || s.isSizeOfSuccessorFixed() {
 		return noted, ""
@@ -136,7 +146,8 @@ func (s *newPodSizer) nextAmount(r pods.Resource, noted, asked pods.Amount) (pod
 		return noted.MovedTo(goal), "that is recommended"
 	}
 	for _, pod := range s.pods {
-		// Only a pod that was killed below that memory counts. One that has it says nothing about a smaller size in a new template.
+		// Only a pod that was OOM-killed with less than the owed memory counts. A pod that was killed with that much says nothing about a
+		// smaller size in a new template.
 		owed := s.podSizer.owedMemory(pod)
 		if r == pods.Memory && owed.Capacity() > max(noted.Capacity(), pod.Granted[r].Capacity()) {
 			return pod.raisedTo(r, owed), "the pod " + pod.Name + " was OOM-killed with less"
@@ -150,7 +161,8 @@ func (s *newPodSizer) nextAmount(r pods.Resource, noted, asked pods.Amount) (pod
 	return noted, ""
 }
 
-// hasBegunRaise reports whether the first pod has a raise or asks for it, or only a new pod can get it.
+// hasBegunRaise reports whether new pods may get a raise: a running pod has the raise or asks for it in this step, or only a new pod can
+// get it.
 func (s *newPodSizer) hasBegunRaise(r pods.Resource, noted, asked pods.Amount) bool {
 	if IsHeld(s.Recommendation) {
 		return false
@@ -174,17 +186,17 @@ func (s *newPodSizer) hasBegunRaise(r pods.Resource, noted, asked pods.Amount) b
 	return s.findPod(isOnFullNode) != nil && s.placement.mayRunElsewhere()
 }
 
-// loweredAmount returns the amount of a scale-down once all pods run with it. A size that is too small has to stop at the first pod, so
-// new pods get it last.
+// loweredAmount returns the amount of a scale-down once all pods run with it, and false before that. A size that turns out too small must
+// harm only the first pod that gets it, so new pods get it last.
 func (s *newPodSizer) loweredAmount(r pods.Resource) (largest pods.Amount, ok bool) {
 	goal, noted := s.note.Goal().Size[r].Request, s.note.Size()[r].Request
 	if s.note.IsEdited(r) && s.set.HasOutdatedPods() {
 		return pods.Amount{}, false
 	}
 	for _, pod := range s.pods {
-		has := pod.Size[r].Request
-		isCut := has < noted && pod.Wanted[r] == pod.Size[r] && pod.constraint != nil // It gets no further.
-		if (has > goal && !isCut) || !pod.IsGranted() {
+		request := pod.Size[r].Request
+		isCut := request < noted && pod.Wanted[r] == pod.Size[r] && pod.constraint != nil // A constraint keeps this pod above the goal.
+		if (request > goal && !isCut) || !pod.IsGranted() {
 			return pods.Amount{}, false
 		}
 		largest = largest.AtLeast(pod.Size[r])

@@ -7,7 +7,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Next returns what to do for a service now. The first phase that has an action decides.
+// Next returns what the agent should do now for a service, that is, for one container of a workload. It computes the size that each pod
+// should have, and then runs the phases that the package comment describes. The first phase that has an action decides.
 func Next(s *Snapshot, now time.Time) Decision {
 	p := newPlanner(loadFacts(s, now))
 	p.note = p.starter.reviewFailure()
@@ -20,16 +21,17 @@ func Next(s *Snapshot, now time.Time) Decision {
 		return p.conclude(p.stepWithoutReplicas())
 	}
 	p.podSizer.choosePodSizes()
-	if s.Recommendation == nil && !s.IsLeaving { // The service may be on hold, or another agent's.
+	if s.Recommendation == nil && !s.IsLeaving {
+		// The service may be on hold or belong to another agent, so the agent only undoes its own changes.
 		return p.conclude(first(p.booster.endBoosts, p.unblock))
 	}
 	return p.conclude(first(p.booster.endBoosts, p.guard.checkVerticalAutoscaler, p.unblock, p.resizer.grow, p.noteKeeper.updateNote, p.revive,
 		p.lender.applyTemporaryCPU, p.resizer.answerRejectedRaise, p.finish))
 }
 
-// first returns the action of the first rule that has one, or nil.
-func first(rules ...func() *Action) *Action {
-	for _, decide := range rules {
+// firstOf calls the functions in order until one returns an action, and returns that action. It returns nil if none does.
+func first(deciders ...func() *Action) *Action {
+	for _, decide := range deciders {
 		if action := decide(); action != nil {
 			return action
 		}
@@ -37,7 +39,7 @@ func first(rules ...func() *Action) *Action {
 	return nil
 }
 
-// sizeNextPods keeps the note of a workload that has no replicas.
+// sizeNextPods updates the size for new pods in the note (the agent's annotation) of a workload that has no replicas.
 func (p *planner) sizeNextPods() *Action {
 	switch {
 	case p.isOpen:
@@ -49,14 +51,15 @@ func (p *planner) sizeNextPods() *Action {
 	}
 }
 
-// unblock comes first, because a replica that cannot start is worse than any wrong size, and a resize that is stuck blocks all others
-// of its pod. All of it only goes back to sizes that have run, so a hold stops none of it.
+// unblock helps pods that cannot start, and withdraws resizes that are stuck. It comes first, because a replica that cannot start is worse
+// than any wrong size, and a stuck resize blocks all other resizes of its pod. It only goes back to sizes that have run before, so it also
+// acts while changes are on hold.
 func (p *planner) unblock() *Action {
 	return first(p.lender.reclaimLentCPU, p.starter.revertField, p.starter.unblockEarlierTemplate, p.starter.unblockPendingPods,
 		p.starter.unblockRollout, p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes)
 }
 
-// revive helps the pods that are still down after all that a resize could give them.
+// revive replaces or repairs the pods that are still down after they have got all that a resize in place could give them.
 func (p *planner) revive() *Action {
 	if !p.looksAfterPods() {
 		return nil
@@ -64,23 +67,26 @@ func (p *planner) revive() *Action {
 	return first(p.mover.moveKilledPod, p.mover.makeRoomForRollout, p.repairer.replaceKilledInit, p.repairer.repairCgroup)
 }
 
-// finish takes something away or restarts pods, so it waits until nothing else happens to the workload.
+// finish makes the steps that take something away or restart pods. It comes last, because these steps wait until nothing else happens to
+// the workload.
 func (p *planner) finish() *Action {
 	switch {
 	case IsHeld(p.Recommendation):
 		return nil
 	case !p.isOpen:
 		return first(p.mover.moveShortPod, p.resizer.shrinkLaggingPod, p.fieldChanger.followRescue)
-	case p.temporary.isAlone:
+	case p.temporary.isAlone: // Only temporary CPU changes.
 		return first(p.mover.moveShortPod, p.lender.awaitTemporaryCPU, p.explainer.explainRemainder, p.starter.awaitReplicas)
-	case p.field != nil:
+	case p.field != nil: // The change goes through a custom resource.
 		changeField := func() *Action { return p.fieldChanger.changeField(p.field) }
-		return first(p.guard.awaitConstraints, p.mover.moveShortPod, changeField, p.repairer.awaitCgroups, p.scaler.scale, p.lender.awaitTemporaryCPU, p.explainer.explainRemainder)
+		return first(p.guard.awaitConstraints, p.mover.moveShortPod, changeField, p.repairer.awaitCgroups, p.scaler.scale,
+			p.lender.awaitTemporaryCPU, p.explainer.explainRemainder)
 	default:
 		return first(p.guard.awaitConstraints, p.mover.moveShortPod, p.finishInPlace, p.lender.awaitTemporaryCPU, p.explainer.explainRemainder)
 	}
 }
 
+// finishInPlace completes a change that does not go through a custom resource.
 func (p *planner) finishInPlace() *Action {
 	if p.resizer.isRescued() {
 		return first(p.resizer.awaitResizes, p.resizer.shrinkFollowers, p.repairer.awaitCgroups, p.templateChanger.updateTemplate)
@@ -89,8 +95,8 @@ func (p *planner) finishInPlace() *Action {
 		p.resizer.moveToLargerNodes, p.templateChanger.updateTemplate, p.scaler.scale, p.scaler.awaitPods)
 }
 
-// SmallestSize returns the lowest requests among the pods of a service, or nil if it has none. If the agent watches, new pods that
-// are about to get the noted size or temporary CPU do not count.
+// SmallestSize returns the lowest requests among the pods of a service, or nil if it has no pods. If the agent watches the cluster, it is
+// about to resize new pods that lack the note's size or temporary CPU, so those pods do not count.
 func SmallestSize(s *Snapshot) (smallest *tidemarkv1.Size) {
 	p := newPlanner(loadFacts(s, time.Time{}))
 	if s.Workload.IsAsleep() {

@@ -10,7 +10,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// noteKeeper keeps the stored note equal to the answer of the newPodSizer.
+// noteKeeper keeps the note up to date. The note is the agent's annotation on the workload. It stores the size that the webhook gives to
+// new pods, which the newPodSizer computes, and the states that have to outlast a restart of the agent, such as an unfinished rollout.
 type noteKeeper struct {
 	*facts
 
@@ -20,10 +21,13 @@ type noteKeeper struct {
 	newPodSizer *newPodSizer
 }
 
-// nextNote returns the note as it should be, and why its size differs. The argument is that of newPodSize.
+// nextNote returns the note as it should be, and the reason if its size changes. The argument has the raise that a running pod asks for in
+// this step, and is otherwise empty.
 func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
 	size, why := k.newPodSizer.newPodSize(asked)
 	n := k.note.RecordSize(k.note.Template().Overlaid(size), k.set.Replicas)
+	// The least memory is a lower bound for new pods that do not arrive with the template's memory, because they come from an earlier
+	// revision or another webhook has lowered them. It is set once such a pod has been OOM-killed.
 	if k.isOff(pods.Memory) {
 		n = n.RecordLeastMemory(pods.Amount{})
 	} else if k.findPod(k.isKilledBelowTemplate) != nil {
@@ -31,6 +35,8 @@ func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
 	} else if asked[pods.Memory].Exceeds(n.LeastMemory()) && k.findPod(k.isShortOfEarlierTemplate) != nil {
 		n = n.RecordLeastMemory(asked[pods.Memory])
 	}
+	// If a running pod cannot get the size in place, but a new pod could start with it, the note records that it is ahead of the pods. That
+	// state ends when all pods have the size.
 	lacksSize := func(pod *replica) bool { return pod.Granted.IsBelow(n.Size()) }
 	full := k.findPod(func(pod *replica) bool { return pod.constraint.isOnFullNode() && lacksSize(pod) })
 	stuck := k.findPod(func(pod *replica) bool { return k.needsNewPod(pod) && lacksSize(pod) })
@@ -46,20 +52,23 @@ func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
 	return n, why
 }
 
-// isKilledBelowTemplate reports whether a pod is owed the memory of a template that it has not got when it was created.
+// isKilledBelowTemplate reports whether a pod was OOM-killed with less memory than the template has, and is to get the template's memory.
+// The pod must have been created with the lower amount, and not by way of the note.
 func (k *noteKeeper) isKilledBelowTemplate(pod *replica) bool {
-	has, declared := pod.Granted[pods.Memory], k.note.Template()[pods.Memory]
-	if pod.WasResized() || k.note.HasGiven(pods.Memory, has) {
+	granted, declared := pod.Granted[pods.Memory], k.note.Template()[pods.Memory]
+	if pod.WasResized() || k.note.HasGiven(pods.Memory, granted) {
 		return false
 	}
-	return has.Capacity() < declared.Capacity() && pod.Wanted[pods.Memory] == declared && k.isShort(pod)
+	return granted.Capacity() < declared.Capacity() && pod.Wanted[pods.Memory] == declared && k.isShort(pod)
 }
 
-// endFinishedStates records in a note what is over.
+// endFinishedStates clears the states of a note that are over: an edit of the template or a rollout that has reached all pods, a memory
+// limit whose request has caught up, and temporary CPU that all pods have returned.
 func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
 	isRolledOut := !k.set.HasOutdatedPods() && k.guard.checkAllReady() == nil
 	for _, r := range pods.Resources {
-		awaitsEarlierPod := r == pods.Memory && n.LeastMemory().Request > 0 && !isRolledOut // The last one may just be on its way to another node.
+		// The last pod of the earlier template may be missing only because it is on its way to another node.
+		awaitsEarlierPod := r == pods.Memory && n.LeastMemory().Request > 0 && !isRolledOut
 		if !k.mayHaveEarlierPods(r) && !awaitsEarlierPod {
 			n = n.RecordEditRolledOut(r)
 		}
@@ -80,7 +89,7 @@ func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
 	return n
 }
 
-// updateNote writes the note whenever it differs from what it should be, and removes one that has nothing left to say.
+// updateNote writes the note whenever it differs from what it should be, and removes a note that is no longer needed.
 func (k *noteKeeper) updateNote() *Action {
 	n, why := k.nextNote(pods.Size{})
 	n = k.endFinishedStates(n)
@@ -91,7 +100,8 @@ func (k *noteKeeper) updateNote() *Action {
 			action.Event, action.Reason = TemplateTooSmall, warning
 		}
 		if k.isOpen && k.findPod(k.isShort) == nil {
-			return action // The change fails if this is rejected, because its next pod would undo it.
+			// If the API server rejects the note, the change has to fail, because the next new pod would have the old size again.
+			return action
 		}
 		return k.unlessRejected(action)
 	}
@@ -100,11 +110,12 @@ func (k *noteKeeper) updateNote() *Action {
 	hasLoan := func(pod *replica) bool { return pod.HasExtraCPU && pod.Boost == nil }
 	saysNothing := n.IsEmpty() && !n.IsAhead() && !n.IsEdited(pods.CPU) && !n.IsEdited(pods.Memory)
 	switch {
-	case k.Agent.DryRun: // It shows only the first write, which should be a change of a size.
+	case k.Agent.DryRun: // A dry run shows only the first write, which should be a change of a size.
 		return nil
 	case isAnnotated && saysNothing && k.allPods(hasTemplate):
 		return k.unlessRejected(write(Noted, NextStepDelay, "removed the note of its size, as its pods have that of the template", SetNote{}))
-	case !n.IsStored() && n.RecordGoal(note.Goal{}).IsEmpty() && k.findPod(hasLoan) == nil: // The goal is stored with the first change that it leads to.
+	case !n.IsStored() && n.RecordGoal(note.Goal{}).IsEmpty() && k.findPod(hasLoan) == nil:
+		// A new note would have nothing but the goal, which is stored together with the first change that it leads to.
 		return nil
 	case n.NeedsWrite():
 		return k.unlessRejected(write(Recorded, NextStepDelay, "brought the note of its size up to date", k.setNote(n)))
@@ -113,27 +124,28 @@ func (k *noteKeeper) updateNote() *Action {
 	}
 }
 
-// noteForNextRelease gives new pods a scale-down that takes a restart, which the agent may not cause.
+// noteForNextRelease gives new pods a scale-down that running pods could get only by a restart, which the agent may not cause. It returns
+// nil if the note has that size already.
 func (k *noteKeeper) noteForNextRelease(lowered pods.Size) *Action {
-	has := k.note.Size()
-	if gets := has.Overlaid(lowered); gets != has {
-		return write(Noted, NextStepDelay, "noted the size of its next pods", k.setNote(k.note.RecordSize(gets, k.set.Replicas))).resizing(has, gets)
+	present := k.note.Size()
+	if size := present.Overlaid(lowered); size != present {
+		return write(Noted, NextStepDelay, "noted the size of its next pods", k.setNote(k.note.RecordSize(size, k.set.Replicas))).resizing(present, size)
 	}
 	return nil
 }
 
-// admittedPart cuts the resources of a size that are not empty to what new pods would be admitted with.
+// admittedPart cuts a size to what the API server would admit for new pods. Resources that are empty in the size stay empty.
 func (k *noteKeeper) admittedPart(size pods.Size) pods.Size {
 	for _, r := range pods.Resources {
-		if has := k.note.Size()[r]; size[r] != (pods.Amount{}) {
-			size[r] = approach(has, size[r], k.unit(r), func(amount pods.Amount) bool { return k.checkNoteAdmitted(r, has, amount) == nil })
+		if noted := k.note.Size()[r]; size[r] != (pods.Amount{}) {
+			size[r] = approach(noted, size[r], k.unit(r), func(amount pods.Amount) bool { return k.checkNoteAdmitted(r, noted, amount) == nil })
 		}
 	}
 	return size
 }
 
-// DescribeKilledTemplate returns the warning for a service whose sizing is turned off, if its new pods lose a rescue by that. Otherwise it
-// returns "".
+// DescribeKilledTemplate returns a warning for a service whose sizing is turned off, if its new pods thereby go back to a template with
+// memory at which the container was OOM-killed. Otherwise it returns "".
 func DescribeKilledTemplate(n note.Note, r *tidemarkv1.Recommendation) string {
 	declared, killed := n.Template()[pods.Memory].Capacity(), r.GetKilledMemoryBytes()
 	if declared == 0 || declared > killed || n.Size()[pods.Memory].Capacity() <= declared {
@@ -143,39 +155,44 @@ func DescribeKilledTemplate(n note.Note, r *tidemarkv1.Recommendation) string {
 		pods.Memory.Quantity(declared), pods.Memory.Quantity(kube.WithoutNudges(killed)), pods.Memory.Describe(n.Size()[pods.Memory]))
 }
 
-// noteNextPods notes the target for the next pods of a workload that has none. It changes neither the template nor the replicas.
+// noteNextPods writes the target into the note of a workload that has no pods, so that its next pods get that size. It changes neither the
+// template nor the replicas.
 func (k *noteKeeper) noteNextPods() *Action {
-	if obstacle := cmp.Or(checkOperatorIdle(k.Workload), k.checkNoteReachesPods()); obstacle != nil { // Some operators restart a pod by scaling to zero.
+	// Some operators restart a pod by scaling its workload to zero, so the operator has to be idle.
+	if obstacle := cmp.Or(checkOperatorIdle(k.Workload), k.checkNoteReachesPods()); obstacle != nil {
 		return obstacle
 	}
-	has := k.note.Size()
-	want := has.Resized(k.target)
-	if k.isRescue() { // The Job that was killed may be from a template with less CPU.
-		want = has.GrownTo(want)
+	present := k.note.Size()
+	want := present.Resized(k.target)
+	if k.isRescue() {
+		// An urgent raise must lower nothing. The Job that was OOM-killed may be from a template with less CPU, and the target has that
+		// CPU.
+		want = present.GrownTo(want)
 	}
-	gets, constraint := k.fitter.fitNote(has, want, pods.Size{})
+	fitted, constraint := k.fitter.fitNote(present, want, pods.Size{})
 	switch {
-	case gets == has:
+	case fitted == present:
 		return constraint
-	case has.IsAbove(gets) && !has.Has(k.current):
-		return cmp.Or(constraint, refuse("it is not scaled down, as its next pods (%s) do not get the requests that were evaluated", has))
+	case present.IsAbove(fitted) && !present.Has(k.current):
+		return cmp.Or(constraint, refuse("it is not scaled down, as its next pods (%s) do not get the requests that were evaluated", present))
 	}
-	writes := append(k.fitter.probes(has, gets), k.setNote(k.note.RecordSize(gets, nil)))
-	return write(Noted, NextStepDelay, "noted the size of its next pods", writes...).resizing(has, gets)
+	writes := append(k.fitter.probes(present, fitted), k.setNote(k.note.RecordSize(fitted, nil)))
+	return write(Noted, NextStepDelay, "noted the size of its next pods", writes...).resizing(present, fitted)
 }
 
+// checkNoteReachesPods returns an obstacle unless the webhook will give the noted size to the next pods of a workload that has none.
 func (k *noteKeeper) checkNoteReachesPods() *Action {
-	state, outlook := "it is scaled to zero", "it is resized once it has pods"
+	state, advice := "it is scaled to zero", "it is resized once it has pods"
 	if k.Workload.Kind == pods.CronJob {
-		state, outlook = "it is a CronJob", "set the size in its jobTemplate"
+		state, advice = "it is a CronJob", "set the size in its jobTemplate"
 	}
 	switch {
 	case k.Recommendation.GetCurrent().GetReplicas() > 0 && k.Workload.Kind != pods.CronJob:
 		return refuse("it has been scaled to zero since it was evaluated")
 	case k.Workload.IsCustom():
-		return refuse("%s: %s", state, outlook)
+		return refuse("%s: %s", state, advice)
 	case k.set.Declared() == nil:
-		return refuse("%s, and the container %s is not in its template: %s", state, k.Container, outlook)
+		return refuse("%s, and the container %s is not in its template: %s", state, k.Container, advice)
 	case k.Agent.Webhook == WebhookRegistered:
 		return nil
 	case k.Agent.watches() && k.Agent.DryRun: // A dry run serves no webhook, and shows what an agent with one would do.
@@ -183,6 +200,6 @@ func (k *noteKeeper) checkNoteReachesPods() *Action {
 	case k.Agent.Webhook == WebhookStarting && k.isStarting():
 		return wait(PollInterval, "%s, and the admission webhook is not registered yet", state)
 	default:
-		return refuse("%s, and only the admission webhook (--admission-listen) can give its next pods a size: %s", state, outlook)
+		return refuse("%s, and only the admission webhook (--admission-listen) can give its next pods a size: %s", state, advice)
 	}
 }

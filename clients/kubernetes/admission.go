@@ -34,24 +34,27 @@ import (
 const (
 	admissionTimeout = 10 * time.Second
 	maxReviewBytes   = 8 << 20
-	// These bound how long an API server can be told to wait for a webhook.
+	// These are the shortest and the longest timeout that Kubernetes allows for a webhook.
 	minAdmissionTimeout, maxAdmissionTimeout = time.Second, 30 * time.Second
-	// maxCreation is how long after the webhook's answer a pod that does not appear counts as refused. That covers what the agent
-	// cannot check, such as the rules of a policy engine.
+	// maxPodCreationTime is how soon after the webhook's answer a pod has to appear. If it does not, the agent assumes that the API server
+	// has refused it. That covers causes that the agent cannot check, such as the rules of a policy engine.
 	maxCreation = 5 * time.Second
 )
 
-// admission is the mutating webhook that gives new pods the noted size and their startup boost. It does not call Tidemark's
-// server, and never refuses a pod.
+// admission is the mutating webhook that sizes new pods. The agent resizes pods in place and leaves the template alone, so a new pod would
+// start with the old size. The webhook gives it the noted size instead, which the agent has stored in an annotation on the workload (the
+// note). It may also add a boost, which is extra CPU while the pod starts.
+//
+// The webhook does not call Tidemark's server, and never refuses a pod.
 type admission struct {
 	*Controller
 
-	files       atomic.Pointer[secretfile.Renewable[*tls.Certificate]] // with --admission-cert
-	certificate atomic.Pointer[certificate]                            // without it
+	files       atomic.Pointer[secretfile.Renewable[*tls.Certificate]] // the certificate from --admission-cert
+	certificate atomic.Pointer[certificate]                            // the generated certificate, without that flag
 	registered  atomic.Bool                                            // the API server trusts the certificate
 	replicas    *http.Transport                                        // to the webhooks of the other replicas
 
-	// The calls of a burst share these. See newPod.
+	// When many pods are created at once, their calls share reads and computations through these caches. See newPod.
 	namespaceReads *burstCache[*corev1.Namespace]
 	jobReads       *burstCache[workloadKey]
 	workloadReads  *burstCache[*pods.Workload]
@@ -60,11 +63,11 @@ type admission struct {
 	limitReads     *burstCache[planner.Constraints]
 	placements     *burstCache[placement]
 	admittedSizes  *burstCache[map[string]pods.Size]
-	noteWrites     atomic.Int64 // a read of a workload is not shared across one
+	noteWrites     atomic.Int64 // counts writes of notes, so that no call shares a read from before a write
 	endReads       context.CancelFunc
 
-	excused *utilcache.Expiring // by workloadKey; see excuse
-	probes  sync.Map            // by token, whether the webhook has been called; see isCalledFor
+	excused *utilcache.Expiring // by workloadKey; see expectUnsizedPod
+	probes  sync.Map            // by token, whether the webhook has been called for that dry run; see isCalledFor
 }
 
 func newAdmission(k *Controller) *admission {
@@ -134,7 +137,7 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.actuator.Logger.DebugContext(ctx, "admitted a pod unchanged", "namespace", request.Namespace, "error", err)
 	} else if patch != nil {
 		response.Patch, response.PatchType = patch, new(admissionv1.PatchTypeJSONPatch)
-		a.follow(request.Namespace) // to restore the size if the pod cannot start
+		a.follow(request.Namespace) // Watch the namespace, to restore the earlier size if the pod cannot start.
 		a.actions.WithLabelValues("admit").Inc()
 	}
 	if namespace := a.namespace(request.Namespace); namespace != nil {
@@ -163,7 +166,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	if !a.isSizing(request.Namespace) {
 		return nil, nil
 	}
-	// All that is optional has to end before a standby, which waits for half of the time, gives up on this replica.
+	// A standby replica of the agent that has forwarded this call waits for half of the timeout. All optional work has to end before that.
 	deadline, _ := ctx.Deadline()
 	now, left := time.Now(), time.Until(deadline)
 	call := &newPod{
@@ -176,8 +179,9 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	return patchBetween(&before, call.pod)
 }
 
-// isCalledFor makes the dry run of an eviction, which has to carry the annotations, and reports whether the API server has called the
-// webhook for it. No other call proves that, because anybody can make one. The admission may be nil.
+// isCalledFor checks that the API server really calls this webhook. It calls evict, which must make the dry run of an eviction with the
+// given annotations, and reports whether that eviction has arrived here. The annotations hold a secret token. An ordinary call would prove
+// nothing, because anybody can call the webhook. The admission may be nil.
 func (a *admission) isCalledFor(evict func(annotations map[string]string) error) (bool, error) {
 	if a == nil {
 		return false, evict(nil)
@@ -189,10 +193,10 @@ func (a *admission) isCalledFor(evict func(annotations map[string]string) error)
 	return isCalled.(bool), err
 }
 
-// recordProbe takes the call for an eviction.
+// recordEvictionCall handles the webhook's call for an eviction. If the eviction has a token of isCalledFor, it records the call.
 func (a *admission) recordProbe(ctx context.Context, request *admissionv1.AdmissionRequest) error {
 	if ctx.Err() != nil {
-		return ctx.Err() // The caller has given up, as it would for a pod.
+		return ctx.Err() // The caller has given up. A call for a pod would have failed too, so this one does not count.
 	}
 	var eviction metav1.PartialObjectMetadata
 	if err := json.Unmarshal(request.Object.Raw, &eviction); err != nil {
@@ -209,8 +213,8 @@ func (a *admission) isSizing(namespace string) bool {
 	return a.Covers(namespace) && !planner.IsStopped(pause)
 }
 
-// forgetWorkload has the next pod of a workload wait for the note that has just been written, if that is in no cache. The admission may
-// be nil.
+// forgetWorkload must be called after a note was written. It drops earlier reads of the workload, so that the webhook waits for a new read
+// unless an informer has the note. The admission may be nil.
 func (a *admission) forgetWorkload(key workloadKey) {
 	if a == nil {
 		return
@@ -221,7 +225,8 @@ func (a *admission) forgetWorkload(key workloadKey) {
 	}
 }
 
-// awaitPod notes that a pod of a workload should appear. See hasLostPod.
+// awaitPod records that the webhook has seen a pod of a workload, which should appear soon. If none has appeared after maxPodCreationTime,
+// the workload is reconciled. See hasLostPod.
 func (a *admission) awaitPod(w *pods.Workload) {
 	key, now := keyOf(w), time.Now()
 	if _, isAwaited := a.awaitedPods.LoadOrStore(key, now); isAwaited {
@@ -231,16 +236,17 @@ func (a *admission) awaitPod(w *pods.Workload) {
 		if since, _ := a.awaitedPods.Load(key); since != now {
 			return // A pod has appeared.
 		}
-		// Anybody can call the webhook. That must not cancel the next boost of a workload whose controller has not tried to make a pod.
+		// If the workload has all its pods, its controller has not tried to create one. The call was then somebody else's, as anybody can
+		// call the webhook, and it must not cancel the workload's next boost.
 		if c := a.cachesOf(key.namespace); c != nil && c.hasAllPods(key) {
 			a.awaitedPods.CompareAndDelete(key, now)
 		}
-		a.queue.Add(key) // If an operator's pod is refused, nothing changes that the agent watches.
+		a.queue.Add(key) // No watch tells the agent that an operator's pod was refused.
 	})
 }
 
-// hasLostPod reports whether the API server has not created the last pods of a workload that the webhook has seen. It knows that for pods
-// with a boost, and for those of operators, which tell nobody of a refusal.
+// hasLostPod reports whether the webhook has seen new pods of a workload that the API server then did not create. This is tracked only for
+// pods with a boost, and for the pods of operators, which do not report a refusal.
 func (k *Controller) hasLostPod(w *pods.Workload) bool {
 	since, ok := k.awaitedPods.Load(keyOf(w))
 	return ok && time.Since(since.(time.Time)) > maxCreation
@@ -264,9 +270,9 @@ func boostedContainers(pod *corev1.Pod) (names []string) {
 // patchBetween returns the JSON patch for the resources and annotations that have changed in a pod, or nil.
 func patchBetween(before, pod *corev1.Pod) ([]byte, error) {
 	var patch []operator.Operation
-	had := slices.Concat(before.Spec.InitContainers, before.Spec.Containers)
+	original := slices.Concat(before.Spec.InitContainers, before.Spec.Containers)
 	for i, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-		if !pods.SameResources(container.Resources, had[i].Resources) {
+		if !pods.SameResources(container.Resources, original[i].Resources) {
 			list, index := pods.ContainerPath(&pod.Spec, container.Name)
 			patch = append(patch, operator.Operation{Op: "add", Path: fmt.Sprintf("/spec/%s/%d/resources", list, index), Value: container.Resources})
 		}
@@ -280,7 +286,8 @@ func patchBetween(before, pod *corev1.Pod) ([]byte, error) {
 	return json.Marshal(patch)
 }
 
-// mayHaveNotes returns false if the caches show that a workload has no notes. For a Job, they cannot tell which CronJob counts.
+// mayHaveNotes returns false if the caches show that a workload has no notes. The caches cannot tell which CronJob a Job belongs to, so for
+// a Job it checks all CronJobs of the namespace.
 func (k *Controller) mayHaveNotes(key workloadKey) bool {
 	c := k.cachesOf(key.namespace)
 	if c == nil {
@@ -293,11 +300,11 @@ func (k *Controller) mayHaveNotes(key workloadKey) bool {
 	return slices.ContainsFunc(c.cronJobsIn(key.namespace), k.mayHaveNotes)
 }
 
-// excuse says that a pod of a workload does not get its noted size on purpose.
+// expectUnsizedPod records that a new pod of a workload does not get its noted size on purpose, so that checkSized does not warn of it.
 func (a *admission) excuse(key workloadKey) { a.excused.Set(key, nil, time.Minute) }
 
-// checkSized warns if a pod has just been created without its noted size. The API server only logs that it could not call the webhook, or
-// has given up on it, as the failurePolicy is Ignore. The admission may be nil.
+// checkSized warns if a pod has just been created without its noted size, which means that the webhook has not answered for it. Nothing
+// else would show that: the failurePolicy is Ignore, so the API server only logs a call that fails or times out. The admission may be nil.
 func (a *admission) checkSized(pod *corev1.Pod) {
 	if !a.isRegistered() || !a.IsActing() || !a.isSizing(pod.Namespace) { // A standby does not see what the webhook has decided.
 		return
@@ -308,15 +315,15 @@ func (a *admission) checkSized(pod *corev1.Pod) {
 	}
 	namespace := a.namespace(pod.Namespace)
 	w, _ := a.cachesOf(pod.Namespace).lastKnown(key)
-	_, isExcused := a.excused.Get(key)
-	if namespace == nil || w == nil || isExcused || w.CheckOwnership() != nil || len(boostedContainers(pod)) > 0 {
+	_, isExpected := a.excused.Get(key)
+	if namespace == nil || w == nil || isExpected || w.CheckOwnership() != nil || len(boostedContainers(pod)) > 0 {
 		return
 	}
 	created, now := pod.CreationTimestamp.Time, time.Now()
 	if now.Sub(created) > time.Minute {
 		return // The watch has been interrupted, so the pod may have been resized since.
 	}
-	w = withAmountsOf(pod, w) // A pod that another template or webhook has sized is no failure.
+	w = withAmountsOf(pod, w) // A pod with the size of another template, or from another webhook, is no failure.
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		wasNoted := !note.Read(w, container.Name, now).Changed().After(created)
 		if wasNoted && pods.SizeOf(note.Admit(w, container, now)) != pods.SizeOf(container.Resources) {

@@ -10,8 +10,11 @@ import (
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
 )
 
-// Up to freshCalls calls of the webhook in a row get a result of their own, because people edit something and delete a pod right away.
-// Any more are a burst, whose calls share one result for each burstInterval.
+// The webhook needs some reads from the API server for each new pod. When a Deployment is scaled up by 500 pods, it must not repeat those
+// reads 500 times. Plain caching would be wrong too, because people edit something and delete a pod right away.
+//
+// So the first freshCalls calls in a row each get a result of their own. Any further calls are a burst, and share one result for each
+// burstInterval.
 const (
 	freshCalls    = 3
 	burstInterval = 2 * time.Second
@@ -19,7 +22,7 @@ const (
 
 var errLate = errors.New("the answer is late")
 
-// burstCache lets the calls of a burst share a read from the API server, or a computation.
+// burstCache lets the webhook's calls in a burst share a read from the API server, or a computation.
 type burstCache[V any] struct {
 	controller *Controller
 	serving    context.Context // ends with the webhook
@@ -28,14 +31,15 @@ type burstCache[V any] struct {
 	bursts *utilcache.Expiring // of *burst[V]
 }
 
+// burst is the state of one key in a burstCache.
 type burst[V any] struct {
 	limiter *rate.Limiter
 	latest  *task[V]
 }
 
-// task is work that runs in the background. Nobody may change its value.
+// task is work that runs in the background. Its value is shared, so nobody may change it.
 type task[V any] struct {
-	due   time.Time
+	due   time.Time // when callers stop waiting for it
 	done  chan struct{}
 	value V
 	err   error
@@ -45,8 +49,8 @@ func newBurstCache[V any](serving context.Context, k *Controller) *burstCache[V]
 	return &burstCache[V]{controller: k, serving: serving, bursts: utilcache.NewExpiring()}
 }
 
-// start begins some work, or during a burst returns the latest task for the key. The work goes on when it is overdue, so that later calls
-// have its result. It ends with the webhook.
+// start begins some work in the background. During a burst, it returns the latest task for the key instead. The work continues after the
+// time due, so that later calls can use its result. It is canceled when the webhook stops.
 func (c *burstCache[V]) start(ctx context.Context, key any, due time.Time, work func(context.Context) (V, error)) *task[V] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -60,7 +64,7 @@ func (c *burstCache[V]) start(ctx context.Context, key any, due time.Time, work 
 	}
 	t := &task[V]{due: due, done: make(chan struct{})}
 	b.latest = t
-	c.bursts.Set(key, b, freshCalls*burstInterval) // By then the limiter is as good as new.
+	c.bursts.Set(key, b, freshCalls*burstInterval) // By then the limiter has all its tokens again.
 	go func() {
 		defer close(t.done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxAdmissionTimeout)

@@ -28,35 +28,39 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// resizeAnswerLifetime is how long the answer to a resize stands in for a watch that lags. After that, steps ask the API server what the
-// kubelet has made of it.
+// This file has the informers for pods and workloads. Each event enqueues the workload that it concerns. To save memory in large clusters,
+// the caches keep only the fields that the agent reads (see strip), so most writes are decided from fresh reads instead.
+
+// resizeAnswerLifetime is how long the pod that a resize returns replaces the cached pod while the watch lags. After that, the agent asks
+// the API server whether the kubelet has applied the resize.
 const resizeAnswerLifetime = 5 * time.Second
 
 var podKind = builtInKind{"", "pods", &corev1.Pod{}}
 
-// rights returns what it takes to watch a kind.
+// watchPermissions returns the permissions that an informer for a kind needs.
 func (k builtInKind) rights() []right {
 	return []right{{"list", k.group, k.resource}, {"watch", k.group, k.resource}}
 }
 
-// isForbidden reports whether one of the rights to watch a kind is missing.
+// isForbidden reports whether one of the permissions to watch a kind is missing.
 func (k builtInKind) isForbidden(missing []right) bool {
 	return slices.ContainsFunc(k.rights(), func(r right) bool { return slices.Contains(missing, r) })
 }
 
-// caches are the pods and workloads of a namespace or of the whole cluster. They are a reader once they are synced.
+// caches hold the pods and workloads of a namespace or of the whole cluster. Once they are synced, they can be used as a reader.
 type caches struct {
 	controller *Controller
 	informers  map[builtInKind]*watch.Informer
-	// constraints has the informers of those constraintKinds that the agent may watch. Nothing waits for them.
+	// constraints has the informers of those constraintKinds that the agent may watch. Nothing waits for them to sync.
 	constraints map[builtInKind]*watch.Informer
 	// latest has the objects of the informers, or the result of the agent's own write until the watch has caught up with it.
 	latest map[builtInKind]cache.MutationCache
-	// operated has the last read of each workload that needs a custom resource, by workloadKey.
+	// operatorWorkloads has the last read of each workload that is or belongs to a custom resource, by workloadKey. Custom resources are
+	// not watched.
 	operated sync.Map
 }
 
-// startCaches runs informers until ctx ends. It returns nil if the agent lacks rights that it needs for them.
+// startCaches runs informers until ctx ends. It returns nil if a permission that they need is missing.
 func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) *caches {
 	kinds := slices.AppendSeq([]builtInKind{podKind}, maps.Values(builtInKinds))
 	if slices.ContainsFunc(kinds, func(kind builtInKind) bool { return kind.isForbidden(missing) }) {
@@ -95,6 +99,8 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 	return c
 }
 
+// boostedNamespace is the index function for byBoost. It returns the namespace of a pod that has a boost, which is extra CPU while it
+// starts.
 func boostedNamespace(object any) ([]string, error) {
 	if pod, ok := object.(*corev1.Pod); ok && len(boostedContainers(pod)) > 0 {
 		return []string{pod.Namespace}, nil
@@ -108,7 +114,8 @@ func (c *caches) serve(ctx context.Context, n *namespace) {
 	if !cache.WaitForCacheSync(ctx.Done(), c.informers[podKind].HasSynced) {
 		return
 	}
-	// A change needs only the informer of pods, and reads its workload from the API server. So a rescue hardly waits for the others.
+	// A change needs only the informer of pods, and reads its workload from the API server. So let changes begin after a second even if
+	// other informers are still syncing, as one of them may be urgent.
 	late := time.AfterFunc(time.Second, n.setStarted)
 	defer late.Stop()
 	for _, informer := range c.informers {
@@ -178,7 +185,8 @@ func (c *caches) OnUpdate(old, object any) {
 	}
 }
 
-// anyCronJob stands for the owner of a Job whose name does not tell it, as when a person has started the Job. Jobs are not watched.
+// anyCronJob returns the key that stands for an unknown CronJob of a namespace. Jobs are not watched, so a Job's CronJob is derived from
+// the Job's name. That fails if a person has started the Job under another name.
 func anyCronJob(namespace string) workloadKey { return workloadKey{namespace, pods.CronJob, ""} }
 
 func (c *caches) cronJobsIn(namespace string) (keys []workloadKey) {
@@ -193,7 +201,7 @@ func (c *caches) cronJobsIn(namespace string) (keys []workloadKey) {
 func (c *caches) keyOf(object any) workloadKey {
 	switch object := object.(type) {
 	case *corev1.Pod:
-		if pods.IsRunInTrouble(object) { // The name of its Job is enough to have the CronJob looked at.
+		if pods.IsRunInTrouble(object) { // A guess from the Job's name is enough to have the CronJob reconciled.
 			return cmp.Or(cronJobByName(c.controller.actuator.Operators.ownerOf(object)), anyCronJob(object.Namespace))
 		}
 		return c.controller.actuator.Operators.ownerOf(object)
@@ -204,7 +212,8 @@ func (c *caches) keyOf(object any) workloadKey {
 	}
 }
 
-// getWorkload asks the API server for the workloads of operators, as custom resources are not watched.
+// getWorkload returns a workload from the caches. For the workloads of operators it asks the API server, as custom resources are not
+// watched.
 func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
 	w, isWatched := c.lastKnown(key)
 	if isWatched {
@@ -223,8 +232,8 @@ func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*pods.Worklo
 	return w, err
 }
 
-// lastKnown returns a workload without asking the API server, or nil. Unless all of it is watched, it may be of any age. The caches may
-// be nil.
+// lastKnown returns a workload without asking the API server, or nil. isWatched is false for the workload of an operator, whose custom
+// resource is not watched. The result may then be of any age. The caches may be nil.
 func (c *caches) lastKnown(key workloadKey) (w *pods.Workload, isWatched bool) {
 	if c == nil {
 		return nil, false
@@ -253,8 +262,9 @@ func (c *caches) getBuiltIn(key workloadKey) runtime.Object {
 	return object
 }
 
-// recordPatch takes the answer to a patch of a workload, and returns its error. A move writes a note and evicts a pod right away, so the
-// webhook may need that note before the watch has delivered it.
+// recordPatch puts the result of a workload's patch into the caches, and returns the patch's error. To move a pod, the agent notes the new
+// size in an annotation of the workload and evicts the pod right away. The webhook may need that annotation before the watch has delivered
+// it.
 func (k *Controller) recordPatch(w *pods.Workload, answer rest.Result) error {
 	patched, err := answer.Get()
 	if c := k.cachesOf(w.Namespace); c != nil && err == nil && !k.actuator.DryRun {
@@ -263,7 +273,8 @@ func (k *Controller) recordPatch(w *pods.Workload, answer rest.Result) error {
 	return answer.Error()
 }
 
-// recordResize takes the answer to a resize. The step that follows would otherwise see the old size, and ask the API server what it knows.
+// recordResize puts the pod that a resize has returned into the caches. The next step would otherwise see the old size, and read everything
+// from the API server again.
 func (k *Controller) recordResize(pod *corev1.Pod) {
 	if c := k.cachesOf(pod.Namespace); c != nil && !k.actuator.DryRun {
 		c.latest[podKind].Mutation(strip(pod.DeepCopy()))
@@ -290,7 +301,7 @@ func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, er
 		more, _ := c.latest[podKind].ByIndex(byWorkload, w.Namespace+"/"+job) // It fails only for an unknown index.
 		objects = append(objects, more...)
 	}
-	if w.Kind == pods.CronJob { // Those with its container may be its own. The planner has the API server asked.
+	if w.Kind == pods.CronJob { // Pods of an unknown CronJob may be this one's. If that matters, the step asks the API server.
 		more, _ := c.latest[podKind].ByIndex(byWorkload, anyCronJob(w.Namespace).path())
 		objects = append(objects, more...)
 	}
@@ -302,7 +313,7 @@ func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, er
 	return found, err
 }
 
-// These stand for the managed fields of a cached workload.
+// These small entries replace the managed fields of a cached workload. They keep only who created it, and when its mode was last written.
 var (
 	ownsSelector = metav1.NewFieldsV1(`{"f:spec":{"f:selector":{}}}`)
 	ownsMode     = metav1.NewFieldsV1(`{"f:metadata":{"f:annotations":{"f:` + labelname.OwnPrefix + modeSetting + `":{}}}}`)
@@ -340,7 +351,8 @@ func strip(object runtime.Object) runtime.Object {
 		object.Labels = labels // The anti-affinities of other pods select it by them.
 		placement := object.Spec
 		stripSpec(&object.Spec)
-		if placement.NodeName == "" { // Lent CPU makes room for it only on a node that it may run on.
+		// Keep where a pending pod may run. The agent takes back temporary CPU for that pod only on such nodes.
+		if placement.NodeName == "" {
 			object.Spec.NodeSelector, object.Spec.Affinity, object.Spec.Tolerations = placement.NodeSelector, placement.Affinity, placement.Tolerations
 		} else if terms := room.RequiredAntiAffinity(&placement); len(terms) > 0 {
 			object.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: terms}}
@@ -378,7 +390,7 @@ func stripKeys(all map[string]string) map[string]string {
 	return kept
 }
 
-// anyAffinity stands for the affinity of a pod. The scope of a quota depends on whether there is one.
+// anyAffinity replaces the affinity of a cached pod, and says only that it has one. The scope of a quota may depend on that.
 var anyAffinity = &corev1.Affinity{}
 
 func stripSpec(spec *corev1.PodSpec) {
@@ -402,8 +414,8 @@ func stripSpec(spec *corev1.PodSpec) {
 // recentAmounts holds the requests and limits that were seen last, by their text.
 var recentAmounts = lru.New(1000)
 
-// shareAmounts returns an equal list that other cached objects may have too, so nobody may change it. Each list takes over 600 bytes,
-// and the replicas of a workload nearly always have the same.
+// shareAmounts returns an equal list that other cached objects may use too, so nobody may change it. This saves memory: each list takes
+// over 600 bytes, and the replicas of a workload nearly always have equal lists.
 func shareAmounts(list corev1.ResourceList) corev1.ResourceList {
 	if len(list) == 0 {
 		return list
@@ -428,7 +440,7 @@ func stripStatus(pod *corev1.Pod) {
 	}
 	for _, statuses := range [][]corev1.ContainerStatus{s.ContainerStatuses, s.InitContainerStatuses} {
 		for i, c := range statuses {
-			// Resources are the largest part of what is kept, and nearly always those of the spec.
+			// The resources are the largest part of a cached status. They nearly always equal those in the spec, so point to those.
 			spec := pods.FindContainer(&pod.Spec, c.Name)
 			hasBoth := spec != nil && c.Resources != nil
 			if hasBoth && pods.SameResources(spec.Resources, *c.Resources) {

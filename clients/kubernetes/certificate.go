@@ -24,8 +24,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 )
 
+// This file provides the TLS certificate of the admission webhook. With --admission-cert it is read from files. Otherwise the agent
+// generates one, and adds its authority to the caBundle of the MutatingWebhookConfiguration, so that the API server trusts it.
+
 const (
-	// certificateAge outlasts any process. The key is never stored, so it ends with the process.
+	// certificateAge is longer than any process runs. The key is never stored, so it is gone when the process ends.
 	certificateAge = 10 * 365 * 24 * time.Hour
 	// otherAuthorities is how many certificates stay in the caBundle for other agents, such as the one that this one replaces.
 	otherAuthorities = 4
@@ -82,7 +85,7 @@ func (a *admission) register(ctx context.Context) error {
 	}
 	a.files.Store(files)
 	a.registered.Store(true)
-	if a.election == nil { // One of several replicas waits for more: see becomeReady.
+	if a.election == nil { // With several replicas, readiness has further conditions: see becomeReady.
 		a.options.Monitor.SetReady()
 	}
 	return nil
@@ -122,7 +125,7 @@ func (a *admission) maintainBundle(ctx context.Context) error {
 		if err == nil {
 			delay = planner.Never
 			a.options.Monitor.SetProblem("admission", nil)
-			a.options.Monitor.SetReady() // the Service must reach the webhook while the server is away, too
+			a.options.Monitor.SetReady() // The Service must reach the webhook even while Tidemark's server is unreachable.
 		} else if !apierrors.IsConflict(err) {
 			a.actuator.Logger.WarnContext(ctx, "the admission webhook is off", "error", err)
 			a.options.Monitor.SetProblem("admission", fmt.Errorf("the admission webhook is off: %w", err))

@@ -23,8 +23,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// This file reads the objects of a namespace that constrain its workloads. Hundreds of pods may be OOM-killed at once, so a rescue takes them
-// from watches. Any other change has the time to list them.
+// This file reads the objects of a namespace that constrain its workloads: ResourceQuotas, LimitRanges, PodDisruptionBudgets and
+// autoscalers. They are read for a step, which is one decision for a service and its execution.
+//
+// Hundreds of pods may be OOM-killed at once, so a rescue (an urgent scale-up) takes these objects from watches. Any other change has the
+// time to list them from the API server.
 
 var (
 	quotaKind      = builtInKind{"", "resourcequotas", &corev1.ResourceQuota{}}
@@ -38,7 +41,8 @@ var (
 // verticalLifetime is how long rescues share the VerticalPodAutoscalers of a namespace, or the answer that the cluster has no such kind.
 const verticalLifetime = time.Minute
 
-// watchConstraints runs informers until ctx ends. While one fails, its objects are listed, and a failure of that is reported.
+// watchConstraints runs informers until ctx ends. A failing informer is not reported. Steps then list its objects instead, and report it if
+// that fails too.
 func (c *caches) watchConstraints(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) {
 	c.constraints = map[builtInKind]*watch.Informer{}
 	actuator := c.controller.actuator
@@ -56,12 +60,13 @@ func (c *caches) watchConstraints(ctx context.Context, running *sync.WaitGroup, 
 	}
 }
 
-// mayUseWatches reports whether the step is for a rescue, and no rejection has cast doubt on what the watches say.
+// mayUseWatches reports whether the step is for a rescue, and the API server has rejected none of its writes. A rejection suggests that the
+// watches are out of date.
 func (s *step) mayUseWatches() bool {
 	return len(s.Rejections) == 0 && (model.IsRescue(s.Recommendation) || model.IsRescue(s.Admitted))
 }
 
-// watched returns the objects of a kind in the step's namespace. It returns false if they have to be listed.
+// watchedObjects returns the objects of a kind in the step's namespace from an informer. It returns false if they have to be listed.
 func watched[T any](s *step, kind builtInKind) ([]T, bool) {
 	c := s.controller.cachesOf(s.Workload.Namespace)
 	if c == nil || !s.mayUseWatches() {
@@ -110,7 +115,8 @@ func stripConstraint(object runtime.Object) runtime.Object {
 	return object
 }
 
-// readQuotas lists the quotas before a write if there are any, as their usage changes with each pod and each resize.
+// readQuotas adds the ResourceQuotas to the constraints. Their usage changes with each pod and each resize, so a step that may write lists
+// them from the API server. It trusts the watch only if that shows no quotas.
 func (s *step) readQuotas(ctx context.Context) (err error) {
 	quotas, ok := watched[corev1.ResourceQuota](s, quotaKind)
 	if !ok || (len(quotas) > 0 && !s.isFromCaches) {
@@ -120,7 +126,8 @@ func (s *step) readQuotas(ctx context.Context) (err error) {
 	return err
 }
 
-// readQuotasAgain is for after the pods. The share of a pod that has come or gone meanwhile looks free in one of the two lists.
+// readQuotasAgain adds a second copy of the quotas, after the pods have been listed. If a pod has come or gone between the reads, one copy
+// shows its share as free, so the planner needs both.
 func (s *step) readQuotasAgain(ctx context.Context) error {
 	if len(s.Constraints.Quotas) == 0 {
 		return nil
@@ -175,7 +182,8 @@ func (s *step) readVerticalAutoscaler(ctx context.Context) error {
 	return err
 }
 
-// listVerticalAutoscalers does without a watch, because most clusters lack the kind.
+// listVerticalAutoscalers returns the VerticalPodAutoscalers of the step's namespace. It uses a short-lived cache and no watch, because
+// most clusters lack the kind.
 func (s *step) listVerticalAutoscalers(ctx context.Context) ([]verticalAutoscaler, error) {
 	recent, namespace := s.controller.verticalAutoscalers, s.Workload.Namespace
 	for _, key := range []string{namespace, metav1.NamespaceAll} {

@@ -35,19 +35,24 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file has the Controller, which is where the agent's work in a cluster begins. A service is one container of one workload, with all
+// its replicas. Work for a service arrives in two ways: the agent calls Apply with a recommendation of Tidemark's server, or an informer
+// enqueues the workload for reconcile. Both take a step, which is one decision of the package planner and its execution.
+
 const (
 	reconcileWorkers = 8
 
-	// These are indexes.
+	// These are the names of indexes in the caches.
 	byWorkload = "workload"
 	byNode     = "node"
 	inTransit  = "in transit" // the pods that are terminating or have no node
-	byBoost    = "boost"      // the namespaces of pods that have a startup boost
+	byBoost    = "boost"      // the namespaces of pods that have a startup boost, which is extra CPU while a pod starts
 )
 
 // Options configure a Controller.
 type Options struct {
-	// Namespaces are the only ones in which anything is changed. If there are none, those of the recommendations are followed.
+	// Namespaces are the only ones in which anything is changed. If the list is empty, the agent watches each namespace for which it gets a
+	// recommendation.
 	Namespaces []string
 	// NamespaceSelector further limits changes to the namespaces whose labels match it at the time. It needs the permission to list
 	// and watch namespaces. It may be nil.
@@ -68,22 +73,23 @@ type Options struct {
 	Monitor *monitor.Monitor
 }
 
-// Controller applies recommendations with an Actuator, and watches the workloads afterwards: it gives new pods the applied size,
-// repairs resizes that did not take, takes back lent CPU that other pods need, moves replicas that cannot get their memory where they
-// are, and restores the last size that ran if new pods cannot start. It implements
-// agent.Mediator, agent.Replica and agent.Sizer.
+// Controller applies recommendations with an Actuator, and watches the workloads afterwards. It gives new pods the applied size, repairs
+// resizes that a kubelet has not put in force, and takes back temporary CPU that other pods need. It moves replicas that cannot get their
+// memory on their node, and restores the last size that ran if new pods cannot start.
+//
+// It implements agent.Mediator, agent.Replica and agent.Sizer.
 type Controller struct {
 	actuator *Actuator
 	options  Options
 
 	recommendations cache.ThreadSafeStore // the latest of each service
 	warned          sync.Map              // the last Event of warnTeam, by service
-	outages         sync.Map              // by service, the revision for which a lack of pods was reported
-	outcomes        sync.Map              // by service
+	outages         sync.Map              // by service, the revision of the recommendation for which reportOutage has reported
+	outcomes        sync.Map              // of outcome, by service
 	lastNewPods     sync.Map              // by workloadKey, when the webhook was last called for one of its pods
 	awaitedPods     sync.Map              // by workloadKey, since when the webhook has seen pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
-	groups          workqueue.TypedDelayingInterface[string] // services that have any
+	groups          workqueue.TypedDelayingInterface[string] // the services that have groups; see maintainGroups
 	cgroups         *pods.Cgroups
 	admission       *admission  // nil without a webhook
 	selection       *selection  // nil without Options.NamespaceSelector
@@ -109,14 +115,15 @@ type Controller struct {
 	workloads  map[string]*workloadState // by path
 }
 
-// workloadState makes the steps for a workload take turns, and holds what is remembered between them.
+// workloadState is the lock that lets only one step run for a workload at a time. It also holds what is remembered between the steps.
 type workloadState struct {
-	users int // guarded by Controller.mu
+	users int // how many steps hold or wait for mu; guarded by Controller.mu
 
 	mu       sync.Mutex
 	services map[serviceID]serviceState
 }
 
+// serviceID identifies a service among those whose workloads have the same namespace and name.
 type serviceID struct{ kind, pool, container string }
 
 func idOf(s *planner.Service) serviceID {
@@ -125,11 +132,12 @@ func idOf(s *planner.Service) serviceID {
 
 type serviceState struct {
 	history  planner.History
-	admitted *tidemarkv1.Recommendation // see planner.Snapshot
-	hasLeft  bool                       // a step has been taken since its namespace has left the selector
+	admitted *tidemarkv1.Recommendation // the recommendation that is being applied; see planner.Snapshot.Admitted
+	hasLeft  bool                       // a step has succeeded since the workload opted out or its namespace stopped matching
 }
 
-// outcome is how a step after an event has ended a change. It is kept until the agent asks, as the next step may no longer see its cause.
+// outcome is the result of a change that has ended in reconcile, and not in Apply. It is kept for the agent's next call of Apply, because a
+// new step may no longer see why the change has ended.
 type outcome struct {
 	of     *tidemarkv1.Recommendation
 	size   *tidemarkv1.Size
@@ -361,7 +369,7 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 	return found
 }
 
-// describe adds what the Controller remembers to a snapshot.
+// addStateTo adds what the Controller remembers to a snapshot for the planner.
 func (k *Controller) describe(s *planner.Snapshot) {
 	s.Cgroups, s.Rests = k.staleCgroups(s.Pods), k.sharer.rests.Load()
 	started, pause := k.status()
@@ -431,7 +439,7 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 	if err != nil {
 		return nil, nil, err
 	}
-	// The lock and the reads may have taken a while.
+	// Waiting for the lock and the reads may have taken a while, so a newer recommendation may have arrived.
 	s.Recommendation, s.Admitted, s.isConfirmed = cmp.Or(k.latest(r.GetService()), r), r, true
 	action, err := state.take(ctx, s)
 	if isOutcome(&action, err) {
@@ -440,7 +448,7 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 	return s.report(&action, err)
 }
 
-// take runs a step with what is remembered of its service, and remembers the result.
+// runStep runs a step with what is remembered of its service, and remembers the result.
 func (w *workloadState) take(ctx context.Context, s *step) (planner.Decision, error) {
 	id := idOf(&s.Service)
 	last := w.services[id]
@@ -464,7 +472,7 @@ func (w *workloadState) containersOf(workload *pods.Workload) (containers []stri
 	return containers
 }
 
-// isOutcome reports whether a step has ended its change.
+// endsChange reports whether a step has ended its change, by completing or refusing it.
 func isOutcome(action *planner.Decision, err error) bool {
 	if err != nil {
 		return isRefused(err)
@@ -472,7 +480,8 @@ func isOutcome(action *planner.Decision, err error) bool {
 	return action.Outcome == planner.Done || action.Outcome == planner.Refuse
 }
 
-// reconcile takes a step for each service of a workload after an event, and returns when to do so again without one.
+// reconcile takes a step for each service of a workload after an event. It returns how soon the workload should be reconciled again if no
+// further event comes.
 func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *workloadState) (time.Duration, error) {
 	services, err := k.findServices(ctx, key, state)
 	if err != nil {
@@ -494,22 +503,22 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 		if err != nil {
 			failures, again = errors.Join(failures, err), min(again, 5*planner.PollInterval)
 		}
-		if err == nil && !action.IsOpen { // Otherwise the agent asks again, and reports.
+		if err == nil && !action.IsOpen { // During a change, the agent calls Apply again and reports its result.
 			k.reportOutage(s, action.Outage)
 			again = min(again, action.Delay)
 		}
-		hasNews := action.IsOpen && isOutcome(&action, err)
-		if hasNews {
+		hasEndedChange := action.IsOpen && isOutcome(&action, err)
+		if hasEndedChange {
 			size, limits, err := s.report(&action, err)
 			k.outcomes.Store(s.Admitted.GetService(), outcome{s.Admitted, size, limits, err})
 		}
-		if host := k.sharer.host.Load(); host != nil && (hasNews || action.HurriesChange) {
+		if host := k.sharer.host.Load(); host != nil && (hasEndedChange || action.HurriesChange) {
 			host.Hurry(service.Recommendation.GetService())
 		}
 		again = min(again, action.Revisit)
 		undoneNote := s.describeUndoneNote()
 		if undoneNote != "" {
-			again = min(again, removalTime/2) // No event says that memory has stopped standing in for it.
+			again = min(again, removalTime/2) // No event tells when the copy of the note in memory expires.
 		}
 		problems, warnings = s.join(problems, action.Problem), s.join(s.join(warnings, action.Warning), undoneNote)
 	}
@@ -518,12 +527,13 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 	return again, failures
 }
 
-// isTakenOver reports whether another agent has given a goal to a service whose namespace has left this one.
+// isTakenOver reports whether another agent sizes a service whose namespace no longer matches this agent's selector. It must be called
+// after this agent has undone its own changes. A size in the note, the agents' annotation on the workload, is then the other agent's.
 func (s *step) isTakenOver() bool {
 	return !s.Workload.OptedOut() && note.Read(s.Workload, s.Container, time.Now()).HasOwnSize()
 }
 
-// join adds what people should know of the container, if anything, to what they should know of its workload.
+// appendMessage adds a problem or a warning about the step's container to those of the workload's other containers. The text may be empty.
 func (s *step) join(others error, text string) error {
 	switch {
 	case text == "":
@@ -535,7 +545,8 @@ func (s *step) join(others error, text string) error {
 	}
 }
 
-// findServices returns the containers of a workload that have a recommendation, a note, or a size from the agent, from the caches.
+// findServices returns the services of a workload that need a step, from the caches. Those are the containers that have a recommendation, a
+// note (the agent's annotation on the workload), or a size from the agent.
 func (k *Controller) findServices(ctx context.Context, key workloadKey, state *workloadState) (services []planner.Service, err error) {
 	from := k.cachesOf(key.namespace)
 	if from == nil || (!k.Covers(key.namespace) && !k.selection.isLeaving(key.namespace)) {
@@ -564,7 +575,7 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey, state *w
 			containers = append(containers, slices.Concat(boostedContainers(&part.Pods[i]), pods.ResizedByAgent(&part.Pods[i]))...)
 		}
 		if slices.ContainsFunc(part.Pods, func(pod corev1.Pod) bool { return pod.Spec.NodeName == "" }) {
-			containers = append(containers, state.containersOf(part.Workload)...) // That pod may have its size from a note which is gone.
+			containers = append(containers, state.containersOf(part.Workload)...) // The pending pod's size may be from a note that is gone.
 		}
 		slices.Sort(containers)
 		for _, container := range slices.Compact(containers) {
@@ -575,8 +586,8 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey, state *w
 	return services, err
 }
 
-// Size returns what a service has, or nil if a source reports that. New pods that are about to get the noted size do not count.
-// Where the agent may not watch pods, it asks the API server.
+// Size returns the present size of a service. It returns nil if one of Tidemark's sources reports that size to the server. New pods that
+// the agent is about to resize do not count. Where the agent may not watch pods, it asks the API server.
 func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -604,7 +615,8 @@ func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size
 func (k *Controller) withWorkload(ctx context.Context, key workloadKey, step func(context.Context, *workloadState) error) (err error) {
 	state := k.lock(key)
 	defer k.unlock(key, state)
-	// The time begins only now. With a slow API server, the wait for other steps could otherwise use it up on every attempt.
+	// The timeout starts after the lock is taken. With a slow API server, the wait for other steps could otherwise use it up on every
+	// attempt.
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	if err := k.election.check(); err != nil {

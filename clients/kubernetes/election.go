@@ -27,7 +27,7 @@ const (
 	leaseCallTimeout = 5 * time.Second
 )
 
-// Lease is the Lease of Kubernetes by which the replicas of an agent elect the one that acts. The others are standbys: they follow the
+// Lease names the Kubernetes Lease by which the replicas of an agent elect the one that acts. The others are standbys: they follow the
 // cluster and the recommendations and serve the webhook, but change nothing and report nothing.
 type Lease struct {
 	Namespace, Name string
@@ -83,7 +83,8 @@ func (e *election) actsSince(started time.Time) time.Time {
 	return cmp.Or(since, started)
 }
 
-// check returns an error for a step of a replica that no longer acts. The server is not told, as another replica has the service now.
+// check returns an error if this replica no longer acts. The error is not reported to Tidemark's server, because another replica is
+// responsible for the service now.
 func (e *election) check() error {
 	if e.isActing() {
 		return nil
@@ -141,7 +142,7 @@ func (e *election) recordHolder(holder string) {
 	e.controller.options.Monitor.SetProblem("election", nil)
 }
 
-// recordFailure names what keeps the replica out of the election.
+// recordFailure shows in the agent's status why the replica cannot take part in the election.
 func (e *election) recordFailure(err error) {
 	switch {
 	case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err): // Another replica was quicker.
@@ -159,12 +160,13 @@ func (e *election) recordFailure(err error) {
 	}
 	e.isFailing = true
 	e.controller.options.Monitor.SetProblem("election", err)
-	if e.holder == "" { // No other replica would tell the server.
+	if e.holder == "" { // No replica is known to act, so this one has to tell the server of the problem.
 		e.controller.options.Monitor.SetStandby(false)
 	}
 }
 
-// release lets a standby take over at once. It must be called after the last step. If it fails, the Lease expires.
+// release gives up the Lease, so that a standby can take over at once. It must be called after the last change. If it fails, the Lease
+// expires.
 func (e *election) release(ctx context.Context) {
 	if e.isActing() {
 		e.elector.Release(ctx, leaseCallTimeout)

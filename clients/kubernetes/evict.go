@@ -19,7 +19,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file executes the evictions that the planner's gate has allowed.
+// This file evicts a pod once the planner has decided that it has to be replaced, for example by a larger one on another node. Dry runs
+// come first, so that no pod is removed whose replacement (its successor) would be refused.
 
 // maxEvictionAttempts is how often one step tries to evict a pod that keeps changing.
 const maxEvictionAttempts = 3
@@ -32,8 +33,8 @@ const (
 
 var errPodChanged = errors.New("has just changed")
 
-// probeEviction asks the API server whether it would admit the successor, evict the pod, and call the webhook. After a refusal of that or
-// of the eviction itself, it gives the same answer for a while without asking, because other webhooks see every attempt.
+// probeEviction checks by dry runs that the API server would admit the successor, evict the pod, and call the agent's webhook. After a dry
+// run or a real eviction was refused, it repeats that answer for a while without asking, because other webhooks see every attempt.
 func (s *step) probeEviction(ctx context.Context, probe planner.ProbeEviction) error {
 	if last := s.lastRefusal(probe.Pod); time.Since(last.time) < last.backoff {
 		return last.err
@@ -46,6 +47,7 @@ func (s *step) probeEviction(ctx context.Context, probe planner.ProbeEviction) e
 	return err
 }
 
+// probeRemoval makes the dry run of the eviction itself, and checks that the API server calls the agent's webhook for it.
 func (s *step) probeRemoval(ctx context.Context, probe planner.ProbeEviction) error {
 	options := &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}, Preconditions: &metav1.Preconditions{UID: &probe.Pod.UID}}
 	isCalled, err := s.controller.admission.isCalledFor(func(annotations map[string]string) error {
@@ -83,7 +85,8 @@ func (s *step) recordRefusal(pod *corev1.Pod, err error) {
 	s.controller.refusedEvictions.Set(s.refusalKey(pod), evictionRefusal{err, time.Now(), backoff}, planner.RefusedInterval)
 }
 
-// refusalKey names a pod with all that its PodDisruptionBudgets go by, so that no backoff misses the moment at which they let it go.
+// refusalKey returns the key for a pod's backoff. It includes the pod's readiness and the status of its PodDisruptionBudgets. When those
+// change, the eviction may have become possible, and the new key has no backoff.
 func (s *step) refusalKey(pod *corev1.Pod) string {
 	key := fmt.Sprint(pod.UID, kube.Condition(pod, corev1.PodReady) != nil)
 	for _, budget := range s.Constraints.DisruptionBudgets {
@@ -94,10 +97,10 @@ func (s *step) refusalKey(pod *corev1.Pod) string {
 	return key
 }
 
-// evict removes a pod, but only in a version that the planner has seen.
+// evict evicts a pod, but only if it has not changed since the planner saw it.
 //
-// A pod in a crash loop changes often, and so does one whose annotations carry a heartbeat. With a slow API server, it can change during the
-// reads and dry runs of every step, and would never be evicted. So after a conflict, the step decides again without repeating those.
+// A pod in a crash loop changes often, and so does one whose annotations carry a heartbeat. With a slow API server, it can change during
+// the reads and dry runs of every step, and would never be evicted. So after a conflict, the step decides again without repeating those.
 func (s *step) evict(ctx context.Context, pod *corev1.Pod) error {
 	for attempt := 1; ; attempt++ {
 		unchanged := &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion}
@@ -153,7 +156,7 @@ func (s *step) requestEviction(ctx context.Context, pod *corev1.Pod, annotations
 	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace, Annotations: annotations}, DeleteOptions: options}
 	// Webhooks are told of a dry run only if the URL has it. Some restart the pod for what they take for a real eviction.
 	inURL := &metav1.CreateOptions{DryRun: options.DryRun}
-	// Without retries: the typed client would wait for a PodDisruptionBudget while the workload is locked.
+	// Do not retry. The typed client would wait for a PodDisruptionBudget while the workload is locked.
 	err := s.actuator.Client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("eviction").
 		VersionedParams(inURL, metav1.ParameterCodec).MaxRetries(0).Body(eviction).Do(ctx).Error()
 	if apierrors.IsConflict(err) {

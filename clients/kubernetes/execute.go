@@ -22,11 +22,16 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file makes the writes that the planner has decided on, such as resizing a pod or patching a template. It then reports them in the
+// log, in an Event and in the metrics.
+
 const (
 	fieldManager = kube.AgentFieldManager
-	// noteManager writes notes. It differs from fieldManager, whose times date the changes of templates and replicas that were stored without one.
+	// noteManager is the field manager for the agent's annotations on workloads (notes) and pods. It differs from fieldManager, because
+	// some changes of templates and replicas were stored without a time. The time of fieldManager's entry dates those, and a note must not
+	// move it.
 	noteManager = "tidemark-agent-notes"
-	// eventTimeout is short, as the next step for the workload waits meanwhile, and that may be a rescue.
+	// eventTimeout is short, because the workload stays locked meanwhile, and its next change may be urgent.
 	eventTimeout = 2 * time.Second
 )
 
@@ -39,7 +44,7 @@ var countedActions = map[planner.Event]string{
 // object is a part of a patch.
 type object = map[string]any
 
-// execute makes the writes of an action and records that. It returns how many have succeeded.
+// execute makes the writes of an action in order, and then reports the action. It returns how many writes have succeeded.
 func (s *step) execute(ctx context.Context, action planner.Decision) (int, error) {
 	for i, write := range action.Writes {
 		if err := s.checkMayContinue(action.Writes[:i]); err != nil {
@@ -62,7 +67,7 @@ func (s *step) execute(ctx context.Context, action planner.Decision) (int, error
 	return len(action.Writes), nil
 }
 
-// count tells the metrics of an action that has been made, and the server if it has moved a pod.
+// countAction counts an executed action in the metrics. If the action has moved a pod to another node, it also tells Tidemark's server.
 func (s *step) count(action *planner.Decision) {
 	if s.actuator.DryRun {
 		return
@@ -106,7 +111,7 @@ func (a *Actuator) createEvent(ctx context.Context, w *pods.Workload, reason pla
 	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
 	defer cancel()
 	if _, err := a.Client.CoreV1().Events(w.Namespace).Create(ctx, event, metav1.CreateOptions{}); err != nil {
-		a.Logger.DebugContext(ctx, "cannot record an Event", "workload", w.String(), "error", err) // A missing permission is a warning already.
+		a.Logger.DebugContext(ctx, "cannot record an Event", "workload", w.String(), "error", err) // A missing permission has its own warning.
 	}
 }
 
@@ -164,7 +169,8 @@ func (s *step) resizePod(ctx context.Context, write planner.ResizePod) error {
 	pod := write.Pod
 	list, _ := pods.ContainerPath(&pod.Spec, write.Container)
 	metadata := object{"uid": pod.UID}
-	if s.isFromCaches { // They may lack a later resize, which this one would undo.
+	// The cached pod may lack a later resize, which this patch would undo.
+	if s.isFromCaches {
 		metadata["resourceVersion"] = pod.ResourceVersion
 	}
 	patch, err := json.Marshal(object{
@@ -191,8 +197,8 @@ func (s *step) resizePod(ctx context.Context, write planner.ResizePod) error {
 	return nil
 }
 
-// annotatePod counts every failure as a rejection, so that the step goes on. Other webhooks see this write and not a resize, and one
-// that is down must not hold up a rescue.
+// annotatePod sets an annotation of a pod. It returns every failure as a rejection, so that the step decides again without this write.
+// Other webhooks are called for this patch although not for a resize, and one that is down must not hold up an urgent raise.
 func (s *step) annotatePod(ctx context.Context, write planner.AnnotatePod) error {
 	pod := write.Pod
 	patch, err := json.Marshal(object{"metadata": object{"uid": pod.UID, "annotations": object{write.Name: write.Value}}})

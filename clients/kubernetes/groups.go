@@ -26,14 +26,19 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
+// A policy can give a service groups: copies of its workload that have another size, such as a Deployment with fewer but larger pods. The
+// original workload is called the base. A recommendation lists the groups and their targets, and this file creates, scales and deletes the
+// copies to match.
+
 const (
-	// copyAnnotation on a group is a hash of the spec that the agent last gave it. Others may add defaults to that spec.
+	// copyAnnotation on a copy holds a hash of the spec that the agent last gave it. The spec itself cannot be compared, because others may
+	// add defaults to it.
 	copyAnnotation = "tidemark.dev/copy"
 	// groupsInterval is how soon groups follow a change of their base.
 	groupsInterval = time.Minute
 )
 
-// copier knows the kind of object that the groups of a base are copies of.
+// copier has what differs between the kinds of base: a Deployment or a TidbCluster.
 type copier interface {
 	// spec returns the spec of a group, apart from its replicas. The existing copy may be nil.
 	spec(g *tidemarkv1.Group, existing *unstructured.Unstructured) (map[string]any, error)
@@ -41,14 +46,14 @@ type copier interface {
 	replicasField() []string
 	// firstReplicas returns with how many of the wanted replicas a copy may be created.
 	firstReplicas(ctx context.Context, name string, wanted int32) (int32, error)
-	// checkSettled returns an error unless a copy has so many ready replicas of its spec. With 0, it may then be deleted.
+	// checkReady returns an error unless a copy has exactly that many replicas, all ready and up to date. With 0, it may then be deleted.
 	checkSettled(ctx context.Context, object *unstructured.Unstructured, replicas int32) error
 	// prepareToGrow returns an error while a copy cannot get more replicas. It may edit the object.
 	prepareToGrow(object *unstructured.Unstructured) error
 }
 
-// groupChange is one attempt to bring the groups of a service in line with its plan. Names follow from the plan, so a step that
-// is repeated after a crash finds what the first one has made.
+// groupChange is one attempt to bring the groups of a service in line with its recommendation. The name of a copy follows from the name of
+// its group, so an attempt that is repeated after a crash finds what the first one has made.
 type groupChange struct {
 	*Actuator
 	copier
@@ -73,6 +78,7 @@ func (k *Controller) applyGroups(ctx context.Context, r *tidemarkv1.Recommendati
 	return first
 }
 
+// inspectGroups reads the base of a recommendation's groups, and chooses the copier for its kind.
 func (k *Controller) inspectGroups(ctx context.Context, r *tidemarkv1.Recommendation) (*groupChange, error) {
 	service, err := k.actuator.findService(ctx, k.actuator, r)
 	if err != nil {
@@ -145,7 +151,7 @@ func checkOwnership(object metav1.Object) error {
 	return nil
 }
 
-// changed records a write and ends the step. The next one follows after the delay.
+// recordChange logs a write and creates its Event. Except in a dry run, it returns an error that has the agent call again after the delay.
 func (c *groupChange) changed(ctx context.Context, delay time.Duration, format string, args ...any) error {
 	c.record(ctx, c.service.Workload, planner.Scaled, fmt.Sprintf(format, args...))
 	if c.DryRun {
@@ -187,7 +193,7 @@ func (c *groupChange) applyGroup(ctx context.Context, g *tidemarkv1.Group) error
 	return c.checkSettled(ctx, object, wanted)
 }
 
-// fill gives an object the labels and the spec of a group.
+// fill gives an object the labels and the spec of a group. existing is the present copy, or nil for a new one.
 func (c *groupChange) fill(object, existing *unstructured.Unstructured, g *tidemarkv1.Group, replicas int32) error {
 	spec, err := c.spec(g, existing)
 	if err != nil {
@@ -231,7 +237,7 @@ func (c *groupChange) create(ctx context.Context, g *tidemarkv1.Group) error {
 	return c.changed(ctx, planner.PollInterval, "created the group %s with %d replicas", g.GetName(), replicas)
 }
 
-// update reports whether a copy had to be changed.
+// update brings the spec and the replicas of a copy up to date, and reports whether it had to change anything.
 func (c *groupChange) update(ctx context.Context, g *tidemarkv1.Group, object *unstructured.Unstructured, replicas int32) (bool, error) {
 	next := object.DeepCopy()
 	if err := c.fill(next, object, g, replicas); err != nil {
@@ -277,7 +283,8 @@ func (c *groupChange) remove(ctx context.Context, object *unstructured.Unstructu
 	return c.changed(ctx, planner.NextStepDelay, "deleted the group %s", object.GetLabels()[labelname.Group])
 }
 
-// keepUpGroups looks after the groups that the plan does not change, until ctx ends.
+// maintainGroups regularly checks the groups whose target does not change, until ctx ends. The agent does not call Apply for those, but
+// their copies still have to follow edits of the base.
 func (k *Controller) keepUpGroups(ctx context.Context) error {
 	context.AfterFunc(ctx, k.groups.ShutDown)
 	for {
@@ -322,8 +329,11 @@ func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommend
 	return first
 }
 
-// keepUpGroup lets a copy follow its base, and finishes a removal: the server counts a group without replicas as gone, while its
-// object is still there. A copy with replicas of which the server knows nothing is removed only if the plan rests on usage.
+// maintainGroup updates a copy after its base has changed. It also finishes a removal, because the server counts a group without replicas
+// as gone while its object still exists.
+//
+// A copy may have replicas although the recommendation wants none and knows of none. It is then removed only if the recommendation is based
+// on usage data.
 func (c *groupChange) keepUpGroup(ctx context.Context, g *tidemarkv1.Group) error {
 	object, err := c.findCopy(ctx, g)
 	switch {

@@ -16,12 +16,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// deploymentCopier makes groups of a Deployment. Their pods have the labels of the base's, so its Services send them requests.
+// deploymentCopier makes the groups of a Deployment. A group is a copy of that Deployment, the base, with another size. Its pods have the
+// labels of the base's pods, so the base's Services send requests to them too.
 type deploymentCopier struct {
 	base      appsv1.Deployment
 	container string
 }
 
+// findDeployment reads the Deployment that is the base, and sets the copier for it.
 func (c *groupChange) findDeployment(ctx context.Context) (err error) {
 	c.objects = c.Dynamic.Resource(appsv1.SchemeGroupVersion.WithResource("deployments")).Namespace(c.service.Workload.Namespace)
 	if c.base, err = c.objects.Get(ctx, c.service.Workload.Name, metav1.GetOptions{}); err != nil {

@@ -31,13 +31,15 @@ const (
 	maxStatefulSetName = 52
 )
 
-// tidbCopier makes groups of a TidbCluster's TiKV or TiDB: clusters with that one component, which join the base.
+// tidbCopier makes the groups of a TidbCluster's TiKV or TiDB. A group is a set of further replicas with another size. For each, the agent
+// creates a TidbCluster that has only that one component, and joins the original cluster, the base.
 type tidbCopier struct {
 	base      *unstructured.Unstructured
 	component string
 	client    kubernetes.Interface
 }
 
+// findTidbCluster reads the TidbCluster that is the base, and sets the copier for it.
 func (c *groupChange) findTidbCluster(ctx context.Context, owner *metav1.OwnerReference) (err error) {
 	component := strings.TrimPrefix(c.service.Workload.Name, owner.Name+"-")
 	if component != tikv && component != tidb {
@@ -60,7 +62,8 @@ func (t *tidbCopier) spec(g *tidemarkv1.Group, existing *unstructured.Unstructur
 	if err != nil || !ok {
 		return nil, refuse("its base has no spec.%s", t.component)
 	}
-	if _, isJoined := spec["cluster"]; !isJoined || spec["pd"] != nil { // else the base is a part of another cluster, too
+	// The copy joins the base. If the base has no PD and has itself joined another cluster, the copy joins that one.
+	if _, isJoined := spec["cluster"]; !isJoined || spec["pd"] != nil {
 		joined := map[string]any{"name": t.base.GetName(), "namespace": t.base.GetNamespace()}
 		if domain, ok := spec["clusterDomain"]; ok {
 			joined["clusterDomain"] = domain
@@ -71,7 +74,8 @@ func (t *tidbCopier) spec(g *tidemarkv1.Group, existing *unstructured.Unstructur
 		delete(spec, other)
 	}
 	spec[t.component] = component
-	// A second Service would take the base's node ports or a load balancer, and the cluster has been initialized.
+	// Leave out the Service, because a second one would take the base's node ports or another load balancer. Leave out the initialization
+	// too, because the cluster has been initialized.
 	for _, field := range []string{"replicas", "service", "initializer", "bootstrapSQLConfigMapName"} {
 		delete(component, field)
 	}
@@ -82,7 +86,7 @@ func (t *tidbCopier) spec(g *tidemarkv1.Group, existing *unstructured.Unstructur
 		return nil, err
 	}
 	if t.component == tikv {
-		component["recoverFailover"] = true // or the replacements of failed stores would keep it from reaching zero
+		component["recoverFailover"] = true // Otherwise the replacements of failed stores would keep the group from reaching zero.
 	}
 	if existing != nil {
 		return spec, t.keepVolumes(component, existing)
@@ -105,7 +109,7 @@ func (t *tidbCopier) setResources(component map[string]any, g *tidemarkv1.Group)
 			resources.Requests = corev1.ResourceList{}
 		}
 		resources.Requests[corev1.ResourceStorage] = *resource.NewQuantity(g.GetStorageBytes(), resource.BinarySI)
-		delete(resources.Limits, corev1.ResourceStorage) // it is the capacity that TiKV reports
+		delete(resources.Limits, corev1.ResourceStorage) // TiKV would report the base's limit as its capacity.
 	}
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&resources)
 	for _, name := range []string{"requests", "limits"} {
@@ -116,7 +120,7 @@ func (t *tidbCopier) setResources(component map[string]any, g *tidemarkv1.Group)
 	return err
 }
 
-// keepVolumes leaves the volumes of a copy as it was created with, as the operator would resize or replace them.
+// keepVolumes keeps the volume settings with which a copy was created. If they changed, the operator would resize or replace the volumes.
 func (t *tidbCopier) keepVolumes(component map[string]any, existing *unstructured.Unstructured) error {
 	for _, path := range [][]string{{"requests", "storage"}, {"limits", "storage"}, {"storageClassName"}, {"volumeAttributesClassName"}, {"storageVolumes"}} {
 		value, found, _ := unstructured.NestedFieldNoCopy(existing.Object, append([]string{"spec", t.component}, path...)...)
@@ -153,8 +157,8 @@ func (t *tidbCopier) firstReplicas(ctx context.Context, name string, wanted int3
 	return wanted, nil
 }
 
-// prepareToGrow clears the phase of a copy without replicas. The operator (1.6) takes a new, empty StatefulSet for one that is being
-// upgraded, and then fails for ever to end the upgrade of its first pod.
+// prepareToGrow clears the phase in the status of a copy without replicas. The operator (1.6) mistakes a new, empty StatefulSet for one
+// that is being upgraded, and then fails forever to finish the upgrade of its first pod.
 func (t *tidbCopier) prepareToGrow(object *unstructured.Unstructured) error {
 	if intAt(object, t.replicasField()...) > 0 {
 		return nil
@@ -166,7 +170,7 @@ func (t *tidbCopier) prepareToGrow(object *unstructured.Unstructured) error {
 	return nil
 }
 
-// checkSettled asks the StatefulSet too, as the status of a TidbCluster does not say which spec it is about.
+// checkReady reads the copy's StatefulSet too, because the status of a TidbCluster does not say which spec it is about.
 func (t *tidbCopier) checkSettled(ctx context.Context, object *unstructured.Unstructured, replicas int32) error {
 	set, err := t.client.AppsV1().StatefulSets(object.GetNamespace()).Get(ctx, object.GetName()+"-"+t.component, metav1.GetOptions{})
 	switch {

@@ -10,15 +10,18 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// This file collects the room that is kept for the successors of evicted pods.
+// When the agent evicts a pod, it has checked that there is room (free capacity on a node and under the quotas) for the pod that replaces
+// it. Until that pod has a node, no other service may use this room for a raise or an eviction of its own. This file tells each step which
+// room is kept in this way. A step is one decision for a service and its execution.
 
 // readKeptRoom adds the room that is kept for the evicted pods of all other services to the constraints.
 func (s *step) readKeptRoom() {
 	s.Constraints.Kept, s.evictions = s.controller.sharer.keptForOthers(s)
 }
 
-// shareStake records the service's stake, before the writes of its action are made. It returns false if the step has
-// to decide again, because another has begun an eviction since it read the kept room. The two might count on the same room otherwise.
+// publishCommitments tells the other services which room this one counts on, before the writes of its action are made. It returns false if
+// another step has begun an eviction since this one read the kept room. The step then has to decide again, or the two might count on the
+// same room.
 func (s *step) shareStake(action *planner.Decision) bool {
 	if s.actuator.DryRun {
 		return true
@@ -34,14 +37,14 @@ func (s *step) shareStake(action *planner.Decision) bool {
 		shared.evictions++
 		s.evictions = shared.evictions
 	}
-	if isWatched { // Otherwise the stake would never be renewed.
+	if isWatched { // Without a watch, no later step would update or remove the commitments.
 		shared.setStakeLocked(keyOf(s.Workload), idOf(&s.Service), action.Stake)
 	}
 	return true
 }
 
-// keptForOthers returns the room that is kept for the evicted pods of all services but that of a step, and how many evictions have begun so
-// far.
+// keptForOthers returns the room that is kept for the evicted pods of all services except that of the asking step. It also returns how many
+// evictions have begun so far.
 func (s *sharer) keptForOthers(asking *step) (kept []room.KeptRoom, evictions int) {
 	own := keyOf(asking.Workload)
 	s.mu.Lock()
@@ -61,8 +64,9 @@ func (s *sharer) keptForOthers(asking *step) (kept []room.KeptRoom, evictions in
 	return kept, s.evictions
 }
 
-// readIncompleteWorkloads finds the workloads that have a pod on its way out or in. An agent that has just started may not have taken a step
-// for them, so only their notes tell which room to keep. Those of operators are in no cache.
+// readWorkloadsInTransit finds the workloads that have a terminating or an unscheduled pod, while the agent has only just started. It may
+// not have taken a step for them yet, so only their notes (the agent's annotations) tell which room to keep. The workloads of operators are
+// in no cache, and are read from the API server.
 func (s *step) readIncompleteWorkloads(ctx context.Context) {
 	s.incomplete = nil
 	if !s.Agent.IsStarting(time.Now()) {
@@ -79,7 +83,7 @@ func (s *step) readIncompleteWorkloads(ctx context.Context) {
 	}
 }
 
-// findIncompleteWorkloads returns the owners of the pods in the index inTransit, each with its caches.
+// findWorkloadsInTransit returns the workloads that have a terminating or an unscheduled pod, each with the caches that hold it.
 func (k *Controller) findIncompleteWorkloads() map[workloadKey]*caches {
 	all := map[*caches]bool{}
 	for _, n := range k.followedNamespaces() {

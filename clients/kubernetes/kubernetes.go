@@ -1,15 +1,3 @@
-// Package kubernetes resizes StatefulSets, Deployments, DaemonSets and CronJobs, and the pods of operators through their custom
-// resources (Operators).
-//
-// CPU and memory are changed in place. Pods that shrink or restart do so one at a time. Where resizing in place is not possible,
-// the pod template is changed, if the recommendation allows restarts. The number of replicas is
-// changed if the recommendation changes it. A workload that is scaled to zero stays so.
-//
-// Every call of Apply and every event reads the state of the cluster and takes one step; the agent calls again until the sizes match.
-// All that matters is kept in the cluster, so after a restart the agent continues where it left off. Package planner decides each step.
-//
-// After pods were resized in place, the template keeps its old size, as changing it would restart them. The size is noted on
-// the workload instead. The Controller gives it to new pods, and repairs resizes that were not applied.
 package kubernetes
 
 import (
@@ -32,13 +20,16 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file has the agent's unit of work, the step. A step is for one service, which is one container of a workload with all its replicas.
+// It reads the cluster into a snapshot, asks the package planner for the next action, and executes that. Begin with step.run.
+
 // stepTimeout bounds one step, which is a few requests.
 const stepTimeout = 30 * time.Second
 
 // Actuator finds, reads and changes workloads for a Controller.
 type Actuator struct {
 	Client kubernetes.Interface
-	// Dynamic keeps the groups of a recommendation.
+	// Dynamic reads and writes the groups of a recommendation, which are copies of a workload with another size.
 	Dynamic dynamic.Interface
 	// Workload is the namespace and name of a service's workload, with {tenant} and {name} for the parts of the service's
 	// key. By default it is the recommendation's workload, or "{tenant}/{name}" if that is absent.
@@ -58,7 +49,7 @@ type Actuator struct {
 	LargestNode *tidemarkv1.Size
 	Logger      *slog.Logger
 
-	notes memory // of the workloads whose operator would remove them
+	notes memory // the agent's annotations for workloads that cannot store them; see notes.go
 }
 
 // smallestSize returns the size of a service, or nil if it has no pods. If its pods differ, the smallest one counts.
@@ -80,10 +71,10 @@ type step struct {
 	actuator     *Actuator
 	controller   *Controller
 	isFromCaches bool             // see readFromCaches
-	hasSetNote   bool             // so the snapshot may lack it
-	isConfirmed  bool             // see confirm
-	incomplete   []*pods.Workload // see readIncompleteWorkloads
-	evictions    int              // how many had begun when it read the kept room
+	hasSetNote   bool             // the step has written the note, so the snapshot may lack it
+	isConfirmed  bool             // see confirmWithServer
+	incomplete   []*pods.Workload // see readWorkloadsInTransit
+	evictions    int              // how many evictions had begun when the step read the kept room; see keptroom.go
 }
 
 // newStep reads what it takes to apply a recommendation.
@@ -105,7 +96,8 @@ func (k *Controller) newStep(ctx context.Context, r *tidemarkv1.Recommendation) 
 	return s, nil
 }
 
-// cachedRescue returns a step from the caches, as after an event, if those show that all pods have been given a rescue. Otherwise it returns nil.
+// cachedRescue saves reads from the API server during a rescue, which is an urgent scale-up. If the caches show that all pods have been
+// resized already, it returns a step from the caches, as after an event. Otherwise it returns nil.
 func (k *Controller) cachedRescue(ctx context.Context, r *tidemarkv1.Recommendation) *step {
 	key := k.actuator.locate(r)
 	from := k.cachesOf(key.namespace)
@@ -114,7 +106,7 @@ func (k *Controller) cachedRescue(ctx context.Context, r *tidemarkv1.Recommendat
 	}
 	service, err := k.actuator.findService(ctx, from, r)
 	if err != nil {
-		return nil // The API server has the last word on that.
+		return nil // The caches may be out of date, so let the caller ask the API server.
 	}
 	service.Pods, _ = from.listPods(ctx, service.Workload) // It fails only for an unknown index.
 	if s := k.stepFor(service); s.awaitsOnlyKubelets() {
@@ -133,8 +125,10 @@ func (k *Controller) stepFor(service planner.Service) *step {
 	return s
 }
 
-// run decides and executes. Apart from nudges, it writes only what was decided from the API server's own answers, not from the caches.
-// After a write is rejected it decides again, and fails if the plan has no other way.
+// run asks the planner for the next action, and executes it. If the planner needs more facts, run reads them and asks again. If the API
+// server rejects a write, it asks again too, and fails if the planner finds no other way.
+//
+// It writes only what was decided from the API server's own answers, and not from the caches. The exception is a nudge; see isKnownNudge.
 func (s *step) run(ctx context.Context) (planner.Decision, error) {
 	for {
 		action := planner.Next(&s.Snapshot, time.Now())
@@ -167,13 +161,15 @@ func (s *step) run(ctx context.Context) (planner.Decision, error) {
 		}
 		usesWatches := s.mayUseWatches()
 		s.Rejections[action.Writes[written].ID()] = err
+		// The snapshot is older than the step's own writes, or the watches may have caused the rejection. Read everything again.
 		if written > 0 || usesWatches {
 			s.Constraints = nil
 		}
 	}
 }
 
-// checkMayWrite fails if the agent has lost its lease or the namespace. It follows the reads, which may have taken a while.
+// checkMayWrite fails if this replica of the agent has lost its Lease, or the namespace no longer matches its selector. It is called after
+// the reads, which may have taken a while. A step that undoes the agent's changes in a namespace needs only the Lease.
 func (s *step) checkMayWrite() error {
 	if s.IsLeaving {
 		return s.controller.election.check()
@@ -181,14 +177,15 @@ func (s *step) checkMayWrite() error {
 	return cmp.Or(s.controller.election.check(), s.controller.selection.check(s.Workload.Namespace))
 }
 
-// confirm reports whether the server still stands by the recommendation.
+// confirmWithServer reports whether the step's recommendation is still valid, as Tidemark's server may have withdrawn it.
 func (s *step) confirm(ctx context.Context) bool {
 	host := s.controller.sharer.host.Load()
 	s.isConfirmed = s.isConfirmed || host == nil || host.IsUpToDate(ctx, s.Recommendation)
 	return s.isConfirmed
 }
 
-// readWhatIsNeeded adds to the snapshot what an action has lacked, and reports whether that was anything.
+// readWhatIsNeeded adds the facts to the snapshot that the planner has lacked for an action. It reports whether it has read anything, in
+// which case the planner has to decide again. A snapshot without Constraints is from the caches, or out of date.
 func (s *step) readWhatIsNeeded(ctx context.Context, action *planner.Decision) (bool, error) {
 	switch {
 	case s.Constraints == nil && len(action.Writes) > 0 && !s.isKnownNudge(action):
@@ -213,13 +210,15 @@ func (s *step) readWhatIsNeeded(ctx context.Context, action *planner.Decision) (
 	return len(action.Questions) > 0, nil
 }
 
-// isKnownNudge reports whether a decision only nudges a container for whose raise the dry run has left room. The caches are enough for that.
+// isKnownNudge reports whether a decision only nudges a container, and an earlier dry run has covered that. A nudge adds a few KiB to a
+// memory limit, to make a kubelet update the pod's cgroup. The caches are enough for such a decision.
 func (s *step) isKnownNudge(action *planner.Decision) bool {
 	isUnknown := func(q dryrun.Question) bool { return !s.controller.prober.HasAdmittedNudges(q) }
 	return action.Event == planner.Nudged && len(action.Writes) == 1 && !slices.ContainsFunc(action.Questions, isUnknown)
 }
 
-// onlyWaits reports whether a decision is done or waits, and has come across no obstacle that the whole objects might explain otherwise.
+// onlyWaits reports whether a decision is done or waits, and names no obstacle. Only such a decision can be trusted if it is from the
+// caches. Those lack parts of each object, so an obstacle might look different with the complete objects.
 func onlyWaits(action *planner.Decision) bool {
 	switch {
 	case len(action.Writes) > 0, action.Outcome == planner.Refuse, action.Remainder != nil:
@@ -231,9 +230,10 @@ func onlyWaits(action *planner.Decision) bool {
 	}
 }
 
-// report returns what agent.Controller's ApplyWithLimits does for the result of a step.
+// toApplyResult converts the result of a step to the return values of ApplyWithLimits.
 func (s *step) report(action *planner.Decision, err error) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
-	var partial *tidemarkv1.Size // for a server that has no other way to learn of a change that was cut
+	// partial is the size after a change that a constraint has cut short. It is set if no source reports that size to the server.
+	var partial *tidemarkv1.Size
 	switch {
 	case err != nil:
 	case !action.IsOpen:

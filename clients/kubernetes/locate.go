@@ -18,9 +18,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file finds the workload and the container that a recommendation is for. A recommendation names a service as "tenant/name". If one of
+// Tidemark's sources has seen that service in Kubernetes, the recommendation also names its workload. Otherwise the workload is derived
+// from the service's name, by the pattern in Actuator.Workload.
+
 const (
 	defaultWorkload = "{tenant}/{name}"
-	// serviceAnnotation on a workload is the key of the service that it is. The agent changes it for no other.
+	// serviceAnnotation on a workload names the service that the workload is. The agent then applies no other service's recommendation to
+	// it.
 	serviceAnnotation = "tidemark.dev/service"
 )
 
@@ -83,7 +88,8 @@ func (a *Actuator) tenantOf(namespace string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(namespace, prefix), suffix)
 }
 
-// checkCluster returns an error if an agent that does not know its cluster's name cannot tell that a workload is in it.
+// checkCluster is for an agent that does not know its cluster's name. It returns an error if nothing shows that the recommendation's
+// workload is in this cluster: the recommendation names a cluster, has no UID, and the service's name does not map to that workload.
 func (a *Actuator) checkCluster(r *tidemarkv1.Recommendation) error {
 	w := a.reportedWorkload(r)
 	if _, agrees := a.locateByName(r); w.GetCluster() != "" && w.GetUid() == "" && !agrees {

@@ -19,19 +19,23 @@ import (
 	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 )
 
+// This file decides which namespaces the agent watches. For each, it checks the agent's permissions, warns of those that are missing, and
+// starts the informers. A namespace is followed from the time at which a flag, a recommendation or a new pod makes it of interest.
+
 const (
-	// rightsInterval is how often missing permissions are checked again.
+	// permissionsInterval is how often missing permissions are checked again.
 	rightsInterval = 5 * time.Minute
-	// webhookMemory is how long a call of the webhook counts as recent.
+	// recentCallWindow is how long a call of the webhook counts as recent.
 	webhookMemory = 5 * time.Minute
-	// unsizedMemory is how long the status names the pods that have started without their noted size, and maxUnsizedNames how many.
+	// unsizedWarningTime is how long the status names the pods that the webhook has failed to size, and maxUnsizedNames is how many it
+	// names.
 	unsizedMemory   = 10 * time.Minute
 	maxUnsizedNames = 3
 	// maxFirstList is how long changes in a new namespace wait for its informers.
 	maxFirstList = 15 * time.Second
 )
 
-// right is a permission.
+// permission is a verb on a resource, as in an RBAC rule.
 type right struct{ verb, group, resource string }
 
 func (r right) String() string {
@@ -41,22 +45,22 @@ func (r right) String() string {
 	return r.verb + " " + r.resource
 }
 
-// patchPods is the right to record on a pod what has become of its startup boost.
+// patchPods is the permission to record on a pod what has become of its startup boost.
 var patchPods = right{"patch", "", "pods"}
 
-// createPods is the right to try, by a dry run, whether a pod would be admitted with a size.
+// createPods is the permission to try, by a dry run, whether a pod would be admitted with a size.
 var createPods = right{"create", "", "pods"}
 
-// rights returns the permissions that the agent checks.
+// permissions returns the permissions that the agent checks.
 func (k *Controller) rights() []right {
-	rights := podKind.rights()
+	needed := podKind.rights()
 	for _, kind := range []string{pods.StatefulSet, pods.Deployment, pods.DaemonSet, pods.CronJob} {
-		rights = append(rights, builtInKinds[kind].rights()...)
+		needed = append(needed, builtInKinds[kind].rights()...)
 	}
 	for _, kind := range constraintKinds {
-		rights = append(rights, kind.rights()...)
+		needed = append(needed, kind.rights()...)
 	}
-	rights = append(rights, []right{
+	needed = append(needed, []right{
 		patchPods,
 		createPods,
 		{"patch", "", "pods/resize"},
@@ -72,24 +76,24 @@ func (k *Controller) rights() []right {
 		{"get", "apps", "controllerrevisions"},
 	}...)
 	for _, kind := range k.actuator.Operators.enabled() {
-		rights = append(rights, right{"get", kind.Group, kind.Plural}, right{"patch", kind.Group, kind.Plural})
+		needed = append(needed, right{"get", kind.Group, kind.Plural}, right{"patch", kind.Group, kind.Plural})
 		if kind.Workload != nil {
-			rights = append(rights, right{"get", kind.Workload.Group, kind.Workload.Plural})
+			needed = append(needed, right{"get", kind.Workload.Group, kind.Workload.Plural})
 		}
 	}
-	return rights
+	return needed
 }
 
-// findMissing returns those of some rights that the agent lacks in a namespace, or in the whole cluster. It tries until the API
-// server answers or ctx ends, and calls failed after each attempt that does not succeed.
-func (k *Controller) findMissing(ctx context.Context, namespace string, rights []right, failed func()) (missing []right) {
+// findMissingPermissions returns those of some permissions that the agent lacks in a namespace, or in the whole cluster. It tries until the
+// API server answers or ctx ends, and calls failed after each attempt that does not succeed.
+func (k *Controller) findMissing(ctx context.Context, namespace string, unchecked []right, failed func()) (missing []right) {
 	subject := "permissions in " + namespace
 	defer k.options.Monitor.SetProblem(subject, nil)
-	for len(rights) > 0 && ctx.Err() == nil {
-		resource, subresource, _ := strings.Cut(rights[0].resource, "/")
+	for len(unchecked) > 0 && ctx.Err() == nil {
+		resource, subresource, _ := strings.Cut(unchecked[0].resource, "/")
 		review := &authorizationv1.SelfSubjectAccessReview{}
 		review.Spec.ResourceAttributes = &authorizationv1.ResourceAttributes{
-			Namespace: namespace, Verb: rights[0].verb, Group: rights[0].group, Resource: resource, Subresource: subresource,
+			Namespace: namespace, Verb: unchecked[0].verb, Group: unchecked[0].group, Resource: resource, Subresource: subresource,
 		}
 		attempt, cancel := context.WithTimeout(ctx, stepTimeout)
 		review, err := k.actuator.Client.AuthorizationV1().SelfSubjectAccessReviews().Create(attempt, review, metav1.CreateOptions{})
@@ -101,17 +105,17 @@ func (k *Controller) findMissing(ctx context.Context, namespace string, rights [
 			continue
 		}
 		if !review.Status.Allowed {
-			missing = append(missing, rights[0])
+			missing = append(missing, unchecked[0])
 		}
-		rights = rights[1:]
+		unchecked = unchecked[1:]
 	}
-	return append(missing, rights...)
+	return append(missing, unchecked...)
 }
 
-// namespace is one in which the agent looks after workloads.
+// namespace is the state of a namespace that the agent follows.
 type namespace struct {
 	name       string
-	followed   time.Time
+	followed   time.Time          // since when
 	stop       context.CancelFunc // nil until it runs; guarded by Controller.mu
 	started    chan struct{}      // closed when it has caches, or cannot get any now
 	setStarted func()
@@ -121,7 +125,7 @@ type namespace struct {
 	mayPatchPods atomic.Bool
 
 	mu           sync.Mutex
-	unsizedPods  int      // how many have lately started without their noted size
+	unsizedPods  int      // how many pods have lately started without the size that the webhook should have given
 	unsizedNames []string // the last few of those
 }
 
@@ -202,7 +206,8 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 	}
 }
 
-// runNamespace names missing permissions, and watches as soon as it may, until ctx ends. The caches may be nil.
+// runNamespace warns of missing permissions in a namespace, and watches it as soon as they allow that, until ctx ends. c holds the caches
+// of the whole cluster, or is nil.
 func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, missing []right) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -222,8 +227,8 @@ func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, 
 			serve()
 		}
 		var names []string
-		for _, right := range missing {
-			names = append(names, right.String())
+		for _, p := range missing {
+			names = append(names, p.String())
 		}
 		var warning error
 		if len(missing) > 0 && ctx.Err() == nil {
@@ -236,8 +241,8 @@ func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, 
 	}
 }
 
-// awaitFirstList lets the informers see the pods before they are changed. Otherwise the agent could not tell whether a resize
-// was applied, or whether a missing size annotation was ever written.
+// awaitFirstList waits for the namespace's informers, so that they see the pods before those are changed. Otherwise the agent could not
+// tell whether a resize was applied, or whether a missing size annotation was ever written. The namespace may be nil.
 func (n *namespace) awaitFirstList(ctx context.Context) {
 	if n == nil {
 		return
@@ -256,7 +261,8 @@ func (n *namespace) hasNewPods() bool {
 
 func webhookSubject(namespace string) string { return "the webhook in " + namespace }
 
-// warnOfUnsizedPod names a pod that has started without its noted size, until no other has for a while.
+// warnOfUnsizedPod warns that a pod has started without the size that the agent has noted on its workload. The warning ends when no further
+// pod has done so for unsizedWarningTime.
 func (n *namespace) warnOfUnsizedPod(status *monitor.Monitor, pod string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -16,15 +16,16 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
-// neighbours holds every pod that the agent can see, for the room that it takes. They come from the caches of the agent's namespaces,
-// unless the agent has a watch of its own on the pods of the whole cluster.
+// neighbours holds every pod that the agent can see, of any workload. The agent adds up their requests to find the free capacity on a node
+// or under a quota. The pods come from the caches of the agent's namespaces, unless the agent has a separate watch on the pods of the whole
+// cluster.
 type neighbours struct {
 	store       cache.ThreadSafeStore // by namespace and name
 	hasOwnWatch atomic.Bool
 	allPods     atomic.Pointer[watch.Informer] // nil unless the agent may watch the pods of all namespaces
 
 	mu       sync.Mutex                 // also orders the writes to the store
-	departed map[string]*room.Neighbour // those in the store that are gone already
+	departed map[string]*room.Neighbour // the deleted pods that are still in the store; see update
 }
 
 func newNeighbours() *neighbours {
@@ -55,7 +56,7 @@ func (k *Controller) watchAllPods(ctx context.Context, running *sync.WaitGroup) 
 
 const howToSeeAllPods = "set the chart's agent.watchAllPods, or apply examples/kubernetes/base/rbac.yaml"
 
-// observe takes a change of a pod from the caches. One of the two may be nil.
+// observe records a change of a pod in the caches. old is nil for a new pod, and pod is nil for a deleted one.
 func (n *neighbours) observe(old, pod *corev1.Pod) {
 	if n.hasOwnWatch.Load() {
 		return
@@ -73,10 +74,10 @@ func (n *neighbours) observe(old, pod *corev1.Pod) {
 // successorDelay is how long a controller and the scheduler may take to put a new pod in the place of one that is gone.
 const successorDelay = 5 * time.Second
 
-// replace takes a change of a neighbour. Either may be nil.
+// update records a change of a neighbour. before is nil for a new pod, and after is nil for a deleted one.
 //
-// A pod that may get a successor stays booked for a moment. A raise that waits for room would otherwise take that of a neighbour which
-// only restarts, and leave it without a node or a share of their quota.
+// A deleted pod that its controller may replace stays in the store for successorDelay. A raise that waits for free capacity would otherwise
+// take the capacity of a neighbour that only restarts, and leave its new pod without a node or a share of the quota.
 func (n *neighbours) replace(before, after *room.Neighbour) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -106,7 +107,7 @@ func (n *neighbours) replace(before, after *room.Neighbour) {
 	})
 }
 
-// departedFrom returns the pods of a namespace that are gone but still booked.
+// departedFrom returns the deleted pods of a namespace whose capacity is still reserved.
 func (n *neighbours) departedFrom(namespace string) (found []*room.Neighbour) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

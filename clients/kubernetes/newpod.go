@@ -25,7 +25,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
-// newPod is one call of the webhook for a pod. It reads from the caches, and shares all else with the other calls of its burst.
+// This file decides the size of a pod that is being created. The pod normally gets the noted size, which the agent has stored in an
+// annotation on the workload (the note). It may also get a boost, which is extra CPU while it starts. It gets less than the noted size if
+// that would preempt another pod, if only a later release needs that memory, or if an admission policy would refuse it. Begin with admit.
+
+// newPod is one call of the webhook for a pod. It reads from the informers' caches where it can. When many pods are created at once, their
+// calls share all other reads and computations through a burstCache.
 type newPod struct {
 	*admission
 
@@ -33,16 +38,19 @@ type newPod struct {
 	isDryRun bool
 	workload *pods.Workload
 
-	// The call does without the reads, the placement and the dry runs that are not there when they are due. The API server gives up at the
-	// deadline.
+	// The call waits for reads, for the placement and for dry runs until these times, and then goes on without them. The API server gives
+	// up at the deadline.
 	readsDue, placementDue, dryRunDue, deadline time.Time
 }
 
-// admit changes the pod.
+// admit gives the pod its noted size and its boosts. It leaves the pod alone if the agent does not size its workload.
 func (p *newPod) admit(ctx context.Context) (err error) {
 	key := p.actuator.Operators.ownerOf(p.pod)
-	if key.kind == "" || kube.HasPodLevelResources(&p.pod.Spec) || !p.mayHaveNotes(key) && !p.wantsBoost(key) {
-		return nil
+	if key.kind == "" || kube.HasPodLevelResources(&p.pod.Spec) {
+		return nil // The agent cannot size this pod.
+	}
+	if !p.mayHaveNotes(key) && !p.wantsBoost(key) {
+		return nil // There is nothing to give it.
 	}
 	namespaceRead := p.namespaceReads.start(ctx, key.namespace, p.readsDue, func(ctx context.Context) (*corev1.Namespace, error) {
 		return p.actuator.Client.CoreV1().Namespaces().Get(ctx, key.namespace, metav1.GetOptions{})
@@ -55,18 +63,22 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 		return nil
 	}
 	p.workload, err = p.readWorkload(ctx, key)
-	if err != nil || p.workload.OptedOut() || !isJob && !p.workload.Owns(p.pod) || !p.workload.Selects(p.pod) {
+	if err != nil || p.workload.OptedOut() {
 		return err
+	}
+	isOwned := isJob || p.workload.Owns(p.pod) // A CronJob owns its pods through a Job, which readCronJob has checked.
+	if !isOwned || !p.workload.Selects(p.pod) {
+		return nil
 	}
 	if key.kind == pods.DaemonSet {
 		p.workload = p.inPoolOfPod(ctx)
 	}
-	namespace, _ := namespaceRead.wait(ctx) // Without it, its setting arrives with the next recommendation.
+	namespace, _ := namespaceRead.wait(ctx) // If this fails, the namespace's setting arrives with the next recommendation.
 	if p.offWait(p.workload, namespace) > 0 {
 		p.excuse(key)
 		return nil
 	}
-	removeBoosts(p.pod) // The webhook is called again after another has changed the pod.
+	removeBoosts(p.pod) // This may be a second call, after another webhook has changed the pod.
 	placed := p.place(ctx)
 	placed.smaller = p.withinRelease(placed.smaller)
 	placed = p.withinPolicies(ctx, placed)
@@ -117,8 +129,9 @@ func cronJobByName(job workloadKey) workloadKey {
 	return workloadKey{job.namespace, pods.CronJob, name}
 }
 
-// readWorkload returns the workload from the caches. It asks the API server for what they lack, and if the pod is not as the cached
-// template has it. The workload's controller may have seen an edit before the agent has, and that ends the note.
+// readWorkload returns the workload from the caches. It asks the API server if they lack the workload or its custom resource, or if the
+// pod's size differs from the cached template. In the last case somebody may just have edited the template, and the workload's controller
+// may have seen that before the agent. Such an edit makes the noted size invalid.
 func (p *newPod) readWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
 	known, isWatched := p.cachesOf(key.namespace).lastKnown(key)
 	due := p.deadline
@@ -152,7 +165,8 @@ func withAmountsOf(pod *corev1.Pod, w *pods.Workload) *pods.Workload {
 			edited = new(*w)
 			edited.Template = *w.Template.DeepCopy()
 		}
-		// What only one of the two has is more likely from a default or another webhook than from an edit.
+		// Replace only the amounts that both the template and the pod set. An amount that only one of them sets is more likely due to a
+		// default or another webhook than to an edit.
 		resources := pods.FindContainer(&edited.Template.Spec, container.Name).Resources
 		replaceAmounts(resources.Requests, container.Resources.Requests)
 		replaceAmounts(resources.Limits, container.Resources.Limits)
@@ -175,17 +189,19 @@ func sizesOf(pod *corev1.Pod) (sizes []pods.Size) {
 	return sizes
 }
 
-// placement is the part of the answer that depends on where a pod can run, by container. With the zero value the pod gets its noted size.
+// placement is the part of a new pod's size that depends on where the pod can run. Both maps are by container. With the zero value, the pod
+// gets its noted size and no boost.
 type placement struct {
 	smaller map[string]pods.Size // in place of a noted size that the pod must not have
 	boosts  map[string]*kube.Boost
 }
 
-// place returns the pod's placement. That takes work for each pod in the cluster, so it is decided for all pods that the workload lacks,
-// and equal ones share it.
+// decidePlacement returns the pod's placement. Computing it takes work for each pod in the cluster. So it is decided for all pods that the
+// workload lacks at once, and equal pods share the result.
 func (p *newPod) place(ctx context.Context) placement {
 	w, boosted := p.workload, p.containersToBoost(ctx)
-	mayPreempt := !p.isDryRun && room.MayPreempt(p.pod) && p.isRaised() // A dry run preempts nobody, and the agent's own asks about the full size.
+	// A dry run preempts no pod, and the agent's own dry runs have to ask about the full size.
+	mayPreempt := !p.isDryRun && room.MayPreempt(p.pod) && p.isRaised()
 	if !mayPreempt && len(boosted) == 0 {
 		return placement{}
 	}
@@ -214,25 +230,29 @@ func (p *newPod) place(ctx context.Context) placement {
 	return placed
 }
 
-// withinRelease adds to some sizes those of the containers whose note has memory that only a later release needs.
+// limitToRelease lowers the memory of a pod of an earlier release, if only a later release has needed the noted memory. It takes and
+// returns the sizes that replace the noted ones, by container.
 func (p *newPod) withinRelease(smaller map[string]pods.Size) map[string]pods.Size {
 	sizes, recommendations := map[string]pods.Size{}, p.recommendationsOf(p.workload)
 	maps.Copy(sizes, smaller) // Equal pods share that map.
 	for _, container := range kube.LongRunning(&p.pod.Spec) {
-		gets := cmp.Or(sizes[container.Name], pods.SizeOf(note.Admit(p.workload, container, time.Now())))
-		if size := planner.WithinRelease(recommendations[container.Name], p.pod, pods.SizeOf(container.Resources), gets); size != gets {
+		intended := cmp.Or(sizes[container.Name], pods.SizeOf(note.Admit(p.workload, container, time.Now())))
+		if size := planner.WithinRelease(recommendations[container.Name], p.pod, pods.SizeOf(container.Resources), intended); size != intended {
 			sizes[container.Name] = size
 		}
 	}
 	return sizes
 }
 
-// withinPolicies cuts the raises and boosts of a placement to what a dry run of the pod is admitted with. A team can write the note, and
-// this webhook may be the last, so it could otherwise undo the cap of a policy that mutates. A pod that is not raised needs no dry run.
+// limitToAdmitted cuts the raises and boosts of a placement to what a dry run of the pod is admitted with. A pod that is not raised needs
+// no dry run.
+//
+// A team can write the note, and this webhook may run last. Without the check, a team could use the note to exceed a maximum that another
+// mutating webhook enforces.
 func (p *newPod) withinPolicies(ctx context.Context, placed placement) placement {
 	var questions []dryrun.Question
 	w, pod := p.workload, p.pod.DeepCopy()
-	lasting := map[string]pods.Size{}
+	lasting := map[string]pods.Size{} // the sizes without boosts
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		lasting[container.Name] = cmp.Or(placed.smaller[container.Name], pods.SizeOf(note.Admit(w, container, time.Now())))
 		q := dryrun.Question{Pod: pod, Container: container.Name, From: pods.SizeOf(container.Resources), To: lasting[container.Name]}
@@ -255,7 +275,8 @@ func (p *newPod) withinPolicies(ctx context.Context, placed placement) placement
 				continue
 			}
 			cuts[q.Container] = answer.Size
-			// The search for a bound of the boost may have used up the dry runs before it has tried the memory.
+			// The boost was refused, and the search for the most CPU that is admitted may have used up its dry runs before it has tried the
+			// memory. Ask again without the boost.
 			if size := lasting[q.Container]; q.To != size && size[pods.Memory].Exceeds(answer.Size[pods.Memory]) {
 				q.To = size
 				if answer = p.prober.AskAboutNewPod(ctx, w, q); !answer.IsUnknown {
@@ -276,14 +297,15 @@ func (p *newPod) withinPolicies(ctx context.Context, placed placement) placement
 	return placed
 }
 
-// isRaised reports whether a container's noted size takes more room than the pod has.
+// isRaised reports whether the noted size of any container requests more than that container has in the pod.
 func (p *newPod) isRaised() bool {
 	return slices.ContainsFunc(kube.LongRunning(&p.pod.Spec), func(container *corev1.Container) bool {
 		return pods.SizeOf(container.Resources).IsBelow(pods.SizeOf(note.Admit(p.workload, container, time.Now())))
 	})
 }
 
-// shapeOf encodes a pod without what sets it apart from its siblings, which the scheduler does not go by.
+// shapeOf encodes a pod so that the replicas of a workload have the same encoding. It leaves out what differs between them and does not
+// matter to the scheduler, such as the name and the environment.
 func shapeOf(pod *corev1.Pod) []byte {
 	shape := corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: maps.Clone(pod.Labels), OwnerReferences: pod.OwnerReferences}, Spec: pod.Spec}
 	delete(shape.Labels, appsv1.StatefulSetPodNameLabel)
@@ -313,7 +335,8 @@ func claimsOf(pod *corev1.Pod) (claims []string) {
 	return claims
 }
 
-// containersToBoost returns those that should have a boost, if the agent watches the workload and so can take it back.
+// containersToBoost returns the containers that should have a boost. There are none unless the agent watches the workload, because it could
+// not end the boost otherwise.
 func (p *newPod) containersToBoost(ctx context.Context) (names []string) {
 	w := p.workload
 	recommendations := p.recommendationsOf(w)
@@ -363,7 +386,7 @@ func (p *newPod) readConstraints(ctx context.Context) planner.Constraints {
 	return found
 }
 
-// readSnapshots completes some constraints from the caches, and returns a function that gives the snapshot of a container.
+// readSnapshots completes some constraints from the caches. It returns a function that builds the planner's snapshot for one container.
 func (p *newPod) readSnapshots(ctx context.Context, pod *corev1.Pod, constraints planner.Constraints) func(container string) *planner.Snapshot {
 	ctx, cancel := context.WithDeadline(ctx, p.readsDue)
 	defer cancel()
@@ -371,7 +394,8 @@ func (p *newPod) readSnapshots(ctx context.Context, pod *corev1.Pod, constraints
 	s := p.stepFor(planner.Service{Workload: w})
 	s.Constraints = &constraints
 	s.readPodsInTransit(ctx)
-	if node := nodeOfDaemonPod(pod); node != "" { // No two of these pods are equal, but each has to look at only one node.
+	// The pods of a DaemonSet cannot share a placement, because each is for another node. But each needs only the facts about that node.
+	if node := nodeOfDaemonPod(pod); node != "" {
 		constraints.HasAllNodes, constraints.Neighbours = true, p.sharer.neighbours.on(node)
 		constraints.Nodes = nil
 		if found := p.nodes.latest().find(node); found != nil {
@@ -412,13 +436,13 @@ func nodeOfDaemonPod(pod *corev1.Pod) string {
 func sizesWithoutPreemption(w *pods.Workload, pod *corev1.Pod, snapshotOf func(string) *planner.Snapshot) map[string]pods.Size {
 	sizes := map[string]pods.Size{}
 	for _, container := range kube.LongRunning(&pod.Spec) {
-		noted, had := pod.DeepCopy(), pods.SizeOf(container.Resources)
+		noted, declared := pod.DeepCopy(), pods.SizeOf(container.Resources)
 		note.AdmitPod(w, noted, sizes, time.Now())
-		gets := pods.SizeOf(pods.FindContainer(&noted.Spec, container.Name).Resources)
-		if !had.IsBelow(gets) {
+		notedSize := pods.SizeOf(pods.FindContainer(&noted.Spec, container.Name).Resources)
+		if !declared.IsBelow(notedSize) {
 			continue
 		}
-		if size := planner.WithoutPreemption(snapshotOf(container.Name), noted, had, time.Now()); size != gets {
+		if size := planner.WithoutPreemption(snapshotOf(container.Name), noted, declared, time.Now()); size != notedSize {
 			sizes[container.Name] = size
 		}
 	}
@@ -432,7 +456,9 @@ func findBoosts(pod *corev1.Pod, containers []string, snapshotOf func(string) *p
 		snapshot := snapshotOf(container)
 		isMoving := note.Read(snapshot.Workload, container, time.Now()).IsMovingForCPU()
 		if snapshot.Constraints.Err != nil && !isMoving {
-			continue // The gate has checked the CPU of a move, and without it the pod would have restarted for nothing.
+			// Without the constraints, give no boost. The exception is a pod that replaces one which was evicted to get more CPU. The
+			// planner has checked that CPU before the eviction, and without the boost the restart would have been for nothing.
+			continue
 		}
 		if boost := planner.Boost(snapshot, pod, time.Now()); boost != nil {
 			boosts[container] = boost

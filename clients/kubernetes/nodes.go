@@ -19,7 +19,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// nodeListLifetime is how long a list of the nodes counts. Listing thousands of nodes takes a while.
+// This file reads the nodes, the other pods on them and the volumes of a workload's pods. The planner needs them to tell whether a raise
+// fits on a node, and to which nodes a pod could move. Nodes are not watched, but listed when needed and cached for a while.
+
+// nodeListLifetime is how long a list of the nodes is reused. Listing thousands of nodes takes a while.
 const nodeListLifetime = time.Minute
 
 // For a new pod the list has to be fresh, because a drain may just have cordoned a node. The more nodes there are, the less one of them
@@ -36,7 +39,7 @@ type nodeCache struct{ last atomic.Pointer[nodeList] }
 type nodeList struct {
 	items []corev1.Node  // nil until a list has succeeded
 	index map[string]int // of each in the items, by name
-	// fixed has those whose kubelet also updates the cgroup of a pod that is down.
+	// hasCgroupFix holds the nodes whose kubelet also updates the cgroup of a pod that is down. See pods.HasCgroupFix.
 	fixed map[string]bool
 	time  time.Time
 }
@@ -55,8 +58,8 @@ func (c *nodeCache) lifetimeForNewPod() time.Duration {
 	return max(admissionNodeLifetime, time.Duration(len(c.latest().items))*admissionLifetimePerNode)
 }
 
-// get returns the nodes from a list that is no older than a lifetime, or than a few seconds if it lacks one of some names. After an
-// error they are those of the last list.
+// get returns the nodes from a list that is no older than lifetime. If the list lacks one of the named nodes, it may be only a few seconds
+// old. With an error, get returns the nodes of the last list.
 func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifetime time.Duration, names []string) ([]corev1.Node, error) {
 	last := c.latest()
 	isUnknown := func(name string) bool { return name != "" && last.find(name) == nil }
@@ -102,7 +105,7 @@ func (k *Controller) staleCgroups(all []corev1.Pod) map[types.UID]pods.Cgroup {
 	return stale
 }
 
-// readNodes reads the nodes, and the pods beside the workload's that the agent can see.
+// readNodes adds the nodes to the constraints, and the pods that the agent can see on the nodes of the workload's pods.
 func (s *step) readNodes(ctx context.Context) (err error) {
 	k := s.controller
 	var own []string
@@ -111,7 +114,7 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 	}
 	s.Constraints.Nodes, err = k.nodes.get(ctx, s.actuator.Client, s.nodeLifetime(), own)
 	s.readPodsInTransit(ctx)
-	if s.Workload.Kind == pods.DaemonSet { // It also needs room on a node whose pod is being replaced.
+	if s.Workload.Kind == pods.DaemonSet { // It also needs free capacity on a node whose pod is being replaced.
 		s.readAllPods()
 		return err
 	}
@@ -124,14 +127,14 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 	return err
 }
 
-// readPodsInTransit reads what is known of the pods that have just gone, or are about to come.
+// readPodsInTransit adds what is known about pods that have just been deleted or are about to be scheduled. Their capacity is not free.
 func (s *step) readPodsInTransit(ctx context.Context) {
 	neighbours := s.controller.sharer.neighbours
 	s.Constraints.SeesAllPods, s.Constraints.Departed = neighbours.seesAll(), neighbours.departedFrom(s.Workload.Namespace)
 	s.readIncompleteWorkloads(ctx)
 }
 
-// nodeLifetime returns how old the list of nodes may be for this step.
+// nodeLifetime returns how old the list of nodes may be for this step. It has to be fresher if the step may move a pod to another node.
 func (s *step) nodeLifetime() time.Duration {
 	mayMove := s.HasKilledPod() || (s.Recommendation.GetMovesWhenShort() && model.HasChange(s.Recommendation))
 	if mayMove {
@@ -167,11 +170,11 @@ func (s *step) readVolumes(ctx context.Context, claims []string) {
 	}
 }
 
-// readVolume describes the volume of a claim, and returns that too if there is one.
+// readVolume describes the volume of a PersistentVolumeClaim for the planner. It also returns the PersistentVolume, if the claim is bound.
 func (a *Actuator) readVolume(ctx context.Context, namespace, name string) (planner.Volume, *corev1.PersistentVolume, error) {
 	core := a.Client.CoreV1()
 	claim, err := core.PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
-	if err != nil || claim.Spec.VolumeName == "" { // One that is not bound yet is made where its pod goes.
+	if err != nil || claim.Spec.VolumeName == "" { // The volume of an unbound claim is created wherever its pod is scheduled.
 		return planner.Volume{}, nil, err
 	}
 	found, err := core.PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})

@@ -16,14 +16,18 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
-// A note is an annotation of its workload. Where the workload is custom or has a strict operator, it is one of the custom resource
-// instead, and where that must not be annotated or is unknown, it is kept in memory.
+// This file stores notes. A note holds what the agent must remember about one container of a workload, above all the size that new pods
+// should get.
+//
+// A note is normally an annotation of its workload. If the workload is of a custom kind, or its operator tolerates no change to it (see
+// pods.Workload.StrictOperator), the annotation is on the custom resource instead. If that resource must not be annotated either, or is
+// unknown, the note is kept in memory.
 
-// noteLifetime is how long the notes of a StatefulSet stay in memory after their last change. They are kept by its name, and so outlast
-// an operator that makes it again.
+// noteLifetime is how long the notes of a StatefulSet stay in memory after their last change. They are kept by the StatefulSet's name, so
+// they survive when an operator recreates it.
 const noteLifetime = 30 * 24 * time.Hour
 
-// memory holds the annotations that objects would have. The zero value is empty.
+// annotationMemory holds annotations that cannot be stored on their objects. The zero value is empty.
 type memory struct {
 	mu    sync.Mutex
 	memos map[string]memo
@@ -59,10 +63,10 @@ func (m *memory) get(key string) map[string]string {
 	return m.memos[key].annotations
 }
 
-// scopeOf returns what precedes the annotation of a note on a custom resource, which may have several StatefulSets.
+// scopeOf returns the prefix for the annotations of a workload's notes on its custom resource, which may have several StatefulSets.
 func scopeOf(w *pods.Workload) string { return w.Name + "." }
 
-// addNotes gives a workload the notes that are kept elsewhere.
+// addNotes adds the notes that are on the custom resource or in memory to the annotations of a workload, as if they were stored there.
 func (a *Actuator) addNotes(w *pods.Workload) {
 	inMemory := a.notes.get(keyOf(w).path())
 	if w.StrictOperator == "" && len(inMemory) == 0 {
@@ -79,6 +83,7 @@ func (a *Actuator) addNotes(w *pods.Workload) {
 	w.Annotations = merged(w.Annotations, onResource, inMemory)
 }
 
+// setNote stores the note of the step's container. A nil note removes it.
 func (s *step) setNote(ctx context.Context, note *kube.Note) error {
 	defer s.controller.admission.forgetWorkload(keyOf(s.Workload))
 	var value *string
@@ -112,14 +117,14 @@ func (s *step) setNote(ctx context.Context, note *kube.Note) error {
 
 // Some operators set the annotations of their workloads as a whole, and so remove a note as soon as it is written.
 const (
-	// removalTime is how soon a note has to be missing again for that to count.
+	// removalTime is how soon after its write a note has to be missing to count as removed.
 	removalTime = time.Minute
-	// toleratedRemovals is how often in a row a person or a rollback may be the cause.
+	// toleratedRemovals is how many removals in a row are put down to a person or a rollback.
 	toleratedRemovals = 1
 	// longestNotePause bounds the time between two writes of such a note, which doubles with each removal.
 	longestNotePause = time.Hour
-	// removalMemory is how long after that time the removals still count. The next write may wait for a kill, and the kubelet backs off for
-	// up to five minutes.
+	// removalCountLifetime is how long the removals stay counted after that pause. The next write may come only with the next OOM kill, and
+	// the kubelet waits up to five minutes before it restarts the container.
 	removalMemory = 10 * time.Minute
 )
 
@@ -128,8 +133,9 @@ type noteKey struct {
 	service  serviceID
 }
 
-// countRemovals follows the write of a note. If that keeps being undone, memory stands in for the annotation, ever longer. The planner
-// writes the note again only when it is missing from both.
+// countRemovals is called after each write of a note, and counts how often the note had been removed since the write before. If that keeps
+// happening, it also keeps the note in memory, for a time that doubles with each removal. The planner writes a note again only when it is
+// missing from both places, so the agent does not fight with the operator in a tight loop.
 func (s *step) countRemovals(annotation string, value *string) {
 	k, key := s.controller, noteKey{s.Workload.UID, idOf(&s.Service)}
 	counted, wasWritten := k.noteRemovals.Get(key)
@@ -160,13 +166,14 @@ func (s *step) describeUndoneNote() string {
 		"configure its operator or deployer to leave that annotation alone"
 }
 
-// setNoteElsewhere also removes a note that is stored on the StatefulSet itself.
+// setNoteElsewhere stores the note of a StatefulSet with a strict operator, on the custom resource or else in memory. It also removes a
+// note that is stored on the StatefulSet itself.
 func (s *step) setNoteElsewhere(ctx context.Context, annotation string, value *string) error {
 	if resource := s.Workload.Resource(); resource != nil && resource.Kind.Annotate {
 		if err := s.annotateResource(ctx, resource, scopeOf(s.Workload)+annotation, value); err != nil {
 			return err
 		}
-		value = nil // Memory may have an earlier one, from when the resource could not be read.
+		value = nil // Remove the note from memory, where it was put if the resource could not be read earlier.
 	}
 	if !s.actuator.DryRun {
 		s.actuator.notes.set(keyOf(s.Workload).path(), annotation, value, noteLifetime)

@@ -23,11 +23,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 )
 
-// Operators are the kinds of custom resource through which an Actuator resizes the pods of operators.
+// Operators reads and patches the custom resources of the operators that are enabled. An operator would undo a change to the workloads that
+// it manages, so an Actuator changes their size in the custom resource. An operator.Kind describes where that size is.
 type Operators struct {
 	client dynamic.Interface
 	kinds  []*operator.Kind
-	memory memory // by the UID of resources that must not be annotated
+	memory memory // the agent's annotations for resources that must not be annotated, by UID
 }
 
 // NewOperators enables kinds of custom resource. Each is the name of a built-in description, such as cloudnative-pg, or the path
@@ -49,7 +50,7 @@ func NewOperators(client dynamic.Interface, kinds ...string) (*Operators, error)
 	return o, nil
 }
 
-// enabled may be called on nil.
+// enabled returns the kinds that the agent may change. The Operators may be nil.
 func (o *Operators) enabled() []*operator.Kind {
 	if o == nil {
 		return nil
@@ -57,11 +58,12 @@ func (o *Operators) enabled() []*operator.Kind {
 	return o.kinds
 }
 
-// hasWorkloadKind reports whether a kind that sources report belongs to an enabled operator.
+// hasWorkloadKind reports whether a kind of workload, as a recommendation names it, belongs to an enabled operator.
 func (o *Operators) hasWorkloadKind(kind string) bool {
 	return slices.ContainsFunc(o.enabled(), func(k *operator.Kind) bool { return k.WorkloadType().QualifiedKind() == kind })
 }
 
+// remember keeps an annotation in memory, for a resource whose pods would restart if it were annotated. A nil value removes it.
 func (o *Operators) remember(resource *operator.Resource, annotation string, value *string) {
 	o.memory.set(string(resource.GetUID()), annotation, value, 24*time.Hour)
 }
@@ -88,7 +90,7 @@ func (o *Operators) addResource(ctx context.Context, w *pods.Workload, object ru
 	if err == nil {
 		return o.setResource(w, object, resource)
 	}
-	w.Operated = &pods.Operated{Err: err} // A rescue does without the resource.
+	w.Operated = &pods.Operated{Err: err} // An urgent raise in place works without the resource.
 	return nil
 }
 
@@ -130,7 +132,7 @@ func (o *Operators) newResource(ctx context.Context, kind *operator.Kind, object
 	return resource, err
 }
 
-// getWorkload reads a workload of a custom kind. Several descriptions may have that.
+// getWorkload reads a workload of a custom kind. Several enabled operators may use that kind, so it tries each.
 func (o *Operators) getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
 	var err error = apierrors.NewNotFound(schema.GroupResource{Resource: key.kind}, key.name)
 	for _, kind := range o.enabled() {
@@ -205,7 +207,8 @@ func (o *Operators) patch(
 	return err
 }
 
-// awaitInstalled warns until the cluster serves an enabled kind, or ctx ends. The check of permissions reports outages.
+// awaitInstalled shows a warning until the cluster serves an enabled kind, or ctx ends. It does not warn of an unreachable API server,
+// because the check of permissions reports that.
 func (k *Controller) awaitInstalled(ctx context.Context, kind *operator.Kind) {
 	subject := "--operator " + kind.Name
 	defer k.options.Monitor.SetWarning(subject, nil)

@@ -12,10 +12,10 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 )
 
-// This file keeps a step that is under way from beginning a change after a person has paused the agent.
+// This file keeps work that is already under way from beginning a change after a person has paused the agent.
 //
-// The agent begins no attempt during a pause, but one that has begun may wait seconds for its workload's lock or for the API server. If
-// it went on, it could evict a pod whose successor the paused webhook leaves at the size of the template.
+// The agent begins no step (a decision and its writes) during a pause. But a step that has begun may wait seconds for its workload's lock
+// or for the API server. If it went on, it could evict a pod, and the paused webhook would leave the new pod at the size of the template.
 
 var errPaused = errors.New("the agent is paused")
 
@@ -27,8 +27,8 @@ func (k *Controller) checkNotPaused() error {
 	return nil
 }
 
-// checkMayContinue fails if the agent is paused, unless the writes that an action has made so far have changed something. Such an
-// action is finished, because its last write may be the note that says how to go back.
+// checkMayContinue fails if the agent is paused, unless the writes that an action has made so far have changed something. Such an action is
+// allowed to finish, because its last write may be the annotation that says how to undo the change.
 func (s *step) checkMayContinue(made []planner.Write) error {
 	if slices.ContainsFunc(made, changesCluster) {
 		return nil
@@ -45,7 +45,8 @@ func changesCluster(write planner.Write) bool {
 	}
 }
 
-// pausableGroups is the client for the objects of groups. It makes none of their changes while the agent is paused.
+// pausableGroups is the client for groups, the copies of a workload that the agent creates. It refuses all writes while the agent is
+// paused.
 type pausableGroups struct {
 	dynamic.ResourceInterface
 

@@ -17,13 +17,16 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// The planner sees each node pool of a split DaemonSet as a workload of its own, with its pods and its notes.
+// A DaemonSet may need more on large nodes than on small ones, so Tidemark's server can split it by node pool and recommend a size for each
+// pool. The planner sees each pool as a workload of its own, with its own pods and notes (the agent's annotations, which hold the sizes for
+// new pods). This file makes those workloads.
 
-// splitOf returns how the server has a DaemonSet split. No annotation says that, because a team could write it.
+// splitOf returns how the server has split a DaemonSet into pools. It reads that from the recommendations and not from an annotation, which
+// a team could write.
 func (k *Controller) splitOf(w *pods.Workload) kube.Split {
 	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
 
-	// The first by name is the main container's, unless a sidecar's has arrived before it.
+	// Use the recommendation that is first by name. That is the main container's, unless only a sidecar's has arrived so far.
 	var first *tidemarkv1.Recommendation
 	for _, item := range items {
 		r := item.(*tidemarkv1.Recommendation)
@@ -34,7 +37,7 @@ func (k *Controller) splitOf(w *pods.Workload) kube.Split {
 	return kube.SplitOf(first.GetLabels())
 }
 
-// divide returns the workload and the pods of each pool. A workload that is not split has one, without a name.
+// splitByPool returns the workload and the pods of each pool. A workload that is not split has one pool, without a name.
 func (k *Controller) divide(ctx context.Context, w *pods.Workload, all []corev1.Pod) (parts []planner.Service, _ error) {
 	if w.Kind != pods.DaemonSet {
 		return []planner.Service{{Workload: w, Pods: all}}, nil
@@ -49,7 +52,8 @@ func (k *Controller) divide(ctx context.Context, w *pods.Workload, all []corev1.
 	}
 	reading, cancel := context.WithTimeout(ctx, rescueConstraintsTimeout)
 	defer cancel()
-	if nodes, err := k.nodes.get(reading, k.actuator.Client, nodeListLifetime, names); err != nil && nodes == nil { // The last list will do.
+	// After an error, an older list of the nodes is good enough.
+	if nodes, err := k.nodes.get(reading, k.actuator.Client, nodeListLifetime, names); err != nil && nodes == nil {
 		return nil, fmt.Errorf("find the node pools: %w", err)
 	}
 	nodes, inPool, hasPod := k.nodes.latest(), map[string][]corev1.Pod{}, map[string]bool{}
@@ -73,7 +77,7 @@ func (k *Controller) divide(ctx context.Context, w *pods.Workload, all []corev1.
 		// The status of a DaemonSet does not say in which pool a pod is missing or outdated, so it may be in any.
 		part.Replicas = max(counts[pool], min(reported, counts[pool]+missing))
 		part.Updated = max(0, part.Replicas-(w.Replicas-w.Updated))
-		if w.Operated != nil { // A field of its operator would size all pools.
+		if w.Operated != nil { // A field of the custom resource would size all pools at once, so none is used.
 			part.Operated = new(*w.Operated)
 			part.Operated.SizeFields = nil
 		}
@@ -99,8 +103,9 @@ func (k *Controller) readPool(ctx context.Context, w *pods.Workload, pool string
 	return parts[i].Workload, parts[i].Pods, nil
 }
 
-// inPoolOfPod returns a DaemonSet with the notes for a new pod. If its pool has no service yet, or its node is unknown, they are safe for all
-// pools. A node that has just joined is in no list yet, so only that one is read.
+// inPoolOfPod returns the DaemonSet with the notes of a new pod's pool. If the server does not know that pool yet, or the pod's node is
+// unknown, it returns notes that are safe for all pools. A node that has just joined is not in the cached list yet, so that one node is
+// read.
 func (p *newPod) inPoolOfPod(ctx context.Context) *pods.Workload {
 	split, name := p.splitOf(p.workload), nodeOfDaemonPod(p.pod)
 	node := p.nodes.latest().find(name)

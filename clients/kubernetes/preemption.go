@@ -15,6 +15,9 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
+// In newer versions of Kubernetes, the scheduler may preempt pods of lower priority when a resize does not fit on its node. A raise by the
+// agent must not cost another workload a pod, so this file tells the planner whether the cluster has such a version.
+
 // versionLifetime is how long the version of the API server is kept.
 const versionLifetime = time.Minute
 

@@ -19,12 +19,14 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// This file connects the package dryrun to the API server, and answers the planner's questions with it.
+// The agent gives a pod a size only if admission policies would admit a new pod with that size. The planner asks such questions, and this
+// file answers them with the package dryrun, which it connects to the API server. The file also keeps a record of each pod's earlier sizes,
+// which limits a resize when a dry run gives no answer.
 
 const (
 	// revisionLifetime is how long the template of a revision is kept.
 	revisionLifetime = time.Minute
-	// sizeRecordLifetime bounds the records of pods whose end the agent does not see.
+	// sizeRecordLifetime is how long a pod's record is kept if the agent does not see the pod's deletion.
 	sizeRecordLifetime = 90 * 24 * time.Hour
 )
 
@@ -53,13 +55,13 @@ func (c *probedCluster) RevisionOf(ctx context.Context, pod *corev1.Pod) *corev1
 	defer cancel()
 	template, err := c.readRevision(ctx, pod.Namespace, owner, key.hash)
 	if err != nil {
-		return nil // A copy of the pod is asked about instead. A missing permission is a warning already.
+		return nil // The prober then uses a copy of the pod. A missing permission has its own warning.
 	}
 	c.revisions.Set(key, template, revisionLifetime)
 	return template
 }
 
-// readRevision returns nil for an owner that has no templates.
+// readRevision reads the template of a pod's revision. It returns nil for a kind of owner that stores no templates.
 func (c *probedCluster) readRevision(ctx context.Context, namespace string, owner *metav1.OwnerReference, hash string) (*corev1.PodTemplateSpec, error) {
 	switch owner.Kind {
 	case "ReplicaSet":
@@ -69,7 +71,7 @@ func (c *probedCluster) readRevision(ctx context.Context, namespace string, owne
 		job, err := c.client.BatchV1().Jobs(namespace).Get(ctx, owner.Name, metav1.GetOptions{})
 		return &job.Spec.Template, err
 	case pods.StatefulSet:
-		return c.readControllerRevision(ctx, namespace, hash) // Its label has the whole name.
+		return c.readControllerRevision(ctx, namespace, hash) // The label of a StatefulSet's pod holds the revision's whole name.
 	case pods.DaemonSet:
 		return c.readControllerRevision(ctx, namespace, owner.Name+"-"+hash)
 	default:
@@ -86,7 +88,7 @@ func (c *probedCluster) readControllerRevision(ctx context.Context, namespace, n
 	return &patch.Spec.Template, json.Unmarshal(revision.Data.Raw, &patch)
 }
 
-// answer adds the answers to some questions to the snapshot, which must be from the API server.
+// answerQuestions adds the answers to some questions to the snapshot, which must be from the API server.
 func (s *step) answer(ctx context.Context, questions []dryrun.Question) {
 	set := pods.NewSet(s.Workload, s.Container, s.Pods)
 	for _, q := range questions {
@@ -94,7 +96,8 @@ func (s *step) answer(ctx context.Context, questions []dryrun.Question) {
 	}
 }
 
-// readDeclared finds out what the pods' own templates have, while those may differ from the workload's.
+// readDeclaredSizes reads the container's size in the template from which each pod was made. It does so only while some pods may be from an
+// earlier template than the workload's.
 func (s *step) readDeclared(ctx context.Context) error {
 	set := pods.NewSet(s.Workload, s.Container, s.Pods)
 	mayGetTemplate := func(pod *pods.Replica) bool { return pod.WasResized() || pod.Spec.NodeName == "" }
@@ -140,8 +143,9 @@ func (k *Controller) forgetSizeRecords(pod *corev1.Pod) {
 	}
 }
 
-// recordSizes comes before a resize. The record also goes into the pod's status if an agent that restarts would need it: the resize is made
-// without an answer of the API server, or it takes from the pod what that may have to get back without one.
+// recordSizes updates a pod's record in memory before a resize. It also stores the record in the pod's status if the agent would need it
+// after a restart. That is so if the dry run for this resize gave no answer. It is also so if the resize goes below the template, because
+// the pod may have to get its earlier size back at a time when dry runs give no answer.
 func (s *step) recordSizes(ctx context.Context, write planner.ResizePod) {
 	if write.Container != s.Container || s.actuator.DryRun {
 		return
@@ -150,8 +154,8 @@ func (s *step) recordSizes(ctx context.Context, write planner.ResizePod) {
 	record := s.SizeRecordOf(pod)
 	s.controller.sizeRecords.Set(sizeRecordKey{pod.UID, s.Container}, record, sizeRecordLifetime)
 	condition := pod.ConditionFor(record)
-	declared, gets := note.Read(s.Workload, s.Container, time.Now()).Template(), pods.SizeOf(write.Resources)
-	fallsBelowTemplate := pod.Boost == nil && gets.IsBelow(pod.Size.AtMost(declared))
+	declared, newSize := note.Read(s.Workload, s.Container, time.Now()).Template(), pods.SizeOf(write.Resources)
+	fallsBelowTemplate := pod.Boost == nil && newSize.IsBelow(pod.Size.AtMost(declared))
 	if condition == nil || (!fallsBelowTemplate && !s.HasNoAnswer(pod.Pod, s.Container)) {
 		return
 	}
@@ -160,7 +164,7 @@ func (s *step) recordSizes(ctx context.Context, write planner.ResizePod) {
 	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
 	defer cancel()
 	_, err := s.actuator.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, s.options(noteManager), "status")
-	if err != nil { // That must not hold up a rescue.
+	if err != nil { // The failure must not hold up the resize, which may be urgent.
 		s.actuator.Logger.WarnContext(ctx, "cannot record the sizes of a pod", "workload", s.Workload.String(), "pod", pod.Name, "error", err)
 	}
 }

@@ -25,6 +25,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file reads the snapshot that the planner decides from: a workload, its pods, and the constraints on its size, such as quotas and
+// nodes. The reads belong to a step, which is one decision for a service and its execution. A rescue is an urgent scale-up, such as after
+// an OOM kill. It goes on even if some constraints cannot be read. Begin with readCluster.
+
 // builtInKind says how to reach the objects of a kind.
 type builtInKind struct {
 	group, resource string
@@ -88,8 +92,8 @@ func (a *Actuator) listPods(ctx context.Context, w *pods.Workload) ([]corev1.Pod
 	return list.Items, nil
 }
 
-// listRuns returns the pods of a CronJob's active Jobs, and those of its other Jobs that are in trouble. A Job that a person has
-// started does not count as active.
+// listRuns returns the pods of a CronJob's active Jobs. A Job that a person has started does not count as active, so it also returns the
+// pods of the CronJob's other Jobs that are unschedulable or restart after an OOM kill.
 func (a *Actuator) listRuns(ctx context.Context, w *pods.Workload) ([]corev1.Pod, error) {
 	options := metav1.ListOptions{LabelSelector: batchv1.JobNameLabel}
 	if len(w.ActiveJobs) == 0 {
@@ -105,7 +109,7 @@ func (a *Actuator) listRuns(ctx context.Context, w *pods.Workload) ([]corev1.Pod
 			return !slices.Contains(w.ActiveJobs, name)
 		}
 		job, err := a.Client.BatchV1().Jobs(w.Namespace).Get(ctx, name, metav1.GetOptions{})
-		return err != nil || !metav1.IsControlledBy(job, w) // A missing permission is a warning already.
+		return err != nil || !metav1.IsControlledBy(job, w) // A missing permission has its own warning.
 	}), nil
 }
 
@@ -128,7 +132,7 @@ const (
 	rescueConstraintsTimeout = 2 * time.Second
 )
 
-// readCluster completes the snapshot of a workload that is from the API server.
+// readCluster reads the pods and the constraints into a snapshot whose workload has just been read from the API server.
 func (s *step) readCluster(ctx context.Context) error {
 	s.Constraints, s.isFromCaches = &planner.Constraints{}, false
 	beforePods := s.readNamespace(ctx)
@@ -148,16 +152,18 @@ func (s *step) readCluster(ctx context.Context) error {
 		s.Constraints.Err = err
 	}
 	if s.Workload.Resource() != nil {
-		s.Workload.Operated.Err = s.readMembers(ctx) // A rescue does without them.
+		s.Workload.Operated.Err = s.readMembers(ctx) // A rescue goes on despite this error.
 	}
 	return nil
 }
 
+// readNamespace reads the quotas, LimitRanges, PodDisruptionBudgets and autoscalers of the workload's namespace.
 func (s *step) readNamespace(ctx context.Context) error {
 	return s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readBudgets, s.readHorizontalAutoscalers, s.readVerticalAutoscaler)
 }
 
-// awaitsOnlyKubelets reports whether the caches show that all pods have been given their rescue. The steps that follow mostly wait.
+// awaitsOnlyKubelets reports whether the step is for a rescue, and the caches show that all pods have been resized for it. The steps that
+// follow mostly wait for the kubelets, and so need no fresh reads.
 func (s *step) awaitsOnlyKubelets() bool {
 	set := pods.NewSet(s.Workload, s.Container, s.Pods)
 	if !s.mayUseWatches() || s.Workload.Operated != nil || set.CountMissing() > 0 {
@@ -169,8 +175,8 @@ func (s *step) awaitsOnlyKubelets() bool {
 	})
 }
 
-// readFromCaches adds the constraints to a snapshot that is from the caches. Those lack parts of each object, so a decision from it counts
-// only if it writes and refuses nothing, or is a known nudge.
+// readFromCaches adds the constraints to a snapshot that is from the caches. The caches lack parts of each object, so a decision from this
+// snapshot is used only if it writes and refuses nothing, or if isKnownNudge allows it.
 func (s *step) readFromCaches(ctx context.Context) error {
 	s.Constraints, s.isFromCaches = &planner.Constraints{}, true
 	if errors.Join(s.readNamespace(ctx), s.readConstraints(ctx, s.readNodes)) != nil {
@@ -180,8 +186,8 @@ func (s *step) readFromCaches(ctx context.Context) error {
 	return nil
 }
 
-// readConstraints makes some reads at the same time, so that one which hangs does not use up the time of the others. Each sets other
-// fields of the constraints.
+// readConstraints makes some reads concurrently, so that one which hangs does not use up the time of the others. No two reads may set the
+// same field of the constraints.
 func (s *step) readConstraints(ctx context.Context, reads ...func(context.Context) error) error {
 	timeout := constraintsTimeout
 	if model.IsRescue(s.Recommendation) {
@@ -239,7 +245,8 @@ func (s *step) readFailedCreates(ctx context.Context) error {
 	return nil
 }
 
-// readMembers reads the other workloads of the custom resource, and the services that share the field with this one.
+// readMembers reads the other workloads of the custom resource. One field of that resource may set the size of several services, so it also
+// reads the services that share the field with this one.
 func (s *step) readMembers(ctx context.Context) error {
 	if err := s.readSiblings(ctx); err != nil {
 		return err

@@ -14,30 +14,36 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file has what the Controller tells people between two changes.
+// This file reports problems that the Controller finds while it is not applying a change: to Tidemark's server that a service lacks a pod,
+// and to a team that its settings do not work as it may expect.
 
-// reportOutage keeps a service from reading as applied while it lacks a pod or one is down, and ends that when the reason is empty.
+// reportOutage tells the server that a service lacks a pod or has one that is down, so that its recommendation is not shown as applied. If
+// why is empty, it tells the server that an earlier outage is over.
 func (k *Controller) reportOutage(s *step, why string) {
 	host, r := k.sharer.host.Load(), s.Recommendation
 	if host == nil || r == nil || model.HasChange(r) {
 		return // The steps of a change have their own reports.
 	}
-	const over = int64(-1)
+	const over = int64(-1) // in place of a revision: the end of the outage has been reported
 	reported, isKnown := k.outages.Load(r.GetService())
 	switch {
 	case why != "" && reported != r.GetRevision():
 		k.outages.Store(r.GetService(), r.GetRevision())
 		host.ReportState(r, &agent.Error{Err: fmt.Errorf("%s: %s", s.Workload, why), Outcome: refused})
-	case why != "", reported == over:
-	case pods.NewSet(s.Workload, s.Container, s.Pods).LacksPod(), s.HasKilledPod() && len(s.Cgroups) > 0: // An agent that has just started cannot tell yet for how long.
-	case isKnown, model.LacksReplicas(r): // The second was reported before this agent started.
+	case why != "", reported == over: // The server knows already.
+	case pods.NewSet(s.Workload, s.Container, s.Pods).LacksPod(), s.HasKilledPod() && len(s.Cgroups) > 0:
+		// The outage may still last. An agent that has just started gives no reason, because it cannot tell yet for how long it has.
+	case isKnown, model.LacksReplicas(r): // LacksReplicas shows an outage that was reported before this agent started.
 		k.outages.Store(r.GetService(), over)
 		host.ReportState(r, nil)
 	}
 }
 
-// warnTeam tells a team of settings that no source can read. If its workload has opted out, it tells it when new pods lose a rescue by
-// that. The step that follows gives them the template, and has no recommendation that would tell of the kill.
+// warnTeam creates a warning Event on a workload in two situations, once for each. The first is that its custom resource has settings which
+// none of Tidemark's sources reads.
+//
+// The second is that the workload has opted out after the agent raised it for an OOM kill, so that new pods get the template's size that
+// was too small. The step that follows cannot warn of that, because it has no recommendation that would tell of the kill.
 func (k *Controller) warnTeam(ctx context.Context, w *pods.Workload) {
 	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
 	for _, item := range items {
@@ -48,7 +54,7 @@ func (k *Controller) warnTeam(ctx context.Context, w *pods.Workload) {
 		event, container, warning := planner.TemplateTooSmall, r.GetWorkload().GetContainer(), ""
 		if w.OptedOut() {
 			warning = planner.DescribeKilledTemplate(note.Read(note.InPool(w, kube.Split{}, "", time.Now()), container, time.Now()), r)
-		} else if kube.MayLackSettings(r) { // Otherwise a new setting is only on its way.
+		} else if kube.MayLackSettings(r) { // Otherwise the source reads all settings, and will soon report a new one.
 			event, warning = planner.SettingIgnored, w.Resource().DescribeUnread(w.Resource().Team().Unread(r.GetLabels()))
 		}
 		if warning == "" {

@@ -18,13 +18,15 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// leaveTime is how long the agent undoes its changes in a namespace that has stopped matching. It covers the wait of a move for a node.
+// leaveTime is how long the agent keeps undoing its changes in a namespace that has stopped matching its selector. It is long enough for a
+// pod that the agent has just evicted to wait for a node.
 const leaveTime = 20 * time.Minute
 
-// selection follows which namespaces match Options.NamespaceSelector. None matches until the API server has listed it, so an agent
-// that may not read namespaces changes nothing.
+// selection follows which namespaces match Options.NamespaceSelector. None matches until the API server has listed it, so an agent that may
+// not read namespaces changes nothing.
 //
-// A namespace that stops matching is treated like a workload that opts out, for leaveTime. Its pods get back what the agent has taken.
+// A namespace that stops matching is treated like a workload that opts out, for leaveTime. Pods that the agent has scaled down get the size
+// of their manifest back.
 type selection struct {
 	controller *Controller
 	informer   atomic.Pointer[watch.Informer] // nil until it runs
@@ -73,7 +75,7 @@ func (s *selection) isListed() bool {
 	return informer != nil && informer.HasSynced()
 }
 
-// update takes a change of a namespace. Each argument is the namespace's name if it matches at that time, and else empty.
+// update handles a change of a namespace. Each argument is the namespace's name if it matches at that time, and else empty.
 func (s *selection) update(before, after string) {
 	if before == after {
 		return
@@ -92,11 +94,11 @@ func (s *selection) update(before, after string) {
 	logger.Info("a namespace matches the selector", "namespace", after)
 }
 
-// recheck has the services and workloads of a namespace taken up or dropped.
+// recheck is called when a namespace begins or ceases to match. It has the agent look at all its services and workloads again.
 func (s *selection) recheck(namespace string) {
 	k := s.controller
 	if k.Covers(namespace) {
-		k.follow(namespace) // Repairs and the end of a boost need no recommendation.
+		k.follow(namespace) // Watch it even without a recommendation, to repair resizes and to end startup boosts.
 	}
 	if host := k.sharer.host.Load(); host != nil {
 		services, _ := s.recommendations.IndexKeys(cache.NamespaceIndex, namespace) // It fails only for an unknown index.
@@ -124,7 +126,7 @@ func (s *selection) latest(service string) *tidemarkv1.Recommendation {
 	return r
 }
 
-// includes reports whether a namespace has to be watched. A nil selection includes none.
+// needsWatch reports whether a namespace matches, or has only recently stopped matching. It is false for a nil selection.
 func (s *selection) includes(namespace string) bool {
 	return s != nil && (!s.excludes(namespace) || s.isLeaving(namespace))
 }
@@ -147,8 +149,8 @@ func (s *selection) excludes(namespace string) bool {
 	return !ok
 }
 
-// check returns an error for a step whose namespace has stopped matching since the step was queued. The server is not told, as the
-// service may be another agent's now.
+// check returns an error if a namespace does not match, which may have changed since its work was queued. The error is not reported to
+// Tidemark's server, because another agent may be responsible for the service now.
 func (s *selection) check(namespace string) error {
 	if !s.excludes(namespace) {
 		return nil

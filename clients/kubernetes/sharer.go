@@ -17,16 +17,20 @@ import (
 	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 )
 
+// The agent gives pods temporary CPU during a surge of load. Such CPU is a loan: it has to be returned when another pod needs that room,
+// the free capacity on the node or under the quota. The planner decides for one service at a time, so this file brings together what all
+// services have borrowed and need, and pauses lending where room is short.
+
 const (
-	// shareInterval is the time between two renewals of the rests, and shareTimeout bounds the reads of one.
+	// shareInterval is the time between two calls of renewLoanPauses, and shareTimeout bounds the reads of one.
 	shareInterval = 2 * time.Second
 	shareTimeout  = 5 * time.Second
 	// failedCreateInterval is how often the Events of a namespace with loans are read.
 	failedCreateInterval = 10 * time.Second
 )
 
-// sharer collects the stakes of a Controller's services. It finds out every few seconds where lent CPU has to return, and has the
-// services that have borrowed there take a step.
+// roomSharer collects the commitments of a Controller's services: their loans, the room that they lack, and the room that is kept for their
+// evicted pods. Every few seconds it finds out where loans have to be returned, and enqueues the workloads that have borrowed there.
 type sharer struct {
 	controller *Controller
 	neighbours *neighbours
@@ -34,10 +38,10 @@ type sharer struct {
 	host       atomic.Pointer[agent.Agent] // nil unless an agent runs the Controller
 
 	mu        sync.Mutex
-	stakes    map[workloadKey]map[serviceID]room.Stake // none is empty
-	evictions int                                      // how many the steps have begun
+	stakes    map[workloadKey]map[serviceID]room.Stake // empty commitments are left out
+	evictions int                                      // how many evictions have begun; see publishCommitments
 
-	eventsRead map[string]time.Time // by namespace; it belongs to run
+	eventsRead map[string]time.Time // when the Events of each namespace were last read; only run uses it
 }
 
 func newSharer(k *Controller) *sharer {
@@ -47,19 +51,19 @@ func newSharer(k *Controller) *sharer {
 // Attach implements agent.Mediator.
 func (k *Controller) Attach(a *agent.Agent) { k.sharer.host.Store(a) }
 
-// setStakeLocked replaces the stake of a workload's service. s.mu must be held.
-func (s *sharer) setStakeLocked(key workloadKey, id serviceID, stake room.Stake) {
-	if stake.IsEmpty() {
+// setCommitmentsLocked replaces the commitments of a workload's service. s.mu must be held.
+func (s *sharer) setStakeLocked(key workloadKey, id serviceID, commitments room.Stake) {
+	if commitments.IsEmpty() {
 		s.dropLocked(key, func(other serviceID) bool { return other == id })
 		return
 	}
 	if s.stakes[key] == nil {
 		s.stakes[key] = map[serviceID]room.Stake{}
 	}
-	s.stakes[key][id] = stake
+	s.stakes[key][id] = commitments
 }
 
-// keepStakes forgets the stakes of a workload, apart from those of some services.
+// retainCommitments forgets the commitments of a workload, apart from those of some services.
 func (s *sharer) keepStakes(key workloadKey, services []planner.Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,7 +72,7 @@ func (s *sharer) keepStakes(key workloadKey, services []planner.Service) {
 	})
 }
 
-// dropLocked forgets the stakes of some services of a workload. s.mu must be held.
+// dropLocked forgets the commitments of some services of a workload. s.mu must be held.
 func (s *sharer) dropLocked(key workloadKey, isDropped func(serviceID) bool) {
 	maps.DeleteFunc(s.stakes[key], func(id serviceID, _ room.Stake) bool { return isDropped(id) })
 	if len(s.stakes[key]) == 0 {
@@ -76,23 +80,23 @@ func (s *sharer) dropLocked(key workloadKey, isDropped func(serviceID) bool) {
 	}
 }
 
-// listStakes returns all stakes, and the workload of each loan.
-func (s *sharer) listStakes() (stakes []room.Stake, borrowers map[room.Loan]workloadKey) {
+// listCommitments returns the commitments of all services, and the workload of each loan.
+func (s *sharer) listStakes() (all []room.Stake, borrowers map[room.Loan]workloadKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	borrowers = map[room.Loan]workloadKey{}
 	for key, byService := range s.stakes {
-		for _, stake := range byService {
-			stakes = append(stakes, stake)
-			for _, loan := range stake.Loans {
+		for _, commitments := range byService {
+			all = append(all, commitments)
+			for _, loan := range commitments.Loans {
 				borrowers[loan] = key
 			}
 		}
 	}
-	return stakes, borrowers
+	return all, borrowers
 }
 
-// run shares the room until ctx ends.
+// run renews the pauses of lending until ctx ends.
 func (s *sharer) run(ctx context.Context) error {
 	for {
 		ctxtime.Sleep(ctx, shareInterval)
@@ -103,16 +107,16 @@ func (s *sharer) run(ctx context.Context) error {
 	}
 }
 
-// share renews the rests once.
+// renewLoanPauses computes where lending is paused, and enqueues the workloads that have a loan there.
 func (s *sharer) share(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, shareTimeout)
 	defer cancel()
-	stakes, borrowers := s.listStakes()
+	commitments, borrowers := s.listStakes()
 	if len(borrowers) == 0 && s.rests.Load().IsEmpty() {
 		return
 	}
 	var nodeNames []string
-	cluster := &room.Cluster{Stakes: stakes, Inventory: room.Inventory{Neighbours: s.neighbours.all(), SeesAllPods: s.neighbours.seesAll()}}
+	cluster := &room.Cluster{Stakes: commitments, Inventory: room.Inventory{Neighbours: s.neighbours.all(), SeesAllPods: s.neighbours.seesAll()}}
 	maps.DeleteFunc(s.eventsRead, func(_ string, read time.Time) bool { return time.Since(read) >= failedCreateInterval })
 	for loan := range borrowers {
 		nodeNames = append(nodeNames, loan.Node)
@@ -122,10 +126,10 @@ func (s *sharer) share(ctx context.Context) {
 	cluster.Nodes, err = s.controller.nodes.get(ctx, s.controller.actuator.Client, nodeListLifetime, nodeNames)
 	s.logFailure(ctx, "nodes", err)
 
-	rests := s.rests.Load().Renewed(cluster, time.Now())
-	s.rests.Store(rests)
+	pauses := s.rests.Load().Renewed(cluster, time.Now())
+	s.rests.Store(pauses)
 	for loan, key := range borrowers {
-		if _, isResting := rests.Forbid(loan); isResting {
+		if _, isPaused := pauses.Forbid(loan); isPaused {
 			s.controller.enqueue(key)
 		}
 	}
@@ -145,7 +149,7 @@ func (s *sharer) readFailedCreates(ctx context.Context, namespace string) []core
 	return list.Items
 }
 
-// logFailure is quiet, as the steps of the services report an API server that is away.
+// logFailure logs only at the debug level, because the steps of the services report an unreachable API server already.
 func (s *sharer) logFailure(ctx context.Context, what string, err error) {
 	if err != nil {
 		s.controller.actuator.Logger.DebugContext(ctx, "room is shared without a fresh list", "of", what, "error", err)

@@ -20,18 +20,22 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent"
 )
 
-// The API server calls the webhook of any replica, but the acting one has to see every call. From those it learns that the webhook is
-// reachable, which size has had its try, and that a pod was refused. It may also have notes that are only in its memory. So a standby
-// forwards each call, and gives its own answer only if the acting replica gives none in time.
+// The agent may run with several replicas, of which one acts and the others are standbys. This file says when a replica is ready, and how a
+// standby serves the admission webhook.
+//
+// The API server calls the webhook of any replica, but the acting one has to see every call. From the calls it learns that the webhook is
+// reachable, which size a new pod was given, and that a pod was refused. It may also know sizes that are stored only in its memory. So a
+// standby forwards each call, and gives its own answer only if the acting replica gives none in time.
 
 const (
 	// forwardedParameter marks a call that is not forwarded again. For a moment, each of two replicas may take the other for the acting one.
 	forwardedParameter = "forwarded"
-	// forwardDialTimeout is how much a lost node delays each new pod, until the Lease of its replica has expired.
+	// forwardDialTimeout is how much each new pod is delayed when the node of the acting replica is lost, until its Lease has expired.
 	forwardDialTimeout = 500 * time.Millisecond
 	// forwardConnections is how many connections a standby keeps, so that a burst takes no TLS handshake for each pod.
 	forwardConnections = 64
-	// maxWarmUp is how long readiness waits for recommendations and caches. The noted sizes need neither, and matter more than boosts.
+	// maxWarmUp is how long readiness waits for recommendations and caches. The webhook needs those for startup boosts. It can give new
+	// pods their size without them, and that matters more.
 	maxWarmUp = 30 * time.Second
 )
 
@@ -46,7 +50,8 @@ func (k *Controller) Synced() {
 	}
 }
 
-// becomeReady makes a replica ready when it can answer by itself, because a drain or a rollout then takes the other one away.
+// becomeReady marks a replica as ready once it can answer the webhook's calls by itself. As soon as it is ready, a drain or a rollout may
+// remove the other replica.
 func (k *Controller) becomeReady(ctx context.Context) error {
 	err := utilwait.PollUntilContextCancel(ctx, 100*time.Millisecond, true, func(context.Context) (bool, error) { return k.canAnswer(), nil })
 	if err == nil {
@@ -62,7 +67,8 @@ func (k *Controller) canAnswer() bool {
 		return false
 	case time.Since(started) > maxWarmUp:
 		return true
-	case !k.hasSynced.Load() && pause != agent.PausedByReconnect: // A server that is away may have been on the drained node too.
+	// Wait for the recommendations, unless Tidemark's server is unreachable. It may have been on the drained node too.
+	case !k.hasSynced.Load() && pause != agent.PausedByReconnect:
 		return false
 	case k.sharer.neighbours.allPods.Load() != nil && !k.sharer.neighbours.seesAll():
 		return false
@@ -77,7 +83,7 @@ func (k *Controller) followedNamespaces() []*namespace {
 	return slices.Collect(maps.Values(k.namespaces))
 }
 
-// enqueueAll has every workload reconciled, since a standby drops its events.
+// enqueueAll has every workload reconciled. A replica calls it when it begins to act, because it has dropped all events as a standby.
 func (k *Controller) enqueueAll() {
 	for _, n := range k.followedNamespaces() {
 		if c := n.caches.Load(); c != nil {
@@ -86,7 +92,8 @@ func (k *Controller) enqueueAll() {
 	}
 }
 
-// askActingReplica returns that replica's answer, or nil if this one has to answer. It leaves half of the API server's timeout for that.
+// askActingReplica forwards a call, and returns the acting replica's answer. It returns nil if this replica has to answer, and leaves half
+// of the API server's timeout for that.
 func (a *admission) askActingReplica(r *http.Request, review []byte, timeout time.Duration) []byte {
 	address := a.election.otherHolder()
 	if address == "" || r.URL.Query().Has(forwardedParameter) {

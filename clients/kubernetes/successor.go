@@ -18,9 +18,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file asks the API server, by a dry run, whether it would admit the pod that replaces an evicted one.
+// This file asks the API server, by a dry run, whether it would admit the successor of a pod: the pod that replaces it after an eviction.
+// Without that check, the agent could evict a pod that an admission policy then keeps from coming back.
 
-// probeSuccessor returns an error unless the successor would be admitted, or the answer is unknown and the pod has nothing to lose.
+// probeSuccessor returns an error unless the successor would be admitted. If the dry run has not reached the admission policies, it allows
+// the eviction only for a pod that does not serve anyway.
 func (s *step) probeSuccessor(ctx context.Context, probe planner.ProbeEviction) error {
 	successor := s.successorOf(probe)
 	client, dryRun := s.actuator.Client.CoreV1().Pods(successor.Namespace), metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
@@ -31,7 +33,8 @@ func (s *step) probeSuccessor(ctx context.Context, probe planner.ProbeEviction) 
 		}
 	}
 	if keepsName := s.Workload.Kind == pods.StatefulSet || s.Workload.IsCustom(); keepsName {
-		// A policy may go by the name. The API server finds that it is taken only after all policies, but then returns no pod.
+		// The successor will have the same name, and a policy may depend on that, so ask again with the name. The API server notices that
+		// the name is taken only after all policies. It then returns no pod, which is why the first dry run is needed too.
 		successor.Name = probe.Pod.Name
 		_, err = client.Create(ctx, successor, dryRun)
 	}
@@ -39,7 +42,9 @@ func (s *step) probeSuccessor(ctx context.Context, probe planner.ProbeEviction) 
 	switch {
 	case err == nil, apierrors.IsAlreadyExists(err):
 		return nil
-	case dryrun.IsOverQuota(err): // A quota counts both pods. It has the last word in admission, and the gate has checked it.
+	// The quota counts both the pod and its successor. It is checked after all policies, so those have admitted the successor, and the
+	// planner has checked the quota itself.
+	case dryrun.IsOverQuota(err):
 		return nil
 	case !isAnswer, apierrors.IsTooManyRequests(err), apierrors.IsTimeout(err):
 		return err
@@ -53,8 +58,8 @@ func (s *step) probeSuccessor(ctx context.Context, probe planner.ProbeEviction) 
 	}
 }
 
-// hasMissedPolicies reports whether authorization or validation has ended a request, so that no admission policy was asked. Unlike
-// validation, a policy names no field.
+// hasMissedPolicies reports whether authorization or validation has rejected a request before any admission policy saw it. An error of
+// validation can be told from a policy's, because it names a field.
 func hasMissedPolicies(err error) bool {
 	if apierrors.IsForbidden(err) {
 		return strings.Contains(err.Error(), `cannot create resource "pods"`)
@@ -66,8 +71,8 @@ func hasMissedPolicies(err error) bool {
 	return slices.ContainsFunc(answer.Status().Details.Causes, func(cause metav1.StatusCause) bool { return cause.Field != "" })
 }
 
-// checkUnchanged refuses if a webhook has begun to give new pods something that the gate has not found room for. The gate knows the old
-// pod, and what its controller sends.
+// checkUnchanged refuses the eviction if a webhook would give the successor a further container or other nodes. The planner has found a
+// node only for a pod like the old one, or like the one that its controller sends.
 func checkUnchanged(old, sent, admitted *corev1.PodSpec) error {
 	for _, container := range kube.LongRunning(admitted) {
 		if pods.FindContainer(old, container.Name) == nil && pods.FindContainer(sent, container.Name) == nil {

@@ -20,15 +20,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
+// A team turns sizing off with an annotation or a label. One of Tidemark's sources reads that setting and reports it to the server, which
+// takes a while. This file lets the agent respect such a setting before the server has confirmed it.
+
 const (
 	modeSetting = "mode"
-	// maxUnconfirmedOff is how long the agent takes a team's word that sizing is off. A source may never see the annotation.
+	// maxUnconfirmedOff is how long the agent respects a setting that the server has not confirmed. A source may never see the annotation.
 	maxUnconfirmedOff = 5 * time.Minute
 )
 
-// offWait returns for how much longer the new pods of a workload are left alone because its team has just turned sizing off, or 0.
-// People restart their pods right after that, or in the same commit, so the first new pod is there before the server has said whether
-// the setting counts. The namespace is nil or empty if it could not be read.
+// remainingOffTime returns for how much longer the new pods of a workload are left alone because its team has just turned sizing off, or 0.
+// People restart their pods right after that, or in the same commit, so the first new pod is there before the server has said whether the
+// setting counts. The namespace is nil or empty if it could not be read.
 func (k *Controller) offWait(w *pods.Workload, namespace *corev1.Namespace) time.Duration {
 	settings, writes := map[string]string{}, w.ManagedFields
 	maps.Copy(settings, w.Labels)
@@ -44,24 +47,25 @@ func (k *Controller) offWait(w *pods.Workload, namespace *corev1.Namespace) time
 	if !saysOff(settings) {
 		return 0
 	}
-	rest := max(0, time.Until(lastWriteOfMode(writes).Add(maxUnconfirmedOff)))
+	remaining := max(0, time.Until(lastWriteOfMode(writes).Add(maxUnconfirmedOff)))
 	_, hasOptedOut := labelname.FindOptOut(settings)
 	for _, r := range k.recommendationsOf(w) {
 		isOff := r.GetModes().GetCpu() == tidemarkv1.Mode_MODE_OFF && r.GetModes().GetMemory() == tidemarkv1.Mode_MODE_OFF
 		switch {
-		case isOff && saysOff(r.GetLabels()): // The server agrees, so the wait goes on for as long as the workload has a note.
-			rest = maxUnconfirmedOff
+		// The server agrees. Keep leaving new pods alone, for as long as the agent's size is still noted on the workload.
+		case isOff && saysOff(r.GetLabels()):
+			remaining = maxUnconfirmedOff
 		case saysOff(r.GetLabels()): // The server has seen the setting, and the central policy or a pin overrules it.
 			return 0
-		case model.HasReason(r, reason.Pinned) && !hasOptedOut: // The pin may overrule it, so the server has to say.
+		case model.HasReason(r, reason.Pinned) && !hasOptedOut: // A size that a person has pinned may overrule it, so the server decides.
 			return 0
 		}
 	}
-	return rest
+	return remaining
 }
 
-// checkUnreadSettings fails if a custom resource has settings that the server does not know, and that may forbid a recommendation.
-// Prometheus never shows those.
+// checkUnreadSettings fails if a custom resource has settings that the server does not know, and that may forbid a recommendation. That
+// happens if the source is Prometheus, whose metrics never show those settings.
 func checkUnreadSettings(w *pods.Workload, r *tidemarkv1.Recommendation) error {
 	unread := w.Resource().Team().Unread(r.GetLabels())
 	mayBeForbidden := unread.IsOff() || (model.HasChange(r) && !model.IsRescue(r) && len(unread.Values) > 0)
@@ -84,9 +88,9 @@ func saysOff(labels map[string]string) bool {
 	return false
 }
 
-// lastWriteOfMode returns when a manager of the mode or the opt-out last wrote to its object. That is no earlier than the setting, and
-// is the same for every replica of the agent, also after a restart. It is zero for an object without managed fields, whose setting
-// then counts when the server has seen it.
+// lastWriteOfMode estimates when sizing was turned off. It returns the last time at which a field manager that owns the mode or the opt-out
+// wrote to the object. That time is no earlier than the setting, and is the same for every replica of the agent, also after a restart. It
+// is zero for an object without managed fields, whose setting then counts only once the server has seen it.
 func lastWriteOfMode(entries []metav1.ManagedFieldsEntry) (last time.Time) {
 	for _, entry := range entries {
 		if entry.FieldsV1 == nil || entry.Time == nil || entry.Time.Time.Before(last) {
@@ -101,7 +105,8 @@ func lastWriteOfMode(entries []metav1.ManagedFieldsEntry) (last time.Time) {
 	return last
 }
 
-// readTurnedOff keeps the planner from giving the noted size to the pods that the webhook has left alone.
+// readTurnedOff tells the planner that sizing has just been turned off. The planner would otherwise resize the new pods that the webhook
+// has left alone.
 func (s *step) readTurnedOff(ctx context.Context) error {
 	if len(note.Containers(s.Workload)) == 0 {
 		return nil
@@ -111,12 +116,12 @@ func (s *step) readTurnedOff(ctx context.Context) error {
 	if !slices.ContainsFunc(pods.NewSet(s.Workload, s.Container, s.Pods).Replicas, lacksSize) {
 		return nil
 	}
-	// If this fails, the namespace's setting arrives with the next recommendation. A missing permission is a warning already.
+	// If this fails, the namespace's setting arrives with the next recommendation. A missing permission has its own warning.
 	namespace, _ := s.actuator.Client.CoreV1().Namespaces().Get(ctx, s.Workload.Namespace, metav1.GetOptions{})
-	rest := s.controller.offWait(s.Workload, namespace)
-	s.IsJustTurnedOff = rest > 0
+	remaining := s.controller.offWait(s.Workload, namespace)
+	s.IsJustTurnedOff = remaining > 0
 	if s.IsJustTurnedOff && !s.actuator.DryRun {
-		s.controller.queue.AddAfter(keyOf(s.Workload), rest) // No event marks the end.
+		s.controller.queue.AddAfter(keyOf(s.Workload), remaining) // No event tells when that time is over.
 	}
 	return nil
 }

@@ -11,10 +11,14 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 )
 
-// volumeLimitsLifetime is as short as that of the nodes before a move, because a node that has just been added has a limit too.
+// A node can attach only a limited number of volumes. Before the agent moves a pod with a volume to another node, the planner checks that
+// the node can attach one more. This file reads those limits from the CSINodes.
+
+// volumeLimitsLifetime is how long the limits are cached. It is as short as for the list of nodes before a move, because a node that has
+// just been added has a limit too.
 const volumeLimitsLifetime = planner.DownInterval
 
-// readVolumeLimits returns how many volumes the driver of one can attach, for each node that has such a limit.
+// readVolumeLimits returns how many volumes a volume's CSI driver can attach, for each node that has such a limit.
 func (k *Controller) readVolumeLimits(ctx context.Context, volume *corev1.PersistentVolume) (map[string]int32, error) {
 	driver := driverOf(volume)
 	if driver == "" {

@@ -1,6 +1,10 @@
-// Package dryrun asks the API server whether it would admit a new pod with a size, and how much of a change it would admit.
+// Package dryrun asks the API server whether it would admit a new pod with a given size, and how much of a change it would admit.
 //
-// Most admission policies match pods and not their subresource resize, and a team can write all that the agent reads about its workload. So
-// the agent gives a size only if a pod would be admitted with it. A probe is the pod with which it asks (probe.go). The results of its dry
-// runs are kept for a while, and serve all pods from which an equal probe is made (search.go). A Prober chooses the probes (prober.go).
+// Most admission policies match pods and not their subresource resize, so a resize in place would bypass them. A team can also write
+// everything that the agent reads about its workload, and so could make the agent resize a pod. The agent therefore gives a pod a size only
+// if a new pod would be admitted with that size.
+//
+// A probe is the pod that the agent sends in a dry run (probe.go). Begin with Prober.Ask, which chooses the probes for a question
+// (prober.go). If the wanted size is refused, a search finds how much of the change is admitted (search.go). The results of dry runs are
+// cached for a while, and serve all pods that lead to an equal probe (results.go). refusal.go interprets the API server's messages.
 package dryrun

@@ -13,21 +13,27 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// probe is a pod with which the agent asks about the sizes of one container.
+// This file builds the pods that the agent sends to the API server in a dry run, to learn whether admission policies allow a size. Such a
+// pod is called a probe. It has to look like the pod that the workload's controller would create, or the policies would judge it
+// differently.
+
+// probe is a pod that the agent sends in dry runs, each time with another size for one of its containers.
 type probe struct {
 	pod       *corev1.Pod // as its controller would send it
 	container string
-	// name is that of the pod that the probe stands for, if its controller chooses names. A policy may go by that.
+	// name is the name of the real pod that the probe stands for, because a policy may depend on it. It is empty if the API server
+	// generates the names of such pods.
 	name string
-	// resize gives a copy of the pod all its sizes, given that of the container. It may also meet containers that a webhook has injected.
+	// resize sets the sizes of all containers in a copy of the pod. Its second argument is the size to try for the probed container. The
+	// copy may have further containers, which a webhook has injected.
 	resize func(*corev1.Pod, pods.Size)
 }
 
-// newProbe returns a probe that stands for a pod.
-func newProbe(pod, like *corev1.Pod, container string, resize func(*corev1.Pod, pods.Size)) *probe {
+// newProbe returns a probe that sends pod in its dry runs, and stands for the real pod original.
+func newProbe(pod, original *corev1.Pod, container string, resize func(*corev1.Pod, pods.Size)) *probe {
 	p := &probe{pod: pod, container: container, resize: resize}
-	if kind, _ := pods.OwnerOf(like); like.GenerateName == "" || kind == pods.StatefulSet {
-		p.name = like.Name
+	if kind, _ := pods.OwnerOf(original); original.GenerateName == "" || kind == pods.StatefulSet {
+		p.name = original.Name
 	}
 	return p
 }
@@ -38,11 +44,11 @@ func (p *probe) withSize(size pods.Size) *corev1.Pod {
 	return pod
 }
 
-// withoutContainer returns a probe that lacks the container, for a webhook to inject that.
+// withoutContainer returns a copy of the probe without the probed container, so that a webhook can inject that container again.
 func (p *probe) withoutContainer() *probe {
 	pod := p.pod.DeepCopy()
-	isIt := func(container corev1.Container) bool { return container.Name == p.container }
-	pod.Spec.Containers, pod.Spec.InitContainers = slices.DeleteFunc(pod.Spec.Containers, isIt), slices.DeleteFunc(pod.Spec.InitContainers, isIt)
+	isProbed := func(container corev1.Container) bool { return container.Name == p.container }
+	pod.Spec.Containers, pod.Spec.InitContainers = slices.DeleteFunc(pod.Spec.Containers, isProbed), slices.DeleteFunc(pod.Spec.InitContainers, isProbed)
 	return &probe{pod, p.container, p.name, p.resize}
 }
 
@@ -56,19 +62,20 @@ func allContainers(spec *corev1.PodSpec) (all []*corev1.Container) {
 	return all
 }
 
-// likeRunning returns the function by which a probe gets the sizes of a running pod, since a policy may bound their sum. Nudges are left out.
+// resizeLikeRunning returns a function for probe.resize. It gives the named container the size to try, and all others the sizes that they
+// have in a running pod, since a policy may limit their sum. Nudges (the few KiB that the agent adds to repair a cgroup) are left out.
 func likeRunning(running *corev1.Pod, name string) func(*corev1.Pod, pods.Size) {
 	return func(pod *corev1.Pod, size pods.Size) {
 		for _, container := range allContainers(&pod.Spec) {
-			own := pods.FindAnyContainer(&running.Spec, container.Name)
-			if own == nil {
+			actual := pods.FindAnyContainer(&running.Spec, container.Name)
+			if actual == nil {
 				continue
 			}
-			gets := pods.SizeOf(own.Resources)
+			newSize := pods.SizeOf(actual.Resources)
 			if container.Name == name {
-				gets = size
+				newSize = size
 			}
-			container.Resources = gets.ApplyTo(withoutSize(own.Resources))
+			container.Resources = newSize.ApplyTo(withoutSize(actual.Resources))
 		}
 	}
 }
@@ -89,26 +96,28 @@ var revisionLabels = map[string][]string{
 	pods.DaemonSet:   {appsv1.ControllerRevisionHashLabelKey, "pod-template-generation"},
 }
 
-// FromTemplate returns the pod that a kind of workload makes of a template. What its controller adds comes from one of its pods.
-func FromTemplate(kind string, template *corev1.PodTemplateSpec, like *corev1.Pod) *corev1.Pod {
-	template, like = template.DeepCopy(), like.DeepCopy()
-	pod := newSibling(like, template.Spec)
+// FromTemplate returns the pod that the controller of a kind of workload would create from a template. What that controller adds to the
+// template, such as owner references and revision labels, is copied from an existing pod of the workload.
+func FromTemplate(kind string, template *corev1.PodTemplateSpec, existing *corev1.Pod) *corev1.Pod {
+	template, existing = template.DeepCopy(), existing.DeepCopy()
+	pod := newSibling(existing, template.Spec)
 	pod.Labels, pod.Annotations, pod.Finalizers = template.Labels, template.Annotations, template.Finalizers
 	for _, label := range revisionLabels[kind] {
-		if value, ok := like.Labels[label]; ok {
+		if value, ok := existing.Labels[label]; ok {
 			metav1.SetMetaDataLabel(&pod.ObjectMeta, label, value)
 		}
 	}
 	switch kind {
-	case pods.DaemonSet: // They tie it to its node.
-		pod.Spec.Affinity, pod.Spec.Tolerations = CopyOf(like).Spec.Affinity, like.Spec.Tolerations
-	case pods.StatefulSet: // A team can edit the labels of a pod, but not its name.
-		metav1.SetMetaDataLabel(&pod.ObjectMeta, appsv1.StatefulSetPodNameLabel, like.Name)
-		metav1.SetMetaDataLabel(&pod.ObjectMeta, appsv1.PodIndexLabel, like.Name[strings.LastIndex(like.Name, "-")+1:])
-		pod.Spec.Hostname, pod.Spec.Subdomain = like.Spec.Hostname, like.Spec.Subdomain
+	case pods.DaemonSet: // The affinity and the tolerations tie the pod to its node.
+		pod.Spec.Affinity, pod.Spec.Tolerations = CopyOf(existing).Spec.Affinity, existing.Spec.Tolerations
+	case pods.StatefulSet: // Derive the labels from the pod's name, because a team can edit the labels, but not the name.
+		metav1.SetMetaDataLabel(&pod.ObjectMeta, appsv1.StatefulSetPodNameLabel, existing.Name)
+		metav1.SetMetaDataLabel(&pod.ObjectMeta, appsv1.PodIndexLabel, existing.Name[strings.LastIndex(existing.Name, "-")+1:])
+		pod.Spec.Hostname, pod.Spec.Subdomain = existing.Spec.Hostname, existing.Spec.Subdomain
 		var claims []corev1.Volume
-		for _, volume := range like.Spec.Volumes {
-			if claim := volume.PersistentVolumeClaim; claim != nil && claim.ClaimName == volume.Name+"-"+like.Name { // from volumeClaimTemplates
+		for _, volume := range existing.Spec.Volumes {
+			// A claim with such a name is from volumeClaimTemplates.
+			if claim := volume.PersistentVolumeClaim; claim != nil && claim.ClaimName == volume.Name+"-"+existing.Name {
 				pod.Spec.Volumes = slices.DeleteFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == volume.Name })
 				claims = append(claims, volume)
 			}
@@ -127,13 +136,13 @@ func newSibling(of *corev1.Pod, spec corev1.PodSpec) *corev1.Pod {
 		pod.GenerateName = of.Name + "-"
 	}
 	for i := range pod.OwnerReferences {
-		pod.OwnerReferences[i].BlockOwnerDeletion = nil // Some clusters require a right to the owner for that.
+		pod.OwnerReferences[i].BlockOwnerDeletion = nil // Some clusters allow that field only with a permission on the owner.
 	}
 	return pod
 }
 
-// CopyOf returns a new pod like another, without what the API server and the scheduler have added and would refuse in a new pod. The
-// additions of webhooks are unknown, and stay.
+// CopyOf returns a new pod like an existing one. It removes the fields that the API server and the scheduler have filled in, and that would
+// be refused in a new pod. What webhooks have added cannot be recognized, and stays.
 func CopyOf(old *corev1.Pod) *corev1.Pod {
 	pod := newSibling(old, *old.Spec.DeepCopy())
 	pod.Labels, pod.Annotations = maps.Clone(old.Labels), maps.Clone(old.Annotations)
@@ -160,7 +169,8 @@ func removeMergedKeys(selector *metav1.LabelSelector, operator metav1.LabelSelec
 	})
 }
 
-// podAffinityTerms returns all terms about other pods. They share their selectors with the affinity, which may be nil.
+// podAffinityTerms returns all terms of pod affinity and anti-affinity. Their selectors are pointers into the affinity, so editing them
+// edits the affinity. The affinity may be nil.
 func podAffinityTerms(affinity *corev1.Affinity) (terms []corev1.PodAffinityTerm) {
 	if affinity == nil {
 		return nil
@@ -177,13 +187,13 @@ func podAffinityTerms(affinity *corev1.Affinity) (terms []corev1.PodAffinityTerm
 	return terms
 }
 
-// fingerprint stands for the parts of a pod that it covers.
+// fingerprint is a hash of some parts of a pod. Pods with the same fingerprint are equal in those parts.
 type fingerprint [sha256.Size]byte
 
 // tokenVolumePrefix begins the random name of the volume that the API server adds for a pod's service account.
 const tokenVolumePrefix = "kube-api-access-"
 
-// fingerprintOf covers all of a pod that a policy may go by, apart from its name.
+// fingerprintOf hashes every part of a pod that an admission policy may depend on, apart from its name.
 func fingerprintOf(pod *corev1.Pod) fingerprint {
 	pod = CopyOf(pod)
 	pod.GenerateName = ""
@@ -202,7 +212,7 @@ func fingerprintOf(pod *corev1.Pod) fingerprint {
 	return sha256.Sum256(encoded)
 }
 
-// specFingerprintOf covers only the spec of a pod, without its sizes.
+// specFingerprintOf hashes only the spec of a pod, without the CPU and memory of its containers.
 func specFingerprintOf(pod *corev1.Pod) fingerprint {
 	bare := &corev1.Pod{Spec: *pod.Spec.DeepCopy()}
 	for _, container := range allContainers(&bare.Spec) {
@@ -211,10 +221,10 @@ func specFingerprintOf(pod *corev1.Pod) fingerprint {
 	return fingerprintOf(bare)
 }
 
-// hasAll reports whether the labels or the annotations of a pod include those of a probe.
-func hasAll(has, wanted map[string]string) bool {
+// containsAll reports whether a map of labels or annotations contains all wanted keys, with the same values.
+func hasAll(actual, wanted map[string]string) bool {
 	for key, value := range wanted {
-		if own, ok := has[key]; !ok || own != value {
+		if found, ok := actual[key]; !ok || found != value {
 			return false
 		}
 	}

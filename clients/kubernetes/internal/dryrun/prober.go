@@ -21,23 +21,29 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// TokenAnnotation on the object of a dry run has the token by which the agent's webhook knows it.
+// This file answers the question "would the admission policies allow this container to go from 1Gi to 2Gi, and if not, how far?". It does
+// so by creating probes in dry runs. A probe is a pod that looks like a real pod of the workload, but has the size in question.
+//
+// A nudge is a few KiB that the agent may add to a memory limit after a raise, to make a kubelet update the pod's cgroup. A raise is
+// therefore asked about with a margin for the nudges.
+
+// TokenAnnotation marks the object of a dry run. Its value is a random token, by which the agent's own webhook recognizes the dry run.
 const TokenAnnotation = "probe.tidemark.dev/token"
 
 const (
-	// maxCall is how long a dry run may take.
+	// dryRunTimeout is how long a dry run may take.
 	maxCall = time.Second
-	// resultsLifetime is how long the results of a probe are kept. Its refusals stay for boundLifetime once they have shown the bound of a
-	// policy, because that takes several dry runs.
+	// resultsLifetime is how long the results of a probe are cached. Once they have shown the bound of a policy, the refusals among them
+	// stay for boundLifetime, because finding a bound takes several dry runs.
 	resultsLifetime = time.Minute
 	boundLifetime   = 10 * time.Minute
-	// leastLifetime is how long they stay even if a question wants newer ones.
+	// minLifetime is how long results stay cached even if Question.Since asks for newer ones.
 	leastLifetime = 15 * time.Second
 )
 
 // Question asks how much of a change of a container's size a new pod would be admitted with.
 type Question struct {
-	// Pod is the one that is to be resized. It is nil for the size of the workload's next pods.
+	// Pod is the pod that is to be resized. It is nil if the question is about the pods that the workload will create next.
 	Pod       *corev1.Pod
 	Container string
 	From, To  pods.Size
@@ -49,38 +55,40 @@ type Question struct {
 
 // Answer is the answer to a Question.
 type Answer struct {
-	// Size is as much of the change as is admitted. Each amount lies between those of the question.
+	// Size is as much of the change as is admitted. Each request and limit lies between the question's From and To.
 	Size pods.Size
-	// Refusal has the API server's words about the rest. A quota's are there too, although its refusal counts as admitted: a probe comes
-	// on top of the pods that run, and the agent checks quotas itself.
+	// Refusal is the API server's message about the part of the change that is not admitted. It may also be the message of a ResourceQuota,
+	// although that refusal counts as admitted: the quota counts the probe on top of the running pods, and the agent checks quotas itself.
 	Refusal string
-	// IsUnknown says that the present size is refused as well, or with IsLate that the API server has not answered in time.
+	// IsUnknown says that the dry runs gave no answer. Either the present size is refused as well, or the API server has not answered in
+	// time. In the second case IsLate is set too.
 	IsUnknown, IsLate bool
 
 	isByWebhook bool   // a mutating webhook has cut the change
 	hasMargin   bool   // all of the change is admitted, also with nudges
-	presentCut  string // see search
+	presentCut  string // see search.presentSizeCut
 }
 
-// IsBound reports whether Size limits the change. What a webhook cuts off is known even if it would cut the present size too.
+// IsBinding reports whether the change must not go beyond Size. That is so if the answer is known. It is also so if a mutating webhook has
+// cut the change, even if that webhook would cut the present size too.
 func (a Answer) IsBound() bool {
 	return !a.IsUnknown || a.isByWebhook
 }
 
 // Cluster is what a Prober needs of the API server.
 type Cluster interface {
-	// CreatePod is the dry run of a new pod.
+	// CreatePod creates a pod in a dry run, and returns the pod as it would be stored.
 	CreatePod(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error)
 	// RevisionOf returns the template from which a controller has made a pod, or nil if that cannot be read.
 	RevisionOf(ctx context.Context, pod *corev1.Pod) *corev1.PodTemplateSpec
 }
 
-// Prober answers questions. It is safe for concurrent use.
+// Prober answers questions by dry runs, and caches the results. It is safe for concurrent use.
 type Prober struct {
 	cluster Cluster
 	clock   clock.Clock
-	results *utilcache.Expiring // by probeKey
-	bounds  *utilcache.Expiring // by revisionKey
+	results *utilcache.Expiring // of *results, by probeKey
+	bounds  *utilcache.Expiring // of *bounds, by revisionKey
 	margins *utilcache.Expiring // the sizes that are admitted with nudges, by marginKey
 	calls   sync.Map            // the dry runs that are under way, by their token
 }
@@ -106,7 +114,7 @@ type call struct {
 	probe *probe
 	size  pods.Size
 	name  string                     // "" if the API server generates one
-	seen  atomic.Pointer[corev1.Pod] // as the agent's webhook has last left it
+	seen  atomic.Pointer[corev1.Pod] // the pod after the last call of the agent's webhook; nil before the first
 }
 
 // NewProber returns a Prober that knows no results.
@@ -117,8 +125,8 @@ func NewProber(cluster Cluster, clock clock.Clock) *Prober {
 	}
 }
 
-// HasAdmittedNudges reports whether a question is about the nudges of a pod, and the answer about its raise has covered them. The pod need
-// not be whole.
+// HasAdmittedNudges reports whether a question only asks to nudge a pod, and the dry run for that pod's last raise included the margin for
+// nudges. No further dry run is needed then. The pod may be a stripped one from the agent's caches.
 func (p *Prober) HasAdmittedNudges(q Question) bool {
 	if q.Pod == nil || q.MayBeNudged || q.To != WithNudges(q.From) {
 		return false
@@ -127,14 +135,16 @@ func (p *Prober) HasAdmittedNudges(q Question) bool {
 	return ok
 }
 
-// Ask answers a question about the pods of a set, whose workload must be whole. The init containers of new pods follow the main container.
+// Ask answers a question about the pods of a set. The set's workload must be a complete object from the API server, and not a stripped one
+// from the agent's caches. main names the main container, whose size some init containers of new pods follow.
 func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question) Answer {
 	if p.HasAdmittedNudges(q) {
 		return Answer{Size: q.To}
 	}
 	if q.Pod != nil {
 		answer := p.askAboutRunningPod(ctx, set, q)
-		// A running pod keeps what a webhook would take from a new one. With a raise on top, it would have a size that no pod was admitted with.
+		// A mutating webhook would cut even the present size of a new pod, but the running pod keeps that size. With a raise on top, the
+		// pod would have a size that no pod was admitted with.
 		isRaised := func(r pods.Resource) bool { return answer.Size[r].Exceeds(q.From[r]) }
 		if answer.presentCut != "" && slices.ContainsFunc(pods.Resources[:], isRaised) {
 			return Answer{Size: answer.Size, Refusal: answer.presentCut, IsUnknown: true, isByWebhook: true}
@@ -144,23 +154,23 @@ func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question
 		}
 		return answer
 	}
-	w, like := set.Workload, standIn(set)
+	w, sample := set.Workload, standIn(set)
 	switch {
 	case !w.IsCustom():
-		return p.ask(ctx, newProbe(FromTemplate(w.Kind, &w.Template, like), like, q.Container, p.likeNext(w, main, q.Container)), q)
+		return p.ask(ctx, newProbe(FromTemplate(w.Kind, &w.Template, sample), sample, q.Container, p.likeNext(w, main, q.Container)), q)
 	case len(set.Replicas) > 0:
-		return p.askAboutCopy(ctx, w, newProbe(CopyOf(like), like, q.Container, p.likeNext(w, main, q.Container)), q)
+		return p.askAboutCopy(ctx, w, newProbe(CopyOf(sample), sample, q.Container, p.likeNext(w, main, q.Container)), q)
 	default:
 		return Answer{Size: q.From, Refusal: "only its operator knows what its pods look like", IsUnknown: true}
 	}
 }
 
-// AskAboutNewPod answers a question about a pod that the webhook has been called for, and has not changed yet.
+// AskAboutNewPod answers a question about a pod that is being created. The agent's webhook calls it before it changes that pod.
 func (p *Prober) AskAboutNewPod(ctx context.Context, w *pods.Workload, q Question) Answer {
 	return p.askAboutCopy(ctx, w, newProbe(CopyOf(q.Pod), q.Pod, q.Container, p.likeNext(w, "", q.Container)), q)
 }
 
-// standIn returns a pod of a set, or one that has only its namespace and a name.
+// samplePod returns one of the pods of a set. If the set has none, it makes up a pod with only a namespace, a name and an owner.
 func standIn(set *pods.Set) *corev1.Pod {
 	if len(set.Replicas) > 0 {
 		return set.Replicas[0].Pod
@@ -171,11 +181,13 @@ func standIn(set *pods.Set) *corev1.Pod {
 	return &corev1.Pod{ObjectMeta: meta}
 }
 
-// likeNext returns the function by which a probe gets the noted sizes of all other containers.
+// resizeLikeNext returns a function for probe.resize that sizes a pod like the workload's next pod. The named container gets the size to
+// try. All others get the sizes in their notes, the agent's annotations on the workload, as they would from the agent's webhook.
 func (p *Prober) likeNext(w *pods.Workload, main, name string) func(*corev1.Pod, pods.Size) {
 	return func(pod *corev1.Pod, size pods.Size) {
 		note.AdmitPod(w, pod, map[string]pods.Size{name: size}, p.clock.Now())
-		if container := pods.FindContainer(&pod.Spec, name); container != nil && name == main { // Its note may not be stored yet.
+		// AdmitPod sizes init containers by the main container's note, which may not be stored yet. So set them here.
+		if container := pods.FindContainer(&pod.Spec, name); container != nil && name == main {
 			following := w.FollowersOf(main, pod)
 			for i, init := range pod.Spec.InitContainers {
 				pod.Spec.InitContainers[i].Resources = pods.Follow(init.Resources, container.Resources, following[init.Name])
@@ -184,8 +196,9 @@ func (p *Prober) likeNext(w *pods.Workload, main, name string) func(*corev1.Pod,
 	}
 }
 
-// askAboutRunningPod asks with a pod from the template of its revision. A team can edit that template, and the labels and images of the
-// pod. So unless the API server would make a pod like the running one of it, a copy of that has to be admitted too.
+// askAboutRunningPod answers a question about the resize of a running pod. It first asks with a probe from the template of the pod's
+// revision. That probe may differ from the running pod, because a team can edit the template, and the labels and images of the pod. If it
+// does differ, a copy of the running pod has to be admitted too.
 func (p *Prober) askAboutRunningPod(ctx context.Context, set *pods.Set, q Question) Answer {
 	w, resize := set.Workload, likeRunning(q.Pod, q.Container)
 	asCopy := newProbe(CopyOf(q.Pod), q.Pod, q.Container, resize)
@@ -193,12 +206,12 @@ func (p *Prober) askAboutRunningPod(ctx context.Context, set *pods.Set, q Questi
 	if template == nil {
 		return p.askAboutCopy(ctx, w, asCopy, q)
 	}
-	asMade := newProbe(FromTemplate(w.Kind, template, q.Pod), q.Pod, q.Container, resize)
-	answer := p.ask(ctx, asMade, q)
+	fromTemplate := newProbe(FromTemplate(w.Kind, template, q.Pod), q.Pod, q.Container, resize)
+	answer := p.ask(ctx, fromTemplate, q)
 	switch isInjected := pods.FindAnyContainer(&template.Spec, q.Container) == nil; {
 	case answer.IsUnknown && isInjected: // Only the agent's webhook can size such a container, and there may be none.
 		return p.askAboutCopy(ctx, w, asCopy, q)
-	case answer.Size == q.From, p.wouldCreate(asMade, q.Pod):
+	case answer.Size == q.From, p.wouldCreate(fromTemplate, q.Pod):
 		return answer
 	}
 	q.To, q.MayBeNudged = answer.Size, q.MayBeNudged && answer.Size[pods.Memory].Limit > q.From[pods.Memory].Limit
@@ -215,36 +228,42 @@ func (p *Prober) TemplateOf(ctx context.Context, set *pods.Set, pod *corev1.Pod)
 	return p.cluster.RevisionOf(ctx, pod)
 }
 
-// wouldCreate reports whether an admitted probe has become a pod like one that runs.
-func (p *Prober) wouldCreate(asMade *probe, running *corev1.Pod) bool {
-	if !hasAll(running.Labels, asMade.pod.Labels) || !hasAll(running.Annotations, asMade.pod.Annotations) {
+// wouldCreate reports whether the dry run of a probe from a template has returned a pod like the running one, apart from its sizes.
+func (p *Prober) wouldCreate(fromTemplate *probe, running *corev1.Pod) bool {
+	if !hasAll(running.Labels, fromTemplate.pod.Labels) || !hasAll(running.Annotations, fromTemplate.pod.Annotations) {
 		return false
 	}
-	_, known := p.resultsOf(asMade, time.Time{})
+	_, known := p.resultsOf(fromTemplate, time.Time{})
 	return known.wouldCreate(specFingerprintOf(running))
 }
 
-// askAboutCopy asks with a pod that has been through the webhooks already. Some injectors, such as Istio's, reset their container when they
-// see it again. That is no bound, because the agent's webhook comes after them, so the container is then left to them.
+// askAboutCopy asks with a copy of a pod that has been through the mutating webhooks already.
+//
+// Some sidecar injectors, such as Istio's, reset the size of their container when they see it again. That looks like the bound of a policy,
+// but is none, because the agent's webhook runs after the injector for a real pod. So if a webhook cuts the size of a container that is not
+// in the template, this asks again without the container, and lets the injector add it.
 func (p *Prober) askAboutCopy(ctx context.Context, w *pods.Workload, asCopy *probe, q Question) Answer {
 	answer := p.ask(ctx, asCopy, q)
 	if !answer.isByWebhook || pods.FindAnyContainer(&w.Template.Spec, q.Container) != nil {
 		return answer
 	}
-	withoutIt := asCopy.withoutContainer()
-	injected := p.ask(ctx, withoutIt, q)
-	if _, known := p.resultsOf(withoutIt, time.Time{}); known.wouldCreate(fingerprint{}) && injected.IsUnknown {
+	withoutSidecar := asCopy.withoutContainer()
+	injected := p.ask(ctx, withoutSidecar, q)
+	if _, known := p.resultsOf(withoutSidecar, time.Time{}); known.wouldCreate(fingerprint{}) && injected.IsUnknown {
 		return answer // No webhook injects it.
 	}
 	return injected
 }
 
+// ask answers a question with one probe. It uses cached results where it can, and makes dry runs for the rest.
 func (p *Prober) ask(ctx context.Context, pr *probe, q Question) (answer Answer) {
 	key, known := p.resultsOf(pr, q.Since)
 	s := &search{results: known, bounds: p.boundsOf(pr), now: p.clock.Now(), from: q.From}
 	s.dryRun = func(size pods.Size) result {
 		r, createdSpec := p.dryRun(ctx, &call{probe: pr, size: size, name: pr.name})
-		if r.isNameTaken && !s.isSearching { // Only a pod that is returned shows what webhooks change.
+		// The name is taken by the real pod, so the API server has returned no pod. Only a returned pod shows what webhooks change, so ask
+		// again with a generated name.
+		if r.isNameTaken && !s.isSearching {
 			r, createdSpec = p.dryRun(ctx, &call{probe: pr, size: size})
 		}
 		r.time = p.clock.Now()
@@ -263,7 +282,7 @@ func (p *Prober) ask(ctx context.Context, pr *probe, q Question) (answer Answer)
 	return answer
 }
 
-// boundsOf returns the bounds that have been found for the pods with the controller of a probe.
+// boundsOf returns the bounds that earlier searches have found for pods with the same controller as the probe.
 func (p *Prober) boundsOf(pr *probe) *bounds {
 	key := revisionKey{container: pr.container}
 	if owner := metav1.GetControllerOfNoCopy(pr.pod); owner != nil {
@@ -277,7 +296,8 @@ func (p *Prober) boundsOf(pr *probe) *bounds {
 	return known
 }
 
-// resultsOf returns the results of a probe. It forgets those from before a time.
+// resultsOf returns the cached results of a probe, and their key. It starts over with no results if the cached ones began before since, and
+// are at least minLifetime old.
 func (p *Prober) resultsOf(pr *probe, since time.Time) (probeKey, *results) {
 	anyAmount := pods.Amount{Request: 1, Limit: 1}
 	key := probeKey{fingerprintOf(pr.withSize(pods.Size{anyAmount, anyAmount})), pr.name, pr.container}
@@ -292,7 +312,8 @@ func (p *Prober) resultsOf(pr *probe, since time.Time) (probeKey, *results) {
 	return key, known
 }
 
-// dryRun also returns the fingerprint of the spec that would be created, if that is known and has the container.
+// dryRun makes one dry run. It also returns the fingerprint of the spec that would be created. That is zero if the spec is unknown, or
+// lacks the probed container.
 func (p *Prober) dryRun(ctx context.Context, c *call) (result, fingerprint) {
 	pod, token := c.probe.withSize(c.size), rand.Text()
 	pod.Name = c.name
@@ -310,7 +331,9 @@ func (p *Prober) dryRun(ctx context.Context, c *call) (result, fingerprint) {
 	_, isAnswer := errors.AsType[*apierrors.StatusError](err)
 	switch {
 	case err == nil:
-	case IsOverQuota(err), apierrors.IsAlreadyExists(err): // Both come after all policies. No pod is returned, but the webhook may have seen it.
+	// The API server checks quotas and names after all policies, so the policies have admitted the pod. It returns no pod with these
+	// errors, but the agent's webhook may have seen one.
+	case IsOverQuota(err), apierrors.IsAlreadyExists(err):
 		if created = c.seen.Load(); created == nil {
 			r.isAdmitted, r.isNameTaken = true, apierrors.IsAlreadyExists(err)
 			return r, fingerprint{}
@@ -340,13 +363,14 @@ func (c *call) hasSeenContainer() bool {
 	return seen != nil && pods.FindAnyContainer(&seen.Spec, c.probe.container) != nil
 }
 
-// AdmitProbe is the agent's webhook for the pod of a dry run, and reports whether that is a probe. It leaves the sizes that were sent alone,
-// as another webhook may have cut them, and gives theirs to the containers that have been injected.
+// AdmitProbe is called by the agent's webhook for the pod of any dry run, and reports whether that pod is a probe. It sizes the containers
+// that other webhooks have injected into a probe. It leaves the containers that were sent alone, because another webhook may have cut their
+// sizes, and the result has to show that.
 func (p *Prober) AdmitProbe(pod *corev1.Pod) bool {
 	token, isProbe := pod.Annotations[TokenAnnotation]
 	found, ok := p.calls.Load(token)
 	if !ok {
-		return isProbe // It may be that of another replica of the agent.
+		return isProbe // Another replica of the agent may have sent the probe.
 	}
 	c, sized := found.(*call), pod.DeepCopy()
 	c.probe.resize(sized, c.size)

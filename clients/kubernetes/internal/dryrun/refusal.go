@@ -9,15 +9,18 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file interprets and shortens the messages with which the API server refuses a pod.
+
 // maxRefusalLength is how many characters of a refusal are quoted.
 const maxRefusalLength = 600
 
 var (
-	// overQuota matches only the beginning of a message, because a policy may quote what a team has written into its pod.
+	// overQuota matches the refusal by a ResourceQuota. It matches only at the beginning of a message, because a policy's refusal may quote
+	// text that a team has written into its pod.
 	overQuota = regexp.MustCompile(`^pods "[^"]*" is forbidden: exceeded quota: `)
-	// namedPod matches the name of a probe, which is another one in each dry run.
+	// namedPod matches the part of a refusal that names the pod. The generated name differs in each dry run.
 	namedPod = regexp.MustCompile(`^(pods|Pod) "[^"]*" is (forbidden|invalid): `)
-	// changingWords matches the names of pods and the numbers in a refusal, which may be others with each attempt.
+	// changingWords matches the names of pods and the numbers in a refusal, which may differ between attempts.
 	changingWords = regexp.MustCompile(`\S*[-\d]\S*`)
 )
 
@@ -26,12 +29,13 @@ func IsOverQuota(err error) bool {
 	return apierrors.IsForbidden(err) && overQuota.MatchString(err.Error())
 }
 
-// Quote puts the words of the API server or of a policy engine on one short line.
+// Quote shortens a message of the API server or of a policy engine to one line.
 func Quote(words string) string {
 	return model.ValidText(strings.Join(strings.Fields(words), " "), maxRefusalLength)
 }
 
-// IsQuotedIn reports whether the message of a controller has the refusal of a probe, apart from names and numbers.
+// IsQuotedIn reports whether a controller's message about a pod that it could not create contains the refusal that a dry run has got. Names
+// and numbers are ignored.
 func IsQuotedIn(message, refusal string) bool {
 	const compared = maxRefusalLength / 2 // The controller's own words come first, so less of the refusal may be left in its message.
 	refusal = changingWords.ReplaceAllString(refusal[:min(len(refusal), compared)], "")

@@ -9,42 +9,49 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
+// This file caches the results of dry runs, so that the replicas of a workload and the agent's repeated steps do not each ask the API
+// server. A probe is the pod that is sent in a dry run. The bound of a policy is the furthest size that it admits. After a refusal, a
+// search tries some sizes to find that bound.
+
 const (
-	// maxSearchRuns is how many dry runs of a probe look for the bound of a policy while its results are kept. The wanted size and the
-	// present one do not count.
+	// maxSearchRuns is how many sizes the search for a bound may try with one probe, until the probe's results expire. The dry runs of the
+	// wanted size and of the present size do not count.
 	maxSearchRuns = 5
 	// maxBounds is how many bounds of one revision are kept.
 	maxBounds = 2
-	// lateMemory is how long a probe whose dry run was late is not sent again. A step has several questions, and a rescue waits for each.
+	// lateRetryDelay is how long a probe is not sent again after its dry run has timed out. One step of the agent asks several questions,
+	// and an urgent raise would otherwise wait for the timeout of each.
 	lateMemory = 2 * time.Second
 )
 
 // result is the outcome of one dry run.
 type result struct {
 	asked pods.Size
-	// gets is the size in the pod that would be created. It differs from the one that was asked for if a webhook changes that.
+	// admittedSize is the size in the pod that would be created. It differs from asked if a mutating webhook changes the size.
 	gets        pods.Size
 	isAdmitted  bool
-	isNameTaken bool   // it is admitted, but nothing shows its size
+	isNameTaken bool   // the pod is admitted, but its name is taken, so no returned pod shows its size
 	isLate      bool   // the API server has not answered
-	refusal     string // also that of a quota, which counts as admitted
+	refusal     string // the API server's message; also that of a quota, whose refusal counts as admitted
 	time        time.Time
 }
 
-// results are those of one probe. They are safe for concurrent use.
+// results are the cached results of one probe. They are safe for concurrent use.
 type results struct {
 	began time.Time
 
 	mu          sync.Mutex
 	all         []result
-	searched    []pods.Size
+	searched    []pods.Size // the sizes that searches have tried; see maxSearchRuns
 	hasSearched bool
-	late        result
+	late        result      // the last dry run that got no answer
 	createdSpec fingerprint // of a pod that would be created; zero if none is known
 }
 
-// find returns an earlier result for a size. While no size is refused, a pod that was admitted with the margin counts too. Refusals may be
-// kept for long, but no size is given for an old answer, as the policy may have become stricter.
+// find returns an earlier result for a size, and whether there is one. As long as no size has been refused, a size also counts as admitted
+// if it was admitted with the extra memory of WithNudges.
+//
+// Refusals may be cached for long. Admissions expire after resultsLifetime, because the policy may have become stricter.
 func (rs *results) find(size pods.Size, now time.Time) (result, bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -74,7 +81,8 @@ func (rs *results) add(r result, createdSpec fingerprint) {
 	rs.all, rs.createdSpec = append(rs.all, r), cmp.Or(createdSpec, rs.createdSpec)
 }
 
-// maySearch reports whether the search for a bound may try a size, and counts that. One that it has tried before costs no further share.
+// reserveSearchRun reports whether the search for a bound may try a size, and counts the size towards maxSearchRuns. A size that has been
+// tried before is not counted again.
 func (rs *results) maySearch(size pods.Size) bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -84,7 +92,7 @@ func (rs *results) maySearch(size pods.Size) bool {
 	return slices.Contains(rs.searched, size)
 }
 
-// beginSearch reports whether a search for a bound is the first.
+// beginSearch records that a search for a bound begins, and reports whether it is the first with these results.
 func (rs *results) beginSearch() (isFirst bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -92,6 +100,7 @@ func (rs *results) beginSearch() (isFirst bool) {
 	return isFirst
 }
 
+// wouldCreate reports whether the dry runs have shown that the probe becomes a pod with that spec.
 func (rs *results) wouldCreate(spec fingerprint) bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -99,7 +108,7 @@ func (rs *results) wouldCreate(spec fingerprint) bool {
 }
 
 // bounds are the sizes at which the searches for the pods of one revision have ended. A policy may treat those pods differently, so a bound
-// is only worth a try. They are safe for concurrent use.
+// is only a size to try, and no answer. They are safe for concurrent use.
 type bounds struct {
 	mu    sync.Mutex
 	sizes []pods.Size
@@ -113,7 +122,7 @@ func (b *bounds) add(size pods.Size) {
 	}
 }
 
-// latestFirst returns a slice that is never changed.
+// latestFirst returns the bounds. The slice is never changed afterwards, so the caller needs no lock.
 func (b *bounds) latestFirst() []pods.Size {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -8,13 +8,18 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// nudgeMargin is the memory that a raise leaves below a bound, so that nudges stay within that too.
+// This file finds out how much of a change the admission policies allow. If a container should go from 1Gi to 4Gi, and a policy refuses
+// more than 2Gi, the container should still get 2Gi. The refusal does not state that bound in a form that code can read, so the search
+// tries a few sizes in dry runs.
+
+// nudgeMargin is how far a raise of memory stays below the bound of a policy. After a raise, the agent may add a few KiB to the limit to
+// make a kubelet update the pod's cgroup. These nudges have to stay within the bound too.
 const nudgeMargin = 1 << 20
 
-// WithNudges returns a size with more memory than nudges ever add to it.
+// WithNudges returns a size with nudgeMargin more memory, which is more than all nudges together ever add.
 func WithNudges(size pods.Size) pods.Size { return addMemory(size, nudgeMargin) }
 
-// addMemory moves the memory limit of a size, and a request that equals it.
+// addMemory adds bytes, which may be negative, to the memory limit of a size, and also to the request if that equals the limit.
 func addMemory(size pods.Size, bytes int64) pods.Size {
 	memory := &size[pods.Memory]
 	if memory.IsGuaranteed() {
@@ -26,35 +31,37 @@ func addMemory(size pods.Size, bytes int64) pods.Size {
 	return size
 }
 
-// search answers one question with the dry runs of one probe.
+// search answers one question with the dry runs of one probe, which is the pod that is sent in them.
 type search struct {
 	results *results
 	bounds  *bounds
 	now     time.Time
 	dryRun  func(pods.Size) result // It adds to the results.
-	from    pods.Size
+	from    pods.Size              // the present size
 	// isSearching says that the wanted size has been refused.
 	isSearching bool
-	// presentCut is the change that a webhook makes to an amount of the present size. It is "" if no result has shown one.
+	// presentSizeCut describes how a mutating webhook lowers an amount that the container has already. It is "" if no result has shown
+	// that.
 	presentCut string
 }
 
+// ask returns the result for a size, from the cache or from a new dry run.
 func (s *search) ask(size pods.Size) result {
 	r, ok := s.results.find(size, s.now)
 	if !ok {
 		r = s.dryRun(size)
 	}
 	for _, resource := range pods.Resources {
-		kept, gets := s.from[resource].AtMost(size[resource]), r.gets[resource]
-		gets.Limit = cmp.Or(gets.Limit, kept.Limit) // A pod without a limit may use any amount.
-		if r.isAdmitted && kept.Exceeds(gets) {
+		kept, admitted := s.from[resource].AtMost(size[resource]), r.gets[resource]
+		admitted.Limit = cmp.Or(admitted.Limit, kept.Limit) // A pod without a limit may use any amount.
+		if r.isAdmitted && kept.Exceeds(admitted) {
 			s.presentCut = describeChange(r)
 		}
 	}
 	return r
 }
 
-// admits is ask for a size that is only tried to find a bound. It returns false if no such dry run is left.
+// tryInSearch is isAdmitted for a size that is only tried to find a bound. It also returns false if the search has used up its dry runs.
 func (s *search) admits(size pods.Size) bool {
 	if _, ok := s.results.find(size, s.now); !ok && !s.results.maySearch(size) {
 		return false
@@ -62,19 +69,21 @@ func (s *search) admits(size pods.Size) bool {
 	return s.isAdmitted(size)
 }
 
+// isAdmitted reports whether a pod with a size is admitted, and no webhook cuts the change to that size.
 func (s *search) isAdmitted(size pods.Size) bool {
 	r := s.ask(size)
 	return r.isAdmitted && within(s.from, size, r.gets) == size
 }
 
-// answerWithMargin is answer for a raise of memory that nudges may add to.
+// answerWithMargin is like answer, for a raise of memory that may be nudged afterwards. It leaves nudgeMargin below a policy's bound.
 func (s *search) answerWithMargin(to pods.Size) Answer {
 	nudged := addMemory(to, nudgeMargin)
 	r := s.ask(nudged)
 	if r.isAdmitted && within(s.from, nudged, r.gets) == nudged {
 		return Answer{Size: to, Refusal: r.refusal, hasMargin: true}
 	}
-	if _, ok := s.results.find(to, s.now); !ok { // This dry run and the one for the margin count as two of the search.
+	// The dry run above and the one that follows for the size without the margin both count towards maxSearchRuns.
+	if _, ok := s.results.find(to, s.now); !ok {
 		s.results.maySearch(to)
 		s.results.maySearch(nudged)
 	}
@@ -82,18 +91,20 @@ func (s *search) answerWithMargin(to pods.Size) Answer {
 	if answer.IsUnknown || answer.Size[pods.Memory].Limit <= s.from[pods.Memory].Limit {
 		return answer
 	}
-	// A policy that has refused one size may refuse a smaller one too, such as one that wants multiples of some amount.
+	// Go below the bound by the margin. That smaller size needs a check of its own, because a policy may refuse it too, such as one that
+	// wants multiples of some amount.
 	if less := within(s.from, answer.Size, addMemory(answer.Size, -nudgeMargin)); less == s.from || s.isAdmitted(less) {
 		answer.Size, answer.Refusal = less, cmp.Or(answer.Refusal, r.refusal, describeChange(r))
 	}
 	return answer
 }
 
+// answer returns as much of the change to a size as is admitted.
 func (s *search) answer(to pods.Size) Answer {
 	wanted := s.ask(to)
 	if wanted.isAdmitted {
-		if gets := within(s.from, to, wanted.gets); gets != to {
-			return Answer{Size: gets, Refusal: describeChange(wanted), isByWebhook: true}
+		if part := within(s.from, to, wanted.gets); part != to {
+			return Answer{Size: part, Refusal: describeChange(wanted), isByWebhook: true}
 		}
 		return Answer{Size: to, Refusal: wanted.refusal}
 	}
@@ -107,21 +118,23 @@ func (s *search) answer(to pods.Size) Answer {
 		}
 	}
 	part := s.findPart(to)
-	s.bounds.add(part) // Even the present size helps a replica that has less.
-	// The replicas of a revision may want different sizes, and an earlier question may have used up the dry runs of the search.
+	s.bounds.add(part) // Even if that is only the present size, it helps a replica that is smaller.
+	// Try the bounds of earlier searches too. The replicas of a revision may want different sizes, and an earlier question may have used up
+	// the dry runs of the search.
 	return Answer{Size: s.tryBounds(part, to), Refusal: wanted.refusal}
 }
 
-// tryBounds returns a part of a change that earlier searches suggest, if that is admitted and goes further than another.
-func (s *search) tryBounds(gets, to pods.Size) pods.Size {
+// tryBounds tries the sizes at which earlier searches have ended, each cut to the wanted change. It returns one that is admitted and goes
+// further than best, or else best itself.
+func (s *search) tryBounds(best, to pods.Size) pods.Size {
 	for _, bound := range s.bounds.latestFirst() {
 		part := within(s.from, to, bound)
-		isFurther := part != s.from && (gets == s.from || part[pods.Memory].Limit > gets[pods.Memory].Limit)
+		isFurther := part != s.from && (best == s.from || part[pods.Memory].Limit > best[pods.Memory].Limit)
 		if isFurther && s.isAdmitted(part) {
-			gets = part
+			best = part
 		}
 	}
-	return gets
+	return best
 }
 
 func describeChange(r result) string {
@@ -131,28 +144,29 @@ func describeChange(r result) string {
 // findPart returns as much of a refused change as is admitted. A policy does not say where its bound is, so it tries each resource alone,
 // then the memory limit alone, and last a part of what is left. Memory comes first, as a container is killed for lack of that.
 func (s *search) findPart(to pods.Size) pods.Size {
-	gets := s.from
+	best := s.from
 	for _, r := range []pods.Resource{pods.Memory, pods.CPU} {
-		if alone := gets.With(r, to[r]); alone != gets && s.admits(alone) {
-			gets = alone
+		if alone := best.With(r, to[r]); alone != best && s.admits(alone) {
+			best = alone
 		}
 	}
-	has, wants := gets[pods.Memory], to[pods.Memory]
-	raisesBoth := wants.Request > has.Request && wants.Limit > has.Limit
-	if raisesBoth && !wants.IsGuaranteed() {
-		if limitAlone := gets.With(pods.Memory, pods.Amount{Request: has.Request, Limit: wants.Limit}); s.admits(limitAlone) {
-			gets = limitAlone
+	current, wanted := best[pods.Memory], to[pods.Memory]
+	raisesBoth := wanted.Request > current.Request && wanted.Limit > current.Limit
+	if raisesBoth && !wanted.IsGuaranteed() {
+		if limitAlone := best.With(pods.Memory, pods.Amount{Request: current.Request, Limit: wanted.Limit}); s.admits(limitAlone) {
+			best = limitAlone
 		}
 	}
 	for _, r := range []pods.Resource{pods.Memory, pods.CPU} {
-		gets[r] = s.bisect(gets, r, to[r])
+		best[r] = s.bisect(best, r, to[r])
 	}
-	return gets
+	return best
 }
 
-// bisect returns the furthest amount that is admitted between that of an admitted size and a refused one.
+// bisect varies one resource of an admitted size, up to an amount that was refused. It returns the furthest amount that is admitted.
 func (s *search) bisect(admitted pods.Size, r pods.Resource, refused pods.Amount) pods.Amount {
 	from, best := admitted[r], admitted[r]
+	// Search on the limit if there is one and it changes, and otherwise on the request. The other value moves in proportion.
 	leading := func(a pods.Amount) int64 {
 		if from.Limit != refused.Limit && from.Limit > 0 {
 			return a.Limit
@@ -166,7 +180,7 @@ func (s *search) bisect(admitted pods.Size, r pods.Resource, refused pods.Amount
 		}
 		share := float64(next-leading(from)) / float64(leading(refused)-leading(from))
 		amount := pods.Amount{Request: interpolate(r, from.Request, refused.Request, share), Limit: interpolate(r, from.Limit, refused.Limit, share)}
-		if from.IsGuaranteed() && refused.Limit > from.Limit { // The request stays with the limit, as far as it is wanted.
+		if from.IsGuaranteed() && refused.Limit > from.Limit { // Keep the request equal to the limit, up to the wanted request.
 			amount.Request = min(amount.Limit, refused.Request)
 		}
 		if s.admits(admitted.With(r, amount)) {
@@ -178,7 +192,7 @@ func (s *search) bisect(admitted pods.Size, r pods.Resource, refused pods.Amount
 	}
 }
 
-// grain returns the step of the amounts that a search tries.
+// granularity returns the smallest step between the amounts that a search tries: 1Mi of memory, or one millicore.
 func grain(r pods.Resource) int64 {
 	if r == pods.Memory {
 		return 1 << 20
@@ -212,19 +226,20 @@ func roundBetween(r pods.Resource, low, high int64) (int64, bool) {
 	return amount, low < amount && amount < high
 }
 
-// within returns the part of a change that a pod gets, if it asks for all of it and is admitted with another size.
-func within(from, to, admitted pods.Size) (gets pods.Size) {
+// admittedPart returns how much of a change a pod gets, if a dry run asked for the size to and returned a pod with the size admitted. Each
+// request and limit of the result lies between from and to.
+func within(from, to, admitted pods.Size) (part pods.Size) {
 	clamp := func(from, to, amount int64) int64 { return min(max(amount, min(from, to)), max(from, to)) }
 	for _, r := range pods.Resources {
-		gets[r].Request = clamp(from[r].Request, to[r].Request, admitted[r].Request)
-		gets[r].Limit = clamp(from[r].Limit, to[r].Limit, cmp.Or(admitted[r].Limit, to[r].Limit)) // A pod without a limit may use any amount.
-		if gets[r].Limit > 0 && gets[r].Request > gets[r].Limit {
-			gets[r].Request = gets[r].Limit
+		part[r].Request = clamp(from[r].Request, to[r].Request, admitted[r].Request)
+		part[r].Limit = clamp(from[r].Limit, to[r].Limit, cmp.Or(admitted[r].Limit, to[r].Limit)) // A pod without a limit may use any amount.
+		if part[r].Limit > 0 && part[r].Request > part[r].Limit {
+			part[r].Request = part[r].Limit
 		}
 		staysGuaranteed := from[r].IsGuaranteed() && to[r].IsGuaranteed()
-		if staysGuaranteed && !gets[r].IsGuaranteed() {
-			gets[r] = from[r] // A resize must not change the pod's QoS class.
+		if staysGuaranteed && !part[r].IsGuaranteed() {
+			part[r] = from[r] // A resize must not change the pod's QoS class.
 		}
 	}
-	return gets
+	return part
 }

@@ -13,10 +13,14 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// Cgroups tracks pods whose cgroup may have a lower memory limit than their spec. An informer calls its methods.
+// Cgroups tracks pods whose cgroup may have a lower memory limit than their spec. Such a cgroup is called stale. An informer calls Observe
+// for every change of a pod.
 //
 // Some kubelets update a pod's cgroup only when they resize a running container, and report success either way
-// (kubernetes/kubernetes#138760). A status of "running" at the time of the patch proves nothing, as it lags the node by seconds.
+// (kubernetes/kubernetes#138760). A container that was raised while it was down is then OOM-killed at the old limit again. The agent
+// repairs that with a nudge: it adds a few KiB to the limit while a container runs.
+//
+// A status of "running" at the time of the patch does not prove that the cgroup was updated, because the status lags the node by seconds.
 // The proof is that the memory limit in the status changes within one run of a container.
 type Cgroups struct {
 	mu          sync.Mutex
@@ -24,15 +28,17 @@ type Cgroups struct {
 	generations map[types.UID]int64 // of each pod when it was last observed
 }
 
-// Cgroup is what is known of one such pod.
+// Cgroup is what is known about a pod whose cgroup may be stale.
 type Cgroup struct {
-	Version  string           // of the pod when it was last observed
-	Limits   map[string]int64 // in force, by container
-	Since    time.Time
-	Restarts int32 // of all containers; only the kill of a later run shows that the resize did not take
-	extraRun bool  // restarts has been moved on by a run
-	Nudges   int
-	Nudged   time.Time
+	Version string           // the pod's resourceVersion when it was last observed
+	Limits  map[string]int64 // the memory limits that are known to be in force, by container
+	Since   time.Time        // when the cgroup was found to be stale
+	// Restarts is the sum of the restarts of all containers at the resize. Only the kill of a later run shows that the new limit is not in
+	// force.
+	Restarts int32
+	extraRun bool      // Restarts has been raised once to allow one more run; see updateLocked
+	Nudges   int       // how many nudges the agent has made for the present limit
+	Nudged   time.Time // the time of the last nudge
 	// IsGuessed says that the pod was resized before the agent watched it, so the limit may well be in force.
 	IsGuessed bool
 }
@@ -42,7 +48,7 @@ func NewCgroups() *Cgroups {
 	return &Cgroups{stale: map[types.UID]Cgroup{}, generations: map[types.UID]int64{}}
 }
 
-// Observe takes a change of a pod. The first is nil for a new pod, and the second for one that is gone.
+// Observe records a change of a pod. old is nil for a new pod, and pod is nil for one that is gone.
 func (g *Cgroups) Observe(old, pod *corev1.Pod, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -62,19 +68,22 @@ func (g *Cgroups) Observe(old, pod *corev1.Pod, now time.Time) {
 	}
 }
 
-// addLocked judges a pod whose history is unknown, as after a restart of the agent. g.mu must be held.
+// addLocked guesses whether the cgroup of a pod is stale although its history is unknown, as after a restart of the agent. g.mu must be
+// held.
 func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
 	if !WasResizedByAgent(pod, Memory) || pod.Spec.NodeName == "" {
 		return
 	}
 	limits, isStale := memoryLimits(pod), false
 	for name := range limits {
-		own, _ := lastResizes(pod, name)
-		if own.IsZero() || wasPendingAt(pod, own) {
+		resized, _ := lastResizes(pod, name)
+		if resized.IsZero() || wasPendingAt(pod, resized) {
 			continue
 		}
-		if running := kube.StatusOf(pod, name).State.Running; running != nil && running.StartedAt.Add(time.Second).Before(own) {
-			continue // That says nothing of the others: a pod has one time for all our resizes, and the last may have been for one alone.
+		if running := kube.StatusOf(pod, name).State.Running; running != nil && running.StartedAt.Add(time.Second).Before(resized) {
+			// This container was running at the agent's last resize. The other containers still need their own check: a pod records
+			// one time for all of the agent's resizes, and the last may have changed only one container.
+			continue
 		}
 		limits[name], isStale = 0, true
 	}
@@ -83,13 +92,14 @@ func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
 	}
 }
 
-// wasPendingAt reports whether a pod was waiting for a node at a time. Its cgroup was then made with the size that it had got.
+// wasPendingAt reports whether a pod was waiting for a node at a time. After a resize at such a time, its cgroup is created with the new
+// size.
 func wasPendingAt(pod *corev1.Pod, t time.Time) bool {
 	start := pod.Status.StartTime
 	return start != nil && t.After(pod.CreationTimestamp.Time) && !t.After(start.Time)
 }
 
-// updateLocked follows a pod. g.mu must be held.
+// updateLocked decides after an update of a pod whether its cgroup has become stale, or has been repaired. g.mu must be held.
 func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
 	state, ok := g.stale[pod.UID]
 	if !ok && old.Spec.NodeName == "" {
@@ -99,7 +109,7 @@ func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
 		state = Cgroup{Limits: memoryLimits(old), Since: now, Restarts: CountRestarts(pod)}
 	}
 	state.Version = pod.ResourceVersion
-	// An amount that is no whole number of mebibytes or megabytes keeps its nudges, and those must not count as new limits.
+	// Nudges must not count as a new limit. SizeOf removes them only from whole mebibytes or megabytes, so allow for them here.
 	isSameLimit := func(a, b int64) bool { return max(a-b, b-a) <= kube.MaxNudges*kube.NudgeBytes }
 	if !maps.EqualFunc(memoryLimits(old), memoryLimits(pod), isSameLimit) {
 		state.Nudges = 0 // The new limit may be the one that helps, so it must not wait because an earlier one has used up the nudges.
@@ -110,7 +120,9 @@ func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
 			state.Limits[name] = kube.WithoutNudges(GrantedLimit(kube.StatusOf(pod, name)))
 		}
 	}
-	if !state.extraRun && diedDuringResize(old, pod) { // It may have taken, and one more run is cheaper than a new pod.
+	// The container ended while it was being resized, so the new limit may be in force. Allow one more run to find out, which is cheaper
+	// than replacing the pod.
+	if !state.extraRun && diedDuringResize(old, pod) {
 		state.extraRun = CountRestarts(pod) > state.Restarts
 		state.Restarts = CountRestarts(pod)
 	}
@@ -135,8 +147,8 @@ func (g *Cgroups) CountNudge(pod *corev1.Pod, now time.Time) {
 
 // Stale returns the cgroups of those pods whose limit may not be in force.
 //
-// Pods from the API server may be ahead of the informer. One that is down then counts as stale until its resize has been observed.
-// Otherwise its rescue would be reported as made only because the watch lags.
+// A pod that was read from the API server may have a resize that the informer has not seen yet. If that pod is not ready, it counts as
+// stale until the informer has caught up. Otherwise its raise would be reported as applied only because the watch lags.
 func (g *Cgroups) Stale(pods []corev1.Pod, now time.Time) map[types.UID]Cgroup {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -166,6 +178,8 @@ func memoryLimits(pod *corev1.Pod) map[string]int64 {
 	return limits
 }
 
+// resizedWhileRunning reports whether an update of a pod shows that the kubelet has changed the memory limit of a running container, which
+// also updates the pod's cgroup. The container either still runs, or its resize policy has restarted it without an OOM kill.
 func resizedWhileRunning(old, pod *corev1.Pod) bool {
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		before, after := kube.StatusOf(old, container.Name), kube.StatusOf(pod, container.Name)

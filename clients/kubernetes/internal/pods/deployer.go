@@ -16,6 +16,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
+// This file finds out whether the agent may write a field of a workload, such as the resources in its template. If Helm has applied that
+// field and the agent changed it, Helm's next release would fail with a conflict or undo the change. The file also records when the agent
+// has changed a field.
+
 // HandOverAnnotation on an object lists the fields that the agent may change although a deployer has applied them.
 const HandOverAnnotation = "tidemark.dev/hand-over"
 
@@ -33,11 +37,11 @@ const helmReleaseAnnotation = "meta.helm.sh/release-name"
 type SpecField struct {
 	object metav1.Object
 	kind   string
-	name   string          // in HandOverAnnotation
+	name   string          // the field's name in HandOverAnnotation
 	paths  []operator.Path // of the values that the agent would write
 }
 
-// TemplateResources returns the CPU and memory of some containers in the pod template.
+// TemplateResources returns the field that holds the CPU and memory of some containers in the pod template.
 func (w *Workload) TemplateResources(containers ...string) SpecField {
 	f := SpecField{object: w, kind: w.Kind, name: resourcesField}
 	for _, container := range containers {
@@ -48,12 +52,13 @@ func (w *Workload) TemplateResources(containers ...string) SpecField {
 	return f
 }
 
-// ReplicaCount returns the number of replicas of a workload of a built-in kind.
+// ReplicaCount returns the field that holds the number of replicas of a workload of a built-in kind.
 func (w *Workload) ReplicaCount() SpecField {
 	return SpecField{object: w, kind: w.Kind, name: replicasField, paths: []operator.Path{operator.Path{}.Child("spec", "replicas")}}
 }
 
-// ResourcesIn returns the CPU and memory in a field of a custom resource, and the setting that changes with them.
+// ResourcesIn returns the SpecField for the CPU and memory in a field of a custom resource. It includes the setting, such as a heap size,
+// that the agent changes together with them.
 func ResourcesIn(field *operator.Field) SpecField {
 	paths := amountsIn(field.Path)
 	if setting := field.SettingPath(); setting != nil {
@@ -62,7 +67,7 @@ func ResourcesIn(field *operator.Field) SpecField {
 	return SpecField{object: field.Object, kind: field.Object.GetKind(), name: resourcesField, paths: paths}
 }
 
-// ReplicaCountIn returns the number of replicas in a field of a custom resource.
+// ReplicaCountIn returns the SpecField for the number of replicas in a field of a custom resource.
 func ReplicaCountIn(field *operator.Field) SpecField {
 	return SpecField{object: field.Object, kind: field.Object.GetKind(), name: replicasField, paths: []operator.Path{field.Path}}
 }
@@ -74,10 +79,10 @@ func amountsIn(resources operator.Path) []operator.Path {
 	}
 }
 
-// PartToApply returns a container's CPU and memory exactly as they are, zeros included. If the agent applied any other resource too,
-// it would share that with the deployer, who could then not change it.
-func PartToApply(has corev1.ResourceRequirements) corev1.ResourceRequirements {
-	part := corev1.ResourceRequirements{Requests: maps.Clone(has.Requests), Limits: maps.Clone(has.Limits)}
+// PartToApply returns a container's CPU and memory exactly as they are, zeros included, for a server-side apply. If the agent applied any
+// other resource too, it would share the ownership of that field with the deployer, who could then not change it.
+func PartToApply(resources corev1.ResourceRequirements) corev1.ResourceRequirements {
+	part := corev1.ResourceRequirements{Requests: maps.Clone(resources.Requests), Limits: maps.Clone(resources.Limits)}
 	isOther := func(name corev1.ResourceName, _ resource.Quantity) bool {
 		return name != corev1.ResourceCPU && name != corev1.ResourceMemory
 	}
@@ -86,8 +91,8 @@ func PartToApply(has corev1.ResourceRequirements) corev1.ResourceRequirements {
 	return part
 }
 
-// CheckTake returns an error unless the agent may take the field. It takes none that a deployer has applied, since the next release
-// would fail with a conflict or change the field back, unless HandOverAnnotation or the flag --force-conflicts says so.
+// CheckMayChange returns an error unless the agent may change the field. It may not if a deployer has applied the field, since the next
+// release would fail with a conflict or change the field back. HandOverAnnotation and the flag --force-conflicts allow it anyway.
 //
 // The object must come from the API server. The agent's caches keep too little of its metadata.
 func (f SpecField) CheckTake(forceConflicts bool) error {
@@ -169,8 +174,8 @@ func (f SpecField) isInLastApplied() bool {
 	})
 }
 
-// timePrefix makes the name of the annotation that says when the change in another annotation was made. It gives that a domain of its
-// own, because sources take an unknown name under tidemark.dev/ for a team's misspelled setting.
+// timePrefix and the name of an annotation that stores a change form the name of a second annotation, which stores the time of that change.
+// The prefix puts that name outside tidemark.dev/, where Tidemark's sources would report an unknown name as a team's misspelled setting.
 const timePrefix = "time."
 
 // RecordChange returns the annotations that store a change of a workload's spec by the agent, and its time.
@@ -178,26 +183,28 @@ func RecordChange(annotation, change string, now time.Time) map[string]string {
 	return map[string]string{annotation: change, timePrefix + annotation: now.UTC().Format(time.RFC3339)}
 }
 
-// LastChanges returns when the agent last changed a field of the spec, as RecordChange has stored it, and who else did, and when.
-func (w *Workload) LastChanges(field, annotation string) (own time.Time, other string, others time.Time) {
+// LastChanges returns when the agent last changed a field of the spec, as RecordChange has stored it in an annotation. It also returns the
+// other field manager that has written the field last, and when.
+func (w *Workload) LastChanges(field, annotation string) (agentTime time.Time, otherManager string, otherTime time.Time) {
 	for _, entry := range w.ManagedFields {
 		switch {
-		case entry.Time == nil || entry.Subresource == "status": // which has replicas, too
-		case entry.Manager != kube.AgentFieldManager && Manages(entry, field) && entry.Time.After(others):
-			other, others = entry.Manager, entry.Time.Time
+		case entry.Time == nil || entry.Subresource == "status": // The status has a field named replicas too.
+		case entry.Manager != kube.AgentFieldManager && Manages(entry, field) && entry.Time.After(otherTime):
+			otherManager, otherTime = entry.Manager, entry.Time.Time
 		}
 	}
-	return w.changeTime(annotation), other, others
+	return w.changeTime(annotation), otherManager, otherTime
 }
 
+// changeTime returns when the agent made the change that an annotation stores, or the zero time.
 func (w *Workload) changeTime(annotation string) time.Time {
 	if w.Annotations[annotation] == "" {
-		return time.Time{} // People remove it to let the agent try again.
+		return time.Time{} // People remove the annotation to let the agent try again.
 	}
 	if stored, err := time.Parse(time.RFC3339, w.Annotations[timePrefix+annotation]); err == nil {
 		return stored
 	}
-	// A change that was stored without that annotation has its time only in the managed fields.
+	// A change that was stored without the annotation for its time has that time only in the managed fields.
 	for _, entry := range w.ManagedFields {
 		if entry.Manager == kube.AgentFieldManager && entry.Time != nil && Manages(entry, annotation) {
 			return entry.Time.Time

@@ -10,10 +10,14 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// An init container that was declared with the size of the main container follows it: in new pods, in the template and in an operator's
-// fields. Before Kubernetes 1.36 it cannot be resized in a pod that exists, so such a pod may reserve more than its successor will.
+// Many charts give an init container the same resources as the main container. A pod reserves at least as much as its largest init
+// container, so scaling down only the main container would free nothing. Such an init container therefore follows the main container: it
+// gets the same size in new pods, in the template and in an operator's fields.
+//
+// Before Kubernetes 1.36, an init container cannot be resized in a pod that exists. Such a pod may reserve more than the pod that replaces
+// it.
 
-// Followers says in which resources each init container follows the main container.
+// Followers says, by the name of an init container and then by Resource, whether that container follows the main container.
 type Followers map[string][2]bool
 
 // FollowsIn reports in which resources an init container is declared with the size of the main container.
@@ -21,7 +25,8 @@ func FollowsIn(init, declared corev1.ResourceRequirements) [2]bool {
 	return kube.FollowingInit(kube.ResourcesOf(&init), kube.ResourcesOf(&declared))
 }
 
-// DeclaredInit returns the init containers that run once, as they were declared. Of a custom workload, only a pod shows all of them.
+// DeclaredInit returns the init containers that run once, as they were declared. The template of a custom workload lacks some of them, so
+// those are taken from the pod.
 func (w *Workload) DeclaredInit(pod *corev1.Pod) (containers []corev1.Container) {
 	spec := &w.Template.Spec
 	if w.IsCustom() {
@@ -35,8 +40,8 @@ func (w *Workload) DeclaredInit(pod *corev1.Pod) (containers []corev1.Container)
 	return containers
 }
 
-// FollowersOf compares the init containers with the declared size of a container. Its size in the pod says nothing: that may have been
-// resized since, even to exactly the size of an init container.
+// FollowersOf returns which init containers of a pod follow a container. It compares them with that container's size in the template. Its
+// size in the pod is of no use, because it may have been resized since, even to exactly the size of an init container.
 func (w *Workload) FollowersOf(container string, pod *corev1.Pod) Followers {
 	declared, found := FindContainer(&w.Template.Spec, container), Followers{}
 	if declared == nil {
@@ -45,17 +50,19 @@ func (w *Workload) FollowersOf(container string, pod *corev1.Pod) Followers {
 	stored := cmp.Or(kube.ReadNote(w.Annotations, container), &kube.Note{})
 	isNoted := stored.HoldsFor(declared.Resources)
 	for _, init := range w.DeclaredInit(pod) {
-		has, wanted := SizeOf(init.Resources), SizeOf(declared.Resources)
+		initSize, mainSize := SizeOf(init.Resources), SizeOf(declared.Resources)
 		if actual := FindContainer(&pod.Spec, container); w.IsCustom() && actual != nil {
 			for _, r := range Resources {
 				if SizeOf(actual.Resources)[r].Limit > 0 {
-					wanted[r].Limit = cmp.Or(wanted[r].Limit, has[r].Limit) // A LimitRange has given a limit to both.
+					mainSize[r].Limit = cmp.Or(mainSize[r].Limit, initSize[r].Limit) // A LimitRange has given a limit to both.
 				}
 			}
 		}
-		follows := FollowsIn(init.Resources, wanted.Requirements())
+		follows := FollowsIn(init.Resources, mainSize.Requirements())
 		for _, r := range Resources {
+			// An annotation of a custom workload's pod says that the init container has followed before.
 			hasFollowed := w.IsCustom() && strings.Contains(pod.Annotations[kube.InitPrefix+init.Name], r.String())
+			// The note, the agent's annotation on the workload, may say that the two sizes are independent although they are equal.
 			hasOwnSize := isNoted[r] && stored.OwnInit[init.Name][r]
 			isDeclaredAlike := follows[r] && !hasOwnSize
 			follows[r] = hasFollowed || isDeclaredAlike
@@ -65,7 +72,8 @@ func (w *Workload) FollowersOf(container string, pod *corev1.Pod) Followers {
 	return found
 }
 
-// Follow returns the resources of an init container, with the requests and limits of the main container where it follows that.
+// Follow returns the resources of an init container. For each resource in which it follows the main container, they have the main
+// container's request and limit.
 func Follow(init, main corev1.ResourceRequirements, follows [2]bool) corev1.ResourceRequirements {
 	with := func(own, other corev1.ResourceList) corev1.ResourceList {
 		list := corev1.ResourceList{}

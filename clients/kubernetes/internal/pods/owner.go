@@ -9,8 +9,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
-// FindOwner returns the custom resource of one of some kinds that the workload belongs to, or nil. Not every operator marks itself as
-// the controller, and some set no owner reference at all. The reference then has no UID.
+// This file finds out whether an operator manages a workload. The agent must not change such a workload behind the operator's back.
+
+// FindOwner returns the custom resource that the workload belongs to, if it has one of the given kinds, and otherwise nil. Not every
+// operator marks itself as the controller, so any owner reference counts. Some set no owner reference at all, and are found by a label. The
+// returned reference then has no UID.
 func (w *Workload) FindOwner(kinds []*operator.Kind) (*operator.Kind, *metav1.OwnerReference) {
 	for _, kind := range kinds {
 		if i := slices.IndexFunc(w.OwnerReferences, kind.Is); i >= 0 {
@@ -23,7 +26,7 @@ func (w *Workload) FindOwner(kinds []*operator.Kind) (*operator.Kind, *metav1.Ow
 	return nil, nil
 }
 
-// IsCreator reports whether a field manager has created a workload. Nobody can change the selector afterwards.
+// IsCreator reports whether a field manager has created a workload. The creator owns the selector, which nobody can change afterwards.
 func IsCreator(entry metav1.ManagedFieldsEntry) bool {
 	return entry.Subresource == "" && Manages(entry, "selector")
 }
@@ -34,8 +37,11 @@ var (
 	deployerName = regexp.MustCompile(`(?i)helm|kubectl|kustomize|argocd|flux|gitops|pulumi|terraform`)
 )
 
-// findStrictOperator returns the value of Workload.StrictOperator for a StatefulSet. An operator that nobody has described counts if it
-// sets no owner reference, as nothing else then keeps the agent from changing its template.
+// findStrictOperator returns the value of Workload.StrictOperator for a StatefulSet: the name of an operator that tolerates no change to
+// it, or "".
+//
+// An operator for which Tidemark has no description is recognized by its name. It counts as strict only if it sets no owner reference,
+// because nothing else then keeps the agent from changing the template.
 func (w *Workload) findStrictOperator(enabled []*operator.Kind) string {
 	if kind, owner := w.FindOwner(slices.Concat(enabled, operator.BuiltIn())); kind != nil && (kind.RecreatesWorkloads || owner.UID == "") {
 		return kind.Kind

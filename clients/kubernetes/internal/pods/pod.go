@@ -13,6 +13,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
+// This file has helpers that read a pod's containers, their status and the pod's managed fields. A long-running container is a regular
+// container or a sidecar, in contrast to an init container that runs once.
+
 // FindContainer returns a long-running container of a pod, or nil.
 func FindContainer(spec *corev1.PodSpec, name string) *corev1.Container {
 	for _, container := range kube.LongRunning(spec) {
@@ -56,7 +59,8 @@ func KillTime(status corev1.ContainerStatus) time.Time {
 	return killed
 }
 
-// GrantedLimit returns the memory limit that the kubelet reports for a container, with its nudges, or 0.
+// GrantedLimit returns the memory limit that the kubelet reports for a container, or 0. It includes nudges, the few KiB that the agent adds
+// to repair a cgroup.
 func GrantedLimit(status corev1.ContainerStatus) int64 {
 	if status.Resources == nil {
 		return 0
@@ -79,40 +83,40 @@ func TotalOf(pod *corev1.Pod, options podresource.PodResourcesOptions) Size {
 	return Size{CPU: {Request: CPU.In(requests), Limit: CPU.In(limits)}, Memory: {Request: Memory.In(requests), Limit: Memory.In(limits)}}
 }
 
-// lastResizes returns when the agent, and when anybody else, last resized a container in place. A time is zero if nothing of such
-// a resize is left.
-func lastResizes(pod *corev1.Pod, container string) (own, others time.Time) {
+// lastResizes returns when the agent, and when anybody else, last resized a container in place. The times come from the pod's managed
+// fields, so a time is also zero if later resizes have overwritten all fields of that manager.
+func lastResizes(pod *corev1.Pod, container string) (byAgent, byOthers time.Time) {
 	for _, entry := range pod.ManagedFields {
 		switch {
 		case entry.Subresource != "resize" || entry.Time == nil:
 		case !ManagesContainer(entry, container):
 		case entry.Manager == kube.AgentFieldManager:
-			own = entry.Time.Time
-		case entry.Time.After(others):
-			others = entry.Time.Time
+			byAgent = entry.Time.Time
+		case entry.Time.After(byOthers):
+			byOthers = entry.Time.Time
 		}
 	}
-	return own, others
+	return byAgent, byOthers
 }
 
 // ResizedByAgent returns the containers of a pod that the agent has resized in place.
 func ResizedByAgent(pod *corev1.Pod) (names []string) {
 	for _, container := range kube.LongRunning(&pod.Spec) {
-		if own, _ := lastResizes(pod, container.Name); !own.IsZero() {
+		if byAgent, _ := lastResizes(pod, container.Name); !byAgent.IsZero() {
 			names = append(names, container.Name)
 		}
 	}
 	return names
 }
 
-// WasResizedByAgent reports whether an amount of a resource in a pod is from a resize by the agent.
+// WasResizedByAgent reports whether any request or limit of a resource in a pod was set by a resize of the agent.
 func WasResizedByAgent(pod *corev1.Pod, r Resource) bool {
 	return slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {
 		return entry.Subresource == "resize" && entry.Manager == kube.AgentFieldManager && Manages(entry, r.String())
 	})
 }
 
-// Manages reports whether a manager owns any field of a name.
+// Manages reports whether a field manager owns a field with the given name, at any depth of the object.
 func Manages(entry metav1.ManagedFieldsEntry, field string) bool {
 	return entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:`+field+`"`))
 }

@@ -15,26 +15,29 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// Replica is a pod, seen from the container that is the service.
+// Replica is a pod, together with the one container that the agent is sizing. In Tidemark's terms, that container is the service.
+//
+// The container's CPU may have two parts. Lasting CPU belongs to its size. Extra CPU is there only for a while: either temporary CPU for a
+// surge of load, or a boost while the container starts.
 type Replica struct {
 	*corev1.Pod
 
 	Container       *corev1.Container
 	ContainerStatus corev1.ContainerStatus
-	Size            Size   // in its spec
-	Granted         Size   // by the kubelet; that of the spec until it has reported one
-	Wanted          Size   // by the change that is being applied
-	totals          []Size // see Total
-	nextTotals      []Size // see Successor
-	leaderRank      int    // see leaderLabels
+	Size            Size   // the size in the pod's spec
+	Granted         Size   // the size that the kubelet reports; that of the spec until it has reported one
+	Wanted          Size   // the size that the change under way should give it
+	totals          []Size // cached for Total; see extremeTotals
+	nextTotals      []Size // the same for Successor
+	leaderRank      int    // see countLeaderLabels
 
-	CPU         Amount      // in its spec
-	HasExtraCPU bool        // a part of that is temporary or a boost, and is left out of the sizes above
-	Boost       *kube.Boost // nil unless it still has one
-	IsBoostKept bool        // its kubelet has refused to change that CPU, and is not asked again yet
+	CPU         Amount      // the CPU in the spec, extra CPU included
+	HasExtraCPU bool        // a part of CPU is extra, and is left out of Size, Granted and Wanted
+	Boost       *kube.Boost // nil unless the container still has its startup boost
+	IsBoostKept bool        // the kubelet has refused to change the boosted CPU, and is not asked again yet
 
-	// These say when the agent, and when anybody else, last resized the container in place. A time is zero if nothing of such a resize
-	// is left.
+	// These say when the agent, and when anybody else, last resized the container in place. A time is zero if the pod's managed fields show
+	// no such resize.
 	OwnResize, OtherResize time.Time
 }
 
@@ -75,7 +78,8 @@ func (r *Replica) ReportedSize() Size {
 // IsGuaranteed reports whether the pod has the QoS class Guaranteed.
 func (r *Replica) IsGuaranteed() bool { return r.IsGuaranteedBut(CPU) && r.CPU.IsGuaranteed() }
 
-// IsGuaranteedBut reports whether the pod's QoS class depends on one resource of the container: all other requests equal their limits.
+// IsGuaranteedBut reports whether all requests in the pod equal their limits, ignoring one resource of the container. That resource then
+// decides whether the pod's QoS class is Guaranteed.
 func (r *Replica) IsGuaranteedBut(resource Resource) bool {
 	return !slices.ContainsFunc(slices.Concat(r.Spec.InitContainers, r.Spec.Containers), func(container corev1.Container) bool {
 		size := SizeOf(container.Resources)
@@ -102,7 +106,8 @@ var (
 	leaderFlag = regexp.MustCompile(`(?i)(^|[-_./])(is)?(primary|master|leader|active)$`)
 )
 
-// leaderLabels counts the labels that call the pod a leader. The leader has the most: the template may give such a label to all pods.
+// countLeaderLabels counts the labels that call the pod a leader. The template may give such a label to all pods, so the leader is the pod
+// with the highest count.
 func (r *Replica) leaderLabels() (count int) {
 	for name, value := range r.Labels {
 		isRole := leaderRole.MatchString(value) && roleName.MatchString(name)
@@ -114,7 +119,7 @@ func (r *Replica) leaderLabels() (count int) {
 	return count
 }
 
-// LeaderLast orders pods so that restarting one after the other moves the role only once.
+// LeaderLast sorts the leader after the other pods. Restarting pods in that order causes only one failover.
 func LeaderLast(a, b *Replica) int { return cmp.Compare(a.leaderRank, b.leaderRank) }
 
 // IsReady reports whether the whole pod is ready.
@@ -130,10 +135,11 @@ func (r *Replica) UnreadyFor(now time.Time) time.Duration {
 	return 0
 }
 
-// minService is how long a run has to last until it is of use.
+// minUsefulRun is how long a container has to run to be of use to its clients.
 const minService = 30 * time.Second
 
-// Serves reports whether the replica is of use, if only between its kills. No pod is ready just after a kill, so the last run decides.
+// Serves reports whether the replica is of use to its clients, if only between its kills. No pod is ready just after a kill, so the length
+// of the last run decides then.
 func (r *Replica) Serves(now time.Time) bool {
 	running, last := r.ContainerStatus.State.Running, LastTermination(r.ContainerStatus)
 	switch {
@@ -162,7 +168,8 @@ func (r *Replica) HasStarted() bool { return r.IsRunning() || r.IsDown() }
 // KillTime returns when the last run of the container ended if it was an OOM kill, and otherwise the zero time.
 func (r *Replica) KillTime() time.Time { return KillTime(r.ContainerStatus) }
 
-// HasOwnAmount is IsOwnResize for one resource. The end of a boost, for example, says nothing about where the memory is from.
+// IsAmountFromAgent reports whether the agent was the last to resize the container, and has set the given resource in the pod. The first
+// alone is not enough: a resize that ends a boost, for example, says nothing about who has set the memory.
 func (r *Replica) HasOwnAmount(resource Resource) bool {
 	return r.IsOwnResize() && WasResizedByAgent(r.Pod, resource)
 }
@@ -174,7 +181,7 @@ func (r *Replica) WasKilledSinceResize() bool { return r.KillTime().After(r.OwnR
 // resizeLag is how long a container that runs may keep its earlier limit after a resize.
 const resizeLag = 5 * time.Second
 
-// HasTriedResize reports whether the agent's last resize is certain to have been in force at the container's last OOM kill.
+// HasTriedResize reports whether the container was OOM-killed although the agent's last resize was certainly in force by then.
 func (r *Replica) HasTriedResize() bool {
 	started, killed, ok := kube.OOMKill(LastTermination(r.ContainerStatus))
 	return ok && (started.After(r.OwnResize) || killed.Sub(r.OwnResize) > resizeLag)
@@ -183,10 +190,10 @@ func (r *Replica) HasTriedResize() bool {
 // WasResized reports whether anybody has resized the container in place.
 func (r *Replica) WasResized() bool { return !r.OwnResize.IsZero() || !r.OtherResize.IsZero() }
 
-// IsOwnResize reports whether the agent was the last to resize the container.
+// IsLastResizeByAgent reports whether the agent was the last to resize the container.
 func (r *Replica) IsOwnResize() bool { return r.OwnResize.After(r.OtherResize) }
 
-// IsSeen reports whether the kubelet has seen the pod's spec. Before Kubernetes 1.34 it does not say.
+// IsSpecObserved reports whether the kubelet has seen the pod's latest spec. Kubelets before 1.34 do not say, which counts as true.
 func (r *Replica) IsSeen() bool {
 	return r.Status.ObservedGeneration == 0 || r.Status.ObservedGeneration >= r.Generation
 }
@@ -199,19 +206,20 @@ func (r *Replica) IsGranted() bool {
 	return SameResources(*r.ContainerStatus.Resources, r.Container.Resources)
 }
 
-// IsResizing reports whether the kubelet has yet to apply a resize to any container of the pod.
+// IsResizing reports whether the kubelet has yet to see the pod's latest spec, or to apply a resize to any container that the agent has
+// resized.
 func (r *Replica) IsResizing() bool {
 	return !r.IsSeen() || slices.ContainsFunc(kube.LongRunning(&r.Spec), func(container *corev1.Container) bool {
 		actual := kube.StatusOf(r.Pod, container.Name).Resources
-		own, _ := lastResizes(r.Pod, container.Name)
-		if actual == nil || own.IsZero() {
+		byAgent, _ := lastResizes(r.Pod, container.Name)
+		if actual == nil || byAgent.IsZero() {
 			return false
 		}
 		return !SameResources(*actual, container.Resources)
 	})
 }
 
-// Obstacle returns the condition that says why the kubelet does not resize the pod, or nil.
+// ResizeObstacle returns the condition that says why the kubelet does not resize the pod, or nil.
 func (r *Replica) Obstacle() *corev1.PodCondition {
 	if progress := kube.Condition(r.Pod, corev1.PodResizeInProgress); progress != nil && progress.Reason == corev1.PodReasonError {
 		return progress
@@ -219,7 +227,7 @@ func (r *Replica) Obstacle() *corev1.PodCondition {
 	return kube.Condition(r.Pod, corev1.PodResizePending)
 }
 
-// AwaitsOwnResize reports whether the kubelet has not made the agent's last resize of the container.
+// AwaitsAgentResize reports whether the container's last resize is the agent's, and the kubelet has not applied it yet.
 func (r *Replica) AwaitsOwnResize() bool {
 	if !r.IsOwnResize() || r.ContainerStatus.Resources == nil {
 		return false
@@ -227,7 +235,7 @@ func (r *Replica) AwaitsOwnResize() bool {
 	return !SameResources(*r.ContainerStatus.Resources, r.Container.Resources)
 }
 
-// IsBlocked reports whether the kubelet says that it cannot make that resize.
+// IsResizeBlocked reports whether the kubelet says that it cannot apply the agent's last resize of the container.
 func (r *Replica) IsBlocked() bool { return r.AwaitsOwnResize() && r.Obstacle() != nil }
 
 // Unschedulable returns the condition that says why no node takes the pod, or nil.
@@ -246,12 +254,12 @@ func (r *Replica) RestartReason(size Size) string {
 	return ""
 }
 
-// IsDeferred reports whether the kubelet waits for room to make the agent's last resize of the container.
+// IsDeferred reports whether the kubelet waits for free capacity on the node to apply the agent's last resize of the container.
 func (r *Replica) IsDeferred() bool {
 	return r.IsBlocked() && r.Obstacle().Reason == corev1.PodReasonDeferred
 }
 
-// IsRefusedForGood reports whether the kubelet refuses a raise for another reason than a lack of room.
+// IsRefusedForGood reports whether the kubelet refuses a raise, and does not just defer it until the node has free capacity.
 func (r *Replica) IsRefusedForGood() bool {
 	if !r.IsBlocked() || r.IsDeferred() {
 		return false
@@ -269,7 +277,8 @@ func Unschedulable(pod *corev1.Pod) *corev1.PodCondition {
 	return nil
 }
 
-// IsBarredFromNodes reports whether the pod waits for something else than room, such as the node of its volume or one without a sibling.
+// IsBarredFromNodes reports whether the pod is unschedulable for another reason than a lack of resources. For example, it may need the node
+// of its volume, or a node without another replica.
 func (r *Replica) IsBarredFromNodes() bool { return r.Unschedulable() != nil && !r.FindsNoRoom() }
 
 // FindsNoRoom reports whether the scheduler finds no node with enough of a resource for the pod. Only the message says so.
@@ -287,12 +296,14 @@ func (r *Replica) DescribeNoRoom() string {
 	return fmt.Sprintf("no node had room for the pod %s (%s)", r.Name, r.Unschedulable().Message)
 }
 
-// Total returns the request and the limit of the whole pod if the container has an amount. A pod reserves the sum of its containers,
-// or its largest init container if that is more. It has a limit only if all its containers have one.
+// Total returns the request and the limit that the whole pod would have if the container had the given amount. A pod reserves the sum of
+// its containers, or its largest init container if that is more. It has a limit only if all its containers have one.
 func (r *Replica) Total(resource Resource, amount Amount) Amount {
 	if r.totals == nil {
 		r.totals = r.extremeTotals(nil)
 	}
+	// The total is the container's amount plus what the rest of the pod adds, but no less than the total with an empty container. What the
+	// rest adds is the total with hugeAmount, minus hugeAmount.
 	least, most := r.totals[0][resource], r.totals[1][resource]
 	total := Amount{Request: max(least.Request, most.Request-huge+amount.Request)}
 	if amount.Limit > 0 {
@@ -306,14 +317,15 @@ func (r *Replica) TotalSize(size Size) Size {
 	return Size{CPU: r.Total(CPU, size[CPU]), Memory: r.Total(Memory, size[Memory])}
 }
 
-// huge is an amount beside which the other containers of a pod do not decide its total.
+// hugeAmount is so large that a container with it always decides the pod's total, however large the init containers are.
 const huge = 1 << 48
 
-// extremeTotals returns the size of the whole pod if the container and its followers have the least amount, and if they have a huge one.
+// extremeTotals returns two sizes of the whole pod, from which Total derives all others. In the first, the container and the init
+// containers that follow it have the least possible amount. In the second, they have hugeAmount.
 func (r *Replica) extremeTotals(following Followers) (totals []Size) {
 	pod := &corev1.Pod{Spec: r.Spec}
 	pod.Spec.Containers, pod.Spec.InitContainers = slices.Clone(r.Spec.Containers), slices.Clone(r.Spec.InitContainers)
-	for _, amount := range []Amount{{Limit: 1}, {Request: huge, Limit: huge}} { // A limit of 0 would take that of the pod away.
+	for _, amount := range []Amount{{Limit: 1}, {Request: huge, Limit: huge}} { // With a limit of 0, the pod would have no limit.
 		resources := Size{amount, amount}.Requirements()
 		for i, init := range r.Spec.InitContainers {
 			pod.Spec.InitContainers[i].Resources = Follow(init.Resources, resources, following[init.Name])
@@ -324,8 +336,9 @@ func (r *Replica) extremeTotals(following Followers) (totals []Size) {
 	return totals
 }
 
-// Successor returns the pod as its workload would make it again. An init container that follows the main container then never
-// requests more than the containers do together. All calls for a replica must have the same arguments.
+// Successor returns a copy of the replica whose Total is that of the pod which would replace it. In that pod, an init container that
+// follows the main container (see Followers) never requests more than the containers do together. The result is cached, so all calls for a
+// replica must have the same arguments.
 func (r *Replica) Successor(w *Workload, mainContainer string) *Replica {
 	if r.nextTotals == nil {
 		r.nextTotals = r.extremeTotals(w.FollowersOf(mainContainer, r.Pod))

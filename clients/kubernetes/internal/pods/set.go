@@ -11,24 +11,25 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// Set is the pods that a workload has, seen from the container that is the service.
+// Set is the pods of a workload, together with the one container that the agent is sizing in them.
 type Set struct {
 	Workload  *Workload
 	Container string
-	// Replicas are the pods that have the container and are not terminating. The one that was OOM-killed last is first, and otherwise
-	// the leader is last.
+	// Replicas are the pods that have the container, and have neither finished nor are terminating. The most recently OOM-killed pod is
+	// first. Among the pods without a kill, the leader is last.
 	Replicas []*Replica
 	// Others counts the pods that are terminating or lack the container.
 	Others int
 	// All has the pods of the workload in any state, also those that have finished.
 	All []*corev1.Pod
-	// RunsInTrouble are the pods of a CronJob's Jobs that go on after an OOM kill, or find no node. The pods of Jobs are no replicas.
+	// FailingJobPods are the pods of a CronJob's Jobs that restart after an OOM kill of the container, or are unschedulable. The pods of
+	// Jobs are never in Replicas.
 	RunsInTrouble []*Replica
-	// idleJobs are the active Jobs of a CronJob that have no pod.
+	// jobsWithoutPod are the names of a CronJob's active Jobs that have no pod.
 	idleJobs []string
 }
 
-// NewSet describes those of some pods that a workload owns.
+// NewSet returns the set of those candidates that belong to a workload.
 func NewSet(w *Workload, container string, candidates []corev1.Pod) *Set {
 	s := &Set{Workload: w, Container: container, idleJobs: slices.Clone(w.ActiveJobs)}
 	for i := range candidates {
@@ -65,7 +66,7 @@ func (s *Set) With(replicas ...*Replica) *Set {
 	return &other
 }
 
-// OfRunsInTrouble returns a set in which those are the replicas.
+// OfFailingJobPods returns a set whose replicas are the FailingJobPods of this one.
 func (s *Set) OfRunsInTrouble() *Set {
 	runs := &Set{Workload: s.Workload, Container: s.Container, Replicas: s.RunsInTrouble}
 	for _, pod := range s.RunsInTrouble {
@@ -74,7 +75,7 @@ func (s *Set) OfRunsInTrouble() *Set {
 	return runs
 }
 
-// IsRunInTrouble reports whether a pod belongs to a Job, and finds no node or goes on although a container was OOM-killed.
+// IsFailingJobPod reports whether a pod belongs to a Job, and either is unschedulable or has a container that restarts after an OOM kill.
 func IsRunInTrouble(pod *corev1.Pod) bool {
 	if kind, _ := OwnerOf(pod); kind != Job || !kube.IsLive(pod) {
 		return false
@@ -95,7 +96,8 @@ func (s *Set) CountReady() (ready int32) {
 	return ready
 }
 
-// CountMissing returns how many pods the workload's controller has yet to create. A workload that is asleep needs one to wake.
+// CountMissing returns how many pods the workload's controller has yet to create. For a workload that is scaled to zero, it counts the one
+// pod that the workload needs to start again.
 func (s *Set) CountMissing() int64 {
 	return int64(max(0, max(1, int(s.Workload.Replicas))-len(s.Replicas)))
 }
@@ -114,7 +116,8 @@ func (s *Set) LacksPod() bool {
 	return !s.Workload.Ordered || s.firstUnready() == nil
 }
 
-// FindRefusal returns the API server's last answer to a pod that the workload lacks, or "". The Events have the reason FailedCreate.
+// FindRefusal returns the message with which the API server has last refused to create a pod of the workload, or "". The events must be
+// those with the reason FailedCreate.
 func (s *Set) FindRefusal(events []corev1.Event) string {
 	if s.Workload.CreateError != "" {
 		return s.Workload.CreateError

@@ -16,16 +16,17 @@ import (
 // Amount is the request and the limit of one Resource.
 type Amount = sizing.Amount
 
-// Size is the amount of each Resource, without nudges.
+// Size is the CPU and memory of a container, indexed by Resource. It leaves out nudges, the few KiB that the agent adds to a memory limit
+// to make a kubelet update the pod's cgroup.
 type Size [2]Amount
 
 // SizeOf returns the size of a container. In a template, a limit alone also sets the request.
-func SizeOf(has corev1.ResourceRequirements) Size {
-	r := kube.ResourcesOf(&has)
+func SizeOf(resources corev1.ResourceRequirements) Size {
+	r := kube.ResourcesOf(&resources)
 	return Size{CPU: {Request: r.CPURequest, Limit: r.CPULimit}, Memory: {Request: kube.WithoutNudges(r.MemoryRequest), Limit: kube.WithoutNudges(r.MemoryLimit)}}
 }
 
-// SizeFromAPI converts requests and limits. Either may be nil.
+// SizeFromAPI converts the requests and limits of Tidemark's API. Either may be nil.
 func SizeFromAPI(size *tidemarkv1.Size, limits *tidemarkv1.Limits) Size {
 	return Size{
 		CPU:    {Request: int64(size.GetCpuMillis()), Limit: int64(limits.GetCpuMillis())},
@@ -33,7 +34,7 @@ func SizeFromAPI(size *tidemarkv1.Size, limits *tidemarkv1.Limits) Size {
 	}
 }
 
-// ToAPI returns the size of a service of a workload, and its limits.
+// ToAPI converts the size to the requests and limits of Tidemark's API. The number of replicas comes from the workload.
 func (s Size) ToAPI(w *Workload) (*tidemarkv1.Size, *tidemarkv1.Limits) {
 	return &tidemarkv1.Size{CpuMillis: int32(s[CPU].Request), MemoryBytes: s[Memory].Request, Replicas: w.Replicas},
 		&tidemarkv1.Limits{CpuMillis: int32(s[CPU].Limit), MemoryBytes: s[Memory].Limit}
@@ -63,23 +64,24 @@ func (s Size) DescribeChange(to Size) string {
 	return strings.Join(changes, ", ")
 }
 
-// ApplyTo returns the resources of a container with the size. Nothing is removed, and an amount that stays keeps its nudges.
-func (s Size) ApplyTo(has corev1.ResourceRequirements) corev1.ResourceRequirements {
-	gets := corev1.ResourceRequirements{Requests: corev1.ResourceList{}, Limits: corev1.ResourceList{}, Claims: has.Claims}
-	maps.Copy(gets.Requests, has.Requests)
-	maps.Copy(gets.Limits, has.Limits)
-	before := SizeOf(has)
+// ApplyTo returns a copy of a container's resources that has the size. A request or limit that is zero in the size is left as it is, and an
+// amount that does not change keeps its nudges.
+func (s Size) ApplyTo(current corev1.ResourceRequirements) corev1.ResourceRequirements {
+	result := corev1.ResourceRequirements{Requests: corev1.ResourceList{}, Limits: corev1.ResourceList{}, Claims: current.Claims}
+	maps.Copy(result.Requests, current.Requests)
+	maps.Copy(result.Limits, current.Limits)
+	before := SizeOf(current)
 	for _, r := range Resources {
 		if s[r] != before[r] && s[r].Request > 0 {
-			gets.Requests[r.Name()] = *r.Quantity(s[r].Request)
+			result.Requests[r.Name()] = *r.Quantity(s[r].Request)
 		}
-		// A kubelet may refuse to take even a nudge off a limit.
-		keepsLimit := s[r].Limit == before[r].Limit && r.In(has.Limits) >= s[r].Limit
+		// If only the request changes, keep the limit with its nudges. A kubelet may refuse to lower a limit even by a few KiB.
+		keepsLimit := s[r].Limit == before[r].Limit && r.In(current.Limits) >= s[r].Limit
 		if s[r] != before[r] && s[r].Limit > 0 && !keepsLimit {
-			gets.Limits[r.Name()] = *r.Quantity(s[r].Limit)
+			result.Limits[r.Name()] = *r.Quantity(s[r].Limit)
 		}
 	}
-	return gets
+	return result
 }
 
 // Requirements returns the size as the resources of a container.
@@ -87,12 +89,12 @@ func (s Size) Requirements() corev1.ResourceRequirements {
 	return s.ApplyTo(corev1.ResourceRequirements{})
 }
 
-// CPUAndMemory returns the part of a template's resources that the agent changes. A request that is left out stays so, and so does one
-// of zero, which would otherwise read as equal to its limit.
-func CPUAndMemory(has corev1.ResourceRequirements) corev1.ResourceRequirements {
-	part := SizeOf(has).Requirements()
+// CPUAndMemory returns the part of a template's resources that the agent changes. A request that the template leaves out stays absent. A
+// request of zero is kept, because without it the request would default to the limit.
+func CPUAndMemory(resources corev1.ResourceRequirements) corev1.ResourceRequirements {
+	part := SizeOf(resources).Requirements()
 	for _, r := range Resources {
-		if request, ok := has.Requests[r.Name()]; !ok {
+		if request, ok := resources.Requests[r.Name()]; !ok {
 			delete(part.Requests, r.Name())
 		} else if request.IsZero() {
 			part.Requests[r.Name()] = request
@@ -107,7 +109,8 @@ func (s Size) With(r Resource, amount Amount) Size {
 	return s
 }
 
-// AtMost returns the size with the amounts of another, where that has less.
+// AtMost returns the size with the other size's amount for each resource in which that is smaller: its request is no higher, and its
+// request or its limit is lower.
 func (s Size) AtMost(other Size) Size {
 	for _, r := range Resources {
 		if other[r].Request <= s[r].Request && s[r].Exceeds(other[r]) {
@@ -117,7 +120,7 @@ func (s Size) AtMost(other Size) Size {
 	return s
 }
 
-// InWholeMebibytes rounds the memory request down, for people. A node has an odd amount, which would read as "1900904Ki".
+// InWholeMebibytes rounds the memory request down, for use in messages. A node's memory is an odd amount, which would read as "1900904Ki".
 func (s Size) InWholeMebibytes() Size {
 	s[Memory].Request -= s[Memory].Request % (1 << 20)
 	return s
@@ -128,17 +131,17 @@ func (s Size) Requests() Size {
 	return Size{CPU: {Request: s[CPU].Request}, Memory: {Request: s[Memory].Request}}
 }
 
-// Resized returns the size of a container when it has got a target. See Amount.Resized for the limits.
+// Resized returns the size that a container has after it is resized to a target. See Amount.Resized for what happens to the limits.
 func (s Size) Resized(target Size) Size {
 	return Size{CPU: s[CPU].Resized(target[CPU]), Memory: s[Memory].Resized(target[Memory])}
 }
 
 // Resized returns the resources of a container with other requests, and with limits that keep their ratio to those.
-func Resized(has corev1.ResourceRequirements, size *tidemarkv1.Size) corev1.ResourceRequirements {
-	return SizeOf(has).Resized(SizeFromAPI(size, nil)).ApplyTo(has)
+func Resized(current corev1.ResourceRequirements, size *tidemarkv1.Size) corev1.ResourceRequirements {
+	return SizeOf(current).Resized(SizeFromAPI(size, nil)).ApplyTo(current)
 }
 
-// Overlaid returns the size with the amounts of another, as far as that has any.
+// Overlaid returns the size with each request and limit that is not zero in the other size. A limit is raised to its request if necessary.
 func (s Size) Overlaid(other Size) Size {
 	for _, r := range Resources {
 		s[r] = Amount{Request: cmp.Or(other[r].Request, s[r].Request), Limit: cmp.Or(other[r].Limit, s[r].Limit)}
@@ -149,7 +152,7 @@ func (s Size) Overlaid(other Size) Size {
 	return s
 }
 
-// GrownTo returns another size, without the resources of which that requests less.
+// GrownTo returns the size with the other size's amount for each resource of which that requests at least as much. No request falls.
 func (s Size) GrownTo(other Size) Size {
 	for _, r := range Resources {
 		if other[r].Request >= s[r].Request {
@@ -159,7 +162,7 @@ func (s Size) GrownTo(other Size) Size {
 	return s
 }
 
-// Has reports whether the size has the requests of a target.
+// HasRequestsOf reports whether the size has the requests of a target. It ignores limits, and resources that the target does not request.
 func (s Size) Has(target Size) bool { return !s.IsAbove(target) && !s.IsBelow(target) }
 
 // IsAbove reports whether the size requests more of anything than a target.

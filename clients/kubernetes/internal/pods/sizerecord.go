@@ -8,33 +8,36 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// sizeRecordPrefix and the name of a container form the type of the pod's condition that has its SizeRecord.
+// sizeRecordPrefix and the name of a container form the type of the pod condition that stores the container's SizeRecord.
 const sizeRecordPrefix = "sizes.tidemark.dev/"
 
-// SizeRecord says which sizes a container of a pod has had. It bounds the pod's resizes while the API server does not say what it would
-// admit. The agent keeps it in memory, and where needed in a condition of the pod, because a team cannot write the status.
+// SizeRecord says which sizes a container of a pod has had.
+//
+// Before a resize, the agent asks the API server by a dry run whether admission policies allow the new size. If the dry run gives no
+// answer, this record limits the resize instead. The agent keeps it in memory, and where needed in a condition of the pod. An annotation
+// would not do, because a team can write those, but not the pod's status.
 type SizeRecord struct {
-	// FirstMemory is the memory limit from before the agent's first resize, or the request if there was none.
+	// FirstMemory is the memory limit from before the agent's first resize, or the request if the container had no limit.
 	FirstMemory int64 `json:"firstMemory"`
-	// Largest has the highest amounts.
+	// Largest holds the highest requests and limits that the container has had.
 	Largest Size `json:"largest"`
 }
 
-// SizeRecord returns the record of the container up to now. The remembered one is zero if the agent has none, and the declared size is that
-// of the template.
+// SizeRecord returns the container's record, updated with its present size. remembered is the record in the agent's memory, or zero.
+// declared is the container's size in the template.
 func (r *Replica) SizeRecord(remembered SizeRecord, declared Size) SizeRecord {
-	record, has := remembered, SizeOf(r.Container.Resources)
+	record, current := remembered, SizeOf(r.Container.Resources)
 	if record == (SizeRecord{}) {
 		record = r.storedSizeRecord()
 	}
 	if record == (SizeRecord{}) {
-		record.FirstMemory = has[Memory].Capacity()
+		record.FirstMemory = current[Memory].Capacity()
 		if first := declared[Memory].Capacity(); first > 0 && r.HasOwnAmount(Memory) { // An earlier agent may have raised it.
 			record.FirstMemory = min(record.FirstMemory, first)
 		}
 	}
 	for _, resource := range Resources {
-		record.Largest[resource] = record.Largest[resource].AtLeast(has[resource])
+		record.Largest[resource] = record.Largest[resource].AtLeast(current[resource])
 	}
 	return record
 }
@@ -47,7 +50,7 @@ func (r *Replica) storedSizeRecord() (record SizeRecord) {
 	return record
 }
 
-// ConditionFor returns the condition that stores a record, or nil if the pod has that already.
+// ConditionFor returns the pod condition that stores a record, or nil if the pod stores that record already.
 func (r *Replica) ConditionFor(record SizeRecord) *corev1.PodCondition {
 	if record == r.storedSizeRecord() {
 		return nil

@@ -13,7 +13,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file says which volumes of a pod hold data that a successor would not get. In doubt, a volume holds data.
+// This file says which volumes of a pod hold data that would be lost if the agent evicted the pod: an emptyDir is deleted with it, and a
+// hostPath stays on the old node. Kubernetes does not say what a volume is for, so the code guesses from names and mount paths. In doubt, a
+// volume holds data.
 
 // safeVolumesAnnotation tells the Cluster Autoscaler which volumes of a pod may be lost.
 const safeVolumesAnnotation = kube.SafeToEvictAnnotation + "-local-volumes"
@@ -39,6 +41,7 @@ func (r *Replica) FindNodeData() string {
 	return ""
 }
 
+// isSystemPath reports whether a hostPath volume is a socket, a device or a system directory, and so holds no data of the pod.
 func isSystemPath(v *corev1.Volume, mount corev1.VolumeMount) bool {
 	switch kind := cmp.Or(v.HostPath.Type, new(corev1.HostPathUnset)); {
 	case *kind == corev1.HostPathSocket, *kind == corev1.HostPathCharDev:
@@ -65,6 +68,7 @@ func (r *Replica) MayLose(volume string) bool {
 	return r.Annotations[kube.SafeToEvictAnnotation] == "true" || slices.Contains(strings.Split(r.Annotations[safeVolumesAnnotation], ","), volume)
 }
 
+// goesWithPod reports whether a volume can be written to and is deleted with its pod.
 func goesWithPod(v *corev1.Volume) bool {
 	if v.CSI != nil {
 		return v.CSI.ReadOnly == nil || !*v.CSI.ReadOnly
@@ -77,13 +81,16 @@ func (r *Replica) isScratch(v *corev1.Volume, mount corev1.VolumeMount) bool {
 	switch {
 	case scratchName.MatchString(v.Name), mount.MountPath == "/dev/shm":
 		return true
-	case !dataWord.MatchString(v.Name) && r.writesClaimBelow(mount.MountPath): // It is only the directory around the data, as with RabbitMQ's operator.
+	// The volume is only the directory in which the persistent volume is mounted, as with RabbitMQ's operator.
+	case !dataWord.MatchString(v.Name) && r.writesClaimBelow(mount.MountPath):
 		return true
-	case isCalledData(v, mount): // That outranks the rest: Kafka keeps its data below /tmp by default, and etcd often below /var/run.
+		// This comes before the check for scratch paths: Kafka keeps its data below /tmp by default, and etcd often below /var/run.
+	case isCalledData(v, mount):
 		return false
 	case scratchWord.MatchString(v.Name + " " + path.Base(mount.MountPath) + " " + mount.SubPath), scratchPath.MatchString(mount.MountPath):
 		return true
-	default: // Operators add many volumes for their own files. Beside a persistent volume that the pod writes, the data are there.
+		// Operators add many emptyDirs for their own files. If the pod also writes to a persistent volume, assume that its data are there.
+	default:
 		return r.writesClaimBelow("/") && v.EmptyDir != nil
 	}
 }

@@ -30,10 +30,11 @@ const (
 	Job         = "Job"     // It is a service only as part of a CronJob.
 )
 
-// ContainerAnnotation on a pod template names the container that is the service.
+// ContainerAnnotation on a pod template names the main container, which the agent sizes unless a recommendation names another.
 const ContainerAnnotation = "kubectl.kubernetes.io/default-container"
 
-// Workload is what the built-in kinds and the custom resources that make pods have in common.
+// Workload describes a StatefulSet, Deployment, DaemonSet, CronJob or a custom resource that makes pods, without the differences between
+// those kinds.
 type Workload struct {
 	metav1.TypeMeta // with the kind of operator.KindOf
 	metav1.ObjectMeta
@@ -41,33 +42,34 @@ type Workload struct {
 	Selector *metav1.LabelSelector // nil if it is unknown
 	Template corev1.PodTemplateSpec
 	Operated *Operated // nil unless it belongs to a custom resource of an enabled kind
-	// StrictOperator names an operator that may delete the StatefulSet, or replace its pods, when it finds a change. The agent then
-	// writes nothing to it, and keeps its notes elsewhere.
+	// StrictOperator names an operator that may delete the StatefulSet, or replace its pods, when it finds a change. The agent then writes
+	// nothing to the StatefulSet. It keeps its notes, which are otherwise annotations of the workload, on the custom resource or in memory.
 	StrictOperator string
 	Pool           Pool // zero unless it is a DaemonSet
 
 	Replicas        int32
-	DeletesVolumes  bool // of the replicas that are removed
+	DeletesVolumes  bool // removing a replica deletes its volumes
 	Paused          bool
-	Seen            bool // its controller has seen its latest change
-	RollingOut      bool // pods of an older template have yet to be replaced
-	Updated         int32
+	Seen            bool  // its controller has seen its latest change
+	RollingOut      bool  // pods of an older template have yet to be replaced
+	Updated         int32 // how many pods are from the latest template
 	OnDelete        bool  // a change of the template reaches only pods that somebody deletes
-	Partition       int32 // pods below are not updated
+	Partition       int32 // pods with a lower ordinal are not updated
 	AllAtOnce       bool  // a rollout may take away all pods before it has made new ones
 	NeedsSurge      bool  // a rollout takes away no pod before it has made one more
 	Ordered         bool  // a pod is created only when those with lower ordinals are ready
 	FirstOrdinal    int32
-	MinReadySeconds int32    // how long they must have been ready
-	CreateError     string   // why its controller cannot create pods; only a Deployment says
+	MinReadySeconds int32    // how long the pods with lower ordinals must have been ready
+	CreateError     string   // why its controller cannot create pods; only a Deployment reports that
 	ActiveJobs      []string // of a CronJob
 }
 
-// Pool is the part of a DaemonSet that a Workload stands for. See note.InPool.
+// Pool is the node pool of a DaemonSet that a Workload stands for. The pods of each pool may have their own size, so the agent treats each
+// pool as a workload with its own notes. See note.InPool.
 type Pool struct {
-	Name        string // empty for all pods
-	Split       kube.Split
-	NoteChanges map[string]*string // of the annotations, which the next write of a note makes too
+	Name        string             // empty if the Workload stands for all pods
+	Split       kube.Split         // how the nodes are divided into pools
+	NoteChanges map[string]*string // further changes of annotations, which are made with the next write of a note
 }
 
 // Has reports whether a node is in the pool.
@@ -75,7 +77,7 @@ func (p Pool) Has(node *corev1.Node) bool {
 	return p.Name == "" || p.Split.PoolOf(node.Labels) == p.Name
 }
 
-// NotePrefix returns what precedes the container in the annotations of its notes.
+// NotePrefix returns the prefix that, followed by the name of a container, names the annotation with the pool's note.
 func (p Pool) NotePrefix() string {
 	if p.Name == "" {
 		return kube.NotePrefix
@@ -87,13 +89,13 @@ func (p Pool) NotePrefix() string {
 type Operated struct {
 	*operator.Resource // nil if it cannot be read
 
-	Err      error // why it cannot
+	Err      error // why the resource cannot be read
 	IsCustom bool  // the workload is of no built-in kind, so its notes are on the resource
 	// Remembered are the annotations that the agent keeps in memory, because annotating the resource would restart its pods.
 	Remembered map[string]string
 
-	WorkloadObject *unstructured.Unstructured
-	SizeFields     map[string]*operator.Field // by container
+	WorkloadObject *unstructured.Unstructured // the workload itself
+	SizeFields     map[string]*operator.Field // the fields of the resource that set sizes, by container
 }
 
 // NewWorkload describes an object of a built-in kind. It returns nil for any other.
@@ -163,12 +165,12 @@ func CreateError(d *appsv1.Deployment) string {
 // Recreate for StatefulSets, so any other has to count as replacing all at once.
 func isRollingUpdate(strategy string) bool { return strategy == "" || strategy == "RollingUpdate" }
 
-// isAll reports whether a number or a share of replicas is all of them, where there are several.
-func isAll(most *intstr.IntOrString, replicas int32) bool {
-	if most == nil || replicas <= 1 {
+// coversAllReplicas reports whether a maxUnavailable lets a rollout take away all replicas at once. It is false for a single replica.
+func isAll(maxUnavailable *intstr.IntOrString, replicas int32) bool {
+	if maxUnavailable == nil || replicas <= 1 {
 		return false
 	}
-	count, err := intstr.GetScaledValueFromIntOrPercent(most, int(replicas), false)
+	count, err := intstr.GetScaledValueFromIntOrPercent(maxUnavailable, int(replicas), false)
 	return err != nil || count >= int(replicas)
 }
 
@@ -225,8 +227,8 @@ func (w *Workload) IsAsleep() bool { return w.Replicas == 0 }
 // IsCustom reports whether the workload is of a custom kind.
 func (w *Workload) IsCustom() bool { return w.Operated != nil && w.Operated.IsCustom }
 
-// HasReplicaSets reports whether ReplicaSets make the pods, as for a Deployment or an Argo Rollout. Those create a successor while a pod
-// terminates, and from the template of that pod's release.
+// HasReplicaSets reports whether ReplicaSets make the pods, as for a Deployment or an Argo Rollout. A ReplicaSet replaces a pod while that
+// is still terminating, and uses its own template, which may be older than the workload's.
 func (w *Workload) HasReplicaSets() bool {
 	return w.Kind == Deployment || (w.IsCustom() && w.Operated.Kind.HashLabel != "")
 }
@@ -245,8 +247,8 @@ func (w *Workload) RestartsStuckResizes() bool {
 	return resource != nil && resource.Kind.RestartsStuckResizes
 }
 
-// DerivedSetting returns a setting of the engine that follows the memory of a container in the custom resource, or "". Built-in
-// descriptions know that also of operators that are not enabled.
+// DerivedSetting returns the name of a setting of the program in a container, such as a heap size, that follows the container's memory in
+// the custom resource, or "". Tidemark's built-in descriptions of operators provide it even if the operator is not enabled.
 func (w *Workload) DerivedSetting(container string) string {
 	if o := w.Operated; o != nil && o.SizeFields[container] != nil {
 		return cmp.Or(o.SizeFields[container].Setting(), o.Kind.DerivedSetting)
@@ -294,7 +296,8 @@ func OwnerOf(pod *corev1.Pod, custom ...*operator.Kind) (kind, name string) {
 	return "", ""
 }
 
-// Owns reports whether the workload has made a pod. One that it owns directly may be left from an earlier workload of its name.
+// Owns reports whether the workload has made a pod. If the pod's owner is the workload itself and not a ReplicaSet, the UID has to match
+// too, because the pod may be left from an earlier workload of the same name.
 func (w *Workload) Owns(pod *corev1.Pod) bool {
 	var custom []*operator.Kind
 	if w.IsCustom() {
@@ -305,14 +308,15 @@ func (w *Workload) Owns(pod *corev1.Pod) bool {
 	return isNamed && (metav1.GetControllerOfNoCopy(pod).Kind == "ReplicaSet" || metav1.IsControlledBy(pod, w))
 }
 
-// Selects reports whether a pod, with all its labels, may be the workload's. Another kind may name its ReplicaSets as a Deployment does.
+// Selects reports whether the workload's selector matches a pod, or is unknown. The pod must have all its labels. Owns alone can be wrong,
+// because another kind of workload may name its ReplicaSets as a Deployment does.
 func (w *Workload) Selects(pod *corev1.Pod) bool {
 	selector, err := metav1.LabelSelectorAsSelector(w.Selector)
 	return w.Selector == nil || err != nil || selector.Matches(labels.Set(pod.Labels))
 }
 
-// OptedOut reports whether the workload or its custom resource has the annotation or the label, or the pod template has.
-// The agent learns of a namespace's opt-out from the modes of the recommendation.
+// OptedOut reports whether the workload, its custom resource or the pod template has the annotation or label that opts out of sizing. The
+// agent learns of a namespace's opt-out from the modes of the recommendation.
 func (w *Workload) OptedOut() bool {
 	switch r := w.Resource(); {
 	case kube.OptsOut(w.Annotations, w.Labels, w.Template.Annotations, w.Template.Labels):
@@ -334,7 +338,7 @@ func (w *Workload) CheckOwnership() error {
 	return w.CheckResizable()
 }
 
-// CheckResizable returns an error if the agent cannot even take back its own changes.
+// CheckResizable returns an error if the agent cannot resize the workload at all, not even to undo its own changes after an opt-out.
 func (w *Workload) CheckResizable() error {
 	switch {
 	case w.DeletionTimestamp != nil || w.Resource() != nil && w.Resource().GetDeletionTimestamp() != nil:

@@ -22,8 +22,9 @@ import (
 // service when it starts, and regularly after that.
 const signalLookback = 5 * time.Minute
 
-// ClickHouse requests an evaluation of each service that has a recent signal in ClickHouse. It keeps no state: it always sends all
-// recent signals, and the server ignores those that it has seen.
+// ClickHouse requests an evaluation of each service that has a recent signal in ClickHouse. A signal is an event that should not wait for
+// the next routine evaluation, such as an OOM kill. This source keeps no state: it always sends all recent signals, and the server ignores
+// those that it has seen.
 type ClickHouse struct {
 	Server tidemarkv1.RecommendationServiceClient
 	// Tables is usually a storage.DB. Package storage also names the types in these methods.

@@ -12,8 +12,8 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
-// Cron requests an evaluation of every service once per period. The requests are spread evenly over the period, in alphabetical
-// order, as ClickHouse reads neighbours together several times faster.
+// Cron requests an evaluation of every service once per period. The requests are spread evenly over the period. They are in alphabetical
+// order, because ClickHouse reads services with neighbouring names several times faster when it reads them together.
 type Cron struct {
 	Server  tidemarkv1.RecommendationServiceClient
 	Period  time.Duration // default: ten minutes
@@ -67,7 +67,7 @@ func (c *Cron) listServices(ctx context.Context, now time.Time) error {
 	var services []poll.Service
 	err := poll.List(ctx, c.Server, nil, func(r *tidemarkv1.Recommendation) {
 		service := poll.Service{Name: r.GetService(), Evaluated: now}
-		if r.GetEvaluateTime() != nil { // otherwise it is new, and the server is about to evaluate it
+		if r.GetEvaluateTime() != nil { // Otherwise the service is new, and the server is about to evaluate it.
 			service.Evaluated = r.GetEvaluateTime().AsTime()
 		}
 		services = append(services, service)

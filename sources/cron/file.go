@@ -17,6 +17,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file reads and checks the YAML file of schedules. A slot, in this package, is a time at which a schedule is due.
+
 // Schedule says when and how services are evaluated. Most fields mean the same as in a Kubernetes CronJob.
 type Schedule struct {
 	Name     string

@@ -18,14 +18,18 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
+// A run is to a schedule what a Job is to a CronJob: it evaluates the schedule's services once. Its slot is the time at which it was due.
+// The process that executes a run reports its progress to the server every few seconds. If the reports stop, the server considers the run
+// lost, and another process that follows the same schedules takes it over.
+
 const (
 	reportInterval = 5 * time.Second
-	// maxSilence is how long a run starts evaluations without a successful report. The server considers it lost after a minute, and
-	// the last evaluation may take half of that.
+	// maxReportGap is how long a run goes on starting evaluations without a successful report. The server considers a run lost after a
+	// minute without a report, and the last evaluation that was started may take half of that minute.
 	maxSilence = time.Minute - poll.CallTimeout
 	// A service that failed is tried again after a pause that doubles each time. An outage counts as a failure after the same pauses.
 	firstRetry, lastRetry = 10 * time.Second, 5 * time.Minute
-	// awayPause is the delay before retrying a service during an outage.
+	// outageRetryPause is the delay before retrying a service during an outage.
 	awayPause = 2 * time.Second
 	// stopGrace is how long a source may take to report its runs when it is stopped.
 	stopGrace = 500 * time.Millisecond
@@ -37,16 +41,16 @@ type run struct {
 
 	server   runServer
 	logger   *slog.Logger
-	report   *tidemarkv1.Run // how it gets on
-	reported time.Time       // when the server heard that for the last time
-	waiting  []item          // by due
+	report   *tidemarkv1.Run // the state and progress, as they are sent to the server
+	reported time.Time       // when the last successful report was sent
+	waiting  []item          // sorted by the time at which they are due
 	running  int
 	done     chan item
 	resumed  bool // another source began it
 	stopped  bool // this source leaves it unfinished
 
 	outagePauses *backoff.ExponentialBackOff // nil unless an outage has been counted since the last success
-	outageCounts time.Time                   // when it counts again
+	outageCounts time.Time                   // the time from which an outage counts as another failure
 }
 
 type runServer interface {
@@ -74,7 +78,7 @@ func (r *run) execute(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			r.countOutage(err)
 		}
-		_ = r.sendReport(ctx) // says how many services there are
+		_ = r.sendReport(ctx) // tells the server how many services there are
 		if !isRunning(r.report) {
 			return nil
 		}
@@ -114,7 +118,7 @@ func (r *run) findServices(ctx context.Context) error {
 	for _, service := range services {
 		due := slot
 		if r.Every > 0 && r.Completions == 0 {
-			due = slot.Add(offset(service.Name, time.Duration(r.Every)/10*9)) // and be done before the next slot
+			due = slot.Add(offset(service.Name, time.Duration(r.Every)/10*9)) // 90 %, to finish before the next slot
 		}
 		r.waiting = append(r.waiting, item{service: service.Name, due: due})
 	}
@@ -122,16 +126,20 @@ func (r *run) findServices(ctx context.Context) error {
 	return nil
 }
 
-// skipDone returns the services that a resumed run still has to evaluate, and counts the others. Nobody stores which services a run
-// has done, but the server knows those that are current. With `completions` only as many count as the run has reported: other
-// evaluations would soon fill the number, and leave out the services that have waited longest.
+// skipDone returns the services that a run still has to evaluate after it was taken over, and counts the others as succeeded. Nobody stores
+// which services a run has done. So a service counts as done if it is in current, which has those that anybody has evaluated successfully
+// since the run began.
+//
+// With `completions`, no more services count as done than the run has reported. Otherwise evaluations that others have requested would soon
+// reach that number, and the services that have waited longest would be left out.
 func (r *run) skipDone(services []poll.Service, current map[string]bool) []poll.Service {
 	done := int32(len(current))
 	if r.Completions > 0 {
 		done = min(done, r.report.GetSucceeded(), r.report.GetCompletions())
 	}
 	r.report.Succeeded = done
-	if r.BackoffLimit == nil { // it counts services, and those are tried again
+	// Without a backoff limit, Failed is a number of services, and the resumed run tries those services again.
+	if r.BackoffLimit == nil {
 		r.report.Failed = 0
 	}
 	var left []poll.Service
@@ -168,7 +176,8 @@ func (r *run) evaluateAll(ctx context.Context) {
 	for isRunning(r.report) {
 		if ctx.Err() != nil {
 			r.stopped = true
-			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the source was stopped") // only here: the server keeps it for a successor
+			// The run ends only in this process. The server keeps it, so that another process can take it over.
+			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the source was stopped")
 			break
 		}
 		if r.isAhead() {
@@ -188,7 +197,7 @@ func (r *run) evaluateAll(ctx context.Context) {
 			}
 		case <-nextDue:
 		case <-reports.C:
-			err := r.sendReport(ctx) // the next one says the same
+			err := r.sendReport(ctx) // If it fails, the next report has the same information.
 			if err != nil && ctx.Err() == nil && r.isSilent() {
 				r.countOutage(err)
 			}
@@ -222,11 +231,11 @@ func (r *run) startDue(ctx context.Context) <-chan time.Time {
 	return nil
 }
 
-// isAhead reports whether the clock has been set back since the run began. Its services would then wait for the slot, and the server
-// takes no report of it.
+// isAhead reports whether the run's slot is in the future, which means that the clock has been set back since the run began. The run has to
+// end then: its services would wait for the slot, and the server accepts no report of such a run.
 func (r *run) isAhead() bool { return model.IsAhead(r.report.GetSlotTime().AsTime()) }
 
-// isSilent reports whether the server has heard nothing for so long that another source or another run may soon take over.
+// isReportOverdue reports whether the last successful report is so old that another source or another run may soon take over.
 func (r *run) isSilent() bool { return time.Since(r.reported) > maxSilence }
 
 func (r *run) evaluate(ctx context.Context, i item) item {
@@ -274,8 +283,8 @@ func (r *run) countFailure(message string) {
 	}
 }
 
-// countOutage counts an unavailable server against the backoff limit, as often as one failing service would count. Every call
-// fails at once then, so counting each would let a mere restart use up any limit.
+// countOutage counts an unavailable server against the backoff limit, but only as often as one failing service would count. During an
+// outage every call fails at once. If each of them counted, a mere restart of the server would use up any limit.
 func (r *run) countOutage(err error) {
 	if r.BackoffLimit == nil || time.Now().Before(r.outageCounts) {
 		return
@@ -318,7 +327,7 @@ func (r *run) setMessage(message string) {
 	r.report.Message = phrase.Shorten(message, longest)
 }
 
-// sendReport reports how the run gets on. The answer may be that it is over.
+// sendReport sends the run's progress to the server. The server may answer that the run is over, or belongs to another source.
 func (r *run) sendReport(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
@@ -337,7 +346,7 @@ func (r *run) sendReport(ctx context.Context) error {
 	return nil
 }
 
-// sendLastReport reports the end of the run, however long that takes, or quickly if the source stops.
+// sendLastReport reports the end of the run, and retries until that succeeds. If the source is being stopped, it makes one short attempt.
 func (r *run) sendLastReport(ctx context.Context) {
 	poll.Retry(ctx, r.logger, func(ctx context.Context) error {
 		if r.isAhead() {

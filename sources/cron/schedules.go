@@ -44,9 +44,9 @@ type Schedules struct {
 type scheduled struct {
 	*Schedule
 
-	begin   time.Time       // when the schedule was read, as it is now
-	added   bool            // to the file, while this process was running
-	newest  *tidemarkv1.Run // as recorded by the server
+	begin   time.Time       // when this process first read the schedule with its present timing
+	added   bool            // it was added to the file while this process was running
+	newest  *tidemarkv1.Run // the newest run, as recorded by the server
 	synced  time.Time       // when newest was read from the server; zero before that
 	blocked time.Time       // the slot that waits for the end of a run
 	cancel  func()          // ends the latest run of this process
@@ -121,8 +121,8 @@ func (s *Schedules) reload(ctx context.Context) {
 
 // advance reports each slot that has not been recorded yet, oldest first, and starts a run if the server agrees.
 func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
-	// If the clock has been set back, the server no longer counts the runs from before. If it is this process's clock that is behind,
-	// the answer stays the same, so it is not asked for every second.
+	// The newest run may be dated in the future. If the clock has been set back, the server no longer counts that run, so the newest run
+	// has to be read again. If only this process's clock is behind, the answer stays the same, so it is read only once per reportInterval.
 	mayBeOutdated := model.IsAhead(schedule.newest.GetLastSlotTime().AsTime()) && time.Since(schedule.synced) >= reportInterval
 	if model.IsAhead(schedule.begin) {
 		schedule.begin = time.Now()
@@ -151,7 +151,7 @@ func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
 			schedule.watching.Store(true)
 		}
 		if !recorded.GetLastSlotTime().AsTime().After(schedule.newest.GetLastSlotTime().AsTime()) {
-			schedule.blocked = report.GetSlotTime().AsTime() // by a run that is under way
+			schedule.blocked = report.GetSlotTime().AsTime() // The server has not recorded the slot, because a run is under way.
 			schedule.watching.Store(true)
 			return nil
 		}
@@ -163,7 +163,7 @@ func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
 				schedule.cancel()
 			}
 			s.start(ctx, schedule, &run{report: recorded})
-		case schedule.Suspend: // somebody wants it so
+		case schedule.Suspend: // Skipping is intended, and needs no warning.
 		default:
 			s.Logger.WarnContext(ctx, "run not started", "schedule", schedule.Name, "slot", report.GetSlotTime().AsTime(),
 				"slots", report.GetSlots(), "reason", report.GetMessage())
@@ -171,7 +171,8 @@ func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
 	}
 }
 
-// reportSuspension tells the server that a schedule has been suspended or resumed since its last slot. The next one may be a day away.
+// reportSuspension tells the server that a schedule has been suspended or resumed since its last slot. Otherwise the server would learn
+// that only with the next slot, which may be a day away.
 func (s *Schedules) reportSuspension(ctx context.Context, schedule *scheduled) error {
 	seemsSuspended := schedule.newest.GetNextSlotTime() == nil
 	if schedule.newest == nil || seemsSuspended == schedule.Suspend {

@@ -12,7 +12,7 @@ import (
 
 // Timing says when a schedule is due.
 type Timing interface {
-	// Next returns the first slot after a time.
+	// Next returns the first slot after a time. A slot is a time at which the schedule is due.
 	Next(after time.Time) time.Time
 	String() string
 }
@@ -66,7 +66,9 @@ func (c *calendar) String() string { return c.text + " " + c.zone.String() }
 // maxShift is more than clocks ever change by.
 const maxShift = 3 * time.Hour
 
-// Next looks at every match from a while before the time, as clocks that are set back put later ones first.
+// Next returns the first slot after a time. Near a change of the clocks, the order of the matches is not that of their slots: when clocks
+// are set back, the first 2:30 comes before the second 2:00. So Next then looks at all matches from maxShift earlier on, and takes the
+// earliest slot.
 func (c *calendar) Next(after time.Time) time.Time {
 	wall := c.wall(after)
 	if !c.changesNear(after) {
@@ -100,7 +102,8 @@ func (c *calendar) changesNear(t time.Time) bool {
 	return early != late
 }
 
-// slots returns when clocks show the time. In the hours around a change that is so by the offset before it or by that after it.
+// slots returns the slots for a time that the clocks show. Around a change of the clocks, they may show that time with the offset from
+// before the change, with the offset from after it, with both, or never.
 func (c *calendar) slots(wall time.Time) []time.Time {
 	var slots []time.Time
 	early, late := c.offsets(wall)

@@ -62,8 +62,9 @@ func (e Endpoint) AskJSON(ctx context.Context, service string) (recommender.Advi
 	}
 }
 
-// AskTiDB asks as the TiDB operator asks its external autoscaler. The component is the end of the service's name, as the operator
-// names its StatefulSets: "prod/orders-tikv" is the TiKV of the cluster orders. The answer is the count of a group beside it.
+// AskTiDB asks in the format in which the TiDB operator asks its external autoscaler. The component is the end of the service's name,
+// because the operator names its StatefulSets so: "prod/orders-tikv" is the TiKV of the cluster orders. The answer is the number of
+// replicas in a group, which is a set of extra replicas beside the service's own.
 func (e Endpoint) AskTiDB(ctx context.Context, service string) (recommender.Advice, error) {
 	const example = `{"name": "orders", "namespace": "prod", "type": "tikv", "recommendedReplicas": 3}`
 	type cluster struct{ Name, Namespace, Type string }
@@ -93,7 +94,7 @@ func (e Endpoint) AskTiDB(ctx context.Context, service string) (recommender.Advi
 	return groupAdvice(answer.RecommendedReplicas, "")
 }
 
-// isGiven tells 0, which removes a group, from no value.
+// isGiven reports whether the answer has a value for a field. That includes 0, which removes a group.
 func isGiven(value json.RawMessage) bool {
 	return len(value) > 0 && string(value) != "null" && strings.Trim(string(value), `" `) != ""
 }

@@ -98,7 +98,8 @@ func (e *External) askAll(ctx context.Context) error {
 	return work.Wait()
 }
 
-// wants leaves out groups, and sidecars that were not asked for: an outside recommender might answer with the main container's size.
+// wants reports whether to ask about a service. It leaves out groups, which are sets of extra replicas of another service. It also leaves
+// out sidecars unless the filter asks for them, because an outside recommender might answer with the main container's size.
 func (e *External) wants(r *tidemarkv1.Recommendation) bool {
 	if model.HasReason(r, reason.IsGroup) {
 		return false
@@ -109,7 +110,7 @@ func (e *External) wants(r *tidemarkv1.Recommendation) bool {
 	})
 }
 
-// reportFailures makes it a problem if no service got advice, and a warning if only some did.
+// reportFailures reports failed questions in the status: as a problem if all have failed, and as a warning if only some have.
 func (e *External) reportFailures(ctx context.Context, failed, asked int, first error) {
 	var problem, warning error
 	if failed > 0 {

@@ -45,7 +45,7 @@ type Rejection struct {
 // Rejections are those of one write.
 type Rejections []Rejection
 
-// Warning describes the rejections for the status, and returns nil if there are none. The items are called what, such as "samples".
+// Warning describes the rejections for the status, and returns nil if there are none. The argument names the items, such as "samples".
 func (r Rejections) Warning(what string) error {
 	if len(r) == 0 {
 		return nil
@@ -96,7 +96,8 @@ func (c Client) WriteSizes(ctx context.Context, sizes []*tidemarkv1.Allocation) 
 	})
 }
 
-// WriteUrgentSizes is WriteSizes for sizes that a signal waits for. A busy server does not let them wait to share an insert.
+// WriteUrgentSizes is like WriteSizes, for sizes that have to be stored before a signal, such as an OOM kill, can be evaluated. A busy
+// server delays other sizes to store them in one insert, but not these.
 func (c Client) WriteUrgentSizes(ctx context.Context, sizes []*tidemarkv1.Allocation) (Rejections, error) {
 	return write(ctx, "sizes", sizes, sizeLimit, func(ctx context.Context, batch []*tidemarkv1.Allocation) (response, error) {
 		return c.Server.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: batch, Urgent: true})
@@ -134,7 +135,8 @@ func (c Client) ListSizes(ctx context.Context, since time.Time, visit func([]*ti
 	}
 }
 
-// FindNodeLabels returns the label of nodes that the policy names for each of some DaemonSets, by service. Most have none.
+// FindNodeLabels asks by which node label the policy divides each of some DaemonSets into node pools. The result is by service. For most
+// DaemonSets, the policy names no label.
 func (c Client) FindNodeLabels(ctx context.Context, daemonSets []*tidemarkv1.Allocation) (map[string]string, error) {
 	const perCall = 40 // The labels of each may take 64 KiB.
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
@@ -159,6 +161,8 @@ type item interface {
 	GetService() string
 }
 
+// write sends items in as many calls as the limit requires, and returns the rejections of all calls. The argument what names the items in
+// errors.
 func write[Item item](
 	ctx context.Context, what string, items []Item, most limit, call func(context.Context, []Item) (response, error),
 ) (Rejections, error) {

@@ -19,7 +19,8 @@ import (
 
 const (
 	nodesInterval = 5 * time.Minute
-	// firstNodesPause doubles until it is nodesInterval. After a start, services are still being found, and somebody waits for the result.
+	// firstNodesPause is the pause after the first report. It doubles until it is nodesInterval. The first pauses are short because a
+	// source that has just started is still finding services, and a person is probably waiting for the result.
 	firstNodesPause = 10 * time.Second
 	nodesTimeout    = 3 * time.Minute
 )
@@ -27,7 +28,8 @@ const (
 // ErrNotReady says that a source has no complete picture of the cluster at the moment, for a reason that it reports elsewhere.
 var ErrNotReady = errors.New("the cluster has not been read")
 
-// NodeReporter reports the nodes that a source sees. Nothing is sized by them, so a failure is at most a warning.
+// NodeReporter regularly sends the nodes that a source sees, with their pods, to the server, which estimates from them how many nodes could
+// be saved. No recommendation depends on them, so a failure is at most a warning.
 type NodeReporter struct {
 	Source        string
 	FromAPIServer bool
@@ -54,13 +56,15 @@ func (r *NodeReporter) Run(ctx context.Context) {
 			continue
 		}
 		if status.Code(err) == codes.PermissionDenied {
-			// The token is for some tenants. That is a sound setup, and it may change.
+			// The token is limited to some tenants, and may not write nodes. That is a valid setup and needs no warning. The reporter keeps
+			// trying, because the token may be changed.
 			if !wasRefused {
 				r.Logger.InfoContext(ctx, "node pools are not recorded: that needs a token for all namespaces", "answer", err)
 			}
 			wasRefused, backoff, err = true, nodesInterval, nil
 		}
-		if err != nil && !hasFailed { // The server may be restarting, and a warning would outlast that by minutes.
+		// A first failure only leads to an early retry. The server may just be restarting, and a warning would stay for minutes after that.
+		if err != nil && !hasFailed {
 			backoff = firstNodesPause
 		} else {
 			r.Monitor.SetWarning("node pools", err)

@@ -8,12 +8,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A person adopts a size by writing into the template what the pods have already. That changes no size, so no origin can tell the server
-// of it, and a label does.
+// Suppose that the template requests 2 cores, the agent has lowered the pods to 500m, and a person then writes 500m into the template. That
+// person has adopted the size. The source normally tells the server who chose a size when that size changes, but here no pod changes. So it
+// reports the time of the adoption in a label of the service.
 
 var adoptionLabels = [2]string{size.CPU: labelname.CPUAdopted, size.Memory: labelname.MemoryAdopted}
 
-// addAdoptions adds to the facts of a service when its requests were last adopted. The controller and the service may be nil.
+// addAdoptions adds the times at which the requests of a service were last adopted to facts, which become labels of the service. The
+// controller and the service may be nil.
 func (c *controller) addAdoptions(facts map[string]string, known *service) {
 	if known == nil {
 		return
@@ -44,5 +46,6 @@ func requestOf(all kube.Resources, r size.Resource) int64 {
 	if r == size.CPU {
 		return all.CPURequest
 	}
-	return kube.WithoutNudges(all.MemoryRequest) // People copy it from a pod.
+	// People copy the request from a pod, so it may include the few pages that the agent has added to repeat a resize (nudges).
+	return kube.WithoutNudges(all.MemoryRequest)
 }

@@ -15,6 +15,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file describes the HorizontalPodAutoscaler of a workload to the server, in labels of the workload's services. The labels also say
+// how few replicas the workload could have, given its PodDisruptionBudgets and its spread over zones.
+
 // autoscaler is a HorizontalPodAutoscaler.
 type autoscaler struct {
 	kube.Autoscaler
@@ -36,7 +39,8 @@ func (c *cluster) autoscalersOfWorkload(ref kube.Ref) (autoscalers []kube.Autosc
 	return autoscalers
 }
 
-// autoscalerLabelsLocked returns the labels that tell of the autoscalers of a workload's container.
+// autoscalerLabelsLocked returns the labels that describe the autoscalers of a workload's container. While the watch of autoscalers is not
+// up to date, the previous labels stay.
 func (s *source) autoscalerLabelsLocked(ref kube.Ref, replicas []*replica, container string, previous map[string]string) map[string]string {
 	if s.stateLocked(ref.Namespace, autoscalersResource) != current {
 		return kube.PreviousAutoscalerLabels(previous)
@@ -51,7 +55,7 @@ func (s *source) autoscalerLabelsLocked(ref kube.Ref, replicas []*replica, conta
 	return kube.AutoscalerLabels(autoscalers, container, previous)
 }
 
-// replicaNeeds say how few replicas a workload may have. They are from the last report of the nodes.
+// replicaNeeds are the facts that tell how few replicas a workload may have. They are read with each report of the nodes.
 type replicaNeeds struct {
 	zones   int32
 	budgets map[string][]budgetNeed // by namespace
@@ -79,7 +83,8 @@ func (n *replicaNeeds) addBudget(budget *policyv1.PodDisruptionBudget) {
 	n.budgets[budget.Namespace] = append(n.budgets[budget.Namespace], need)
 }
 
-// of returns the fewest replicas for a workload with such a pod.
+// of returns the fewest replicas that a workload may have, given one of its pods: one for each zone if the pods are spread over zones, and
+// enough for each of their PodDisruptionBudgets to allow an eviction.
 func (n *replicaNeeds) of(namespace string, pod *placement) int32 {
 	needed := int32(1)
 	if pod.spreadsOverZones {
@@ -93,7 +98,8 @@ func (n *replicaNeeds) of(namespace string, pod *placement) int32 {
 	return needed
 }
 
-// noteNeeds stores the needs with the zones of some nodes, and has the workloads with autoscalers labelled again. Nil needs are unknown.
+// noteNeeds completes the needs with the number of zones that the nodes are in, and stores them. If they have changed, the labels of the
+// workloads with autoscalers are computed again. needs is nil if the budgets could not be read.
 func (s *source) noteNeeds(needs *replicaNeeds, nodes []nodepool.Node) {
 	if needs == nil {
 		return

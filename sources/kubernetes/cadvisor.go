@@ -7,7 +7,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// series is a series of cAdvisor, or a set of them.
+// cAdvisor is the part of the kubelet that measures containers. This file has the series of it that the source reads, and derives memory
+// usage, page cache and CPU load from their values.
+
+// series is a bit that stands for one series of cAdvisor, or a set of such bits.
 type series uint32
 
 const (
@@ -91,7 +94,7 @@ type measurement struct {
 // cpuCounters is the part of a measurement that a later one needs for its rates of CPU.
 type cpuCounters struct {
 	time time.Time
-	has  series
+	has  series // the series that the scrape had for this cgroup
 
 	cpuSeconds, waitingSeconds, stalledSeconds, periods, throttledPeriods float64
 }
@@ -164,8 +167,8 @@ func (m *measurement) canBeThrottled(cpuLimit int64) bool {
 	return m.periods > 0 // The runtime's own metrics have no quotas at all.
 }
 
-// memory returns what the kernel cannot take back: anonymous memory, and what else is in use besides the page cache, such as
-// shared memory. Without the series of active files, the latter cannot be told from the page cache, and counts as that.
+// memory returns the bytes that the kernel cannot reclaim: anonymous memory, and whatever else is in use besides the page cache, such as
+// shared memory. Without the series of active files, shared memory cannot be told from the page cache, and counts as page cache.
 func (m *measurement) memory() int64 {
 	if !m.has.includes(activeFileSeries) && m.rss > 0 {
 		return int64(m.rss)
@@ -173,7 +176,8 @@ func (m *measurement) memory() int64 {
 	return int64(max(m.rss, m.workingSet-m.activeFile))
 }
 
-// private returns the memory that is neither shared nor page cache. Without the series for that, all of memory may be.
+// private returns the memory that is neither shared nor page cache. Without container_memory_rss, it assumes that all of m.memory() is
+// private.
 func (m *measurement) private() int64 {
 	if m.rss == 0 {
 		return m.memory()
@@ -197,8 +201,11 @@ func (m *measurement) total() int64 {
 	return int64(m.usage)
 }
 
-// pageCache returns what is in use beside m.memory(), and whether that is known. Where it includes shared memory, it is kept for
-// every service. Of one without data, only the active part then counts. That is also the part which an autoscaler reads.
+// pageCache returns the bytes that are in use in addition to m.memory(), and whether that amount is known.
+//
+// For a pod without persistent data, only the active part of the cache counts in two cases. The first is that the series of active files is
+// missing: the amount then includes shared memory, so the recommender leaves room for it in every service. The second is that an autoscaler
+// scales by memory, since that reads the working set, which has only the active part.
 func (m *measurement) pageCache(facts kube.PodFacts, autoscalers []kube.Autoscaler, container string) (bytes int64, known bool) {
 	total := m.total()
 	countsOnlyActive := !m.has.includes(activeFileSeries) || kube.ReadsMemory(autoscalers, container)
@@ -219,7 +226,8 @@ func (m *measurement) loadSince(before *measurement, limit int64) kube.DiskLoad 
 	}
 }
 
-// cpuSince returns the load since an earlier measurement, and false if the counters were reset. What either lacks is 0.
+// cpuSince returns the CPU load since an earlier measurement, and false if the counters were reset. A rate is 0 if one of the two
+// measurements lacks its series.
 func (m *measurement) cpuSince(before *cpuCounters) (kube.CPULoad, bool) {
 	rate := func(s series, increase float64) float64 {
 		if !(before.has & m.has).includes(s) {

@@ -28,7 +28,8 @@ func (x index[K, V]) remove(key K, value V) {
 	}
 }
 
-// cluster links the objects of all informers.
+// cluster is the source's picture of the cluster: the objects of all informers, with indexes that link them. An event only updates this
+// picture and marks the affected workloads as changed. source.refreshLocked later computes their services again.
 type cluster struct {
 	replicas    map[string]*replica // by the pod's UID
 	controllers map[kube.Ref]*controller
@@ -41,14 +42,14 @@ type cluster struct {
 
 	replicasOf    index[kube.Ref, *replica] // by direct controller
 	replicasOn    index[string, *replica]   // by node
-	replicasWith  index[kube.Ref, *replica] // by the objects that may have their settings
+	replicasWith  index[kube.Ref, *replica] // by the ConfigMaps and custom resources that may configure their engines
 	replicaSetsOf index[kube.Ref, kube.Ref]
 	jobsOf        index[kube.Ref, kube.Ref]
 	autoscalersOf index[kube.Ref, kube.Ref]
 	templateUsers index[kube.Ref, kube.Ref] // custom resources, by the Deployment that has their pod template
 
 	lastRun map[kube.Ref]time.Time // when a job of a workload last ended
-	pausing map[kube.Ref]bool      // that was less than minSleep ago
+	pausing map[kube.Ref]bool      // workloads whose last job ended less than minSleep ago
 
 	changed           map[kube.Ref]time.Time // workloads whose services are not up to date, and their last change
 	changedNamespaces map[string]bool
@@ -66,7 +67,7 @@ func newCluster() *cluster {
 	}
 }
 
-// handle takes an event of an informer. Either version of the object may be nil.
+// handle applies an event of an informer to the cluster. before is nil for a new object, and after is nil for a deleted one.
 func (s *source) handle(before, after any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,7 +77,7 @@ func (s *source) handle(before, after any) {
 		if next, ok := after.(*pod); !ok || next.uid != o.uid {
 			c.removePod(o.uid)
 		}
-	case endedPod: // a deletion comes with the last state, which may be the first that shows the end
+	case endedPod: // A deletion has the pod's last state, which may be the first to show that the pod has ended.
 		c.removePod(string(o))
 	case *controller:
 		c.touch(o.ref)
@@ -167,6 +168,7 @@ func (c *cluster) hasDataOn(node string) bool {
 	return false
 }
 
+// setPod stores a version of a pod, and returns the signals that it shows for the first time, such as an OOM kill.
 func (c *cluster) setPod(p *pod) []*signal {
 	r := c.replicas[p.uid]
 	if r == nil {
@@ -186,7 +188,7 @@ func (c *cluster) setPod(p *pod) []*signal {
 	c.touch(p.controller.Ref)
 	for i, container := range p.containers {
 		if k := c.kubelets[p.node]; k != nil && container.reported.HasMoreCPU(r.containers[i].reported.CPU()) {
-			k.attendToCPU(0) // to see soon whether the raise is enough
+			k.attendToCPU(0) // The container has got more CPU. Find out soon whether that is enough.
 		}
 	}
 	signals := r.update(p, time.Now())
@@ -203,13 +205,14 @@ func (c *cluster) removePod(uid string) {
 			c.replicasWith.remove(ref, r)
 		}
 		c.touch(r.controller.Ref)
-		if r.job != nil && r.live { // it has run until now, whether or not it goes on
+		if r.job != nil && r.live { // The job has run until now, also if setPod is about to add the pod again.
 			c.endRun(r.job.owner.Ref, time.Now())
 		}
 	}
 }
 
-// touch marks the workload of a controller as changed.
+// markChanged marks the workload of a controller as changed. It also marks the workloads that depend on the controller: the one of which it
+// is a copy for canary releases, and the custom resources that take their pod template from it.
 func (c *cluster) touch(controller kube.Ref) {
 	if ref, ok := c.workloadOf(controller); ok {
 		c.changed[ref] = time.Now()
@@ -277,8 +280,9 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 	return w
 }
 
-// wantedReleases returns those whose ReplicaSets have replicas, and the newest of a Deployment. That one has none for a moment when it
-// replaces a stuck release, which would look like a rollback.
+// wantedReleases returns the releases (versions of the pod template) whose ReplicaSets have replicas, and the newest release of a
+// Deployment. The newest ReplicaSet has no replicas for a moment when it replaces a stuck release. Leaving it out then would look like a
+// rollback.
 func (c *cluster) wantedReleases(ref kube.Ref) (names []string) {
 	newest := &controller{}
 	for name := range c.replicaSetsOf[ref] {
@@ -297,7 +301,8 @@ func (c *cluster) wantedReleases(ref kube.Ref) (names []string) {
 	return names
 }
 
-// customController describes a custom resource by the ReplicaSets, Jobs or pods that it owns, which takes no right to read it.
+// customController describes a custom resource by the ReplicaSets, Jobs or pods that it owns, so the source needs no permission to read the
+// resource itself. It returns nil if the resource owns none of those.
 func (c *cluster) customController(ref kube.Ref) *controller {
 	top := &controller{ref: ref, labels: map[string]string{model.LabelsMissing: model.LabelsOfCustomResource}}
 	for name := range c.replicaSetsOf[ref] {

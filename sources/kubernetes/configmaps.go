@@ -24,15 +24,17 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
-// The source watches only the names and versions of ConfigMaps. It reads one when a container refers to it, and again when it has
-// changed. Workers do that, so no informer and no signal waits for a text to be parsed.
+// A ConfigMap may hold the memory setting of an engine (the program in a container), such as shared_buffers of PostgreSQL.
+//
+// The source watches only the names and versions of ConfigMaps. It reads the data of one when a container refers to it, and again when it
+// has changed. Separate workers do that, so that no informer and no OOM kill waits for a text to be parsed.
 
 const (
 	configMapKind = "ConfigMap"
 
 	configMapWorkers = 4
 	configMapTimeout = 30 * time.Second
-	// configMapsPerPage is small, as the annotations of each may have a copy of its data.
+	// configMapsPerPage is small, because even the metadata can be large: an annotation may hold a copy of a ConfigMap's data.
 	configMapsPerPage = 100
 )
 
@@ -48,15 +50,15 @@ type configMap struct {
 	read    *configMapRead // nil until a container refers to it
 }
 
-// configMapRead is what some keys of one version of a ConfigMap say.
+// configMapRead is the result of reading some keys of one version of a ConfigMap.
 type configMapRead struct {
 	version  string
-	askedFor string   // the informer's version at the time, which may be an earlier one
+	askedFor string   // the version that the informer showed when the read began; it may be older than version
 	keys     []string // sorted; nil for all
 	content  *engines.ConfigMap
 }
 
-// hasRead reports whether some keys, which are nil for all, have been read from the newest version.
+// hasRead reports whether the given keys have been read from the newest version. nil stands for all keys.
 func (m *configMap) hasRead(keys []string) bool {
 	if m.read == nil {
 		return false
@@ -120,7 +122,7 @@ func (r *configMapReader) metadataClient(namespace string) watch.Client {
 	}
 }
 
-// get returns a ConfigMap. It lists by name, which takes no right beyond those of the watch.
+// get returns a ConfigMap. It lists by name instead of using the verb get, so it needs no permission beyond those of the watch.
 func (r *configMapReader) get(ctx context.Context, ref kube.Ref) (*corev1.ConfigMap, error) {
 	ctx, cancel := context.WithTimeout(ctx, configMapTimeout)
 	defer cancel()
@@ -140,7 +142,7 @@ func (p *pod) configMap(name string) kube.Ref {
 	return kube.Ref{Cluster: p.controller.Cluster, Namespace: p.controller.Namespace, Kind: configMapKind, Name: name}
 }
 
-// setConfigMapLocked takes a new version of a ConfigMap.
+// setConfigMapLocked records a new version of a ConfigMap, and queues it to be read if a container refers to it.
 func (s *source) setConfigMapLocked(listed *listedConfigMap) {
 	c := s.cluster
 	if c.configMaps[listed.ref] == nil {
@@ -257,7 +259,7 @@ func (s *source) readConfigMap(ctx context.Context, ref kube.Ref) error {
 	return nil
 }
 
-// parseConfigMap returns what some keys of a ConfigMap say. They are sorted, and nil for all.
+// parseConfigMap returns the settings of engines in the given keys of a ConfigMap. The keys are sorted, and nil stands for all keys.
 func (s *source) parseConfigMap(o *corev1.ConfigMap, keys []string) *engines.ConfigMap {
 	if keys != nil {
 		isUnused := func(key string) bool {

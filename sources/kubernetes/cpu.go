@@ -9,8 +9,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// firstSign is by how much the share of time that a container is throttled or stalled rises in the sample in which a surge begins.
-// Only the next sample can show the shortage in full.
+// This file finds the containers that are short of CPU right now, and sends a signal for each, so that the server evaluates it at once. A
+// startup boost is extra CPU that Tidemark's webhook gives a container for its start. It is no part of the service's size, so a container
+// sends no such signal while it has one.
+
+// minWaitRise is the rise in the share of time that a container is throttled or stalled which suggests that a shortage of CPU has begun.
+// The sample in which a shortage begins shows only a part of it, so the node is then scraped more often to get the next sample soon.
 const firstSign = 0.1
 
 // cpuState follows the CPU of a container.
@@ -27,13 +31,14 @@ func (c *cpuState) wasBoosted(since time.Time) bool {
 	return c.boost != nil || since.Before(c.boostEnd)
 }
 
-// setResources takes what the kubelet has applied to a container, and the boost in its pod's annotations.
+// setResources records the resources that the kubelet has applied to a container. boost is from the pod's annotations. While the applied
+// CPU is that of the boost, the CPU without the boost is recorded instead.
 func (s *containerState) setResources(applied kube.Resources, boost *kube.Boost, now time.Time) {
 	if !now.After(s.meter.last.time) { // the node's clock is ahead
 		now = s.meter.last.time.Add(time.Millisecond)
 	}
 	switch {
-	case s.cpu.boost == nil: // No boost begins in a pod that exists.
+	case s.cpu.boost == nil: // Only a new pod gets a boost, so none can begin later.
 	case boost.IsIn(applied):
 		applied.CPURequest, applied.CPULimit = boost.Request, boost.Limit
 	default:

@@ -9,15 +9,18 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
 )
 
+// An engine is the program in a container, such as PostgreSQL or a JVM. Its setting is how much memory it is configured to use. This file
+// finds the engine of each container. The setting may be in the pod's spec, in a ConfigMap, or in the custom resource of an operator.
+
 // engineSigns are what the spec of a container says about engines.
 type engineSigns struct {
 	image      string
-	signs      *engines.Container  // nil if that is nothing
-	configMaps map[string][]string // the keys that it refers to, which are nil for all
+	signs      *engines.Container  // nil if the spec says nothing about an engine
+	configMaps map[string][]string // the keys that the container refers to, by ConfigMap; nil for all keys
 }
 
-// readEngineSigns returns the signs of some containers of a pod. Of all that they depend on, only images can change, so the text of a pod
-// is not read again for each new status.
+// readEngineSigns returns what the spec of a pod says about the engines of some of its containers. Of the fields that matter, only the
+// images can change in an existing pod. So the spec is parsed again only if an image has changed, and not for each new status.
 func (s *source) readEngineSigns(o *corev1.Pod, containers []*corev1.Container) []engineSigns {
 	var earlier []container
 	s.mu.Lock()
@@ -39,7 +42,7 @@ func (s *source) readEngineSigns(o *corev1.Pod, containers []*corev1.Container) 
 	return read
 }
 
-// configsOf returns the objects that may have the settings of a pod.
+// configsOf returns the ConfigMaps and the custom resource that may hold the settings of a pod's engines.
 func (p *pod) configsOf() (refs []kube.Ref) {
 	for _, c := range p.containers {
 		for name := range c.configMaps {
@@ -52,7 +55,7 @@ func (p *pod) configsOf() (refs []kube.Ref) {
 	return refs
 }
 
-// touchUsersOf marks the workloads as changed that may have their settings in an object.
+// markUsersChanged marks the workloads as changed whose engines may have their settings in a ConfigMap or a custom resource.
 func (c *cluster) touchUsersOf(ref kube.Ref) {
 	for r := range c.replicasWith[ref] {
 		r.forgetEngines()
@@ -60,7 +63,7 @@ func (c *cluster) touchUsersOf(ref kube.Ref) {
 	}
 }
 
-// matchedEngine is the engine of a container, until its signs or any of its ConfigMaps change.
+// matchedEngine caches the engine of a container, until its signs or any of its ConfigMaps change.
 type matchedEngine struct {
 	signs *engines.Container
 	spec  *engines.Spec // nil if it runs none
@@ -97,8 +100,8 @@ func (s *source) engineLocked(r *replica, container int) *engines.Spec {
 	return spec
 }
 
-// engineSourceLocked returns a resource that may have the setting of a container's engine but is not current, and its state. The state is
-// current if there is no such resource.
+// engineSourceLocked tells whether the source is up to date on all places where a container's engine may have its setting. If it is, the
+// state is current. Otherwise the results are the first Kubernetes resource that is not, such as configmaps, and the state of its watch.
 func (s *source) engineSourceLocked(r *replica, container int) (resource string, state watchState) {
 	c, namespace := &r.containers[container], r.controller.Namespace
 	if spec := s.engineLocked(r, container); spec != nil && spec.IsFinal {

@@ -17,6 +17,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
+// This file starts the informers. Each keeps only the few fields of an object that the source needs, and passes its events to
+// source.handle. A scope is one namespace, or all of them. Some informers are optional: the source goes on without them (see optional.go).
+
 const grantRemedy = "grant that as in examples/kubernetes/base/source-rbac.yaml"
 
 // informer watches one resource in one scope.
@@ -25,7 +28,7 @@ type informer struct {
 
 	resource string
 	subject  string         // the resource and the scope
-	cost     cost           // zero unless the source can do without it
+	cost     cost           // what is lost while an optional informer does not work; zero for a required one
 	operator *operatorWatch // nil for a built-in resource
 	state    watchState     // of an optional one; guarded by source.mu
 }
@@ -33,7 +36,7 @@ type informer struct {
 // newInformers fills s.informers, and returns the informer of nodes, which belongs to no scope.
 func (s *source) newInformers() (*informer, error) {
 	config := rest.CopyConfig(s.Cluster)
-	config.QPS = -1 // the API server guards itself
+	config.QPS = -1 // no rate limit here, as the API server has its own
 	config.ContentType = runtime.ContentTypeProtobuf
 	client, err := clientset.NewForConfig(config)
 	if err != nil {
@@ -79,7 +82,8 @@ func (s *source) newConfigMapInformer(namespace string) *informer {
 	return i
 }
 
-// connect makes an informer hand what strip keeps of each object to the source, and report its failures.
+// connect creates the watch of an informer. The watch reduces each object with strip, passes the result to source.handle, and reports its
+// own failures to the monitor.
 func (s *source) connect(i *informer, namespace string, client watch.Client, example runtime.Object, strip func(runtime.Object) any) {
 	i.subject = watch.Subject(i.resource, namespace)
 	report := s.Monitor.SetProblem
@@ -100,7 +104,7 @@ func (s *source) connect(i *informer, namespace string, client watch.Client, exa
 
 func (i *informer) isOptional() bool { return i.cost != cost{} }
 
-// run watches until the context ends. For an operator it begins once that is needed.
+// run watches until the context ends. The informer of an operator's custom resource first waits for an object that belongs to one.
 func (i *informer) run(ctx context.Context) {
 	if i.operator != nil {
 		select {

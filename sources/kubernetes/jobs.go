@@ -11,11 +11,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
+// This file handles workloads that run Jobs, such as CronJobs. All runs of such a workload share one service. Between two runs the service
+// is asleep, which means that it has no replicas but still exists.
+
 const (
 	jobKind     = "Job"
 	cronJobKind = "CronJob"
 
-	// minSleep is the shortest pause between two runs that counts as sleep. Without it, a frequent job would add two sizes a run.
+	// minSleep is the shortest pause between two runs that counts as sleep. Without it, a job that runs every minute would add two entries
+	// to the service's history of sizes for each run.
 	minSleep = 10 * time.Minute
 )
 
@@ -36,7 +40,8 @@ func (c *Config) stripJob(o *batchv1.Job) any {
 	return job
 }
 
-// endedPod is the UID of a Job's pod that has ended without a signal. Clusters keep those by the thousand.
+// endedPod is the UID of a Job's pod that has ended without an OOM kill, a crash or an eviction. The source keeps nothing else of it,
+// because clusters keep thousands of such pods.
 type endedPod string
 
 // stripJobPod returns a *pod or an endedPod.
@@ -86,8 +91,8 @@ func (c *cluster) endPauses() {
 	}
 }
 
-// runsJobs reports whether the pods of a workload are those of its Jobs. They are not if it has others, as a database does whose
-// operator starts a Job for a backup.
+// runsJobs reports whether the replicas of a workload are the pods of its Jobs. That is false if the workload also has other pods. For
+// example, the operator of a database may start a Job for a backup, whose pod is no replica of the database.
 func (c *cluster) runsJobs(ref kube.Ref) bool {
 	hasOthers := c.controllers[ref] != nil || len(c.replicaSetsOf[ref]) > 0 || len(c.replicasOf[ref]) > 0
 	return ref.Kind == cronJobKind || len(c.jobsOf[ref]) > 0 && !hasOthers

@@ -21,22 +21,28 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 )
 
+// This file decides when to scrape cAdvisor on each kubelet, and turns the results into usage and signals. A node is normally scraped once
+// per ScrapeInterval. It is scraped more often for a while if one of its pods is near its memory limit, is being resized, or may be short
+// of CPU. It is scraped at once if only the pod's cgroup can tell at which limit an OOM kill happened.
+
 const (
-	// maxScrapes bounds the scrapes at once. Failing kubelets get half of them at most, so that their timeouts delay no others.
-	// As many again are reserved for OOM kills.
+	// maxScrapes is how many scrapes may run at one time. Failing kubelets get half of them at most, so that their timeouts delay no
+	// others. Scrapes that an OOM kill waits for may exceed the number, up to twice as many.
 	maxScrapes     = 16
 	maxScrapeBytes = 64 << 20
 	scrapeTimeout  = 40 * time.Second
-	// attentiveInterval is how often a node is scraped while one of its pods needs attention.
+	// fastScrapeInterval is how often a node is scraped while one of its pods has to be watched closely.
 	attentiveInterval = 5 * time.Second
 	// kubeletReportInterval is how often the warnings about kubelets are renewed while no scrape is due. That takes a dozen passes
 	// over all nodes.
 	kubeletReportInterval = 2 * time.Second
 
-	// cpuAttention is for how long that is after the first sign of a shortage of CPU, and after a raise: two samples of cAdvisor.
+	// fastScrapeTime is how long a node is scraped at that interval after the first sign of a shortage of CPU, and after a container has
+	// got more CPU. It covers two samples of cAdvisor.
 	cpuAttention = 40 * time.Second
-	// A node earns one such time in each attentionRefill, and saves up to maxAttention, of which first signs leave attentionForRaises.
-	// So however restless its pods are, it is scraped only about a quarter more often.
+	// A token bucket limits those periods of fast scrapes. A node gets one token per fastScrapeRefill, and holds up to maxFastScrapeTokens.
+	// Signs of a shortage may not use the last tokensKeptForRaises, which are for containers that have just got more CPU. So however much
+	// the load of its pods varies, a node is scraped only about a quarter more often.
 	attentionRefill    = 5 * time.Minute
 	maxAttention       = 8
 	attentionForRaises = 3
@@ -53,7 +59,7 @@ type kubelet struct {
 	took      time.Duration
 	succeeded time.Time
 	err       error
-	missing   series // for any container in the last scrape
+	missing   series // the series that the last scrape lacked for any container
 	hasQuotas bool   // the last scrape showed the CPU quota of some container
 
 	attentiveUntil time.Time
@@ -64,7 +70,7 @@ func newKubelet() *kubelet {
 	return &kubelet{attention: rate.NewLimiter(rate.Every(attentionRefill), maxAttention)}
 }
 
-// attendToCPU has the node scraped more often for a while, unless that would leave less than a reserve of its budget.
+// scrapeFastForCPU has the node scraped more often for fastScrapeTime, unless that would leave fewer than reserve tokens in its bucket.
 func (k *kubelet) attendToCPU(reserve float64) {
 	if time.Until(k.attentiveUntil) >= cpuAttention/2 {
 		return // It is scraped more often already.
@@ -154,8 +160,9 @@ func (s *source) scrapeKubelets(ctx context.Context, client *http.Client) {
 	}
 }
 
-// spread returns the place of the n-th node in an interval. All nodes are first scraped together, and would otherwise fill a core at
-// the start of each interval. Multiples of the golden ratio lie evenly apart, however many there are.
+// spread returns the offset within the interval at which the n-th node is scraped. All nodes are first scraped together, and without
+// offsets they would keep a core busy at the start of each interval. Multiples of the golden ratio lie evenly apart, however many there
+// are.
 func spread(n int, interval time.Duration) time.Duration {
 	_, share := math.Modf(float64(n) * math.Phi)
 	return time.Duration(share * float64(interval))
@@ -194,14 +201,14 @@ func (s *source) nextScrape(k *kubelet) time.Time {
 	switch {
 	case k.urgent, k.began.IsZero():
 		return k.began
-	case k.began.Before(k.attentiveUntil): // a slow kubelet gets time for its resizes
+	case k.began.Before(k.attentiveUntil): // A slow kubelet is scraped less often, to leave it time for resizes.
 		return k.began.Add(min(s.ScrapeInterval, max(attentiveInterval, 2*k.took)))
 	default:
 		return k.phase.Add(k.began.Sub(k.phase).Truncate(s.ScrapeInterval) + s.ScrapeInterval)
 	}
 }
 
-// attend has a pod's node scraped more often for as long as the pod needs that.
+// scrapeFastForPod has a pod's node scraped more often, until the time that the pod asks for.
 func (c *cluster) attend(r *replica) {
 	if k := c.kubelets[r.node]; k != nil && r.attentiveUntil.After(k.attentiveUntil) {
 		k.attentiveUntil = r.attentiveUntil

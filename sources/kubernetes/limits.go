@@ -7,6 +7,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
+// The server raises a container from the memory limit at which it was OOM-killed. Suppose that a container is resized from 1Gi to 2Gi, and
+// is killed a moment later. If the kill happened at 1Gi but is reported at 2Gi, the container is raised again for nothing. This file keeps
+// the recent limits of a pod, to tell which one was in force.
+
 const (
 	maxRevisions = 32
 	// pageBytes is what the kernel rounds a limit down to.
@@ -23,10 +27,11 @@ type limitHistory struct {
 	checked   time.Time  // when the pod's cgroup was last read
 }
 
-// revision is the memory limits that a pod was given at once. They include nudges, which tell revisions apart in the cgroup.
+// revision is the memory limits that a pod was given in one resize, or at its creation. They include nudges: single pages that the agent
+// adds to a limit so that the kubelet applies it again. So two revisions that differ only by a nudge can be told apart in the cgroup.
 type revision struct {
-	since      time.Time // it was not in force before
-	pending    time.Time // when a status last showed a running container without it
+	since      time.Time // the earliest time at which it may have been in force; zero for the limits at creation
+	pending    time.Time // when a status last showed a running container that still had a lower limit
 	containers []int64
 	pod        int64
 	confirmed  time.Time // when the source learned that it reached the pod's cgroup; zero if it has not
@@ -54,7 +59,8 @@ func (h *limitHistory) record(p *pod, now time.Time) {
 	}
 }
 
-// forgetOldest drops a revision. A confirmed one stays while the next is not, because its limit was still in force then.
+// forgetOldest drops the oldest revision. If that one is confirmed and the second is not, it drops the second instead, because the limit of
+// the oldest was then still in force.
 func (h *limitHistory) forgetOldest() {
 	oldest := 0
 	if !h.revisions[0].confirmed.IsZero() && h.revisions[1].confirmed.IsZero() {
@@ -65,7 +71,7 @@ func (h *limitHistory) forgetOldest() {
 
 func (h *limitHistory) latest() *revision { return &h.revisions[len(h.revisions)-1] }
 
-// confirmReported confirms the newest revision with the limits in a pod's status.
+// confirmReported confirms the newest revision whose limits are those in the pod's status.
 func (h *limitHistory) confirmReported(p *pod, now time.Time) {
 	for i, r := range slices.Backward(h.revisions) {
 		if slices.EqualFunc(r.containers, p.containers, func(limit int64, c container) bool { return limit == c.reported.MemoryLimit }) {
@@ -78,7 +84,9 @@ func (h *limitHistory) confirmReported(p *pod, now time.Time) {
 	}
 }
 
-// check takes the limit of the pod's cgroup, from a scrape that began at some time. It overrules what was concluded before that.
+// check compares the revisions with the limit that a scrape has read from the pod's cgroup. It confirms the newest revision with that
+// limit, or all of them if the cgroup has no limit. Newer revisions lose a confirmation that is from before the scrape began, since the
+// cgroup shows that it was wrong.
 func (h *limitHistory) check(limit int64, began time.Time) {
 	h.checked = began
 	matches := func(r revision) bool { return limit == 0 || limit == r.pod-r.pod%pageBytes }
@@ -99,12 +107,12 @@ func (h *limitHistory) check(limit int64, began time.Time) {
 	}
 }
 
-// checkUnexpected takes a limit of the pod's cgroup that no revision has.
+// checkUnexpected handles a limit of the pod's cgroup that matches no revision.
 func (h *limitHistory) checkUnexpected(limit int64, began time.Time) {
 	switch first := h.revisions[0]; {
 	case limit > h.latest().pod:
 		h.latest().confirmed = began
-	case limit < first.pod && first.confirmed.IsZero(): // a resize before the start of the source did not take
+	case limit < first.pod && first.confirmed.IsZero(): // A resize from before the source started has not reached the cgroup.
 		earlier := revision{since: first.since, pod: limit, confirmed: began}
 		for _, own := range first.containers {
 			earlier.containers = append(earlier.containers, max(0, own-(first.pod-limit)))
@@ -113,7 +121,8 @@ func (h *limitHistory) checkUnexpected(limit int64, began time.Time) {
 	}
 }
 
-// assume confirms the last resize during a run, if the kubelet had some time for it and the cgroup has not shown otherwise.
+// assume confirms the last resize that was made while a run of a container lasted, without direct evidence. It does so only if the kubelet
+// had at least fastResize to apply it before the run ended, and the cgroup has not been read since then.
 func (h *limitHistory) assume(during containerRun) {
 	for i, r := range slices.Backward(h.revisions) {
 		if r.since.After(during.finished) {

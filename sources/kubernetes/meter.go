@@ -8,6 +8,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
+// cAdvisor reports counters and gauges for each container. This file compares one measurement with the next. From that it derives the
+// samples of usage, and the signals about memory: the OOM kill of a child process, memory that is about to reach the limit, and thrashing
+// (reading the same data from disk again and again).
+
 const (
 	// usageStep is the least time between two samples of usage, however often a kubelet is scraped.
 	usageStep = 25 * time.Second
@@ -22,18 +26,19 @@ const (
 type meter struct {
 	run        string
 	last       measurement
-	sampled    cpuCounters // of the last one that became CPU usage, or the start of the run
+	sampled    cpuCounters // the counters at the last sample of CPU usage, or at the start of the run
 	hasSampled bool
-	peak       int64 // of memory since then
+	peak       int64 // the highest memory since the last sample
 	trend      kube.MemoryTrend
 	thrashing  kube.ThrashingDetector
 	cache      kube.CacheFilter
-	childKill  *signal // waits for the container to outlive it
+	childKill  *signal // an OOM kill, kept until the next measurement shows that the container has survived it
 }
 
-// measure takes a measurement of a running container, and returns its signals of memory and the measurement before it, which is nil
-// if this one is not new. Of a container that started before the source, earlier kills of child processes are ignored: nobody
-// knows their time.
+// measure records a measurement of a running container. It returns the signals about memory, and the previous measurement. That is nil if
+// cAdvisor has not measured again since.
+//
+// If the container started before the source, the OOM kills in its first measurement are ignored, because nobody knows their time.
 func (r *replica) measure(container int, now measurement, sourceStart time.Time) (signals []*signal, previous *measurement) {
 	c, state := &r.containers[container], &r.states[container]
 	m := &state.meter
@@ -57,7 +62,8 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 	before := m.last
 	m.last = now
 
-	// The counter also rises when the whole container is killed, which the API server reports.
+	// The counter of OOM events also rises when the whole container is killed, and the pod's status reports that kill already. So an event
+	// is reported here only if the container is still alive at the next measurement.
 	if m.childKill != nil && (now.rss > 0 || !now.has.includes(rssSeries)) {
 		signals = append(signals, m.childKill)
 		m.childKill, state.childKills = nil, m.run
@@ -73,7 +79,9 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 	if risk == kube.RiskImminent && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
 		signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryNearLimit, time: now.time, value: limit})
 	}
-	if before.has != 0 && now.time.Sub(before.time) <= maxGap { // not since the start, of which nobody knows when it was slow
+	// The first measurement of a run is left out. Its counters cover all the time since the start, and do not tell when the container was
+	// slow.
+	if before.has != 0 && now.time.Sub(before.time) <= maxGap {
 		shortage, ok := m.thrashing.Add(now.loadSince(&before, limit))
 		if ok && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
 			metric, value := shortage.Signal(limit)
@@ -86,8 +94,8 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 	return signals, &before
 }
 
-// usage returns by metric what a container has used since the last time, or nil if that was too recently. Any measurement of a
-// job may be its last, so none of those is held back.
+// usage returns, by metric, what a container has used since its last sample, or nil if that was less than usageStep ago. For the pod of a
+// Job it always returns a sample, because any measurement may be the last.
 func (r *replica) usage(container int, scrapeInterval time.Duration, autoscalers []kube.Autoscaler) map[string]float64 {
 	c, m := &r.containers[container], &r.states[container].meter
 	before, now := m.sampled, m.last
@@ -110,7 +118,7 @@ func (r *replica) usage(container int, scrapeInterval time.Duration, autoscalers
 		from := before.time
 		if elapsed > max(maxGap, 2*scrapeInterval) { // as in the first sample of a container that is older than the source
 			from = now.time
-		} else if !r.states[container].cpu.wasBoosted(from) { // usage with a boost would look like a shortage at the size without it
+		} else if !r.states[container].cpu.wasBoosted(from) { // Usage with extra CPU for the start would look like a shortage.
 			addCPU(usage, before, now, c.CPULimit)
 		}
 		if from.Sub(c.running.started) < recommender.StartTime {

@@ -8,6 +8,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// A kubelet may lack some series of cAdvisor, depending on its version, its runtime and its kernel. What the source cannot see must not be
+// taken for low usage. So this file finds the missing series of each container, gives its service the labels that stop a scale-down, and
+// warns in the status. From the same series it tells whether a container has pinned cores, which are cores that the kubelet's CPU manager
+// reserves for it alone.
+
 // A container counts as unmeasured if it has run this long, and is absent from this many scrapes in a row. cAdvisor takes a
 // while to find a new one, and loses a dead one before its status shows that.
 const (
@@ -15,7 +20,8 @@ const (
 	unmeasuredScrapes = 3
 )
 
-// neededSeries says what it costs if a series of cAdvisor is missing. The label, if there is one, tells the recommender.
+// neededSeries lists the series that the source needs, and what follows if one is missing. The label, if there is one, is put on the
+// service to tell the recommender.
 var neededSeries = []struct {
 	series      series
 	label, cost string
@@ -41,7 +47,8 @@ type coverage struct {
 	absences uint8 // scrapes in a row without the container
 }
 
-// checkSeriesLocked notes which series a scrape lacks for a running container. Its measurement is nil if it lacks all.
+// checkSeriesLocked records and returns the series that a scrape lacks for a running container. m is nil if the scrape has no series of
+// that container at all.
 func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) series {
 	c, state := &r.containers[container], &r.states[container].coverage
 	missing, isPinned := workingSetSeries|cpuSeries, state.isPinned
@@ -83,8 +90,8 @@ func (k *kubelet) mayPin(m *measurement, cpuLimit int64) bool {
 	return k.hasQuotas && !m.canBeThrottled(cpuLimit)
 }
 
-// measuredLabels returns the labels that hold the scale-downs of a container, or keep its cores whole. While none of its replicas is
-// measured, as during sleep, they stay as they were.
+// measuredLabels returns the labels that follow from the series of a container's replicas: those that stop a scale-down because a series is
+// missing, and the one for pinned cores. While no replica is measured, such as while the workload has no pods, the previous labels stay.
 func measuredLabels(replicas []*replica, container string, previous map[string]string) map[string]string {
 	var all coverage
 	for _, r := range replicas {

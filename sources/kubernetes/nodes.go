@@ -14,7 +14,11 @@ import (
 	"github.com/tidemark-project/tidemark/sources/ingest"
 )
 
-// reportsNodes is false for a source that sees only some namespaces, to which the room of all other pods would look idle.
+// This file describes the nodes and their pods for the server, which estimates from them how many nodes the recommended sizes would save. A
+// note here is a sentence for the reader of that estimate, about something that makes it less certain.
+
+// reportsNodes reports whether the source sends nodes to the server. A source that sees only some namespaces does not, because the capacity
+// that all other pods take would look idle.
 func (c *Config) reportsNodes() bool {
 	return c.SaveNodes != nil && (len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, corev1.NamespaceAll))
 }
@@ -65,7 +69,7 @@ func (s *source) checkPoolLabel(nodes *informer) []string {
 	return []string{nodepool.UnusedLabelNote(s.PoolLabel)}
 }
 
-// placedPod is a pod as the estimate sees it, and what that was made from.
+// placedPod is a pod as it is sent to the server, with the placement that it was made from.
 type placedPod struct {
 	nodepool.Pod
 	placed *placement
@@ -134,8 +138,8 @@ func (s *source) describePods(pins *pins) map[string][]placedPod {
 	return podsOn
 }
 
-// allowPresentSharing keeps only one replica of each workload on a node apart from the others. Replicas that merely prefer to be apart
-// may share a node today, and must not be given more nodes than they have.
+// allowPresentSharing takes the pods of one node, and leaves StaysApart set for only one replica of each workload. Replicas that merely
+// prefer to be apart may share a node today, and the estimate must not give them more nodes than they have.
 func allowPresentSharing(pods []nodepool.Pod) {
 	slices.SortFunc(pods, func(a, b nodepool.Pod) int { return strings.Compare(a.Name, b.Name) })
 	seen := map[[2]string]bool{}
@@ -148,7 +152,7 @@ func allowPresentSharing(pods []nodepool.Pod) {
 	}
 }
 
-// findServices returns the workload of a pod, and by container the service whose size it would get.
+// findServices returns the workload of a pod, and the name of each container's service.
 func (s *source) findServices(p *pod) (workload string, services map[string]string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

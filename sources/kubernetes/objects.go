@@ -25,6 +25,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// Whole Kubernetes objects would take too much memory in a large cluster. So the informers keep only the small types of this file, and
+// source.strip converts each object when it arrives.
+
 const deploymentConfigAnnotation = "openshift.io/deployment-config.name"
 
 // pod is what the source needs of one version of a Pod.
@@ -41,13 +44,13 @@ type pod struct {
 	memoryLimit     int64 // what the pod's cgroup should have
 	facts           kube.PodFacts
 	safeFrom        []string   // the node autoscalers that may not evict it
-	placement       *placement // nil unless it takes room on a node that is reported
+	placement       *placement // nil unless it is live on a node, and the source reports nodes
 
 	live     bool      // neither finished nor being deleted
-	evicted  time.Time // for lack of memory on its node
+	evicted  time.Time // when it was evicted for lack of memory on its node
 	resizing bool      // the kubelet may not have applied the spec
 	resized  time.Time // the last resize in place, in whole seconds
-	resizer  string    // its field manager
+	resizer  string    // the field manager of that resize
 }
 
 // container is a long-running container of a pod.
@@ -58,21 +61,21 @@ type container struct {
 	reported     kube.Resources // from the status, or the spec if that has none
 	memoryLimit  int64          // from the spec, unless the kubelet has deferred or refused it
 	isReported   bool           // the status has resources
-	boost        *kube.Boost    // from the annotations; it may have ended
+	boost        *kube.Boost    // extra CPU for its start, from the annotations; it may have ended
 	hasStarted   bool
-	hidesEnd     bool           // its last state is kube.RestartingAll
+	hidesEnd     bool           // its last state is kube.RestartingAll, which hides why the run ended
 	isActuating  bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
 	running      containerRun   // zero while it is down
 	kills        []containerRun // oldest first
 	crashes      []crash        // oldest first
-	evictedUsage int64          // what the kubelet saw, if that was above the request
+	evictedUsage int64          // its memory at the pod's eviction, if that was above the request
 }
 
 // crash is a run that has failed for another reason than an OOM kill.
 type crash struct {
 	containerRun
 
-	outOfMemory bool // its engine has exited for that
+	outOfMemory bool // the program has exited by itself because it ran out of memory
 }
 
 // containerRun is one start of a container. Its times are whole seconds of the node's clock.
@@ -109,7 +112,7 @@ type controller struct {
 	poolNotePrefix  string          // only in the copy for a node pool
 }
 
-// note is the size that the agent gives to new pods.
+// note is what the source needs of the agent's note: the annotation on a workload that has the size which new pods are given.
 type note struct {
 	size         kube.Resources
 	holds        [2]bool // by resource: it applies to the present template
@@ -278,7 +281,9 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 		if status := kube.StatusOf(o, spec.Name); status.Name != "" {
 			c.setStatus(&status, s.engines)
 		}
-		for _, init := range initKills { // One that has the container's memory gets more only together with it.
+		// An init container that was declared with the same memory as this container is raised only together with it. So its OOM kills
+		// count for this container.
+		for _, init := range initKills {
 			if kube.FollowingInit(init.resources, spec.Resources)[size.Memory] {
 				c.kills = append(c.kills, init.run)
 			}
@@ -287,7 +292,8 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 			c.SlowCPUResize = labelname.ResizeByVPA
 		}
 		c.boost = kube.ReadBoost(o.Annotations, spec.Name)
-		if c.boost.IsIn(spec.Resources) { // so it may be a surge to the same size
+		// The spec has the CPU of the boost. The boost may still have ended, if the agent has since given the same CPU for a surge.
+		if c.boost.IsIn(spec.Resources) {
 			c.boost = kube.ActiveBoost(o, specs[i])
 		}
 		c.evictedUsage = kube.UsageAtEviction(o, spec.Name)
@@ -318,7 +324,8 @@ func killsOf(o *corev1.Pod, inits []kube.Container) (kills []initKill) {
 	return kills
 }
 
-// wasStopped reports whether the kubelet has ended a run, for the end of the pod or for a resize. Most programs then exit with an error.
+// wasStopped reports whether the kubelet has ended a run on purpose, because the pod ends or a resize needs a restart. Most programs then
+// exit with an error, which must not count as a crash.
 func wasStopped(o *corev1.Pod, spec *corev1.Container, run containerRun, resized time.Time) bool {
 	const stopTime = 5 * time.Minute
 	restartsForResize := slices.ContainsFunc(spec.ResizePolicy, func(p corev1.ContainerResizePolicy) bool { return p.RestartPolicy == corev1.RestartContainer })
@@ -339,7 +346,7 @@ func (c *container) setStatus(status *corev1.ContainerStatus, described engines.
 	if last := status.LastTerminationState.Terminated; last != nil {
 		c.hidesEnd = last.Reason == kube.RestartingAll
 	}
-	// The state shows a kill seconds before the last state does, and that is at times empty after a restart.
+	// Both states are read. State shows a kill seconds before LastTerminationState does, and the latter is at times empty after a restart.
 	for _, end := range []*corev1.ContainerStateTerminated{status.LastTerminationState.Terminated, status.State.Terminated} {
 		if started, killed, ok := kube.OOMKill(end); ok {
 			c.kills = append(c.kills, containerRun{end.ContainerID, started, killed, end.ExitCode})

@@ -21,6 +21,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
+// Some workloads belong to the custom resource of an operator, such as a database cluster. That resource may have the labels and
+// annotations that a team has set for Tidemark, and the memory settings of the database. This file watches such resources, for the
+// operators that have a description: a built-in one, or a file given with --operator.
+
 // customResource is what the source needs of a custom resource that has a description.
 type customResource struct {
 	ref      kube.Ref
@@ -90,7 +94,7 @@ func (c *cluster) linkOfWorkload(ref kube.Ref) *resourceLink {
 	return nil
 }
 
-// startWatch has the custom resource read. The link may be nil.
+// startWatch starts to watch the linked kind of custom resource, unless that has begun already. The link may be nil.
 func (l *resourceLink) startWatch() {
 	if l != nil {
 		l.watch.start()
@@ -106,7 +110,7 @@ type operatorWatch struct {
 	start    func()
 }
 
-// newOperatorWatches returns one for each type that a file or a built-in description has.
+// newOperatorWatches returns a watch for each kind of custom resource that is described in one of the files or built in. A file wins.
 func newOperatorWatches(files []string) (watches []*operatorWatch, err error) {
 	var kinds []*operator.Kind
 	for _, file := range files {
@@ -191,7 +195,8 @@ func (s *source) stripResource(kind *operator.Kind, object runtime.Object) any {
 	return resource
 }
 
-// operator returns the watch that covers the controller of a pod, which may have the setting of its engine, or nil.
+// operator returns the watch of the custom resource that directly controls a pod, or nil if there is none. That resource may hold the
+// memory setting of the pod's engine.
 func (p *pod) operator() *operatorWatch {
 	if p.link == nil || p.link.ref != p.controller.Ref {
 		return nil

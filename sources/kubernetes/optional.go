@@ -10,11 +10,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// No signal waits for an optional watch. While one is behind, a service keeps what was known of it, and has a label that holds the
-// scale-downs which the watch might forbid.
+// The source cannot work without its watches of pods and their controllers. Other watches, such as those of HorizontalPodAutoscalers and
+// ConfigMaps, are optional: they may be slow or forbidden, and a signal such as an OOM kill never waits for them.
+//
+// While an optional watch is behind, a service keeps what was known of it. It also gets a label that stops the scale-downs which an object
+// that the source has not seen might forbid.
 
-// maxLag is how long an optional watch may miss changes before it counts as behind, and how long a size without a signal waits for one.
-// Without that time, every start of the source and every change of a ConfigMap would add two sizes to the history of a service.
+// maxLag is how long an optional watch may miss changes before it counts as behind. It is also how long a new size waits for such a watch,
+// unless its service has a signal. Without that wait, every start of the source and every change of a ConfigMap would add two sizes to the
+// history of a service: one with the label that stops scale-downs, and one without.
 const maxLag = 5 * time.Second
 
 const (
@@ -22,7 +26,7 @@ const (
 	configMapsResource  = "configmaps"
 )
 
-// cost says what the source lacks without an optional watch.
+// cost has the texts for warnings that say what is lost while an optional watch is denied or behind.
 type cost struct{ whileDenied, whileBehind string }
 
 const settingsBehind = "the memory of the services that may have a setting there is not scaled down"
@@ -75,7 +79,9 @@ func (s *source) checkWatchesLocked() {
 			if !i.isOptional() {
 				continue
 			}
-			if isOutdated && i.HasSynced() { // An outage is reported as a problem, and the sizes are too old to be sent again.
+			// A required watch is failing too, which is reported as a problem already. The state stays, because a change would send the
+			// sizes again, and those are out of date.
+			if isOutdated && i.HasSynced() {
 				continue
 			}
 			state := i.findState()
@@ -94,7 +100,7 @@ func (s *source) checkWatchesLocked() {
 	s.reportUnreadLocked()
 }
 
-// markScopeLocked has all services of a scope computed again.
+// markScopeLocked marks all services in a namespace to be computed again, or in all namespaces for "".
 func (s *source) markScopeLocked(scope string) {
 	for ref, name := range s.names {
 		if scope == "" || scope == ref.Namespace {
@@ -135,7 +141,7 @@ func (s *source) behindForWorkloadLocked(ref kube.Ref) string {
 	return ""
 }
 
-// awaitsWatchesLocked reports whether a service set should wait a little longer for an optional watch.
+// awaitsWatchesLocked reports whether a service set (a main service with its sidecars) should wait a little longer for an optional watch.
 func (s *source) awaitsWatchesLocked(set *serviceSet) bool {
 	if !s.isBehindLocked(set) {
 		set.behindSince = time.Time{}
@@ -175,8 +181,8 @@ func (s *source) setsWithSignalsLocked() map[string]bool {
 	return sets
 }
 
-// addWatchedFactsLocked adds to the facts about a container what its optional watches say. For those that are not current it keeps the
-// previous labels, and for those that are behind it holds scale-downs.
+// addWatchedFactsLocked adds the labels that come from optional watches to facts, which become labels of a container's service. For a watch
+// that is not current, the previous labels stay. For one that is behind, it also adds the labels that stop scale-downs.
 func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, replicas []*replica, container string, previous map[string]string) {
 	hold := func(label, resource string) {
 		if facts[label] == "" {
@@ -184,7 +190,8 @@ func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, re
 		}
 	}
 	for _, label := range []string{labelname.CPUDataMissing, labelname.MemoryDataMissing} {
-		if s.isWatchedResource(facts[label]) { // The labels of a container that is not measured are taken over, with earlier holds.
+		// A container that is not measured keeps its previous labels, so facts may still name a watch that has caught up since.
+		if s.isWatchedResource(facts[label]) {
 			delete(facts, label)
 		}
 	}

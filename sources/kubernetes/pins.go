@@ -20,11 +20,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/report/nodepool"
 )
 
-// pins are the budgets and volumes that keep pods where they are. They are listed for each report, so they need no cache.
+// A pod pins its node if a node autoscaler cannot remove the node because of it, such as a pod with a local volume. Smaller requests do not
+// save such a node, so the estimate of savings has to know. This is unrelated to a size that a person has pinned.
+
+// nodePins are the PodDisruptionBudgets and volumes that keep pods where they are. They are listed anew for each report of the nodes, so
+// they need no informer.
 type pins struct {
 	budgets      map[string][]labels.Selector  // those that allow no eviction, by namespace
 	system       []labels.Selector             // all budgets of kube-system
-	local, zonal map[types.NamespacedName]bool // claims
+	local, zonal map[types.NamespacedName]bool // PersistentVolumeClaims whose volume is tied to one node, or to a zone
 	needs        *replicaNeeds                 // nil if the budgets could not be read
 	notes        []string                      // what could not be read
 }

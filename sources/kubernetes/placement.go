@@ -14,7 +14,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/report/nodepool"
 )
 
-// placement is the room that a pod takes on its node, and what keeps it there. It is all that is kept of a pod without a service.
+// placement is what the estimate of saved nodes needs of a pod: the requests that it reserves on its node, and what keeps it from moving to
+// another one. For a pod that belongs to no service, the source keeps nothing else.
 type placement struct {
 	node               string
 	containers         []placedContainer
@@ -36,7 +37,8 @@ type placedContainer struct {
 	requests nodepool.Resources
 }
 
-// placementOf returns nil if the pod takes no room, or if the source reports no nodes.
+// placementOf returns the placement of a pod. It is nil if the pod has no node, has ended or is being deleted, or if the source reports no
+// nodes.
 func (c *Config) placementOf(o *corev1.Pod, owner ownerRef) *placement {
 	if !c.reportsNodes() || o.Spec.NodeName == "" || !kube.IsLive(o) {
 		return nil
@@ -151,7 +153,7 @@ func spreadKeys(o *corev1.Pod) (keys []string) {
 	return keys
 }
 
-// selectsOneNode reports whether a pod asks for a single node by its name, so that its successor could run nowhere else.
+// selectsOneNode reports whether a pod asks for a single node by its name, so that a replacement could run nowhere else.
 func selectsOneNode(spec *corev1.PodSpec) bool {
 	if spec.NodeSelector[corev1.LabelHostname] != "" {
 		return true

@@ -12,7 +12,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// This file gives a DaemonSet a service for each node pool.
+// The pods of a DaemonSet may need very different sizes on different nodes. So a DaemonSet that runs in several node pools is split: it
+// gets a service for each pool. It also keeps the service for all of its pods, which is called the whole, and which gets a copy of every
+// pool's samples. A policy may name the node label that tells the pools apart, so the source asks the server for that.
 
 const daemonSetKind = "DaemonSet"
 
@@ -40,7 +42,8 @@ func (c *cluster) partsOf(ref kube.Ref, split kube.Split) map[string]*part {
 	return parts
 }
 
-// nextSplit returns how a workload is split. Until the server has said which label its policy names, that stays as it is.
+// nextSplit returns the pools into which a workload is to be split. Until the server has said which node label the policy names, the source
+// keeps the label of the previous split, and does not split a DaemonSet for the first time.
 func (set *serviceSet) nextSplit(name string, w *kube.Workload, placement kube.Placement, poolLabel string) kube.Split {
 	previous := kube.SplitOf(set.previous(name).GetLabels())
 	switch {
@@ -79,7 +82,7 @@ func (c *cluster) poolOf(r *replica, split kube.Split) string {
 
 func poolOfService(a *tidemarkv1.Allocation) string { return a.GetLabels()[labelname.NodePool] }
 
-// appendWithWhole appends a sample. One from a pool counts for its whole too.
+// appendWithWhole appends a sample. If the sample is from a pool, it also appends a copy for the service of the whole DaemonSet.
 func appendWithWhole(batch []model.Sample, sample model.Sample, pool string) []model.Sample {
 	batch = append(batch, sample)
 	if pool != "" {
@@ -106,7 +109,7 @@ func (s *source) readNodeLabels(ctx context.Context) error {
 		if set == nil {
 			continue
 		}
-		// Time alone ends the split of a DaemonSet that has one pool left.
+		// A DaemonSet that has only one pool left stops being split after some time. No event shows that, so it is computed again here.
 		if set.nodeLabel == nil || *set.nodeLabel != label || len(set.split.Pools) == 1 {
 			s.stale[a.GetService()] = true
 		}

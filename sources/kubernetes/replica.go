@@ -9,6 +9,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file compares each version of a pod with the previous one, to find the OOM kills, crashes and evictions that are new. These become
+// signals, for which the server evaluates the service at once. The hard part is to tell at which memory limit a kill happened if the pod
+// was being resized (see limitHistory). A run is one start of a container, until it ends.
+
 const (
 	// exitKilled is the exit code of a process that got SIGKILL.
 	exitKilled = 137
@@ -16,7 +20,7 @@ const (
 	fastResize, slowResize = time.Second, 5 * time.Second
 )
 
-// replica is a pod over time.
+// replica is the latest version of a pod, with what the source has learned from its earlier versions.
 type replica struct {
 	*pod // the latest version
 
@@ -24,7 +28,7 @@ type replica struct {
 	states         []containerState // in the order of the pod's containers, which never changes
 	limits         limitHistory
 	sawEviction    bool
-	onlyBoosted    bool      // it had a startup boost, and has had no resize but the end of that
+	onlyBoosted    bool      // its only resize so far, if any, has ended its startup boost (extra CPU for its start)
 	attentiveUntil time.Time // its node is scraped more often until then
 }
 
@@ -37,12 +41,14 @@ type containerState struct {
 	shortAt       int64 // the highest limit at which it has run out of memory, or was about to
 	lastCrash     time.Time
 	lastStart     time.Time
-	staleLimit    int64  // at which a run was killed that had started with more in its spec; 0 once a higher limit is in force
-	childKills    string // the last run in which a child process was killed
-	meter         meter
-	coverage      coverage
-	configured    *configured    // nil unless a ConfigMap has given it a setting
-	engine        *matchedEngine // nil until it is needed
+	// staleLimit is an old limit that has stayed in force in the pod's cgroup: a run was killed at it, although it had started with a
+	// higher one in its spec. It is 0 once a higher limit is in force.
+	staleLimit int64
+	childKills string // the last run in which a child process was killed
+	meter      meter
+	coverage   coverage
+	configured *configured    // nil unless a ConfigMap has given it a setting
+	engine     *matchedEngine // nil until it is needed
 }
 
 // signal is a sample that calls for an evaluation at once.
@@ -52,7 +58,7 @@ type signal struct {
 	metric    string
 	time      time.Time
 	value     int64
-	reads     float64       // per second of CPU, while it thrashed
+	reads     float64       // for thrashing: the reads from disk per second of CPU
 	killed    *containerRun // set while the limit of an OOM kill is not decided
 	seen      time.Time
 	pool      string // of its service, once that is known
@@ -81,7 +87,7 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 	r.pod = p
 	r.limits.record(p, now)
 	hasSameLimit := func(a, b container) bool { return a.memoryLimit == b.memoryLimit }
-	if !slices.EqualFunc(p.containers, previous.containers, hasSameLimit) { // to see soon whether the resize takes
+	if !slices.EqualFunc(p.containers, previous.containers, hasSameLimit) { // Find out soon whether the resize is applied.
 		r.attentiveUntil = now.Add(2 * slowResize)
 	}
 	r.postponeResize(previous, now)
@@ -98,9 +104,10 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 			r.onlyBoosted = r.onlyBoosted && state.resources == had
 		}
 		for _, killed := range c.kills {
-			// A container that has lost a child process is marked as OOMKilled however it ends later.
-			isEcho := killed.id != "" && killed.id == state.childKills && killed.exitCode != exitKilled
-			if isNewEnd(killed, before.kills, state.lastKill) && !isEcho {
+			// Once a child process was OOM-killed, the container is marked as OOMKilled however it ends later. That kill has been reported
+			// already, so such an end counts only if the container itself got SIGKILL.
+			isSameKill := killed.id != "" && killed.id == state.childKills && killed.exitCode != exitKilled
+			if isNewEnd(killed, before.kills, state.lastKill) && !isSameKill {
 				state.lastKill = slices.MaxFunc([]time.Time{state.lastKill, killed.finished}, time.Time.Compare)
 				signals = append(signals, r.kill(i, killed, before))
 			}
@@ -126,8 +133,11 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 	return signals
 }
 
-// isNewEnd reports whether the end of a run is news, given those in the previous version of its pod and the latest that was reported.
-// If the node's clock was ahead then, all later ends are dated before that one.
+// isNewEnd reports whether the end of a run has yet to be reported. previous are the ends in the previous version of the pod, and latest is
+// the time of the last end that was reported.
+//
+// An end is normally new if it is after latest. But if the node's clock was ahead at that time, all later ends are dated before it. An end
+// is then new if the previous version did not show it.
 func isNewEnd[Run interface{ end() time.Time }](run Run, previous []Run, latest time.Time) bool {
 	if run.end().After(latest) {
 		return true
@@ -147,8 +157,9 @@ func (r *replica) sawWhyRunEnded(container int) bool {
 	return r.states[container].lastCrash.After(started)
 }
 
-// postponeResize dates the latest resize later if a new status shows that the kubelet is behind. The container may be dead
-// already, and the pod's cgroup still get the new limit afterwards.
+// postponeResize moves the time from which the latest resize may be in force, if a new status shows that the kubelet has not applied it
+// yet. The container may already be dead at that point. If the pod's cgroup gets the new limit afterwards, the kill must not count at that
+// limit.
 func (r *replica) postponeResize(previous *pod, now time.Time) {
 	latest := r.limits.latest()
 	if len(r.limits.revisions) == 1 {
@@ -168,7 +179,8 @@ func (r *replica) postponeResize(previous *pod, now time.Time) {
 	}
 }
 
-// confirmResizes looks for a resize of the memory of any running container, with which the pod's cgroup takes all limits.
+// confirmResizes confirms new memory limits if the status shows that the kubelet has resized the memory of a running container. Any one
+// container is enough, because such a resize updates the pod's cgroup with the limits of all containers.
 func (r *replica) confirmResizes(previous *pod, now time.Time) {
 	for i, c := range r.containers {
 		before := previous.containers[i]
@@ -179,16 +191,18 @@ func (r *replica) confirmResizes(previous *pod, now time.Time) {
 			r.limits.confirmReported(r.pod, now)
 		case c.memoryLimit < c.reported.MemoryLimit:
 			// The kubelet refuses to lower the limit of a container that has just started, and then leaves the pod's cgroup alone.
-		case c.isActuating && !before.isActuating: // it may not live to show the result
+		case c.isActuating && !before.isActuating: // The container may be killed before a status shows the result.
 			r.limits.latest().confirmed = now
 		}
 	}
 }
 
-// kill returns the signal for the end of a run. before is the container in the version of the pod that did not show it yet.
+// kill returns the signal for a run that has ended in an OOM kill. before is the container in the previous version of the pod, which did
+// not show the kill yet.
 func (r *replica) kill(container int, killed containerRun, before *container) *signal {
 	kill := &signal{replica: r, container: container, metric: model.MetricMemoryKill, time: killed.finished}
-	// A run that was seen with the latest limit had it, unless it was dead by then: the kubelet can take seconds to notice.
+	// If the previous status showed this run with the latest limit, the kill happened at that limit. The exception is a run that was dead
+	// by then, since the kubelet can take seconds to notice a kill.
 	latest := r.limits.latest()
 	wasSeen := before.running.id == killed.id && before.running.started.Equal(killed.started) && killed.finished.After(latest.pending)
 	if wasSeen && !latest.confirmed.IsZero() && latest.containers[container] == before.reported.MemoryLimit {
@@ -215,8 +229,8 @@ func (r *replica) recordKill(container int, limit int64) {
 	}
 }
 
-// crash returns the signals for a run that has failed. An engine that has exited for a full heap sized that by the limit at its start,
-// so a raise since then has had no chance to help.
+// crash returns the signals for a run that has failed. If the program has exited because its heap was full, there is also a signal for lack
+// of memory. That names the limit at the start of the run, by which the program has sized its heap: a later raise had no chance to help.
 func (r *replica) crash(container int, crashed crash) []*signal {
 	signals := []*signal{{replica: r, container: container, metric: model.MetricCrash, time: crashed.finished}}
 	if crashed.outOfMemory {
@@ -234,7 +248,7 @@ func (s *signal) recordShortage() {
 	}
 }
 
-// decide settles the limit of an OOM kill with what is known by now.
+// decideLimit chooses the limit of an OOM kill that was uncertain when the kill was seen, with what is known by now.
 func (s *signal) decide() {
 	s.replica.limits.assume(*s.killed)
 	s.value, _ = s.replica.limits.at(s.container, s.time)
@@ -287,7 +301,8 @@ func (r *replica) shortages() (found []kube.Shortage) {
 	return found
 }
 
-// hasAgentsMemory reports whether the agent has resized the memory of a container. The end of a startup boost resizes only its CPU.
+// hasAgentsMemory reports whether the agent has resized the memory of a container. It is not enough that the agent made the last resize,
+// because that may only have ended a startup boost, which changes only CPU.
 func (r *replica) hasAgentsMemory(container int) bool {
 	first := r.limits.revisions[0]
 	hasFirstLimit := first.since.IsZero() && first.containers[container] == r.containers[container].MemoryLimit

@@ -14,12 +14,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file parses a kubelet's answer to /metrics/cadvisor into one measurement for each container and pod.
+
 // scrape holds the measurements of a node, by the ID of a container or the UID of a pod. Names would not do: for a while,
 // cAdvisor still lists the previous run of a container and the previous pod of a StatefulSet.
 type scrape map[string]*measurement
 
-// These bound the memory of a scrape, which short lines would make several times its size. A node has a few cgroups for each pod,
-// and the ID of a container has 64 characters.
+// These limits bound the memory that a parsed scrape takes. An answer of many short lines, each for another cgroup, would otherwise take
+// several times its own size. A real node has a few cgroups for each pod, and the ID of a container has 64 characters.
 const (
 	maxCgroups  = 20_000
 	maxIDLength = 128
@@ -31,7 +33,7 @@ func (s scrape) container(id string) *measurement {
 	return s[id]
 }
 
-// hasQuotas reports whether any cgroup of a node has a CPU quota. Only then does it say something that a container has none.
+// hasQuotas reports whether any cgroup of a node has a CPU quota. If none has, the missing quota of one container means nothing.
 func (s scrape) hasQuotas() bool {
 	for _, m := range s {
 		if m.has.includes(cpuQuotaSeries) {
@@ -41,7 +43,8 @@ func (s scrape) hasQuotas() bool {
 	return false
 }
 
-// dropConstantPressure takes the series of pressure for missing if nothing on the node has ever waited, not even for CPU.
+// dropConstantPressure treats the series of memory and I/O pressure as missing if all counters of waiting on the node are 0, even those for
+// CPU. The kernel then does not measure pressure.
 func (s scrape) dropConstantPressure() {
 	for _, m := range s {
 		if m.waitingSeconds+m.memoryWaitSeconds+m.ioWaitSeconds > 0 {

@@ -13,7 +13,12 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 )
 
-// selectorOf returns the nodes that a pod requires, as the JSON of a PodSpec, which replicas share. It is the zero value for any node.
+// The server estimates how many nodes could be saved by packing the pods of a node pool anew, but only among nodes of the same class. It
+// does not evaluate node selectors and affinities. So this file puts two nodes into different classes if some pod of their pool selects
+// only one of them.
+
+// selectorOf returns the node selector and node affinity of a pod, as the JSON of a PodSpec. The text is interned, so replicas share it.
+// The result is the zero value if the pod has neither.
 func selectorOf(spec *corev1.PodSpec) (selector unique.Handle[string]) {
 	selecting := corev1.PodSpec{NodeSelector: spec.NodeSelector}
 	if spec.Affinity != nil && spec.Affinity.NodeAffinity != nil {
@@ -43,8 +48,8 @@ func (s poolSelectors) add(pool string, selector unique.Handle[string]) {
 	}
 }
 
-// classOf returns the class of a node, and before it a fingerprint of the selectors of its pool that the node does not match. So the
-// estimate moves no pod to a node that it does not select.
+// classOf returns the class of a node. If the node fails to match some selectors of its pool's pods, the class begins with a fingerprint of
+// those selectors. So the estimate moves no pod to a node that the pod does not select.
 func (s poolSelectors) classOf(n *node) string {
 	candidate := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name, Labels: n.labels}}
 	unmatched := maps.Clone(s[n.inPool.Pool])

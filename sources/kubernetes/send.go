@@ -17,6 +17,10 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
+// This file has the loops that write to the server. Sizes, usage, the settings of engines and signals (events such as OOM kills) each wait
+// in their own queue until the server has taken them. The server evaluates a signal at once, so the size of its service is always written
+// first.
+
 const (
 	sizesInterval  = 250 * time.Millisecond
 	repeatInterval = time.Minute
@@ -24,12 +28,13 @@ const (
 
 	sizesPerCall = 200
 
-	// What is kept while the server is away. The oldest go first.
+	// These bound the queues while the server is unavailable. The oldest entries are dropped first.
 	maxSignals = 20_000
 	maxUsage   = 400_000 // also bounds what a large cluster can gather in one usageInterval
 
-	// cgroupTimeout is how long an OOM kill at an uncertain limit waits for a scrape. Little is lost: at the earlier limit it
-	// would raise nothing, and the server keeps the first report.
+	// cgroupTimeout is how long an OOM kill waits for a scrape of the pod's cgroup, if its limit is uncertain because of a resize. The wait
+	// costs little: a kill that is reported at the earlier limit would cause no raise, and could not be corrected, as the server keeps the
+	// first report.
 	cgroupTimeout = 20 * time.Second
 	// ownerTimeout is how long a signal waits for its pod's owners to appear in their informers.
 	ownerTimeout = time.Minute
@@ -141,8 +146,11 @@ func (s *source) acknowledge(batch []*tidemarkv1.Allocation, rejected ingest.Rej
 	}
 }
 
-// acknowledgeLocked takes a size off the queue. It queues the current one again if the server may take another for the newest:
-// this one was dated by another clock, or a signal has overtaken it.
+// acknowledgeLocked takes a size that was sent off the queue, unless a newer one has replaced it there.
+//
+// In two cases the server may not regard the service's current size as its newest, so that size is queued again. Either the sent size had a
+// change time, which is from another clock than the server's. Or the queue is empty already, because the loop for signals has sent a size
+// meanwhile, and this one may have arrived after it.
 func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 	name := sent.GetService()
 	queued := s.unsent[name]
@@ -263,8 +271,9 @@ func (s *source) nextSignals() (map[*signal]model.Sample, []*tidemarkv1.Allocati
 	return samples, slices.Collect(maps.Values(sizes))
 }
 
-// isUselessLocked reports whether a signal has no service, or is an OOM kill or an exit for lack of memory from before the first size that anybody knows. The
-// server would count that at a later limit.
+// isUselessLocked reports whether a signal should be dropped. That is so if no service has appeared for it within ownerTimeout. It is also
+// so for an OOM kill, or an exit for lack of memory, from before the first size that anybody knows. The server would count such a signal at
+// a later limit than the one at which it happened.
 func (s *source) isUselessLocked(signal *signal) bool {
 	r := signal.replica
 	known := s.serviceOfLocked(r, signal.container)
@@ -280,6 +289,7 @@ func (s *source) isUselessLocked(signal *signal) bool {
 	return isOutOfMemory && signal.value == 0 && !known.wasStored && signal.time.Before(r.limits.revisions[0].since)
 }
 
+// awaitsCgroupLocked reports whether an OOM kill should wait for a scrape of its pod's cgroup, which tells the limit that was in force.
 func (s *source) awaitsCgroupLocked(signal *signal) bool {
 	if signal.killed == nil || signal.replica.limits.checked.After(signal.seen) || time.Since(signal.seen) > cgroupTimeout {
 		return false
@@ -294,7 +304,9 @@ func (s *source) awaitsCgroupLocked(signal *signal) bool {
 }
 
 func (s *source) addUsageLocked(r *replica, container int, at time.Time, usage map[string]float64) {
-	isSwapping := r.states[container].meter.last.swap > 0 // Many a Prometheus drops that series. The highest sample of memory counts.
+	// With SkipUsage, the usage comes from Prometheus, which often drops the series of swap. So the memory of a container that swaps is
+	// sent anyway. The server takes the highest sample of the two sources.
+	isSwapping := r.states[container].meter.last.swap > 0
 	for metric, value := range usage {
 		if !s.SkipUsage || (metric == model.MetricMemory && isSwapping) {
 			s.usage = append(s.usage, sample{r, container, metric, at.UnixMilli(), value})
@@ -330,7 +342,8 @@ func (s *source) sendBuffer(ctx context.Context, buffer *[]sample) ([]model.Samp
 	}
 }
 
-// nextSamples takes the oldest samples out of a buffer, and returns them with the messages for what belongs to a service.
+// nextSamples takes the oldest samples out of a buffer. It returns all of them, and the batch to send, which leaves out the samples of
+// containers without a service.
 func (s *source) nextSamples(buffer *[]sample) (taken []sample, batch []model.Sample) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

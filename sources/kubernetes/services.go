@@ -14,6 +14,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file turns the workloads of the cluster into services. A service is one container of one workload, with all its replicas. The main
+// container has the name that --service-name gives the workload, such as prod/web, and a sidecar adds its own name, as in prod/web:proxy.
+// What the source reports of a service is an Allocation: its size, its workload and its labels.
+
 const (
 	// replacementGrace is how long a custom resource may be without pods before it counts as deleted.
 	replacementGrace = 30 * time.Second
@@ -34,14 +38,17 @@ type serviceSet struct {
 	behindSince time.Time // zero unless an optional watch that it depends on is behind
 }
 
+// service is what the source knows of one service.
 type service struct {
 	allocation *tidemarkv1.Allocation // replaced, never modified, as it may be on its way to the server
 	changed    time.Time              // when the allocation was last replaced by a different one
 	wasStored  bool                   // the server had it when the source started
 	isReported bool                   // the allocation is from the cluster, not from the server
-	template   kube.Resources         // by resource: what the template said when the pods last followed it or its note, or at first
-	declared   kube.Resources         // what the template said at the last update
-	setting    *model.Setting         // of its engine, as last queued; nil without one
+	// template is, for each resource, what the pod template said when the pods last had its amounts or those of the agent's note, or else
+	// when the service was first reported. A template that differs from it has been edited since.
+	template kube.Resources
+	declared kube.Resources // what the template said at the last update
+	setting  *model.Setting // of its engine, as last queued; nil without one
 }
 
 func (set *serviceSet) previous(name string) *tidemarkv1.Allocation {
@@ -66,7 +73,8 @@ func (s *source) staleSetLocked(name string) *serviceSet {
 	return s.sets[name]
 }
 
-// remember takes sizes from the server. They tell the main containers, and what was deleted while the source was down.
+// addStoredSizes records the sizes that the server has when the source starts. They tell which container of each workload is the main one,
+// and which services were deleted while the source was down.
 func (s *source) remember(stored []*tidemarkv1.Allocation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,7 +89,8 @@ func (s *source) remember(stored []*tidemarkv1.Allocation) {
 func (s *source) refreshLocked() {
 	s.checkWatchesLocked()
 	s.markChangedNamespacesLocked()
-	// Informers go on syncing meanwhile, but a service set must not be judged before all its workloads are in it.
+	// The informers go on syncing while this function runs, so their state is read once, here. A service set must not be computed before
+	// all its workloads are in it.
 	synced, syncedJobs := map[string]bool{}, map[string]bool{}
 	for scope := range s.informers {
 		if s.hasSynced(scope) {
@@ -134,7 +143,8 @@ func (set *serviceSet) lastSeen() *tidemarkv1.Allocation {
 	return nil
 }
 
-// mayRunJobs reports whether a service could exist although the source sees nothing of it without reading Jobs and CronJobs.
+// mayRunJobs reports whether a stored service may belong to a workload that runs Jobs. Such a service must not be taken for deleted until
+// Jobs and CronJobs have been read, because nothing else may show that it exists.
 func (s *source) mayRunJobs(a *tidemarkv1.Allocation) bool {
 	switch a.GetWorkload().GetKind() {
 	case "", "Deployment", "ReplicaSet", "StatefulSet", daemonSetKind:
@@ -146,8 +156,8 @@ func (s *source) mayRunJobs(a *tidemarkv1.Allocation) bool {
 	}
 }
 
-// awaitsReplacementLocked reports whether a custom resource has just lost its last pod or Job, which is all that shows that it
-// exists.
+// awaitsReplacementLocked reports whether a custom resource has only just lost its last pod or Job. Those are all that shows that the
+// resource exists, so the source waits for new ones before it takes the resource for deleted.
 func (s *source) awaitsReplacementLocked(ref kube.Ref, changed time.Time) bool {
 	isRecent := time.Since(changed) < replacementGrace || s.cluster.pausing[ref]
 	return s.names[ref].isCustom && isRecent && s.cluster.workload(ref) == nil
@@ -175,7 +185,8 @@ type naming struct {
 	isCustom bool
 }
 
-// nameLocked moves a workload to the service set of its service name, or removes it if it is gone.
+// nameLocked computes the service name of a workload, and moves the workload to the service set of that name. It removes the workload from
+// its set if it no longer exists.
 func (s *source) nameLocked(ref kube.Ref) {
 	if before, ok := s.names[ref]; ok {
 		delete(s.staleSetLocked(before.set).workloads, ref)
@@ -199,7 +210,8 @@ func (s *source) nameLocked(ref kube.Ref) {
 	s.staleSetLocked(name).workloads[ref] = w
 }
 
-// updateSetLocked computes the services of a service set. The result is not final while it leaves out a new pod, or waits for its usage.
+// updateSetLocked computes the services of a service set, and queues the deletion of those that no longer exist. isFinal is false if the
+// set has to be computed again soon, because a new pod was left out or has yet to show its usage.
 func (s *source) updateSetLocked(name string) (isFinal bool) {
 	isFinal = true
 	set := s.sets[name]
@@ -224,8 +236,8 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 	return isFinal
 }
 
-// updateServicesLocked computes the services of a workload that has no pods yet, with those of its pools, and returns their names. They
-// are not final while a new pod is left out, or has yet to show its usage.
+// updateServicesLocked computes the services of a workload, including those of its node pools, and returns their names. w comes without its
+// pods, which are added here. See updateSetLocked for isFinal.
 func (s *source) updateServicesLocked(name string, w *kube.Workload, conflict string) (exists map[string]bool, isFinal bool) {
 	set, placement := s.sets[name], s.cluster.placementOf(w)
 	set.split = set.nextSplit(name, w, placement, s.PoolLabel)
@@ -252,8 +264,11 @@ func (s *source) updateServicesLocked(name string, w *kube.Workload, conflict st
 	return exists, isFinal
 }
 
-// labelsLocked returns the labels of a workload's services. A custom resource that the source cannot read keeps those that it
-// cannot see: its pods show only Tidemark's own, and it may have no pods.
+// labelsLocked returns the labels of a workload's services.
+//
+// If the workload is a custom resource that the source cannot read, the only labels that it sees are Tidemark's own on the pods. So the
+// service keeps its other labels from the previous allocation. While there are no pods, or the watch of the resource is behind, it keeps
+// Tidemark's own too.
 func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation) map[string]string {
 	if !s.names[w.Ref].isCustom {
 		return model.UsableLabels(w.Labels)

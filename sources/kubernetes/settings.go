@@ -13,9 +13,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// noteSettingLocked queues the setting of a service's engine if the server has to be told. Of several replicas, one whose setting is
-// unknown counts, and otherwise the one that claims the most. Without any, or while what may have the setting is behind,
-// the setting stays as it was.
+// An engine is the program in a container, such as PostgreSQL or a JVM. Its setting is how much memory it is configured to use, such as
+// shared_buffers or -Xmx. The server needs the setting so that it recommends no less memory than that. This file chooses one setting for
+// each service, and sends it.
+
+// noteSettingLocked queues the setting of a service's engine, if the server has to be told. Where the replicas differ, an unknown setting
+// wins, and otherwise the one that needs the most memory. Nothing is queued if there is no replica, or while the watch of a ConfigMap or
+// custom resource that may hold the setting is behind.
 func (s *source) noteSettingLocked(known *service, replicas []*replica) {
 	a := known.allocation
 	_, isSidecar := model.MainService(a.GetService(), a.GetWorkload())
@@ -47,7 +51,8 @@ func (s *source) noteSettingLocked(known *service, replicas []*replica) {
 		if state == denied {
 			setting = spec.Unknown(setting.LimitBytes)
 		}
-		if isSidecar && spec.FromConfigMap && setting.Bytes > setting.LimitBytes { // It probably shares the files of the main container.
+		// A sidecar whose setting exceeds its own limit probably just mounts the configuration files of the main container.
+		if isSidecar && spec.FromConfigMap && setting.Bytes > setting.LimitBytes {
 			setting = spec.Unknown(setting.LimitBytes)
 		}
 		if highest == nil || claim(setting) > claim(highest.Setting) {
@@ -65,7 +70,8 @@ func (s *source) noteSettingLocked(known *service, replicas []*replica) {
 	s.queueSettingLocked(known, *highest)
 }
 
-// noteBesideLocked takes the private memory that a container was just measured to have, if the setting of its engine is shared memory.
+// notePrivateMemoryLocked records the private memory that a container was just measured to have, if its engine's setting is for shared
+// memory. The container needs the sum of the two.
 func (s *source) noteBesideLocked(r *replica, container int, m *measurement) {
 	if spec := s.engineLocked(r, container); spec == nil || !spec.IsShared() {
 		return
@@ -83,8 +89,9 @@ type configured struct {
 	setting recommender.Setting
 }
 
-// setting returns the setting of a container's engine. A running engine keeps what its ConfigMap had when it started. So a lower value
-// counts only from the next run on, and the value is unknown if the source has not seen the one before a change.
+// setting returns the setting of a container's engine. A running engine keeps the value that its ConfigMap had when it started. So a lower
+// value in the ConfigMap counts only after the container has restarted. If the ConfigMap has changed since the start, and the source has
+// not seen the earlier value, the setting is unknown.
 func (r *replica) setting(container int, spec *engines.Spec) recommender.Setting {
 	run, state := r.containers[container].running, &r.states[container]
 	limit := kube.WithoutNudges(state.resources.MemoryLimit)
@@ -115,8 +122,8 @@ func (s *source) queueSettingLocked(known *service, setting model.Setting) {
 // settingsWait is how long sizes and signals wait for the settings of their services.
 const settingsWait = time.Second
 
-// trySettings writes the unsent settings of services that are about to be evaluated, as the evaluation should know them. A rescue
-// must not depend on that, so a failure is left to sendSettings, which reports it and tries again.
+// trySettings writes the unsent settings of services that are about to be evaluated, as the evaluation should know them. A raise after an
+// OOM kill must not depend on that write. So a failure is left to sendSettings, which reports it and tries again.
 func (s *source) trySettings(ctx context.Context, services []string) {
 	var settings []model.Setting
 	s.mu.Lock()

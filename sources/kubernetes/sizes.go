@@ -16,11 +16,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file finds the size of each service, the time at which it changed, and its origin. The origin tells the server who chose the size: a
+// person (OWNER), nobody, because new pods fell back to an unchanged template (TEMPLATE), or the agent or somebody unknown (UNSPECIFIED).
+//
+// The agent often leaves the template alone. It writes the size for new pods into an annotation of the workload, which is called its note.
+// A service is asleep while it has no replicas but still exists.
+
 // agentGrace is how long the agent has to resize a new pod before its size is reported.
 const agentGrace = time.Minute
 
-// withPodsLocked adds its pods to a workload, or those in one pool. Between a pod and its successor the sizes stay as they were, and before
-// the first pod and during sleep they are those that the next pod gets.
+// withPodsLocked returns a workload with its pods, or with those in one node pool. hasAll is false if a new pod was left out because the
+// agent is about to resize it.
+//
+// Without any pod, the workload gets a made-up one. While a pod is only being replaced, that has the sizes that were last reported. Before
+// the first pod and while the workload is asleep, it has the sizes that the next pod will get.
 func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, own *part) (_ *kube.Workload, hasAll bool) {
 	top, replicas := own.top, own.replicas
 	for _, r := range replicas {
@@ -65,7 +74,8 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, own *part) (_ 
 	return &w, hasAll
 }
 
-// markRestarts marks the containers that an old kubelet cannot resize in place. With the feature gate, it reports their resources.
+// markRestarts marks the containers that an old kubelet can resize only by a restart. An old kubelet that has the feature gate for resizes
+// in place reports resources in the status of a running container, so those containers are not marked.
 func (r *replica) markRestarts(p kube.Pod) {
 	for i, c := range r.containers {
 		if c.running.id != "" && !c.isReported {
@@ -74,7 +84,8 @@ func (r *replica) markRestarts(p kube.Pod) {
 	}
 }
 
-// servicesOf returns the existing services of a workload by container. Other sources do not know its UID.
+// servicesOf returns the existing services of a workload, by container. A service that another kind of source has stored lacks the
+// workload's UID, so it is matched by name.
 func (set *serviceSet) servicesOf(w *kube.Workload, pool string) map[string]*service {
 	services := map[string]*service{}
 	for _, known := range set.services {
@@ -87,8 +98,8 @@ func (set *serviceSet) servicesOf(w *kube.Workload, pool string) map[string]*ser
 	return services
 }
 
-// nextResources returns what a container of the template gets in the next pod. Its service, which may be nil, tells what a
-// LimitRange fills in.
+// nextResources returns the resources that a container of the template will have in the next pod. A LimitRange may fill in what the
+// template leaves out, so those amounts are taken from the service's last size, unless the template has changed. known may be nil.
 func (c *controller) nextResources(declared kube.Container, known *service) kube.Resources {
 	next := c.withNote(declared)
 	if known != nil && (!known.isReported || known.template == declared.Resources) {
@@ -117,7 +128,7 @@ func (c *controller) notedAmounts(declared kube.Container, r size.Resource) (_ k
 	return amountsOf(n.size, r), n.holds[r]
 }
 
-// noteOf returns the note of a container. A pool begins with that for all pods.
+// noteOf returns the note of a container. A node pool without a note of its own uses the note for the whole DaemonSet.
 func (c *controller) noteOf(container string) (note, bool) {
 	if n, ok := c.notes[c.poolNotePrefix+container]; ok {
 		return n, true
@@ -143,8 +154,8 @@ func withAmounts(all kube.Resources, r size.Resource, from kube.Resources) kube.
 	return all
 }
 
-// setAllocationLocked queues a size if it is news. The origin is not kept beyond that report, so that a periodic repeat does not
-// look like another change by a person.
+// setAllocationLocked records a service's allocation, and queues it if it has changed. Only the queued copy has the origin of the change.
+// If the recorded one had it too, each periodic repeat would look like another change by a person.
 func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, ref kube.Ref, own *part) {
 	known := set.services[a.GetService()]
 	if known == nil {
@@ -158,7 +169,8 @@ func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, 
 		if known.allocation != nil && !kube.ResourcesOfService(a).Matches(known.allocation) {
 			report.Origin, report.ChangeTime = top.originOfSize(known, a, replicas), known.changeTime(replicas)
 		}
-		// A pause turns out to be sleep only later. Dated now, its first minutes would look like missing data.
+		// A workload that runs jobs counts as asleep only minSleep after its last run. The change is dated back to the end of that run, or
+		// else the minutes in between would look like missing data.
 		if ended := s.cluster.lastRun[ref]; a.GetAsleep() && known.allocation.GetSize().GetReplicas() > 0 && ended.After(known.changed) {
 			report.ChangeTime = timestamppb.New(ended)
 		}
@@ -176,8 +188,8 @@ func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, 
 	known.allocation, known.isReported, known.declared = a, true, declared.Resources
 }
 
-// changeTime returns when the last pod got a new size. The status may show that only together with the next OOM kill, and
-// the server counts no kill at a limit that is dated after it.
+// changeTime returns when the last pod got the new size. The present time would not do: the status may show a resize only together with the
+// next OOM kill, and the server counts no kill at a limit that is dated after the kill.
 func (known *service) changeTime(replicas []*replica) *timestamppb.Timestamp {
 	var latest time.Time
 	for _, r := range replicas {
@@ -187,7 +199,8 @@ func (known *service) changeTime(replicas []*replica) *timestamppb.Timestamp {
 	switch {
 	case !latest.Before(earliest):
 		return timestamppb.New(latest)
-	case known.changed.Sub(latest) < slowResize && earliest.Before(time.Now()): // A kill has changed a label, and was answered at once.
+	// The previous report is about as recent as the resize: an OOM kill has changed a label, and the agent has resized the pod at once.
+	case known.changed.Sub(latest) < slowResize && earliest.Before(time.Now()):
 		return timestamppb.New(earliest)
 	default:
 		return timestamppb.Now()
@@ -219,8 +232,9 @@ func (c *controller) originOfSize(known *service, a *tidemarkv1.Allocation, repl
 	case keeps(size.CPU), cpu == memory, memory == tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER:
 		return memory
 	default:
-		// A size has one origin. That of its CPU would make a person the author of memory that has only fallen back, so the server
-		// has to judge each resource by its history.
+		// Both resources have changed, for different reasons, but a size has only one origin. With the origin of the CPU, a person would
+		// seem to have chosen memory that has only fallen back to the template. So the origin is left open, and the server judges each
+		// resource by its history.
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
 	}
 }
@@ -254,7 +268,7 @@ func (c *controller) declared(name string) (_ kube.Container, ok bool) {
 	return c.template[i], true
 }
 
-// templateOf returns a service's amounts of a resource in the template, and whether it has them.
+// templateOf returns the template's request and limit of one resource for a service's container, and whether the service has those amounts.
 func (c *controller) templateOf(a *tidemarkv1.Allocation, r size.Resource) (template kube.Resources, isFollowed bool) {
 	declared, ok := c.declared(a.GetWorkload().GetContainer())
 	template = amountsOf(declared.Resources, r)
@@ -283,7 +297,7 @@ func filled(template, defaults kube.Resources) kube.Resources {
 	}
 }
 
-// awaitsAgent reports whether a pod has just started with the template's size, and is about to get the noted one.
+// awaitsAgent reports whether a pod has just started with the template's size, and the agent is about to give it the size in the note.
 func (c *controller) awaitsAgent(p kube.Pod) bool {
 	return c != nil && time.Since(p.Created) < agentGrace && slices.ContainsFunc(p.Containers, func(container kube.Container) bool {
 		declared, ok := c.declared(container.Name)
@@ -291,7 +305,8 @@ func (c *controller) awaitsAgent(p kube.Pod) bool {
 			return false
 		}
 		next := c.withNote(declared)
-		if n, _ := c.noteOf(container.Name); n.needsRestart && next.MemoryRequest < declared.MemoryRequest { // Only its successor gets that memory.
+		// The lower memory needs a restart, so the agent does not give it to this pod, but only to the one that replaces it.
+		if n, _ := c.noteOf(container.Name); n.needsRestart && next.MemoryRequest < declared.MemoryRequest {
 			next.MemoryRequest, next.MemoryLimit = declared.MemoryRequest, declared.MemoryLimit
 		}
 		return follows(container.Resources, declared.Resources) && !follows(container.Resources, next)

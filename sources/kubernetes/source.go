@@ -83,8 +83,8 @@ func (c *Config) scopes() []string {
 	return slices.Compact(slices.Sorted(slices.Values(c.Namespaces)))
 }
 
-// source is a running source. Informers and scrapes change its state, and loops send it: signals of CPU, other signals, sizes
-// and usage each have their own, so that an OOM kill never waits for bulk data.
+// source is a running source. Informers and scrapes change its state, and loops send that to the server. Signals about CPU, other signals
+// (events such as OOM kills), sizes and usage each have their own loop, so that an OOM kill never waits for bulk data.
 type source struct {
 	Config
 
@@ -105,11 +105,11 @@ type source struct {
 	mu             sync.Mutex             // guards everything below, and is never held during a call
 	informers      map[string][]*informer // by scope
 	cluster        *cluster
-	needs          *replicaNeeds          // nil until the budgets have been listed
+	needs          *replicaNeeds          // nil until the PodDisruptionBudgets have been listed
 	sets           map[string]*serviceSet // by the name of the main service
 	names          map[kube.Ref]naming
 	stale          map[string]bool // service sets to compute again
-	daemonSets     map[string]bool // the service sets of those
+	daemonSets     map[string]bool // the service sets that belong to DaemonSets
 	unsent         map[string]*tidemarkv1.Allocation
 	unsentSettings map[string]model.Setting // by service
 	repeated       time.Time                // when all sizes were last queued

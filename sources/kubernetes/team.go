@@ -9,7 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
-// This file finds the settings that teams have written on their namespaces and custom resources.
+// A team can configure Tidemark with annotations on its workloads, its namespaces and its custom resources. This file adds the settings
+// from the last two to a workload. Their watches are optional (see optional.go), so the settings may be unknown for a while.
 
 const namespacesResource = "namespaces"
 
@@ -31,7 +32,7 @@ func (s *source) newNamespaceInformer(client rest.Interface, scope string) *info
 	return i
 }
 
-// markChangedNamespacesLocked has the services of the namespaces that have changed computed again.
+// markChangedNamespacesLocked marks the services in the namespaces that have changed, so that they are computed again.
 func (s *source) markChangedNamespacesLocked() {
 	if len(s.cluster.changedNamespaces) == 0 {
 		return
@@ -44,7 +45,8 @@ func (s *source) markChangedNamespacesLocked() {
 	clear(s.cluster.changedNamespaces)
 }
 
-// addTeamSettingsLocked gives a workload the settings that come from optional watches, or else names the resource that cannot be read.
+// addTeamSettingsLocked gives a workload the settings of its namespace and its custom resource. If one of those cannot be read, it names
+// that Kubernetes resource in w.AnnotationsMissing.
 func (s *source) addTeamSettingsLocked(w *kube.Workload) {
 	if s.stateLocked(w.Namespace, namespacesResource) == current {
 		w.NamespaceTeam = s.cluster.namespaces[w.Namespace]
@@ -58,14 +60,14 @@ func (s *source) addTeamSettingsLocked(w *kube.Workload) {
 	}
 	resource, state := s.resourceLocked(link)
 	switch {
-	case resource != nil && link.ref == w.Ref: // Its labels are those of its services.
+	case resource != nil && link.ref == w.Ref: // The resource is the workload, so its labels reach the services anyway.
 		w.Team = s.cluster.withTemplateSettings(resource.metadata.team, resource)
 	case resource != nil:
 		own := resource.metadata.team.Or(kube.TeamSettingsOf(nil, resource.metadata.labels))
 		w.Team = w.Team.Or(s.cluster.withTemplateSettings(own, resource))
 	case state == behind, link.ref == w.Ref: // The previous settings stay.
 		w.AnnotationsMissing, w.Team.IsKnown = link.watch.resource, false
-	case state == denied: // That can last, so a setting that is removed from the workload itself has to end.
+	case state == denied: // That may be for good, so the workload's own settings stay known, and removing one takes effect.
 		w.AnnotationsMissing = link.watch.resource
 	}
 }
@@ -79,7 +81,8 @@ func (s *source) resourceLocked(link *resourceLink) (*customResource, watchState
 	return s.cluster.resources[link.ref], current
 }
 
-// withTemplateSettings adds the settings on the Deployment that has the pod template of a custom resource, as the agent changes that.
+// withTemplateSettings adds the settings on the Deployment from which a custom resource takes its pod template, if there is one. They count
+// because that Deployment is the object that the agent changes.
 func (c *cluster) withTemplateSettings(team kube.TeamSettings, resource *customResource) kube.TeamSettings {
 	template := c.controllers[resource.metadata.template]
 	if template == nil {

@@ -13,21 +13,23 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// This file reads Tidemark's annotations. kube-state-metrics exports those that are in its --metric-annotations-allowlist. From 2.10
-// on, it has no series of annotations at all for a resource that is not in that list. Those of earlier versions look like objects without any.
+// This file reads the annotations with which teams configure Tidemark. kube-state-metrics exports only the annotations that are in its
+// --metric-annotations-allowlist. From version 2.10 on, it has no series of annotations at all for a kind that is not in that list, so the
+// source can tell that they are unknown. With earlier versions, such objects seem to have no annotations.
 
 const (
 	podKind       = "Pod"
 	namespaceKind = "Namespace"
 
-	// misspelledPrefix stands for tidemark.io/, the usual mistake. A query has to name each label that it keeps, so it finds no others.
+	// misspelledPrefix stands for tidemark.io/, the usual mistake for tidemark.dev/. Other mistakes cannot be found, because a query has to
+	// name each label that it keeps.
 	misspelledPrefix = "annotation_tidemark_io_"
 )
 
 func annotationSeries(kind string) string { return "kube_" + strings.ToLower(kind) + "_annotations" }
 
-// annotationsQuery returns a series for each workload, pod and namespace whose annotations are exported. It leaves out those of
-// others, which can be whole manifests.
+// annotationsQuery returns a query with a series for each workload, pod and namespace whose annotations are exported. It keeps only
+// Tidemark's annotations, because those of other tools can be whole manifests.
 func annotationsQuery(scrape scrapeInterval) string {
 	var names []string
 	for _, name := range slices.Concat(labelname.TeamSettings, labelname.Statements) {
@@ -43,8 +45,8 @@ func annotationsQuery(scrape scrapeInterval) string {
 		wanted, strings.Join(workloads, " or "), scrape.current(annotationSeries(podKind)), scrape.current(annotationSeries(namespaceKind)))
 }
 
-// addAnnotations gives workloads and pods what their annotations and those of their namespaces and custom resources say. What
-// Kubernetes itself has said wins, as it is complete.
+// addAnnotations gives workloads and pods the settings in their own annotations, and in those of their namespaces and custom resources.
+// known is what was read from the API server, if anything. It wins over Prometheus, because it has all annotations.
 func (f *fleet) addAnnotations(matrix prommodel.Matrix, known []Metadata) {
 	byObject := map[kube.Ref]Metadata{}
 	for _, series := range matrix {

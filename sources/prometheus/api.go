@@ -27,6 +27,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/phrase"
 )
 
+// This file has the client of Prometheus, the functions through which all queries go, and the parts that many queries share.
+
 // NewAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. The file says how to log in and whom to trust,
 // as for promtool --http.config.file; it may be left out. Redirects to other servers are followed without the login. An answer may
 // take two minutes. All that are read at one time may take 1 GiB of memory, or Go's memory limit if that is higher, and each may have an
@@ -63,8 +65,8 @@ func memoryForAnswers() int64 {
 	return max(given, minMemoryForAnswers)
 }
 
-// apiClient takes only the URLs from the client of Prometheus' library. That reads an answer into a buffer which doubles, and so
-// takes up to four times its size.
+// apiClient builds URLs with the client of Prometheus' library, but reads the answers itself. The library reads an answer into a buffer
+// that doubles, which takes up to four times the answer's size.
 type apiClient struct {
 	api.Client
 	web *http.Client
@@ -88,8 +90,9 @@ func (c apiClient) Do(ctx context.Context, request *http.Request) (*http.Respons
 	return response, body, err
 }
 
-// complete asks Thanos and VictoriaMetrics for all there is, or else an error. Prometheus ignores those parameters, but some managed
-// services reject them. So a server that has never taken them is asked again without, and gets no more if that helps.
+// completeAnswers is a transport that adds parameters with which Thanos and VictoriaMetrics return either all data or an error, and never a
+// partial answer. Prometheus ignores those parameters, but some managed services reject them. So if a server has never accepted them and
+// answers 400, the request is repeated without them. If that succeeds, later requests leave them out too.
 type complete struct {
 	http.RoundTripper
 	isTaken, isRejected atomic.Bool
@@ -149,7 +152,11 @@ const (
 // errUnreachable is the same for all queries, so that an outage is logged once.
 var errUnreachable = errors.New("Prometheus cannot be reached")
 
-// ask asks several queries at once. Window is how far back each value looks.
+// ask runs several queries at once, and returns their answers under the same names. The names also appear in errors.
+//
+// Queries may use placeholders. $container, $pod and $workload are the labels that identify such an object. $real selects real containers,
+// as opposed to a pod's own cgroup and its sandbox. $window is the window, which is how far back each value looks, and $age is the same in
+// seconds. $step is the step of the span, and $seconds is the same in seconds.
 func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span promapi.Range, window time.Duration) (map[string]model.Matrix, error) {
 	answers, err := p.askAllNamespaces(ctx, queries, span, window)
 	for name, answer := range answers {
@@ -206,7 +213,8 @@ func (p *Prometheus) askAllNamespaces(
 	return answers, group.Wait()
 }
 
-// namespaceMatcher continues the selectors of cAdvisor's series, whose queries cost the most.
+// namespaceMatcher returns a matcher for the source's namespaces, with a leading comma, or "" for all. It is added only to the selectors of
+// cAdvisor's series, whose queries cost the most.
 func (p *Prometheus) namespaceMatcher() string {
 	if len(p.Namespaces) == 0 {
 		return ""
@@ -252,14 +260,15 @@ func (p *Prometheus) askOne(ctx context.Context, name, query string, moment time
 	return answers[name], err
 }
 
-// askCadvisor is askOne for what sizes and kills can do without.
+// askCadvisor is like askOne, with the timeout of cadvisorTimeout. It is for queries without which sizes and OOM kills can still be stored.
 func (p *Prometheus) askCadvisor(ctx context.Context, name, query string, moment time.Time, window time.Duration) (model.Matrix, error) {
 	ctx, cancel := context.WithTimeout(ctx, cadvisorTimeout(moment))
 	defer cancel()
 	return p.askOne(ctx, name, query, moment, window)
 }
 
-// cadvisorTimeout returns how long sizes and kills wait for what they can do without. Near the present that is short.
+// cadvisorTimeout returns how long sizes and OOM kills wait for a query that they do not depend on, given the time that is being read. Near
+// the present the timeout is short, so that a new kill is not delayed.
 func cadvisorTimeout(moment time.Time) time.Duration {
 	if time.Since(moment) < time.Minute {
 		return killInterval
@@ -287,7 +296,8 @@ func restartsWithin(window string) string {
 	return withInit(fmt.Sprintf("(max_over_time(%[1]s[%[2]s]) - min_over_time(%[1]s[%[2]s]))", "kube_pod_container_status_restarts_total", window))
 }
 
-// isOwnError tells an error of Prometheus from that of a proxy, a login page or a Prometheus that is still starting.
+// isOwnError reports whether an error is from Prometheus' query engine, and not from a proxy, a login page or a Prometheus that is still
+// starting.
 func isOwnError(err *promapi.Error) bool {
 	switch err.Type {
 	case promapi.ErrClient, promapi.ErrServer, promapi.ErrBadResponse:

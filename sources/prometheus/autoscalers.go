@@ -19,6 +19,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file reads HorizontalPodAutoscalers from the series of kube-state-metrics, and describes them to the server in labels of the
+// services that they scale. The labels also say how few replicas a workload could have, given its PodDisruptionBudgets and the zones.
+
 // autoscaler is a HorizontalPodAutoscaler.
 type autoscaler struct {
 	kube.Autoscaler
@@ -27,8 +30,8 @@ type autoscaler struct {
 	hasMetrics bool
 }
 
-// autoscalersQuery returns every series that tells something of an autoscaler, and of the replicas that a workload needs. The label fact
-// tells apart those that have no labels of their own.
+// autoscalersQuery returns one query for all series about autoscalers, and about the replicas that a workload needs. Some of those series
+// have the same labels, so the query adds the label "fact" to tell them apart.
 func autoscalersQuery(scrape scrapeInterval) string {
 	const (
 		prefix = "kube_horizontalpodautoscaler_"
@@ -73,8 +76,8 @@ func (p *Prometheus) askForAutoscalers(ctx context.Context, f *fleet) (await fun
 	}
 }
 
-// labelAutoscalers gives the services the labels of their autoscalers. If those are unknown, it warns. Services then keep the ones that
-// they had, and are not scaled down.
+// labelAutoscalers gives the services the labels that describe their autoscalers. If the query for autoscalers has failed, it warns. The
+// services then keep their previous labels, and are not scaled down.
 func (p *Prometheus) labelAutoscalers(f *fleet) {
 	var warning error
 	if f.autoscalersErr != nil {
@@ -100,8 +103,8 @@ func (p *Prometheus) labelAutoscalers(f *fleet) {
 	}
 }
 
-// checkTargetContainers takes a target for a container that the pods do not have for one of the whole pod, as Prometheus fills an empty
-// label with the name of the exporter's own container.
+// checkTargetContainers corrects the autoscaler targets that name a container which the pods do not have. Such a target is really for the
+// whole pod: its label container was empty, and Prometheus has filled in the name of the exporter's own container.
 func (w *workload) checkTargetContainers() {
 	for _, a := range w.autoscalers {
 		for i, target := range a.Targets {
@@ -176,14 +179,16 @@ func (a *autoscaler) addMetric(m model.Metric, value float64) {
 	slices.SortStableFunc(a.Targets, func(a, b kube.Target) int { return cmp.Compare(a.Resource, b.Resource) }) // CPU is usually first.
 }
 
-// replicaNeeds say how few replicas a workload may have. Prometheus shows neither which pods are spread over zones, nor the selector of a
-// budget, nor whether that would be content with fewer pods if there were fewer. So each doubt counts as a need.
+// replicaNeeds are the facts that tell how few replicas a workload may have. Prometheus does not show which pods are spread over zones,
+// which pods a PodDisruptionBudget selects, or whether a budget would require fewer healthy pods of a smaller workload. In each case, the
+// source assumes the answer that needs more replicas.
 type replicaNeeds struct {
 	zones   map[string]int32   // by cluster
 	budgets map[kube.Ref]int32 // by workload without its kind; without a name, for all of a namespace
 }
 
-// addBudget counts a budget for the workload whose name is the longest part of its own, or else for all of its namespace.
+// addBudget records a PodDisruptionBudget. It is taken to cover the workload whose name is the longest part of the budget's name, as
+// web-pdb covers web. Without such a workload, it covers all workloads of its namespace.
 func (n *replicaNeeds) addBudget(f *fleet, budget kube.Ref, healthy int32) {
 	covered := kube.Ref{Cluster: budget.Cluster, Namespace: budget.Namespace}
 	for _, name := range partsOfName(budget.Name) {
@@ -208,6 +213,9 @@ func (n *replicaNeeds) of(workload kube.Ref) int32 {
 	return max(1, n.zones[workload.Cluster], n.budgets[workload], n.budgets[namespace])
 }
 
+// addAutoscaler gives an autoscaler to the workload that it scales. If the series that names that workload is missing, the workload is
+// guessed from the autoscaler's name. If that fails too, no workload of the namespace that it could scale is scaled down in the resources
+// that the autoscaler goes by.
 func (f *fleet) addAutoscaler(ref kube.Ref, a *autoscaler) {
 	if !a.hasMetrics {
 		a.Targets = []kube.Target{{Resource: corev1.ResourceCPU, IsPercent: true}, {Resource: corev1.ResourceMemory, IsPercent: true}}

@@ -14,6 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file completes the answers about memory before they are stored as usage: it derives the page cache, adds swapped memory, and reports
+// what could not be measured. The parameter use holds the answers of the usage queries by name, and is changed in place.
+
 // moment is a container at one step of a query.
 type moment struct {
 	container containerID
@@ -30,9 +33,12 @@ func valuesOf(matrix prommodel.Matrix) map[moment]float64 {
 	return values
 }
 
-// addPageCache replaces the answers totalMemory and activeMemory by the page cache: what is in use beside resident memory. Where that
-// includes shared memory, it is kept for every service. Of one without data, only the active part then counts. That is also
-// the part which an autoscaler reads, so the working sets of such pods are asked for.
+// addPageCache replaces the answers totalMemory and activeMemory by the page cache, which is what is in use besides resident memory.
+//
+// For a pod without persistent data, only the active part of the cache counts in two cases. The first is that the series of active files is
+// missing: the amount then includes shared memory, so the recommender leaves room for it in every service. The second is that an autoscaler
+// scales by memory, since that reads the working set, which has only the active part. This function asks for the working sets of those
+// autoscaled pods.
 func (r *usageReader) addPageCache(ctx context.Context, f *fleet, use map[string]prommodel.Matrix, span promapi.Range, scrape scrapeInterval) error {
 	scrape = cmp.Or(scrape, scrapeInterval(time.Minute))
 	query := map[string]string{activeMemory: gauges{scrape, span.Step}.highest(workingSet)}
@@ -86,8 +92,11 @@ func (r *usageReader) filterPageCache(use map[string]prommodel.Matrix) map[conta
 // gapInterval is how often the source says again what the usage of a service lacks.
 const gapInterval = 6 * time.Hour
 
-// gaps returns samples that say what the usage lacks, for the services whose labels are those of another source. It takes the answer
-// unknownThrottling out of use, and has to come before addPageCache. The returned function notes that the samples are stored.
+// gaps returns samples which tell the server that the shared memory or the throttling of a service is unknown. A label normally says that.
+// But if another source reports a service's sizes, the labels are that source's, and this one can only write samples.
+//
+// gaps removes the answer unknownThrottling from use, and has to be called before addPageCache. The caller calls stored once the samples
+// are stored.
 func (r *usageReader) gaps(f *fleet, use map[string]prommodel.Matrix, to time.Time) (samples []model.Sample, stored func()) {
 	due := map[gap]bool{}
 	for answer, metric := range map[string]string{activeMemory: model.MetricSharedUnknown, unknownThrottling: model.MetricThrottlingUnknown} {

@@ -16,8 +16,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file decides which service each container in Prometheus belongs to. A service is one container of one workload, with all its
+// replicas, and its name comes from --service-name. That takes care in three cases: several workloads may get the same name, which is a
+// conflict; a workload may have been replaced by another one of the same service name; and another source, usually the Kubernetes source,
+// may report the same service. In the last case, this source leaves the present sizes and OOM kills to the other one.
+
 const (
-	// maxOutage is how long a cluster may be silent before its workloads give up their names to those of other clusters.
+	// maxOutage is how long Prometheus may have no series of a cluster before its workloads give up their names to those of other clusters.
 	maxOutage = time.Hour
 	// deletionDelay is how long Prometheus may still show a service that another source has deleted.
 	deletionDelay = 2 * minLookback
@@ -27,12 +32,13 @@ const (
 type service struct {
 	model.Service
 	workload *workload       // for a node pool, its part of the DaemonSet
-	whole    *service        // nil unless it is a node pool
+	whole    *service        // for a node pool, the service of the whole DaemonSet; otherwise nil
 	yielded  bool            // another source reports its sizes and kills
 	collides bool            // another workload has its name, so its usage is not read
 	missing  []missingSeries // set by seriesChecker.hold
 
-	// releaseChanges are those within the read, from the one in force on. Most services have none.
+	// releaseChanges are the changes of the service's releases within the span that is being read. The first is the one in force at the
+	// time that has been queued so far. Most services have none.
 	releaseChanges []releaseChange
 }
 
@@ -49,11 +55,11 @@ type catalog struct {
 	unconfirmed map[string]bool                  // sizes that have not been read back yet
 	imported    map[string]model.Service         // the newest that the import has found of each service; nil without an import
 	others      map[string]*tidemarkv1.Component // components that are alive
-	present     *fleet                           // the newest; history is named as it is
+	present     *fleet                           // the newest fleet; past workloads get the service names that it has
 	clusterSeen map[string]time.Time
-	exported    map[exportedLabel]bool // at any time since the start
+	exported    map[exportedLabel]bool // labels that kube-state-metrics has exported since the source started
 
-	nodeLabels     map[string]string // what the policy names, or "", by the service of each DaemonSet
+	nodeLabels     map[string]string // by DaemonSet's service: the label for node pools in its policy, or ""
 	nodeLabelsRead time.Time
 }
 
@@ -88,8 +94,8 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 	}
 	known := c.others
 	c.others = map[string]*tidemarkv1.Component{}
-	// Signals must not wait for the reports of components. Without those, every other source counts as alive, or this one would
-	// take over or delete its services.
+	// The list of components could not be read, and an OOM kill must not wait for it. So every other source that is known counts as alive.
+	// Otherwise this source would take over or delete their services.
 	if err != nil {
 		maps.Copy(c.others, known)
 		for _, s := range c.sizes {
@@ -146,7 +152,8 @@ func (c *catalog) setSize(s model.Service, since time.Time) model.Service {
 	return s
 }
 
-// beginImport has the catalog follow the past sizes of other sources' services, until endImport.
+// beginImport makes the catalog keep the newest imported size of each service apart from the stored one, until endImport. The import needs
+// that for the services of other sources, whose stored sizes are newer than all that it finds.
 func (c *catalog) beginImport() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -159,7 +166,8 @@ func (c *catalog) endImport() {
 	c.imported = nil
 }
 
-// sizeBefore returns the size that the next one of a service follows. For a yielded service that is the newest imported one.
+// sizeBefore returns the size that the next queued size of a service will follow. That is the newest stored one, or the newest imported one
+// if another source reports the service.
 func (c *catalog) sizeBefore(s *service) model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -169,7 +177,7 @@ func (c *catalog) sizeBefore(s *service) model.Service {
 	return c.sizes[s.Name]
 }
 
-// setImportedSize is setSize for the past of a yielded service. It may only be called during an import.
+// setImportedSize is like setSize, for a past size of a service that another source reports. It may only be called during an import.
 func (c *catalog) setImportedSize(s model.Service, since time.Time) model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -268,8 +276,9 @@ func (c *catalog) assign(f *fleet) {
 	}
 }
 
-// recallPodsLocked gives each workload without live pods one that is made from its stored services, unless a pod has run since.
-// Prometheus has no series of a pod template.
+// addPodsFromStoredSizesLocked gives each workload without live pods a made-up pod, which has the stored sizes of its services. Prometheus
+// has no series of a pod template, so nothing else tells the size of such a workload. A pod that has ended is used instead if it is newer
+// than a stored size, or if a service is not stored as asleep (without replicas) yet.
 func (c *catalog) recallPodsLocked(f *fleet) {
 	stored := map[*workload][]model.Service{}
 	for _, s := range c.sizes {
@@ -326,14 +335,15 @@ func (c *catalog) resolveLocked(f *fleet, name string, candidates []*kube.Worklo
 	}
 	cluster := stored.Workload.GetCluster()
 	_, wasSeen := c.clusterSeen[cluster]
-	isAway := wasSeen && !f.clusters[cluster]
-	if isAway && stored.Conflict != "" {
+	hasOutage := wasSeen && !f.clusters[cluster]
+	if hasOutage && stored.Conflict != "" {
 		return nil, "" // an outage does not end the conflict
 	}
 	return kube.Resolve(candidates, c.previousLocked(name))
 }
 
-// previousLocked returns what a service has been so far. Its container is the present one, even if that is not stored yet.
+// previousLocked returns the stored allocation of a service. For a service that is in the present fleet and belongs to no other source, the
+// workload and container are the present ones, even if those are not stored yet.
 func (c *catalog) previousLocked(name string) *tidemarkv1.Allocation {
 	stored := c.sizes[name]
 	if present := c.present.services[name]; present != nil && !c.isForeignLocked(stored) {
@@ -342,14 +352,15 @@ func (c *catalog) previousLocked(name string) *tidemarkv1.Allocation {
 	return model.ServiceToAPI(stored)
 }
 
+// addServicesLocked adds the services of a workload to a fleet: those of its main container, its sidecars and its node pools.
 func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict string) {
 	stored := c.sizes[name]
 	isTaken := stored.Exists() || isShared(stored, w)
-	yielded := c.isForeignLocked(stored) && isTaken
+	hasOtherSource := c.isForeignLocked(stored) && isTaken
 	reporter := ""
-	if yielded && !isShared(stored, w) {
+	if hasOtherSource && !isShared(stored, w) {
 		conflict, reporter = model.DescribeConflict(c.source, stored.Workload, stored.Source, w.ToAPI(""), c.source), c.source
-		if w.Replicas == 0 && !w.RunsJobs() { // it gives up the name while it is asleep
+		if w.Replicas == 0 && !w.RunsJobs() { // A workload that is scaled to zero gives up the name.
 			w.exists = false
 		}
 	}
@@ -357,12 +368,12 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 		conflict, reporter = stored.Conflict, stored.Reporter()
 	}
 	w.Labels = c.labelsLocked(f, w, stored)
-	split := c.splitLocked(f, w, yielded)
+	split := c.splitLocked(f, w, hasOtherSource)
 	pools := c.poolsLocked(f, w, split)
 	inPool := func(pool string) *kube.Workload { return &pools[pool].Workload }
 	for _, allocation := range w.AllocationsByPool(name, c.previousLocked, split, inPool) {
-		s := &service{Service: model.ServiceFromAPI(allocation), workload: w, yielded: yielded, collides: conflict != ""}
-		if part := pools[s.Labels[labelname.NodePool]]; part != nil { // It comes after its whole.
+		s := &service{Service: model.ServiceFromAPI(allocation), workload: w, yielded: hasOtherSource, collides: conflict != ""}
+		if part := pools[s.Labels[labelname.NodePool]]; part != nil { // The service of the whole DaemonSet has been added before.
 			s.workload, s.whole = part, f.services[model.WithoutPool(s.Name)]
 		}
 		s.Source, s.Conflict, s.ConflictReporter = c.source, cmp.Or(conflict, s.Conflict), reporter
@@ -412,7 +423,7 @@ func (f *fleet) addPredecessors(name string, candidates []*kube.Workload) {
 	}
 }
 
-// attribute gives the containers that a pod had to a service and its sidecars.
+// attribute assigns the containers of a past pod to a main service and to the services of its sidecars.
 func (f *fleet) attribute(id podID, containers []kube.Container, main *service) {
 	if len(containers) == 0 {
 		return
@@ -432,8 +443,8 @@ func (f *fleet) attribute(id podID, containers []kube.Container, main *service) 
 	}
 }
 
-// isShared reports whether another source's service is this workload. Two Prometheus servers watch the same cluster only if they
-// agree on its name.
+// isShared reports whether a service that another source has stored is for this very workload, so that the two sources do not conflict. If
+// the other source reads Prometheus too, the two count as watching the same cluster only if they give it the same name.
 func isShared(stored model.Service, w *workload) bool {
 	sameCluster := w.Cluster != "" && w.Cluster == stored.Workload.GetCluster()
 	if stored.Workload == nil {

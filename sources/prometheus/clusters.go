@@ -11,7 +11,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// The code of this package calls the label that tells clusters apart "cluster". Queries and answers are translated at the edge.
+// One Prometheus may have the series of several clusters, and a label then tells them apart. All queries of this package call that label
+// "cluster". If --cluster-label names another one, this file translates the queries and the answers. It also detects clusters that are
+// mixed up because their label is not known.
 
 // withClusterLabel returns a query that groups and joins by the configured label. The label always comes first in its list.
 func (p *Prometheus) withClusterLabel(query string) string {
@@ -40,16 +42,16 @@ func duplicatesQuery(scrape scrapeInterval) string {
 	return strings.Join(queries, " or ")
 }
 
-// copyLabels are parts of the names of labels that tell copies of one series apart: those of several kube-state-metrics, also during
-// their rollout, and of several Prometheus that scrape the same.
+// copyLabels are parts of the names of labels in which copies of one series may differ within a single cluster. There are such copies if
+// several instances of kube-state-metrics run, as during its rollout, or if several Prometheus servers scrape the same one.
 var copyLabels = []string{
 	"job", "instance", "endpoint", "service", "container", "pod", "node", "uid", "replica", "shard", "revision", "version", "chart", "schedule", "policy",
 }
 
 var mergedClusters = missingSeries{name: "label that tells clusters apart", cost: "their workloads of the same name are merged", holdsCPU: true, holdsMemory: true}
 
-// findMergedClusters holds the workloads whose series differ in an unknown label, which probably names their cluster. It returns
-// a problem that says so, or nil.
+// findMergedClusters finds the workloads that have several series which differ in an unknown label. That label probably names the cluster,
+// so workloads of several clusters have been taken for one. It stops their scale-downs, and returns a problem for the status, or nil.
 func (f *fleet) findMergedClusters(duplicates model.Matrix) (problem error) {
 	first, example := map[kube.Ref]model.Metric{}, ""
 	for _, series := range duplicates {

@@ -10,7 +10,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// The answers that only history has.
+// This file has the queries for CPU usage and throttling. The present is read as samples of about a minute. History is read in slots of ten
+// minutes, each with its mean and its peak. Most of the PromQL is for containers that have too few samples for a plain rate, because they
+// are new, short-lived or rarely scraped.
+
+// The names of the queries that are asked only about history.
 const (
 	cpuPeak          = "peaks of CPU usage"
 	cpuOfShort       = "CPU usage of short-lived containers"
@@ -29,8 +33,8 @@ func cpuValues(scrape scrapeInterval) *strings.Replacer {
 
 // cpuQuery returns a query for the CPU usage of the last minute, or of the last scrape if the minute has fewer than two samples.
 func cpuQuery(scrape scrapeInterval) string {
-	// A container's first sample is all that it has used since it started. That is at its last termination, or after the creation
-	// of its pod.
+	// A container with only one sample has no rate. That sample is all that it has used since it started, so it is divided by the
+	// container's age. The container started at its last termination, or else after its pod was created.
 	const first = `max by ($container) (last_over_time($cpu[$recent]) and count_over_time($cpu[$lookback]) == 1)`
 	return cpuValues(scrape).Replace(`max by ($container) (rate($cpu[$minute]))
 		or max by ($container) (irate($cpu[$lookback]) and last_over_time($cpu[$recent]))
@@ -57,14 +61,15 @@ func lastTermination(window string) string {
 	return "max by ($container) (" + withInit("last_over_time(kube_pod_container_status_last_terminated_timestamp["+window+"])") + " > 0)"
 }
 
-// cpuHistoryQueries returns the queries for the CPU usage of whole slots: those about all pods, and those about pods that have started. A
-// subquery reads each series by itself, as an aggregation or a join at each of its steps would cost Prometheus ten times as much.
+// cpuHistoryQueries returns the queries for the CPU usage of whole slots: queries for all pods, and ofStarts for the pods in which a
+// container has started. Their subqueries read each series by itself, because an aggregation or a join at each step of a subquery would
+// cost Prometheus ten times as much.
 func cpuHistoryQueries(scrape scrapeInterval) (queries, ofStarts map[string]string) {
 	queries = map[string]string{
 		model.MetricCPU: `max by ($container) (rate($cpu[$step]))`,
 		cpuPeak:         `max by ($container) (max_over_time(rate($cpu[$minute])[$step:30s]))`,
 	}
-	// A container that was there two slots ago has filled a slot, which shows its usage.
+	// This leaves out the containers that existed two slots ago. They have run for a whole slot, which shows their usage.
 	ofStarts = map[string]string{
 		cpuOfShort: `max by ($container) (deriv($cpu[$step]) and resets($cpu[$step]) == 0 unless last_over_time($cpu[$lookback] offset ` +
 			promDuration(2*recommender.SlotLength) + `))`,
@@ -88,11 +93,11 @@ func cpuHistoryQueries(scrape scrapeInterval) (queries, ofStarts map[string]stri
 	return queries, ofStarts
 }
 
-// completeCPU corrects the CPU usage of a replica that ran for a part of a slot, and reports whether it ran at all. The rate is
-// that of the whole slot, which would make a run of two minutes five times too small.
+// completeCPU corrects the CPU usage of a replica that ran for only a part of a slot, and reports whether it ran at all. used has the
+// replica's values by query. Its rate is averaged over the whole slot, which would make a run of two minutes five times too small.
 //
-// Beside older replicas, one that has run for less than half of the slot stays as it is. The view of samples leaves it out too,
-// because it shows only its start.
+// older is the number of replicas that have not just started. If there are any, a replica that ran for less than half of the slot is not
+// corrected, because it shows only its start. The view in ClickHouse that makes slots from samples leaves such a replica out too.
 func completeCPU(used map[string]float64, older int) bool {
 	mean, hasMean := used[model.MetricCPU]
 	peak, hasPeak := used[cpuPeak]

@@ -11,6 +11,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file reads crashes, which are runs of a container that have failed for another reason than an OOM kill. The series with the time of
+// the last termination may be missing, and a restart of the whole pod hides why a container ended, so there are three queries.
+
 var crashReasons = fmt.Sprintf("reason=~%q", anyOf(kube.CrashReasons))
 
 // The answers to crashQueries.
@@ -20,8 +23,8 @@ const (
 	hiddenEnds     = "restarts of whole pods"
 )
 
-// crashQueries return, in steps of a minute, the containers that have crashed within the step. The value is the time of the crash,
-// or its exit code.
+// crashQueries returns queries, for steps of a minute, for the containers that have crashed within the step. The values of times are the
+// times of the crashes, and those of exitCodes are their exit codes.
 func crashQueries() (times map[string]string, exitCodes string) {
 	at := func(selector, offset string) string {
 		return "max by ($container) (" + withInit("last_over_time(kube_pod_container_status_"+selector+"[$window]"+offset+")") + ")"
@@ -68,7 +71,8 @@ func (r *usageReader) readCrashes(ctx context.Context, f *fleet, from, to time.T
 	for _, kind := range []string{datedCrashes, undatedCrashes, hiddenEnds} {
 		for at, seconds := range valuesOf(answers[kind]) {
 			s, crashed := f.byContainer[at.container], time.Unix(int64(seconds), 0)
-			// Storage drops a crash that the other source has reported too, but only by its time.
+			// If another source reports this service, it may have reported the crash too. The storage drops such a duplicate only if both
+			// have the same time, so a crash without an exact time is left to the other source.
 			if s == nil || s.yielded && kind != datedCrashes {
 				continue
 			}

@@ -10,7 +10,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// widenAfter is after how many successes a round that had to be shortened is first made longer again.
+// A reader that is far behind the present reads history in rounds, each of which covers some hours. How much Prometheus can answer at once
+// depends on the cluster, so this file adapts the length of the rounds.
+
+// widenAfter is how many shortened rounds have to succeed in a row before a longer one is first tried again.
 const widenAfter = 4
 
 // cursor is a reader's position in time.
@@ -34,11 +37,13 @@ func (c *cursor) advance(to time.Time) {
 	c.gauge.Set(float64(to.Unix()))
 }
 
-// catchUp reads whole slots until the cursor is near the present. The function must advance the cursor.
+// catchUp calls read for one round after another, until the cursor is near the present. read must advance the cursor. Rounds are whole
+// slots of ten minutes.
 //
-// A round that fails may be too much for Prometheus, so the next one is half as long. After some successes it is doubled again, as
-// one hour with many pods says little about the others. If that fails at once, the limit is probably a lasting one, and the next
-// attempt waits twice as long. A failure that follows a success is not returned, as the caller would pause for it.
+// A round that fails may be too much for Prometheus, so the next one is half as long. After some successes the length is doubled again,
+// because one hour with many pods says little about the others. If the longer round fails at once, Prometheus' limit is probably a lasting
+// one, and the next attempt waits for twice as many successes. A failure that follows a success is not returned, because the caller would
+// pause for it.
 func (c *cursor) catchUp(ctx context.Context, read func(ctx context.Context, from, to time.Time) error) error {
 	isWidened := false
 	for time.Since(c.read) >= historyAfter {
@@ -70,7 +75,8 @@ func (c *cursor) catchUp(ctx context.Context, read func(ctx context.Context, fro
 	return nil
 }
 
-// finish polls until that succeeds. It gives up after an error that has not made the rounds shorter.
+// finish calls poll until that succeeds. After an error it tries again only if the rounds have become shorter, since the same queries would
+// fail again.
 func (c *cursor) finish(ctx context.Context, poll func(context.Context) error) error {
 	for {
 		read, length := c.read, c.atOnce

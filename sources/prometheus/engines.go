@@ -18,11 +18,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// An engine is the program in a container, such as Redis or a JVM. Many engines have metrics that show their setting, which is how much
+// memory they are configured to use. Some also count refusals: requests that they reject for lack of memory, without being OOM-killed. The
+// description of each engine has the queries for both.
+
 // refusalBackfill is how far back refusals are read at the start, or after an outage.
 const refusalBackfill = time.Hour
 
-// engineReader reads what engines and their exporters say: how much memory they are configured to use, and that they refuse
-// requests. It reads that also for the services of another source, which cannot know it.
+// engineReader reads the settings and refusals of engines. It does so also for the services of another source, which cannot see those
+// metrics.
 type engineReader struct {
 	*Prometheus
 	read     map[*engines.Engine]time.Time // up to when
@@ -37,7 +41,7 @@ type runningEngine struct {
 	setting model.Setting // as last written
 }
 
-// sighted is a memory limit, and since when the source has seen it.
+// observedLimit is the memory limit of a container, and the time since which the source has seen it.
 type sighted struct {
 	limit int64
 	since time.Time
@@ -79,7 +83,7 @@ func (r *engineReader) readEngine(ctx context.Context, f *fleet, engine *engines
 	for i, query := range slices.Concat(engine.SettingQueries, engine.RefusalQueries) {
 		queries[queryName(engine, i)] = query
 	}
-	if len(engine.RefusalQueries) > 0 { // a counter tells nothing without its value before
+	if len(engine.RefusalQueries) > 0 { // A refusal shows as a rise of a counter, so this takes a range of values.
 		length := now.Sub(later(r.read[engine], now.Add(-refusalBackfill)))
 		span.Step = (length/mostSteps + r.Interval - 1).Truncate(r.Interval)
 		span.Start = now.Add(-(length + span.Step - 1).Truncate(span.Step))
@@ -111,11 +115,12 @@ func queryName(engine *engines.Engine, i int) string {
 	return fmt.Sprintf("the series %d in the description of %s", i+1, engine.Name)
 }
 
-// readBeside returns by service the most memory that a replica has used outside the setting of an engine: its private memory, less the
-// part of the setting that is filled and private too.
+// readMemoryOutsideSetting returns, by service, the most memory that a replica has used in addition to its engine's setting. That is the
+// replica's private memory, less the part of the setting that is in use and is private too, such as the filled part of a heap.
 //
-// For shared memory, that is the peak since the last read. Otherwise it is the difference of two series that are scraped apart, which
-// is taken at the present only, and from the lowest memory of the last minutes so that a heap that has just shrunk does not count.
+// If the setting is for shared memory, the result is the peak of private memory since the last read. Otherwise it is the difference of two
+// series that are scraped at different times. So it is computed only for the present, and from the lowest memory of the last minutes, or
+// else a heap that has just shrunk would count as memory outside the setting.
 func (r *engineReader) readBeside(ctx context.Context, f *fleet, engine *engines.Engine, settings prommodel.Matrix, now time.Time) (map[string]int64, error) {
 	const name, recent = "memory beside settings", 5 * time.Minute
 	if len(settings) == 0 {
@@ -233,24 +238,25 @@ func (r *engineReader) refusals(f *fleet, engine *engines.Engine, counters, sett
 	return signals
 }
 
-// limitAt returns the value for a refusal: the limit of the container, or 1 for unknown. Soon after a resize, it may have happened
-// under the limit before, or before the setting could follow. The server then counts it at the lower one.
+// limitAt returns the value of the signal for a refusal: the memory limit of the container, or 1 if that is uncertain. It is uncertain soon
+// after a resize, since the refusal may have happened under the previous limit, or before the engine's setting could follow the new one.
+// The server then counts the refusal at the lower limit.
 func (r *engineReader) limitAt(id containerID, refused time.Time) float64 {
-	settled := r.limits[id].since.Add(2*r.Interval + time.Duration(r.kubeState.last()))
-	if r.limits[id].limit == 0 || refused.Before(settled) {
+	certainFrom := r.limits[id].since.Add(2*r.Interval + time.Duration(r.kubeState.last()))
+	if r.limits[id].limit == 0 || refused.Before(certainFrom) {
 		return 1
 	}
 	return float64(r.limits[id].limit)
 }
 
-// ranOutOfMemory reports whether the engine of a service exits with a code when it has.
+// ranOutOfMemory reports whether an exit code is the one with which the engine of a service exits when it runs out of memory.
 func (r *engineReader) ranOutOfMemory(service string, exitCode int32) bool {
 	known := r.settings[service]
 	return known != nil && exitCode != 0 && exitCode == known.engine.ExitCode
 }
 
-// engineOf returns the container that a series of an engine is about, and its service, or nil. An exporter is another container of
-// the pod. One that runs in a pod of its own tells nothing about that pod.
+// engineOf returns the container that runs the engine which a series describes, and that container's service, or nil. The series often
+// comes from an exporter in another container of the same pod. An exporter that runs in a pod of its own tells nothing about that pod.
 func (f *fleet) engineOf(engine *engines.Engine, m prommodel.Metric) (containerID, *service) {
 	id := containerOf(m)
 	if f.pods[id.pod] == nil { // exporters may lack the label of the cluster, or use it for their database's
@@ -267,6 +273,8 @@ func (f *fleet) engineOf(engine *engines.Engine, m prommodel.Metric) (containerI
 		}
 		id.pod = matches[0]
 	}
+	// The last match of these wins: the main container, a container that is named after the engine, and the container that has exported the
+	// series, if the engine exports its series itself.
 	var chosen *service
 	rank := 0
 	for _, s := range f.servicesOf(containerID{pod: id.pod}) {

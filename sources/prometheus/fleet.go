@@ -21,7 +21,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The answers to fleet.queries.
+// This file builds a fleet: a picture of all workloads, pods and containers in a span of time, from the series of kube-state-metrics. Begin
+// with readFleet, which runs the queries below and puts their answers together. catalog.assign then finds the services of a fleet.
+
+// The names of the queries in fleet.queries and readFleet. Their answers have the same names, and errors show them.
 const (
 	clusters         = "clusters"
 	podOwners        = "owners of pods"
@@ -200,7 +203,8 @@ func containerOf(m prommodel.Metric) containerID {
 	return containerID{podOf(m), string(m["container"])}
 }
 
-// fleet is the workloads that existed between two times, as they were at the end. It does not change once it is the present one.
+// fleet is the workloads that existed between two times, as they were at the end. Once a fleet has become the catalog's present one,
+// several readers share it, and it does not change any more.
 type fleet struct {
 	autoscalersErr error // why the autoscalers are unknown
 
@@ -232,28 +236,28 @@ type workload struct {
 	changes     []replicaChange // oldest first; may be empty if the span is short
 	autoscalers []kube.Autoscaler
 	missing     []missingSeries
-	recalled    *model.Service // one of the stored services that its pod is made from, if it is
+	recalled    *model.Service // if its pod is made up from stored sizes, one of those; otherwise nil
 
 	labeled         bool // it has a series of labels
 	declared        bool // it has its declaringSeries
 	isUndeclared    bool // it lacks that series, although others of its kind have it
 	ownsControllers bool // it has a ReplicaSet or a Job, which shows that it exists if its kind is never declared
 	hasLivePods     bool
-	exists          bool // it has replicas or is asleep
+	exists          bool // it has replicas, or still exists without any
 }
 
 type pod struct {
 	created             time.Time
 	live                bool
-	firstLive, lastLive time.Time   // within the window; known only after readLives
+	firstLive, lastLive time.Time   // within the window; known only after readLifetimes
 	listed              bool        // kube_pod_container_info names its containers
-	wasRaised           bool        // its CPU, in place; known only while it starts
+	wasRaised           bool        // its CPU was raised in place; known only while it starts
 	node                *daemonNode // known only for the pod of a DaemonSet
 	templateHash        string      // known only for the pod of a ReplicaSet
 	images              []string
 	shortages           []kube.Shortage
 	containers          map[string]*kube.Container
-	boosted             []string         // the containers whose kubelet keeps their startup boost
+	boosted             []string         // the containers that keep the extra CPU for their start, as the kubelet refuses to lower it
 	inits               []kube.Container // those that run once
 	killed              []string         // the containers whose last run has ended in an OOM kill; unknown in history
 	facts               kube.PodFacts
@@ -336,7 +340,8 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	return f, nil
 }
 
-// window returns how far back pods are looked for. A job's pause is judged up to minSleep late, and may have begun that much earlier.
+// window returns how far back from f.to the queries look for pods. That is more than the span, because a pause between two runs of a job is
+// recognized up to minSleep late, and may have begun that much earlier.
 func (f *fleet) window() time.Duration {
 	return f.to.Sub(f.from) + max(f.scrape.lookback(), 2*minSleep)
 }
@@ -543,7 +548,8 @@ func (f *fleet) killedContainersOf(id podID) (killed []kube.KilledContainer) {
 	return killed
 }
 
-// markOwnersLimits marks the containers that have just been killed at the only limit that they are known to have had.
+// markOwnersLimits sets AtOwnersLimit for the containers that have just been OOM-killed, if all recent scrapes show the same limit. No
+// resize is known then, so the limit is taken to be the one that the workload's owner has set.
 func (f *fleet) markOwnersLimits(signals []signal) {
 	unchanged := map[containerID]bool{}
 	for _, signal := range signals {
@@ -562,8 +568,8 @@ func (f *fleet) markOwnersLimits(signals []signal) {
 
 func byCreation(a, b kube.Pod) int { return a.Created.Compare(b.Created) }
 
-// servicesOf returns the service of a container, if it has one, and then its whole. Without a container's name it returns all services of
-// the pod.
+// servicesOf returns the service of a container, if it has one. For the pod of a DaemonSet that is split by node pool, the service of the
+// whole DaemonSet follows. Without a container's name it returns all services of the pod.
 func (f *fleet) servicesOf(id containerID) []*service {
 	names := []string{id.name}
 	if p := f.pods[id.pod]; p != nil && id.name == "" {
@@ -578,7 +584,8 @@ func (f *fleet) servicesOf(id containerID) []*service {
 	return services
 }
 
-// leaderOf returns the container whose memory an init container follows, and any other container itself.
+// countedContainer returns the container for which an OOM kill counts. An init container that was declared with the same memory as a
+// long-running container is raised only together with that one, so its kills count there. Any other container stands for itself.
 func (f *fleet) leaderOf(id containerID) containerID {
 	p := cmp.Or(f.pods[id.pod], &pod{})
 	for _, init := range p.inits {

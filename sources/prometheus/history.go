@@ -16,6 +16,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
+// This file reads the usage that is older than historyAfter, at the first start or after an outage. Single samples would be too many, so it
+// asks for slots: one value of each metric for ten minutes. The variable use holds the answers of the queries, by name.
+
 // throttledPeriods is the answer with the throttled periods in a second, from which addThrottling computes the throttled time.
 const throttledPeriods = "throttled periods"
 
@@ -36,8 +39,9 @@ func (r *usageReader) readHistory(ctx context.Context, from, to time.Time) error
 	return nil
 }
 
-// askForSlots returns what usageQueries would for steps of ten minutes. Each value is that of the ten minutes before it. The fallbacks
-// in those queries make them costly, so it asks for them only where the usual series leave something open.
+// askForSlots returns the same answers as usageQueries would with steps of ten minutes. Each value is that of the ten minutes before it.
+// Those queries are costly, because they have fallbacks for missing series. So it first asks simpler queries, and uses the fallbacks only
+// for the pods that those leave without a value.
 func (r *usageReader) askForSlots(ctx context.Context, from, to time.Time) (map[string]prommodel.Matrix, error) {
 	scrape, err := r.cadvisor.between(ctx, from, to)
 	if err != nil {
@@ -81,7 +85,8 @@ var startedPodsQuery = fmt.Sprintf("count by ($pod) (time() - max_over_time(kube
 	` or count by ($pod) (last_over_time(kube_pod_owner{owner_kind="Job"}[$window]))`,
 	withInit("max_over_time(kube_pod_container_state_started[$window])"), restartsWithin("$window"))
 
-// completeMemory asks the queries with fallbacks about the pods for which the usual series have left something open.
+// completeMemory fills the gaps in the answers about memory. It runs the queries with fallbacks for the pods that lack a value, or for all
+// pods if none has one.
 func (r *usageReader) completeMemory(
 	ctx context.Context, use map[string]prommodel.Matrix, fallbacks map[string]string, span promapi.Range, window time.Duration,
 ) (err error) {
@@ -139,7 +144,7 @@ func (r *usageReader) saveSlots(ctx context.Context, use map[string]prommodel.Ma
 		return err
 	}
 	gaps, gapsStored := r.gaps(f, use, to)
-	if err := r.saveSamples(ctx, append(crashes, gaps...)); err != nil { // first, as stored usage says that a time has been read
+	if err := r.saveSamples(ctx, append(crashes, gaps...)); err != nil { // before the usage, which marks this time as read
 		return err
 	}
 	gapsStored()
@@ -188,7 +193,7 @@ func (f *fleet) addThrottling(use map[string]prommodel.Matrix, periods prommodel
 	use[model.MetricThrottled] = throttled
 }
 
-// showProgress says how much of the history has been read, also in the status.
+// showProgress reports how much of the history has been read, to the Progress function and in the status.
 func (r *usageReader) showProgress() {
 	read, all := r.read.Sub(r.begin), time.Since(r.begin).Truncate(recommender.SlotLength)
 	if r.Progress != nil {

@@ -10,22 +10,23 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// Usage says little without the replicas and the sizes of its time. So the first run imports those for every service, just as a scan
-// does. If the Kubernetes source reports a service, they end where that source's sizes begin.
+// Past usage says little without the replicas and the sizes of its time. So the source's first run also imports those for every service,
+// just as tidemark scan does. If the Kubernetes source reports a service, the imported sizes end where that source's sizes begin.
 
 const (
-	// servicesForImport is how many services stand for all when the source looks for the beginning of the stored sizes.
+	// servicesForImport is how many services the source samples to find out when the stored sizes begin.
 	servicesForImport = 10
-	// sampleDelay is how long ClickHouse's views take to make usage of samples.
+	// sampleDelay is how long it takes until the views in ClickHouse have turned new samples into usage that an evaluation sees.
 	sampleDelay = 70 * time.Second
 )
 
-// isWatched reports whether a stored size is from the Kubernetes source.
+// isFromKubernetesSource reports whether a stored size is from the Kubernetes source. Only that source knows the UIDs of workloads.
 func isWatched(stored model.Service) bool { return stored.Workload.GetUid() != "" }
 
 func (r *stateReader) isImporting() bool { return !r.importUntil.IsZero() }
 
-// planImport begins an import if nothing is stored, or only the Kubernetes source has stored sizes and they do not reach back to begin.
+// beginImportIfNeeded begins an import in two cases: nothing is stored, or only the Kubernetes source has stored sizes, and those do not
+// reach back to begin.
 func (r *stateReader) planImport(ctx context.Context, begin time.Time) error {
 	isEmpty := !r.catalog.anyStored(func(s model.Service) bool { return s.Name != "" })
 	isOnlyWatched := r.catalog.anyStored(isWatched) && !r.catalog.anyStored(r.catalog.isOwn)
@@ -55,7 +56,8 @@ func (r *stateReader) planImport(ctx context.Context, begin time.Time) error {
 	return err
 }
 
-// endImport stores the past of the yielded services. The pending sizes of the others are left to flush.
+// endImport ends an import, and stores the past sizes of the services that another source reports. The pending sizes of this source's own
+// services are left to flush.
 func (r *stateReader) endImport(ctx context.Context) error {
 	if !r.isImporting() {
 		return nil
@@ -88,7 +90,8 @@ func (r *stateReader) endImport(ctx context.Context) error {
 	return nil
 }
 
-// announceImport has the services evaluated when their usage has been read, and again when its last minutes, which are samples, count too.
+// announceImport has the server evaluate the imported services twice: when their usage has been read, and again after sampleDelay. The last
+// minutes of usage are written as samples, and count only then.
 func (r *stateReader) announceImport(ctx context.Context) error {
 	usageEnd := r.usageEnd.Load()
 	if len(r.unannounced) == 0 || usageEnd == nil {

@@ -13,10 +13,13 @@ import (
 	"github.com/prometheus/common/model"
 )
 
+// A query finds nothing if its window is shorter than the time between two scrapes, and costs more the longer its window is. So the source
+// measures how often Prometheus scrapes cAdvisor and kube-state-metrics, and derives the windows of its queries from that.
+
 const (
 	// maxScrapeInterval is the longest interval that the source adapts to. A longer gap is an outage.
 	maxScrapeInterval = 30 * time.Minute
-	// slowScrapeInterval is where a minute may pass without a scrape.
+	// slowScrapeInterval is the interval from which a whole minute may pass without a scrape.
 	slowScrapeInterval = 55 * time.Second
 	// remeasureAfter is how long a measured interval is used.
 	remeasureAfter = 5 * time.Minute
@@ -36,8 +39,8 @@ func (i scrapeInterval) lastScrape() time.Duration {
 // lookback returns a window that has a few samples of each series.
 func (i scrapeInterval) lookback() time.Duration { return max(minLookback, 3*time.Duration(i)) }
 
-// inHistory returns the interval that queries about past pods go by. One that fits into the usual lookback a few times needs no
-// fallback, which would triple their cost.
+// inHistory returns the interval to use in queries about past pods. It is 0 if a few scrapes fit into minLookback. The queries then leave
+// out the fallback of currentAt, which would triple their cost.
 func (i scrapeInterval) inHistory() scrapeInterval {
 	if i.lookback() == minLookback {
 		return 0
@@ -48,8 +51,9 @@ func (i scrapeInterval) inHistory() scrapeInterval {
 // current returns a query for the present value of a series of kube-state-metrics.
 func (i scrapeInterval) current(series string) string { return i.currentAt(series, "") }
 
-// currentAt is current with an offset modifier. A plain selector is best while Prometheus shows the last scrape, as only that
-// drops at once what has been deleted.
+// currentAt is like current, with an offset modifier. A plain selector is best, because only that drops a deleted object at once. But with
+// slow scrapes, the last one may be older than Prometheus' lookback, so that a plain selector finds nothing. The query then falls back to
+// the last scrape, for each kube-state-metrics of which Prometheus shows no pod.
 func (i scrapeInterval) currentAt(series, offset string) string {
 	if !i.isSlow() {
 		return series + offset
@@ -127,7 +131,9 @@ func (p *Prometheus) measureCadvisor(ctx context.Context, from, to time.Time) (s
 	return scrapeInterval(min(longest, maxScrapeInterval)), nil
 }
 
-// measureState reads the raw samples of one pod of each kube-state-metrics, which has no counter that always rises.
+// measureState measures the scrape interval of kube-state-metrics. That has no counter which always rises, so the method of measureCadvisor
+// does not work. Instead it reads the raw samples of one pod from each instance, and takes the longest gap between two samples. The two
+// longest gaps are ignored, as they may be outages.
 func (p *Prometheus) measureState(ctx context.Context, from, to time.Time) (scrapeInterval, error) {
 	const name, outages = "the scrape interval of kube-state-metrics", 2
 	window := max(to.Sub(from), 2*maxScrapeInterval)

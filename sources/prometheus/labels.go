@@ -11,13 +11,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file finds the labels of workloads, by which policies select services. kube-state-metrics exports only the labels that are in its
+// --metric-labels-allowlist. So a label that Prometheus does not show may still be on the workload.
+
 // notExported is this source's value of model.LabelsMissing.
 const notExported = "not-in-kube-state-metrics-allowlist"
 
 // exportedLabel is a label that is in the allowlist of kube-state-metrics, as some workload has shown.
 type exportedLabel struct{ cluster, kind, name string }
 
-// Metadata is what Kubernetes itself says of a workload, a Pod, a Node or a Namespace.
+// Metadata is the labels and annotations of a workload, a Pod, a Node or a Namespace, as read from the API server.
 type Metadata struct {
 	Namespace, Kind, Name string
 	Labels, Annotations   map[string]string
@@ -59,8 +62,8 @@ func (f *fleet) addLabels(matrix prommodel.Matrix, known []Metadata) {
 	}
 }
 
-// labelsLocked returns the labels of a workload's services. A stored label stays unless Prometheus would show it if the workload
-// still had it. c.mu must be held.
+// labelsLocked returns the labels of a workload's services. A stored label that Prometheus does not show is removed only if
+// kube-state-metrics is known to export that label, since only then is it sure that the workload has lost it. c.mu must be held.
 func (c *catalog) labelsLocked(f *fleet, w *workload, stored model.Service) map[string]string {
 	labels := maps.Clone(w.Labels)
 	// Without an allowlist, kube-state-metrics has no series of labels. Older versions have empty ones.

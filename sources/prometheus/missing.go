@@ -18,11 +18,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// Many monitoring stacks drop some series of cAdvisor and kube-state-metrics. What the source cannot see must not be taken for low usage,
+// or for the absence of OOM kills. So this file finds the series that each service lacks, and warns of them in the status. Where a
+// scale-down would be unsafe, it also holds the resource: it gives the service a label, for which the recommender does not scale that
+// resource down.
+
 // missingSeries is a series that Prometheus should have for a service, and what follows from its absence.
 type missingSeries struct {
 	name, cost            string
 	holdsCPU, holdsMemory bool   // the resource is not scaled down
-	label                 string // that tells the recommender, if the absence holds nothing by itself
+	label                 string // a label for the service, if the recommender has to decide what follows
 }
 
 // What the answers to fleet.queries may lack.
@@ -138,10 +143,10 @@ const unknownThrottling = "throttling is unknown"
 type seriesCheck struct {
 	missingSeries
 	lacking string // a query for containers or pods
-	// having is a query for the containers that have the series. It is set if the absence may have hidden an OOM kill: the hold then
-	// outlasts the pod, until the service has the series or the kill would be out of the window.
+	// having is a query for the containers that have the series. It is set only if the absence may have hidden an OOM kill. The hold then
+	// stays after the pod is gone, until the service has the series, or the kill would be older than recommender.Window.
 	having     string
-	hidesLimit bool
+	hidesLimit bool // without the series, the limits of the service are unknown
 }
 
 func seriesChecks(state scrapeInterval) []seriesCheck {
@@ -301,7 +306,9 @@ func (c *seriesChecker) check(ctx context.Context, f *fleet) error {
 		hasNewWorkload = hasNewWorkload || f.hasRun(w) && !c.known[ref]
 	}
 	for _, check := range checks {
-		// A later round replaces most answers about old history. What has hidden a kill lasts, and a job may not run again.
+		// For old history, most checks are skipped, because a later round would replace their answers. Two kinds still run. A series that
+		// may have hidden an OOM kill leads to a hold that lasts. And a workload that is seen for the first time gets the checks that can
+		// hold it, because a job may not run again.
 		holds := check.holdsCPU || check.holdsMemory || check.label != ""
 		if isOld && check.having == "" && (!holds || !hasNewWorkload) {
 			continue
@@ -338,7 +345,8 @@ func (f *fleet) hasRun(w *workload) bool {
 	return w.hasLivePods || slices.ContainsFunc(w.pods, func(id podID) bool { return f.pods[id].lastLive.After(f.from) })
 }
 
-// hold finds what the services of a fleet lack, and gives them the labels that hold a scale-down.
+// hold finds the series that each service of a fleet lacks, and gives the service the labels that stop a scale-down. A stored hold stays
+// until a check has shown that the series is there.
 func (c *seriesChecker) hold(f *fleet) {
 	for _, s := range f.services {
 		s.missing = slices.Clone(s.workload.missing)
@@ -352,7 +360,7 @@ func (c *seriesChecker) hold(f *fleet) {
 			isHeld := check.holdsCPU && stored.Labels[labelname.CPUDataMissing] == check.name ||
 				check.holdsMemory && stored.Labels[labelname.MemoryDataMissing] == check.name || stored.Labels[check.label] == check.name
 			switch {
-			case check.cost == unknownThrottling && s.Labels[labelname.SlowCPUResize] == labelname.PinnedCores: // They have no quota.
+			case check.cost == unknownThrottling && s.Labels[labelname.SlowCPUResize] == labelname.PinnedCores: // never throttled
 				continue
 			case lacking[name] && check.having != "":
 				c.lastSeen[key] = f.to
@@ -366,7 +374,7 @@ func (c *seriesChecker) hold(f *fleet) {
 				if f.to.Sub(c.lastSeen[key]) > recommender.Window {
 					continue
 				}
-			case hasRun && isMeasured[name]: // without a running container nothing has been checked
+			case hasRun && isMeasured[name]: // The check has run, and had a running container to look at.
 				continue
 			}
 			s.missing = append(s.missing, check.missingSeries)
@@ -413,7 +421,8 @@ func (c *seriesChecker) warn(f *fleet) {
 	affected := map[missingSeries][]string{}
 	for name, s := range f.services {
 		for _, series := range s.missing {
-			// Another source reports the labels, sizes and kills of a yielded service.
+			// If another source reports a service, the labels, sizes and kills are that source's. Only the series of cAdvisor that hold
+			// nothing are worth a warning then.
 			if s.workload.exists && (!s.yielded || strings.HasPrefix(series.name, "container_") && !series.holdsCPU && !series.holdsMemory) {
 				affected[series] = append(affected[series], name)
 			}

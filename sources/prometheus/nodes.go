@@ -15,6 +15,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file reads the nodes and their pods, from which Tidemark estimates how many nodes the recommended sizes would save. A note here is a
+// sentence for the reader of that estimate, about something that Prometheus does not show.
+
 // The answers to nodeQueries.
 const (
 	nodeCapacities  = "capacity of nodes"
@@ -28,7 +31,7 @@ const (
 	runningPods     = "pods that kubelets run"
 )
 
-// nodeQueries aggregate, so that it does not matter how many copies of a series there are.
+// nodeQueries returns the queries about nodes. They aggregate, so that it does not matter how many copies of a series there are.
 func nodeQueries(scrape scrapeInterval) map[string]string {
 	byNode := func(labels, series string) string {
 		return fmt.Sprintf("max by (cluster, node, exported_node, %s) (%s)", labels, scrape.current(series))
@@ -70,8 +73,8 @@ func (p *Prometheus) ReadNodes(ctx context.Context) (clusters []*tidemarkv1.Writ
 	return poolapi.EncodeClusters(nodes), byCluster.Sentences(), err
 }
 
-// readNodes returns the nodes at the end of a fleet's span, whose services have to be assigned. They have the pods of all namespaces,
-// since those take room whether they are sized or not. The notes are sentences about what Prometheus does not show.
+// readNodes returns the nodes at the end of a fleet's span. catalog.assign must have been called for the fleet. The nodes have the pods of
+// all namespaces, since those take capacity whether Tidemark sizes them or not.
 func (p *Prometheus) readNodes(ctx context.Context, f *fleet) (nodes []nodepool.Node, notes nodepool.Notes, err error) {
 	ofNodes, err := p.askAllNamespaces(ctx, nodeQueries(f.scrape), at(f.to), f.scrape.lookback())
 	if err != nil {
@@ -151,12 +154,13 @@ func newNodeSet(f *fleet, answers map[string]model.Matrix, known []Metadata) *no
 	return s
 }
 
-// nodeOf prefers exported_node, which is what an exporter has said if Prometheus has put the exporter's own node in its place.
+// nodeOf returns the node that a series is about. Prometheus may overwrite the label node with the node on which the exporter runs, and
+// then keeps the original value in exported_node. So that label is preferred.
 func (f *fleet) nodeOf(m model.Metric) nodeID {
 	return nodeID{f.clusterOf(m), string(cmp.Or(m["exported_node"], m["node"]))}
 }
 
-// withOwnNode does the same for a series that a query joins by its node.
+// withOwnNode wraps a series so that its label node has the value of exported_node, if there is one. Queries that join by node need it.
 func withOwnNode(series string) string {
 	return `label_replace(` + series + `, "node", "$1", "exported_node", "(.+)")`
 }
@@ -209,8 +213,8 @@ func (s *nodeSet) checkPoolLabel(label string) {
 	}
 }
 
-// choosePrices gives each node the lowest of its prices, since a higher one would promise more. OpenCost has exported stray series
-// without a type of instance, so those count only if there is no other.
+// choosePrices gives each node the lowest of its prices, since a higher one would promise more savings. OpenCost has exported stray series
+// without an instance type, so those count only if there is no other.
 func (s *nodeSet) choosePrices() {
 	const tolerance = 1.5 // A new exporter may have a newer spot price than the one that it replaces.
 	byPrice := func(a, b *model.SampleStream) int { return cmp.Compare(last(a), last(b)) }

@@ -11,6 +11,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
+// This file finds the workloads of a fleet and the pods of each, by following the owners that kube-state-metrics exports: from a pod to its
+// ReplicaSet or Job, and from there to a Deployment or CronJob. Where such a series is missing, it goes by the names.
+
 // Kubernetes names a ReplicaSet after its Deployment and a hash, and a Job after its CronJob and the minute of its run.
 var (
 	replicaSetName = regexp.MustCompile(`^(.+)-[a-z0-9]+$`)
@@ -19,7 +22,8 @@ var (
 
 // The queries for the owners of pods and of their controllers.
 const (
-	// A pod is called exported_pod if Prometheus has put that of kube-state-metrics in its place.
+	// Without honor_labels, Prometheus overwrites the label pod with the pod of kube-state-metrics, and moves the real one to exported_pod.
+	// The query leaves out such series.
 	podOwnersQuery = `max by ($pod, owner_kind, owner_name) (
 		last_over_time(kube_pod_owner{pod!="", exported_pod="", owner_is_controller!="false"}[$window]))`
 	setOwnersQuery = `max by (cluster, namespace, replicaset, replicationcontroller, owner_kind, owner_name) (
@@ -88,8 +92,9 @@ func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
 	}
 }
 
-// isNamesake reports whether a workload is a custom resource whose kind has the name of one of Kubernetes, such as OpenKruise's
-// StatefulSet. The owners of pods have no API group in Prometheus, but kube-state-metrics describes only the workloads of Kubernetes.
+// isCustomWithBuiltInKind reports whether a workload is a custom resource whose kind has the same name as a built-in one, such as
+// OpenKruise's StatefulSet. The owners of pods have no API group in Prometheus. But kube-state-metrics describes only built-in workloads,
+// so a workload that has live pods and no series of its own must be a custom one.
 func (f *fleet) isNamesake(w *workload) bool {
 	return w.isUndeclared && slices.ContainsFunc(w.pods, func(id podID) bool { return f.pods[id].live })
 }
@@ -152,8 +157,8 @@ func (f *fleet) ownerByName(controller kube.Ref) kube.Ref {
 	return owner
 }
 
-// findCopies notes the workloads whose template is copied to another one. Where kube-state-metrics does not say who owns a workload,
-// the names have to do.
+// findCopies finds the workloads whose template a tool for canary releases copies to another workload, such as from web to web-primary. The
+// copy has an owner and the original has none. Where kube-state-metrics does not export those owners, the names alone decide.
 func (f *fleet) findCopies(owners model.Matrix) {
 	isOwned := map[kube.Ref]bool{}
 	for _, series := range owners {

@@ -13,6 +13,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/report/nodepool"
 )
 
+// This file reads the pods on each node for the estimate of saved nodes: what each pod requests, and whether it pins its node. A pod pins
+// its node if a node autoscaler cannot remove the node because of it, such as a pod with a local volume. This is unrelated to a size that a
+// person has pinned.
+
 // The answers to placementQueries, besides podOwners, requests and claims.
 const (
 	scheduledPods  = "nodes of pods"
@@ -154,8 +158,9 @@ func (p *placement) addContainers(f *fleet, answers map[string]model.Matrix) {
 	}
 }
 
-// addBudgets pins the pods of budgets that allow no eviction. kube-state-metrics does not export a budget's selector. So a budget is
-// taken to cover the workload that has as many pods, and whose name is the longest part of its own.
+// addBudgets marks the pods that pin their nodes because a PodDisruptionBudget allows no eviction. kube-state-metrics does not export a
+// budget's selector. So a budget is taken to cover the workload that has as many pods as the budget expects, and whose name is the longest
+// part of the budget's name.
 func (p *placement) addBudgets(f *fleet, budgets model.Matrix) {
 	byName := map[kube.Ref][]*placedPod{}
 	for id, pod := range p.pods {
@@ -201,7 +206,7 @@ func (p *placement) sorted() []*placedPod {
 	})
 }
 
-// noteUnknownPins says which pins may be missing.
+// noteUnknownPins adds a sentence for the reader of the estimate wherever more nodes may be pinned than Prometheus shows.
 func (p *placement) noteUnknownPins(notes nodepool.Notes) {
 	for cluster := range p.clustersWithRequests {
 		if !p.hasPinAnnotations[cluster] {

@@ -18,7 +18,7 @@ import (
 const (
 	// maxMatcherBytes keeps a query below the 16 KiB that VictoriaMetrics accepts by default.
 	maxMatcherBytes = 12 << 10
-	// maxParts is the number of queries from which one about all pods is cheaper.
+	// maxParts is the most queries into which a list of pods is split. With more, one query about all pods is cheaper.
 	maxParts = 8
 )
 
@@ -56,7 +56,8 @@ func (p *Prometheus) askAboutPods(
 	return all, nil
 }
 
-// podPatterns returns regular expressions of about the given length that together match the pods. All runs of a CronJob share one part.
+// podPatterns returns regular expressions of about the given length that together match the pods. All pods of a CronJob share one
+// alternative, which keeps the expressions short.
 func podPatterns(pods []string, length int) (patterns []string) {
 	parts := make([]string, len(pods))
 	for i, pod := range pods {

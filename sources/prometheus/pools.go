@@ -12,7 +12,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file gives a DaemonSet a service for each node pool. A container belongs to the service of its pool, and counts for the whole too.
+// The pods of a DaemonSet may need very different sizes on different nodes. So a DaemonSet that runs in several node pools is split: it
+// gets a service for each pool. It also keeps the service for all of its pods, which is called the whole. A container belongs to the
+// service of its pool, and its samples are copied to the whole. A policy may name the node label that tells the pools apart.
 
 const (
 	daemonSetKind = "DaemonSet"
@@ -75,8 +77,8 @@ func (p *Prometheus) readNodesOfDaemons(ctx context.Context, f *fleet) error {
 // daemonNode is a node whose labels are known.
 type daemonNode struct{ labels map[string]string }
 
-// readNodeLabels asks for the node labels that the policy names for the DaemonSets of a fleet, whose services have to be assigned. It asks
-// at once for a new one, and every minute for all.
+// readNodeLabels asks which node label the policy names for each DaemonSet of a fleet: at once if there is a new DaemonSet, and otherwise
+// every minute. catalog.assign must have been called for the fleet.
 func (p *Prometheus) readNodeLabels(ctx context.Context, f *fleet) error {
 	var daemonSets []*tidemarkv1.Allocation
 	for name, s := range f.services {
@@ -118,15 +120,15 @@ func (c *catalog) setNodeLabels(daemonSets []*tidemarkv1.Allocation, found map[s
 	}
 }
 
-// splitLocked returns how a workload is split. Its history is split as it is now, and another source's service as that source says. Until
-// the policy's label is known, it stays as it is. c.mu must be held.
-func (c *catalog) splitLocked(f *fleet, w *workload, yielded bool) kube.Split {
+// splitLocked returns the pools into which a workload is split. In history, a DaemonSet is split as it is at present. If another source
+// reports it, that source's split counts. The stored split also stays until the policy's node label is known. c.mu must be held.
+func (c *catalog) splitLocked(f *fleet, w *workload, hasOtherSource bool) kube.Split {
 	previous := kube.SplitOf(c.sizes[w.name].Labels)
 	label, isKnown := c.nodeLabels[w.name]
 	switch present := c.present.services[w.name]; {
 	case w.Kind != daemonSetKind || !w.declared: // OpenKruise has a DaemonSet too.
 		return kube.Split{}
-	case yielded:
+	case hasOtherSource:
 		return previous
 	case f.isHistory && present != nil:
 		return kube.SplitOf(present.Labels)
@@ -187,7 +189,7 @@ func (c *catalog) poolsLocked(f *fleet, w *workload, split kube.Split) map[strin
 	return pools
 }
 
-// withWhole returns a service, followed by its whole if it has one.
+// withWhole returns a service and, if it is that of a node pool, also the service of the whole DaemonSet.
 func (s *service) withWhole() []*service {
 	if s.whole == nil {
 		return []*service{s}
@@ -195,7 +197,7 @@ func (s *service) withWhole() []*service {
 	return []*service{s, s.whole}
 }
 
-// withWholes adds a copy for the whole to each sample of a pool.
+// withWholes returns the samples, and for each sample of a node pool a copy for the service of the whole DaemonSet.
 func (f *fleet) withWholes(samples []model.Sample) []model.Sample {
 	var copies []model.Sample
 	for _, sample := range samples {

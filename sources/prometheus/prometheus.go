@@ -33,6 +33,7 @@ import (
 )
 
 const (
+	// killInterval is how often the source looks for OOM kills. It is also the timeout of the queries that a kill does not depend on.
 	killInterval = 5 * time.Second
 	// historyAfter is the age from which data are read as history: one value for ten minutes.
 	historyAfter = 20 * time.Minute
@@ -40,11 +41,11 @@ const (
 	historyAtOnce = 6 * time.Hour
 	// longestRound is how much usage of a small cluster one round covers, as each query has a fixed cost.
 	longestRound = 24 * time.Hour
-	// podTimeAtOnce bounds the pods of such a round, times its length.
+	// podTimeAtOnce bounds the product of such a round's length and the number of pods.
 	podTimeAtOnce = 3000 * historyAtOnce
 	// maxHistoryWait is how long the first sizes wait for the history of usage.
 	maxHistoryWait = 5 * time.Minute
-	// sampledServices is how many services stand for all when the source looks for the end of the stored usage.
+	// sampledServices is how many services the source samples to find out where the stored usage ends.
 	sampledServices = 100
 )
 
@@ -75,7 +76,8 @@ type Prometheus struct {
 	NeedsNoLabels bool
 	// PoolLabel is the label of nodes that names their pool. Those of Karpenter, EKS, GKE and AKS are known.
 	PoolLabel string
-	// FindNodeLabels, if set, returns the label of nodes that the policy names for each of some DaemonSets. A Server sets it.
+	// FindNodeLabels, if set, returns the node label by which the policy divides each of some DaemonSets into node pools. With a Server,
+	// the source asks that instead.
 	FindNodeLabels func(context.Context, []*tidemarkv1.Allocation) (map[string]string, error)
 	// SaveNodes, if set, gets the nodes of each cluster with their pods every five minutes.
 	SaveNodes func(context.Context, *tidemarkv1.WriteNodesRequest) error
@@ -125,7 +127,7 @@ func (p *Prometheus) Run(ctx context.Context) {
 // tasks is the work of the readers, with its metrics.
 type tasks struct{ start, usage, sizes, surges func(context.Context) error }
 
-// follow runs readers that have yet to start, until the context ends.
+// follow finds out where the readers have to begin, and then runs them until the context ends. They must be new or reset.
 func (p *Prometheus) follow(ctx context.Context, usage *usageReader, state *stateReader, tasks tasks) {
 	poll.Retry(ctx, p.Logger, tasks.start)
 	if ctx.Err() != nil {
@@ -255,7 +257,9 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	}
 	p.catalog.assign(f)
 	p.Monitor.SetWarning("node labels", p.readNodeLabels(ctx, f))
-	if len(p.catalog.nodeLabels) > 0 { // The history of DaemonSets is split from its beginning. No reader runs yet.
+	// Now that the node labels are known, assign again, so that the history of DaemonSets is split into node pools from its beginning. The
+	// lock is not needed, as no reader runs yet.
+	if len(p.catalog.nodeLabels) > 0 {
 		p.catalog.assign(f)
 	}
 	p.catalog.setPresent(f)
@@ -286,7 +290,7 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	case p.catalog.anyStored(p.catalog.isOwn):
 		begin = newest.Add(-recommender.SlotLength)
 	case p.catalog.anyStored(isWatched):
-		begin = usage.begin // only the history is ours
+		begin = usage.begin // The Kubernetes source reports the present sizes.
 	default:
 		begin = earlier(begin, newest)
 	}
@@ -311,8 +315,10 @@ func (p *Prometheus) warnOfCollisions(ctx context.Context, f *fleet) {
 		"services", len(skipped), "first", first, "workloads", f.services[first].Conflict)
 }
 
-// storedSlots returns the starts of the slots whose usage is stored. Each group of services must have some: the tables may
-// have none yet for sidecars, and a workload that was renamed has none under its new name.
+// storedSlots returns the starts of the slots (periods of ten minutes) whose usage is stored, and need not be read again.
+//
+// It samples main containers apart from sidecars, and stored services apart from unknown ones. A slot counts only if each of those groups
+// has usage in it. The tables may have none yet for sidecars, and a workload that was renamed has none under its new name.
 func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time) (map[int64]bool, error) {
 	type group struct{ isSidecar, isUnknown bool }
 	groups := map[group][]string{}
@@ -343,7 +349,7 @@ func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time)
 	return common, nil
 }
 
-// saveSamples stores the samples of a node pool for its whole too.
+// saveSamples stores samples. Those of a DaemonSet's node pool are also stored for the service of the whole DaemonSet.
 func (p *Prometheus) saveSamples(ctx context.Context, samples []model.Sample) error {
 	return p.storeSamples(ctx, p.catalog.getPresent().withWholes(samples))
 }

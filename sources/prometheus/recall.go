@@ -17,8 +17,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A server keeps memory above an OOM kill, and above a scale-down that was undone, for much longer than it looks at usage. To know as
-// much, a source that starts from nothing recalls the time before its history: one size a day, and the kills with their sizes.
+// The server keeps a service's memory above a past OOM kill, and above a scale-down that was undone, for much longer than it looks at
+// usage. A source that starts with empty tables would not know of those events. So its first import also reads the time before the history
+// of usage, as far back as --recall says, but coarsely: one size a day, and the OOM kills with their sizes.
 
 const (
 	day          = 24 * time.Hour
@@ -36,7 +37,7 @@ type pastSize struct {
 	isKilled bool
 }
 
-// recallOnce recalls in the first run, when the present services are known.
+// recallOnce calls recall during the first import, when the present services are known. It does nothing afterwards.
 func (r *stateReader) recallOnce(ctx context.Context) error {
 	if !r.isImporting() || r.hasRecalled {
 		return nil
@@ -74,7 +75,7 @@ func (r *stateReader) recall(ctx context.Context, until time.Time) (err error) {
 		} else {
 			rows = append(rows, r.queuePast(s, sizes)...)
 		}
-		// A later slot would take the place of one with usage.
+		// Only slots before until are kept. A later one, which has no usage, would replace a stored slot that has.
 		if slots := slices.DeleteFunc(startsAfterScaleDowns(sizes), func(slot recommender.Slot) bool { return slot.Start >= until.Unix() }); len(slots) > 0 {
 			starts[s.Name] = slots
 		}
@@ -167,7 +168,7 @@ func (f *fleet) servicesOfPast(answers map[string]prommodel.Matrix) map[containe
 	then.addWorkloads(answers)
 	services := map[containerID]*service{}
 	for _, s := range f.services {
-		if s.workload.exists && s.Conflict == "" && s.whole == nil { // Node pools inherit it.
+		if s.workload.exists && s.Conflict == "" && s.whole == nil { // Node pools inherit the past of the whole DaemonSet.
 			for _, id := range then.workloads[s.workload.Ref].pods {
 				services[containerID{id, s.Workload.GetContainer()}] = s
 			}
@@ -212,14 +213,16 @@ func inOrder(sizes []pastSize) []pastSize {
 	return slices.CompactFunc(sizes, func(a, b pastSize) bool { return a.time.Equal(b.time) })
 }
 
-// startsAfterScaleDowns returns a slot for the first new pod with or after each scale-down of memory. Without it, the scale-down would still
-// be on probation, and any OOM kill months later would revert it.
+// startsAfterScaleDowns returns a slot (ten minutes of usage) that only says that a pod has started, for the first new pod with or after
+// each scale-down of memory. The server keeps a scale-down on probation until a pod has started with the lower size. Without these slots,
+// any OOM kill months later would revert the scale-down.
 func startsAfterScaleDowns(sizes []pastSize) (slots []recommender.Slot) {
 	awaitsStart := false
 	for i := 1; i < len(sizes); i++ {
 		had, before := sizes[i], sizes[i-1]
 		awaitsStart = awaitsStart || cmp.Or(had.MemoryLimit, had.MemoryRequest) < cmp.Or(before.MemoryLimit, before.MemoryRequest)
-		if awaitsStart && (had.pod != before.pod || had.created != before.created) { // A start counts from StartTime after the scale-down on.
+		// The server counts only a start that is at least StartTime after the scale-down, so the slot is dated that much later.
+		if awaitsStart && (had.pod != before.pod || had.created != before.created) {
 			slots, awaitsStart = append(slots, recommender.Slot{Start: had.time.Add(recommender.StartTime).Truncate(recommender.SlotLength).Unix(), Starting: true}), false
 		}
 	}

@@ -13,7 +13,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// A read of history covers hours, in which a release may come, be killed and be rolled back. This file finds out in which order that was.
+// A release is one version of a workload's pod template. An OOM kill is evidence about the release that had it, so a service has a label
+// (labelname.Releases) that lists its releases, with the limits at which they ran out of memory.
+//
+// One read of history covers hours. Within it, a release may be rolled out, be OOM-killed and be rolled back. This file finds out in which
+// order that happened, and stores each value of the label with its time.
 
 // releaseChange is the value of labelname.Releases from a time on.
 type releaseChange struct {
@@ -24,7 +28,7 @@ type releaseChange struct {
 // release returns the name of the pod's release. By default, kube-state-metrics does not export the labels that have it.
 func (p *pod) release() string { return cmp.Or(p.templateHash, kube.ReleaseOfImages(p.images)) }
 
-// addShortages tells the pods and their workloads of the OOM kills among some signals.
+// addShortages records the OOM kills among some signals on their pods and workloads, each with its release and its memory limit.
 func (f *fleet) addShortages(signals []signal) {
 	for _, signal := range signals {
 		id := f.leaderOf(signal.container)
@@ -40,8 +44,8 @@ func (f *fleet) addShortages(signals []signal) {
 	}
 }
 
-// readReleaseChanges gives their releaseChanges to the services that have had several releases, if one of those has been short of memory.
-// For all others, the releases at the end of each read are enough.
+// readReleaseChanges sets releaseChanges for the services that have had several releases within a read of history, if one of those has run
+// out of memory. For all other services, the releases at the end of each read are enough.
 func (r *stateReader) readReleaseChanges(ctx context.Context, f *fleet) error {
 	var services []*service
 	var pods []string
@@ -105,7 +109,7 @@ func (r *stateReader) queueReleaseChanges(s *service, row model.Service, since t
 	return row
 }
 
-// withReleases returns a copy of some labels, which services share, with other releases.
+// withReleases returns labels with another value of labelname.Releases. It copies them, because services share their labels.
 func withReleases(labels map[string]string, releases string) map[string]string {
 	changed := map[string]string{}
 	maps.Copy(changed, labels)

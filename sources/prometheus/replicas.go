@@ -13,6 +13,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
+// This file finds how many replicas each workload had over time. For a Deployment, a StatefulSet or a DaemonSet, kube-state-metrics exports
+// the desired number. For a CronJob or a custom resource, the source counts the live pods.
+
 const (
 	// replicaResolution is how exactly changes of replicas are dated.
 	replicaResolution = time.Minute
@@ -168,7 +171,7 @@ func (p *Prometheus) countRunSamples(ctx context.Context, f *fleet) {
 	}
 }
 
-// readLives finds out from when to when the pods with some names were alive.
+// readLifetimes finds out from when to when the pods with some names were alive.
 func (p *Prometheus) readLives(ctx context.Context, f *fleet, pods []string) error {
 	span := promapi.Range{Start: f.to.Add(-f.window()).Truncate(replicaResolution), End: f.to.Truncate(replicaResolution), Step: replicaResolution}
 	answers, err := p.askAboutPods(ctx, pods, map[string]string{livePods: livePodsQuery(f.scrape)}, span, 0)
@@ -181,7 +184,8 @@ func (p *Prometheus) readLives(ctx context.Context, f *fleet, pods []string) err
 	return nil
 }
 
-// lifeOf returns when a pod has started and ended, at the latest at the end of the read. One that no scrape has seen alive ran for a moment.
+// lifetimeOf returns when a pod started and ended. Neither is later than the end of the fleet's span. A pod that no scrape has shown alive
+// is taken to have run for replicaResolution.
 func (f *fleet) lifeOf(p *pod) (start, end time.Time) {
 	start = f.to
 	for _, t := range []time.Time{p.created, p.firstLive} {
@@ -219,7 +223,7 @@ func (f *fleet) livePodsOf(w *workload) []replicaChange {
 	return changes
 }
 
-// withoutPauses keeps a drop in replicas only once it has lasted for minSleep.
+// withoutPauses leaves out each drop in replicas that has not lasted for minSleep, such as the pause between two runs of a frequent job.
 func withoutPauses(changes []replicaChange, now time.Time) []replicaChange {
 	var kept []replicaChange
 	var current int32

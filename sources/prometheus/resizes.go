@@ -11,8 +11,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// readResizeTimes returns when each service whose size differs from the stored one was last resized in place. A span of history is hours
-// long, and no new pod tells the time of such a change.
+// readResizeTimes returns the time of the last resize in place, for each service whose size differs from the stored one. A new size is
+// normally dated by the creation of the newest pod. A resize in place creates no pod, and one read of history covers hours, so without this
+// query the new size could be dated hours too early.
 func (r *stateReader) readResizeTimes(ctx context.Context, f *fleet) (map[string]time.Time, error) {
 	times := map[string]time.Time{}
 	if f.to.Sub(f.from) < 2*replicaResolution {
@@ -51,7 +52,8 @@ func (r *stateReader) readResizeTimes(ctx context.Context, f *fleet) (map[string
 			if string(series.Metric["resource"]) == model.ResourceKey(size.CPU) {
 				resource = size.CPU
 			}
-			// Temporary CPU that has come and gone says nothing about a change of memory.
+			// Only resizes of a resource that differs from the stored size count. For example, CPU that was added for a surge and taken
+			// back says nothing about when the memory changed.
 			if s := f.byContainer[containerOf(series.Metric)]; s != nil && r.hasChanged(s, resource) {
 				for _, point := range series.Values {
 					times[s.Name] = later(times[s.Name], point.Timestamp.Time())

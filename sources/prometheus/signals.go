@@ -11,6 +11,10 @@ import (
 	"github.com/prometheus/common/model"
 )
 
+// This file finds new OOM kills and evictions, for which the server evaluates a service at once. It works in two steps. Cheap queries find
+// the candidates: containers that may have such a signal. Then the raw samples of each killed container (see timeline) tell when it was
+// killed, and at which memory limit.
+
 // The kinds of signals.
 const (
 	datedKills   = "OOM kills"
@@ -28,11 +32,11 @@ const (
 	timelinesAtOnce = 20
 )
 
-// stateSignalQueries find the containers that may have a signal. Each value is a Unix time that rises whenever there may be a new
-// one.
+// stateSignalQueries returns the queries that find candidates in the series of kube-state-metrics. Each value is a Unix time that rises
+// whenever the container may have a new signal.
 //
-// They run every few seconds, and those for rare signals would read eleven series of each pod. So the usual queries include one for the
-// suspects, and the rare ones need to be asked only about those.
+// The queries run every few seconds, and those for rare signals would read eleven series of each pod. So the usual queries include
+// podsWithRareSignals, and the rare ones are asked only about the pods that it finds.
 func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
 	before := func(selector string) string {
 		return withInit("last_over_time(" + selector + "[" + promDuration(scrape.lookback()) + "] offset $window)")
@@ -44,7 +48,8 @@ func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
 		failed    = `kube_pod_status_phase{phase="Failed"}`
 		evicted   = `kube_pod_status_reason{reason="Evicted"}`
 	)
-	// The newest time is not the last value if kube.RestartingAll, which has none, has replaced it.
+	// This takes the highest value and not the last one. A restart of the whole pod replaces the last state by kube.RestartingAll, which
+	// has no time.
 	terminated := "max by ($container) (" + withInit("max_over_time(kube_pod_container_status_last_terminated_timestamp[$window])") + ")"
 	// The series of a replaced pod has another uid, so they are compared before they are aggregated.
 	restarted := fmt.Sprintf("max by ($container) (%[1]s > 0 unless %[1]s == %[2]s) or max by ($container) (%[3]s > 0)",
@@ -66,7 +71,8 @@ func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
 	}
 }
 
-// childKillsQuery is like stateSignalQueries.
+// childKillsQuery finds the containers whose counter of OOM events has risen, which also shows the kill of a child process. Its values are
+// like those of stateSignalQueries.
 const childKillsQuery = `max by ($container) ((timestamp(container_oom_events_total{$real}) or time() + 0 * last_over_time(container_oom_events_total{$real}[$window]))
 	and (last_over_time(container_oom_events_total{$real}[$window]) > 0
 		unless last_over_time(container_oom_events_total{$real}[$window]) == last_over_time(container_oom_events_total{$real}[%s] offset $window)))`
@@ -75,11 +81,12 @@ const childKillsQuery = `max by ($container) ((timestamp(container_oom_events_to
 type signal struct {
 	candidate
 	time     time.Time
-	earliest time.Time             // when it may have happened
+	earliest time.Time             // the earliest time at which it may have happened
 	timeline *timeline             // nil for an eviction
 	usage    map[containerID]int64 // the last working sets of evicted pods
 }
 
+// candidate is a container that may have a new signal of one kind.
 type candidate struct {
 	kind      string
 	container containerID // an eviction has only the pod
@@ -159,8 +166,9 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 	}, nil
 }
 
-// addUsageAtEviction adds what cAdvisor last saw of evicted pods. Prometheus does not have the kubelet's message, and may have missed
-// the peak. If the query fails, the evictions still hold a scale-down.
+// addUsageAtEviction adds the highest working sets that cAdvisor has recently shown for evicted pods. The kubelet's message has the exact
+// usage, but Prometheus does not have that message, and its scrapes may have missed the peak. If the query fails, the evictions are
+// reported without usage, and still stop a scale-down.
 func (r *signalReader) addUsageAtEviction(ctx context.Context, evicted []signal, to time.Time, lookback time.Duration) {
 	var pods []string
 	for _, s := range evicted {

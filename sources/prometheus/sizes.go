@@ -15,13 +15,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size/sizing"
 )
 
+// This file has the reader of sizes. In each round it reads the new signals (OOM kills and evictions) and the fleet (all workloads with
+// their pods), compares each service with what is stored, and queues a row for each change. flush then writes the rows, and after them the
+// signals. A row is the state of a service from some time on: its size, its replicas and its labels. A row without a size deletes the
+// service. A service is asleep while it has no replicas but still exists.
+
 const (
 	// maxScrapeDelay is how long Prometheus may still show the old size after an agent has reported a new one.
 	maxScrapeDelay = 2 * time.Minute
 	// repeatInterval is how often a server gets all sizes.
 	repeatInterval = time.Minute
-	// readsUntilSleeperIsGone is how many reads a workload without pods has to be missing from. No usage tells its deletion from an
-	// outage of one shard of kube-state-metrics.
+	// readsBeforeDeletingAsleep is for how many reads a workload without pods has to be missing before its services are deleted. It has no
+	// usage that would tell its deletion from an outage of one shard of kube-state-metrics.
 	readsUntilSleeperIsGone = 10
 )
 
@@ -36,20 +41,21 @@ type stateReader struct {
 	importUntil time.Time
 	hasRecalled bool
 	isAnnounced bool // the services have been evaluated since usageEnd
-	// mustRecall says that a failure of recall is an error. A source that keeps running only warns, as OOM kills wait for it.
+	// mustRecall says that it is an error if the sizes and kills from before the history cannot be read (see recall.go). A source that
+	// keeps running only warns, because new OOM kills wait until that read is over.
 	mustRecall bool
 
 	seen           map[string]*sighting // by service
 	repeated       time.Time
 	unnamed        int // workloads, when last logged
 	pendingSizes   []model.Service
-	pendingPast    []model.Service // of yielded services, in any order
+	pendingPast    []model.Service // past sizes of services that another source reports, in any order
 	unannounced    []model.Service // the oldest imported size of each service, until the server has evaluated it with all its usage
 	pendingSignals []model.Sample
 	pendingStarts  map[string][]recommender.Slot
 }
 
-// sighting is how Prometheus last showed a service. Only a service that was seen can be deleted.
+// seenService is a service as Prometheus last showed it. The source deletes only services that it has seen.
 type sighting struct {
 	model.Service
 	pods         []podID
@@ -57,7 +63,8 @@ type sighting struct {
 	missingSince time.Time
 }
 
-// start sets where reading begins, and recalls the services that may have been deleted while the source was down.
+// start sets where reading begins. It also counts this source's stored services that are missing now as seen, so that they are deleted if
+// their workloads were deleted while the source was down.
 func (r *stateReader) start(present *fleet, begin time.Time) {
 	r.advance(begin)
 	r.signals.begin = begin
@@ -104,7 +111,8 @@ func (r *stateReader) poll(ctx context.Context) error {
 	return nil
 }
 
-// readHistory is readSpan, but skips with one query a span from before Prometheus has data.
+// readHistory is like readSpan, but first asks whether Prometheus has any pod in the span. So a span from before its data begin costs only
+// one query.
 func (r *stateReader) readHistory(ctx context.Context, from, to time.Time) error {
 	pods, err := r.askOne(ctx, "pods", anyPodsQuery, to, to.Sub(from)+2*minSleep)
 	if err != nil {
@@ -189,7 +197,8 @@ func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill
 	kills := map[string][]kill{}
 	for _, signal := range signals {
 		for _, s := range f.servicesOf(f.leaderOf(signal.container)) {
-			// Old kills are history, which the other source may not have. Storage drops those that it has.
+			// If another source reports the service, the new signals are left to it. Old kills are still written, because that source may
+			// not have been running then. The storage drops those that it has already.
 			isOld := signal.kind == datedKills && time.Since(signal.time) >= historyAfter
 			isImported := signal.kind != evictions && signal.time.Before(r.importUntil)
 			if s.yielded && !isOld && !isImported {
@@ -220,8 +229,9 @@ func (r *stateReader) sizeAtKill(s *service) model.Service {
 	return r.catalog.size(s.Name)
 }
 
-// noteRaisedPod labels a service whose pod was killed below the service's size, and has been raised before the source saw it down. An
-// agent is usually faster than a scrape, and the server would otherwise name the service until the kill is ten minutes old.
+// noteRaisedPod handles a pod that was OOM-killed with less memory than its service has, and that has been raised since. An agent is
+// usually faster than a scrape, so the source may never see that pod as undersized. It sets the label that says when the pod was raised.
+// Without it, the server would report the service as having such a pod until the kill is ten minutes old.
 func (r *stateReader) noteRaisedPod(f *fleet, s *service, killed signal) {
 	if f.isHistory || s.Labels[labelname.UndersizedPod] != "" {
 		return
@@ -235,7 +245,8 @@ func (r *stateReader) noteRaisedPod(f *fleet, s *service, killed signal) {
 	}
 }
 
-// queueSize queues the size of a service if it has changed. The time of its last resize in place is zero if that is unknown.
+// queueSize queues the rows for the changes of a service within a fleet's span: of its size, its replicas and its labels. resized is the
+// time of its last resize in place, or zero if that is unknown.
 func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time.Time) {
 	if s.yielded {
 		if owners := r.catalog.size(s.Name); !f.isHistory && !r.serverSeesConflict(owners, s) {
@@ -254,7 +265,8 @@ func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time
 		return
 	}
 	mayBeStale := !isNews && stored.Exists() && !sameSize(stored, s.Service) && f.to.Sub(stored.Time) < max(maxScrapeDelay, f.scrape.lastScrape())
-	// A cluster that has fallen silent may be gone, and nothing would delete its services.
+	// Nothing is queued if Prometheus may still show the size from before an agent's report, or if a newer size is stored. Nor is history
+	// queued for a cluster that has no series at present: the cluster may be gone, and nothing would ever delete its services.
 	if mayBeStale || f.isHistory && (f.to.Before(stored.Time) || !r.catalog.getPresent().clusters[s.workload.Cluster]) {
 		return
 	}
@@ -266,7 +278,8 @@ func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time
 	if len(replicas.changes) > 0 {
 		replicas.current = int64(replicas.changes[0].replicas)
 	}
-	// The server counts a kill only at a limit that the service had by then. In history, sizes come and go between two reads.
+	// The server counts a kill only at a limit that the service had by then. In history, a size may come and go between two reads. So the
+	// size at each kill is queued too, dated no later than the kill.
 	for _, kill := range kills {
 		then := s.Service
 		then.Size.MemoryBytes, then.Limits.MemoryBytes = kill.memory.Request, kill.memory.Limit
@@ -327,7 +340,8 @@ func (r *stateReader) queueRowOf(s *service, row model.Service, since time.Time)
 	r.queueAnyRow(s, r.queueReleaseChanges(s, row, since), since)
 }
 
-// queueAnyRow is queueRow, except that the row of a yielded service is only a part of its past.
+// queueAnyRow is like queueRow. But if another source reports the service, the row is queued as a past size, and does not become the
+// newest.
 func (r *stateReader) queueAnyRow(s *service, row model.Service, since time.Time) {
 	if !s.yielded {
 		r.queueRow(row, since)
@@ -341,8 +355,8 @@ func (r *stateReader) serverSeesConflict(stored model.Service, s *service) bool 
 	return r.Server != nil && s.yielded && s.workload.exists && stored.Workload != nil && !model.SameWorkload(stored.Workload, s.Workload)
 }
 
-// queueConflict gives a service of another source the conflict that this source sees, which may be none. A conflict that somebody
-// else has found stays.
+// queueConflict updates the conflict of a service that another source reports. A conflict means that several workloads have the service's
+// name. The service gets the conflict that this source sees, which may be none. A conflict that somebody else has found stays.
 func (r *stateReader) queueConflict(stored, seen model.Service) {
 	isOwn := func(s model.Service) bool { return s.Conflict != "" && s.Reporter() == r.catalog.source }
 	if stored.Exists() && (isOwn(stored) || stored.Conflict == "" && isOwn(seen)) {
@@ -387,7 +401,8 @@ func (r *stateReader) queueRenames(f *fleet) {
 	}
 }
 
-// isGone tells a service that was deleted from one that is missing because kube-state-metrics, or one of its shards, is down.
+// isGone reports whether a service that the fleet lacks was really deleted. It may also be missing because kube-state-metrics, or one of
+// its shards, is down.
 func (r *stateReader) isGone(f *fleet, seen *sighting) bool {
 	id := seen.Workload
 	w := f.find(id)
@@ -423,7 +438,8 @@ func (r *stateReader) flush(ctx context.Context) error {
 			}
 		}
 	}
-	// In the same batch as its deletion, a service of the past is never listed.
+	// Sorting keeps the rows of a service together. A service that existed only in the past is then written in the same batch as its
+	// deletion, and is never listed.
 	slices.SortStableFunc(rows, func(a, b model.Service) int { return cmp.Compare(a.Name, b.Name) })
 	saving, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()

@@ -25,19 +25,21 @@ type store interface {
 	rows
 	// check returns an error if the store cannot take the writes of this source.
 	check(ctx context.Context) error
-	// saveUrgentSizes is SaveSizes for sizes that a signal waits for.
+	// saveUrgentSizes is like SaveSizes, for sizes that have to be stored before a signal, such as an OOM kill, can be evaluated.
 	saveUrgentSizes(ctx context.Context, services []model.Service) error
-	// usageSlots returns the starts of the slots in which any of the services has usage, at least from the given time on.
+	// usageSlots returns the starts of the slots (periods of ten minutes) in which any of the services has usage, at least from the given
+	// time on.
 	usageSlots(ctx context.Context, services []string, since time.Time) (map[int64]bool, error)
 	// sizesBegin returns the time of the oldest size of the services, or the present if they have none. It need not look before since.
 	sizesBegin(ctx context.Context, services []string, since time.Time) (time.Time, error)
-	// savePast stores those of some sizes that are older than all that their service has. Each service must be stored.
+	// savePast stores past sizes. It ignores each one that is not older than all stored sizes of its service. Each service must be stored
+	// already.
 	savePast(ctx context.Context, rows []model.Service) error
-	// announce has the server evaluate some services, given the oldest size of each, which it may make older.
+	// announce has the server evaluate some services after an import. It gets the oldest size of each, and may change the times of those.
 	announce(ctx context.Context, oldest []model.Service) error
 }
 
-// rows is what a store does just as ClickHouse does it.
+// rows has the methods of a store that Tables has too, so that directStore needs no code for them.
 type rows interface {
 	Services(ctx context.Context, since time.Time) ([]model.Service, error)
 	Components(ctx context.Context) ([]*tidemarkv1.Component, error)
@@ -92,7 +94,8 @@ func (s directStore) savePast(ctx context.Context, rows []model.Service) error {
 	return s.SaveSizes(ctx, slices.DeleteFunc(slices.Clone(rows), func(row model.Service) bool { return !model.Precedes(row, stored[row.Name]) }))
 }
 
-// announce dates each size a moment earlier. This source may have no way to call the server, which looks for new rows of the past.
+// announce stores each size again, dated a millisecond earlier. A source that writes to ClickHouse may have no way to call the server. But
+// the server looks for new rows that are dated in the past, and evaluates their services.
 func (s directStore) announce(ctx context.Context, oldest []model.Service) error {
 	for i := range oldest {
 		oldest[i].Time = oldest[i].Time.Add(-time.Millisecond)

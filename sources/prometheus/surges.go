@@ -16,6 +16,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file finds the containers that are short of CPU right now (a surge), and writes a signal for each, so that the server evaluates it
+// at once. It also recognizes startup boosts. A boost is extra CPU that Tidemark's webhook gives a container for its start, and must be
+// taken neither for the service's size nor for a surge.
+
 // maxBoost is how long a pod may keep a startup boost after it has become ready, without that being taken for its size.
 const maxBoost = 3 * time.Minute
 
@@ -26,8 +30,8 @@ func startingPodsQuery(scrape scrapeInterval) string {
 		promDuration(scrape.lookback()), (maxBoost + scrape.lastScrape()).Seconds(), recommender.StartTime.Seconds())
 }
 
-// markBoosts marks the containers that may have a startup boost, as Prometheus lacks the annotation that would tell. A pod has
-// none once its CPU was raised in place, which the fleet before shows.
+// markBoosts marks the containers of starting pods as possibly boosted, because Prometheus lacks the annotation that would tell for sure. A
+// pod whose CPU was raised in place has no boost any more. A comparison with the previous fleet shows such a raise.
 func (f *fleet) markBoosts(starting prommodel.Matrix, before *fleet) {
 	f.eachPod(starting, func(p *pod, series *prommodel.SampleStream) {
 		known := before.pods[podOf(series.Metric)]
@@ -52,7 +56,8 @@ func keptBoostsQuery(scrape scrapeInterval) string {
 	return fmt.Sprintf("%s or (last_over_time(%s[$window]) unless on ($pod) %s)", scrape.current(kept), kept, scrape.current("kube_pod_owner"))
 }
 
-// hideKeptBoosts gives each container whose kubelet keeps its startup boost the CPU that it would have without that.
+// hideKeptBoosts handles the containers that keep their startup boost because the kubelet refuses to lower their CPU. It gives each the CPU
+// that it would have without the boost.
 func (f *fleet) hideKeptBoosts(kept prommodel.Matrix) {
 	f.eachPod(kept, func(p *pod, series *prommodel.SampleStream) {
 		exported := annotationsIn(series.Metric)
@@ -105,7 +110,7 @@ func (r *surgeReader) poll(ctx context.Context) error {
 	return nil
 }
 
-// follow watches the containers of a new fleet that may signal.
+// follow updates the watches for a new fleet. It keeps one for each live container for which this source may signal a shortage of CPU.
 func (r *surgeReader) follow(f *fleet) {
 	watches := map[containerID]*kube.CPUWatch{}
 	for id, s := range f.byContainer {

@@ -14,6 +14,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// A container thrashes if it reads the same data from disk again and again, because its memory limit leaves too little for the page cache.
+// It is not OOM-killed, but it is slow. This file reads the counters that show this, and passes them to a kube.ThrashingDetector for each
+// container.
+
 // The counters that tell what reads from disk cost. They are also the names of the answers of readLoads.
 const (
 	ioWait      = "container_pressure_io_waiting_seconds_total"
@@ -28,7 +32,8 @@ const (
 	writes      = "container_fs_writes_total"
 )
 
-// readLoads returns the rates of those counters for the containers that wait. Nearly all hardly do, so it first asks which.
+// readLoads returns the rates of those counters for the containers that wait for I/O or memory more than 1 % of the time. Very few
+// containers do, so it first asks whether there are any.
 func (r *usageReader) readLoads(ctx context.Context, span promapi.Range, scrape scrapeInterval) (map[string]prommodel.Matrix, error) {
 	recent := promDuration(max(span.Step, cmp.Or(scrape, scrapeInterval(time.Minute)).lastScrape()))
 	rate := func(by, series string) string {

@@ -15,6 +15,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size/sizing"
 )
 
+// The server raises a container from the memory limit at which it was OOM-killed. Suppose that one scrape shows a limit of 1Gi, and the
+// next shows 2Gi and a kill. If the kill happened at 1Gi but is reported at 2Gi, the container is raised again for nothing. This file reads
+// the raw samples around a kill, to tell when it happened and which limit was in force.
+//
+// A resize that is made while a container is down may not reach the pod's cgroup. The agent then adds one page to the memory while the
+// container runs, so that the kubelet applies the limit again. That is called a nudge.
+
 const (
 	// resizeTimeout is how long a resize counts as not in force if nothing shows whether it is. It is twice the kubelet's longest
 	// backoff, so an agent has had its chance to nudge or replace the pod.
@@ -59,8 +66,8 @@ type scrape struct {
 	memory     sizing.Amount // in the pod's spec, with nudges
 	down       bool
 	restarts   int
-	terminated time.Time // the last time
-	oomKilled  bool      // that time
+	terminated time.Time // when it last terminated
+	oomKilled  bool      // that termination was an OOM kill
 
 	hasRestarts bool // the series exists
 	podFailed   bool
@@ -113,7 +120,8 @@ func (p *Prometheus) readTimelines(ctx context.Context, candidates []candidate, 
 	return timelines, nil
 }
 
-// askEach runs a query for each name of a series, and for its twin of init containers. Both come back under that name.
+// askEach runs a query once for each series, with its name in place of $name, and once for the corresponding series of init containers. The
+// results of both have the name of the first.
 func (p *Prometheus) askEach(ctx context.Context, names []string, query string, moment time.Time, window time.Duration) (prommodel.Matrix, error) {
 	queries := map[string]string{}
 	for _, name := range names {
@@ -245,8 +253,9 @@ func (t *timeline) lastScrape() time.Time {
 	return t.scrapes[len(t.scrapes)-1].time
 }
 
-// childKills returns when a process was OOM-killed and the container lived on, as a scrape between the two times shows. Until the
-// next scrape, it could be a kill of the whole container, which would count twice.
+// childKills returns when a process was OOM-killed while its container lived on. The counter of OOM events also rises when the whole
+// container is killed, and that kill must not count twice. So a rise counts only once the next scrape shows that the container has
+// survived. That scrape has to be between after and until.
 func (t *timeline) childKills(after, until time.Time, lookback time.Duration) []time.Time {
 	var times []time.Time
 	for _, series := range t.oomEvents {
@@ -291,8 +300,9 @@ func (t *timeline) memoryAt(killed time.Time, stored model.Service) sizing.Amoun
 		return sizing.Amount{}
 	}
 	inForce := scrapes[0].memory
-	// Before the first scrape, only a new pod of a service that no agent knew is sure to have had the same size. A new pod that is
-	// smaller than its service has had no more than it shows, and a kill without a limit would count at the service's.
+	// If the kill was before the first scrape, the limit of that scrape counts only for a new pod that no agent can have raised since. That
+	// is so if the service had no stored size, or if the pod is smaller than its service. In the second case the pod has had no more than
+	// it shows, and a kill without a limit would count at the service's higher one.
 	first := scrapes[0]
 	isNew := first.time.Sub(first.podCreated) <= maxScrapeDelay
 	mayBeRaised := stored.Size.Replicas > 0 && first.memory.Limit >= stored.Limits.MemoryBytes
@@ -349,8 +359,8 @@ func (t *timeline) scrapesOfPod(killed time.Time) []*scrape {
 	})
 }
 
-// resizeTook reports whether a resize between two scrapes was in force at a kill. One that is made while the container is down
-// may never reach the pod's cgroup (kubernetes/kubernetes#138760).
+// resizeTookEffect reports whether a resize between two scrapes was in force at a kill. One that is made while the container is down may
+// never reach the pod's cgroup (kubernetes/kubernetes#138760).
 func (t *timeline) resizeTook(before, after *scrape, killed time.Time, stored model.Service) bool {
 	switch {
 	case t.exceededOldLimit(before, after, killed):
@@ -380,7 +390,8 @@ func (t *timeline) exceededOldLimit(before, after *scrape, killed time.Time) boo
 	if anyBetween(own, before.time, before.memory.Limit+before.memory.Limit/100, after.memory.Limit+after.memory.Limit/100) {
 		return after.memory.Limit > before.memory.Limit
 	}
-	// Beside other containers, the pod's peak must have risen by most of the raise since the last kill at the old limit.
+	// If the pod has other containers, its peak includes their memory, and cannot be compared with this container's limit. Instead, the
+	// peak must have risen by at least three quarters of the raise since the last kill at the old limit.
 	raise := after.memory.Limit - before.memory.Limit
 	return raise > 0 && before.oomKilled && anyBetween(t.podPeak, before.terminated.Add(time.Second), 0, newestBetween(t.podPeak, before.time, killed)-raise*3/4)
 }
@@ -399,7 +410,8 @@ func (t *timeline) cgroupLimit(scrapes []*scrape, killed time.Time) int64 {
 	if limit := newestBetween(t.podLimit, later(resized, scrapes[0].time).Add(cadvisorDelay), killed); limit > 0 {
 		return limit
 	}
-	// After a kill, the pod's peak is the limit that it hit. An uneven peak means that the node ran out of memory instead.
+	// After a kill, the pod's peak is the limit that it hit. A peak that is no whole number of mebibytes means that the node ran out of
+	// memory instead.
 	if peak := kube.WithoutNudges(newestBetween(t.podPeak, firstKill.Add(time.Second), killed)); !firstKill.IsZero() && peak%(1<<20) == 0 {
 		return peak
 	}

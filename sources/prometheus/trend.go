@@ -10,8 +10,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// memoryWithoutCache is an answer for the containers that lack the series of both anonymous memory and active files. Their usage has
-// to include a part of the page cache, but it must not count as near the limit. The value is 0.
+// This file follows the memory of each container from sample to sample, to raise one that is about to reach its limit before it is
+// OOM-killed.
+
+// memoryWithoutCache names a query for the containers that lack the series of both anonymous memory and active files. Their memory usage
+// has to include a part of the page cache, which fills any limit without harm. So the query gives them the value 0, which replaces their
+// usage in nearLimitSignals.
 const memoryWithoutCache = "memory without the page cache"
 
 // nearLimitSignals returns a signal for each container whose memory is about to reach its limit at the given time, and the trends

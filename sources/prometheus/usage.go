@@ -19,6 +19,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has the reader of usage, and its queries about memory. Recent usage is stored as samples, one for each container and interval.
+// Older usage is stored as slots, each of which sums up ten minutes of a service (see history.go). The variable use holds the answers of
+// the queries, by name.
+
 // samplesAtOnce is how much time one round of queries for samples covers at most.
 const samplesAtOnce = 5 * time.Minute
 
@@ -118,7 +122,7 @@ type usageReader struct {
 	thrashing   map[containerID]kube.ThrashingDetector
 	gapsSent    map[gap]time.Time
 	engines     *engineReader
-	unclaimed   []containerSample // of pods that kube-state-metrics has not shown yet
+	unclaimed   []containerSample // samples of pods that kube-state-metrics has not shown yet
 }
 
 type containerSample struct {
@@ -131,7 +135,7 @@ func (r *usageReader) poll(ctx context.Context) error {
 	isSmallest := r.atOnce == recommender.SlotLength
 	if err := r.catchUp(ctx, r.readHistory); err != nil {
 		if isSmallest {
-			r.endBackfill() // it is stuck
+			r.endBackfill() // Even the shortest round fails, so the sizes stop waiting for the history.
 		}
 		return err
 	}
@@ -165,8 +169,9 @@ func (r *usageReader) fleetOf(ctx context.Context, from, to time.Time) (*fleet, 
 	return f, nil
 }
 
-// readSamples reads what was used since the last time, at multiples of the interval. So a source that restarts reads the same
-// samples again, not others that would be added to them, and Thanos' query frontend, which rounds times, leaves them as they are.
+// readSamples reads the usage since the last read, at times that are multiples of the interval. That has two reasons. A source that
+// restarts reads the same samples again, and not others that would be stored in addition. And Thanos' query frontend, which rounds times,
+// leaves these times as they are.
 func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	to := earlier(r.read.Add(max(samplesAtOnce, r.Interval)), now)
 	f, err := r.fleetOf(ctx, r.read, now)
@@ -253,8 +258,8 @@ func (f *fleet) checkUsage(usage prommodel.Matrix) error {
 	}
 }
 
-// samples returns what the services use as samples, also from values that were unclaimed before. Values of unknown pods are
-// unclaimed: cAdvisor may show a pod a scrape before kube-state-metrics does.
+// samples turns the answers in use into samples of services. cAdvisor may show a new pod one scrape before kube-state-metrics does. So the
+// values of unknown pods are returned as unclaimed, and the caller passes them in again as before with the next read.
 func (f *fleet) samples(use map[string]prommodel.Matrix, before []containerSample) (samples []model.Sample, unclaimed []containerSample) {
 	add := func(s containerSample) {
 		if service := f.byContainer[s.container]; service != nil {
@@ -332,7 +337,7 @@ func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.
 	return usage
 }
 
-// addUse adds what one replica used. Values that cannot be are left out, as the view does it with samples.
+// addUse adds what one replica used to a slot. It leaves out impossible values, like the view in ClickHouse that makes slots from samples.
 func addUse(slot *recommender.Slot, metric string, value float64) {
 	const mostCores = 10_000
 	switch {

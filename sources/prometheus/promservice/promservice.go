@@ -27,7 +27,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/httpguard"
 )
 
-// Any tenant can have Services probed by labelling them, so both each probe and all of them together are bounded.
+// To find Prometheus, this package sends a query to each Service that is labelled like one. Any tenant of the cluster can label its
+// Services so. That is why both each of these probes and all of them together are bounded.
 const (
 	probeTimeout   = 15 * time.Second
 	searchTimeout  = 2 * probeTimeout
@@ -319,8 +320,9 @@ func connectToProxy(config *rest.Config) (*url.URL, http.RoundTripper, error) {
 	return apiServer, withLogin, err
 }
 
-// readOnly serves users who may only get services/proxy. Prometheus' client posts its queries, which takes the verb create, and
-// repeats them with GET if the answer is that the method is not allowed.
+// readOnly is a transport that also works for users who have only the verb get on services/proxy. Prometheus' client sends queries with
+// POST, which needs the verb create, and repeats them with GET only after the status 405. So once the API server has forbidden a POST, this
+// transport answers each POST with 405.
 type readOnly struct {
 	http.RoundTripper
 	mayNotPost atomic.Bool

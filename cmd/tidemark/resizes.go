@@ -16,7 +16,7 @@ import (
 var authorNames = map[tidemarkv1.Author]string{
 	tidemarkv1.Author_AUTHOR_PERSON:   "a person",
 	tidemarkv1.Author_AUTHOR_TIDEMARK: "Tidemark",
-	tidemarkv1.Author_AUTHOR_PLAN:     "a plan",
+	tidemarkv1.Author_AUTHOR_PLAN:     "a pin or a minimum",
 	tidemarkv1.Author_AUTHOR_TEMPLATE: "its template",
 }
 

@@ -28,7 +28,7 @@ function nameOf(author: Author, origin: SizeOrigin): string {
     case Author.TIDEMARK:
       return isOwners ? "Tidemark, through its owner" : "Tidemark";
     case Author.PLAN:
-      return "a plan";
+      return "a pin or a minimum";
     case Author.TEMPLATE:
       return "its template";
     default:

@@ -6,6 +6,9 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 )
 
+// This file has the annotations with which people control what Tidemark may do to a workload, and the names under which Tidemark writes.
+// Sources read them as well as agents. A source reports workloads to the Tidemark server, and an agent applies the server's sizes.
+
 // AgentFieldManager is the name under which the Kubernetes agent writes. Sources use it to tell its changes from those of people.
 const AgentFieldManager = "tidemark-agent"
 
@@ -31,7 +34,7 @@ const VPAWorkloadAnnotation = "tidemark.dev/workload"
 // volumesAnnotation with the value "true" allows removing replicas whose volumes are deleted with them.
 const volumesAnnotation = "tidemark.dev/delete-volumes"
 
-// MayDeleteVolumes reports whether the annotations of an object allow that.
+// MayDeleteVolumes reports whether the annotations of an object allow removing replicas whose volumes are deleted with them.
 func MayDeleteVolumes(annotations map[string]string) bool {
 	return annotations[volumesAnnotation] == "true"
 }

@@ -19,6 +19,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file reads HorizontalPodAutoscalers, and describes them in the labels of a service, which is one container of a workload. The
+// recommender needs to know of them: if an autoscaler aims at 70 % of the CPU request, a lower request makes it add replicas.
+
 const (
 	// Recommender is the name in spec.recommenders of a VerticalPodAutoscaler that takes its sizes from Tidemark.
 	Recommender = "tidemark"
@@ -129,7 +132,8 @@ func ReadsMemory(autoscalers []Autoscaler, container string) bool {
 	return slices.ContainsFunc(autoscalers, func(a Autoscaler) bool { return a.ScalesBy(corev1.ResourceMemory, container) })
 }
 
-// targetsFor returns the targets as one container sees them. Of several alike, the lowest adds replicas first.
+// targetsFor returns the targets that depend on the usage of one container. Any other target counts as another metric. Of several targets
+// of the same kind it returns the lowest, because that one adds replicas first.
 func (a Autoscaler) targetsFor(container string) *recommender.Autoscaler {
 	seen := &recommender.Autoscaler{HasOtherMetrics: len(a.OtherMetrics) > 0, TolerancePercent: int64(math.Round(100 * a.Tolerance))}
 	for _, t := range a.Targets {
@@ -150,7 +154,8 @@ func (a Autoscaler) targetsFor(container string) *recommender.Autoscaler {
 	return seen
 }
 
-// cpuIndex returns the place of a container's target for CPU in the object that a person edits.
+// cpuIndex returns the index of a container's CPU target in the object that a person edits: among the metrics of the
+// HorizontalPodAutoscaler, or among the triggers of KEDA's ScaledObject.
 func (a Autoscaler) cpuIndex(container string) int {
 	nth := slices.IndexFunc(a.Targets, func(t Target) bool { return t.Resource == corev1.ResourceCPU && t.counts(container) })
 	if nth < 0 {
@@ -159,7 +164,8 @@ func (a Autoscaler) cpuIndex(container string) int {
 	if a.ScaledObject == "" {
 		return a.Targets[nth].Index
 	}
-	// KEDA sorts the metrics by their type. But the names of the others tell their places, and the targets fill the rest in order.
+	// KEDA sorts the metrics by type, so their order is not that of the triggers. But the name of each other metric begins with the index
+	// of its trigger, as in "s2-". The targets for CPU and memory have the remaining indexes, in their order.
 	for index := 0; ; index++ {
 		prefix := "s" + strconv.Itoa(index) + "-"
 		if slices.ContainsFunc(a.OtherMetrics, func(name string) bool { return strings.HasPrefix(name, prefix) }) {
@@ -171,11 +177,14 @@ func (a Autoscaler) cpuIndex(container string) int {
 	}
 }
 
-// goneTerm is how long an autoscaler counts after it has been deleted. KEDA deletes one for a pause, which may last a week.
+// deletedAutoscalerLifetime is how long an autoscaler still counts after it has been deleted. KEDA deletes the autoscaler while a
+// ScaledObject is paused, and a pause may last a week.
 const goneTerm = 8 * 24 * time.Hour
 
-// AutoscalerLabels returns the labels that tell of a container's autoscalers, given the service's previous labels. Of several, the first
-// by name gives the name and the metrics of all count, but nobody knows whose targets and bounds hold.
+// AutoscalerLabels returns the labels that describe the autoscalers of a container, given the service's previous labels.
+//
+// If there are several autoscalers, the labels have the name that sorts first, and the resources by which any of them scales. Targets and
+// bounds are then left out, because it is unknown whose apply.
 func AutoscalerLabels(autoscalers []Autoscaler, container string, previous map[string]string) map[string]string {
 	if len(autoscalers) == 0 {
 		return goneLabels(previous)
@@ -208,7 +217,8 @@ func PreviousAutoscalerLabels(previous map[string]string) map[string]string {
 	return labels
 }
 
-// goneLabels keeps the labels of an autoscaler that has been deleted for a while, if it had a target that a request has to suit.
+// labelsOfDeletedAutoscaler returns the labels for a service that has no autoscaler. If it had one whose targets depend on the size, the
+// previous labels stay for deletedAutoscalerLifetime, so that the requests still suit the autoscaler if that comes back.
 func goneLabels(previous map[string]string) map[string]string {
 	if was := labelname.ReadAutoscaler(previous); !was.DependsOnSize() {
 		return nil

@@ -12,12 +12,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
+// Many programs need more CPU to start than to run. So the agent's admission webhook can give a new pod extra CPU, which is called a boost,
+// and the agent takes it back in place once the pod is ready. This file reads the annotations of a pod that record a boost.
+
 // BoostPrefix and the name of a container form the annotation of a pod that holds the container's Boost.
 const BoostPrefix = "boost.tidemark.dev/"
 
-// BoostKeptAnnotation is on a pod whose kubelet has refused to change the CPU of a boost. Its value is the time, in RFC 3339, before
-// which the agent does not ask again. It is about the whole pod, as a kubelet accepts all of a pod's resizes or none. No container
-// can have a dot in its name.
+// BoostKeptAnnotation is on a pod whose kubelet has refused to change the CPU of a boost. Its value is the time, in RFC 3339, before which
+// the agent does not ask again. It is about the whole pod, as a kubelet accepts all of a pod's resizes or none. Its name cannot collide
+// with the annotation of a container, because the name of a container has no dot.
 const BoostKeptAnnotation = BoostPrefix + "kept.until"
 
 // BoostKeptUntil returns the time in a pod's BoostKeptAnnotation, and whether there is a well-formed one.
@@ -26,8 +29,10 @@ func BoostKeptUntil(annotations map[string]string) (time.Time, bool) {
 	return until, err == nil
 }
 
-// IsBoostKept reports whether the agent has to leave the boosts of a pod alone at a time. If nobody has asked for a resize, no kubelet
-// can have refused one. The annotation is then from a team, which would keep its boost for good with it.
+// IsBoostKept reports whether the agent has to leave the boosts of a pod alone at a time, because the kubelet has refused to end them.
+//
+// BoostKeptAnnotation counts only if the pod's managed fields show a resize, since no kubelet can have refused one otherwise. Without that
+// check, a team could write the annotation itself and keep its boost for good.
 func IsBoostKept(pod *corev1.Pod, now time.Time) bool {
 	until, _ := BoostKeptUntil(pod.Annotations)
 	return until.After(now) && slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool { return entry.Subresource == "resize" })
@@ -97,13 +102,14 @@ func ActiveBoost(pod *corev1.Pod, container *corev1.Container) *Boost {
 	if _, isKept := BoostKeptUntil(pod.Annotations); isKept {
 		return boost
 	}
-	// Some pods record neither the end of their boost nor a refusal, as when the agent may not patch them. A surge may have brought
-	// the same amounts again, so such a boost counts as over once anybody has resized the container's CPU.
+	// Some pods record neither the end of their boost nor a refusal, as when the agent may not patch them. Temporary CPU for a later surge
+	// of load may happen to have the same amounts as the boost. So the boost counts as over once anybody has resized the container's CPU.
 	for _, entry := range pod.ManagedFields {
 		if entry.Subresource != "resize" || entry.FieldsV1 == nil {
 			continue
 		}
-		// A resize owns nothing but the resources of containers, so all up to the next key is about this one.
+		// The entry of a resize lists only the resources of containers. So all fields between this container's key and the next key are
+		// resources of this container.
 		_, fields, _ := bytes.Cut(entry.FieldsV1.GetRawBytes(), []byte(`"k:{\"name\":\"`+container.Name+`\"}"`))
 		fields, _, _ = bytes.Cut(fields, []byte(`"k:{`))
 		if bytes.Contains(fields, []byte(`"f:cpu"`)) {

@@ -2,8 +2,8 @@ package kube
 
 import "time"
 
-// CacheFilter picks the measurements of one container's page cache that are worth a row: the first of each hour, and those that differ
-// from the last row by more than 5 %. The hourly one tells a cache that stays the same from one that nobody measures.
+// CacheFilter picks the measurements of one container's page cache that are worth storing: the first of each hour, and those that differ
+// from the last stored one by more than 5 %. Without the hourly one, a cache that stays the same would look like one that nobody measures.
 type CacheFilter struct {
 	hour, bytes int64
 }

@@ -7,6 +7,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
+// This file turns the CPU measurements of a container into signals, which tell the server that the container is short of CPU: it is near
+// its limit, is throttled, or waits for CPU on a busy node. recommender.CPUDetector makes that decision. The code here prepares its input,
+// above all for a measurement during which the container was resized.
+
 const (
 	// DefaultCPUPeriod is the period in which the kernel enforces a CPU limit, unless the kubelet sets another.
 	DefaultCPUPeriod = 100 * time.Millisecond
@@ -15,7 +19,8 @@ const (
 
 	// Usage above this share of a limit shows that the limit is out of date, or not enforced.
 	maxLimitUsage = 1.25
-	// minProvenThrottling is the share of a sample across a raise that must have been throttled at the new limit.
+	// minProvenThrottling applies to a measurement during which the limit was raised. The measurement counts only if the container was
+	// certainly throttled at the new limit for this share of the time.
 	minProvenThrottling = 0.25
 )
 
@@ -24,7 +29,8 @@ func (r Resources) CPU() recommender.CPU {
 	return recommender.CPU{RequestMillis: r.CPURequest, LimitMillis: r.CPULimit}
 }
 
-// HasMoreCPU reports whether the request or the limit is above that of another size. One that the other lacks does not count.
+// HasMoreCPU reports whether the request or the limit is above that of another size. A request or a limit that the other size does not have
+// is not compared.
 func (r Resources) HasMoreCPU(other recommender.CPU) bool {
 	return other.RequestMillis > 0 && r.CPURequest > other.RequestMillis || other.LimitMillis > 0 && r.CPULimit > other.LimitMillis
 }
@@ -41,7 +47,8 @@ func IsSizedByVPA(annotations map[string]string) bool {
 			return false
 		}
 	}
-	// VPA ends a boost in place and removes its annotation, so both of these together say nothing about the mode.
+	// VPA ends a startup boost with a resize in place, and removes the boost's annotation. A pod that was both admitted with other CPU and
+	// resized may therefore only have had a boost, which says nothing about the mode.
 	wasAdmitted, wasResized := strings.Contains(updates, "cpu request"), annotations["vpaInPlaceUpdated"] == "true"
 	return wasAdmitted != wasResized
 }
@@ -61,7 +68,8 @@ type CPUWatch struct {
 	validFrom        time.Time // a load that began earlier is ignored
 }
 
-// SetSize takes the container's CPU. If that has changed, it took effect between the two times, of which the first may be zero.
+// SetSize sets the container's current CPU. If that differs from the last size, the resize took effect at some time between earliest and
+// latest. earliest may be zero.
 func (w *CPUWatch) SetSize(size recommender.CPU, earliest, latest time.Time) {
 	switch w.size {
 	case size:
@@ -96,10 +104,12 @@ func (w *CPUWatch) Add(load CPULoad) (recommender.Trouble, bool) {
 	})
 }
 
-// sinceResize returns what a load across a resize proves about the new size. Taken as it is, throttling at the old limit would
-// double the new one. Waiting for the next load instead would make each step of a surge take twice as long.
+// sinceResize takes a load during which the container was resized, and returns the part that certainly applies to the new size.
+//
+// If the load were used unchanged, throttling at the old limit would count against the new limit, and double it again. If the load were
+// dropped, each raise during a surge would have to wait for one more measurement, and so take twice as long.
 func (w *CPUWatch) sinceResize(load CPULoad) CPULoad {
-	load.Stalled = 0 // nothing tells under which request it waited
+	load.Stalled = 0 // It is unknown whether the container waited under the old request or the new one.
 	old, limit := cores(w.previous.LimitMillis), cores(w.size.LimitMillis)
 	if old == limit {
 		return load
@@ -108,8 +118,9 @@ func (w *CPUWatch) sinceResize(load CPULoad) CPULoad {
 		load.Cores = min(load.Cores, load.Throttled*limit)
 		return load
 	}
-	// Had the old limit been in force for more than this share of the time, the container could not have used as much. Any further
-	// throttling was at the new limit. This needs no clock, so it also holds if the resize has not reached the cgroup.
+	// longest is the largest share of the time for which the old limit can have been in force. With a larger share, the container could not
+	// have used as much CPU. Any throttling beyond that share was at the new limit. This needs no clock, so it also holds if the resize has
+	// not reached the cgroup.
 	longest := max(0, (limit-load.Cores)/(limit-old))
 	load.Throttled -= longest
 	if load.Throttled < minProvenThrottling {

@@ -9,7 +9,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// ScaleDownCandidateTaint is on a node that the Cluster Autoscaler finds unneeded. Nothing else on a node shows that autoscaler.
+// This file finds out whether a node autoscaler, Karpenter or the Cluster Autoscaler, may evict the pods of a workload in order to remove
+// their node. The recommender learns that from the label labelname.EvictableBy. It matters because the autoscaler may remove the capacity
+// that a smaller request frees, so that a later raise finds no room.
+
+// ScaleDownCandidateTaint is on a node that the Cluster Autoscaler finds unneeded. It is the only sign on a node that the Cluster
+// Autoscaler manages it.
 const ScaleDownCandidateTaint = "DeletionCandidateOfClusterAutoscaler"
 
 // NodePoolLabel marks the nodes of Karpenter.
@@ -43,13 +48,16 @@ func ForbiddenEvictors(annotations map[string]string) (evictors []string) {
 	return evictors
 }
 
-// evictor returns the node autoscaler that may evict one of the workload's pods, or "".
+// evictor returns the node autoscaler that may evict one of the workload's pods, or "". previous are the service's labels so far.
+//
+// While a pod has no node, the previous value still counts. Otherwise each restart of a single replica would change the label twice, and
+// each change makes a new revision of the recommendation.
 func (w *Workload) evictor(previous map[string]string) (evictor string) {
 	if model.KindName(w.Kind) == "DaemonSet" || w.RunsJobs() {
 		return "" // Their pods end with their node or by themselves, and are never moved for their size.
 	}
 	for _, p := range w.Pods {
-		if p.IsUnscheduled || !w.hasRealPods() { // Otherwise each restart of a single replica would make two revisions.
+		if p.IsUnscheduled || !w.hasRealPods() {
 			evictor = max(evictor, previous[labelname.EvictableBy])
 		}
 		evictor = max(evictor, p.EvictableBy)

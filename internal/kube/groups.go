@@ -6,14 +6,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// groupInfix marks the workloads of groups. Sources go by the name, because Prometheus may have no labels, and an operator gives
-// its StatefulSets none of ours.
+// A policy can scale a service by groups: further sets of replicas, each with its own size. The agent creates a workload for each group,
+// such as "db-tmgroup-large" beside the base workload "db". This file makes and recognizes those names.
+
+// groupInfix is in the name of each workload of a group. Sources recognize groups by name and not by a label, because Prometheus may have
+// no labels, and an operator does not copy Tidemark's labels to its StatefulSets.
 const groupInfix = "-tmgroup-"
 
 // GroupName returns the name of the object that the agent creates for a group of a workload.
 func GroupName(workload, group string) string { return workload + groupInfix + group }
 
-// cutGroup returns the name of the workload whose group this one is, and the group's. Any other workload is its own base.
+// cutGroup splits the name of a group's workload into the name of the base workload and that of the group. For any other workload it
+// returns the workload's own name and "".
 func (w *Workload) cutGroup() (base, group string) {
 	base, group, ok := strings.Cut(w.Name, groupInfix)
 	if !ok || base == "" || group == "" {

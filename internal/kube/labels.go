@@ -14,10 +14,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file turns the facts about a workload's pods into the labels of its services.
+// This file turns the facts about a workload's pods into labels of its services. A service is one container of the workload. The labels
+// carry to the recommender what usage does not show, such as that the pods have data. The package labelname describes each label.
+//
+// Many functions take the labels that the service has had so far, as previous. A fact keeps its previous value while there is no pod to
+// read it from, because each change of a label makes a new revision of the recommendation.
+//
+// An init container "follows" the main container if it was declared with the same size, and so is resized with it: see FollowingInit.
 
-// podLabels returns the labels that hold for all containers, and those that are only about the main one. A workload without pods stays
-// as stateful as it was.
+// podLabels returns the labels for the services of all containers, and the labels that only the main container's service gets. A workload
+// without pods keeps its previous labels for being stateful and for its priority.
 func (w *Workload) podLabels(previous map[string]string) (all, main map[string]string) {
 	var facts PodFacts
 	if !w.hasRealPods() {
@@ -36,7 +42,7 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 		labelname.LargeOnNodeUntil: w.untilLabel(previous[labelname.LargeOnNodeUntil], isLargeOnNode),
 		labelname.BesideDataUntil:  w.untilLabel(previous[labelname.BesideDataUntil], isBesideData),
 	}
-	if facts.Stateful && model.KindName(w.Kind) != "StatefulSet" { // which needs no label
+	if facts.Stateful && model.KindName(w.Kind) != "StatefulSet" { // A StatefulSet is known to be stateful without the label.
 		all[labelname.Stateful] = "true"
 	}
 	if w.hasBriefRuns(previous) {
@@ -55,7 +61,7 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 // MinRunSamples is how often a run of a Job has to be measured for its peak to count as seen.
 const MinRunSamples = 4
 
-// hasBriefRuns reports whether the workload's Jobs end too soon to be measured. Until the next run is known, that stays as it was.
+// hasBriefRuns reports whether the workload's Jobs end too soon to be measured. If no recent run is known, the previous label decides.
 func (w *Workload) hasBriefRuns(previous map[string]string) bool {
 	if w.RunSamples == 0 {
 		return w.RunsJobs() && previous[labelname.BriefRuns] == "true"
@@ -63,7 +69,8 @@ func (w *Workload) hasBriefRuns(previous map[string]string) bool {
 	return w.RunSamples < MinRunSamples
 }
 
-// recreatedLabel returns when the workload took the place of another. A source may never see the moment without either.
+// recreatedLabel returns when the workload replaced another one of the same name. A source may never see the moment at which neither
+// exists, so a new UID counts as a replacement too.
 func (w *Workload) recreatedLabel(previous *tidemarkv1.Allocation) string {
 	uid := previous.GetWorkload().GetUid()
 	switch {
@@ -76,7 +83,8 @@ func (w *Workload) recreatedLabel(previous *tidemarkv1.Allocation) string {
 	}
 }
 
-// containerLabels returns what holds for any replica of a container. Without pods, that stays as it was.
+// containerLabels returns the labels with the facts about the container of a name, collected from all its replicas. A workload without pods
+// keeps the previous values.
 func (w *Workload) containerLabels(containers []Container, name string, previous map[string]string) map[string]string {
 	labels, isDefault := map[string]string{}, w.hasRealPods()
 	for _, c := range containers {
@@ -127,8 +135,9 @@ func (w *Workload) followingInits(pod *Pod, main string, previous map[string]str
 	return follows
 }
 
-// initLabels returns what the init containers of a pod mean for the size of a container. They follow only the main one, as
-// followingInits has found.
+// initLabels returns the labels that say what a pod's init containers mean for the container of a name: which of them follow it, and below
+// which request a scale-down frees nothing, because the pod reserves the request of an init container anyway. Init containers follow only
+// the main container. followsMain is the result of followingInits.
 func initLabels(pod *Pod, name, main string, followsMain [][2]bool) map[string]string {
 	var (
 		labels    = map[string]string{}
@@ -162,9 +171,12 @@ func (p *Pod) requestsBeside(name string) (others [2]int64) {
 	return others
 }
 
-// stillReservedLabels returns what pods reserve in place of a container's requests, if that is more. ofInits is the result of
-// initLabels. The pod that reserves the most stands for all, or else each pod that is replaced would make a revision.
-func (w *Workload) stillReservedLabels(name string, has Resources, ofInits map[string]string) map[string]string {
+// stillReservedLabels returns the labels for a container that was lowered in place, while an init container that follows it still has the
+// old size. The pod then goes on reserving the old amount until it is replaced, and the labels have that amount. ofInits is the result of
+// initLabels.
+//
+// The pod that reserves the most counts for all. Otherwise each replaced pod would change the labels, and so make a new revision.
+func (w *Workload) stillReservedLabels(name string, current Resources, ofInits map[string]string) map[string]string {
 	if ofInits[labelname.InitFollows] == "" {
 		return nil
 	}
@@ -176,21 +188,23 @@ func (w *Workload) stillReservedLabels(name string, has Resources, ofInits map[s
 		}
 	}
 	labels := map[string]string{}
-	forGood := func(r size.Resource) int64 { // An init container with a size of its own has its label already.
+	reservedByOtherInits := func(r size.Resource) int64 { // initLabels has a label for those that do not follow.
 		_, amount, _ := strings.Cut(ofInits[reservesLabels[r]], "=")
 		return labelname.Amount(amount)
 	}
-	if cpu > max(has.CPURequest, forGood(size.CPU)) {
+	if cpu > max(current.CPURequest, reservedByOtherInits(size.CPU)) {
 		labels[labelname.StillReservedCPU] = fmt.Sprint(cpu)
 	}
-	if memory > max(has.MemoryRequest, forGood(size.Memory)) {
+	if memory > max(current.MemoryRequest, reservedByOtherInits(size.Memory)) {
 		labels[labelname.StillReservedMemory] = fmt.Sprint(memory)
 	}
 	return labels
 }
 
-// follows reports in which resources an init container follows the main container. A resize in place changes only the latter, so without
-// a template it goes on following once it has.
+// follows reports in which resources an init container follows the main container.
+//
+// A resize in place changes only the main container, so the two differ in the pod afterwards. If the source sees no template to compare
+// them in, an init container that has followed according to the previous labels goes on following.
 func (w *Workload) follows(init, main Container, previous map[string]string) [2]bool {
 	follows := FollowingInit(w.declared(init), w.declared(main))
 	if len(w.Template) == 0 && slices.Contains(strings.Split(previous[labelname.InitFollows], ","), init.Name) {
@@ -218,7 +232,7 @@ func (w *Workload) withFacts(facts ...map[string]string) map[string]string {
 	maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })
 	own := w.serviceLabels()
 	if len(labels) == 0 {
-		return own // Services share them.
+		return own // Services share this map, which saves a copy for each.
 	}
 	for name, value := range own {
 		if _, isFact := labels[name]; !isFact {

@@ -7,13 +7,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// This file has the facts that decide whether a memory request may follow the usage.
+// This file finds the facts that decide whether a memory request may follow the usage closely, and puts them into labels of the service:
+// whether the pods are Guaranteed, whether a pod is large for its node, and whether a stateless pod shares its node with a stateful one.
 
 const (
-	// largeNodeShare says which pods are large: those that request more than one part in so many of their node's memory.
+	// largeNodeShare says which pods are large: those that request more than 1/largeNodeShare of their node's memory.
 	largeNodeShare = 5
-	// placeTerm is how long a fact about the node of a pod counts for its workload. The next pod may get another kind of node, and the
-	// one after it the first kind again.
+	// nodeFactLifetime is how long a fact about the node of a pod counts for the pod's workload. The fact has to outlast the pod, because
+	// the next pod may get another kind of node, and the one after it the first kind again.
 	placeTerm = 8 * 24 * time.Hour
 )
 
@@ -22,7 +23,8 @@ func (r Resources) isGuaranteed() bool {
 	return r.CPULimit > 0 && r.CPURequest == r.CPULimit && r.MemoryLimit > 0 && r.MemoryRequest == r.MemoryLimit
 }
 
-// burstableLabel returns "true" for a container that looks Guaranteed in pods that are not. Without pods, that stays as it was.
+// burstableLabel returns "true" if a container's limits equal its requests, but its pods are not Guaranteed because of another container. A
+// workload without pods keeps the previous value.
 func (w *Workload) burstableLabel(container Resources, previous map[string]string) string {
 	switch {
 	case !container.isGuaranteed():
@@ -48,8 +50,8 @@ func mayBeGuaranteed(p Pod) bool {
 	return !p.IsBurstable && !slices.ContainsFunc(p.Containers, bursts)
 }
 
-// untilLabel returns the date until which a fact about any of its pods counts for the workload, given the label's previous value. Each
-// new value is a row and a revision, so a term is renewed only when half of it is over.
+// untilLabel returns the date until which a fact that holds for any pod counts for the workload, given the label's previous value. Each new
+// date costs a stored row and a revision of the recommendation, so the date is renewed only when half of nodeFactLifetime is over.
 func (w *Workload) untilLabel(previous string, holds func(Pod) bool) string {
 	until, _ := time.Parse(time.DateOnly, previous)
 	switch left := time.Until(until); {

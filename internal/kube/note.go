@@ -12,6 +12,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// The note is an annotation in which the agent records, as JSON, the size that it has given to a container, and what went wrong on the way.
+// The pod template usually stays as its owner wrote it, so the agent's webhook gives new pods the size in the note.
+//
+// A "format" in the comments below is the version of Tidemark's stored data. Workloads may still have notes of an earlier format.
+
 // NotePrefix and the name of a container form the annotation of a workload that holds the container's Note.
 const NotePrefix = "size.tidemark.dev/"
 
@@ -28,7 +33,8 @@ type Note struct {
 	Size corev1.ResourceRequirements `json:"size"`
 	// Template is what the pod template had at the time. See HoldsFor.
 	Template corev1.ResourceRequirements `json:"template"`
-	// Origin is what an operator's field had before the agent raised it to Template. The note also holds while it has that again.
+	// Origin is what the field of an operator's custom resource had before the agent raised it to Template. The note stays valid if the
+	// field goes back to Origin.
 	Origin *corev1.ResourceRequirements `json:"origin,omitempty"`
 	Time   metav1.Time                  `json:"time"`
 	// Previous is the last size that ran before Size.
@@ -40,8 +46,8 @@ type Note struct {
 	ResizeFailure *Failure `json:"resizeFailure,omitempty"`
 	// Main says that this is the workload's main container, so the init containers that were declared with its size get Size too.
 	Main bool `json:"main,omitempty"`
-	// OwnInit has the exceptions, indexed like the result of FollowingInit: init containers with a size of their own, which equals
-	// Template only because the agent has written that.
+	// OwnInit lists the exceptions to Main, by name and by resource. These init containers have a size of their own, which equals Template
+	// only because the agent has written that size into the template.
 	OwnInit map[string][2]bool `json:"ownInit,omitempty"`
 	// Temporary says that running pods may have temporary CPU beyond Size, which new pods do not start with.
 	Temporary bool `json:"temporary,omitempty"`
@@ -57,20 +63,20 @@ type Note struct {
 	// Refusal is a raise in place that some kubelets had no room for. It holds only for their nodes, and only briefly.
 	Refusal *Failure `json:"refusal,omitempty"`
 
-	// Edited has the resources that were changed in the template, while pods from before that may be left.
+	// Edited says which resources were changed in the template, for as long as pods from before that edit may still exist.
 	Edited [2]bool `json:"edited,omitzero"`
-	// Unedited has what those resources had before.
+	// Unedited has the amounts of those resources from before the edit.
 	Unedited corev1.ResourceRequirements `json:"unedited,omitzero"`
 	// Lowering has the requests of a scale-down that has not reached all pods, in millicores and bytes.
 	Lowering [2]int64 `json:"lowering,omitzero"`
-	// Earlier has what new pods have got from the last few sizes, the latest first.
+	// Earlier has the last few sizes that new pods were given, the latest first.
 	Earlier []corev1.ResourceRequirements `json:"earlier,omitempty"`
 	// Denial is only in notes of formats up to 24. Later ones have a Failure instead.
 	Denial  *Denial  `json:"denial,omitempty"`
 	Moves   []Move   `json:"moves,omitempty"`
 	Leaving *Leaving `json:"leaving,omitempty"`
-	// Least has the least memory for a new pod that does not have the template's. It comes from an earlier revision, or another webhook
-	// has lowered it.
+	// Least has the minimum of memory for a new pod whose memory differs from the template's. Such a pod comes from an earlier revision of
+	// the template, or another webhook has lowered it.
 	Least corev1.ResourceRequirements `json:"least,omitzero"`
 	// MemoryBinds stands for a Least with the memory of Size, in notes of formats up to 21.
 	MemoryBinds bool `json:"memoryBinds,omitempty"`
@@ -80,7 +86,8 @@ type Note struct {
 type Goal struct {
 	// Size has only the resources that the agent decides.
 	Size corev1.ResourceRequirements `json:"size,omitzero"`
-	// LentCPU is the CPU of running pods with its temporary part, if they have any.
+	// LentCPU is the CPU of running pods including the temporary part, which they get only during a surge of load. It is empty if they have
+	// no temporary CPU.
 	LentCPU corev1.ResourceRequirements `json:"lentCPU,omitzero"`
 	// NeedsRestart says that only new pods may be lowered to that memory.
 	NeedsRestart bool `json:"needsRestart,omitempty"`
@@ -103,7 +110,7 @@ type Move struct {
 	Node string      `json:"node,omitempty"`
 }
 
-// Leaving describes the last Move for as long as the evicted pod's successor has no node.
+// Leaving describes the last Move for as long as the pod that replaces the evicted one, its successor, has no node.
 type Leaving struct {
 	Pod types.UID `json:"pod"`
 	// Name is that pod's. The successor in a StatefulSet has it too.
@@ -132,11 +139,13 @@ type Failure struct {
 	Nodes []string `json:"nodes,omitempty"`
 	// NoNodeSince is when a new pod with the size found no node, if that was the failure. It ends as soon as a node has room.
 	NoNodeSince *metav1.Time `json:"noNodeSince,omitempty"`
-	// SeemedToFit says that a node seemed to have room even then, so the scheduler knew better. Only a new node ends such a failure.
+	// SeemedToFit says that the agent saw a node with room even then, so the scheduler had a reason that the agent cannot see. Only a new
+	// node ends such a failure.
 	SeemedToFit bool `json:"seemedToFit,omitempty"`
 }
 
-// checkedNote has all places of a Note that hold quantities. Anybody who owns a workload can write its annotations.
+// checkedNote mirrors all fields of a Note that hold quantities. ParseNote decodes into it first, because anybody who owns a workload can
+// write its annotations, and a quantity such as 1e-999999999 takes minutes to parse.
 type checkedNote struct {
 	Size, Template, Origin, Previous, Unedited, Least CheckedResources
 	Earlier                                           []CheckedResources
@@ -170,8 +179,9 @@ func ParseNote(text string) *Note {
 	return &note
 }
 
-// HoldsFor reports in which resources the note applies to a container that is declared so. One that a person has changed is theirs
-// again. A template that only goes back to Origin, as by a sync from Git, leaves the note in force.
+// HoldsFor reports, for CPU and for memory, whether the note still applies to a container that is declared with the given resources. Once a
+// person has changed a resource in the template, the note no longer applies to that resource. A template that only goes back to Origin, as
+// by a sync from Git, does not count as such a change.
 func (n *Note) HoldsFor(declared corev1.ResourceRequirements) (holds [2]bool) {
 	has := ResourcesOf(&declared)
 	for _, template := range []*corev1.ResourceRequirements{&n.Template, cmp.Or(n.Origin, &n.Template)} {

@@ -1,7 +1,8 @@
 package kube
 
-// A resize made while a container is down may not reach the pod's cgroup (kubernetes/kubernetes#138760). Any resize of memory
-// while it runs repairs that, so the agent then adds one page: a nudge. Nudges are not part of a service's size.
+// A resize that is made while a container is down may not reach the pod's cgroup (kubernetes/kubernetes#138760). Any further resize of
+// memory while the container runs repairs that. So the agent then adds one page of memory, which is called a nudge. Nudges are not part of
+// a service's size, and are removed before sizes are compared.
 const (
 	NudgeBytes = 4 << 10
 	MaxNudges  = 16

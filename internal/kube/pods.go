@@ -14,6 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file reads what sources and agents need from the API server's Pod objects: the containers and their resources, OOM kills, crashes
+// and evictions.
+
 // LongRunning returns the containers of a pod that keep running, native sidecars included.
 func LongRunning(spec *corev1.PodSpec) []*corev1.Container {
 	var containers []*corev1.Container
@@ -167,8 +170,8 @@ func IsCrash(end *corev1.ContainerStateTerminated) bool {
 	return end != nil && !wasKilled && end.FinishedAt.Unix() > 0 && slices.Contains(CrashReasons, end.Reason)
 }
 
-// FactsOfKind returns what the kind of its controller tells about a pod. A custom resource that owns its pods itself is an operator's,
-// which replaces a StatefulSet. So those pods have data, also without a persistent volume.
+// FactsOfKind returns what the kind of its controller tells about a pod. A custom resource that owns pods directly belongs to an operator,
+// which uses it in place of a StatefulSet. So such pods count as stateful, even without a persistent volume.
 func FactsOfKind(controllerKind string) PodFacts {
 	kind := model.KindName(controllerKind) // A custom kind is taken to work like the one whose name it has.
 	hasData := !slices.Contains([]string{"ReplicaSet", "ReplicationController", DeploymentConfig, "DaemonSet", "Job"}, kind)

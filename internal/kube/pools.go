@@ -16,6 +16,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// The pods of a DaemonSet may need much more on some nodes than on others. So a DaemonSet that runs in several node pools is split: it gets
+// a service, and so a size, for each pool, beside the service for all its pods, which is called the whole. This file decides how a
+// DaemonSet is split, and builds the services of its pools.
+
 const (
 	// MaxPools is the most pools into which a DaemonSet is split. Each costs a service and an annotation for each container.
 	MaxPools = 32
@@ -55,11 +59,11 @@ type Placement struct {
 // isComplete is false while a pod is being replaced, or its node is unknown.
 func (p Placement) isComplete() bool { return len(p.Nodes) >= int(p.Desired) }
 
-// Split returns the split that follows a previous one. It goes by the first of some labels that makes no more than MaxPools, and else by
-// the known labels of pools.
+// Split returns how the DaemonSet is split now, given its previous split. The pool of a node is the value of a node label. Split uses the
+// first of the given labels that makes no more than MaxPools pools, and else the labels of Karpenter and the cloud providers.
 //
-// A DaemonSet is split once it has two pools. It stays so for as long as the usage of the second would count, or else a pool that exists
-// only at night would size the other one by day.
+// A DaemonSet is split once it runs in two pools. If only one is left, it stays split for as long as the usage of the second still counts,
+// which is recommender.Window. Otherwise the usage of a pool that exists only at night would set the size of the other pool by day.
 func (p Placement) Split(previous Split, now time.Time, labels ...string) Split {
 	labels = slices.DeleteFunc(slices.Clone(labels), func(label string) bool { return label == "" })
 	for _, label := range append(labels, "") {
@@ -68,7 +72,7 @@ func (p Placement) Split(previous Split, now time.Time, labels ...string) Split 
 			s.Pools = append(s.Pools, s.PoolOf(node))
 		}
 		continues := len(previous.Pools) > 0 && previous.Label == label
-		if continues && !p.isComplete() { // A pool does not go with the only pod that it has.
+		if continues && !p.isComplete() { // A pool must not vanish while its only pod is being replaced.
 			s.Pools = append(s.Pools, previous.Pools...)
 		}
 		slices.Sort(s.Pools)
@@ -90,7 +94,8 @@ func (p Placement) Split(previous Split, now time.Time, labels ...string) Split 
 	return Split{}
 }
 
-// Replicas returns how many pods a DaemonSet should have in each pool. One that is missing may be of any pool whose service has had more.
+// Replicas returns how many pods a DaemonSet should have in each pool. The pool of a missing pod is unknown, so the pod counts for each
+// pool whose service has had more replicas than the pool has pods now.
 func (p Placement) Replicas(s Split, name string, previous func(service string) *tidemarkv1.Allocation) map[string]int32 {
 	replicas, missing := map[string]int32{}, max(0, p.Desired-int32(len(p.Nodes)))
 	for _, node := range p.Nodes {
@@ -108,7 +113,8 @@ func (s Split) PoolOf(node map[string]string) string {
 	return cmp.Or(node[s.Label], node[s.exported], nodepool.Traits{Labels: node}.LabeledPool(""), OtherPool)
 }
 
-// NotePrefixOf is like NotePrefix for the pods in a pool. The name of an annotation allows fewer characters than that of a pool.
+// NotePrefixOf is like NotePrefix for the pods in a pool. It uses a hash of the pool's name, which may not be valid in the name of an
+// annotation.
 func (s Split) NotePrefixOf(pool string) string {
 	return fmt.Sprintf("%s%.6x.%s", poolNotePrefix, sha256.Sum256([]byte(s.Label+"="+pool)), NotePrefix)
 }
@@ -174,7 +180,7 @@ func ResourcesOfService(a *tidemarkv1.Allocation) Resources {
 	}
 }
 
-// atLeast returns the larger of each amount. No limit is larger than any.
+// atLeast returns the larger of each amount. If either side has no limit, the result has none.
 func (r Resources) atLeast(other Resources) Resources {
 	limit := func(a, b int64) int64 {
 		if a == 0 || b == 0 {
@@ -201,7 +207,8 @@ func withLabels(labels, changes map[string]string) map[string]string {
 	return model.UsableLabels(changed)
 }
 
-// withoutPoolLabels returns a workload's own labels without those that would make its service pass for a pool, or for a whole.
+// withoutPoolLabels removes from a workload's own labels those with which Tidemark marks the services of a split DaemonSet. A workload that
+// had them would be mistaken for a pool or for a whole.
 func withoutPoolLabels(labels map[string]string) map[string]string {
 	for _, name := range labelname.OfPools {
 		if labels[name] != "" {

@@ -15,6 +15,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// A release is one revision of a workload's pod template, such as a ReplicaSet. If a new release is OOM-killed and then rolled back, the
+// memory that it needed should not stay with the service. So sources list the releases that run in the label labelname.Releases, each with
+// the limit at which it was short of memory. This file names releases, and keeps that label up to date.
+
 // Shortage says that a container of a release has run out of memory, or was about to.
 type Shortage struct {
 	Release, Container string
@@ -66,8 +70,8 @@ func releaseOfContainers(containers []corev1.Container) string {
 	return ReleaseOfImages(images)
 }
 
-// typicalPodsFirst orders the pods by how well they show the size of the service. Newer ones come first, unless their release has needed
-// more memory than another. Its raises would otherwise become the size of the healthy replicas.
+// typicalPodsFirst orders the pods by how well they show the size of the service. Newer pods come first, but the pods of a release that was
+// short of memory come after the others. Those pods have been raised, and their size would otherwise become that of the healthy replicas.
 func (w *Workload) typicalPodsFirst(previous map[string]string) []Pod {
 	short := map[string]int64{}
 	for _, release := range labelname.ParseReleases(previous[labelname.Releases]) {
@@ -81,9 +85,10 @@ func (w *Workload) typicalPodsFirst(previous map[string]string) []Pod {
 const (
 	// firstUsageTime is how long a new pod runs until its usage says something.
 	firstUsageTime = 30 * time.Second
-	// maxUsageWait is how long a rollback waits for a pod that has no usage. That one may find no room because of the raise.
+	// maxUsageWait is how long a release that was rolled back stays in the label while the new pods show no usage. The wait needs an end,
+	// because a pod with the raised memory may find no node.
 	maxUsageWait = 2 * time.Minute
-	// usageStep keeps each sample from changing the label.
+	// usageStep is the multiple to which usage is rounded up, so that the label does not change with each sample.
 	usageStep = 64 << 20
 )
 
@@ -129,7 +134,8 @@ func (w *Workload) ReleasesLabel(container string, previous map[string]string) s
 		}
 	}
 
-	// The only pod of a release may just be on its way to another node. That is no rollback.
+	// A release without pods is removed from the label, which the recommender may take for a rollback. But while a replica is missing, the
+	// only pod of a release may just be moving to another node.
 	mayLackOne := len(w.WantedReleases) == 0 && len(w.Pods) < int(w.Replicas) && !w.RunsJobs()
 	if len(running) > 0 && !mayLackOne && !w.awaitsFirstUsage(releases) {
 		releases = slices.DeleteFunc(releases, func(r recommender.Release) bool { return !slices.Contains(running, r.Name) })

@@ -12,13 +12,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A size has to come from the usage of all the pods that will get it, and of no others. This file finds workloads for which that fails.
+// A size has to come from the usage of all the pods that will get it, and of no others. This file finds two kinds of workloads for which
+// that fails: one whose template a tool for canary releases copies to another workload, and a custom resource whose pods have different
+// roles.
 
 // copySuffix ends the name of the workload to which a tool for canary releases copies a template.
 const copySuffix = "-primary"
 
-// Copy returns the workload that would be the copy of this one. If that exists and has a controller, it serves the traffic, and this
-// one runs only to try a release.
+// Copy returns the workload to which such a tool would copy this one's template. If the copy exists and has a controller, the copy serves
+// the traffic, and this workload runs only to try out a release.
 func (r Ref) Copy() Ref {
 	r.Name += copySuffix
 	return r
@@ -33,8 +35,11 @@ func (r Ref) Original() (original Ref, ok bool) {
 // rolloutTime is how long the pods of a workload are taken to differ only because they are being replaced.
 const rolloutTime = time.Hour
 
-// differingPods describes two pods of a custom resource that differ in memory for good, such as a data server and an arbiter, or returns
-// "". Pods also differ while an agent resizes them. So once a service has a size, only pods with different kinds of names count.
+// differingPods describes two pods of a custom resource that permanently differ in memory, such as a data server and an arbiter, or returns
+// "".
+//
+// Pods also differ while an agent resizes them one by one. So once a service has a size, two pods count only if they have different roles,
+// which means that their names differ before the last dash.
 func (w *Workload) differingPods(container string, previous *tidemarkv1.Allocation) string {
 	memory := func(p Pod) int64 {
 		if i := slices.IndexFunc(p.Containers, func(c Container) bool { return c.Name == container }); i >= 0 {

@@ -13,17 +13,21 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file turns a workload into services. A service is one container of a workload with all its replicas, such as "shop/web" for the main
+// container and "shop/web:proxy" for a sidecar. An Allocation is the message in which a source reports the size and the labels of a
+// service. A workload that is scaled to zero is called asleep.
+
 // injected are containers that tools add to the pods of others. One is the main container only if it is alone, as in a gateway.
 var injected = []string{"cloud-sql-proxy", "consul-dataplane", "daprd", "istio-proxy", "kuma-sidecar", "linkerd-proxy", "vault-agent"}
 
 // IsInjected reports whether a container is known to be added to pods by a tool, so that no manifest has it.
 func IsInjected(container string) bool { return slices.Contains(injected, container) }
 
-// Resolve returns which of the workloads with the same service name is the service, or nil if there are none.
+// Resolve chooses among workloads that map to the same service name, and returns the one that is the service, or nil if there are none.
 //
-// One that runs jobs gives way to any other, then one that is asleep, then one that has opted out. If several still compete,
-// conflict names them, and the one in the service's previous allocation, which may be nil, keeps the name. Two that run jobs
-// compete even while one is asleep, or else they would take turns and mix their usage.
+// It drops those that run Jobs, then those that are asleep, and then those that have opted out, each time unless none would be left. If
+// several remain, conflict names them, and the one in the service's previous allocation, which may be nil, keeps the name. Two workloads
+// that run Jobs are in conflict even while one is asleep. Otherwise they would take turns, and their usage would be mixed.
 func Resolve(workloads []*Workload, previous *tidemarkv1.Allocation) (chosen *Workload, conflict string) {
 	const maxNamed = 4
 	workloads = preferOthers(workloads, (*Workload).RunsJobs)
@@ -52,9 +56,9 @@ func Resolve(workloads []*Workload, previous *tidemarkv1.Allocation) (chosen *Wo
 	return chosen, strings.Join(names, " and ")
 }
 
-// preferOthers returns a copy of workloads without those that give way, unless all of them do.
-func preferOthers(workloads []*Workload, givesWay func(*Workload) bool) []*Workload {
-	if others := slices.DeleteFunc(slices.Clone(workloads), givesWay); len(others) > 0 {
+// preferOthers returns a copy of workloads without the unwanted ones, unless all of them are unwanted.
+func preferOthers(workloads []*Workload, isUnwanted func(*Workload) bool) []*Workload {
+	if others := slices.DeleteFunc(slices.Clone(workloads), isUnwanted); len(others) > 0 {
 		return others
 	}
 	return slices.Clone(workloads)
@@ -65,13 +69,15 @@ func (w *Workload) ToAPI(container string) *tidemarkv1.Workload {
 	return &tidemarkv1.Workload{Cluster: w.Cluster, Namespace: w.Namespace, Kind: w.Kind, Name: w.Name, Container: container, Uid: w.UID}
 }
 
-// Allocations returns a service for each container of the workload's pods. The first is the main container, under the given name.
-// previous returns what was last reported or stored for a service, or nil. A workload that is asleep needs a pod too: the one
-// that it would start.
+// Allocations returns a service for each container of the workload's pods. The first is the main container, under the given name. previous
+// returns what was last reported or stored for a service, or nil. For a workload that is asleep, Pods must have the pod that it would
+// start.
 //
-// While the pods differ in size, a service keeps its previous size as long as a pod has it, or else an agent would take its
-// change for complete after the first pod. Otherwise the newest pod counts. But a larger pod that is OOM-killed counts at once. Its
-// rollout is stuck, so the service would never get that size, and the server trusts no kill at a limit that a service has never had.
+// The pods may differ in size, as during a resize. A service then keeps its previous size as long as any pod has it, or else an agent would
+// take its change for complete after the first pod. If no pod has that size, the newest pod counts.
+//
+// The exception is a larger pod that is OOM-killed, whose size counts at once. Its rollout is stuck, so the service would never get that
+// size otherwise, and the server does not trust a kill at a limit that the service has never had.
 func (w *Workload) Allocations(name string, previous func(service string) *tidemarkv1.Allocation) []*tidemarkv1.Allocation {
 	var containers []Container // those of the most typical pod first
 	for _, pod := range w.typicalPodsFirst(previous(name).GetLabels()) {
@@ -134,7 +140,7 @@ func mainContainer(containers []Container, previous *tidemarkv1.Allocation) stri
 	if slices.ContainsFunc(containers, func(c Container) bool { return c.Name == remembered }) {
 		return remembered
 	}
-	if remembered == "" { // only the size tells whose history the service has
+	if remembered == "" { // The stored history names no container, so prefer one that has the stored size.
 		matching := slices.DeleteFunc(slices.Clone(containers), func(c Container) bool { return c.weight() < 0 || !c.Matches(previous) })
 		if len(matching) > 0 {
 			containers = matching
@@ -160,6 +166,7 @@ func (c Container) weight() int64 {
 	}
 }
 
+// currentResources returns the size to report for the container of a name. Allocations describes the rules.
 func (w *Workload) currentResources(containers []Container, name string, previous *tidemarkv1.Allocation) Resources {
 	had := recommender.CPU{RequestMillis: int64(previous.GetSize().GetCpuMillis()), LimitMillis: int64(previous.GetLimits().GetCpuMillis())}
 	var sizes []Resources

@@ -11,6 +11,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// A team can change the policy of its services with annotations such as tidemark.dev/mode, on a workload, on its pods or on its namespace.
+// This file collects those settings, and passes them to the server as labels of the service. One setting is a hold, which stops all changes
+// until a date.
+
 // TeamSettings are what a team has written into the annotations of one object. Unless IsKnown, the source cannot see all of them.
 type TeamSettings struct {
 	IsKnown bool
@@ -27,7 +31,7 @@ var otherAnnotations = []string{
 
 const memorySetting = "memory-setting"
 
-// maxUnknownSettings is how many misspelled settings of an object are passed on. One is enough to hold scale-downs.
+// maxUnknownSettings is how many misspelled settings of an object are passed on. One is enough for the server to stop scale-downs.
 const maxUnknownSettings = 4
 
 // TeamSettingsIn returns the settings among the annotations of an object. It does not check their values, as only the server knows
@@ -57,14 +61,14 @@ func TeamSettingsIn(annotations map[string]string) TeamSettings {
 	for _, key := range slices.Concat(known, unknown[:min(len(unknown), maxUnknownSettings)]) {
 		settings.Values[strings.TrimPrefix(key, labelname.OwnPrefix)] = model.ValidText(annotations[key], model.MaxNameLength)
 	}
-	if OptsOut(annotations) { // An empty one counts too, and would get lost as a label.
+	if OptsOut(annotations) { // An opt-out with an empty value counts too, but an empty label would get lost.
 		settings.Values[labelname.OptOut] = "true"
 	}
 	return settings
 }
 
-// TeamSettingsOf is TeamSettingsIn for an object whose labels do not become those of a service. It adds the settings among those. An
-// annotation wins over a label, but cancels no opt-out.
+// TeamSettingsOf is like TeamSettingsIn, and adds the settings among the object's labels. It is for an object such as a pod, whose labels
+// are not copied to the service anyway. An annotation wins over a label, except that it cannot cancel an opt-out.
 func TeamSettingsOf(annotations, labels map[string]string) TeamSettings {
 	settings := TeamSettingsIn(annotations)
 	for name, value := range TeamSettingsIn(labels).Values {
@@ -159,7 +163,7 @@ func (w *Workload) teamLabels(previous *tidemarkv1.Allocation) map[string]string
 	add(labelname.OnWorkload, w.withoutCopiedLabels(w.Team))
 	add(labelname.OnPods, w.PodsTeam())
 	add(labelname.OnNamespace, w.NamespaceTeam)
-	// These two travel as labelname.MemorySetting.
+	// podLabels reports the memory setting, as labelname.MemorySetting.
 	delete(labels, string(labelname.OnWorkload)+memorySetting)
 	delete(labels, string(labelname.OnPods)+memorySetting)
 	if hasTeamLabel(labels) || hasTeamLabel(w.Labels) {
@@ -180,8 +184,9 @@ func (w *Workload) PodsTeam() TeamSettings {
 	return w.withoutCopiedLabels(newest.Team)
 }
 
-// withoutCopiedLabels leaves out the labels that the workload's services have anyway. Charts and operators copy labels between a
-// workload and its pods. Such a copy may be outdated, or a label by which a policy selects.
+// withoutCopiedLabels drops each setting that was read from a label which the workload has too, as the workload's services have that label
+// anyway. Charts and operators copy labels between a workload and its pods. Such a copy may be outdated, or may only be a label by which a
+// policy selects services.
 func (w *Workload) withoutCopiedLabels(settings TeamSettings) TeamSettings {
 	for _, name := range settings.fromLabels {
 		if _, isCopy := w.Labels[labelname.OwnPrefix+name]; isCopy {

@@ -8,7 +8,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// PressureRemedy says what the series of pressure need. Without PSI, some kubelets have them all the same, and they stay at 0.
+// A container thrashes if its memory limit leaves too little page cache, so that it reads the same data from disk again and again. It is
+// never OOM-killed, but it becomes slow. This file detects that from the counters of the container's cgroup: its reads, and its pressure
+// stall information (PSI), which is the time that it has waited for memory, disks or CPU.
+//
+// Two other kinds of reads must not be mistaken for thrashing, because more memory would not prevent them. A scan reads a lot of data once,
+// in large blocks. Direct reads bypass the page cache.
+
+// PressureRemedy says what a cluster needs to have metrics of pressure. Without PSI, some kubelets export the metrics anyway, and they stay
+// at 0.
 const PressureRemedy = "it takes Kubernetes 1.34, cgroup v2 and a kernel with PSI turned on (psi=1)"
 
 // Every full cache has misses, so thrashing is judged by what they cost. The thresholds separate the loads in testdata/loads.csv.
@@ -19,18 +27,20 @@ const (
 
 	// A container that loses this share of its time is short of memory.
 	minLostTime = 0.15
-	// One with little to do loses little time, however slow its requests are. It counts if that is this share of its working time.
+	// A container with little to do loses little time, however slow its requests are. It is short of memory if it loses minLostWork of its
+	// working time, and at least minLostTimeOfIdle of all its time.
 	minLostWork, minLostTimeOfIdle = 0.4, 0.03
 	// Without any memory pressure, the kernel has evicted nothing for the reads.
 	minMemoryPressure = 0.001
-	// Reads that have fallen to this share within thrashingTime end by themselves, as those of a cache that is warming up do.
+	// If the reads fall to this share within thrashingTime, they will end by themselves, as those of a cache that is warming up do.
 	fallingReads = 0.7
 	// Reads that jump by this factor belong to a new load, such as one after a scan. It is watched for a thrashingTime of its own.
 	risingReads = 2
 
 	// Engines read pages of up to 16 KiB, and the kernel reads ahead of a scan in blocks of 128 KiB or more.
 	pageBytes, scanBytes = 16 << 10, 128 << 10
-	// Reclaim takes about a quarter of the time that a scan spends in the kernel. Beyond this share, it waits for pages that it has lost.
+	// In a scan, reclaiming memory takes about a quarter of the time that the container spends in the kernel. If it takes more than this
+	// share, the container is waiting for pages that were evicted, so the reads are no scan.
 	mostReclaim = 0.4
 	// A scan is taken to spend at least this share of its CPU time in the kernel. The kernel only samples that share at its ticks, and
 	// can miss most of it when a drive with a limit on its reads keeps the scan in step with them.
@@ -73,15 +83,17 @@ func (l *DiskLoad) isFull() bool {
 	return limit > 0 && usage >= fullLimit*limit && usage <= 1.01*limit // Above it, the limit is out of date.
 }
 
-// lostSeconds estimates the time that reads have cost, without those of scans. While other tasks run, one that waits for the disk loses
-// only its part, which is taken to be a quarter. Memory pressure counts twice, as the kernel works about as long to fill a page as to
-// reclaim one.
+// lostSeconds estimates the time that the container has lost to reads, without the reads of scans.
+//
+// While all its tasks wait for the disk, it loses the whole time. While only some wait, it is taken to lose a quarter. Memory pressure
+// counts twice, because the kernel works about as long to fill a page as to reclaim one.
 func (l *DiskLoad) lostSeconds() float64 {
 	waited := l.IOStallSeconds + (l.IOWaitSeconds-l.IOStallSeconds)/4
 	return (waited*l.Reads/(l.Reads+l.Writes) + 2*l.MemoryWaitSeconds*l.runningShare()) * (1 - l.scanShare())
 }
 
-// readsPerWork returns the reads for each second of CPU, if that is known. Reads per second also fall when a neighbour takes the CPU.
+// readsPerWork returns the reads for each second of CPU, or for each second if the CPU time is unknown. Reads per second are the worse
+// measure, because they also fall when another container takes the CPU.
 func (l *DiskLoad) readsPerWork() float64 { return l.Reads / cmp.Or(l.CPUSeconds, l.Seconds) }
 
 // runningShare returns the share of its runnable time in which the container ran. On a busy node, a task often loses its CPU while it
@@ -108,7 +120,8 @@ func (l *DiskLoad) scanShare() float64 {
 	return share
 }
 
-// isCostly leaves out the time in which the container waited for a CPU, or thrashing would go unnoticed on a busy node.
+// isCostly reports whether the reads have cost enough time to count as a shortage. It leaves out the time in which the container waited for
+// a CPU, or thrashing would go unnoticed on a busy node.
 func (l *DiskLoad) isCostly() bool {
 	lost := l.lostSeconds()
 	return lost >= minLostTime*max(l.Seconds-l.CPUStallSeconds, l.Seconds/10) || lost >= minLostTimeOfIdle*l.Seconds && l.CPUSeconds > 0 && lost >= minLostWork*(lost+l.CPUSeconds)
@@ -183,8 +196,9 @@ func (d *ThrashingDetector) Add(load DiskLoad) (ReadShortage, bool) {
 		}
 		return shortage, sum.isFull() && first.isFull()
 	}
-	isKept := float64(sum.UsageBytes-first.UsageBytes) > (sum.ReadBytes-first.ReadBytes)/4 // by a cache or a pool that has room
-	if isKept || sum.UsageBytes == 0 || sum.LimitBytes == 0 || d.directPause > 0 {
+	// If the usage grows with the reads, a cache or a buffer pool is still filling.
+	staysInMemory := float64(sum.UsageBytes-first.UsageBytes) > (sum.ReadBytes-first.ReadBytes)/4
+	if staysInMemory || sum.UsageBytes == 0 || sum.LimitBytes == 0 || d.directPause > 0 {
 		return ReadShortage{}, false
 	}
 	shortage.IsDirect, d.directPause = true, directReadsInterval.Seconds()

@@ -2,8 +2,10 @@ package kube
 
 import "time"
 
+// This file predicts an OOM kill from the growth of a container's memory, so that the limit can be raised before the kill happens.
+
 const (
-	// RaiseHorizon is how long after a measurement a raise may come if it waits for the next one: cAdvisor measures every 10 to 20
+	// RaiseHorizon is how much later a raise may take effect if it is left to the next measurement. cAdvisor measures every 10 to 20
 	// seconds and at times 30, and a scrape and a resize follow.
 	RaiseHorizon = 45 * time.Second
 	// Measurements in a container's first seconds are ignored, and none is extrapolated in its first minute.

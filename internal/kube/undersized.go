@@ -10,6 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// A service has one size, but its pods may differ from that, as during a rollout or after a resize that has not reached a cgroup. This file
+// handles the OOM kills of such pods, and describes them in labels of the service.
+
 // KilledContainer is a container of a live pod that has run out of memory.
 type KilledContainer struct {
 	Pod, Container string
@@ -31,7 +34,8 @@ func (w *Workload) wasKilledAbove(c Container, service *tidemarkv1.Allocation) b
 	})
 }
 
-// confirmedKillLabels tells an agent that a raise has taken effect and was too small, so that there is nothing to repair.
+// confirmedKillLabels returns the label with the highest limit at which a pod was killed while its cgroup really had that limit. It tells
+// the agent that its raise has taken effect and was too small, so that the agent does not try to repair the resize.
 func (w *Workload) confirmedKillLabels(container string) map[string]string {
 	var highest int64
 	for _, killed := range w.Killed {

@@ -30,7 +30,7 @@ type Workload struct {
 	Replicas int32             // desired, or else the number of live pods; with 0 it is asleep
 	HasJobs  bool              // its pods belong to Jobs; a CronJob need not say so
 	IsOwned  bool              // it has a controller itself; false if that is unknown
-	OptedOut bool              // it gives way to another workload with the same service name
+	OptedOut bool              // another workload with the same service name is preferred; see Resolve
 	Pods     []Pod             // neither finished nor being deleted
 
 	Template      []Container // those of its pod template with the init containers, if the source sees that
@@ -60,14 +60,14 @@ type Pod struct {
 	Release        string // see ReleaseOf; empty if it is unknown
 	Created        time.Time
 	Containers     []Container // without init containers that run once
-	Inits          []Container // those
+	Inits          []Container // the init containers that run once
 	ResizedByAgent bool        // false if that is unknown
 	PodFacts
 }
 
 // PodFacts are what matters about a pod beside its containers. They become labels of its services.
 type PodFacts struct {
-	Stateful                 bool // see HasData
+	Stateful                 bool // it has data; see FactsOf
 	HasCustomOwner           bool // its own controller is a custom resource
 	PodLevelResources        bool
 	IsBurstable              bool   // its QoS class; false if that is unknown
@@ -94,9 +94,9 @@ type Container struct {
 	SlowCPUResize    string // the value of labelname.SlowCPUResize
 	SlowMemoryResize string // the value of labelname.SlowMemoryResize
 	CPUReadAtStart   string // the value of labelname.CPUReadAtStart
-	Engine           string // of which it shows signs
-	SettingIsDefault bool
-	MayBeBoosted     bool // it is starting, and the source cannot tell whether more CPU than its service has is a Boost
+	Engine           string // the database or runtime that it seems to run; see the package engines
+	SettingIsDefault bool   // the engine's memory setting is its default
+	MayBeBoosted     bool   // it is starting, and the source cannot tell whether more CPU than its service has is a Boost
 }
 
 // Resources are in millicores and bytes. 0 means that the container has no such request or limit.
@@ -109,9 +109,11 @@ func (r Resources) HasWholeCores() bool {
 	return r.isGuaranteed() && r.CPURequest%1000 == 0
 }
 
-// WorkloadOf returns the workload of the pods that have a controller, and false if they are not a service: nobody would replace
-// them, or they run only once. Only a ReplicaSet, a ReplicationController and a Job are followed to their own controller, which
-// controllerOf returns, so a StatefulSet or a Deployment stays the workload if an operator owns it.
+// WorkloadOf returns the workload of the pods that have a controller. It returns false if those pods are no service, because nobody would
+// replace them, or they run only once.
+//
+// controllerOf returns the controller of a controller. It is asked only for a ReplicaSet, a ReplicationController and a Job. So a
+// StatefulSet or a Deployment is the workload even if an operator owns it.
 func WorkloadOf(controller Ref, controllerOf func(Ref) (Ref, bool)) (Ref, bool) {
 	if controller.Kind == "ReplicaSet" || controller.Kind == "ReplicationController" || controller.Kind == "Job" {
 		if owner, ok := controllerOf(controller); ok {

@@ -12,6 +12,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file answers questions about the size in a recommendation: how large its change is, which size belongs in a manifest, and what puts
+// the service at risk.
+//
+// A manifest stays for weeks, while an agent can resize pods at any time. So the size for a manifest leaves out what is only for the
+// moment: temporary CPU for a surge of load, a pin (a size that a person has chosen) with an end, and a memory request that follows the
+// usage of the last day.
+
 // ResourceKey returns how Recommendation.withheld names a resource.
 func ResourceKey(r size.Resource) string { return strings.ToLower(r.String()) }
 
@@ -26,22 +33,22 @@ func LargestChange(from, to size.Size) (largest float64) {
 	return largest
 }
 
-// ManifestSize returns the requests and limits that belong in the manifest of a service: the recommended ones, as far as they are
-// not withheld and max_change allows, and without temporary CPU. A manifest has the highest minimum of any hour, and no pin that ends.
-// Its memory covers the whole window, also where the pods have less.
+// ManifestSize returns the requests and limits that belong in the manifest of a service. These are the recommended ones without temporary
+// CPU, as far as they are not withheld and the policy's max_change allows. If the policy has minimums for certain hours, the highest
+// counts. A pin that ends does not count. The memory covers the peak of the whole memory window, even if the pods have less.
 func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	requests, limits := allowedSize(Lasting(r))
 	requests.MemoryBytes = LastingMemory(r, requests.MemoryBytes, limits.MemoryBytes)
 	return requests, limits
 }
 
-// LastingMemory returns the memory request that takes the place of another in a size that stays for weeks. The limit may be 0.
+// LastingMemory raises a memory request to what a size needs that stays for weeks, but not above the limit. A limit of 0 is none.
 func LastingMemory(r *tidemarkv1.Recommendation, request, limit int64) int64 {
 	needed := r.GetManifestMemoryBytes()
 	return max(request, min(needed, cmp.Or(limit, needed)))
 }
 
-// allowedSize returns the size that may be set by hand.
+// allowedSize returns the size that a person may apply: the recommended one, except for the resources whose change is withheld.
 func allowedSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	requests, limits := SizeFromAPI(r.GetCurrent()), LimitsFromAPI(r.GetCurrentLimits())
 	if r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED {
@@ -51,8 +58,8 @@ func allowedSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	if r.GetPartial() != nil {
 		recommended, recommendedLimits = SizeFromAPI(r.GetPartial()), LimitsFromAPI(r.GetPartialLimits())
 	}
-	isPlanned := r.GetPlanned() != nil && !isHeld(r)
-	if isPlanned {
+	hasOverride := r.GetPlanned() != nil && !isHeld(r)
+	if hasOverride {
 		recommended, recommendedLimits = SizeFromAPI(r.GetPlanned().GetManifest()), LimitsFromAPI(r.GetPlanned().GetManifestLimits())
 	}
 	if !r.GetSizesReplicas() { // An autoscaler that follows Tidemark would fight with the manifest.
@@ -62,8 +69,8 @@ func allowedSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 		if recommended.Get(resource) == 0 {
 			continue
 		}
-		// What speaks against a scale-down at night does not speak against the minimum of the day.
-		keepsMinimum := isPlanned && recommended.Get(resource) > requests.Get(resource)
+		// A scale-down may be withheld at night. That is no reason to keep the higher minimum for the day out of the manifest.
+		keepsMinimum := hasOverride && recommended.Get(resource) > requests.Get(resource)
 		if slices.Contains(r.GetWithheld(), ResourceKey(resource)) && !keepsMinimum {
 			continue
 		}
@@ -75,8 +82,8 @@ func allowedSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	return requests, limits
 }
 
-// ForWholeWindow returns a recommendation as those should see it who set a size for weeks, beside an agent that keeps the memory request
-// near the usage. That is a copy if anything differs.
+// ForWholeWindow returns a recommendation for a client that sets a size for weeks, while an agent keeps the memory request of the pods near
+// the usage. The memory in the result covers the peak of the whole memory window. The result is a copy if anything differs.
 func ForWholeWindow(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if !r.GetHasInPlaceAgent() || r.GetManifestMemoryBytes() == 0 {
 		return r
@@ -103,7 +110,7 @@ func isHeld(r *tidemarkv1.Recommendation) bool {
 	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return reason.IsHold(why.GetCode()) })
 }
 
-// Risks returns how a service suffers, by the reasons of its recommendation.
+// Risks returns the shortages and failures that the reasons of a recommendation name, such as an OOM kill, each in a few words.
 func Risks(r *tidemarkv1.Recommendation) (risks []string) {
 	for _, why := range r.GetReasons() {
 		if risk := reason.Risk(why.GetCode()); risk != "" && !slices.Contains(risks, risk) {

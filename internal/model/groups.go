@@ -8,6 +8,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// A policy can scale a service by groups: further sets of replicas beside the service's own, each with its own size. The service itself is
+// then called the base. This file has the names of groups, and reads their sizes from a recommendation. A target is the size that an agent
+// is asked to apply now.
+
 // GroupService returns the service under which the sizes and the usage of a group are reported.
 func GroupService(base, group string) string { return base + "." + group }
 
@@ -25,7 +29,7 @@ func ChangesGroup(g *tidemarkv1.Group) bool {
 	return SizeFromAPI(g.GetCurrent()) != SizeFromAPI(g.GetTarget())
 }
 
-// ChangesGroups reports whether any group of a recommendation has to.
+// ChangesGroups reports whether any group of a recommendation has to be created, changed or removed.
 func ChangesGroups(r *tidemarkv1.Recommendation) bool {
 	return slices.ContainsFunc(r.GetGroups(), ChangesGroup)
 }
@@ -57,7 +61,7 @@ func SizeWithGroups(r *tidemarkv1.Recommendation) size.Size {
 	return current
 }
 
-// TargetWithGroups is the same for the target.
+// TargetWithGroups returns the target of a service, with the target replicas of its groups added.
 func TargetWithGroups(r *tidemarkv1.Recommendation) size.Size {
 	target := SizeFromAPI(r.GetTarget())
 	for _, g := range r.GetGroups() {

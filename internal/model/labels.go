@@ -31,9 +31,9 @@ const (
 	LabelsNotUTF8  = "invalid-utf-8"
 )
 
-// UsableLabels returns the labels as a read returns them. If they are valid UTF-8 and fit into 64 KiB, that is the given map.
-// Otherwise it keeps Tidemark's own and the shortest valid ones, and adds LabelsMissing. Invalid labels are dropped rather
-// than repaired, because a repaired one would silently fail to match its policy.
+// UsableLabels returns the labels as they are after being stored and read again. If they are valid UTF-8 and fit into 64 KiB, that is the
+// given map. Otherwise it keeps Tidemark's own and the shortest valid ones, and adds LabelsMissing. Invalid labels are dropped rather than
+// repaired, because a repaired one would silently fail to match its policy.
 func UsableLabels(labels map[string]string) map[string]string {
 	cause := checkLabels(labels)
 	if cause == "" {
@@ -54,12 +54,12 @@ func UsableLabels(labels map[string]string) map[string]string {
 	names := slices.SortedFunc(maps.Keys(kept), func(a, b string) int {
 		return cmp.Or(cmp.Compare(labelRank(a), labelRank(b)), cmp.Compare(length(a), length(b)), cmp.Compare(a, b))
 	})
-	room := MaxLabelBytes
+	bytesLeft := MaxLabelBytes
 	for _, name := range names {
-		if length(name) > room {
+		if length(name) > bytesLeft {
 			delete(kept, name)
 		} else {
-			room -= length(name)
+			bytesLeft -= length(name)
 		}
 	}
 	return kept

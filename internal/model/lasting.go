@@ -10,6 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// During a surge of load, a service gets extra CPU that is taken back afterwards. That CPU is called temporary, and the rest is lasting.
+// Manifests and reports of savings must not count temporary CPU, so this file removes it from a recommendation.
+
 // Lasting returns a recommendation as it would be without temporary CPU. That is a copy if anything differs.
 func Lasting(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	lasting := r.GetLastingCpu()
@@ -58,8 +61,9 @@ func LastingFromAPI(l *tidemarkv1.LastingCpu) recommender.LastingCPU {
 	return recommender.LastingCPU{Current: convert(l.GetCurrent()), Recommended: convert(l.GetRecommended()), Target: convert(l.GetTarget())}
 }
 
-// SavingsCPU returns the recommended CPU request that savings count, given the actual request and the lasting ones. To keep a
-// part of what a service has for a surge is neither a saving nor a cost.
+// SavingsCPU returns the recommended CPU request that savings count. actual is the present request including temporary CPU. current and
+// recommended are the lasting requests. If the recommendation only keeps a part of the temporary CPU for good, that counts as neither a
+// saving nor a cost.
 func SavingsCPU(actual, current, recommended int64) int64 {
 	if current < recommended && recommended <= actual {
 		return current

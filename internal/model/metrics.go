@@ -2,6 +2,9 @@ package model
 
 import "github.com/tidemark-project/tidemark/recommender"
 
+// This file lists the metrics that sources write for each replica. Most measure usage. The others report that something went wrong, such as
+// an OOM kill, and are called signals if the service is evaluated at once for them.
+
 // The names of the metrics. Each has a row in Metrics.
 const (
 	MetricCPU             = "cpu_usage_cores"
@@ -25,7 +28,8 @@ const (
 	MetricCPUSaturated = "cpu_saturated_cores"  // the same, for more than half of the time
 	MetricCPUStarved   = "cpu_starved_cores"    // the request above which a replica mostly waits for CPU, without being throttled
 
-	// A source that writes only the usage of a service has no labels to say what that lacks. It repeats these with 1, several times a day.
+	// A source that writes only the usage of a service cannot set labels to say which data is missing. It writes these metrics with the
+	// value 1 instead, several times a day.
 	MetricSharedUnknown     = "shared_memory_unknown"  // the page cache includes shared memory
 	MetricThrottlingUnknown = "cpu_throttling_unknown" // the replica has a CPU limit, and its throttling is not measured
 )
@@ -38,7 +42,8 @@ type Metric struct {
 	Name string
 	// Signal says that a sample above 0 has its service evaluated at once. Other samples may wait to share an insert.
 	Signal bool
-	// Trouble is what the recommender takes a sample for, or nil if it is no trouble.
+	// Incident is the kind of incident, such as a crash or throttling, that a sample stands for in the recommender. It is nil for the other
+	// metrics.
 	Trouble *recommender.TroubleKind
 }
 
@@ -72,7 +77,7 @@ var Metrics = []Metric{
 // signals wait behind the others.
 func (m Metric) IsSurge() bool { return m.Trouble != nil && m.Trouble.IsCPU() }
 
-// MetricOf returns the name of the metric that reports a kind of trouble.
+// MetricOf returns the name of the metric that reports a kind of incident.
 func MetricOf(kind recommender.TroubleKind) string {
 	for _, metric := range Metrics {
 		if metric.Trouble != nil && *metric.Trouble == kind {

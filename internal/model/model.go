@@ -67,11 +67,12 @@ func MainService(service string, workload *tidemarkv1.Workload) (main string, is
 // Tenant returns the part of a service's name before the first slash, or "" if it has none.
 func Tenant(service string) string { return service[:max(0, strings.IndexByte(service, '/'))] }
 
-// MayApply reports whether an agent in a cluster may act on a recommendation for a workload in a namespace. If the agent does not
-// know the name of its cluster, that is empty.
+// MayApply reports whether an agent in a cluster may act on a recommendation for a workload in a namespace. cluster is empty if the agent
+// does not know the name of its cluster.
 //
-// Any source may leave the cluster out, also that of another cluster. Such a service therefore counts only if its tenant is this
-// cluster or that namespace, as tokens are scoped to tenants.
+// A source need not name the cluster of a workload, so a service without one may be from another cluster. Such a service counts only if its
+// tenant is the name of this cluster or of that namespace. The tenant can be trusted, because the token of a source is limited to certain
+// tenants.
 func MayApply(r *tidemarkv1.Recommendation, cluster, namespace string) bool {
 	switch named, tenant := r.GetWorkload().GetCluster(), Tenant(r.GetService()); {
 	case r == nil || HasReason(r, reason.WorkloadTaken):

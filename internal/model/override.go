@@ -26,18 +26,18 @@ var overrideKinds = map[string]tidemarkv1.OverrideKind{
 	KindUndo: tidemarkv1.OverrideKind_OVERRIDE_KIND_UNDO,
 }
 
-// Override is a person's hold or pin.
+// Override is what a person has set for a time: a hold, which stops all changes of a service, or a pin, which gives it a chosen size.
 type Override struct {
 	ID, Kind string
 	Service  string   // empty for the hold of a pattern
-	Pattern  string   // what the request has named
+	Pattern  string   // the name or pattern of services that the person has given
 	Tenants  []string // to which the hold of a pattern is restricted; none means all
 
 	Size            size.Size
 	Limits          size.Limits
 	AtLeast, Forced bool
 
-	Start, End        time.Time // End is as planned, and zero if there is none
+	Start, End        time.Time // End is as it was first set, and zero if there is none
 	Created, Released Signature // Released is zero until then
 }
 
@@ -81,7 +81,8 @@ func (o *Override) Until() time.Time {
 	return o.End
 }
 
-// HasEnded reports whether the override is over, or was cancelled. A release counts at once, whatever the clock of its server said.
+// HasEnded reports whether the override is over, or a person has released it. A release counts at once, even if the server that recorded it
+// had a clock that was ahead.
 func (o *Override) HasEnded(now time.Time) bool {
 	if !o.Released.Time.IsZero() {
 		return true
@@ -89,7 +90,8 @@ func (o *Override) HasEnded(now time.Time) bool {
 	return !o.End.IsZero() && !now.Before(o.End)
 }
 
-// HasBegun reports whether the start has come. What was made for now counts at once, whatever the clock of its server said.
+// HasBegun reports whether the start has come. An override that was to start when it was created counts at once, even if the server that
+// recorded it had a clock that was ahead.
 func (o *Override) HasBegun(now time.Time) bool {
 	return !now.Before(o.Start) || o.Start.Equal(o.Created.Time)
 }
@@ -97,7 +99,8 @@ func (o *Override) HasBegun(now time.Time) bool {
 // IsInForce reports whether the override applies.
 func (o *Override) IsInForce(now time.Time) bool { return o.HasBegun(now) && !o.HasEnded(now) }
 
-// Covers reports whether the override is for a service. A hold is also for the sidecars of its services, whose main is another name.
+// Covers reports whether the override is for a service. If the service is a sidecar, main is the service of its main container, and a hold
+// of that one covers the sidecar too.
 func (o *Override) Covers(service, main string) bool {
 	if o.Service != "" {
 		holdsItsPod := o.Kind == KindHold && o.Service == main
@@ -120,7 +123,7 @@ func (o *Override) Pin() recommender.Pin {
 		Size: o.Size, Limits: o.Limits, AtLeast: o.AtLeast, Start: o.Start, End: o.Until(),
 		Author: Signer(o.Created.Author, o.Created.Token), Reason: o.Created.Reason, Restores: o.Kind == KindUndo && o.End.IsZero(),
 	}
-	if o.Kind == KindUndo { // It may begin later, and must not take what a person has added until then.
+	if o.Kind == KindUndo { // An undo may begin later, and must not take back what a person adds until then.
 		pin.KeepsRaisesFrom = o.Created.Time
 	}
 	if o.Forced {

@@ -13,14 +13,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A DaemonSet that runs in several node pools is split: beside its service "shop/logs" it has one such as "shop/logs@batch" for each
-// pool. The first is the whole. It goes on with the usage and the signals of all pods, so its size is safe for any of them, and it has
-// the history that a pool lacks. Sums count only the pools.
+// A DaemonSet that runs in several node pools is split: beside its service "shop/logs" it has one such as "shop/logs@batch" for each pool.
+// The first is called the whole. The whole still gets the usage and the signals of all pods, so its size is safe for any of them, and it
+// has the history that a new pool lacks. Sums count only the pools, so that no pod counts twice.
 
 // PoolService returns the service of a DaemonSet's main container in a pool. Those of its sidecars add ":container".
 func PoolService(whole, pool string) string { return whole + "@" + pool }
 
-// WholeService returns the service for all pods of which a service has those in one pool. Any other service is its own whole.
+// WholeService returns the whole for the service of a pool, such as "shop/logs" for "shop/logs@batch". It returns any other service
+// unchanged.
 func WholeService(service string, labels map[string]string) string {
 	if IsPool(labels) {
 		return WithoutPool(service)
@@ -43,8 +44,9 @@ func IsPool(labels map[string]string) bool { return labels[labelname.NodePool] !
 // IsSplit reports whether the service with some labels is a whole whose pools have services.
 func IsSplit(labels map[string]string) bool { return labels[labelname.NodePools] != "" }
 
-// explainByPools gives a cause to the changes of a whole that have neither a cause nor an origin. Its size is that of its largest pool,
-// so it changes with targets that are not its own, and each raise would pass for a person's.
+// explainByPools gives a cause to those changes of a whole that have neither a cause nor an origin. The size of a whole is that of its
+// largest pool, so it changes when an agent resizes that pool. No recommendation of the whole explains such a change, and without a cause
+// each raise would be taken for a person's.
 func (h *History) explainByPools() {
 	if !IsSplit(h.Labels) {
 		return
@@ -61,9 +63,9 @@ func (h *History) explainByPools() {
 	}
 }
 
-// Inherit completes the history of a pool with that of its whole: the sizes and the usage from before its own, and the signals of the
-// times in which it did not exist. So a pool begins with a size that is safe for all pods, and no split ends the floor of an OOM kill.
-// The history must have a size.
+// Inherit completes the history of a pool with that of its whole. It adds the sizes and the usage from before the pool's own, and the
+// signals from the times in which the pool did not exist. So a pool begins with a size that is safe for all pods, and an OOM kill from
+// before the split still keeps its memory up. The history must have a size.
 func (h *History) Inherit(whole *History) {
 	whole.explainByPools()
 	own := h.Changes

@@ -13,6 +13,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file interprets a recommendation, and the report in which an agent says what it has done about it. The target of a recommendation is
+// the size that agents are asked to apply now. A constraint is what has kept an agent from applying all of it, such as a quota or a full
+// node.
+
 // ScalesDown reports whether a recommendation's target has less CPU, memory or replicas than its current size, or a group fewer replicas.
 func ScalesDown(r *tidemarkv1.Recommendation) bool {
 	current, target := SizeFromAPI(r.GetCurrent()), SizeFromAPI(r.GetTarget())
@@ -26,9 +30,11 @@ func HasReason(r *tidemarkv1.Recommendation, code string) bool {
 	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == code })
 }
 
-// IsRescue reports whether a target adds something lasting that the service cannot wait for. A rescue goes ahead of all other changes, and
-// continues while the server is away. Triggers play no part: any evaluation may find an OOM kill, and one that a signal has
-// triggered may add memory for an ordinary reason.
+// IsRescue reports whether a target has an urgent raise that is meant to last, such as more memory after an OOM kill. A rescue goes ahead
+// of all other changes, and continues while the server is unreachable.
+//
+// It does not matter what has triggered the evaluation: any evaluation may find an OOM kill, and one that a signal has triggered may add
+// memory for an ordinary reason.
 func IsRescue(r *tidemarkv1.Recommendation) bool {
 	return slices.ContainsFunc(size.Resources[:], func(resource size.Resource) bool { return IsUrgent(r, resource) && !IsTemporary(r, resource) })
 }
@@ -61,8 +67,8 @@ func IsUrgent(r *tidemarkv1.Recommendation, resource size.Resource) bool {
 	return Adjustment(r, resource).GetUrgent()
 }
 
-// IsTemporary reports whether another change of a resource will soon replace the present one. Between changes, only the code of a
-// reason says that.
+// IsTemporary reports whether a resource has an amount that another change will soon replace, such as CPU for a surge of load. If the
+// target does not change the resource, only the reason FollowsLoad shows that.
 func IsTemporary(r *tidemarkv1.Recommendation, resource size.Resource) bool {
 	if a := Adjustment(r, resource); a != nil {
 		return a.GetTemporary()
@@ -80,8 +86,9 @@ func Adjustment(r *tidemarkv1.Recommendation, resource size.Resource) *tidemarkv
 	return nil
 }
 
-// BrakedSizes returns the current size and the target as the brake sees them: without a temporary change of CPU, a routine one or one
-// for a plan, and with the replicas of groups. What one group gains does not make up for what another loses.
+// BrakedSizes returns the current size and the target as the brake counts them. The brake limits how many services are scaled down within
+// an hour. It ignores temporary CPU, a routine change of memory, and a change for a pin or a minimum, so a resource with such a change is 0
+// in both sizes. The replicas include those of groups, and what one group gains does not make up for what another loses.
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
 	isSurge := r.GetLastingCpu() != nil && !HasReason(r, reason.FollowsLoad)
 	followsLoad := IsTemporary(r, size.CPU) && !isSurge
@@ -121,7 +128,7 @@ const NextRelease = "next release"
 // NotInPlace is the constraint with which an agent refuses a memory request that follows the usage, because that would take a restart.
 const NotInPlace = "resize in place"
 
-// IsRoutine reports whether a size has been reached by nothing but routine changes.
+// IsRoutine reports whether all changes that led to a size are routine, which means that a request has only followed the usage.
 func IsRoutine(p *tidemarkv1.SizePoint) bool {
 	isOther := func(c *tidemarkv1.ResourceChange) bool { return c.GetCause() != reason.Routine }
 	return len(p.GetChanges()) > 0 && !slices.ContainsFunc(p.GetChanges(), isOther)
@@ -151,7 +158,9 @@ func Constraint(r *tidemarkv1.Recommendation) string {
 	return r.GetScalingReport().GetConstraint()
 }
 
-// followUpLifetime is for how long new revisions inherit a follow-up report. Its agent may be gone, and would then never end it.
+// followUpLifetime is for how long a follow-up report also counts for later revisions of the recommendation. In such a report, an agent
+// says whether all replicas run at the size that the service already has. It has to expire, because the agent may be gone, and would then
+// never replace it.
 const followUpLifetime = time.Hour
 
 // LacksReplicas reports whether an agent says that a replica is missing, or cannot get the size that the service has.
@@ -166,7 +175,8 @@ func LacksReplicas(r *tidemarkv1.Recommendation) bool {
 // overruledMessage begins the message of a report that the server has overruled.
 const overruledMessage = "the agent has applied the size, but a replica has been OOM-killed with the memory that it still has"
 
-// Overrule returns a report of an applied size as deferred. AsReported undoes that.
+// Overrule returns a copy of an agent's report in which the outcome is deferred instead of applied. The server uses it while a replica is
+// still OOM-killed with its old memory. AsReported undoes it.
 func Overrule(applied *tidemarkv1.ScalingReport) *tidemarkv1.ScalingReport {
 	report := proto.CloneOf(applied)
 	report.Outcome, report.Overruled, report.Message = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, true, overruledMessage

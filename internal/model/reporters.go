@@ -8,8 +8,11 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file says who has reported a size or a conflict. Some stored conflicts have their reporter only in their text, and a component
-// need not state its kind. So each function reads the field first and the text second. No other file may decide by these words.
+// This file says who has reported a size or a conflict. A component is a source or an agent, and a conflict arises when two workloads map
+// to the same service.
+//
+// Some stored conflicts have their reporter only in their text, and a component need not state its kind. So each function reads the field
+// first, and parses the text or the name only if the field is empty. No other file may depend on the wording of those texts.
 
 const (
 	serverConflictPrefix = "two sources report it: "
@@ -63,8 +66,8 @@ func (s *Service) Reporter() string {
 	}
 }
 
-// DescribeConflict returns the text of a conflict between the source that owns a service and a rival. Its reporter is the server or
-// the rival.
+// DescribeConflict returns the text of a conflict between the source that owns a service and a rival source that reports it too. reporter
+// is who has found the conflict: the server or the rival.
 func DescribeConflict(reporter string, owned *tidemarkv1.Workload, owner string, claimed *tidemarkv1.Workload, rival string) string {
 	if reporter == ServerReporter {
 		return fmt.Sprintf("%s%s (%s) and %s (%s)", serverConflictPrefix, DescribeWorkload(owned), owner, DescribeWorkload(claimed), rival)

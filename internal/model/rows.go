@@ -11,6 +11,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has the types that the server reads from its tables and writes to them. An arrival is the time at which a row was stored, which
+// may be later than the time that the row is about.
+
 // History is what is known of a service.
 type History struct {
 	recommender.History
@@ -20,7 +23,8 @@ type History struct {
 	SurgeArrival  time.Time            // of its newest shortage of CPU, if that was within a day
 	Workload      *tidemarkv1.Workload // nil if no source has reported it
 	Conflict      string               // names the workloads if several map to this service
-	// CausesUnknown says that the causes of changes cannot be stored or read. Temporary CPU would then pass for a person's raise.
+	// CausesUnknown says that the causes of changes cannot be stored or read. The service then gets no temporary CPU, because that would
+	// later be mistaken for a raise by a person.
 	CausesUnknown bool
 	// InPlaceRefused is when the service's agent could not change its memory in place, if that still counts. It is not from the tables.
 	InPlaceRefused time.Time
@@ -62,8 +66,8 @@ func (h *History) Exists() bool { return h.Current.Replicas > 0 || h.Asleep }
 // AddChange adds the next size. If it only says more about the last one, it completes that instead.
 func (h *History) AddChange(next recommender.Change) {
 	changesLimits := h.Limits.Known && next.Limits != h.Limits
-	isNews := next.Size != h.Current || changesLimits
-	if len(h.Changes) == 0 || isNews {
+	isOtherSize := next.Size != h.Current || changesLimits
+	if len(h.Changes) == 0 || isOtherSize {
 		h.Changes = append(h.Changes, next)
 	} else {
 		last := &h.Changes[len(h.Changes)-1]
@@ -105,7 +109,8 @@ type Change struct {
 	Encoded        []byte // the same, encoded
 	Deleted        bool
 	OnlyReport     bool // the revision is stored already, and only its scaling report is new
-	// EndsTargets says, by resource, that the revision before may have had a change that was not made, or temporary CPU.
+	// EndsTargets says, by resource, that the previous revision may have asked for a change that was not made, or had temporary CPU. A
+	// target is then stored even if this revision asks for no change, to mark the end of the earlier one. See TargetOf.
 	EndsTargets [3]bool
 }
 

@@ -9,8 +9,11 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// LabelOutOfScope is the label that the server gives a service if a Kubernetes agent would look for its workload where the token of
-// its source may have none. Its value is OtherNamespace or OtherCluster.
+// The token of a source may be limited to some namespaces or clusters. Such a source must not be able to make an agent resize a workload
+// elsewhere. So the server labels the services that reach beyond the token's scope, and hides their workloads from agents.
+
+// LabelOutOfScope is the label that the server gives a service if a Kubernetes agent would look for its workload outside the scope of the
+// token that has reported it. Its value is OtherNamespace or OtherCluster.
 const LabelOutOfScope = "tidemark.dev/out-of-scope"
 
 const (

@@ -11,15 +11,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Service is a service and the size that it has.
+// Service is one stored size of a service, with its labels and its workload. A service is one container of a workload, with all its
+// replicas.
 type Service struct {
 	Name   string
 	Size   size.Size // without replicas the service is gone, unless it is Asleep
 	Labels map[string]string
-	// Time is when the service got the size; now, if it is zero. Services sets it to when that became known.
+	// Time is when the service got the size. In a write, zero means now. Storage's method Services sets it to when the size became known.
 	Time time.Time
-	// DatedAhead is set by Services and NewestSizes if the size was stored while ClickHouse's clock was ahead. It then looks brand new to
-	// each evaluation, and no cool-down ends, until it is stored again.
+	// DatedAhead is set by storage's methods Services and NewestSizes if the size was stored while ClickHouse's clock was ahead. Until the
+	// size is stored again, each evaluation takes it for brand new, so the cool-down after it never ends.
 	DatedAhead bool
 
 	Limits   size.Limits

@@ -9,18 +9,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Setting is how much memory the engine of a service is configured to use. In a write, LastSeen is when the source last sent it,
-// and storage sets its own.
+// Setting is how much memory the engine of a service is configured to use, such as the heap of a JVM. In a write, LastSeen is when the
+// source last sent the setting, and storage replaces it with a time of its own.
 type Setting struct {
 	Service string
 	recommender.Setting
 }
 
-// Update makes a setting the current one, and reports whether the server has to be told: it is another, more memory is in use beside
-// it, or it was last sent hours ago.
+// Update replaces the setting that a source has last sent with the next one, and reports whether the source has to send that to the server.
+// It has to if the setting differs, if the container uses more memory beside the setting, or if the last one was sent hours ago.
 //
-// BesideBytes of next is what was measured since the last call. That moves all the time, so a row keeps its peak, and lower usage
-// begins a new row only once a day.
+// next.BesideBytes is the memory beside the setting that was measured since the last call. That changes all the time, so a row keeps its
+// peak, and lower usage begins a new row only once a day.
 func (s *Setting) Update(next Setting, now time.Time) (isDue bool) {
 	const noise = 0.02
 	beside := next.BesideBytes

@@ -9,7 +9,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file gives the changes of a service the causes of the targets that they have followed.
+// A target is a size that Tidemark has asked for, together with its cause. A source later reports that the size of the service has changed,
+// but does not know why. This file matches each such change with the stored target that it has followed, and gives it that target's cause.
+// The package follow has the rules for matching.
 
 // Targets is what was asked of a service, by resource.
 type Targets struct {
@@ -20,7 +22,8 @@ type Targets struct {
 	lateArrivals map[int64]time.Time // by the time of a change, in Unix milliseconds
 }
 
-// AddArrival notes when the size of a time was stored. That tells which targets it can have followed if its source's clock is wrong.
+// AddArrival records when a change was stored, if that was much later than the change is dated. The clock of its source may be wrong, and
+// the time of arrival then tells which targets the change can have followed.
 func (t *Targets) AddArrival(changed, arrived time.Time) {
 	if _, isKnown := t.lateArrivals[changed.UnixMilli()]; isKnown || arrived.Sub(changed) <= follow.EarlyStep {
 		return
@@ -41,8 +44,8 @@ func AdjustmentsToAPI(d *recommender.Decision) (converted []*tidemarkv1.Adjustme
 	return converted
 }
 
-// TargetOf returns what a change of the recommendation asks of a resource, and whether that has to be stored. It has no cause if it
-// only ends the target before, or keeps temporary CPU.
+// TargetOf returns what a new revision of a recommendation asks of a resource, and whether that has to be stored as a target. The target
+// has no cause if it only marks the end of the previous target, or only keeps temporary CPU.
 func TargetOf(c Change, resource size.Resource) (follow.Target, bool) {
 	if c.Deleted || c.OnlyReport {
 		return follow.Target{}, false
@@ -77,14 +80,15 @@ func CPUOf(s size.Size, limits size.Limits) recommender.CPU {
 	return recommender.CPU{RequestMillis: s.CPUMillis, LimitMillis: limits.CPUMillis}
 }
 
-// Causes finds the causes of a service's changes. A copy can go on later without the earlier changes. The zero value is ready for use.
+// Causes finds the causes of a service's changes. It holds all state that later changes depend on, so a copy can be kept and continue
+// without the earlier changes. The zero value is ready for use.
 type Causes struct {
 	matchers [3]follow.Matcher
 	had      [3]follow.Amount // the last amounts that were not zero; a service that is deleted and made again changes from those
 }
 
-// Add sets the causes in some changes, which begin with the last one of the previous call. It needs the targets from follow.Lifetime
-// before the second change on.
+// Add sets the causes in a list of changes. The list must begin with the last change of the previous call. targets must reach back to
+// follow.Lifetime before the second change.
 func (s *Causes) Add(changes []recommender.Change, targets *Targets) {
 	for i := range changes {
 		c := &changes[i]
@@ -92,19 +96,19 @@ func (s *Causes) Add(changes []recommender.Change, targets *Targets) {
 			c.TargetsKnown = !targets.CompleteAfter.IsZero() && c.Time.After(targets.CompleteAfter)
 		}
 		for _, r := range size.Resources {
-			gets := follow.AmountOf(r, c.Size, c.Limits)
-			if gets == (follow.Amount{}) {
+			amount := follow.AmountOf(r, c.Size, c.Limits)
+			if amount == (follow.Amount{}) {
 				continue
 			}
-			if i > 0 && gets != s.had[r] {
+			if i > 0 && amount != s.had[r] {
 				setCause(c, r, s.match(r, changes[i-1:], targets))
 			}
-			s.had[r] = gets
+			s.had[r] = amount
 		}
 	}
 }
 
-// match returns the target of the second of some changes.
+// match returns the target that changes[1] has followed. It looks at the later changes to see whether that one was soon undone.
 func (s *Causes) match(r size.Resource, changes []recommender.Change, targets *Targets) follow.Match {
 	before, c, matcher := &changes[0], &changes[1], &s.matchers[r]
 	matcher.Resource = r

@@ -10,6 +10,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file prints the breakdown of a report, which divides all requests into three parts: what is used, what the recommended sizes would
+// free, and what stays idle. The package savings computes it.
+
 // Lead returns the sentence that a report begins with. It is about the nodes if those are known, and otherwise about the requests.
 func Lead(b *tidemarkv1.Breakdown, pools *tidemarkv1.ListPoolsResponse) string {
 	if len(pools.GetPools()) > 0 && len(pools.GetSummary()) > 0 {

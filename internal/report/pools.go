@@ -9,6 +9,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file prints the estimate of what node pools would cost with the recommended sizes. The package nodepool computes it, and describes
+// the columns in its type Pool. A pin here is something that keeps a node from being removed, such as a pod with a local volume.
+
 // PoolRow has the cells of a pool.
 type PoolRow struct {
 	Name, Nodes, Pinned              string

@@ -18,7 +18,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// servicesAtOnce is of how many services a scan holds the usage in memory.
+// This file lets a scan read recorded usage from CSV files, in place of a Prometheus. It copies the usage into the scan's temporary tables,
+// in slots of ten minutes.
+
+// servicesAtOnce is the number of services whose usage a scan holds in memory at one time.
 const servicesAtOnce = 100
 
 // FromFiles returns the input for CSV files with usage and with the requests of the services, as a backtest reads them. With
@@ -113,7 +116,8 @@ func (f *recordedFleet) convert(service *backtest.Service) (row model.Service, u
 	return row, slices.Clone(usage[first:])
 }
 
-// lastSlotEnd returns the end of the slot into which the newest sample of a recording falls, if that is as long as those of a service.
+// lastSlotEnd returns the end of the slot into which the newest sample of the whole recording falls. It assumes that this sample is as long
+// as the last one of the given service.
 func lastSlotEnd(service *backtest.Service) time.Time {
 	newest := backtest.Service{Samples: []backtest.Sample{{Time: service.RecordingEnd, Seconds: service.Samples[len(service.Samples)-1].Seconds}}}
 	usage := newest.Usage()

@@ -22,6 +22,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file prints the report of a scan as one HTML page, with a chart and a snippet of the manifest for each service.
+
 // `make console` builds the style and the script from console/src/report.
 var (
 	//go:embed page/page.html

@@ -31,9 +31,9 @@ func FromPrometheus(name string, source *prometheus.Prometheus) *Input {
 	return input
 }
 
-// FromCluster is like FromPrometheus for a source without an API, which it connects to the Prometheus of a cluster. The name of
-// its Service is NAMESPACE/NAME, which a port and a path may follow, or empty to look for it. The policies say whether the settings of
-// teams have to be read.
+// FromCluster is like FromPrometheus, but first connects the source to a Prometheus in a cluster, through the API server. name is the
+// Prometheus' Service as NAMESPACE/NAME, which a port and a path may follow. If it is empty, FromCluster looks for the Service. The
+// policies say whether the settings of teams have to be read.
 func FromCluster(ctx context.Context, cluster *rest.Config, name string, policies *policy.Set, source *prometheus.Prometheus, stderr io.Writer) (*Input, error) {
 	config := rest.CopyConfig(cluster)
 	config.WarningHandler = rest.NoWarnings{}

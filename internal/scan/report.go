@@ -22,6 +22,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file decides what the report of a scan says: a row for each service, advice, notes and a summary. table.go and page.go print it. An
+// objection is a reason that keeps a service from the size that its usage alone calls for, such as its page cache.
+
 const policyNote = "To try a setting of the policy, write it under `defaults:` in a YAML file, and scan with `--policy FILE`."
 
 // Report is what the table and the page show. Its fields are exported for the template.

@@ -1,8 +1,9 @@
-// Package httpguard has the transport that all HTTP clients use. It keeps a login at the server that it is for, and bounds the size
-// and the time of an answer.
+// Package httpguard has the transport that all HTTP clients use. It sends a login, which is any kind of credentials, only to the server
+// that it is meant for, and it bounds the size and the time of an answer.
 //
-// The checks of http.Client are not enough for the former. It keeps the header Authorization for other ports, for subdomains and
-// for plain HTTP, and it knows nothing of other headers, of client certificates, or of transports that add a login to each request.
+// The checks of http.Client do not protect a login well enough. On a redirect, it keeps the header Authorization for other ports, for
+// subdomains and for plain HTTP. And it knows nothing of other headers, of client certificates, or of transports that add a login to each
+// request.
 package httpguard
 
 import (

@@ -7,7 +7,10 @@ import (
 	"sync/atomic"
 )
 
-// account holds the memory of answers that are dropped together.
+// This file enforces Limits.Memory. Each transport has a total of the memory that its answers are estimated to take. An answer adds to that
+// total while it is read, and its part is subtracted when the answer is no longer needed.
+
+// account records what some answers have added to the totals, so that release can subtract it again.
 type account struct {
 	mu       sync.Mutex
 	charged  map[*atomic.Int64]int64 // by the total of each transport

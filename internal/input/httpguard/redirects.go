@@ -11,6 +11,9 @@ import (
 	"strings"
 )
 
+// This file decides which redirects are followed. A server can redirect to any address, and the login, which is any kind of credentials,
+// must not be sent there.
+
 // Redirects says which redirects are followed. Each value is stricter than the one before it.
 type Redirects int
 

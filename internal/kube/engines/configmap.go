@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// The memory setting of an engine, such as the buffer pool of a database, is often in a ConfigMap. This file reads each ConfigMap once, and
+// then combines what it says with the spec of each container that uses it.
+
 // reference is a use of a ConfigMap.
 type reference struct {
 	configMap   string
@@ -21,12 +24,13 @@ type reference struct {
 type ConfigMap struct {
 	Changed time.Time // when its data last changed
 
-	entries      map[string]entry // those that say anything
-	keys         []string         // of those, sorted
-	size         int              // the number of all
+	entries      map[string]entry // only those that say anything
+	keys         []string         // the keys of entries, sorted
+	size         int              // the number of keys with text, including those that say nothing
 	isUnreadable bool             // it says too much to be kept, and has no entries
 }
 
+// entry is what one key of a ConfigMap says.
 type entry struct {
 	signs
 
@@ -103,6 +107,7 @@ func (s Set) gather(c *Container, find func(name string) (m *ConfigMap, isAbsent
 	return all
 }
 
+// addConfigMap adds the entries of a ConfigMap that a reference selects, as variables or as files.
 func (all *evidence) addConfigMap(s Set, m *ConfigMap, ref reference) {
 	all.hasUnreadableFile = all.hasUnreadableFile || m.isUnreadable
 	if !ref.asVariables {

@@ -9,6 +9,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// This file searches the spec of a pod for signs of an engine, which is a database or a runtime with a memory setting of its own. It looks
+// at the image, the command, the variables and the mounts of each container. Set.Match later decides which engine the container runs.
+
 // Container is what the spec of a container says about engines, and which ConfigMaps say more. It keeps no text but amounts.
 type Container struct {
 	signs
@@ -26,7 +29,7 @@ type Container struct {
 // maxSigns bounds what is kept of a container or a ConfigMap, and so the time that Match takes. No configuration has nearly as many.
 const maxSigns = 2000
 
-// signs are what an image, a variable or a file says.
+// signs are what an image, a variable or a file says about engines. A mention is a place in a text that names an option of an engine.
 type signs struct {
 	engines  []*Engine // that it identifies
 	mentions []mention
@@ -69,9 +72,9 @@ func (s Set) ByImage(image string) Set {
 
 // podReader reads the containers of one pod.
 //
-// The source learns of OOM kills from the same watch that brings it pods to read, so all other pods wait for this one. Each text is
-// therefore paid from one budget. So is each further use of a part of the spec: a variable in other variables, a volume in many mounts,
-// an init container for many containers.
+// The source learns of OOM kills from the same watch that brings it pods to read, so a pod that takes long to read delays the kills of all
+// others. The work for one pod is therefore limited by a budget. Each text that is read counts against it. So does each further use of a
+// part of the spec: a variable in other variables, a volume in many mounts, an init container for many containers.
 type podReader struct {
 	set        Set
 	volumes    map[string][]corev1.VolumeProjection // those that have ConfigMaps, Secrets or tokens, by name
@@ -125,7 +128,7 @@ func (r *podReader) read(container *corev1.Container) *Container {
 		if named[e] {
 			c.programs = append(c.programs, e)
 		}
-		if run[e] { // The image only supplies the files.
+		if run[e] { // The command runs this engine, so another one that the image is named after does not count.
 			byImage = slices.DeleteFunc(byImage, func(other *Engine) bool { return other != e && other.runtime != e })
 		}
 		if e.hasExitOption(command, container.Env) {
@@ -219,8 +222,8 @@ func (e *Engine) hasExitOption(command string, variables []corev1.EnvVar) bool {
 
 func isSeparator(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`"';&|\`, r) }
 
-// findPrograms returns the engines that have a program among the words of a command, and not as the value of an option. One is run for
-// certain if it is the first word, or that of a script.
+// findPrograms looks for the programs of engines among the words of a command, except in the values of options. named has each engine whose
+// program is found. run has those that are certainly run: their program is the first word, or follows exec or -c.
 func (s Set) findPrograms(command string) (named, run map[*Engine]bool) {
 	named, run = map[*Engine]bool{}, map[*Engine]bool{}
 	previous := "exec"

@@ -111,7 +111,7 @@ func Load(files []string) (Set, error) {
 	return set, nil
 }
 
-// inherit gives an engine what its description leaves to its runtime.
+// inherit completes an engine that runs on a runtime, such as a database on the JVM, with the values of that runtime's description.
 func (e *Engine) inherit(runtime *Engine) {
 	e.runtime, e.setting, e.reloads = runtime, cmp.Or(e.setting, runtime.setting), runtime.reloads
 	e.exitMessages = slices.Concat(e.exitMessages, runtime.exitMessages)

@@ -5,7 +5,9 @@ import (
 	"strings"
 )
 
-// A hint is a number that is given to a name like those of memory settings. It protects engines that nobody has described.
+// A container may run an engine, such as a database, for which Tidemark has no description. Lowering its memory below its configured cache
+// would get it killed. So this file looks for hints: numbers that are assigned to names like those of memory settings, as in "cache_size =
+// 2G".
 //
 // The names are found without a regular expression, which takes up to a second for a large pod, and all other pods would wait for that.
 
@@ -50,7 +52,7 @@ func hintsIn(text string) (values []string) {
 	return values
 }
 
-// hintNameLength returns the length of the one of hintNames with which a text begins, or 0.
+// hintNameLength returns the length of the name from hintNames with which a text begins, or 0 if there is none.
 func hintNameLength(text string) int {
 	for _, name := range hintNames {
 		if text[0] != name.first[0] || !strings.HasPrefix(text, name.first) {

@@ -8,7 +8,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// isConfiguration reports whether a Secret or a file may configure an engine by its name, unlike those with passwords and certificates.
+// This file finds the ConfigMaps and Secrets that a container mounts, because they may have the configuration of its database or runtime.
+// Secrets are never read, so a setting that may be in one counts as unknown.
+
+// isConfiguration reports whether the name of a Secret or a file suggests configuration, and not passwords or certificates.
 func isConfiguration(name string) bool {
 	if strings.Contains(name, "conf") || strings.Contains(name, "cnf") {
 		return true

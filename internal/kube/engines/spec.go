@@ -12,6 +12,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file decides which engine a container runs, and what its memory setting is, such as 4 GiB for innodb_buffer_pool_size. The input is
+// the evidence: all that was found in the container's spec and ConfigMaps. A mention is a place in those that names an option of an engine.
+// Where the mentions leave a doubt, the setting is reported as unknown.
+
 // Spec is the engine that a container runs, and its setting as far as that can be read with certainty.
 type Spec struct {
 	// Changed is when the ConfigMaps last changed, if the setting is from one. A running engine may still have the value before.
@@ -24,7 +28,7 @@ type Spec struct {
 	engine   *Engine
 	claims   []claim  // any of them may be in force; none if the setting is unknown
 	hints    []string // of caches that a program on a runtime may have beside the heap
-	mayRaise bool     // a claim above the limit is in force for certain
+	mayRaise bool     // a value above the limit is certainly in force, so it may raise the limit
 	derived  bool     // the value is computed from the limit, in a way that is unknown
 	isOwn    bool     // the engine is the container's own, and not one that its command only names
 }
@@ -66,8 +70,8 @@ func (s Set) Match(c *Container, hasData bool, find func(name string) (m *Config
 	})
 }
 
-// rank says which of several engines counts. A container may have options for a helper, such as GOMEMLIMIT beside a database, and
-// those say nothing about the database.
+// rank orders the engines that match one container, of which the highest counts. The container's own engine with an unknown setting comes
+// first. The container may have options for a helper, such as GOMEMLIMIT beside a database, and those say nothing about the database.
 func (s *Spec) rank() int {
 	switch {
 	case len(s.claims) == 0 && s.isOwn:
@@ -152,7 +156,7 @@ func (all *evidence) mentionsFor(spec *Spec) []mention {
 	return slices.Concat(e.own(all.mentions), arguments, elsewhere)
 }
 
-// covers reports whether the evidence has all that the setting of a spec depends on.
+// covers reports whether everything that may set the setting of a spec could be read.
 func (all *evidence) covers(spec *Spec) bool {
 	if all.isUnreadable {
 		return false
@@ -163,7 +167,7 @@ func (all *evidence) covers(spec *Spec) bool {
 	return !spec.FromConfigMap || !all.isIncomplete
 }
 
-// read takes the claims from some mentions, and reports whether it could read all.
+// read adds the values of some mentions to the spec, and reports whether it could parse all of them.
 func (s *Spec) read(mentions []mention, all *evidence) (isCertain bool) {
 	var most int64
 	for _, m := range mentions {
@@ -178,7 +182,7 @@ func (s *Spec) read(mentions []mention, all *evidence) (isCertain bool) {
 			most = max(most, c.bytes)
 			continue
 		}
-		if c.bytes > 0 || c.share > 0 || s.engine.defaultShare == 0 { // An engine with a default takes 0 for that.
+		if c.bytes > 0 || c.share > 0 || s.engine.defaultShare == 0 { // For an engine with a default, 0 means that default.
 			s.claims = append(s.claims, c)
 		}
 	}
@@ -211,7 +215,9 @@ func (s *Spec) Setting(limit int64) recommender.Setting {
 		bytes := func(c claim) int64 { return c.under(limit) }
 		highest := slices.MaxFunc(s.claims, func(a, b claim) int { return cmp.Compare(bytes(a), bytes(b)) })
 		differ := slices.ContainsFunc(s.claims, func(c claim) bool { return bytes(c) != bytes(highest) })
-		hidesAmount := highest.share > 0 && slices.ContainsFunc(s.claims, func(c claim) bool { return c.bytes > 0 }) // which a lower limit would pass
+		// The highest value is a share of the limit, but a fixed amount may be in force instead. A lower limit could fall below that
+		// amount.
+		hidesAmount := highest.share > 0 && slices.ContainsFunc(s.claims, func(c claim) bool { return c.bytes > 0 })
 		hasLargerCache := slices.ContainsFunc(s.hints, func(value string) bool {
 			c, ok := undescribedOption.claim(value)
 			return ok && bytes(c) > bytes(highest) && c.share < 1 && strings.Trim(value, "0123456789") != "" // A bare number may count anything.
@@ -233,10 +239,12 @@ func (s *Spec) Setting(limit int64) recommender.Setting {
 	return setting
 }
 
-// capped returns the setting of a share that has reached its maximum. More memory does not raise it, so it is fixed.
+// capped returns the setting for a share of the limit that has reached its maximum, such as 25 % but at most 8 GiB under a limit of 64 GiB.
+// More memory does not raise such a setting, so it counts as fixed.
 //
-// A much lower limit would shrink it though, perhaps below what it holds. So its floor is just under the limit at which the share reaches
-// the maximum. From there on the setting follows the limit again, and usage decides how far that may fall.
+// A much lower limit would shrink it though, perhaps below the data that it holds. So the least memory for it, FloorBytes, is just under
+// the limit at which the share reaches the maximum. Below that limit the setting follows the limit again, and usage decides how far both
+// may fall.
 func capped(setting recommender.Setting, c claim) recommender.Setting {
 	const justUnder = 0.9
 	setting.Mode = recommender.SettingFixed

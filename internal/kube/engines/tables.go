@@ -9,6 +9,9 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
+// In a TOML file, the option a.b may be written as b under the table header [a]. A search for the option's name would miss that. So this
+// file rewrites TOML with the whole name before each value.
+
 // withoutTables returns each value of a TOML file under its whole name, such as a.b for b in [a]. It returns the text as it is if that
 // is no TOML, has no table of any option, or is too large for the parser.
 func (s Set) withoutTables(text string) string {

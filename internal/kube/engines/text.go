@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// A setting may be in a command line, a script, or a file of any format. Nobody knows which file an engine reads in which way, so this
-// reader looks for the name of an option in any text, and takes what follows for its value.
+// This file finds the memory setting of an engine, such as -Xmx2g or innodb_buffer_pool_size = 4G, in a text. The text may be a command
+// line, a script, or a file of any format. It is unknown which file an engine reads in which way, so the code looks for the name of an
+// option in any text, and takes what follows for its value.
 
 // option is a name under which an engine takes its setting.
 type option struct {
@@ -24,7 +25,7 @@ type option struct {
 
 func (o *option) isAmount() bool { return !o.isShare && !o.isMaximum }
 
-// mention is an option in a text. It keeps no more of the text than an amount, as that may have secrets.
+// mention is a place in a text that names an option. It keeps nothing of the text but an amount, because the text may have secrets.
 type mention struct {
 	*option
 
@@ -188,7 +189,7 @@ func valueLength(text string) int {
 	return at
 }
 
-// claim is how much memory an engine is told to use. With neither an amount nor a share, it has no maximum.
+// settingValue is how much memory an engine is told to use. With neither an amount nor a share, the engine has no maximum.
 type claim struct {
 	option *option // nil for the default
 	bytes  int64
@@ -196,7 +197,7 @@ type claim struct {
 	most   int64   // the maximum of the share in bytes, or 0
 }
 
-// under returns the bytes that the claim comes to under a memory limit.
+// under returns the value in bytes under a memory limit.
 func (c claim) under(limit int64) int64 {
 	if c.isCapped(limit) {
 		return c.most
@@ -204,12 +205,12 @@ func (c claim) under(limit int64) int64 {
 	return c.bytes + int64(c.share*float64(limit))
 }
 
-// isCapped reports whether the claim is a share that has reached its maximum under a memory limit.
+// isCapped reports whether the value is a share that has reached its maximum under a memory limit.
 func (c claim) isCapped(limit int64) bool {
 	return c.most > 0 && int64(c.share*float64(limit)) >= c.most
 }
 
-// claim reads a value of the option.
+// parseValue parses a value of the option, such as 2G, 50% or 0.25.
 func (o *option) claim(value string) (claim, bool) {
 	number, isPercent := strings.CutSuffix(value, "%")
 	share, err := strconv.ParseFloat(strings.TrimSpace(number), 64)

@@ -7,6 +7,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// This file searches the environment variables of a container for the memory setting of its engine, such as JAVA_OPTS=-Xmx2g. It also
+// expands references such as $(HEAP), because a command often takes the setting from a variable.
+
 // readEnvironment adds what the variables of a container say, and returns the values of those that the spec has.
 func (r *podReader) readEnvironment(c *Container, container *corev1.Container) map[string]string {
 	s, values := r.set, map[string]string{}
@@ -80,8 +83,8 @@ func (s Set) inVariable(name string, mentions []mention) []mention {
 	return mentions
 }
 
-// hiddenIn returns a mention without a value for each engine whose command line a variable may override. It is for a variable that
-// cannot be read.
+// hiddenIn is for a variable whose value cannot be read, such as one from a Secret. It returns a mention without a value for each engine
+// whose command line that variable may override, which makes the engine's setting unknown.
 func (s Set) hiddenIn(name string) (mentions []mention) {
 	for _, e := range s {
 		if slices.Contains(e.overridingVariables, name) {

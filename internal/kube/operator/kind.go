@@ -95,7 +95,8 @@ type Kind struct {
 	parts                []part
 }
 
-// part says where the size of some containers is.
+// part says where a custom resource has the size of some containers. A database may have one part for its data servers, and another for its
+// proxies.
 type part struct {
 	labels         map[string]string // of the workload
 	item           Path              // in the workload; its value is $item

@@ -15,7 +15,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// This file finds the place of a size in a manifest from what the server knows of a service.
+// An operator makes workloads from a custom resource, so a new size has to be written into that resource's manifest. This file finds the
+// resource, and the field in it, from what the Tidemark server knows of a workload: its kind, its name and its labels.
 
 const managedByLabel = "app.kubernetes.io/managed-by"
 
@@ -39,7 +40,8 @@ func (w Workload) isCustom() bool {
 	return w.Labels[model.LabelsMissing] == model.LabelsOfCustomResource
 }
 
-// is reports whether the workload is of a custom type. In doubt, a kind that Kubernetes has is that of Kubernetes.
+// is reports whether the workload is of a custom type. If the type has the name of a built-in kind, such as StatefulSet, a workload of that
+// kind is taken for the built-in one unless it is known to be a custom resource.
 func (w Workload) is(t Type) bool {
 	return w.MayBe(t.Group, t.Kind) && (w.isCustom() || !slices.Contains(kubernetesKinds, w.Kind))
 }
@@ -79,7 +81,7 @@ func (w Workload) Owner(kinds []*Kind) (kind *Kind, name string) {
 	return nil, ""
 }
 
-// hasLabelled reports whether a workload has the labels that the operator gives its own.
+// hasLabelled reports whether a workload has the labels that the operator puts on the workloads that it makes.
 func (k *Kind) hasLabelled(w Workload) bool {
 	if k.nameLabel == "" || w.Label(k.nameLabel) == "" {
 		return false

@@ -18,6 +18,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/quantity"
 )
 
+// This file reads a custom resource with the help of the description of its Kind: whether its operator is paused or is rolling out pods,
+// and which fields have the size and the replicas. It also makes the JSON patches that change those fields.
+
 // Resource is a custom resource of a described kind.
 type Resource struct {
 	*unstructured.Unstructured
@@ -56,7 +59,8 @@ func (r *Resource) Team() kube.TeamSettings {
 	return team
 }
 
-// DescribeUnread tells a team of the result of Team().Unread, or returns "" if that has no settings.
+// DescribeUnread returns a warning for a team whose settings on the resource have not reached the server. unread is the result of
+// Team().Unread. It returns "" if that has no settings.
 func (r *Resource) DescribeUnread(unread kube.TeamSettings) string {
 	if len(unread.Values) == 0 {
 		return ""
@@ -103,7 +107,8 @@ func (r *Resource) Downtime() string {
 	return ""
 }
 
-// SettingAnnotation with the value "true" on a resource has its description's setting keep its share of the memory.
+// SettingAnnotation with the value "true" on a resource asks to change the engine's setting, such as a buffer pool, together with the
+// memory, so that the setting stays the same share of it. The description of the kind says where that setting is.
 const SettingAnnotation = "tidemark.dev/follow-memory"
 
 // Updated returns how many of the replicas of a custom workload are of its latest version. All are if the kind does not tell.

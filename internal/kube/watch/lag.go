@@ -10,8 +10,10 @@ import (
 	apiwatch "k8s.io/apimachinery/pkg/watch"
 )
 
-// A stream that hangs looks like one of a resource that nobody changes. So an informer that measures its lag asks the API server to end
-// each stream after streamLength, and takes one that is silent for longer to be stuck.
+// This file measures an informer's lag: for how long it may have missed changes.
+//
+// A watch stream that hangs looks like that of a resource which nobody changes. So an informer that measures its lag asks the API server to
+// end each stream after streamLength, and takes a stream that is silent for longer to be stuck.
 const (
 	streamLength   = 30 * time.Second
 	longestSilence = streamLength + 5*time.Second
@@ -22,7 +24,7 @@ const (
 type lag struct {
 	mu       sync.Mutex
 	since    time.Time // zero while the informer is up to date
-	wasStuck bool      // the last stream was, so it proves nothing that another one opens
+	wasStuck bool      // the last stream was stuck, so opening a new one does not end the lag
 }
 
 // Lag returns for how long the informer may have missed changes, because it is starting, fails or gets no answer. It is 0 while the

@@ -6,6 +6,9 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
+// An informer normally caches whole objects. With the functions in this file it caches a small value for each object instead, which saves
+// memory in a large cluster.
+
 // entry is the identity of an object, and a value that stands for the rest. The value never changes.
 type entry[T any] struct {
 	metav1.TypeMeta

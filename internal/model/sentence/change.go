@@ -41,8 +41,9 @@ var (
 // Made returns the sentence for changes that have been made, or "" if they change nothing.
 func Made(changes ...Change) string { return finish(describeAll(past, changes)) }
 
-// Exported returns the sentence for a change that an export makes for a recommendation, or "" if it changes nothing. A manifest has neither
-// temporary CPU nor a pin that ends, but the minimums of all hours, so its cause need not be that of the target.
+// Exported returns the sentence for a change that an export makes in a manifest, or "" if it changes nothing. The cause may differ from
+// that of the recommendation's target, because a manifest has the highest minimum of any hour, but neither temporary CPU nor a pin that
+// ends.
 func Exported(r *tidemarkv1.Recommendation, c Change) string {
 	return finish(describeAll(present, []Change{c.exported(r)}))
 }
@@ -154,7 +155,7 @@ func (c Change) why() string {
 	return c.Cause.GetMessage()
 }
 
-// byWeight puts first what answers a shortage, and then memory, CPU and replicas.
+// byImportance orders changes: first those that are made for a shortage, and then by resource: memory, CPU, replicas.
 func byWeight(a, b Change) int {
 	rank := func(c Change) int {
 		place := [...]int{size.Memory: 0, size.CPU: 1, size.Replicas: 2}[c.Resource]
@@ -166,7 +167,7 @@ func byWeight(a, b Change) int {
 	return cmp.Compare(rank(a), rank(b))
 }
 
-// effective returns the changes that change something, the weightiest first.
+// effective returns the changes that change something, the most important first.
 func effective(changes []Change) []Change {
 	changes = slices.DeleteFunc(slices.Clone(changes), func(c Change) bool { return c.direction() == 0 })
 	slices.SortFunc(changes, byWeight)

@@ -16,9 +16,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// wording says how a reason reads after "because" or "but". A code without one is quoted by its message.
+// This file has the words for the causes and obstacles of a change, as in "Raised memory from 1Gi to 2Gi, because it was OOM-killed at
+// 1Gi." The recommender supplies a finding: the code of a reason, with an amount or an end if it has one. Clause turns that into the part
+// after "because" or "but".
+
+// wording says how a reason reads after "because" or "but". For a code without a wording, the sentence quotes the reason's message.
 type wording struct {
-	plain      string // needs nothing but the code, which is all that old history has
+	plain      string // for when only the code is known, as for old changes
 	withAmount string // has a %s for the amount of the finding
 	withEnd    string // has a %s for its end
 	// quotes says that the message is better than the plain text, as it names a setting or a bound.
@@ -99,8 +103,8 @@ var wordings = map[string]wording{
 	reason.RepeatedCrashes: {plain: "it has crashed repeatedly"},
 	reason.Evicted:         {plain: "a node has evicted it for lack of memory"},
 
-	// The messages of these are for whoever runs Tidemark, and may name things of other tenants. So may the reason that a person
-	// gives for the hold or the undo of a whole fleet.
+	// The reasons below are never quoted. Their messages are for whoever runs Tidemark, and may name things of other tenants. So may the
+	// reason that a person gives for the hold or the undo of a whole fleet.
 	reason.Hold:             {plain: "all changes are put on hold", withEnd: "all changes are put on hold until %s"},
 	reason.Pinned:           {plain: "it is pinned", withEnd: "it is pinned until %s"},
 	reason.PolicyUncertain:  {plain: "Tidemark cannot tell which policy or settings apply to it"},

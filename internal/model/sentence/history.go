@@ -13,6 +13,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file makes the sentences for changes of size that have already happened. The tables have only the code of each cause. Its numbers,
+// such as the limit of an OOM kill, come from the recommendation that the change has followed, if that is at hand.
+
 // OfResize returns the sentence for the step from one stored size to the next, or "" if nothing has changed. Followed is the
 // recommendation of after.revision. If that is nil, the sentence names the cause without its numbers.
 func OfResize(before, after *tidemarkv1.SizePoint, followed *tidemarkv1.Recommendation) string {
@@ -69,8 +72,9 @@ func withStoredCause(c Change, after *tidemarkv1.SizePoint, followed *tidemarkv1
 
 // LastChange returns the latest change in a history that people would ask about, or nil.
 //
-// The words for its cause are in the recommendation that it has followed. Evaluations do not read old ones, so they come from the
-// published recommendation, which either is that one or has this change already. It is asked for only if there is a change.
+// The words for its cause are in the recommendation that the change has followed, but evaluations do not read old recommendations. So the
+// words come from the published one, which either is that recommendation or has this change as its LastChange already. published is called
+// only if there is a change.
 func LastChange(h *recommender.History, published func() *tidemarkv1.Recommendation) *tidemarkv1.LastChange {
 	i := len(h.Changes) - 1
 	for i > 0 && !isNotable(&h.Changes[i-1], &h.Changes[i]) {
@@ -86,7 +90,7 @@ func LastChange(h *recommender.History, published func() *tidemarkv1.Recommendat
 	recommended := model.SizeFromAPI(latest.GetRecommended())
 	asksForIt := recommended.CPUMillis == change.Size.CPUMillis && recommended.MemoryBytes == change.Size.MemoryBytes
 	if latest.GetRevision() != change.Revision && !asksForIt {
-		latest = nil // It may name a later kill.
+		latest = nil // The change has followed another recommendation, and this one may name a later OOM kill.
 	}
 	changes := effective(changesBetween(pointOf(&h.Changes[i-1]), pointOf(change), latest))
 	changes = slices.DeleteFunc(changes, func(c Change) bool { return c.Resource == size.Replicas && c.Cause == nil }) // A job has ended, for example.

@@ -11,16 +11,22 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// standing is where one resource of a service stands, or one of its groups.
+// This file finds the status of each resource of a service, and puts it into a clause such as "would lower memory from 4Gi to 2Gi because
+// it used at most 1Gi, but it is pinned". summary.go makes the service's summary from the most important one.
+//
+// A recommendation has the size that the service should have, and a target, which is the size that agents are asked to apply now. An
+// obstacle is what keeps the service from the recommended size.
+
+// status says what is happening to one resource of a service, or to one of its groups of replicas.
 type standing struct {
 	kind     standingKind
 	change   Change // that is under way or held back
 	clause   string
-	obstacle string // its code; empty while the change is under way
+	obstacle string // the code of the obstacle; empty while the change is under way
 	isUrgent bool
 }
 
-// standingKind orders standings by how much they matter.
+// statusKind orders statuses, the most important first.
 type standingKind int
 
 const (
@@ -29,10 +35,10 @@ const (
 	raiseHeld
 	scaleDownHeld
 	scaleDownEstimated // too little is known to recommend it
-	kept               // a floor or a plan keeps it
+	kept               // a floor, such as for a past OOM kill, or a pin or a minimum keeps its amount
 )
 
-// standingOf returns where a resource stands, unless it simply fits its usage.
+// statusOf returns the status of a resource. It returns false if the resource simply fits its usage.
 func standingOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ standing, ok bool) {
 	cause := CauseOf(r, resource)
 	target := changeTo(r, resource, r.GetTarget(), r.GetTargetLimits())
@@ -71,7 +77,8 @@ func standingOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ standin
 	}
 }
 
-// withMistake adds to a mode that one of the team's settings is wrong, as that may be the one that was to turn sizing on.
+// withInvalidSetting adds a remark if the obstacle is the mode off or observe-only, and one of the team's settings is invalid. That setting
+// may be the one that was meant to turn sizing on.
 func withMistake(r *tidemarkv1.Recommendation, obstacle *tidemarkv1.Reason) *tidemarkv1.Reason {
 	isMode := obstacle.GetCode() == reason.Off || obstacle.GetCode() == reason.ObserveOnly
 	if !isMode || !model.HasReason(r, reason.TeamSettingInvalid) {
@@ -80,13 +87,13 @@ func withMistake(r *tidemarkv1.Recommendation, obstacle *tidemarkv1.Reason) *tid
 	return &tidemarkv1.Reason{Code: obstacle.GetCode(), Message: obstacle.GetMessage() + ", and a setting is wrong: see the Event InvalidSetting"}
 }
 
-// isBriefSurge reports whether a service is short of CPU that would only be lent, and has not been so for long. Most services of a fleet
-// that is only observed have such moments, which are worth no warning.
+// isBriefSurge reports whether a service only needs temporary CPU for a surge of load, and has not been short of CPU for long. In a fleet
+// that is only observed, most services have such moments, which are worth no warning.
 func isBriefSurge(r *tidemarkv1.Recommendation, resource size.Resource) bool {
 	return resource == size.CPU && r.GetLastingCpu() != nil && !model.HasReason(r, reason.CPUShortage)
 }
 
-// passing returns 1 if a scale-down waits for something that passes without anybody's help, and otherwise 0.
+// waitRank is for sorting. It returns 1 if a scale-down waits for something that ends without anybody's help, and otherwise 0.
 func (s standing) passing() int {
 	if s.kind == scaleDownHeld && StateOf(s.obstacle) == Waiting {
 		return 1
@@ -114,7 +121,7 @@ func heldBack(c Change, obstacle *tidemarkv1.Reason) standing {
 	return s
 }
 
-// limited returns the standing of a resource that is at a maximum or a cap.
+// limited returns the status of a resource that is at the policy's maximum, or at a cap on raises.
 func limited(c Change, obstacle *tidemarkv1.Reason) standing {
 	s := standing{kind: raiseHeld, change: c, obstacle: obstacle.GetCode(), clause: obstacle.GetMessage()}
 	if c.Cause != nil {
@@ -165,7 +172,7 @@ func agentSays(r *tidemarkv1.Recommendation, code string) *tidemarkv1.Reason {
 	return &tidemarkv1.Reason{Code: code, Message: "its agent says: " + cmp.Or(quote(message), "that cannot be applied")}
 }
 
-// firstReason returns the clause of the weightiest reason whose code meets a condition, or nil.
+// firstReason returns the clause of the most important reason whose code meets a condition, or nil.
 func firstReason(r *tidemarkv1.Recommendation, meets func(code string) bool) *tidemarkv1.Reason {
 	for _, why := range r.GetReasons() {
 		if meets(why.GetCode()) {
@@ -175,25 +182,25 @@ func firstReason(r *tidemarkv1.Recommendation, meets func(code string) bool) *ti
 	return nil
 }
 
-// standingOfGroup returns where a group stands, unless it has the recommended size.
+// statusOfGroup returns the status of a group. It returns false if the group has the recommended size.
 func standingOfGroup(r *tidemarkv1.Recommendation, g *tidemarkv1.Group) (_ standing, ok bool) {
-	has, gets := model.SizeFromAPI(g.GetCurrent()), model.SizeFromAPI(g.GetTarget())
-	obstacle := whyNotApplied(r, cmp.Compare(gets.Replicas, has.Replicas))
-	if gets == has {
-		gets = model.SizeFromAPI(g.GetRecommended())
+	current, next := model.SizeFromAPI(g.GetCurrent()), model.SizeFromAPI(g.GetTarget())
+	obstacle := whyNotApplied(r, cmp.Compare(next.Replicas, current.Replicas))
+	if next == current {
+		next = model.SizeFromAPI(g.GetRecommended())
 		obstacle = firstReason(r, func(code string) bool { return reason.IsWait(code) && code != reason.BaseKept })
-		if gets == has || obstacle == nil {
+		if next == current || obstacle == nil {
 			return standing{}, false
 		}
 	}
-	what := fmt.Sprintf("the group %s from %d to %s", quote(g.GetName()), has.Replicas, describeAmount(size.Replicas, gets.Replicas))
+	what := fmt.Sprintf("the group %s from %d to %s", quote(g.GetName()), current.Replicas, describeAmount(size.Replicas, next.Replicas))
 	code := reason.NeedsMoreReplicas
 	switch {
-	case gets.Replicas == has.Replicas:
+	case next.Replicas == current.Replicas:
 		what, code = "the replicas of the group "+quote(g.GetName()), reason.PolicySize
-	case gets.Replicas == 0:
-		what, code = fmt.Sprintf("the group %s from %d to 0 replicas", quote(g.GetName()), has.Replicas), reason.NeedsLessReplicas
-	case gets.Replicas < has.Replicas:
+	case next.Replicas == 0:
+		what, code = fmt.Sprintf("the group %s from %d to 0 replicas", quote(g.GetName()), current.Replicas), reason.NeedsLessReplicas
+	case next.Replicas < current.Replicas:
 		code = reason.NeedsLessReplicas
 	}
 	cause := cmp.Or(firstReason(r, func(other string) bool { return other == code }), firstReason(r, reason.IsPlanned), clauseOf(reason.PolicySize, ""))

@@ -11,6 +11,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file sums up a service in one state and one sentence, such as Waiting and "Would lower memory from 4Gi to 2Gi because it used at
+// most 1Gi, but its last change is too recent." resource.go finds the status of each resource, and the most important status usually
+// decides.
+
 // The states of a summary. Programs read them, so they never change.
 const (
 	Sized     = "Sized"     // it has the size that it should have
@@ -125,8 +129,8 @@ func withoutDecision(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	}
 }
 
-// ofCollision returns the summary of a service that is not the only one of its workload, or the other way round. It does not quote the
-// reason, which may name the workload of another tenant.
+// ofCollision returns the summary for a service that shares its name with another workload, shares its workload with another service, or
+// has pods that differ too much. It does not quote the reason, which may name the workload of another tenant.
 func ofCollision(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	obstacle := &tidemarkv1.Reason{Code: reason.NameCollision}
 	switch {
@@ -151,7 +155,7 @@ func keepsSize(state string, why *tidemarkv1.Reason) *tidemarkv1.Summary {
 	return newSummary(state, why.GetCode(), "keeps its size, because "+why.GetMessage())
 }
 
-// standings returns where the resources and groups of a service stand, the weightiest first.
+// statuses returns the status of each resource and group of a service, the most important first.
 func standings(r *tidemarkv1.Recommendation) (all []standing) {
 	for _, resource := range size.Resources {
 		if s, ok := standingOf(r, resource); ok {
@@ -169,7 +173,7 @@ func standings(r *tidemarkv1.Recommendation) (all []standing) {
 	return all
 }
 
-// ofStandings returns the summary of the first standing. Resources that change together share its sentence.
+// ofStatuses returns the summary for the first status. Resources that change together share its sentence.
 func ofStandings(r *tidemarkv1.Recommendation, all []standing) *tidemarkv1.Summary {
 	first := all[0]
 	if i := slices.IndexFunc(all, standing.needsPerson); i >= 0 && first.passing() > 0 {
@@ -218,7 +222,8 @@ func ofOutage(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	return summary
 }
 
-// ofSteady returns the summary of a service that has no change ahead which matters more than its present size, or nil.
+// ofSteady returns a summary that explains the present size of a service. It returns nil if a change that is under way or held back matters
+// more.
 func ofSteady(r *tidemarkv1.Recommendation, all []standing) *tidemarkv1.Summary {
 	if len(all) > 0 && all[0].kind <= raiseHeld {
 		return nil
@@ -280,12 +285,13 @@ func explainsSize(r *tidemarkv1.Recommendation, all []standing) bool {
 	}
 	// People look right after a rescue or after they have set a minimum. A scale-down that has to wait is then beside the point.
 	isAskedAbout := reason.IsOutOfMemory(code) || reason.IsShortage(code) || reason.IsPlanned(code)
-	isPlanOver := reason.IsPlanned(code) && !reason.IsWayBack(code)
+	// A pin or a minimum has made the last change. It explains the size only if it still keeps that size, which the loop finds out.
+	isOverrideOver := reason.IsPlanned(code) && !reason.IsWayBack(code)
 	for _, s := range all {
 		switch state := StateOf(s.obstacle); {
 		case s.kind == kept && s.obstacle == code:
-			isPlanOver = false
-		case s.kind == kept && reason.IsPlanned(s.obstacle): // Somebody has decided since.
+			isOverrideOver = false
+		case s.kind == kept && reason.IsPlanned(s.obstacle): // Somebody has set another pin or minimum since.
 			return false
 		case s.kind == kept:
 		case !isAskedAbout:
@@ -294,7 +300,7 @@ func explainsSize(r *tidemarkv1.Recommendation, all []standing) bool {
 			return false
 		}
 	}
-	return !isPlanOver
+	return !isOverrideOver
 }
 
 // stateOfModes returns the state of a service of which Tidemark changes neither CPU nor memory, or "".

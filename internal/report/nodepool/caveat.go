@@ -9,6 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has the sentences that warn a reader of what the estimate of node pools cannot see or leaves out.
+
 // Notes are sentences about what a source cannot see, by the name of the cluster.
 type Notes map[string][]string
 
@@ -43,8 +45,8 @@ func UnusedLabelNote(label string) string {
 	return fmt.Sprintf("No node has the label %q of --pool-label: see `kubectl get nodes --show-labels`.", label)
 }
 
-// ClusterAutoscalerNote names the pods outside Karpenter's pools for which the Cluster Autoscaler keeps a node by default. They are no
-// pins, because nearly every chart has an emptyDir, and many installations have turned those rules off.
+// ClusterAutoscalerNote warns of the pods outside Karpenter's pools for which the Cluster Autoscaler keeps a node by default. The estimate
+// does not keep their nodes, because nearly every chart has an emptyDir, and many installations have turned those rules off.
 func ClusterAutoscalerNote(pods int) string {
 	return fmt.Sprintf("Fewer nodes may go: the Cluster Autoscaler keeps a node for a pod with an emptyDir or a hostPath, or of kube-system without a "+
 		"PodDisruptionBudget (%d seen). Give it --skip-nodes-with-local-storage=false and --skip-nodes-with-system-pods=false.", pods)

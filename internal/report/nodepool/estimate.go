@@ -6,15 +6,19 @@ import (
 	"slices"
 )
 
+// This file estimates how many nodes each pool would need, and what they would cost. It packs the pods four times: with today's sizes and
+// with the recommended ones, and each on the pool's present types of node and on any usual type. A bin is a node in such a packing, see
+// packing.go. A pinned node is one that no autoscaler can remove, see pin.go.
+
 // mostCopies is how many further replicas are counted for each present one. It keeps the time in proportion to the input.
 const mostCopies = 20
 
 // Pool is a pool as it is, and as it could be.
 type Pool struct {
 	Usage
-	// Packed and PackedAnyType have today's sizes. What they cost less than the pool is idle already.
+	// Packed and PackedAnyType have today's sizes. Their difference from the pool's cost could be saved without any resize.
 	Packed, PackedAnyType Outcome
-	// SameTypes and AnyType have the recommended sizes. What they cost less than those two is what the sizes add.
+	// SameTypes and AnyType have the recommended sizes. Their difference from the two above is what those sizes save.
 	SameTypes, AnyType Outcome
 	Binds              Bound // in SameTypes
 	Pinned             int   // nodes
@@ -75,7 +79,7 @@ func Estimate(nodes []Node, sizes Sizes, prices Prices) Report {
 	return report
 }
 
-// estimate also returns what init containers keep of the room that the sizes would free.
+// estimate packs one pool. reserved is the part of the freed requests that the pods would go on reserving for their init containers.
 func (p *pricedPool) estimate(sizes Sizes, copies map[*Pod]int, prices Prices) (pool Pool, reserved Resources) {
 	pool.Usage = p.usage()
 	sameTypes, anyType := p.strategies(prices)
@@ -109,7 +113,8 @@ func (p *pricedPool) estimate(sizes Sizes, copies map[*Pod]int, prices Prices) (
 	return pool, reserved
 }
 
-// strategies returns that of a node group, and that of Karpenter with a free choice of types.
+// strategies returns how a node group with its present types would be consolidated, and how Karpenter would do it with a free choice of
+// types.
 func (p *pricedPool) strategies(prices Prices) (sameTypes, anyType strategy) {
 	present := p.presentTypes()
 	return strategy{types: present, order: emptiestFirst, removesFirst: true}, strategy{types: withUsualTypes(present, prices), order: dearestPerPodFirst}
@@ -155,7 +160,8 @@ func countLeftOut(nodes []Node) (leftOut []LeftOut) {
 	return leftOut
 }
 
-// boundOf returns the fullest resource, unless all nodes are pinned, or it would leave a node to spare that something else needs.
+// boundOf returns what keeps a packing from having fewer nodes. That is usually the fullest resource. It is the result of constraintOf if
+// all nodes are pinned, or if the fullest resource alone would need a whole node less.
 func boundOf(bins []*bin) Bound {
 	if len(bins) == 0 {
 		return ""

@@ -6,6 +6,9 @@ import (
 	"slices"
 )
 
+// This file describes the types of node on which the estimate may place pods: those that a pool has, and the usual ones of the large
+// clouds. The room of a type is what pods can request of it.
+
 const (
 	// defaultMaxPods is the kubelet's default.
 	defaultMaxPods = 110
@@ -99,9 +102,11 @@ func (p *pricedPool) presentTypes() (types []nodeType) {
 	return sortByWeight(types)
 }
 
-// withUsualTypes adds the usual shapes, up to the cores of the largest present type. Each takes the system's reserve from the next
-// larger present type, but clouds reserve at most about a quarter of a small machine. What a machine with fewer cores holds is unknown.
-// So it gets the lower of that type's limit of pods and the usual one, and its share of that type's other resources.
+// withUsualTypes adds the usual shapes to a pool's present types, up to the cores of the largest present type.
+//
+// What such a machine could hold is unknown, so it is derived from the first present type that has at least as many cores. The system
+// reserves as much as on that type, but at most a quarter, which is about the most that clouds reserve of a small machine. A machine with
+// fewer cores gets the lower of that type's limit of pods and the usual limit, and a proportional share of that type's other resources.
 func withUsualTypes(present []nodeType, prices Prices) []nodeType {
 	types := slices.Clone(present)
 	for _, cores := range usualCores {

@@ -5,8 +5,11 @@ import (
 	"slices"
 )
 
-// Packing starts from where the pods are, and removes or replaces one node at a time, as node autoscalers do. A packing from scratch
-// would be tighter, and would promise what no autoscaler reaches.
+// This file packs the pods of a pool into as few nodes as it can. As usual in bin packing, a pod is an item and a node is a bin. A daemon
+// is a pod that comes and goes with its node, such as that of a DaemonSet.
+//
+// Packing starts from where the pods are, and removes or replaces one node at a time, as node autoscalers do. A packing from scratch would
+// be tighter, and would promise what no autoscaler reaches.
 
 const (
 	// groupSize is how many nodes exchange pods. A larger pool is packed in groups, so that the time grows only in proportion to its
@@ -44,7 +47,7 @@ func newBin(origin *pricedNode, t nodeType, daemons load) *bin {
 	return &bin{origin: origin, nodeType: t, daemons: daemons, free: t.room.minus(daemons), hasApart: map[int]bool{}}
 }
 
-// cost follows the node that the bin replaces, so that no saving comes from trading an on-demand node for a spot node.
+// cost scales the cost of the node that the bin replaces, so that no saving comes from trading an on-demand node for a spot node.
 func (b *bin) cost() float64 { return b.origin.cost * (b.nodeType.weight / b.origin.nodeType.weight) }
 
 func (b *bin) used() load { return b.nodeType.room.minus(b.free) }

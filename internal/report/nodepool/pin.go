@@ -6,6 +6,9 @@ import (
 	"slices"
 )
 
+// This file finds the nodes that no autoscaler can remove, however small their pods become, and says what to do about them. Such a node is
+// called pinned. That has nothing to do with the pin by which a person sets the size of a service.
+
 // Pin is why a node autoscaler cannot remove a node. It is empty for most pods and nodes.
 type Pin string
 

@@ -6,6 +6,8 @@ import (
 	"slices"
 )
 
+// This file groups the nodes into pools, gives each node its cost, and adds up what a pool has today.
+
 // Usage is what a pool has now.
 type Usage struct {
 	Cluster, Name                   string

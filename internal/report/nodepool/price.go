@@ -2,6 +2,9 @@ package nodepool
 
 import "slices"
 
+// This file finds the monthly cost of each node. It uses the node's own price from OpenCost if that is plausible, and otherwise the other
+// nodes of the pool, or the user's prices for a core and a GiB.
+
 const (
 	// mostHourlyCost is above the price of any machine, in any currency.
 	mostHourlyCost = 1e9

@@ -10,6 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file reads from the labels and taints of a node what the estimate of costs needs: the node's pool and zone, between which nodes pods
+// can move, and whether the node is left out.
+
 // key is the name of a label or an annotation, as Kubernetes and as kube-state-metrics spell it.
 type key struct{ name, exported string }
 

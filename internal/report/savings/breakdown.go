@@ -11,6 +11,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
+// This file divides the requests of services into three parts: what they use, what the recommended sizes would free, and what stays idle.
+// It divides the idle part further by the cause that keeps it, such as a page cache. A group here is the services of one namespace, or
+// those with one value of a label.
+
 // maxGroups is how many groups a breakdown lists. The smaller ones count together as otherGroups.
 const maxGroups, otherGroups = 1000, "(others)"
 

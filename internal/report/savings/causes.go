@@ -12,6 +12,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// Even with the recommended size, a service requests more than it uses on average. This file finds the causes that keep those idle
+// requests, such as a configured heap or a past OOM kill, and has the next step that a report suggests for each cause.
+
 // headroom is the code for what a rule leaves above the mean usage.
 const headroom = "HEADROOM"
 
@@ -24,8 +27,8 @@ type Kept struct {
 	NextStep string // if the service has a better one than its cause
 }
 
-// KeptBy returns what keeps the requests of a service above its usage, in the order in which each would have to go. The totals are
-// those of its recommendation.
+// KeptBy returns the causes that keep the requests of a service above its usage, in the order in which they would have to be removed to
+// free anything. The totals are those of its recommendation.
 func KeptBy(p *recommender.Policy, d *recommender.Decision, totals Totals) (kept []Kept) {
 	resources := []size.Resource{size.CPU, size.Memory}
 	for _, r := range resources {
@@ -40,7 +43,7 @@ func KeptBy(p *recommender.Policy, d *recommender.Decision, totals Totals) (kept
 	}
 	for _, r := range resources {
 		all, counted := totals.Recommended.get(r), advised.get(r)
-		for _, surplus := range d.Surplus(r) { // Advice frees what the highest floors keep.
+		for _, surplus := range d.Surplus(r) { // What advice would free is counted already, and comes off the first parts.
 			amount := all * float64(surplus.Amount) / float64(d.Recommended.Get(r))
 			if amount > counted {
 				kept = append(kept, Kept{Code: surplus.Code, Amount: amountOf(r, amount-counted)})
@@ -54,7 +57,8 @@ func KeptBy(p *recommender.Policy, d *recommender.Decision, totals Totals) (kept
 	return append(kept, stepsFor(p)...)
 }
 
-// stepsFor returns the next steps that replace those of their causes under a policy. They keep nothing themselves.
+// stepsFor returns the next steps that replace the usual ones, because the policy has already chosen a rule or a probe of the page cache.
+// The entries have no amount.
 func stepsFor(p *recommender.Policy) (steps []Kept) {
 	if profile := policy.ProfileOf(p.Rule); profile != "balanced" && profile != "stable" { // Other rules may leave less than lean does.
 		steps = append(steps, Kept{Code: headroom, NextStep: "Most of this is needed. The `rule` that the policy has chosen sets the headroom."})
@@ -66,7 +70,8 @@ func stepsFor(p *recommender.Policy) (steps []Kept) {
 	return steps
 }
 
-// inPlaceOfHeadroom returns the code of what keeps the rest of a resource idle, if another profile would not change that.
+// inPlaceOfHeadroom returns the cause for the rest of a resource's idle requests, or "" if that is ordinary headroom. For the causes here,
+// the usual suggestion of a leaner profile would not help.
 func inPlaceOfHeadroom(d *recommender.Decision, r size.Resource) string {
 	isAutoscaled := func(f recommender.Floor) bool { return f.Resource == r && f.Cause.Code == reason.Autoscaled }
 	switch {
@@ -79,7 +84,7 @@ func inPlaceOfHeadroom(d *recommender.Decision, r size.Resource) string {
 	}
 }
 
-// cause has the words for the codes that one step answers. The first code stands for all.
+// cause has the title and the next step for some codes of reasons that have the same remedy. The first code stands for all.
 type cause struct {
 	codes           []string
 	title, nextStep string

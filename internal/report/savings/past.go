@@ -14,6 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file looks back over a period, and computes what would have been saved if each recommendation had been followed at once, and how
+// long the changes that were made had been waiting.
+
 const maxNamed = 1000 // services that a query names; for more, it reads all rows
 
 // History is what ClickHouse knows of the past of services.

@@ -108,9 +108,10 @@ type Sized interface {
 	GetReplicaGrowth() float64
 }
 
-// Sizes returns the sizes of a message. Where nothing is recommended, the current amount stays: it is no saving. Nor is memory
-// that the service needs above its policy's maximum, as that is never taken. Temporary CPU and pins that end are left out, and
-// minimums for certain hours count with their mean.
+// Sizes returns the current and the recommended size of a message, as savings count them.
+//
+// Where nothing is recommended, the current amount stays. Memory also stays if the service needs more than its policy's maximum, because
+// that memory is never taken away. Temporary CPU and pins that end are left out, and minimums for certain hours count with their mean.
 func Sizes(s Sized) (current, recommended size.Size) {
 	r, ok := s.(*tidemarkv1.Recommendation)
 	if ok {
@@ -124,14 +125,14 @@ func Sizes(s Sized) (current, recommended size.Size) {
 	return current, recommended
 }
 
-// withMeans returns a recommendation that has the means over a week as its sizes, if plans make those come and go.
+// withMeans returns a recommendation whose sizes are the means over a week, if pins or minimums for certain hours make the sizes vary.
 func withMeans(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
-	planned := r.GetPlanned()
-	if planned == nil {
+	overrideSizes := r.GetPlanned()
+	if overrideSizes == nil {
 		return r
 	}
 	r = proto.CloneOf(r)
-	r.Current, r.Recommended, r.Planned = planned.GetMeanCurrent(), planned.GetMeanRecommended(), nil
+	r.Current, r.Recommended, r.Planned = overrideSizes.GetMeanCurrent(), overrideSizes.GetMeanRecommended(), nil
 	return r
 }
 

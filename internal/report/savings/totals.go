@@ -13,8 +13,8 @@ import (
 // Totals is what all replicas of a service request on average, at the current and at the recommended size.
 type Totals struct {
 	Current, Recommended Amount
-	Reserved             Amount // what the recommended size gives up, but its pods keep reserved for an init container
-	Withheld             Amount // what it gives up, but the policy forbids to take
+	Reserved             Amount // the part of the reduction that the pods go on reserving for an init container
+	Withheld             Amount // the part of the reduction that the policy forbids
 }
 
 // NewTotals returns the totals of two sizes. Unless meanReplicas is 0, it stands in for the replicas of the current one.

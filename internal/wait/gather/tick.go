@@ -18,7 +18,7 @@ type Tick struct {
 	next time.Time
 }
 
-// NewTick returns a tick that allows one run in each interval. A quiet time is saved up, for a burst of runs without a wait.
+// NewTick returns a tick that allows one run in each interval. After a quiet time, up to burst runs may begin without a wait.
 func NewTick(interval time.Duration, burst int) *Tick {
 	return &Tick{interval: interval, burst: burst}
 }
@@ -30,7 +30,7 @@ func (t *Tick) Delay() time.Duration {
 	return max(0, time.Until(t.next))
 }
 
-// Ran notes that a run has begun. One that could not wait leaves no debt, as it would with a rate.Limiter, so no delay is ever
+// Ran records that a run has begun. Unlike with a rate.Limiter, runs that begin early do not add up to a longer wait, so no delay is ever
 // longer than the interval.
 func (t *Tick) Ran() {
 	t.mu.Lock()

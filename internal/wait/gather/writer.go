@@ -8,12 +8,19 @@ import (
 	"time"
 )
 
+// Many small inserts cost ClickHouse far more than one large insert. So a Writer makes calls wait for the next tick, and stores their items
+// as one batch.
+//
+// Waiting pays only if other calls join. A client that makes each call after the last one has returned, which is called a series here,
+// would only be slowed down. So a Writer stores the further calls of a series at once, and pauses its waiting after batches that stayed
+// small.
+
 const (
 	// storeTime is what a call's deadline must leave for the insert after the longest wait. Otherwise the call does not wait.
 	storeTime = 3 * time.Second
 	// seriesGap is how soon after the return of a caller's only call its next one counts as part of a series.
 	seriesGap = 500 * time.Millisecond
-	// pauseTime is how long small calls do not wait after a wait was in vain.
+	// pauseTime is for how long small calls are stored at once, after a batch has waited and still had too few items.
 	pauseTime = 5 * time.Minute
 )
 
@@ -27,7 +34,8 @@ type Writer[Item any] struct {
 	// Enough is the number of items for which a wait was worth it. A caller that makes each call when the last has returned cannot
 	// reach it, and would otherwise be slowed down to one call in each tick.
 	Enough int
-	// IsOutage tells the errors for which no item is to blame. After any other, each call of a batch is stored alone.
+	// IsOutage reports whether an error is not caused by any item, as when the database is down. After any other error, each call of the
+	// batch is stored again alone, so that one bad item does not fail the others.
 	IsOutage func(error) bool
 
 	mu          sync.Mutex
@@ -92,8 +100,8 @@ func (w *Writer[Item]) join(ctx context.Context, call *Call[Item]) *batch[Item] 
 	defer w.mu.Unlock()
 	if w.open == nil {
 		delay := w.Tick.Delay()
-		isInVain := time.Now().Before(w.pausedUntil) && len(call.Items) < w.Enough
-		if delay == 0 || isInVain {
+		isPaused := time.Now().Before(w.pausedUntil) && len(call.Items) < w.Enough
+		if delay == 0 || isPaused {
 			w.Tick.Ran()
 			return nil
 		}

@@ -11,6 +11,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file validates a WriteNodesRequest, in which a source reports the nodes of a cluster and their pods for the estimate of costs.
+
 // The limits of a WriteNodesRequest.
 const (
 	MaxNotes      = 20

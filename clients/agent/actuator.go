@@ -10,6 +10,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file has the interfaces between an Agent and the code that really resizes services. Only Actuator is required. An actuator may also
+// implement the others, and the agent detects that by type assertions.
+
 // Actuator changes services.
 type Actuator interface {
 	// Apply resizes a service to the target of a recommendation, or takes one step towards it. It returns the resulting size, or
@@ -63,13 +66,14 @@ type Error struct {
 	// Delegated says that another agent applies the change. The outcome is only logged, as the server would take a refusal for
 	// that agent's, and withdraw the change.
 	Delegated bool
-	// NotStarted says that a deferred scale-down has taken nothing away yet. The server may then give its share of the brake's
-	// budget to another service.
+	// NotStarted says that a deferred scale-down has taken nothing away yet. The server limits how many services are scaled down within an
+	// hour (the "brake"), and may then let another service go first.
 	NotStarted bool
 	// Constraint names what has kept a refused change from all or part of its target, such as "ResourceQuota team".
 	Constraint string
-	// Remainder is the refusal, with a Constraint, in which a deferred change is going to end. The agent reports it if the part that
-	// was applied starts a cool-down before then.
+	// Remainder is set on a deferred change of which a constraint allows only a part. It is the refusal, with a Constraint, that the
+	// actuator will return for the unapplied part. The applied part may start a cool-down before then, so that the actuator is not called
+	// again. The agent then reports this refusal itself.
 	Remainder *Error
 }
 

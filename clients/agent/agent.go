@@ -1,8 +1,12 @@
 // Package agent applies recommendations. An Agent watches them and passes each one that changes a size to an Actuator: a
 // webhook, a program, or Kubernetes.
 //
-// It applies only the target of a recommendation. If a policy only observes, the target is the current size, so the agent does
-// nothing. An applied target counts for every revision that has it, until the server has seen the service with another size.
+// It applies only the target of a recommendation, which is the size that the service should have now. If a policy only observes, the target
+// is the current size, so the agent does nothing. Once a target is applied, later revisions of the recommendation with the same target
+// count as applied too, until the server has seen the service with another size.
+//
+// A "rescue" is an urgent raise, such as after an OOM kill. A "surge" is load that needs more CPU at once, and that CPU is temporary. Both
+// have rate limits of their own, so that ordinary changes never delay them.
 package agent
 
 import (
@@ -34,10 +38,11 @@ const (
 	maxRetry = time.Minute
 	// recheckDelay is how long a service waits if its recommendation may be out of date. Other services go ahead meanwhile.
 	recheckDelay = time.Second
-	// maxAbsence is how long rescues continue while the server is unreachable. Recommendations are out of date by then,
-	// and whoever wants to stop all changes may have stopped the server.
+	// maxOutageForRescues is how long rescues continue while the server is unreachable. After that, recommendations are out of date.
+	// Somebody may also have stopped the server on purpose, to stop all changes.
 	maxAbsence = time.Minute
-	// repeatDeferred is how often a stalled change is reported again, so that it keeps counting against the brake.
+	// repeatDeferred is how often a stalled change is reported again, so that it keeps counting against the brake, which is the server's
+	// limit on scale-downs per hour.
 	repeatDeferred = 20 * time.Minute
 	// lastReports is how long an agent that stops may send its last reports.
 	lastReports = 5 * time.Second
@@ -56,10 +61,10 @@ type Config struct {
 	Filter *tidemarkv1.Filter
 	// Name is the name of the agent in its reports.
 	Name string
-	// MaxChangesPerMinute is the maximum number of services that begin to change within a minute: 60 by default, or NoLimit.
-	// Services that are running out of memory are counted separately, so that no other change delays them. An attempt that
-	// fails or is refused does not count, and is repeated only when no first attempt needs the token. Surges of CPU have 50 times
-	// the limit to themselves, and so has giving that CPU back.
+	// MaxChangesPerMinute is the maximum number of services that begin to change within a minute: 60 by default, or NoLimit. Services that
+	// are running out of memory are counted separately, so that no other change delays them. An attempt that fails or is refused does not
+	// count, and is repeated only when no first attempt is waiting. Surges of CPU have a separate limit that is 50 times as high, and so do
+	// the changes that take this CPU away again.
 	MaxChangesPerMinute int
 	// StopFile is the path of a file that pauses the agent while it exists.
 	StopFile string
@@ -103,7 +108,7 @@ type Agent struct {
 // service is a service that has to change.
 type service struct {
 	recommendation *tidemarkv1.Recommendation // the newest; nil when there is nothing left to do
-	surge          *tidemarkv1.Recommendation // the part of it that goes first; see surgeOf
+	surge          *tidemarkv1.Recommendation // its temporary CPU, which is applied first; see surgeOf
 	appliedSurge   *tidemarkv1.Recommendation // that part, once it is applied
 	queue          queue                      // where it waits; its entries in other queues are stale
 	busy           bool                       // an attempt is under way, perhaps with an older recommendation
@@ -298,7 +303,9 @@ func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 	}
 }
 
-// confirmsChange reports whether a recommendation's current size is the target of a change that a Controller has begun.
+// confirmsChange reports whether a new recommendation only shows that a change in progress has reached the server: its current size is the
+// target that a Controller is still applying. The change may not have taken effect yet, so the agent keeps the earlier recommendation until
+// the Controller returns an outcome.
 func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -306,7 +313,9 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	if a.controller == nil || s == nil {
 		return false
 	}
-	if !s.tried && a.relay == nil { // Another autoscaler goes on while a new revision waits for the rate limit.
+	// A change that has not been tried has not begun, except with a Relay. Its autoscaler goes on while a new revision waits for the
+	// rate limit.
+	if !s.tried && a.relay == nil {
 		return false
 	}
 	begun := s.recommendation
@@ -356,8 +365,9 @@ func (a *Agent) grows(name string) bool {
 	return model.ChangesGroups(r) && !model.ScalesDown(r)
 }
 
-// work starts the attempts of a queue within a rate limit. It dequeues a service only when an attempt can start, so that it picks
-// the most urgent one. Retries use only spare tokens, which have been unused for freeFor, and so give way to first attempts.
+// work starts the attempts of a queue within a rate limit. It dequeues a service only when an attempt can start, so that it picks the most
+// urgent one. It takes a token only after that has been free for freeFor. This is above 0 for the queue of retries, so that first attempts
+// get the tokens first.
 func (a *Agent) work(ctx context.Context, queue queue, limiter *limiter, freeFor time.Duration) error {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
@@ -409,8 +419,8 @@ func (a *Agent) next(ctx context.Context, queue queue, limiter *limiter, freeFor
 	}
 }
 
-// begin returns the recommendation of a service and the part of it to apply now, or nil if another worker changes the service or it
-// waits in another queue.
+// begin marks a service as busy, and returns its recommendation and the part of it to apply now. It returns nil if another worker is
+// changing the service, or if the service has moved to another queue.
 func (a *Agent) begin(name string, queue queue) (r, part *tidemarkv1.Recommendation) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -459,8 +469,8 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 	if outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
 		r, report = a.recordApplied(r, report)
 	}
-	next, isNews, isCurrent := a.finish(r, from, report, final)
-	if isNews {
+	next, needsReport, isCurrent := a.finish(r, from, report, final)
+	if needsReport {
 		a.log(ctx, r, report)
 		if !a.DryRun && !isDelegated(err) {
 			a.reports.add(report)
@@ -493,8 +503,9 @@ func (a *Agent) callActuator(ctx context.Context, r *tidemarkv1.Recommendation) 
 	return size, nil, err
 }
 
-// recordApplied returns the newest recommendation that a successful attempt has applied, and the report for that one. The target is
-// remembered for as long as the server asks for it. a.updating must be held.
+// recordApplied is called after a successful attempt. A newer recommendation with the same target may have arrived meanwhile, and then
+// counts as applied too. recordApplied returns the newest one that counts, and the report for it. The target is remembered for as long as
+// the server asks for it. a.updating must be held.
 func (a *Agent) recordApplied(
 	r *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest,
 ) (*tidemarkv1.Recommendation, *tidemarkv1.ReportScalingRequest) {
@@ -512,25 +523,25 @@ func (a *Agent) recordApplied(
 	return newest, report
 }
 
-// finish ends an attempt, and returns the queue for the next one, or nil. The outcome is news unless the previous attempt had the
-// same one. The recommendation is current unless there is a newer one, which is tried next.
+// finish ends an attempt, and returns the queue for the next one, or nil. needsReport is false if the server has been told the same outcome
+// already. isCurrent is false if a newer recommendation has arrived, which is tried next.
 func (a *Agent) finish(
 	r *tidemarkv1.Recommendation, from queue, report *tidemarkv1.ReportScalingRequest, final bool,
-) (next queue, isNews, isCurrent bool) {
+) (next queue, needsReport, isCurrent bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[r.GetService()]
 	newest := s.recommendation
 	isCurrent = newest == r
-	isNews = !isCurrent || s.isNews(report)
+	needsReport = !isCurrent || s.isNews(report)
 	s.busy, s.failing = false, model.IsRejection(report.GetOutcome())
-	if isCurrent && isNews {
+	if isCurrent && needsReport {
 		s.reported, s.reportTime = report, time.Now()
 	}
 	switch {
 	case newest == nil, isCurrent && final:
 		delete(a.services, r.GetService())
-		return nil, isNews, isCurrent
+		return nil, needsReport, isCurrent
 	case s.isHurried && model.IsRescue(newest):
 		s.queue = a.rescues.steps
 	case isCurrent:
@@ -538,10 +549,10 @@ func (a *Agent) finish(
 	default:
 		s.queue = a.firstQueue(s)
 	}
-	return s.queue, isNews, isCurrent
+	return s.queue, needsReport, isCurrent
 }
 
-// isNews reports whether the server should get a report about the service's newest recommendation.
+// needsReport reports whether the server should get a report about the service's newest recommendation.
 func (s *service) isNews(report *tidemarkv1.ReportScalingRequest) bool {
 	if s.reported.GetOutcome() != report.GetOutcome() || s.reported.GetMessage() != report.GetMessage() {
 		return true

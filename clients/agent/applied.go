@@ -31,15 +31,16 @@ func (all *appliedTargets) record(r *tidemarkv1.Recommendation, report *tidemark
 	all.services[r.GetService()] = appliedTarget{r, report}
 }
 
-// forget has the next recommendation of a service applied, whatever its target is.
+// forget drops the applied target of a service, so that its next recommendation is applied even if it has the same target.
 func (all *appliedTargets) forget(service string) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	delete(all.services, service)
 }
 
-// observe takes the newest recommendation of a service, or nil, and reports whether its target is applied. If its revision has not been
-// reported yet, it also returns the report. The server needs that to show the change as applied, and to tell an agent that restarts.
+// observe is called with the newest recommendation of a service, or nil, and reports whether its target is applied already. If this
+// revision has not been reported as applied yet, it also returns a report to send. The server needs that report to show the change as
+// applied, and so that an agent that restarts does not repeat the change.
 func (all *appliedTargets) observe(service string, r *tidemarkv1.Recommendation) (report *tidemarkv1.ReportScalingRequest, isApplied bool) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -72,12 +73,12 @@ func (t appliedTarget) isKnownTo(r *tidemarkv1.Recommendation) bool {
 	return !r.GetEvaluateTime().AsTime().Before(reportTime)
 }
 
-// countsFor reports whether the attempt that has applied a recommendation has also applied a later one, which may be nil.
+// countsFor reports whether the attempt that has applied one recommendation also satisfies a later one, which may be nil.
 func countsFor(later, applied *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest) bool {
 	if model.Differs(applied.GetTarget(), report.GetSize()) {
 		return sameChange(applied, later) // It was only a step, and a later one that starts from there needs the next step.
 	}
-	return sameTarget(applied, later) // A source may have seen the service on its way.
+	return sameTarget(applied, later) // The current size may differ, as a source may have seen the service during the change.
 }
 
 // reportFor returns the report of an applied target for another revision that has it.

@@ -9,8 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 )
 
-// limiter gives out tokens to begin a change. An attempt that fails gives its token back, and costs only a short pause. So failing
-// services do not use up the limit, and a receiver that is down is not flooded either.
+// limiter limits how many changes an agent begins within a minute. Each change needs a token. An attempt that fails returns its token, and
+// costs only a short pause. So failing services do not use up the limit, and a webhook that is down is not flooded either.
 type limiter struct {
 	interval time.Duration // between two tokens; 0 without a limit
 	burst    int
@@ -21,8 +21,8 @@ type limiter struct {
 	pausedUntil time.Time
 }
 
-// newLimiter allows perMinute changes within any minute, or any number if that is not positive. The burst comes out of the same
-// allowance, so after a larger one the others are further apart.
+// newLimiter allows perMinute changes within any minute, or any number if perMinute is not positive. Up to burst changes may begin at once.
+// They count against perMinute too, so a larger burst means a longer interval between the other changes.
 func newLimiter(perMinute, burst int) *limiter {
 	if perMinute <= 0 {
 		return &limiter{}
@@ -34,7 +34,8 @@ func newLimiter(perMinute, burst int) *limiter {
 	}
 }
 
-// await waits until a token has been free for some time, without taking it: a token that was taken in advance would add to the burst.
+// await waits until a token has been free for freeFor. It does not take the token: a worker that held one while waiting for a service could
+// use it much later, and so exceed the burst.
 func (l *limiter) await(ctx context.Context, freeFor time.Duration) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
@@ -72,7 +73,7 @@ func (l *limiter) delayLocked(freeFor time.Duration) time.Duration {
 	return time.Until(free.Add(freeFor))
 }
 
-// giveBack frees a token that was not used.
+// returnToken frees a token that was not used.
 func (l *limiter) giveBack(token time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -7,15 +7,16 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Mediator is a Controller that also takes steps between the agent's calls, and tells the agent what it finds.
+// Mediator is a Controller that also acts between the agent's calls, as the one for Kubernetes does when it sees an OOM kill. It uses the
+// Agent's methods in this file to ask for an earlier attempt, and to send reports to the server.
 type Mediator interface {
 	Controller
 	// Attach is called once, before anything else.
 	Attach(*Agent)
 }
 
-// Hurry has the next attempt for a service made now. A rescue then does not wait for the limit on the rate, as the Controller has seen
-// the kill for itself. It does nothing for a service that needs no change, and must not be called from Observe.
+// Hurry makes the next attempt for a service due at once. A rescue (an urgent raise) then also skips the rate limit, because the Controller
+// has seen the OOM kill itself. Hurry does nothing for a service that needs no change, and must not be called from Observe.
 func (a *Agent) Hurry(name string) {
 	a.updating.Lock() // The Controller may know of a recommendation that is still being added.
 	defer a.updating.Unlock()
@@ -43,8 +44,8 @@ func (a *Agent) ReportMove(r *tidemarkv1.Recommendation, replica, why string) {
 	a.reports.add(report)
 }
 
-// ReportState tells the server how a service is doing that needs no change. The error is like that of an Actuator, and nil once the
-// service has its size again. It does not block.
+// ReportState tells the server the state of a service for which no change is pending. The error is like that of an Actuator, and is nil
+// once the service has its size again. It does not block.
 func (a *Agent) ReportState(r *tidemarkv1.Recommendation, err error) {
 	report, _ := explain(err)
 	report.Service, report.Revision, report.Agent = r.GetService(), r.GetRevision(), a.Name

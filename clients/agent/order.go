@@ -9,10 +9,14 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file decides in which order an agent changes services. There are four kinds of change, each with its own rate limit and queues:
+// rescues (urgent raises), surges (temporary CPU for sudden load), other changes of only temporary CPU, and all the rest. Within a kind,
+// scale-ups get their first attempt before other changes.
+
 // queue holds names of services.
 type queue = workqueue.TypedDelayingInterface[string]
 
-// allowance is a rate limit, and the queues of the services that count against it. Each queue has its own workers.
+// limitedQueues is a rate limit, and the queues of the services that count against it. Each queue has its own workers.
 type allowance struct {
 	limiter *limiter
 	first   queue // services that have not been tried
@@ -30,8 +34,8 @@ func (a *Agent) newAllowance(perMinute, burst int) allowance {
 	}
 }
 
-// allowanceOf returns the allowance of a service's change. Each kind keeps to its own queues and workers, because each pod is one
-// step, and no step may wait behind those of less urgent changes.
+// queuesOf returns the queues for the kind of change that a service needs. A change may take one step for each pod. Each kind has its own
+// queues and workers, so that no step of an urgent change waits behind the steps of less urgent ones.
 func (a *Agent) allowanceOf(s *service) allowance {
 	switch {
 	case model.IsRescue(s.recommendation):
@@ -45,8 +49,8 @@ func (a *Agent) allowanceOf(s *service) allowance {
 	}
 }
 
-// firstQueue returns where a service waits with a new recommendation. That does not put a failing service ahead of others, unless
-// it is urgent.
+// firstQueue returns the queue for a service that has a new recommendation. A service whose last attempt has failed stays among the
+// retries, unless its change is urgent. Otherwise each new revision would put it ahead of other services.
 func (a *Agent) firstQueue(s *service) queue {
 	queues := a.allowanceOf(s)
 	isUrgent := queues == a.rescues || queues == a.surges
@@ -61,7 +65,7 @@ func (a *Agent) firstQueue(s *service) queue {
 func (a *Agent) nextQueue(s *service, from queue) queue {
 	queues := a.allowanceOf(s)
 	switch {
-	case !slices.Contains([]queue{queues.first, queues.retries, queues.steps}, from): // Only its surge has had a turn.
+	case !slices.Contains([]queue{queues.first, queues.retries, queues.steps}, from): // Only its surge has been tried so far.
 		return queues.first
 	case !s.failing || from == queues.steps:
 		return queues.steps

@@ -16,6 +16,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file decides whether an agent may change anything at the moment. It pauses when a person tells it to, while a stop file exists, and
+// while the server is unreachable. Rescues, which are urgent raises, continue during the first minute of an outage.
+
 // Pause is why an agent changes nothing.
 type Pause string
 
@@ -54,9 +57,11 @@ func (a *Agent) mayChange(ctx context.Context) bool { return !a.isPaused(ctx) &&
 // isActing is false while the actuator is a Replica that stands by.
 func (a *Agent) isActing() bool { return a.replica == nil || a.replica.IsActing() }
 
-// IsUpToDate reports whether the agent can rely on a recommendation not having been withdrawn. While the watch is not synced, only
-// a rescue is worth the risk. The watch may also be behind without knowing it, as after the process was suspended or when packets
-// are dropped, so the server has to confirm each step of a scale-down.
+// IsUpToDate reports whether the agent may act on a recommendation, which the server may have withdrawn meanwhile.
+//
+// While the watch is not synced, only a rescue is worth that risk. The watch may also be behind without knowing it, as after the process
+// was suspended or when packets are dropped. So before each step of a scale-down, IsUpToDate asks the server whether the target still
+// holds.
 func (a *Agent) IsUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bool {
 	isSynced := a.awaySince.Load() == nil
 	lowersLimit := model.CPULimitChange(r) < 0
@@ -98,7 +103,7 @@ func (a *Agent) isPaused(ctx context.Context) bool {
 	return isPaused
 }
 
-// pauseReason returns why nothing may be changed, or nothing. A stop file that cannot be checked pauses.
+// pauseReason returns why nothing may be changed, or NotPaused. A stop file that cannot be checked counts as present.
 func (a *Agent) pauseReason() Pause {
 	if a.paused.Load() {
 		return PausedByToggle

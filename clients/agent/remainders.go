@@ -11,11 +11,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// remainders keeps a constraint named during a cool-down.
+// constraintReporter repeats why a change was cut short, for as long as the cool-down after that change lasts.
 //
-// When a constraint allows a part of a change, that part starts the cool-down, and the next recommendation has nothing to apply. The
-// server shows a constraint only for the revision that it was reported for, so people would read that the rest merely has to wait.
-// The constraint is therefore reported again for each revision of the cool-down.
+// Suppose that a service should go from 1 to 4 GiB, and a ResourceQuota allows only 2. The raise to 2 GiB starts the cool-down, so the next
+// recommendations have nothing to apply. The server shows a constraint only for the revision that it was reported for, and people would
+// read that the other 2 GiB merely have to wait. The constraint is therefore reported again for each revision during the cool-down.
 type remainders struct {
 	reports  *reports
 	agent    string
@@ -25,65 +25,67 @@ type remainders struct {
 	services map[string]*remainder // those that have to change, or are in a cool-down
 }
 
+// constraintState is what a constraintReporter knows about one service.
 type remainder struct {
-	refusal *tidemarkv1.ReportScalingRequest // nil if nothing has cut the last change
-	held    *tidemarkv1.Recommendation       // the newest, if it is in a cool-down
+	refusal *tidemarkv1.ReportScalingRequest // nil unless a constraint has cut the last change short
+	held    *tidemarkv1.Recommendation       // the newest one, if it is in a cool-down and the server has no report for it
 }
 
-// observe takes the newest recommendation of a service, which is nil if the service is gone. It does nothing on a nil receiver.
-func (all *remainders) observe(service string, r *tidemarkv1.Recommendation) {
-	if all == nil {
+// observe is called with the newest recommendation of a service, which is nil if the service is gone. It does nothing on a nil receiver.
+func (c *remainders) observe(service string, r *tidemarkv1.Recommendation) {
+	if c == nil {
 		return
 	}
-	all.mu.Lock()
-	defer all.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	isCoolingDown := model.HasReason(r, reason.CoolDown)
 	if !isCoolingDown && !model.HasChange(r) {
-		delete(all.services, service)
+		delete(c.services, service)
 		return
 	}
-	rest := all.services[service]
-	if rest == nil {
-		rest = &remainder{}
-		all.services[service] = rest
+	state := c.services[service]
+	if state == nil {
+		state = &remainder{}
+		c.services[service] = state
 		if last := r.GetScalingReport(); last.GetConstraint() != "" && !model.HasChange(r) { // from before the agent started
-			rest.refusal = &tidemarkv1.ReportScalingRequest{Outcome: last.GetOutcome(), Message: last.GetMessage(), Constraint: last.GetConstraint()}
+			state.refusal = &tidemarkv1.ReportScalingRequest{Outcome: last.GetOutcome(), Message: last.GetMessage(), Constraint: last.GetConstraint()}
 		}
 	}
-	rest.held = nil
+	state.held = nil
 	if !model.HasChange(r) && r.GetScalingReport().GetRevision() != r.GetRevision() {
-		rest.held = r
+		state.held = r
 	}
-	all.reportLocked(rest)
+	c.reportLocked(state)
 }
 
-// record takes the result of an attempt, after its own report. The cool-down may have begun meanwhile. It does nothing on a nil receiver.
-func (all *remainders) record(service string, err error) {
-	if all == nil {
+// record is called with the result of an attempt, after the attempt's own report has been queued. The cool-down may have begun during the
+// attempt, so record may have to report the constraint at once. It does nothing on a nil receiver.
+func (c *remainders) record(service string, err error) {
+	if c == nil {
 		return
 	}
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	rest := all.services[service]
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	state := c.services[service]
 	details, ok := errors.AsType[*Error](err)
 	switch {
-	case rest == nil:
+	case state == nil:
 		return
 	case err == nil:
-		rest.refusal = nil
+		state.refusal = nil
 	case ok && details.Remainder != nil:
-		rest.refusal, _ = explain(details.Remainder)
+		state.refusal, _ = explain(details.Remainder)
 	case ok && details.Constraint != "":
-		rest.refusal, _ = explain(err)
+		state.refusal, _ = explain(err)
 	}
-	all.reportLocked(rest)
+	c.reportLocked(state)
 }
 
-// reportLocked reports the refusal for a recommendation in its cool-down. all.mu must be held.
-func (all *remainders) reportLocked(rest *remainder) {
-	if rest.refusal != nil && rest.held != nil && all.isActing() {
-		report := proto.CloneOf(rest.refusal)
-		report.Service, report.Revision, report.Agent = rest.held.GetService(), rest.held.GetRevision(), all.agent
-		all.reports.add(report)
+// reportLocked reports the refusal for a recommendation in its cool-down. c.mu must be held.
+func (c *remainders) reportLocked(state *remainder) {
+	if state.refusal != nil && state.held != nil && c.isActing() {
+		report := proto.CloneOf(state.refusal)
+		report.Service, report.Revision, report.Agent = state.held.GetService(), state.held.GetRevision(), c.agent
+		c.reports.add(report)
 	}
 }

@@ -15,14 +15,15 @@ import (
 
 const (
 	reportTimeout = 10 * time.Second
-	// reportSenders is how many reports are under way at once. A busy server lets them wait for each other to share an insert.
+	// reportSenders is how many reports are sent at once. A busy server delays concurrent reports, to store them with a single insert.
 	reportSenders = 16
 	// progressDelay delays reports of steps, as the next step may follow at once.
 	progressDelay = 2 * time.Second
 )
 
-// reports tells the server what became of recommendations. The newest report of each service is kept until the server has
-// taken it, and so is each report of a move, as the history should have all of them.
+// reports tells the server what became of recommendations, and retries while the server is unreachable. Only the newest report of each
+// service is kept until the server has accepted it. A report that a replica was moved off its node is kept separately, as the history
+// should show every move.
 type reports struct {
 	client tidemarkv1.RecommendationServiceClient
 	logger *slog.Logger

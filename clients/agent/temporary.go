@@ -10,6 +10,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file handles temporary CPU. The server recommends that for a surge, which is load that needs more CPU at once, and takes it away
+// again afterwards. The rest of a size is "lasting". If a target has both a surge and a lasting change, the agent applies the surge first,
+// under a much higher rate limit.
+
 // temporaryRate is how many times MaxChangesPerMinute applies to surges, and again to giving their CPU back. Load comes to many
 // services at once, and these changes restart nothing.
 const temporaryRate = 50
@@ -27,8 +31,8 @@ func (a *Agent) appliesTemporaryCPU() bool {
 	return ok && resizer.AppliesTemporaryCPU()
 }
 
-// viewOf returns a recommendation as the actuator should see it. The server always includes temporary CPU in the answer
-// of GetRecommendation and in a Restarter's watch, so the agent has to remove it as well.
+// viewOf returns a recommendation as the actuator should see it: without temporary CPU, unless the actuator can apply that. The agent
+// cannot leave this to the server, which always includes temporary CPU in the answer of GetRecommendation and in a Restarter's watch.
 func (a *Agent) viewOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if a.appliesTemporaryCPU() || r.GetWorkload() == nil {
 		return r
@@ -41,8 +45,8 @@ func isOnlyTemporary(r *tidemarkv1.Recommendation) bool {
 	return r.GetLastingCpu() != nil && !model.HasChange(model.Lasting(r)) && !model.ChangesGroups(r)
 }
 
-// surgeOf returns the surge of a recommendation, or nil. That is a copy if the target also changes memory, replicas or groups,
-// because those have to wait for the rate limit of ordinary changes.
+// surgeOf returns the part of a recommendation that adds CPU for a surge, or nil. If the target also changes memory, replicas or groups,
+// the result is a copy without those changes, because they have to wait for the rate limit of ordinary changes.
 func surgeOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if !model.IsSurge(r) || model.IsRescue(r) {
 		return nil
@@ -63,8 +67,10 @@ func surgeOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	return surge
 }
 
-// afterSurge turns the result of an attempt at only the surge of a target into that of the whole target. The rest is next once the
-// surge is done, or if it will take long.
+// afterSurge is called after an attempt that has applied only the surge of a target. It returns the result to report for the whole target.
+//
+// If the surge has failed, or its next step follows at once, it is tried again. If it is applied, is refused or will take long, the rest of
+// the target is next, and the result is "deferred".
 func (a *Agent) afterSurge(whole, surge *tidemarkv1.Recommendation, err error) error {
 	const deferred = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED
 	isApplied := err == nil

@@ -89,8 +89,9 @@ func (w *Webhook) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tid
 	return nil, checkResponse(response, answer)
 }
 
-// idempotencyKey names a change by its target and by the time of the change before it. Neither depends on the revision or on the
-// agent's memory, and the time is another one when the same target is due again.
+// idempotencyKey identifies a change by its target and by the time of the previous change. Neither depends on the revision or on the
+// agent's memory, so every attempt at one change has the same key. If the same target is due again later, the time differs, and so does the
+// key.
 func idempotencyKey(r *tidemarkv1.Recommendation) string {
 	t, since := r.GetTarget(), r.GetLastChange().GetChangeTime().AsTime().UnixMicro()
 	if !movesChangeTime(r) {
@@ -106,8 +107,9 @@ func idempotencyKey(r *tidemarkv1.Recommendation) string {
 	return key
 }
 
-// movesChangeTime reports whether later recommendations will tell by a time that a change was made. The last change of a service
-// leaves out the steps that follow its load, and that of a group covers only its replicas.
+// movesChangeTime reports whether applying a recommendation will update a time that idempotencyKey uses. It will not for temporary CPU and
+// for routine steps that follow the load, which do not count as the service's last change. Nor will it for a resize of a group, whose time
+// covers only its replicas.
 func movesChangeTime(r *tidemarkv1.Recommendation) bool {
 	followsLoad := func(a *tidemarkv1.Adjustment) bool { return a.GetTemporary() || a.GetCause() == reason.Routine }
 	isResized := func(g *tidemarkv1.Group) bool {

@@ -63,7 +63,7 @@ func hasAutoscalerAdvice(r *tidemarkv1.Recommendation) bool {
 	return slices.ContainsFunc(r.GetAdvice(), func(advice *tidemarkv1.Advice) bool { return len(scalerOf(r).operationsFor(advice)) > 0 })
 }
 
-// noteAdvice names the services whose autoscaler has advice, which no other export contains.
+// noteAdvice names the services whose autoscaler has advice. Only PrintAdvice exports advice, so the user would otherwise miss it.
 func (e *Export) noteAdvice(all []*tidemarkv1.Recommendation) {
 	var services []string
 	for _, r := range all {
@@ -81,7 +81,8 @@ type operation struct {
 	Value any    `json:"value"`
 }
 
-// scaler is the object that a person edits to change an autoscaler.
+// scaler is the object that a person edits to change an autoscaler: a HorizontalPodAutoscaler, or the ScaledObject from which KEDA makes
+// one.
 type scaler struct {
 	kind, name  string
 	cpuIndex    int64 // among its metrics or triggers
@@ -118,8 +119,11 @@ func (s scaler) operationsFor(advice *tidemarkv1.Advice) []operation {
 	}
 }
 
-// setCPUTarget first tests that the metric is that of CPU. Prometheus does not show the order of the metrics, and the manifest may have
-// another one by now, so the patch has to fail and not change the wrong metric.
+// setCPUTarget returns the operations that set the target of the autoscaler's CPU metric.
+//
+// A JSON patch addresses a metric by its index. That index may be wrong, because Prometheus does not show the order of the metrics, and the
+// manifest may have changed since. So the first operation tests that the metric is CPU, which makes the patch fail instead of changing
+// another metric.
 func (s scaler) setCPUTarget(targetType, field string, value any) []operation {
 	if s.kind == scaledObject {
 		trigger := fmt.Sprintf("/spec/triggers/%d", s.cpuIndex)

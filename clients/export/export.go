@@ -25,7 +25,10 @@ type Server interface {
 	GetHistory(context.Context, *tidemarkv1.GetHistoryRequest, ...grpc.CallOption) (*tidemarkv1.GetHistoryResponse, error)
 }
 
-// Export says which sizes are exported. Its methods return an error if Check finds anything to do.
+// Export brings the recommended sizes of some services into Git. Its methods print them as patches or Helm values, or write them into a
+// repository. A service is one container of one workload.
+//
+// A change is "due" if it reaches MinChangePercent. With Check, the methods return an error if they find anything to do.
 type Export struct {
 	// These select services, each with its sidecars. Without them, all are selected.
 	Services   []string // names or patterns
@@ -43,25 +46,25 @@ type Export struct {
 	Stderr io.Writer // for notes on what is left out
 }
 
-// plan is what an export has to do.
+// selection is the result of an export's first step: the services to export, and what is left out.
 type plan struct {
 	manifest.Services
 	due             int      // how many of the chosen services change
-	leftOut         int      // how many of them no patch reaches
+	leftOut         int      // how many of the chosen services cannot be changed by a patch
 	withoutRequests []string // the services whose missing requests are left out
 	withheld        int      // how many services have a change that is forbidden
 
 	colliding, unevaluated []*tidemarkv1.Recommendation
 }
 
-// plan reads the selected services, and chooses those to export. It names the services of which a change is left out.
+// selectServices reads the selected services, and chooses those to export. It prints a note about each change that is left out.
 func (e *Export) plan(ctx context.Context, server Server) (*plan, error) {
 	recommendations, err := e.read(ctx, server)
 	if err != nil {
 		return nil, err
 	}
-	p := &plan{}
-	recommendations, err = e.usable(p, recommendations)
+	s := &plan{}
+	recommendations, err = e.usable(s, recommendations)
 	if err != nil {
 		return nil, err
 	}
@@ -69,14 +72,14 @@ func (e *Export) plan(ctx context.Context, server Server) (*plan, error) {
 		e.note("%s", note)
 	}
 	e.noteAdvice(recommendations)
-	p.Selected = manifest.NewEntries(recommendations)
-	p.Chosen, p.due = e.choose(p.Selected)
-	e.noteOutOfScope(p.Chosen)
-	p.withoutRequests, p.withheld = e.noteWithheld(recommendations)
-	return p, nil
+	s.Selected = manifest.NewEntries(recommendations)
+	s.Chosen, s.due = e.choose(s.Selected)
+	e.noteOutOfScope(s.Chosen)
+	s.withoutRequests, s.withheld = e.noteWithheld(recommendations)
+	return s, nil
 }
 
-// read returns the selected services. That there is none is an error, or a misspelled name would pass every check.
+// read returns the recommendations of the selected services. It fails if there is none, or a misspelled name would pass every check.
 func (e *Export) read(ctx context.Context, server Server) (selected []*tidemarkv1.Recommendation, err error) {
 	for r, err := range server.Recommendations(ctx, &tidemarkv1.Filter{Services: e.Services, LabelSelector: e.Selector, AllContainers: true}) {
 		if err != nil {
@@ -95,17 +98,19 @@ func (e *Export) read(ctx context.Context, server Server) (selected []*tidemarkv
 	return selected, nil
 }
 
-// usable returns the services whose size can be exported, and names the others. A service without an evaluation is an error under
-// --check, which would pass for it, and under --all, which would drop its last export.
-func (e *Export) usable(p *plan, all []*tidemarkv1.Recommendation) (usable []*tidemarkv1.Recommendation, err error) {
+// usable returns the services whose size can be exported. It records the others in the selection, and prints their names.
+//
+// A service without an evaluation is an error under two flags. --check would otherwise pass without having judged the service, and --all
+// would print a file that lacks the size from the service's last export.
+func (e *Export) usable(s *plan, all []*tidemarkv1.Recommendation) (usable []*tidemarkv1.Recommendation, err error) {
 	var colliding, unevaluated []string
 	for _, r := range all {
 		switch {
 		case model.HasReason(r, reason.NameCollision):
-			colliding, p.colliding = append(colliding, r.GetService()), append(p.colliding, r)
+			colliding, s.colliding = append(colliding, r.GetService()), append(s.colliding, r)
 		case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING,
 			r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
-			unevaluated, p.unevaluated = append(unevaluated, r.GetService()), append(p.unevaluated, r)
+			unevaluated, s.unevaluated = append(unevaluated, r.GetService()), append(s.unevaluated, r)
 		default:
 			usable = append(usable, r)
 		}

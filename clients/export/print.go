@@ -10,51 +10,54 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/phrase"
 )
 
+// This file has the exports that only print sizes, as Kustomize patches or as Helm values. They need no repository.
+
 // PrintPatches prints a Kustomize patch for each object that should change.
 func (e *Export) PrintPatches(ctx context.Context, server Server) error {
-	p, err := e.plan(ctx, server)
+	s, err := e.plan(ctx, server)
 	if err != nil {
 		return err
 	}
-	e.noteDeepCuts(p.Chosen)
-	if err := e.checkOnePlace(p.Chosen); err != nil {
+	e.noteDeepCuts(s.Chosen)
+	if err := e.checkOnePlace(s.Chosen); err != nil {
 		return err
 	}
 	kustomize := manifest.Kustomize{Operators: e.Operators, OmitNamespace: e.OmitNamespace, AllReplicas: e.All}
-	documents, leftOut := kustomize.Patches(p.Chosen)
+	documents, leftOut := kustomize.Patches(s.Chosen)
 	for _, sentence := range leftOut {
 		e.note("%s", sentence)
 	}
-	p.leftOut = len(leftOut)
-	return e.print(p, documents)
+	s.leftOut = len(leftOut)
+	return e.print(s, documents)
 }
 
 // PrintValues prints the resources for the values of a Helm chart, for each service that should change.
 func (e *Export) PrintValues(ctx context.Context, server Server) error {
-	p, err := e.plan(ctx, server)
+	s, err := e.plan(ctx, server)
 	if err != nil {
 		return err
 	}
-	e.noteDeepCuts(p.Chosen)
-	return e.print(p, manifest.Values(p.Chosen))
+	e.noteDeepCuts(s.Chosen)
+	return e.print(s, manifest.Values(s.Chosen))
 }
 
 // print prints the documents, and returns the error with which the export ends, or nil.
-func (e *Export) print(p *plan, documents []manifest.Document) error {
+func (e *Export) print(s *plan, documents []manifest.Document) error {
 	if err := manifest.Print(e.Stdout, documents); err != nil {
 		return err
 	}
-	if p.due > 0 && e.Check {
-		return fmt.Errorf("a change is due for %s of the services", phrase.Number(p.due))
+	if s.due > 0 && e.Check {
+		return fmt.Errorf("a change is due for %s of the services", phrase.Number(s.due))
 	}
-	if e.All && p.leftOut > 0 {
-		e.note("No patch has the size of %s of the services: put that into their manifests yourself.", phrase.Number(p.leftOut))
-	} else if p.due == 0 && len(p.withoutRequests) == 0 {
+	if e.All && s.leftOut > 0 {
+		e.note("No patch has the size of %s of the services: put that into their manifests yourself.", phrase.Number(s.leftOut))
+	} else if s.due == 0 && len(s.withoutRequests) == 0 {
 		e.note("No change is due.")
 	}
-	return e.checkRequests(p.withoutRequests)
+	return e.checkRequests(s.withoutRequests)
 }
 
+// noteDeepCuts warns about the services of which a limit falls by more than half.
 func (e *Export) noteDeepCuts(entries []manifest.Entry) {
 	var services []string
 	for _, entry := range entries {
@@ -65,8 +68,8 @@ func (e *Export) noteDeepCuts(entries []manifest.Entry) {
 	e.noteServices("A limit of %s falls by more than half. Check that it is enough for a start, or take smaller steps with max_change.", services)
 }
 
-// checkOnePlace refuses workloads of several clusters, as a patch does not say which it is for. Under --no-namespace, the same goes
-// for namespaces.
+// checkOnePlace returns an error if the workloads are in several clusters, because a patch does not say which cluster it is for. Under
+// --no-namespace a patch names no namespace either, so the workloads must then be in one namespace too.
 func (e *Export) checkOnePlace(entries []manifest.Entry) error {
 	clusters, namespaces := sets.New[string](), sets.New[string]()
 	for _, entry := range entries {

@@ -21,6 +21,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file has `tidemark export --write`, which edits the manifests of a repository in place. The package manifest finds the edits. This
+// file gives it the recommendations, saves the files, and prints the text for a pull request.
+
 // renderingHeap is the soft limit of the heap while a repository is rendered, which makes much garbage.
 const renderingHeap = 700 << 20
 
@@ -35,7 +38,7 @@ type Target struct {
 
 // Write changes the files of the services for which a change is due, and prints the text for a pull request.
 func (e *Export) Write(ctx context.Context, server Server, target Target) error {
-	p, err := e.plan(ctx, server)
+	s, err := e.plan(ctx, server)
 	if err != nil {
 		return err
 	}
@@ -43,7 +46,7 @@ func (e *Export) Write(ctx context.Context, server Server, target Target) error 
 	if err != nil {
 		return fmt.Errorf("--engine: %w", err)
 	}
-	if p.Fleet, err = readFleet(ctx, server); err != nil {
+	if s.Fleet, err = readFleet(ctx, server); err != nil {
 		return err
 	}
 	repository, err := gitops.Open(target.Path)
@@ -60,13 +63,13 @@ func (e *Export) Write(ctx context.Context, server Server, target Target) error 
 		Operators: e.Operators, Engines: described, AllAmounts: e.All, Environment: target.Environment,
 		PastSizes: func(ctx context.Context, service string) []kube.Resources { return pastSizes(ctx, server, service) },
 	}
-	placement, err := placer.Place(ctx, repository, p.Services)
+	placement, err := placer.Place(ctx, repository, s.Services)
 	if err != nil {
 		return fmt.Errorf("%w; no file has been changed", err)
 	}
-	placement.Withheld = p.withheld
-	placement.Skip(manifest.NewEntries(p.colliding), "several workloads have its name", "see `tidemark explain SERVICE`")
-	placement.Skip(manifest.NewEntries(p.unevaluated), "its evaluation is pending or has failed", "export again once `tidemark list` shows its size")
+	placement.Withheld = s.withheld
+	placement.Skip(manifest.NewEntries(s.colliding), "several workloads have its name", "see `tidemark explain SERVICE`")
+	placement.Skip(manifest.NewEntries(s.unevaluated), "its evaluation is pending or has failed", "export again once `tidemark list` shows its size")
 	for _, note := range placement.Notes {
 		e.note("%s", note)
 	}
@@ -88,7 +91,7 @@ func (e *Export) Write(ctx context.Context, server Server, target Target) error 
 	for _, line := range placement.Text(verb) {
 		printable.Line(e.Stdout, "%s", line)
 	}
-	return cmp.Or(e.checkPlacement(placement, target), e.checkRequests(p.withoutRequests))
+	return cmp.Or(e.checkPlacement(placement, target), e.checkRequests(s.withoutRequests))
 }
 
 // checkPlacement returns the error with which the export ends, or nil.
@@ -108,20 +111,23 @@ func (e *Export) checkPlacement(placement *manifest.Placement, target Target) er
 	return nil
 }
 
-// readFleet returns all services that the caller may see. One that is not selected may be deployed from the same block as one that is.
+// readFleet returns all services that the caller may see. A service that is not selected may take its requests from the same lines of YAML
+// as a selected one, and an edit of those lines would then resize both.
 func readFleet(ctx context.Context, server Server) ([]manifest.Entry, error) {
 	var all []*tidemarkv1.Recommendation
 	for r, err := range server.Recommendations(ctx, &tidemarkv1.Filter{}) {
 		if err != nil {
 			return nil, err
 		}
-		r.Reasons, r.Causes, r.Summary, r.LastChange = nil, nil, nil, nil // They are most of a recommendation, and only those of the selected services are printed.
+		// These fields take most of a recommendation's memory, and are printed only for the selected services.
+		r.Reasons, r.Causes, r.Summary, r.LastChange = nil, nil, nil, nil
 		all = append(all, r)
 	}
 	return manifest.NewEntries(all), nil
 }
 
-// pastSizes returns the sizes of a service in the last 90 days. Without them a block stays in doubt, so an error only leaves it out.
+// pastSizes returns the sizes that a service has had in the last 90 days. They help to recognize its manifest after an agent has resized
+// the pods. An error is ignored: at worst the manifest is not recognized, and the service is left out.
 func pastSizes(ctx context.Context, server Server, service string) (sizes []kube.Resources) {
 	history, _ := server.GetHistory(ctx, &tidemarkv1.GetHistoryRequest{Service: service, Period: durationpb.New(90 * 24 * time.Hour), MaxPoints: 2000})
 	for _, point := range history.GetSizes() {

@@ -12,6 +12,10 @@ import (
 	"strings"
 )
 
+// This file computes the Applications that an ApplicationSet of Argo CD makes, without access to Argo CD. Each generator gives sets of
+// parameters, and each set fills the template once. Where the repository does not have all that a generator needs, the result includes a
+// Problem. That keeps edits out of the files that the unknown Applications may use.
+
 // maxApplications bounds the Applications of one set.
 const maxApplications = 5000
 
@@ -21,13 +25,13 @@ type parameters map[string]string
 // expansion finds the Applications of an ApplicationSet.
 type expansion struct {
 	*Rendering
-	unknown string // why the repository does not tell all of them
+	unknown string // why the repository does not show all Applications, or ""
 }
 
 var changesDeployment = regexp.MustCompile(`source|destination|ignoreDifferences`)
 
-// applicationSetRequests returns what the Applications of a set deploy. If the repository does not tell which there are, it returns a
-// problem with all that they may include.
+// applicationSetRequests returns a request to render each source of each Application of a set. If the repository does not show which
+// Applications there are, it also returns a problem with all files that they may include.
 func (r *Rendering) applicationSetRequests(set *Object) (requests []request, problems []Problem) {
 	x := &expansion{Rendering: r}
 	spec := Map(set.Tree, "spec")
@@ -93,7 +97,7 @@ func (r *Rendering) requestsFor(set *Object, application map[string]any, values 
 	})
 }
 
-// checkExpressions notes if it is still unknown what an Application deploys, or to which namespace.
+// checkExpressions sets x.unknown if a path or the namespace of a filled template still has a placeholder.
 func (x *expansion) checkExpressions(application map[string]any, generated parameters) {
 	names := append(pathsNamedBy(application), Text(application, "spec", "destination", "namespace"))
 	uses := placeholders.FindAllString(strings.Join(names, "\n"), -1)
@@ -140,7 +144,7 @@ func (x *expansion) generate(generator map[string]any) (all []parameters) {
 			x.unknown = "one of its generators has a template of its own"
 		}
 		switch {
-		case kind == "selector": // Without it there are more Applications, which is on the safe side.
+		case kind == "selector": // Ignoring it gives too many Applications, which is on the safe side.
 		case kind == "list" && spec["elementsYaml"] == nil:
 			for _, element := range Items(spec, "elements") {
 				all = append(all, parameters{}.with("", element))
@@ -300,7 +304,7 @@ func (p parameters) fillOnce(template any) any {
 			return text
 		}
 		return placeholders.ReplaceAllStringFunc(text, func(placeholder string) string {
-			if value, ok := p[placeholder]; ok { // A path has shown what the expression gives.
+			if value, ok := p[placeholder]; ok { // bind has derived the value of this whole expression from a path.
 				return value
 			}
 			match := parameterUse.FindStringSubmatch(placeholder)

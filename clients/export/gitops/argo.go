@@ -12,6 +12,9 @@ import (
 	"sigs.k8s.io/kustomize/api/types"
 )
 
+// This file translates an Application of Argo CD into requests to render, one for each of its sources. A source is a Helm chart, a
+// kustomization or a directory of plain manifests, and the choice among those follows Argo CD's own rules.
+
 const argoGroup = "argoproj.io"
 
 // sourcesOf returns the sources of an Application.
@@ -75,7 +78,7 @@ func (r *Rendering) argoRequests(application map[string]any) (requests []request
 		q.application, q.argoSource = application, source
 		hasKustomization := q.source != "" && r.repository.kustomizationIn(q.source) != ""
 		switch {
-		case Text(source, "chart") == "" && Text(source, "path") == "": // It only lends its files to the other sources.
+		case Text(source, "chart") == "" && Text(source, "path") == "": // It only provides files of values for the other sources.
 			continue
 		case Text(source, "chart") != "", Get(source, "helm") != nil, r.isChart(q.source) && !hasKustomization:
 			q.release = r.chartRequestOf(source, q.source, name)
@@ -136,7 +139,8 @@ func (r *Rendering) chartRequestOf(source any, directory, application string) *c
 	return q
 }
 
-// valuesFilesOf returns the files for the entries of valueFiles. Each counts once: where it is first named, or else first matched.
+// valuesFilesOf returns the files for the entries of valueFiles, which may be patterns. Each file appears once: where an entry first names
+// it exactly, or else where a pattern first matches it.
 func (r *Rendering) valuesFilesOf(entries []string, chart string) (names []string) {
 	isNamed, isTaken := map[string]bool{}, map[string]bool{}
 	for _, entry := range entries {

@@ -6,8 +6,11 @@ import (
 	"strings"
 )
 
-// A script, Terraform or another repository may install any chart. The first chart of Applications is always installed in such a way. So
-// a chart that nothing here installs counts as a release, and so does each file of values for a chart that no known release is given.
+// This file makes up the Helm releases that the repository does not declare, but that probably exist. They are called "assumed".
+//
+// A script, Terraform or another repository may install any chart. The chart that creates the first Applications of Argo CD is always
+// installed in such a way. So a chart that nothing here installs counts as a release. So does each file such as values-prod.yaml that no
+// known release uses.
 
 // defaultEnvironment is the name for a chart without any of its files of values.
 const defaultEnvironment = "default"
@@ -45,7 +48,8 @@ func (r *Rendering) installableCharts() []string {
 	return append(deployers, others...)
 }
 
-// assumedStarts returns the releases of a chart that are not among the reached files.
+// assumedStarts returns the assumed releases of a chart: one for each environment's file of values, and perhaps one with only the defaults.
+// reached has the files that known deployments read, and those get no assumed release.
 func (r *Rendering) assumedStarts(directory string, files []valuesFile, reached map[string]bool) (starts []start) {
 	var common []layer
 	for _, file := range files {
@@ -56,7 +60,8 @@ func (r *Rendering) assumedStarts(directory string, files []valuesFile, reached 
 			starts = append(starts, start{file: name, environment: environment})
 		}
 	}
-	// A file may be only an example, and the workload have the defaults. Without this release, its size would go into that file.
+	// A file of values may be only an example, while the real workload runs with the chart's defaults. So a release with only the defaults
+	// is assumed too. Otherwise the workload's size would be written into the example.
 	metadata, c := path.Join(directory, "Chart.yaml"), r.chartIn(directory)
 	mayBeMistaken := len(starts) > 0 && !c.makesDeployers
 	if !reached[metadata] || mayBeMistaken {
@@ -76,7 +81,8 @@ func (r *Rendering) assumedStarts(directory string, files []valuesFile, reached 
 	return starts
 }
 
-// isCommon reports whether a file of values is for all environments. One that gives its name as a value is an environment itself.
+// isCommon reports whether a file such as values-common.yaml is for all environments. The exception is a chart that makes objects of Flux
+// or Argo CD: if the file has its own name as a value, as in "env: global", it is an environment itself.
 func (r *Rendering) isCommon(directory, name, environment string) bool {
 	if !slices.Contains(commonNames, environment) {
 		return false

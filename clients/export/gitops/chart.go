@@ -15,6 +15,9 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/helmchart"
 )
 
+// This file lists and reads the files of a Helm chart in the repository. Helm is never given a directory, but only the files from this
+// list, so a template cannot read anything else.
+
 // These limit one chart with its subcharts. Each inclusion counts, so links and dependencies cannot multiply without end.
 const (
 	maxChartEntries = 20_000
@@ -32,7 +35,7 @@ type chart struct {
 
 	// These say what its templates mention.
 	readsResources, makesDeployers, runsValues bool
-	filePrefixes                               []string // begin the names that they may ask .Files for
+	filePrefixes                               []string // the beginnings of the names that they may read through .Files
 
 	entries int
 	open    []string // the directories that are being listed
@@ -216,8 +219,8 @@ var (
 	tplCall  = regexp.MustCompile(`[{(|\s]tpl\s`)
 )
 
-// shows reports whether a template may read a file. Any other is kept from Helm, or an edit of one environment's values would have all
-// environments rendered again.
+// shows reports whether a template may read a file through .Files. Other data files are not passed to Helm. A chart's directory often has
+// the values of all environments, and an edit of one of those would otherwise cause all environments to be rendered again.
 func (c *chart) shows(file chartFile) bool {
 	return slices.ContainsFunc(c.filePrefixes, func(prefix string) bool { return c.runsValues || strings.HasPrefix(file.own, prefix) })
 }

@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// Only Argo CD knows its clusters. But where a path has the name of a cluster, or one of its labels, the directories and files that fit
-// tell which there may be.
+// This file handles the generator "clusters" of an ApplicationSet. Only Argo CD knows its clusters, but the repository often suggests them.
+// If the template has the path envs/{{name}}, and the directories envs/prod and envs/test exist, then there may be clusters named prod and
+// test. The same works for a label of the cluster.
 
 // anyCluster is a key in the parameters that stand for any number of clusters.
 const anyCluster = "any cluster"
@@ -34,7 +35,8 @@ var (
 	clusterLabel = regexp.MustCompile(`\bmetadata\.(labels|annotations)\b`)
 )
 
-// discover returns the parameters with which each of some paths exists. The given ones come last, and stand for all other clusters.
+// discover returns a set of parameters for each cluster that the existing paths suggest. pathsFor returns the paths of the template for
+// some parameters. The given parameters come last in the result, and represent all other clusters.
 func (x *expansion) discover(given parameters, pathsFor func(parameters) []string) []parameters {
 	all := []parameters{given}
 	for i := range pathsFor(given) {
@@ -50,7 +52,8 @@ func (x *expansion) discover(given parameters, pathsFor func(parameters) []strin
 	return all
 }
 
-// bind returns the parameters for each path that fits a template.
+// bind returns a set of parameters for each existing path that fits a template such as envs/{{name}}. In each set, the placeholders have
+// the values that give that path.
 func (x *expansion) bind(given parameters, template string) (all []parameters) {
 	template = path.Clean(strings.TrimLeft(template, "/"))
 	uses := placeholders.FindAllString(template, -1)
@@ -85,7 +88,7 @@ func (x *expansion) bind(given parameters, template string) (all []parameters) {
 	return all
 }
 
-// merge lays the parameters of later generators over those of the first that have the same keys.
+// merge implements the generator "merge". The parameters of later generators override those of the first one that agree in all keys.
 func (x *expansion) merge(generators []any, keys []string) []parameters {
 	all := x.limit(x.generate(Map(generators[0])))
 	for _, override := range x.generateAll(generators[1:]) {
@@ -106,7 +109,8 @@ func (x *expansion) merge(generators []any, keys []string) []parameters {
 	return all
 }
 
-// splitOff returns the parameters of the clusters that an override may be for, among those that are unknown.
+// splitOff handles an override of the generator "merge" that matches no known parameters. It may still be for one of the clusters that only
+// Argo CD knows, so splitOff returns further parameters for such clusters, with the override applied.
 func splitOff(all []parameters, override parameters, keys []string) (split []parameters) {
 	for _, values := range all {
 		if !values.isForAnyCluster() && !override.isForAnyCluster() {
@@ -125,8 +129,8 @@ func splitOff(all []parameters, override parameters, keys []string) (split []par
 	return split
 }
 
-// dropSecondListings keeps one of the objects that several ApplicationSets deploy alike from a cluster's own directory. Several
-// installations of Argo CD may share a list of clusters, but each cluster has its objects once.
+// dropSecondListings removes duplicates of an object that several ApplicationSets deploy in the same way, from a directory that is named
+// after its cluster. Several installations of Argo CD may share a list of clusters, but each cluster has its objects only once.
 func (r *Rendering) dropSecondListings() {
 	type listing struct {
 		output             *output

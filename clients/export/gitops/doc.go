@@ -1,8 +1,12 @@
 // Package gitops finds out what a Git repository deploys. It renders the repository in memory, as Kustomize, Flux and Argo CD would, and
 // can do that again with some files replaced, which shows what an edit would change.
 //
-// A repository is not trusted. Rendering runs none of its programs, uses no network, and reads only what Git tracks. A chart
-// in the repository is rendered. For any other, the release stands for its objects, and has the values that the chart would get.
+// A repository is not trusted. Rendering runs none of its programs, uses no network, and reads only what Git tracks. A chart in the
+// repository is rendered. For any other chart, the release represents its objects, and has the values that the chart would get.
+//
+// The package uses these words. A "root" is one deployment of a directory or a file. A "deployer" is an object that deploys a root, such as
+// an Application of Argo CD or a Kustomization of Flux. A "start" is a root that no deployer of the repository deploys. A "tree" is decoded
+// YAML, and an "amount" is a request or a limit of CPU or memory.
 //
 //	worktree.go        reading the files that Git tracks; git.go and index.go say which those are
 //	repository.go      which of them may have objects, and which may be written to

@@ -12,10 +12,14 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// A rendering shows what a deployer would make of the files, but not whether it will apply an edit of them. This file reads the fields
-// that decide that. It lists those that are followed or harmless, so that any other field with a value is a doubt.
+// A rendering shows what a deployer (an object of Flux or Argo CD) would make of the files, but not whether it will apply an edit of them.
+// It may be suspended, follow a tag, or ignore differences in resources. This file looks for such reasons, which it calls "doubts". Each
+// function returns a doubt as a part of a sentence, or "" if it finds none.
+//
+// The file lists the fields of deployers that the rendering follows or that are harmless. Any other field with a value is a doubt.
 
-// knownFields has the fields that raise no doubt by their presence, by the path of their map below the spec.
+// knownFields has the fields whose presence is no doubt, separated by spaces. They are listed by kind, and then by the path of their map
+// below the spec.
 var knownFields = map[string]map[string]string{
 	"Application": {
 		"": "destination ignoreDifferences info project revisionHistoryLimit source sourceHydrator sources syncPolicy",
@@ -47,7 +51,7 @@ var knownFields = map[string]map[string]string{
 	},
 }
 
-// skippingAnnotations keep a deployer from updating an object, if they have one of some values in any case.
+// skippingAnnotations keep a deployer from updating an object if they have one of the listed values, in upper or lower case.
 var skippingAnnotations = map[string]string{
 	"argocd.argoproj.io/hook":               "skip",
 	"argocd.argoproj.io/skip-reconcile":     "true",
@@ -63,8 +67,8 @@ type Edit struct {
 	WithReplicas bool
 }
 
-// Doubt returns why an edit may not be applied to an object as its rendering shows, or "". It asks each deployer between the file and
-// the object, also those of a ConfigMap or a Secret that passes the edit on.
+// Doubt returns why an edit may not reach an object in the cluster, although the rendering shows that it does, or "". It checks each
+// deployer between the file and the object, including the deployers of a ConfigMap or a Secret that passes the edit on.
 func (r *Rendering) Doubt(o *Object, e Edit) string {
 	if o.Release != nil && o.Release.HelmRelease != nil && o.Release.Directory == "" {
 		o = o.Release.HelmRelease
@@ -84,7 +88,7 @@ func (r *Rendering) Doubt(o *Object, e Edit) string {
 // generatedName matches the hash that Kustomize appends to a name, so that new content makes a new object.
 var generatedName = regexp.MustCompile(`-[2456789bcdfghkmt]{10}$`)
 
-// valuesFromDoubt asks the ConfigMaps and Secrets from which a HelmRelease may get an edit.
+// valuesFromDoubt checks the ConfigMaps and Secrets from which a HelmRelease may get an edit.
 func (r *Rendering) valuesFromDoubt(release *Object, e Edit) string {
 	for _, reference := range Items(release.Tree, "spec", "valuesFrom") {
 		holder := r.holders.find(release, Text(reference, "kind"), Text(reference, "name"))
@@ -97,8 +101,8 @@ func (r *Rendering) valuesFromDoubt(release *Object, e Edit) string {
 		if Text(holder.Tree, "immutable") == "true" && !generatedName.MatchString(holder.Name) {
 			return "the " + holder.Kind + " " + holder.Name + " is immutable"
 		}
-		isStray := holder.Root.Deployer == nil && holder.Root.start != release.Root.start
-		if isStray && r.deploysDirectories && len(r.repository.Roots) == 0 {
+		isUndeployed := holder.Root.Deployer == nil && holder.Root.start != release.Root.start
+		if isUndeployed && r.deploysDirectories && len(r.repository.Roots) == 0 {
 			return "nothing of Flux or Argo CD deploys " + holder.Root.start
 		}
 		if why := r.doubtAbove(holder, e); why != "" {
@@ -108,7 +112,7 @@ func (r *Rendering) valuesFromDoubt(release *Object, e Edit) string {
 	return ""
 }
 
-// doubtAbove asks an object and its deployers, up to the one that reads the edited file.
+// doubtAbove checks an object, its deployer, the deployer of that, and so on, up to the one that reads the edited file.
 func (r *Rendering) doubtAbove(o *Object, e Edit) string {
 	for ; o != nil; o = o.Root.Deployer {
 		if o.Release == nil && o.Patch == nil {
@@ -127,7 +131,7 @@ func (r *Rendering) doubtAbove(o *Object, e Edit) string {
 	return ""
 }
 
-// commonDoubt asks the annotations and labels that a deployer adds to each of its objects.
+// commonDoubt checks the annotations and labels that a deployer adds to each of its objects.
 func commonDoubt(metadata any, file string) string {
 	if why := objectDoubt(&Object{Tree: map[string]any{"metadata": metadata}}, file); why != "" {
 		return "sees to it that each object " + why
@@ -142,7 +146,8 @@ func objectDoubt(o *Object, file string) string {
 			return fmt.Sprintf("has the annotation %s: %s, so it is not updated", name, value)
 		}
 	}
-	// A file that people apply by hand has to follow the agent, or it would bring the old size back.
+	// If the resources are handed over to the agent, a deployer should ignore them. That does not hold for a file that people apply by
+	// hand. It has to be updated, or applying it would bring the old size back.
 	isAppliedByHand := o.Root != nil && o.Root.Deployer == nil && o.MadeBy == nil
 	if !isAppliedByHand && strings.Contains(Text(o.Tree, "metadata", "annotations", "tidemark.dev/hand-over"), "resources") {
 		return "has handed its resources over to the agent, so its deployer should leave them alone"
@@ -229,7 +234,8 @@ func (r *Rendering) helmReleaseDoubt(o *Object) string {
 	return unknownField("HelmRelease", o.Tree["spec"])
 }
 
-// fluxSourceDoubt asks the source from which a deployer takes a file. If the repository lacks that, it is the one that Flux was installed with.
+// fluxSourceDoubt checks the source, such as a GitRepository, from which a deployer takes a file. If the repository does not declare that
+// source, it is taken to be the one that Flux was installed with.
 func (r *Rendering) fluxSourceDoubt(deployer *Object, reference any, file string) string {
 	ignored := ""
 	if content, err := r.repository.readAll(".sourceignore"); err == nil {
@@ -338,7 +344,7 @@ func (r *Rendering) ignoredEverywhere() (rules []any) {
 	return rules
 }
 
-// sourceWithFile returns the source from which a root of Argo CD has a file: its own, or the one that lends it values.
+// sourceWithFile returns the source from which a root of Argo CD has a file: its own, or the one that provides its values.
 func sourceWithFile(root *Root, file string) any {
 	for _, entry := range texts(root.argoSource, "helm", "valueFiles") {
 		for _, source := range sourcesOf(root.application) {

@@ -10,6 +10,10 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
+// This file reads files for a Rendering, which is the result of rendering the repository with perhaps some files replaced. It records which
+// files each root (one deployment of a directory or a file) has read. After an edit, only the roots that have read the edited file are
+// rendered again.
+
 // Read returns the content of a file in this rendering, without the schemas of its CRDs.
 func (r *Rendering) Read(name string) ([]byte, error) {
 	if content, ok := r.replaced[name]; ok {

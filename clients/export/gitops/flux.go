@@ -14,6 +14,10 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
+// This file translates Flux's objects into requests to render. A Kustomization deploys a directory, with patches and variables. A
+// HelmRelease installs a chart, with values that may also come from ConfigMaps and Secrets. A "closure" has all objects that follow from
+// one entry point of the repository; see render.go.
+
 const (
 	fluxKustomizeGroup = "kustomize.toolkit.fluxcd.io"
 	fluxHelmGroup      = "helm.toolkit.fluxcd.io"
@@ -48,7 +52,7 @@ func (r *Rendering) fluxDirectory(spec map[string]any) string {
 	}
 	isInstalledWith := Text(spec, "sourceRef", "name") == "flux-system"
 	if directory == "." && !isInstalledWith && r.repository.kustomizationIn(".") == "" {
-		return "" // Every repository has a top, so that alone is no sign.
+		return "" // The path "." exists in every repository, so it is no sign that this one is meant.
 	}
 	return directory
 }
@@ -104,7 +108,8 @@ func (r *Rendering) chartOf(helmRelease *Object) string {
 	return ""
 }
 
-// installHelmReleases adds the release of each HelmRelease to its closure. That comes last, since any root may have its values.
+// installHelmReleases adds the release of each HelmRelease to its closure. It runs after all else is rendered, because a ConfigMap with the
+// values of a release may be anywhere in the repository.
 func (r *Rendering) installHelmReleases(ctx context.Context, closures []*closure) error {
 	r.holders = holders{}
 	for _, c := range closures {
@@ -194,7 +199,7 @@ func (r *Rendering) chartRequestOfFlux(o *Object) (q *chartRequest, inputs []*Ro
 	return q, inputs
 }
 
-// holders are the objects of a rendering from which Flux takes values or files.
+// holders indexes the objects from which Flux takes values or files: ConfigMaps, Secrets and sources such as a GitRepository.
 type holders map[kindAndName][]*Object
 
 func (h holders) add(objects []*Object) {
@@ -205,7 +210,8 @@ func (h holders) add(objects []*Object) {
 	}
 }
 
-// find returns the one that a HelmRelease refers to, or nil. Several clusters may each have one of that name, so the nearest counts.
+// find returns the ConfigMap or Secret that a HelmRelease refers to, or nil. Several clusters may each have one of that name. So it looks
+// first among the objects that are deployed together with the HelmRelease, then among those from the same entry point, and then everywhere.
 func (h holders) find(release *Object, kind, name string) *Object {
 	for _, isNear := range []func(*Object) bool{
 		func(o *Object) bool { return o.Root == release.Root },

@@ -12,9 +12,10 @@ import (
 	"sigs.k8s.io/kustomize/api/types"
 )
 
-// Many kustomizations have a gap: a remote resource, a chart or a plugin whose objects cannot be rendered. Their other objects still can
-// be, but Kustomize refuses a patch whose object is missing. Such a patch is therefore kept from it, and becomes an object of its own.
-// That shows what the patch sets, and that an edit of it reaches something.
+// Many kustomizations have a "gap": a remote resource, a chart or a plugin whose objects cannot be rendered. Their other objects can still
+// be rendered, but Kustomize refuses a patch whose object is missing. Such a patch is therefore left out of the stage, which is the copy of
+// the kustomization that Kustomize builds (see stage.go). It becomes an Object of its own instead. That shows what the patch sets, and that
+// an edit of it reaches something.
 
 // Patch says which objects outside the repository a patch is for.
 type Patch struct {
@@ -42,7 +43,7 @@ type scope struct {
 
 func newScope() *scope { return &scope{declared: map[kindAndName]bool{}} }
 
-// mayLack reports whether an object is not on the stage, but may be in a gap.
+// mayLack reports whether an object is not among the staged ones, but may come from a gap.
 func (s *scope) mayLack(kind, name string) bool {
 	return s.hasGaps && !s.declared[kindAndName{kind, name}]
 }
@@ -52,7 +53,8 @@ func (s *scope) include(inner *scope) {
 	s.hasGaps = s.hasGaps || inner.hasGaps
 }
 
-// rename adds the names that a prefix and a suffix give. The names grow with each level, so this stops where no repository gets.
+// rename adds the names that namePrefix and nameSuffix give to the declared objects. Each level of kustomizations may double the number of
+// names, so it stops at a number that no real repository reaches.
 func (s *scope) rename(prefix, suffix string) {
 	const mostNames = 100_000
 	if prefix+suffix == "" || len(s.declared) > mostNames {
@@ -69,15 +71,16 @@ func (l *level) addGap(gap, details string, paths ...string) {
 	l.problems = append(l.problems, l.withPaths(renderedWithout(l.file, gap, details), paths...))
 }
 
-// keepOnStage returns the documents of a patch that Kustomize is to apply, and keeps those for the stand-in that may be for a gap.
+// filterPatch returns the documents of a patch that Kustomize is to apply. Those that may be for an object in a gap are recorded in
+// l.unstaged.
 func (l *level) keepOnStage(documents []*yaml.Node, target *types.Selector) (kept []*yaml.Node) {
 	for _, document := range documents {
 		o := patchObject(TreeOf(document), target)
-		isOnStage := IsCRD(document) || !l.scope.mayLack(o.Kind, o.Name)
-		if l.scope.hasGaps && !isOnStage {
+		isStaged := IsCRD(document) || !l.scope.mayLack(o.Kind, o.Name)
+		if l.scope.hasGaps && !isStaged {
 			l.offStage = append(l.offStage, o)
 		}
-		if target != nil || !l.scope.hasGaps || isOnStage { // A target need not match anything.
+		if target != nil || !l.scope.hasGaps || isStaged { // A target need not match anything.
 			kept = append(kept, document)
 		}
 	}
@@ -104,8 +107,8 @@ const (
 	standInName  = "tidemark-stand-in"
 )
 
-// addStandIn adds one object that goes through Kustomize in place of those of a kustomization that are not on the stage. It comes out
-// with the namespace, the prefix and the suffix that they would get.
+// addStandIn adds a dummy object, the "stand-in", to a kustomization that has unstaged releases or patches. Kustomize gives it the
+// namespace, the prefix and the suffix that those would get, and resolveStandIn then copies these to them.
 func (l *level) addStandIn(_, to *types.Kustomization) error {
 	if len(l.offStage) == 0 {
 		return nil
@@ -117,14 +120,15 @@ func (l *level) addStandIn(_, to *types.Kustomization) error {
 	return err
 }
 
-// resolveStandIn returns the objects that one from Kustomize stands for, which is mostly itself.
+// resolveStandIn replaces a stand-in from Kustomize's output by the releases and patches that it represents. It returns any other object
+// unchanged.
 func (s *stage) resolveStandIn(built Object) []Object {
-	offStage := s.standIns[built.Kind]
-	if offStage == nil || !built.Is(standInGroup, built.Kind) {
+	unstaged := s.standIns[built.Kind]
+	if unstaged == nil || !built.Is(standInGroup, built.Kind) {
 		return []Object{built}
 	}
 	prefix, suffix, _ := strings.Cut(built.Name, standInName)
-	objects := slices.Clone(offStage)
+	objects := slices.Clone(unstaged)
 	for i := range objects {
 		o := &objects[i]
 		switch {

@@ -12,6 +12,9 @@ import (
 	"strings"
 )
 
+// This file reads a repository's .git directory, without running git. The export needs to know which files are tracked, because it reads no
+// others. It also compares the branch and the remotes with those that Flux or Argo CD deploy from.
+
 // gitDirectory is what Git keeps about one repository or submodule. Nothing of it is ever printed.
 type gitDirectory struct {
 	path    string // absolute, and without links

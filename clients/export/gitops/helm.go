@@ -16,7 +16,12 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// TagPrefix begins the keys that may be added to the top of any values, to see where they arrive. Templates do not get them.
+// This file turns the description of a Helm release, from Flux, Argo CD, Helmfile or Kustomize, into objects. If the chart is in the
+// repository, its templates are rendered. Otherwise only the layers of values are merged, and the release represents the workloads that it
+// would make.
+
+// TagPrefix begins the name of a tag. That is a key which a caller adds to the top of a document of values, to see which releases get that
+// document. Templates do not see tags.
 const TagPrefix = "tidemark-document-"
 
 // Release describes a Helm release. Its name, namespace and values are those of the Object.
@@ -81,7 +86,9 @@ type layer struct {
 	IsString         bool
 }
 
-// addTags passes on the tags of the map in which a deployer could have inline values, if the release has no values at all.
+// addTags handles a release that has a chart in the repository, but no values at all. holder is the map of the deployer to which inline
+// values could be added, such as the spec of a HelmRelease. Its tags (see TagPrefix) become values of the release, which shows the caller
+// where it can add values.
 func (q *chartRequest) addTags(holder map[string]any) {
 	hasValues := slices.ContainsFunc(q.Layers, func(l layer) bool { return l.File != "" || l.Text != "" || l.Tree != nil })
 	if hasValues || q.Directory == "" {
@@ -107,7 +114,8 @@ func (r *Rendering) lacksValues(q *chartRequest) bool {
 	return slices.ContainsFunc(q.Layers, func(l layer) bool { return l.File != "" && !l.IsOptional && !r.repository.has(l.File) })
 }
 
-// lacksOwnValues reports whether such a file should be in the release's chart, so that it cannot come from elsewhere.
+// lacksOwnValues is like lacksValues, but counts only files within the directory of the release's chart. Those cannot come from another
+// repository.
 func (r *Rendering) lacksOwnValues(q *chartRequest) bool {
 	isElsewhere := func(l layer) bool { return !isWithin(l.File, q.Directory) || strings.ContainsAny(l.File, ":$") }
 	return r.lacksValues(&chartRequest{Layers: slices.DeleteFunc(slices.Clone(q.Layers), isElsewhere)})
@@ -297,7 +305,8 @@ func (r *reading) runTemplates(ctx context.Context, c *chart, q *chartRequest) (
 	if failure != "" {
 		return &helmchart.Result{Failure: failure}, nil
 	}
-	// One release may pass a limit because of its values. After a second one it is the chart, which may have hundreds more.
+	// A single release may exceed the limit on time or memory because of its values. If two do, the chart is the cause. It may have
+	// hundreds of further releases, so those get the same failure without being tried.
 	if past := r.pastLimit[c]; len(past) == 2 {
 		return past[0], nil
 	}
@@ -342,7 +351,8 @@ func (in *installation) addResult(c *chart, result *helmchart.Result) (cause str
 	return ""
 }
 
-// partFor returns a release with only the values that some subcharts get. It stands for the objects of those.
+// partFor returns a copy of a release with only the values that some missing subcharts get. The copy represents the objects that those
+// subcharts would make.
 func partFor(whole Object, subcharts [][]string) Object {
 	part, release := whole, *whole.Release
 	release.IsRendered = false

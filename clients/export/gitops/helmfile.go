@@ -10,6 +10,9 @@ import (
 	"strings"
 )
 
+// This file reads the releases of Helmfile. It follows only plain YAML. A template, and a field such as inherit, become a Problem, which
+// keeps edits out of the files that they may use.
+
 // helmfileKind is the kind of the object that stands for a plain file of Helmfile. Its name is the path of that.
 const helmfileKind = "Helmfile"
 

@@ -14,8 +14,8 @@ import (
 	"strings"
 )
 
-// This file reads Git's index in the versions 2 to 4, which gitformat-index(5) describes. The program git may be missing, and refuses
-// a work tree of another user.
+// This file reads Git's index, which lists the tracked files, in the versions 2 to 4 that gitformat-index(5) describes. The export does not
+// run git for that, because git may not be installed, and refuses a work tree that belongs to another user.
 
 const (
 	// maxPathBytes is the length of the longest path, as on Linux.

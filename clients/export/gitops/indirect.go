@@ -12,8 +12,9 @@ import (
 	"strings"
 )
 
-// Many teams make their Applications with a chart, from a list in its values. If the chart is not in the repository, the list still
-// tells which directories are deployed, and how often.
+// Many teams make their Applications of Argo CD with a Helm chart, from a list in its values. If that chart is not in the repository, it
+// cannot be rendered. But the list still shows which directories are deployed, and how often, so this file reads it. It also looks for
+// paths in the objects from which Flux generates others, such as a ResourceSet.
 
 // looseValues is the kind of the object that stands for a file of values which no known release has.
 const looseValues = "file of values"
@@ -26,7 +27,8 @@ func mayListApplications(name string, content []byte) bool {
 func (r *Rendering) requestsInValues(o *Object) (requests []request) {
 	var visit func(tree, parent any, keys []string)
 	visit = func(tree, parent any, keys []string) {
-		// With the key sync, Flux is told its first directory. That is a start, and no further deployment.
+		// Under the key sync, Flux is told the directory that it begins with. That directory is rendered as an entry point anyway, and must
+		// not count as deployed a second time.
 		if key := keys[len(keys)-1]; key != "sync" && r.isSource(Map(tree), Map(parent)) {
 			destination := map[string]any{
 				"name":      Text(parent, "destination", "name"),

@@ -19,6 +19,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/phrase"
 )
 
+// This file runs Kustomize, as a library, within limits on time and memory. It builds a stage, which is a safe copy of a kustomization in
+// memory (see stage.go). A kustomization that fails becomes a Problem of the output, so that the rest of the repository can still be
+// rendered.
+
 // settings are what Flux or Argo CD add to the kustomization of a root.
 type settings struct {
 	Namespace, NamePrefix, NameSuffix string
@@ -132,8 +136,8 @@ func (s *stage) build(out *output) (err error) {
 // maxCopiedBytes bounds what one JSON patch may copy within an object. The API server takes no larger object.
 const maxCopiedBytes = 3 << 20
 
-// The stage bounds what Kustomize is given, but patches and replacements can copy a part of an object into itself, and double it each time.
-// A build cannot be stopped, so one that passes these limits ends the program's work.
+// The stage limits the input of Kustomize, but patches and replacements can copy a part of an object into itself, and so double it each
+// time. A running build cannot be stopped, so one that exceeds these limits makes the whole export fail.
 const (
 	maxBuildTime   = 5 * time.Minute
 	maxBuildGrowth = 600 << 20

@@ -10,6 +10,10 @@ import (
 	"strings"
 )
 
+// This file has the results of rendering a repository. An Object is something that the repository deploys, and its Root says from which
+// directory or file, and by which deployer. Roots form chains: an Application may deploy a directory with further Applications. The first
+// root of a chain is its "start".
+
 // Root is one deployment of a directory or a file. A directory that is deployed twice has two roots.
 type Root struct {
 	// Path is the directory or the file. It is empty if the source is another repository or a chart.
@@ -18,7 +22,8 @@ type Root struct {
 	Deployer *Object
 	// Cluster is the name that the deployer has for its cluster, or "".
 	Cluster string
-	// Environment is set if the root follows from an assumed release. It is the name of that one's values, such as prod for values-prod.yaml.
+	// Environment is set if the root follows from a release that is only assumed to exist (see assumed.go). It is taken from the name of
+	// that release's values, such as prod for values-prod.yaml.
 	Environment string
 	// Kustomization is the file in Path, or "" if there is none.
 	Kustomization string
@@ -26,8 +31,9 @@ type Root struct {
 	HasPatches, HasReplacements bool
 	// NamePrefix and NameSuffix are added to names after the patches of this root.
 	NamePrefix, NameSuffix string
-	// IsReached says that it counts as deployed. That is so if the user's roots lead to it, or else if a deployer does, or else if no
-	// deployer has a directory of this repository. Any other root can only veto an edit.
+	// IsReached says that the root counts as deployed. If the user has named roots with --root, it has to follow from one of those.
+	// Otherwise, if Flux or Argo CD deploys a directory of this repository, it has to belong to a chain with a deployer. Otherwise every
+	// root counts. Objects of other roots are not edited, but can prevent an edit of a file that they share.
 	IsReached bool
 
 	id    string
@@ -96,7 +102,8 @@ func (r *Root) IsNamedAfter(name string) bool {
 	return r.Path != "" && path.Base(r.Path) == name
 }
 
-// Repeated returns the root, this one or one that leads to it, that may be deployed to several clusters alike, and why. It may be nil.
+// Repeated looks for a root that may be deployed to several clusters with the same content, among this one and those that lead to it. It
+// returns that root and the reason, or nil.
 func (r *Root) Repeated() (root *Root, why string) {
 	for ; r != nil; r = r.parent() {
 		if r.repeated != "" {

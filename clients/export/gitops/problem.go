@@ -11,6 +11,10 @@ import (
 	"strings"
 )
 
+// This file records the parts of a repository that cannot be rendered, such as a broken kustomization or a template of Applications. Nobody
+// can tell what an edit would change in such a part. So each Problem has a generous guess of the files that it may use, and the export does
+// not edit those.
+
 // Problem is something that cannot be rendered.
 type Problem struct {
 	// Message is a sentence that names it.
@@ -147,8 +151,8 @@ var (
 	pathField    = regexp.MustCompile(`(?m)^[ -]*path: *(.+)$`)
 )
 
-// matchesOf returns the paths that a path with placeholders of a template may become. One that has nothing else could be anything, in
-// any repository, and so gives none.
+// matchesOf returns the existing paths that a template such as envs/{{name}} may become. A template with nothing but placeholders could be
+// any path in any repository, and so matches none.
 func (r *Repository) matchesOf(template string) []string {
 	pattern := path.Clean(strings.TrimLeft(placeholders.ReplaceAllString(template, "*"), "/"))
 	if strings.Trim(pattern, "*/.") == "" {

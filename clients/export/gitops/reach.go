@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// Every start is rendered, since any of them may share a file with another. But a repository also has overlays that nobody deploys any
-// more, and lists some Applications twice. This file tells which roots count as deployed, and which are the same.
+// A root is one deployment of a directory or a file, and a start is a root that nothing in the repository deploys, such as the outermost
+// kustomization. Every start is rendered, since any of them may share a file with another. But a repository also has overlays that nobody
+// deploys any more, and lists some Applications twice. This file decides which roots count as deployed, and which are duplicates.
 
 const maxNamedRoots = 100
 
@@ -103,7 +104,7 @@ func (r *Rendering) markFrom(name string) (found bool) {
 	return found
 }
 
-// IsListedWith reports whether another object is this one, which Argo CD is told of twice.
+// IsListedWith reports whether two objects are the same object in the cluster, because their Application reaches Argo CD on two paths.
 func (o *Object) IsListedWith(other *Object) bool {
 	a, b := o.Root, other.Root
 	isAlike := a.output == b.output && o.index == other.index && o.Namespace == other.Namespace
@@ -132,7 +133,7 @@ func (r *Root) isSameApplication(other *Root) bool {
 	return r.application != nil && other.application != nil && strings.TrimPrefix(r.id, r.start) == strings.TrimPrefix(other.id, other.start)
 }
 
-// HasStageOf reports whether two roots mention the same of the usual names of environments.
+// MentionsSameEnvironments reports whether the names of two roots contain the same of the usual words for environments, such as prod.
 func (r *Root) HasStageOf(other *Root) bool {
 	return !slices.ContainsFunc([]string{"prod", "prd", "live", "stag", "stg", "test", "dev", "qa", "uat"}, func(word string) bool {
 		return strings.Contains(r.String()+r.Cluster, word) != strings.Contains(other.String()+other.Cluster, word)

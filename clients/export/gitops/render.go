@@ -12,6 +12,13 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/helmchart"
 )
 
+// This file renders a whole repository. It begins with each "start", such as a kustomization that no other includes. If the output has
+// deployers, such as Applications of Argo CD, each gives "requests" to render further directories or charts, and so on. Each rendered
+// request is a Root, and a "closure" has the objects of all roots that follow from one start.
+//
+// The outputs are cached with the files that they were made from. Rendering again with a few edited files rebuilds only the roots that read
+// those files.
+
 // maxRoots bounds the roots of a repository. A few ApplicationSets that multiply could make millions.
 const maxRoots = 50_000
 
@@ -36,7 +43,7 @@ type Rendering struct {
 type start struct {
 	file       string
 	isIncluded bool // it is a kustomization that others include, which may be deployed by itself all the same
-	isOverlay  bool // it is one of those that probably is
+	isOverlay  bool // it is included, but probably is deployed by itself too
 
 	release     *chartRequest
 	environment string // see Root
@@ -180,7 +187,7 @@ func (r *Rendering) addRoot(ctx context.Context, c *closure, q request, deployer
 	c.seen[q.id] = true
 	hasOnlyDefaults := c.start.release != nil && path.Base(c.start.file) == "Chart.yaml"
 	if hasOnlyDefaults && q.release != nil && r.lacksOwnValues(q.release) {
-		return nil, nil // The first chart has to be told an environment, so nobody installs it like this.
+		return nil, nil // The outer chart needs the values of an environment, so nobody installs it with only its defaults.
 	}
 	if isRecursive(q, deployer) {
 		c.problems = append(c.problems, r.withPaths(cannotRender("the chart "+q.source, "it installs itself again and again"), q.source))
@@ -261,7 +268,7 @@ func place(out *output, q request, s start, deployer *Object) []*Object {
 	return objects
 }
 
-// linkReleases tells the objects of a root which release has made them, and the releases which HelmRelease has.
+// linkReleases sets MadeBy of the objects of a root that come from a chart, and HelmRelease of the releases that Flux installs.
 func linkReleases(objects []*Object, deployer *Object) {
 	rendered := map[string]*Object{}
 	isOfFlux := deployer != nil && isHelmRelease(deployer)
@@ -361,7 +368,8 @@ func (r *Rendering) hasFilesOf(out *output) bool {
 	return true
 }
 
-// renderFiles reads plain manifests. A repository has many files that are none, such as templates, so those are no problem.
+// renderFiles reads plain manifests. A repository has many YAML files that are not manifests, such as templates, so a file that cannot be
+// parsed is usually skipped without a Problem.
 func (r *Rendering) renderFiles(names []string) *output {
 	reading := r.newReading()
 	out := &output{files: reading.files}

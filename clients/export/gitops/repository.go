@@ -17,6 +17,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
 )
 
+// This file opens a repository, and lists the files that may have manifests. The whole repository is read, because an overlay anywhere may
+// include a base. But only the directory or file that the user has passed to --write may be changed.
+
 const (
 	// maxEntries bounds the files and directories that are listed.
 	maxEntries = 1_000_000
@@ -83,8 +86,9 @@ func (r *Repository) Close() error {
 	return r.root.Close()
 }
 
-// checkLinks returns an error if a path passes through a link that Git tracks, and ends at something that it does not track. A commit
-// could otherwise replace the directory that a job names, and have another repository read, or files that are in none.
+// checkLinks returns an error if a path passes through a link that Git tracks, and ends at something that Git does not track. Otherwise a
+// commit could replace the directory that a CI job passes to --write by a link. The export would then read another repository, or files
+// outside of any.
 func checkLinks(name, resolved string) error {
 	for link := filepath.Clean(name); link != filepath.Dir(link); link = filepath.Dir(link) {
 		if _, err := os.Readlink(link); err != nil {

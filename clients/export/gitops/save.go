@@ -9,6 +9,9 @@ import (
 	"path"
 )
 
+// This file writes the edited files to the disk, either all or none. It first puts the old and the new content of each file into temporary
+// files, and then renames the new ones into place. If a rename fails, it renames the old ones back.
+
 // Change is the new content of a file. Like all content in this package, it is without the schemas of CRDs.
 type Change struct {
 	Path          string

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// The export runs no script. This file reads them for the charts that they install, and for the files that they write.
+// The export runs no script, but this file searches scripts and pipelines for two things. A chart that a script installs may have releases
+// that the rendering lacks. A file that a script writes must not be edited, because the next run would undo the edit.
 
 var (
 	scriptName  = regexp.MustCompile(`\.(sh|bash|mk|tf)$|^(Makefile|[Jj]ustfile|Jenkinsfile)$`)

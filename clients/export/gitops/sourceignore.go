@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// fluxIgnores reports whether the rules of a Flux source keep a file from the cluster. They are written like those of Git, but can
-// include a file of an excluded directory. They have no say in what the export reads.
+// fluxIgnores reports whether a source of Flux leaves a file out, so that an edit of it would never reach the cluster. The rules come from
+// .sourceignore and from the source's field ignore. They are written like those of .gitignore, but can include a file of an excluded
+// directory. They do not affect which files the export reads.
 func fluxIgnores(rules, file string) bool {
 	segments := strings.Split(file, "/")
 	for _, rule := range slices.Backward(strings.Split(strings.TrimPrefix(rules, "\ufeff"), "\n")) {

@@ -18,9 +18,12 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// Kustomize has no switch that keeps it off the network: it downloads any file that is named by a URL, and runs git for anything that
-// looks like a repository. So it never sees the repository. It builds a stage, which is a copy in memory that has only the fields that
-// are known here, and in which every file has a name that was made here.
+// Kustomize has no switch that keeps it off the network: it downloads any file that is named by a URL, and runs git for anything that looks
+// like a repository. So it is never given the repository itself. This file copies a kustomization, with all that it includes, into a file
+// system in memory, which is called the "stage". The copy has only the fields that this package knows, and every file in it has a generated
+// name, such as staged7.
+//
+// A part that cannot be copied, such as a remote resource, is a "gap". See gaps.go.
 
 // These limit one root. Each inclusion counts, so a few levels of directories that are included twice cannot grow without end.
 const (
@@ -63,7 +66,7 @@ type level struct {
 	directory, staged string
 	file              string // for messages
 	scope             *scope
-	offStage          []Object // its releases, and its patches for gaps
+	offStage          []Object // what Kustomize is not given: its Helm releases, and its patches for objects in gaps
 }
 
 // addRoot adds the directory that is to be built, and returns its kustomization.
@@ -245,7 +248,8 @@ var loginOrQuery = regexp.MustCompile(`[^/]*@|\?.*`)
 // withoutLogin returns a URL without the parts that may have a token.
 func withoutLogin(url string) string { return loginOrQuery.ReplaceAllString(url, "") }
 
-// addResources adds files and directories. One that cannot be read is a gap, as a resource changes no other.
+// addResources adds the files and directories of the field resources. One that cannot be read is only a gap, and no error: a resource
+// changes no other resource, so the rest can still be rendered correctly.
 func (l *level) addResources(from, to *types.Kustomization) error {
 	var missing, mayInclude []string
 	for _, entry := range from.Resources {

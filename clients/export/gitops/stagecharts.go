@@ -11,6 +11,10 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
+// This file handles the field helmCharts of a kustomization, and the patches that Flux applies to a chart's output. Kustomize would run the
+// program helm for a chart. Instead, the chart is rendered here, and its objects are added as a plain resource to the stage, which is the
+// copy that Kustomize builds (see stage.go).
+
 // These fields carry Object.installation and the namespace of a release through Kustomize.
 const (
 	installationKey     = "tidemarkInstallation"
@@ -86,7 +90,8 @@ func (l *level) layersOf(entry types.HelmChart) ([]layer, error) {
 	return layers, nil
 }
 
-// addInstallation adds the objects of a release as a resource, and the release itself to the stand-in.
+// addInstallation adds the objects of a release as a resource. The release itself is no Kubernetes object, so it is recorded as unstaged;
+// see addStandIn.
 func (l *level) addInstallation(in *installation, to *types.Kustomization) error {
 	l.installations++
 	id := strconv.Itoa(l.installations)

@@ -14,7 +14,8 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// This file adds to a stage what changes objects: patches and transformers.
+// This file copies the patches and transformers of a kustomization to the stage, which is the safe copy in memory that Kustomize builds
+// (see stage.go).
 
 // addPatches adds the patches of all three fields, in the order in which Kustomize applies them.
 func (l *level) addPatches(from, to *types.Kustomization) error {
@@ -48,7 +49,7 @@ func (l *level) addPatches(from, to *types.Kustomization) error {
 	return nil
 }
 
-// readPatch returns the text of a patch, as far as it is for objects on the stage.
+// readPatch returns the text of a patch, without the documents that Kustomize would refuse because their object cannot be rendered.
 func (l *level) readPatch(patch types.Patch) (string, error) {
 	file, err := yamledit.Parse([]byte(patch.Patch))
 	if patch.Path != "" {

@@ -7,7 +7,9 @@ import (
 	"slices"
 )
 
-// This file finds the roots that no object of the repository deploys. Somebody applies those by hand, or from another repository.
+// This file finds the "starts" of a repository: the kustomizations, files and charts that none of its objects deploys. Somebody applies
+// those by hand, or from another repository. Each candidate is rendered with all that it deploys, which gives its "closure". A candidate
+// that the closure of another one reads is no start.
 
 // search has the starts that no other one has reached so far.
 type search struct {
@@ -103,10 +105,10 @@ func (r *Rendering) findStarts(ctx context.Context) ([]*closure, error) {
 	return closures, nil
 }
 
-// sortKustomizations returns the kustomizations that no other includes, and then the rest. Components are in neither list.
+// sortKustomizations returns the kustomizations that no other includes (outer), and the rest (inner). Components are in neither list.
 //
-// The overlays are directories that look like an environment from which another one is derived, as a standby may be from production: each
-// sets a namespace, includes a base, and is all that a directory beside it includes.
+// overlays has the directories that are included, but look like an environment of their own, as production does if a standby is derived
+// from it. Such a directory sets a namespace, includes a base, and is itself the only base of a directory beside it.
 func (r *Rendering) sortKustomizations() (outer, inner []string, overlays map[string]bool) {
 	included, isOverlay, hasDerived := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	var all []string
@@ -144,8 +146,9 @@ func (r *Rendering) sortKustomizations() (outer, inner []string, overlays map[st
 	return outer, inner, isOverlay
 }
 
-// findDeployedBases finds the included kustomizations that are probably deployed by themselves too. That is so if one names a namespace
-// that all who include it replace, as when staging is an overlay of production.
+// findDeployedBases finds the included kustomizations that are probably deployed by themselves too, and clears IsIncluded of their objects.
+// That is so if a kustomization names a namespace, and all that include it replace that namespace, as when staging is an overlay of
+// production.
 func (r *Rendering) findDeployedBases() {
 	roots := map[string]map[*Root]bool{} // that have objects in a namespace
 	for _, o := range r.Objects {

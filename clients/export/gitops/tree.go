@@ -14,7 +14,8 @@ import (
 // A tree is YAML as plain values: a map[string]any, a []any, a string, a literal, or nil. Trees are shared between
 // renderings, so they are never changed.
 
-// literal is a number or a boolean, as it is written. Only a chart tells it from a string: to a template, "false" is true.
+// literal is a number or a boolean, as it is written. The difference from a string matters only to a chart: in a template, the string
+// "false" counts as true.
 type literal string
 
 // looksLiteral matches the usual numbers, and the booleans of YAML 1.1, which Kubernetes and Helm read.

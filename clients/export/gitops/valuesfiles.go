@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// This file finds the values that a script may give to a chart, by their paths and their keys.
+// This file guesses which files, such as envs/prod/web.yaml, are values that a script gives to a chart of the repository. It goes by their
+// paths and their keys. assumed.go makes a release of each, so that an edit of the chart's defaults is known to reach it.
 
 // valuesFile seems to have the values of a chart for an environment.
 type valuesFile struct{ chart, name, environment string }

@@ -11,9 +11,12 @@ import (
 	"strings"
 )
 
-// Templates, generators and errors can put any file that they read into the text of a pull request. A work tree also has files that are
-// not for its readers: the job's token in .git, and secrets. So all reads go through workTree.Open, which has only the paths in Git's
-// index. Ignore rules play no part, because a commit can change them. The one exception is readArchive, for the dependencies of a chart.
+// This file limits which files of the disk the export can read.
+//
+// Templates, generators and errors can put any file that they read into the text of a pull request. A work tree also has files that readers
+// of the pull request must not see, such as secrets, and the CI job's token in .git. So all reads go through workTree.Open, which opens
+// only the paths in Git's index. Ignore rules play no part, because a commit can change them. The one exception is readArchive, for the
+// dependencies of a chart.
 
 var (
 	errUntracked = errors.New("Git does not track it")

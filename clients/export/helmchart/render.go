@@ -22,6 +22,8 @@ import (
 	"helm.sh/helm/v4/pkg/strvals"
 )
 
+// This file renders one release with Helm's libraries. It runs in the worker process, which worker.go limits in time and memory.
+
 // render does what helm template does.
 func render(q *Request) (result *Result) {
 	result = &Result{}
@@ -202,7 +204,8 @@ func hideKeys(c *chart.Chart, values map[string]any, prefix string) {
 	}
 }
 
-// inspect adds the missing subcharts and the violations of a chart, whose values are below some keys.
+// inspect records the missing subcharts of a chart, and the values that violate its schema. It does the same for each subchart. keys lead
+// from the top of the release's values to the values of this chart.
 func (r *Result) inspect(c *chart.Chart, values map[string]any, keys []string) {
 	r.addViolations(validate(c.Schema, values), keys)
 	present := map[string]bool{}

@@ -9,6 +9,9 @@ import (
 	"time"
 )
 
+// This file is the worker: the second process of this executable, in which the templates of charts run. A Renderer sends it requests over a
+// pipe. The worker exits if a chart takes too much time or memory, because Go cannot stop a running template in any other way.
+
 // workerVariable is set in the environment of the process that renders.
 const workerVariable = "TIDEMARK_INTERNAL_CHART_WORKER"
 
@@ -25,8 +28,8 @@ const (
 	exitOutOfMemory = 11
 )
 
-// The worker takes over before main, so that every executable with this package can be one. A test that had to call it, and did not,
-// would start itself without end.
+// init turns the process into the worker before main runs, so that every executable with this package can be one. If main had to call the
+// worker, a test binary that forgot the call would run its tests instead, and so start itself again without end.
 func init() {
 	if os.Getenv(workerVariable) != "" {
 		serve()

@@ -7,10 +7,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file compares the amounts of a block with those of a service, as evidence that the block is the service's.
+// This file compares the amounts (requests and limits) of a block of YAML with those that a service has in the cluster. Equal amounts are
+// evidence that the service is deployed from that block. For example, if the overlay for staging requests 256Mi, the one for production
+// 2Gi, and the pods have 2Gi, then the pods are probably from production.
 
-// narrowByAmounts drops the candidates whose amounts have nothing in common with the service's, if another one has those. Amounts are weak
-// evidence: between a merge and its deployment, the other cluster's file may be the one that looks like the service.
+// narrowByAmounts drops the candidates whose amounts have nothing in common with the service's, provided that another candidate has the
+// service's amounts.
+//
+// Amounts are weak evidence. Between a merge and its deployment, the right file already differs from the cluster, and another cluster's
+// file may be the one that looks like the service. So a candidate that may just have been changed is kept too.
 func (m *matcher) narrowByAmounts(e Entry, found []match) []match {
 	fits := func(c match) bool { return len(c.inDoubt) > 0 || m.hasPresentAmounts(e, c.object, c.block) }
 	if len(found) > 1 && !slices.ContainsFunc(found, fits) {
@@ -22,11 +27,11 @@ func (m *matcher) narrowByAmounts(e Entry, found []match) []match {
 	return prefer(found, func(c match) bool { return fits(c) || m.mayBeAhead(e, c) })
 }
 
-// mayBeAhead reports whether somebody may just have changed a candidate: it still has the service's amounts of CPU or of memory, or its
-// requests are near the recommended ones.
+// mayBeAhead reports whether a candidate may be the service's manifest with a change that is not deployed yet. That is so if it still has
+// the service's amounts of either CPU or memory, or if its requests are within a factor of 1.5 of the recommended ones.
 func (m *matcher) mayBeAhead(e Entry, c match) bool {
 	if c.object.Release != nil && c.object.Release.Failure != "" {
-		return true // Nothing shows its amounts.
+		return true // The chart cannot be rendered, so its amounts are unknown.
 	}
 	blocks := []path{c.block}
 	if c.block == nil {
@@ -43,7 +48,7 @@ func (m *matcher) mayBeAhead(e Entry, c match) bool {
 			return true
 		}
 		if 10*r.MemoryRequest < 9*e.Requests.MemoryBytes {
-			return false // An export leaves headroom, so a size without that is rather a smaller environment's.
+			return false // An export leaves headroom. A block with this little memory is more likely that of a smaller environment.
 		}
 		return isNear(r.CPURequest, e.Requests.CPUMillis) && isNear(r.MemoryRequest, e.Requests.MemoryBytes)
 	})
@@ -58,15 +63,18 @@ func (m *matcher) hasPresentAmounts(e Entry, o *gitops.Object, block path) bool 
 	if hasAmountsOf(written, resourcesOf(e.Unchanged())) || hasAmountsOf(written, resourcesOf(e)) {
 		return true
 	}
+	// An earlier export may have written more memory than is recommended, because a setting such as -Xmx needs it. Reading the setting is
+	// slow, so first check that the CPU fits.
 	written.MemoryRequest, written.MemoryLimit = 0, 0
-	if written != (kube.Resources{}) && !hasAmountsOf(written, resourcesOf(e)) { // Reading the setting takes time.
+	if written != (kube.Resources{}) && !hasAmountsOf(written, resourcesOf(e)) {
 		return false
 	}
 	written, _ = resourcesAt(o.Tree, block)
 	return hasAmountsOf(written, resourcesOf(m.withSetting(e, m.evidenceIn(o, block))))
 }
 
-// hadAmounts reports whether a block has amounts that the service once had. An agent resizes pods without telling the repository.
+// hadAmounts reports whether a block has amounts that the service once had. An agent resizes pods without changing the repository, so the
+// right block may still have an earlier size.
 func (m *matcher) hadAmounts(e Entry, o *gitops.Object, block path) bool {
 	written, err := resourcesAt(o.Tree, block)
 	if block == nil || err != nil {
@@ -93,8 +101,8 @@ func resourcesOf(e Entry) kube.Resources {
 	return r
 }
 
-// hasAmountsOf reports whether each amount that is written is that of a size. What is not written may come from a chart or a LimitRange,
-// but a block without any amount fits only a size without any.
+// hasAmountsOf reports whether each amount that is written in a block equals the same amount of a size. An amount that the block lacks is
+// ignored, as it may come from a chart or a LimitRange. But a block without any amount fits only a size without requests.
 func hasAmountsOf(written, of kube.Resources) bool {
 	if written == (kube.Resources{}) {
 		return of.CPURequest == 0 && of.MemoryRequest == 0

@@ -9,23 +9,28 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/gitops"
 )
 
-// When edits do harm, a few renderings with subsets of them tell which. A plan is cleared of a harm if it was in a rendering without that
-// harm. For each bit of the plans' numbers, one subset has those with the bit and another those without. That clears all but the culprit
-// of each harm at once, however many harms there are.
+// The proof renders the repository with the edits of all services at once. If that also changes something that should have stayed as it is,
+// this file finds out which service's edits have caused that side effect.
+//
+// It renders the repository a few more times, each time with a subset of the edit sets. An edit set is cleared of a side effect if it was
+// part of a rendering without that side effect. The edit sets are numbered, and each bit of the numbers gives two subsets: the edit sets
+// with that bit, and those without it. So 14 renderings are enough for 100 edit sets. They clear all but the cause of each side effect,
+// however many side effects there are.
 
-// harm is a change of an object for which there is no plan.
+// sideEffect is a change of a rendered object that no edit set intends.
 type harm struct {
 	object *gitops.Object
 	what   string
 }
 
-// harmKey identifies a harm in all renderings, by its object and the pointer of the value that has changed. That is "" for the whole.
+// sideEffectKey identifies a side effect in all renderings, by its object and by the JSON pointer of the value that has changed. The
+// pointer is "" if the object is affected as a whole.
 type harmKey struct {
 	object gitops.ID
 	at     string
 }
 
-// inquiry looks for the plans that have caused some harms.
+// sideEffectSearch looks for the edit sets that have caused some side effects.
 type inquiry struct {
 	*prover
 	plans  []plan
@@ -33,68 +38,73 @@ type inquiry struct {
 	trials []trial
 }
 
-// trial is a rendering with some of the plans.
+// subsetResult holds the side effects of a rendering with a subset of the edit sets.
 type trial struct {
-	has   []bool // by plan
+	has   []bool // whether each edit set is in the subset
 	harms map[harmKey]harm
 }
 
-// blame returns what some plans do wrong, by their index. It blames at least one.
-func (p *prover) blame(ctx context.Context, plans []plan, harms map[harmKey]harm) (map[int]string, error) {
-	q := &inquiry{prover: p, plans: plans, harms: harms}
-	isHarmed, inRoot := map[string]bool{}, map[string][]int{}
-	for key := range harms {
-		isHarmed[key.object.Root()] = true
+// attributeSideEffects returns the edit sets that cause side effects: a description of what each does wrong, by its index. It returns at
+// least one.
+func (p *prover) blame(ctx context.Context, sets []plan, sideEffects map[harmKey]harm) (map[int]string, error) {
+	q := &inquiry{prover: p, plans: sets, harms: sideEffects}
+	isAffected, inRoot := map[string]bool{}, map[string][]int{}
+	for key := range sideEffects {
+		isAffected[key.object.Root()] = true
 	}
-	// Most harm is from a plan for the same root. Such plans can be numbered within each root, and one that is alone needs no number.
+	// Most side effects come from an edit set for the same root, which is the same deployment of a directory. If all do, each root can
+	// number its edit sets by itself, which takes fewer renderings. An edit set that is alone in its root needs no rendering at all.
 	var all []int
-	for i, plan := range plans {
+	for i, set := range sets {
 		all = append(all, i)
-		if root := plan.object.ID().Root(); isHarmed[root] {
+		if root := set.object.ID().Root(); isAffected[root] {
 			inRoot[root] = append(inRoot[root], i)
 		}
 	}
-	if err := q.try(ctx, func(i int) bool { return !isHarmed[plans[i].object.ID().Root()] }); err != nil {
+	// Render with only the edit sets of the other roots. If that shows a side effect, any edit set may be the cause.
+	if err := q.try(ctx, func(i int) bool { return !isAffected[sets[i].object.ID().Root()] }); err != nil {
 		return nil, err
 	}
 	groups := slices.Collect(maps.Values(inRoot))
-	isFromElsewhere := len(q.trials[0].harms) > 0 || len(inRoot) < len(isHarmed)
+	isFromElsewhere := len(q.trials[0].harms) > 0 || len(inRoot) < len(isAffected)
 	if isFromElsewhere {
 		groups = [][]int{all}
 	}
 	if err := q.tryParts(ctx, groups); err != nil {
 		return nil, err
 	}
-	blamed := map[int]string{}
-	for key, h := range harms {
+	failures := map[int]string{}
+	for key, h := range sideEffects {
 		suspects := inRoot[key.object.Root()]
 		if isFromElsewhere {
 			suspects = all
 		}
 		for _, i := range q.culprits(key, suspects) {
-			if blamed[i] == "" || h.what > blamed[i] { // The order of a map must not decide.
-				blamed[i] = h.what
+			if failures[i] == "" || h.what > failures[i] { // The order of a map must not decide.
+				failures[i] = h.what
 			}
 		}
 	}
-	return blamed, nil
+	return failures, nil
 }
 
-func (q *inquiry) try(ctx context.Context, has func(plan int) bool) error {
+// try renders the repository with the edit sets for whose index has returns true, and records the side effects.
+func (q *inquiry) try(ctx context.Context, has func(index int) bool) error {
 	t := trial{has: make([]bool, len(q.plans))}
-	var plans []plan
-	for i, plan := range q.plans {
+	var sets []plan
+	for i, set := range q.plans {
 		if has(i) {
-			t.has[i], plans = true, append(plans, plan)
+			t.has[i], sets = true, append(sets, set)
 		}
 	}
-	result, err := q.prover.try(ctx, plans)
+	result, err := q.prover.try(ctx, sets)
 	t.harms = result.harms
 	q.trials = append(q.trials, t)
 	return err
 }
 
-// tryParts tries subsets that tell the plans of each group apart. A harm may have several culprits, so those of a small group are tried singly.
+// tryParts renders subsets that tell the edit sets of each group apart. A side effect may have several causes, which subsets by bits cannot
+// separate. So if all groups are small, their members are tried one by one.
 func (q *inquiry) tryParts(ctx context.Context, groups [][]int) error {
 	const mostSingly = 8
 	numbers, largest := map[int]int{}, 0
@@ -121,7 +131,8 @@ func (q *inquiry) tryParts(ctx context.Context, groups [][]int) error {
 	return nil
 }
 
-// culprits returns the suspects that no trial has cleared of a harm. If it takes several of them together, all that may reach it count.
+// findCauses returns the suspects that no rendering has cleared of a side effect. If all are cleared, it takes several of them together. Of
+// several suspects, those count that edit a file of the affected object, if there are any.
 func (q *inquiry) culprits(key harmKey, suspects []int) []int {
 	clean := slices.DeleteFunc(slices.Clone(q.trials), func(t trial) bool {
 		return t.harms[key].object != nil || t.harms[harmKey{object: key.object}].object != nil

@@ -12,9 +12,14 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/gitops"
 )
 
-// A chart's defaults serve every release of it, known or not. So an amount that a workload has from them is overridden in the values of
-// its own release. The trace shows under which keys, since the release's values have the same token as the workload.
+// This file decides where a size is written if the workload comes from a Helm chart.
+//
+// A chart's defaults, such as its values.yaml, serve every release of the chart, including releases that this repository does not show. So
+// an amount (a request or a limit) that a workload gets from the defaults is overridden in the values of the workload's own release. The
+// trace (see trace.go) shows under which keys: it puts a unique number in place of the default, and that number appears both in the
+// workload and in the merged values of the release.
 
+// isRendered reports whether an object is a Helm release whose chart has been rendered.
 func isRendered(o *gitops.Object) bool { return o.Release != nil && o.Release.IsRendered }
 
 // releaseOf returns the release that an object is, or whose chart has made it. It may be nil.
@@ -28,14 +33,14 @@ func releaseOf(o *gitops.Object) *gitops.Object {
 // isAssumed reports whether an object is from a chart that nothing in the repository installs.
 func isAssumed(o *gitops.Object) bool { return releaseOf(o) != nil && releaseOf(o).Release.IsAssumed }
 
-// isPart reports whether a release only stands for the subcharts that another one lacks.
+// isPart reports whether a release is not one of its own, but only represents the subcharts that are missing from a rendered release.
 func isPart(o *gitops.Object) bool {
 	return o.Release != nil && o.Release.Directory != "" && o.MadeBy != nil
 }
 
 var chartVersion = regexp.MustCompile(`-v?\d+\.\d+.*$`)
 
-// chart returns the name of the chart that the labels of a workload tell, or "".
+// chart returns the name of the chart according to the labels of the workload, or "".
 func (e Entry) chart() string {
 	label := cmp.Or(e.workload().Label("helm.sh/chart"), e.workload().Label("chart"))
 	return chartVersion.ReplaceAllString(label, "")
@@ -55,15 +60,15 @@ func releaseNames(fleet []Entry) map[string][]string {
 	return names
 }
 
-// chartUsers knows who gets the defaults of the charts in a repository.
+// chartUsers records which releases may get the defaults of the charts in a repository.
 type chartUsers struct {
-	byFile    map[string]int  // how many releases have it among their defaults
+	byFile    map[string]int  // for each file, how many releases have it among their defaults
 	published map[string]bool // the charts that a release takes from a registry
 	strays    func() []Entry  // the services that the repository does not deploy
 }
 
-func newChartUsers(rendering *gitops.Rendering, strays func() []Entry) chartUsers {
-	users := chartUsers{byFile: map[string]int{}, published: map[string]bool{}, strays: strays}
+func newChartUsers(rendering *gitops.Rendering, undeployed func() []Entry) chartUsers {
+	users := chartUsers{byFile: map[string]int{}, published: map[string]bool{}, strays: undeployed}
 	for _, o := range rendering.Objects {
 		if o.Release == nil || o.IsIncluded || isPart(o) {
 			continue
@@ -78,41 +83,43 @@ func newChartUsers(rendering *gitops.Rendering, strays func() []Entry) chartUser
 	return users
 }
 
-// hasStrayRelease reports whether a script, or another service, suggests a release of a service's chart that has not been rendered.
-func (p *planner) hasStrayRelease(e Entry, release *gitops.Release) bool {
-	if !release.IsAssumed && p.repository.MayInstallByScript(release.Directory) {
+// mayHaveUnknownRelease reports whether the chart of a service seems to have another release, which is not in the rendering. The signs are
+// a script that installs the chart, or a similar workload in the cluster that the repository does not deploy.
+func (f *planner) hasStrayRelease(e Entry, release *gitops.Release) bool {
+	if !release.IsAssumed && f.repository.MayInstallByScript(release.Directory) {
 		return true
 	}
 	chart := release.Chart
-	return slices.ContainsFunc(p.charts.strays(), func(stray Entry) bool {
-		own, other := e.GetWorkload(), stray.GetWorkload()
-		if stray.GetService() == e.GetService() {
+	return slices.ContainsFunc(f.charts.strays(), func(service Entry) bool {
+		own, other := e.GetWorkload(), service.GetWorkload()
+		if service.GetService() == e.GetService() {
 			return false
 		}
 		if own.GetKind() != other.GetKind() || own.GetContainer() != other.GetContainer() {
 			return false
 		}
-		return stray.chart() == chart || other.GetName() == own.GetName() || hasWord(other.GetName(), chart)
+		return service.chart() == chart || other.GetName() == own.GetName() || hasWord(other.GetName(), chart)
 	})
 }
 
-// hasWord reports whether a name such as shop-prod has a part.
+// hasWord reports whether a word is one of the parts of a name with dashes, as prod is of shop-prod.
 func hasWord(name, word string) bool {
 	return word != "" && strings.Contains("-"+name+"-", "-"+word+"-")
 }
 
-// checkDefaults refuses an edit of a chart's own files, unless the chart exists for one release and has that one's values.
-func (p *planner) checkDefaults(e Entry, o *gitops.Object, s *source) *obstacle {
-	if p.charts.byFile[s.path] == 0 {
-		return p.checkCommonValues(e, o, s)
+// checkDefaults returns an obstacle if an edit of a file may reach other releases of a chart. A chart's own files may be edited only if the
+// chart has a single release, whose values are kept in those files.
+func (f *planner) checkDefaults(e Entry, o *gitops.Object, s *source) *obstacle {
+	if f.charts.byFile[s.path] == 0 {
+		return f.checkCommonValues(e, o, s)
 	}
 	for _, release := range o.Releases() {
-		if slices.Contains(release.Release.Defaults, s.path) && !isAssumed(o) && p.ownsDefaults(e, release, s) {
+		if slices.Contains(release.Release.Defaults, s.path) && !isAssumed(o) && f.ownsDefaults(e, release, s) {
 			return nil
 		}
 	}
 	remedy := "give the release a file of values of its own, which may be empty"
-	if o.MadeBy != nil && p.hasOwnValues(o.MadeBy) {
+	if o.MadeBy != nil && f.hasOwnValues(o.MadeBy) {
 		remedy = "copy the value with the size into the release's own values, and if it is in a list, that whole list"
 	} else if isAssumed(o) {
 		remedy = "install the chart with a file such as values-prod.yaml in its directory, which may be empty"
@@ -124,22 +131,24 @@ func (p *planner) checkDefaults(e Entry, o *gitops.Object, s *source) *obstacle 
 	}
 }
 
-// checkCommonValues refuses an edit of any but the last file of a release, if the chart seems to be installed from elsewhere too.
-func (p *planner) checkCommonValues(e Entry, o *gitops.Object, s *source) *obstacle {
+// checkCommonValues returns an obstacle if a file is one of a release's earlier files of values, and the chart seems to have an unknown
+// release too. In a list such as common.yaml, prod.yaml, the unknown release may get every file but the last.
+func (f *planner) checkCommonValues(e Entry, o *gitops.Object, s *source) *obstacle {
 	if o.MadeBy == nil {
 		return nil
 	}
 	release := o.MadeBy.Release
 	earlier := release.ValuesFiles[:max(0, len(release.ValuesFiles)-1)]
-	if !slices.Contains(earlier, s.path) || !p.hasStrayRelease(e, release) {
+	if !slices.Contains(earlier, s.path) || !f.hasStrayRelease(e, release) {
 		return nil
 	}
 	return &obstacle{cause: causeShared, why: s.path + " may also serve a release that the repository does not install", remedy: markIt}
 }
 
-func (p *planner) ownsDefaults(e Entry, o *gitops.Object, s *source) bool {
+// ownsDefaults reports whether a release is the only user of a file with a chart's defaults, so that its size may be written there.
+func (f *planner) ownsDefaults(e Entry, o *gitops.Object, s *source) bool {
 	release := o.Release
-	if p.charts.byFile[s.path] > 1 || p.charts.published[release.Chart] {
+	if f.charts.byFile[s.path] > 1 || f.charts.published[release.Chart] {
 		return false
 	}
 	if release.Directory != "." && !strings.HasPrefix(s.path, release.Directory+"/") {
@@ -148,29 +157,30 @@ func (p *planner) ownsDefaults(e Entry, o *gitops.Object, s *source) bool {
 	if release.HasUnknownValues && len(release.ValuesFiles) > 0 {
 		return false // The environments have their values in another repository.
 	}
-	if strings.HasSuffix(s.path, "values.yaml") && p.hasOwnValues(o) {
+	if strings.HasSuffix(s.path, "values.yaml") && f.hasOwnValues(o) {
 		return false
 	}
-	return !p.hasStrayRelease(e, release)
+	return !f.hasStrayRelease(e, release)
 }
 
-func (p *planner) hasOwnValues(release *gitops.Object) bool {
-	return slices.ContainsFunc(p.layersOf(release), func(d *document) bool {
+func (f *planner) hasOwnValues(release *gitops.Object) bool {
+	return slices.ContainsFunc(f.layersOf(release), func(d *document) bool {
 		return d.missingKeys == nil && !slices.Contains(release.Release.Defaults, d.source.path)
 	})
 }
 
-// layersOf returns the documents of values that only one release gets: its files from the last one on, then all others. Files for
-// secrets or image tags come last, since nobody looks for a size there, and a pipeline may overwrite them.
-func (p *planner) layersOf(release *gitops.Object) []*document {
-	isOther := func(l landing) bool {
-		isSame := l.object == release || slices.Contains(release.Releases(), l.object) || l.object.MadeBy == release
-		if p.isCopy[l.object] || p.isCopy[l.object.MadeBy] {
+// layersOf returns the documents of values that only this release gets, the best place for a size first. Its files of values come first, in
+// reverse order, because Helm lets the last one win. Inline values and all others follow. Files for secrets or image tags come last, since
+// nobody looks for a size there, and a pipeline may overwrite them.
+func (f *planner) layersOf(release *gitops.Object) []*document {
+	isOther := func(dest landing) bool {
+		isSame := dest.object == release || slices.Contains(release.Releases(), dest.object) || dest.object.MadeBy == release
+		if f.isCopy[dest.object] || f.isCopy[dest.object.MadeBy] {
 			return false
 		}
-		return !isSame && l.object.Release != nil && !l.object.IsIncluded
+		return !isSame && dest.object.Release != nil && !dest.object.IsIncluded
 	}
-	layers := slices.DeleteFunc(p.documentsOf(release), func(d *document) bool { return slices.ContainsFunc(d.landings, isOther) })
+	layers := slices.DeleteFunc(f.documentsOf(release), func(d *document) bool { return slices.ContainsFunc(d.landings, isOther) })
 	rank := func(d *document) int {
 		if isForOtherValues(d.source.path, release) {
 			return -2
@@ -199,15 +209,15 @@ func (d *document) editOfValue(values any, w write) (edit, bool) {
 }
 
 // editsInValues returns the edits that make some writes in the values of a release, once for each layer that can take them.
-func (p *planner) editsInValues(u *update, o, release *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
-	for _, d := range p.layersOf(release) {
+func (f *planner) editsInValues(u *update, o, release *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
+	for _, d := range f.layersOf(release) {
 		var edits []edit
 		for _, w := range writes {
 			e, ok := d.editOfValue(release.Tree, w)
 			if !ok {
 				break
 			}
-			if blocked := p.checkEdit(u, o, e, nil); blocked != nil {
+			if blocked := f.checkEdit(u, o, e, nil); blocked != nil {
 				why = cmp.Or(why, blocked)
 				break
 			}
@@ -220,17 +230,18 @@ func (p *planner) editsInValues(u *update, o, release *gitops.Object, writes []w
 	return choices, why
 }
 
-// overrides returns the ways to make some writes of a rendered object in the values of a release that leads to it.
-func (p *planner) overrides(u *update, o *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
+// overrides returns the ways to change some amounts of a rendered object by editing Helm values. Those may be the values of the object's
+// own release, or of a release that deploys that release.
+func (f *planner) overrides(u *update, o *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
 	for _, release := range o.Releases() {
 		var inValues []write
 		for _, w := range writes {
-			if w.path = p.valueFor(u, o, release, w); w.path != nil {
+			if w.path = f.valueFor(u, o, release, w); w.path != nil {
 				inValues = append(inValues, w)
 			}
 		}
 		if isRendered(release) && len(inValues) == len(writes) {
-			found, blocked := p.editsInValues(u, o, release, inValues)
+			found, blocked := f.editsInValues(u, o, release, inValues)
 			choices, why = append(choices, found...), cmp.Or(why, blocked)
 		}
 	}
@@ -238,9 +249,9 @@ func (p *planner) overrides(u *update, o *gitops.Object, writes []write) (choice
 }
 
 // valueFor returns the path in the values of a release that sets an amount of an object and nothing else, or nil.
-func (p *planner) valueFor(u *update, o, release *gitops.Object, w write) path {
-	if s := p.siteAt(o, w.path); s != nil {
-		if slices.ContainsFunc(p.others(s.landings, u, o, w.value), func(l landing) bool { return l.isOf(release) }) {
+func (f *planner) valueFor(u *update, o, release *gitops.Object, w write) path {
+	if s := f.siteAt(o, w.path); s != nil {
+		if slices.ContainsFunc(f.others(s.landings, u, o, w.value), func(dest landing) bool { return dest.isOf(release) }) {
 			return nil
 		}
 		return s.pathIn(release)
@@ -249,7 +260,7 @@ func (p *planner) valueFor(u *update, o, release *gitops.Object, w write) path {
 		return nil
 	}
 	for _, sibling := range amountPaths { // A missing amount goes beside the others of its block.
-		s := p.siteAt(o, w.path.parent(2).with(sibling...))
+		s := f.siteAt(o, w.path.parent(2).with(sibling...))
 		if s != nil && s.block != nil && s.pathIn(release) != nil {
 			return s.pathIn(release).parent(2).with(w.path[len(w.path)-2:]...)
 		}
@@ -260,28 +271,30 @@ func (p *planner) valueFor(u *update, o, release *gitops.Object, w write) path {
 // amountPaths lead from a block to its amounts.
 var amountPaths = []path{{"requests", "cpu"}, {"requests", "memory"}, {"limits", "cpu"}, {"limits", "memory"}}
 
-// isOf reports whether a landing is in an object that follows from a release.
-func (l landing) isOf(release *gitops.Object) bool {
-	return slices.Contains(l.object.Releases(), release)
+// isOf reports whether a destination is in an object that is made from the values of a release.
+func (dest landing) isOf(release *gitops.Object) bool {
+	return slices.Contains(dest.object.Releases(), release)
 }
 
-// pathIn returns where the values of a release have a site, or nil. Subcharts get copies of global values, so the shortest path counts.
+// pathIn returns the path at which the amount of a site appears in the merged values of a release, or nil. Subcharts get copies of global
+// values, so the shortest path counts.
 func (s *site) pathIn(release *gitops.Object) (shortest path) {
-	for _, l := range s.landings {
-		if l.object == release && (shortest == nil || len(l.path) < len(shortest)) {
-			shortest = l.path
+	for _, dest := range s.landings {
+		if dest.object == release && (shortest == nil || len(dest.path) < len(shortest)) {
+			shortest = dest.path
 		}
 	}
 	return shortest
 }
 
-// trials returns edits that put the whole size into a block of values that the trace cannot show, as it is empty or missing. Charts often
-// read such a block in place of a shared one. Only the proof tells whether this chart does.
-func (p *planner) trials(u *update, o *gitops.Object) (choices [][]edit, why *obstacle) {
+// trials returns guesses: edits that put the whole size into a block of values, such as worker.resources, that is empty or missing. The
+// trace cannot show whether the chart reads such a block, because the block has no amount to follow. Charts often prefer it to a block that
+// several workloads share. Only the proof, which renders the chart with the edits, shows whether this chart does.
+func (f *planner) trials(u *update, o *gitops.Object) (choices [][]edit, why *obstacle) {
 	if o.MadeBy == nil || o.Release != nil || u.replicas != nil {
 		return nil, nil
 	}
-	for _, block := range p.blocksToTry(u, o) {
+	for _, block := range f.blocksToTry(u, o) {
 		var writes []write
 		for _, amount := range amountPaths {
 			at := u.block.with(amount...)
@@ -293,18 +306,18 @@ func (p *planner) trials(u *update, o *gitops.Object) (choices [][]edit, why *ob
 				writes = append(writes, write{path: block.with(amount...), value: value})
 			}
 		}
-		found, blocked := p.editsInValues(u, o, o.MadeBy, writes)
+		found, blocked := f.editsInValues(u, o, o.MadeBy, writes)
 		choices, why = append(choices, found...), cmp.Or(why, blocked)
 	}
 	return choices, why
 }
 
 // blocksToTry returns a few blocks in the values of an object's release, those first whose keys are most like the service's names.
-func (p *planner) blocksToTry(u *update, o *gitops.Object) []path {
+func (f *planner) blocksToTry(u *update, o *gitops.Object) []path {
 	const mostTrials = 4
 	values, names := o.MadeBy.Tree, namingOf(u.entry, o.MadeBy)
 	present, _ := resourcesAt(u.tree, u.block)
-	isTraced := slices.ContainsFunc(amountPaths, func(amount path) bool { return p.siteAt(o, u.block.with(amount...)) != nil })
+	isTraced := slices.ContainsFunc(amountPaths, func(amount path) bool { return f.siteAt(o, u.block.with(amount...)) != nil })
 	var blocks []path
 	walk(values, nil, func(at path, value any) bool {
 		fields := gitops.Map(value)
@@ -323,7 +336,7 @@ func (p *planner) blocksToTry(u *update, o *gitops.Object) []path {
 			return true
 		}
 		if written, _ := resourcesAt(values, block); hasAmounts(block.in(values)) {
-			if p.isRepeatedDefault(o.MadeBy, block) {
+			if f.isRepeatedDefault(o.MadeBy, block) {
 				return written != present || names.hits(block, names.own) == 0
 			}
 			return isTraced || written != present // A template that computes with the amounts may have failed on the tokens.
@@ -342,13 +355,13 @@ func (p *planner) blocksToTry(u *update, o *gitops.Object) []path {
 
 // isRepeatedDefault reports whether a block of values is one of several copies of a chart's default, as when a subchart has two aliases.
 // The trace cannot tell the copies apart, but each can be overridden by itself.
-func (p *planner) isRepeatedDefault(release *gitops.Object, block path) bool {
+func (f *planner) isRepeatedDefault(release *gitops.Object, block path) bool {
 	return slices.ContainsFunc(amountPaths, func(amount path) bool {
-		s := p.siteAt(release, block.with(amount...))
+		s := f.siteAt(release, block.with(amount...))
 		if s == nil || !slices.Contains(release.Release.Defaults, s.source.path) {
 			return false
 		}
-		return slices.ContainsFunc(s.landings, func(l landing) bool { return l.object == release && !l.path.hasPrefix(block) })
+		return slices.ContainsFunc(s.landings, func(dest landing) bool { return dest.object == release && !dest.path.hasPrefix(block) })
 	})
 }
 

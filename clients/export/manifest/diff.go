@@ -24,8 +24,9 @@ func Diff(change gitops.Change) (string, error) {
 	return diff[max(0, strings.Index(diff, "@@")):], err
 }
 
-// changedLines compares two texts. The library gives up on many changes, and then replaces all that lies between them. An export only
-// changes values and adds lines, so each old line is simply the next new one that has its key.
+// changedLines returns the differences between two texts. The diff library's own comparison gives up if there are many changes, and then
+// reports all lines between them as replaced. An export only changes values and adds lines, so a simple rule is enough: each old line
+// corresponds to the next new line with the same key.
 func changedLines(before, after string) (edits []udiff.Edit) {
 	rest, at := slices.Collect(strings.Lines(after)), 0
 	add := func(end int, lines []string) {

@@ -11,8 +11,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The proof compares two renderings, and those are only a model of the deployer. This file checks the model: against what is deployed,
-// against the deployer's fields, and against the amounts in the cluster. An edit that fails here is printed, and not written.
+// The proof (see proof.go) renders the repository before and after an edit. But a rendering is only a model of what the deployer, such as
+// Flux or Argo CD, really does. This file checks whether the model can be trusted for an edit: the object has to count as deployed, no
+// field of the deployer may hold the edit back, and the rendered requests and limits have to agree with the cluster. An edit that fails
+// here is "unproven": it is printed, and not written.
 
 func unproven(why, remedy string) *obstacle {
 	return &obstacle{cause: "the edit is unproven, and is not written", why: why, remedy: remedy, isFinal: true}
@@ -20,22 +22,22 @@ func unproven(why, remedy string) *obstacle {
 
 const orMarkIt = "make the edit by hand; or, to have it written, " + markIt
 
-// withoutDoubtful returns the plans that nothing speaks against, or else the doubt about the best one.
-func (m *matcher) withoutDoubtful(e Entry, c match, plans []plan) (kept []plan, first *obstacle) {
-	for _, p := range plans {
+// withoutDoubtful returns the edit sets that pass the checks of this file. If none does, it returns why the best one fails.
+func (m *matcher) withoutDoubtful(e Entry, c match, sets []plan) (kept []plan, first *obstacle) {
+	for _, set := range sets {
 		var files []string
-		for _, edit := range p.edits {
+		for _, edit := range set.edits {
 			files = append(files, edit.source.path)
 		}
-		why := m.deploymentDoubt(p.update, append([]*gitops.Object{c.object}, c.copies...), files)
+		why := m.deploymentDoubt(set.update, append([]*gitops.Object{c.object}, c.copies...), files)
 		if why == nil && !m.isConfirmed(e, c) {
 			why = unproven("the rendering has other amounts than the cluster has or had, so something else may set them",
 				"if the repository is ahead of the cluster, export again once it is deployed; otherwise "+orMarkIt)
 		}
 		if why == nil {
-			kept = append(kept, p)
+			kept = append(kept, set)
 		} else if first == nil {
-			first, why.edit = why, p.describeEdit()
+			first, why.edit = why, set.describeEdit()
 		}
 	}
 	if len(kept) > 0 {
@@ -67,11 +69,12 @@ func (m *matcher) deploymentDoubt(u *update, objects []*gitops.Object, files []s
 	return nil
 }
 
-// isConfirmed reports whether a block has the amounts that the workload's template has, or had.
+// isConfirmed reports whether the cluster confirms a match: its block has the requests and limits that the workload's template has, or had.
 func (m *matcher) isConfirmed(e Entry, c match) bool {
 	o := c.object
 	if o.Release != nil {
-		// Nothing else speaks for a value of a chart from elsewhere. The template keeps its amounts while an agent resizes the pods.
+		// The chart is not in the repository, so equal amounts are the only evidence that the container gets this block of values. A past
+		// size counts only if Tidemark has changed the service, because the template keeps its amounts while an agent resizes the pods.
 		isResizedByUs := e.GetLastChange().GetCode() != ""
 		return m.hasPresentAmounts(e, o, c.block) || (isResizedByUs && m.hadAmounts(e, o, c.block))
 	}
@@ -80,7 +83,8 @@ func (m *matcher) isConfirmed(e Entry, c match) bool {
 	if hasDefaults && written == (kube.Resources{}) {
 		return true
 	}
-	// If the pods have an amount that a whole manifest lacks, whatever adds it may also override the edit.
+	// If the pods have an amount that their complete manifest lacks, something outside the repository adds it, and may also override the
+	// edit. A patch, an operator's resource or a namespace with a LimitRange explains a missing amount.
 	_, isInPod := podSpecAround(o.Tree, c.block)
 	mayBePartial := !isInPod || o.Patch != nil || hasDefaults
 	isComplete := func(has kube.Resources) bool {
@@ -92,7 +96,7 @@ func (m *matcher) isConfirmed(e Entry, c match) bool {
 	return slices.ContainsFunc(m.pastOf(e), func(past kube.Resources) bool { return hasAmountsOf(written, past) && isComplete(past) })
 }
 
-// changingOf returns those of some amounts that the entry changes.
+// changingOf returns r with only the requests and limits that the entry changes. The others are 0.
 func (e Entry) changingOf(r kube.Resources) kube.Resources {
 	from, to := resourcesOf(e.Unchanged()), resourcesOf(e)
 	ifChanged := func(amount, from, to int64) int64 {
@@ -107,13 +111,13 @@ func (e Entry) changingOf(r kube.Resources) kube.Resources {
 	}
 }
 
-// describeEdit says what a plan would write, and where.
-func (p plan) describeEdit() string {
+// describeEdit says what an edit set would write, and where.
+func (set plan) describeEdit() string {
 	var changes []string
 	for _, r := range size.Resources {
-		for _, amount := range p.amounts[r] {
+		for _, amount := range set.amounts[r] {
 			changes = append(changes, r.String()+" "+amount)
 		}
 	}
-	return fmt.Sprintf("in %s, %s", listSome(p.places()), strings.Join(changes, ", "))
+	return fmt.Sprintf("in %s, %s", listSome(set.places()), strings.Join(changes, ", "))
 }

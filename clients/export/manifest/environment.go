@@ -8,10 +8,14 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/gitops"
 )
 
-// A repository often has the same workload several times: for each environment, in examples, and as test data. This file tells which
-// of them the cluster runs.
+// A repository often has the same workload several times: for each environment, in examples, and as test data. This file decides which of
+// these candidates the cluster runs.
+//
+// Much of the evidence is in a candidate's root, which is the deployment of a directory or a file that has produced it. A root "is reached"
+// if it counts as deployed. A release "is assumed" if the repository has its chart, but nothing that installs it.
 
-// narrow returns the candidates for which there is the best evidence, with the blocks of releases.
+// narrow returns the candidates for which there is the best evidence. For a candidate that is a Helm release, it also looks up the
+// service's block in the values.
 func (m *matcher) narrow(e Entry, found []match) []match {
 	for i := range found {
 		if found[i].object.Release != nil {
@@ -44,7 +48,7 @@ func (m *matcher) narrow(e Entry, found []match) []match {
 	return slices.Concat(found, m.assumedRivals(e, found, all))
 }
 
-// environmentOf returns the name that the user has given to the cluster of a service, or else its own.
+// environmentOf returns the name that the user has given to the cluster of a service with --environment, or else the cluster's own name.
 func (m *matcher) environmentOf(e Entry) string {
 	if m.Environment != "" && m.selected[locationOf(e)] {
 		return m.Environment
@@ -52,8 +56,11 @@ func (m *matcher) environmentOf(e Entry) string {
 	return e.GetWorkload().GetCluster()
 }
 
-// isOutranked reports whether a candidate that is not deployed loses to one that is, whatever their directories are called. Without the
-// user's roots, that takes evidence: another repository may deploy production, and this one only the test environment.
+// isOutranked reports whether a candidate that does not count as deployed loses to one that does, whatever their directories are called.
+//
+// If the user has named the roots with --root, it loses for every service in the selected namespaces. Otherwise the candidate may be
+// deployed after all: another repository may deploy production, and this one only the test environment. So it then loses only if it is an
+// overlay of a deployed candidate, and has amounts that the service has never had.
 func (m *matcher) isOutranked(e Entry, c match, found []match) bool {
 	root := c.object.Root
 	if root.IsReached {
@@ -68,7 +75,7 @@ func (m *matcher) isOutranked(e Entry, c match, found []match) bool {
 	return slices.ContainsFunc(found, isItsBase) && !m.hasPresentAmounts(e, c.object, c.block) && !m.hadAmounts(e, c.object, c.block)
 }
 
-// standing is the higher, the surer it is that an object is deployed.
+// deploymentRank says how certain it is that an object is deployed, from 0 for a guess to 4.
 func (m *matcher) standing(e Entry, o *gitops.Object) int {
 	switch {
 	case isAssumed(o):
@@ -84,7 +91,8 @@ func (m *matcher) standing(e Entry, o *gitops.Object) int {
 	}
 }
 
-// joinCopies returns one match if all that are chosen are one deployment, or are all in the environment that the user has named.
+// joinCopies merges the chosen matches into one, if they are meant to have the same size. That is so if they are one deployment that is
+// listed several times, or are all in the environment that the user has named. Otherwise it returns them unchanged.
 func (m *matcher) joinCopies(chosen, all []match) []match {
 	if len(chosen) == 0 {
 		return nil
@@ -126,9 +134,10 @@ func locationOf(e Entry) location {
 	return location{e.GetWorkload().GetCluster(), e.GetWorkload().GetNamespace()}
 }
 
-// assumedRivals returns the assumed releases that the workload may be from, although the repository installs one like it. A script may
-// install production into the same namespace of another cluster.
-func (m *matcher) assumedRivals(e Entry, best, all []match) (rivals []match) {
+// assumedAlternatives returns the assumed releases that the workload may be from, although the repository installs a release like it. For
+// example, Flux may install a chart for staging, while a script installs it with values-prod.yaml into the same namespace of another
+// cluster.
+func (m *matcher) assumedRivals(e Entry, best, all []match) (others []match) {
 	if len(best) != 1 || isAssumed(best[0].object) || releaseOf(best[0].object) == nil {
 		return nil
 	}
@@ -143,13 +152,14 @@ func (m *matcher) assumedRivals(e Entry, best, all []match) (rivals []match) {
 	for _, c := range all {
 		hasOwnValues := isAssumed(c.object) && c.object.Root.IsNamedAfter(c.object.Root.Environment)
 		if hasOwnValues && m.hasPresentAmounts(e, c.object, c.block) {
-			rivals = append(rivals, c)
+			others = append(others, c)
 		}
 	}
-	return rivals
+	return others
 }
 
-// isUnrenderedTwin reports whether a release that is not rendered has the name of one that is, and so probably the same workloads.
+// hasNameOfRenderedRelease reports whether a release that is not rendered has the same name as a rendered one among the candidates. It then
+// probably makes the same workloads.
 func isUnrenderedTwin(o *gitops.Object, found []match) bool {
 	return !isPart(o) && slices.ContainsFunc(found, func(other match) bool {
 		return other.object.Release == nil && other.object.MadeBy != nil && other.object.MadeBy.Name == o.Name
@@ -167,7 +177,8 @@ func isOfHelm(e Entry) bool {
 	return w.ManagedBy() == "Helm" || w.Label("heritage") == "Helm" || w.Label("helm.toolkit.fluxcd.io/name") != ""
 }
 
-// isCopy reports whether an object only looks like the workload: nothing deploys it, and something speaks against it.
+// isCopy reports whether an object only looks like the workload, as an example or the saved output of Helm or kubectl does. An object that
+// Flux or Argo CD deploys is never such a copy.
 func (m *matcher) isCopy(e Entry, o *gitops.Object) bool {
 	if o.Root.Deployer != nil || o.Patch != nil || releaseOf(o) != nil {
 		return false

@@ -14,6 +14,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file makes the Kustomize patches that an export prints. It reads no repository, and knows a workload only from what the server says.
+
 // workloadKinds are the kinds whose lists of containers Kustomize merges by name.
 var workloadKinds = map[string]struct {
 	apiVersion, podSpec string
@@ -36,8 +38,8 @@ type Kustomize struct {
 // target is the object that a patch is for.
 type target struct{ apiVersion, kind, namespace, name string }
 
-// Patches returns one patch for each object. What no patch can change is first, in a document of comments, and is also returned as
-// one sentence for each service.
+// Patches returns one patch for each object. The services that no patch can change are described in a first document, which has only
+// comments. leftOut has one sentence for each of them.
 func (k Kustomize) Patches(entries []Entry) (documents []Document, leftOut []string) {
 	var manual Document
 	places := map[target]int{}

@@ -10,6 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/phrase"
 )
 
+// This file writes the section "Left out" of the text for a pull request: the services whose size was not written, why not, and what the
+// owner can do. GitHub limits the length of that text, so the functions are told how many bytes they may use.
+
 // groupBy returns the items that have the same key, in the order of their first ones.
 func groupBy[T any](items []T, keyOf func(T) string) (groups [][]T) {
 	places := map[string]int{}
@@ -25,8 +28,9 @@ func groupBy[T any](items []T, keyOf func(T) string) (groups [][]T) {
 
 func (l LeftOut) heading() string { return cmp.Or(l.cause, "the size cannot be written") }
 
-// describeLeftOut returns a section for each cause. Those with few services come first, and leave the rest of their room to the others.
-func describeLeftOut(all []LeftOut, room int) []string {
+// describeLeftOut returns a section for each cause. The causes with few services come first, so that the others can use the bytes that
+// those do not need.
+func describeLeftOut(all []LeftOut, maxLength int) []string {
 	if len(all) == 0 {
 		return nil
 	}
@@ -35,18 +39,18 @@ func describeLeftOut(all []LeftOut, room int) []string {
 	slices.SortStableFunc(causes, func(a, b []LeftOut) int { return len(a) - len(b) })
 	for i, services := range causes {
 		lines = append(lines, "### "+strings.TrimSuffix(asSentence(services[0].heading()), "."), "")
-		lines = append(lines, describeCause(services, (room-lengthOf(lines))/(len(causes)-i))...)
+		lines = append(lines, describeCause(services, (maxLength-lengthOf(lines))/(len(causes)-i))...)
 	}
 	return lines
 }
 
-// describeCause describes the services with one cause. Those for whose details there is no room are only named.
-func describeCause(services []LeftOut, room int) (lines []string) {
+// describeCause describes the services with one cause. If the details of a service do not fit, it is only named.
+func describeCause(services []LeftOut, maxLength int) (lines []string) {
 	var names, rest []string
 	for _, left := range services {
 		names = append(names, "- "+asText(left.GetService()))
 	}
-	forDetails := max(room-lengthOf(names), room/4)
+	forDetails := max(maxLength-lengthOf(names), maxLength/4)
 	for _, sameRemedy := range groupBy(services, func(l LeftOut) string { return l.remedy + l.snippet }) {
 		remedy, known := describeRemedy(sameRemedy), len(lines)
 		for _, same := range groupBy(sameRemedy, func(l LeftOut) string { return l.why }) {
@@ -68,7 +72,7 @@ func describeCause(services []LeftOut, room int) (lines []string) {
 		return lines
 	}
 	lines = append(lines, "These have the same cause. Export one by its name to see the details:", "")
-	return append(lines, cutList(rest, room-lengthOf(lines))...)
+	return append(lines, cutList(rest, maxLength-lengthOf(lines))...)
 }
 
 // describeRemedy says what to do for some services with the same remedy.
@@ -80,7 +84,7 @@ func describeRemedy(services []LeftOut) []string {
 	if snippet == "" {
 		return []string{"- " + asText(asSentence("to do: "+remedy)), ""}
 	}
-	// Every line of YAML begins with a key, a dash or spaces, so only its strings could end a shorter fence.
+	// A string in the snippet may contain backticks. The fence has to be longer than any run of those, or the code block could end early.
 	fence := "```"
 	for strings.Contains(snippet, fence) {
 		fence += "`"
@@ -90,7 +94,8 @@ func describeRemedy(services []LeftOut) []string {
 	return append(lines, fence, "")
 }
 
-// describeProblems names each cause for which something cannot be rendered once, and counts what else has it.
+// describeProblems returns a note for each cause for which a part of the repository cannot be rendered. The note describes the first part
+// with that cause, and lists some of the others.
 func describeProblems(problems []gitops.Problem) (notes []string) {
 	const mostCauses = 30
 	causes := groupBy(problems, func(p gitops.Problem) string { return p.Cause })

@@ -10,6 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file checks a new size against the LimitRanges that the repository deploys, so that an export writes no size that Kubernetes would
+// refuse.
+
 // limitRangesOf returns the LimitRanges that may be in the namespace of a service.
 func (m *matcher) limitRangesOf(e Entry) []*gitops.Object {
 	return slices.Concat(m.limitRanges[e.GetWorkload().GetNamespace()], m.limitRanges[""])

@@ -21,7 +21,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Document is one document of a YAML file. Its comments may have any characters, and one without an object has only them.
+// This file has what all kinds of export share: Entry, which is the size to export for one service, the sentences that explain its change,
+// and the printing of YAML documents.
+
+// Document is one document of a YAML file. Its comments may contain any characters, as Print escapes them. If Object is nil, the document
+// consists only of comments.
 type Document struct {
 	Comments []string
 	Object   map[string]any
@@ -54,20 +58,23 @@ func Print(out io.Writer, documents []Document) error {
 	return nil
 }
 
-// Entry is the size that a service should have in its manifest.
+// Entry is the size that a service, which is one container of one workload, should have in its manifest. A size in Git stays for days, so
+// the embedded recommendation is without temporary CPU, and without pins that end.
 type Entry struct {
 	*tidemarkv1.Recommendation
 	Requests size.Size
 	Limits   size.Limits
 
-	published *tidemarkv1.Recommendation // with temporary CPU and the plans of this minute, which its causes are about
+	// published is the recommendation as the server has sent it, with temporary CPU and with the pins and minimums that apply at the
+	// moment. The causes of a change refer to this one.
+	published *tidemarkv1.Recommendation
 
-	writtenLimits size.Limits // those that are replaced in a file, which may differ from the current ones
+	writtenLimits size.Limits // the limits that an edit replaces in a file, which may differ from those in the cluster
 	mainContainer string      // of its pod; empty if that is unknown, or an init container
 
 	setting          string // why a setting in the repository keeps more memory than is recommended
-	keepsMemory      bool   // it keeps all of it
-	isSettingUnknown bool
+	keepsMemory      bool   // that setting prevents any scale-down of memory
+	isSettingUnknown bool   // there are signs of such a setting, but its value is unknown
 }
 
 // NewEntries returns the entry of each service, which may be its current size.
@@ -82,7 +89,8 @@ func NewEntries(recommendations []*tidemarkv1.Recommendation) (entries []Entry) 
 		main, _ := model.MainService(r.GetService(), r.GetWorkload())
 		requests, limits := model.ManifestSize(r)
 		lasting := model.Lasting(r)
-		switch { // What is recommended for this minute or for this day is no goal for a manifest.
+		// The recommended size may hold only for the moment, as under a pin, or only for today. A manifest needs a size that lasts.
+		switch {
 		case r.GetPlanned() != nil:
 			lasting = proto.CloneOf(lasting)
 			lasting.Recommended, lasting.RecommendedLimits, lasting.Partial = model.SizeToAPI(requests), model.LimitsToAPI(limits), nil
@@ -116,8 +124,10 @@ func (e Entry) Unchanged() Entry {
 	return e
 }
 
-// Change returns the largest change of a request, a limit or the replicas, as a share of the current amount. Where
-// max_change allows only a part, the whole change counts, or a threshold above max_change would never be reached.
+// Change returns the largest change of a request, a limit or the replicas, as a share of the current amount.
+//
+// The policy's max_change may allow only a step towards the recommended size. The whole distance counts then, because a --min-change above
+// max_change would otherwise never be reached.
 func (e Entry) Change() float64 {
 	current, whole := model.SizeFromAPI(e.GetCurrent()), e.Requests
 	for _, r := range size.Resources {
@@ -130,8 +140,11 @@ func (e Entry) Change() float64 {
 		model.LargestChange(amounts(model.LimitsFromAPI(e.GetCurrentLimits())), amounts(e.Limits)))
 }
 
-// mayDifferFromManifest reports whether an export of all sizes has to name the entry if it leaves that out. An agent may have resized
-// its pods, which would lose that size. Nearly every pod of a mesh has an injected container, so one of those must have been changed.
+// mayDifferFromManifest reports whether the pods may have another size than their manifest, because an agent may have resized them. An
+// export with --all has to name such a service if it leaves it out, since the pods could lose that size.
+//
+// Nearly every pod of a service mesh has an injected container, and naming them all would be noise. So an injected container counts only if
+// it is known to have been changed.
 func (e Entry) mayDifferFromManifest() bool {
 	return !e.isSidecar() || !kube.IsInjected(e.GetWorkload().GetContainer()) || e.GetLastChange() != nil
 }
@@ -140,7 +153,7 @@ func (e Entry) changesReplicas() bool {
 	return e.Requests.Replicas != int64(e.GetCurrent().GetReplicas())
 }
 
-// resources returns a container's field of that name.
+// resources returns the size in the form of a container's field resources.
 func (e Entry) resources() map[string]any {
 	resources := map[string]any{}
 	for name, get := range map[string]func(size.Resource) int64{"requests": e.Requests.Get, "limits": e.Limits.Get} {
@@ -249,7 +262,7 @@ func (e Entry) holdsOf(r size.Resource) (messages []string) {
 	return messages
 }
 
-// otherReasons returns the messages that may be about any resource, unless the sentence of a change has said that.
+// otherReasons returns the messages that are not about one resource. It omits the causes of a change, which reasonsFor describes.
 func (e Entry) otherReasons() (messages []string) {
 	for _, why := range e.GetReasons() {
 		if why.GetCode() == reason.NoAgent || why.GetCode() == reason.Routine {
@@ -264,8 +277,8 @@ func (e Entry) otherReasons() (messages []string) {
 	return messages
 }
 
-// DeepCuts names the limits that fall by more than half. No agent reverts a size in Git that turns out to be too small, and the
-// history may lack the service's start or its busiest day.
+// DeepCuts returns a sentence for each limit that falls by more than half. Such a change needs a review: no agent reverts a size in Git
+// that turns out to be too small, and the history may lack the service's start or its busiest day.
 func (e Entry) DeepCuts() (cuts []string) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		from, to := max(model.LimitsFromAPI(e.GetCurrentLimits()).Get(r), e.writtenLimits.Get(r)), e.Limits.Get(r)

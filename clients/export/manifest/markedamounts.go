@@ -15,12 +15,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Some charts have a layout of their own, such as memoryRequest: 4Gi. Each amount then gets a marker of its own.
+// A marker is a comment such as "# tidemark: shop/cart", by which the owner says where the size of a service is written. It usually marks a
+// block with requests and limits. But some charts have a layout of their own, such as memoryRequest: 4Gi. Each amount then gets a marker of
+// its own, and this file edits such amounts.
 
 // namedAmount matches what may follow the service in such a marker.
 var namedAmount = regexp.MustCompile(`\b(requests|limits)\.(cpu|memory)\b`)
 
-// amountsMeant returns the amounts that a marker names, or else the one that the last keys before its value tell.
+// amountsMeant returns which requests or limits a marked value stands for. The marker may name them, as in "requests.memory". Otherwise the
+// last two keys above the value have to identify exactly one, as memoryRequest does. If they do not, the result is nil.
 func amountsMeant(comment string, keys path) (amounts []path) {
 	for _, match := range namedAmount.FindAllStringSubmatch(comment, len(amountPaths)) {
 		amounts = append(amounts, match[1:])
@@ -46,18 +49,20 @@ func isAmount(n *yaml.Node) bool {
 	return n.Kind == yaml.ScalarNode && n.Value != "" && err == nil
 }
 
-// lacksUnit reports whether a marked amount cannot mean bytes or cores. The present amount is that in the cluster.
+// lacksUnit reports whether a marked value cannot mean bytes or cores, so that the chart must be adding a unit, as in "{{ .memory }}Mi".
+// present is the amount in the cluster.
 func lacksUnit(text string, r size.Resource, present int64) bool {
 	if r == size.Memory {
 		parsed, _ := quantity.Parse(text)
 		return parsed.Value() < 1<<20
 	}
-	// Many cores, and a hundred times what the container has, are millicores.
+	// A whole number means millicores if, read as cores, it would be at least 10, and at least a hundred times what the container has.
 	cores, err := strconv.ParseInt(text, 10, 64)
 	return err == nil && cores >= max(10, 100*present/1000)
 }
 
-// planAmounts returns the edits of the marked amounts of a service. The others stay as they are in the cluster.
+// editSetForAmounts returns the edits of the marked amounts of a service. An amount without a marker is assumed to stay as it is in the
+// cluster.
 func planAmounts(marked []marker, e Entry, options updateOptions) (plan, *obstacle) {
 	block := map[string]any{"requests": map[string]any{}, "limits": map[string]any{}} // as if the amounts had the usual layout
 	wanted, current := e, e.Unchanged()

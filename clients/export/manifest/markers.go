@@ -16,19 +16,23 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// marker is a comment such as "# tidemark: shop/cart", and the block or the amount that it is at.
+// This file finds and follows markers. A marker is a comment such as "# tidemark: shop/cart" in a YAML file, by which the owner says where
+// the size of a service is written. It stands on or above a block (a map with requests and limits) or a single amount. The export edits a
+// marked place even if it could not have found or proven that place by itself.
+
+// marker is one such comment, and the block or the amount that it marks.
 type marker struct {
 	service string
 	source  *source
 	line    int
 
-	document *yaml.Node // nil if it is at no block
-	block    path       // in that
+	document *yaml.Node // the YAML document around the marked value; nil if the comment marks nothing
+	block    path       // of the marked value in that document
 	value    *yaml.Node
 
 	// These are set if the value is a single amount.
-	mapping *yaml.Node // that has it
-	amounts []path     // what it stands for
+	mapping *yaml.Node // the map that has the value
+	amounts []path     // what the value stands for, such as requests.memory
 }
 
 func (m marker) String() string { return m.source.at(m.line) }
@@ -46,7 +50,7 @@ func serviceMarkedIn(line string) string {
 	return ""
 }
 
-// markers are those of the directory that may be written to.
+// markers holds all markers in the files that may be written to.
 type markers struct {
 	byService map[string][]marker
 	unusable  map[string]*obstacle // by service
@@ -95,12 +99,13 @@ func (found *markers) add(inFile []marker) {
 	}
 }
 
-// has reports whether a service has a marker. Its manifest may then be just the one that the marker is to keep it from.
+// has reports whether a service has a marker, even an unusable one. The export must not search for the manifest of such a service, because
+// the owner may have added the marker precisely to keep it from the manifest that the search would find.
 func (found *markers) has(service string) bool {
 	return len(found.byService[service]) > 0 || found.unusable[service] != nil
 }
 
-// of returns the marker of a service's block, or those of its amounts, or else why they tell no place.
+// of returns the marker of a service's block, or the markers of its single amounts. It returns an obstacle if they cannot be used.
 func (found *markers) of(service string) ([]marker, *obstacle) {
 	// A tool may have copied the marker into its output.
 	own := prefer(found.byService[service], func(m marker) bool { return !m.source.isGenerated() })
@@ -131,7 +136,7 @@ func (found *markers) of(service string) ([]marker, *obstacle) {
 	return own, nil
 }
 
-// maps returns the service of each map in a marked block.
+// maps returns, for each YAML map in a marked block, the service that the block is marked for.
 func (found *markers) maps() map[*yaml.Node]string {
 	services := map[*yaml.Node]string{}
 	for _, m := range found.all {
@@ -168,7 +173,8 @@ func (s *source) markers() (markers []marker) {
 	return append(markers, waiting...)
 }
 
-// at returns the marker at the only block of a line, or else at its only amount. If there is neither, it stays at none.
+// at attaches a marker to the only block among the candidates of its line, or else to the only amount. If there is neither, it returns the
+// marker unchanged, and that marks nothing.
 func (m marker) at(candidates []marker) marker {
 	candidates = prefer(candidates, func(c marker) bool { return c.mapping == nil })
 	if len(candidates) != 1 {
@@ -190,7 +196,8 @@ func (m marker) at(candidates []marker) marker {
 	return found
 }
 
-// addBlocks adds the blocks and amounts below a node that a marker may stand for, by their lines. The depth counts the strings around the document.
+// addBlocks adds the blocks and amounts below a node that a marker may stand for, by their lines. A string may contain YAML, as an inline
+// patch does. depth is the number of such strings around the document.
 func (s *source) addBlocks(blocks map[int][]marker, document, n *yaml.Node, at path, depth int) {
 	for _, inner := range s.documentsIn(n, depth) {
 		s.addBlocks(blocks, inner, inner, nil, depth+1)
@@ -232,7 +239,7 @@ func beginsWithAmounts(n *yaml.Node) bool {
 	return len(n.Content) > 0 && (n.Content[0].Value == "requests" || n.Content[0].Value == "limits")
 }
 
-// planFor returns the edits of a marked block. It has none if the block has the size.
+// editSetFor returns the edits of a marked block. The set has no edits if the block has the size already.
 func (m marker) planFor(e Entry, options updateOptions) (plan, *obstacle) {
 	tree := gitops.TreeOf(m.document)
 	u, err := newUpdate(e, tree, m.block, options)
@@ -270,7 +277,8 @@ func (m marker) editFor(tree any, w write) (edit, bool) {
 	return editBelow(m.source, n, at, tree, w)
 }
 
-// check returns why an edit cannot be made. The owner's word is about one block, and not about all that its anchor stands for.
+// check returns why an edit of a marked place cannot be made. A marker permits changing one block, and not the other places that repeat the
+// block through a YAML anchor.
 func (m marker) check(e edit, hasPlace bool) error {
 	if !hasPlace {
 		return fmt.Errorf("line %d has no place for its amounts", m.line)
@@ -282,18 +290,19 @@ func (m marker) check(e edit, hasPlace bool) error {
 	return e.check()
 }
 
-// landingsOf returns the blocks of rendered objects that have a marked amount, or one from a marked block.
-func (p *planner) landingsOf(marked []marker) (blocks []landing, hasSites bool) {
-	for _, s := range p.sites {
+// destinationsOf returns the blocks of deployed objects that get an amount from the marked places. hasSites is false if the trace knows no
+// amount in those places, as when the block is empty.
+func (f *planner) landingsOf(marked []marker) (blocks []landing, hasSites bool) {
+	for _, s := range f.sites {
 		if !slices.ContainsFunc(marked, func(m marker) bool { return s.block == m.value || (s.mapping == m.mapping && s.value() == m.value) }) {
 			continue
 		}
 		hasSites = true
-		for _, l := range s.landings {
-			l.path = l.path.parent(2)
-			isKnown := slices.ContainsFunc(blocks, func(known landing) bool { return known.object == l.object && slices.Equal(known.path, l.path) })
-			if p.isDeployed(l.object) && !isKnown {
-				blocks = append(blocks, l)
+		for _, dest := range s.landings {
+			dest.path = dest.path.parent(2)
+			isKnown := slices.ContainsFunc(blocks, func(known landing) bool { return known.object == dest.object && slices.Equal(known.path, dest.path) })
+			if f.isDeployed(dest.object) && !isKnown {
+				blocks = append(blocks, dest)
 			}
 		}
 	}

@@ -13,18 +13,23 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file finds the manifest of each service among the objects that a repository deploys (its "rendering"). For the container web of the
+// Deployment shop/web, that may be the Deployment itself, an operator's custom resource, or the values of a Helm release whose chart is not
+// in the repository. A service gets a match only if there is a single candidate, and no other service seems to use the same block. A
+// "block" is the map with the requests and limits.
+
 // match is a rendered object that may be the workload of a service, and the block in it that has the size.
 type match struct {
 	object *gitops.Object
-	block  path             // nil if it is in doubt
-	twins  []string         // the objects that only their amounts have ruled out
+	block  path             // nil if it is unknown which block is the service's
+	twins  []string         // the other candidates that were ruled out only by their amounts
 	copies []*gitops.Object // further listings of the object, or the same in further clusters, which have to change with it
 
 	isLabelled bool // the workload's labels name its release
 
 	// These are set for a release that is not rendered.
 	inDoubt   []path // the blocks that fit equally well
-	isUnnamed bool   // only its amounts speak for the block
+	isUnnamed bool   // the block was chosen by its amounts alone, as its keys do not name the service
 }
 
 // matcher finds the workloads of services among the objects of a rendering.
@@ -57,7 +62,7 @@ func newMatcher(ctx context.Context, p *Placer, repository *gitops.Repository, r
 	}
 	for _, o := range rendering.Objects {
 		switch {
-		case isRendered(o): // Its objects speak for it.
+		case isRendered(o): // The objects that its chart has made are matched instead.
 		case o.Release != nil:
 			m.releases[o.Namespace] = append(m.releases[o.Namespace], o)
 		case o.Patch != nil && !o.Patch.IsExact:
@@ -81,7 +86,8 @@ func (m *matcher) kindOf(o *gitops.Object) *operator.Kind {
 	return operator.Describes(m.Operators, o.APIVersion, o.Kind)
 }
 
-// candidates returns what has the kind and name of a service's workload, and its namespace or none. The blocks of releases are not set.
+// candidates returns all that may be the manifest of a service: objects with the kind and name of its workload, resources of operators, and
+// releases that are not rendered. Each is in the workload's namespace, or names none. The block of a release is not set yet.
 func (m *matcher) candidates(e Entry) (found []match) {
 	w := e.GetWorkload()
 	if w == nil {
@@ -130,7 +136,8 @@ func (m *matcher) inResource(e Entry, o *gitops.Object) (found []match) {
 	return found
 }
 
-// beside returns the objects that an object can refer to by a kind and a name. Those of its own root hide the others.
+// beside returns the objects that o may mean when it refers to a kind and a name, as to a ConfigMap. They are in its namespace. If some are
+// deployed together with o, in the same root, only those are returned.
 func (m *matcher) beside(o *gitops.Object, kind, name string) []*gitops.Object {
 	found := slices.DeleteFunc(slices.Clone(m.byName[objectName{kind, name}]), func(other *gitops.Object) bool {
 		if other.IsIncluded && other.Root != o.Root {
@@ -152,7 +159,8 @@ func prefer[T any](items []T, meets func(T) bool) []T {
 	return items
 }
 
-// sharesOnlyItsName reports whether a candidate is a release for which neither a label nor a block speaks.
+// sharesOnlyItsName reports whether a candidate is a release that has nothing in common with the workload but its name. The workload's
+// labels do not name the release, and no block of its values fits.
 func (m *matcher) sharesOnlyItsName(e Entry, c match) bool {
 	hasBlock := c.block != nil || len(c.inDoubt) > 0
 	if hasBlock || c.isLabelled {
@@ -161,7 +169,8 @@ func (m *matcher) sharesOnlyItsName(e Entry, c match) bool {
 	return !m.mayBeAhead(e, c)
 }
 
-// isStrayPatch reports whether a candidate is a file that nothing includes, and whose container has no image.
+// isUnusedPatch reports whether a candidate seems to be a patch that no kustomization uses: nothing includes its file, and its container
+// has no image.
 func isStrayPatch(c match) bool {
 	_, isInPod := podSpecAround(c.object.Tree, c.block)
 	return isLoose(c.object) && isInPod && c.block.parent(1).with("image").text(c.object.Tree) == ""
@@ -180,7 +189,8 @@ func hasLabelsOf(e Entry, o *gitops.Object) bool {
 	return true
 }
 
-// choose returns the candidates of a chosen service. If the amounts speak for another one than the user's directory does, both remain.
+// choose returns the best candidates of a service that is to be written. If the directory of --write points to one candidate and the
+// amounts to another, it returns both, and the service is left out as ambiguous.
 func (m *matcher) choose(e Entry) []match {
 	all := m.candidates(e)
 	found := m.narrow(e, slices.Clone(all))
@@ -200,18 +210,20 @@ func (m *matcher) choose(e Entry) []match {
 	return both
 }
 
-// narrowToDirectory returns the candidates that have a file in the directory that the user has named. If that is a root, it is meant.
+// narrowToDirectory prefers the candidates that have a file in the directory of --write. Among those, it prefers the ones that are deployed
+// from exactly that directory.
 func (m *matcher) narrowToDirectory(found []match) []match {
 	found = prefer(found, func(c match) bool { return slices.ContainsFunc(c.object.Files(), m.repository.Covers) })
 	return prefer(found, func(c match) bool { return m.repository.IsNamed(c.object.Root.Path) })
 }
 
-// matching is the result for some services.
+// matching is the result of matchAll.
 type matching struct {
 	candidates map[string][]match   // by service
-	matches    map[string]match     // for those with one that tells their block
+	matches    map[string]match     // for the services whose block has been found
 	obstacles  map[string]*obstacle // for the other services
-	// claimed has the services that are deployed from each object of an included kustomization.
+	// claimed has the services that are deployed from each object. That matters for an object of a base, which other kustomizations
+	// include: it counts as deployed only if a service runs from it.
 	claimed map[gitops.ID][]string
 }
 
@@ -285,12 +297,12 @@ func (m *matcher) matchAll(fleet, chosen []Entry) matching {
 	return result
 }
 
-// isEvident reports whether more than its kind and name speak for a candidate.
+// isEvident reports whether there is more evidence for a candidate than its kind and name: its namespace, or its amounts.
 func (m *matcher) isEvident(e Entry, c match) bool {
 	return c.object.Namespace != "" || m.hasPresentAmounts(e, c.object, c.block) || m.hadAmounts(e, c.object, c.block)
 }
 
-// checkMatch returns why the candidates of a service do not tell its block, or nil.
+// checkMatch returns nil if the candidates of a service identify one block that only this service uses, and otherwise the obstacle.
 func (m *matcher) checkMatch(e Entry, found []match, claims map[claim][]Entry) *obstacle {
 	if len(found) == 0 {
 		return notFound(e, m.rendering.Problems)
@@ -312,16 +324,16 @@ func (m *matcher) checkMatch(e Entry, found []match, claims map[claim][]Entry) *
 			remedy: "give it its namespace, or " + markIt,
 		}
 	}
-	var rivals []string
+	var others []string
 	for _, other := range claims[claim{c.object.ID(), c.block.pointer()}] {
 		if other.GetService() != e.GetService() && !isSameContainer(other, e) {
-			rivals = append(rivals, other.GetService())
+			others = append(others, other.GetService())
 		}
 	}
-	if len(rivals) > 0 {
+	if len(others) > 0 {
 		return &obstacle{
 			cause:  causeShared,
-			why:    fmt.Sprintf("its block in the %s may also be that of %s", c.object, listSome(rivals)),
+			why:    fmt.Sprintf("its block in the %s may also be that of %s", c.object, listSome(others)),
 			remedy: "give each service a block of its own, and mark it with a comment such as " + anyMarker,
 		}
 	}

@@ -14,13 +14,16 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file words the obstacles: why the export cannot write the size of a service, and what the owner can do about that. They appear in
+// the text for the pull request. Where a patch would solve the problem, the obstacle includes that patch, ready to paste.
+
 // obstacle is why a service is left out, and the one thing to do about that.
 type obstacle struct {
-	cause       string // the heading under which it stands with those of its kind, or ""
+	cause       string // the heading under which the text groups it with similar obstacles, or ""
 	why, remedy string
 	snippet     string // the YAML that the remedy refers to, if any
 	edit        string // what would be written, if that is known
-	isFinal     bool   // no edit for another service removes it
+	isFinal     bool   // no edit for another service can remove it, so another round is useless
 	isMissing   bool   // the repository shows no sign of the service
 }
 
@@ -72,7 +75,7 @@ func notFound(e Entry, problems []gitops.Problem) *obstacle {
 	return o
 }
 
-// addUnrendered names what may deploy a workload that was not found.
+// addUnrendered rewords the obstacle of a workload that was not found, if a part of the repository that cannot be rendered may deploy it.
 func (o *obstacle) addUnrendered(problems []gitops.Problem) {
 	const mostNamed = 2
 	var messages []string
@@ -87,7 +90,8 @@ func (o *obstacle) addUnrendered(problems []gitops.Problem) {
 	}
 }
 
-// ambiguous returns the obstacle of several candidates. It names their starts, which many services have in common.
+// ambiguous returns the obstacle of a service with several candidates. It names the files from which their deployments start, and not the
+// objects. Many services have those files in common, so the text can group them.
 func (m *matcher) ambiguous(found []match) *obstacle {
 	o := &obstacle{cause: causeAmbiguous, remedy: markIt}
 	var starts, environments []string
@@ -140,26 +144,27 @@ func noBlock(c match) *obstacle {
 	return &obstacle{why: fmt.Sprintf("several blocks in the values of the %s fit it: %s", c.object, listSome(names)), remedy: markIt}
 }
 
-// describe names what a site or a document reaches, other than the block that is to change.
-func (l landing) describe(own *gitops.Object) string {
-	block := l.path.parent(2)
-	switch name := block.parent(1).with("name").text(l.object.Tree); {
-	case l.object != own && own.MadeBy != nil && l.object.MadeBy == own.MadeBy:
-		return "the " + l.object.Kind + " " + l.object.Name
-	case l.object != own:
-		return "the " + l.object.String()
-	case name != "" && l.object.Release == nil:
+// describe names a destination that an edit for the object own would change too: another object, or another place in own.
+func (dest landing) describe(own *gitops.Object) string {
+	block := dest.path.parent(2)
+	switch name := block.parent(1).with("name").text(dest.object.Tree); {
+	case dest.object != own && own.MadeBy != nil && dest.object.MadeBy == own.MadeBy:
+		return "the " + dest.object.Kind + " " + dest.object.Name
+	case dest.object != own:
+		return "the " + dest.object.String()
+	case name != "" && dest.object.Release == nil:
 		return "the container " + name
 	default:
-		return l.path.String()
+		return dest.path.String()
 	}
 }
 
-// withOwnPatch returns an obstacle whose remedy is a patch that only the root of an object has. The others are what its block serves too.
+// withOwnPatch returns an obstacle whose remedy is to give an object a size of its own, if possible by a patch that only its root (its own
+// deployment) gets. others are the further places that get the same block, if there are any.
 func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *obstacle {
 	root := o.Root
-	isSharedFile := slices.ContainsFunc(others, func(l landing) bool { return l.object.Root != root && l.object.Root.Reads(root.Kustomization) })
-	isSharedInRoot := slices.ContainsFunc(others, func(l landing) bool { return l.object.Root == root })
+	isSharedFile := slices.ContainsFunc(others, func(dest landing) bool { return dest.object.Root != root && dest.object.Root.Reads(root.Kustomization) })
+	isSharedInRoot := slices.ContainsFunc(others, func(dest landing) bool { return dest.object.Root == root })
 	target, tree, prefix := o, u.tree, path(nil)
 	if o.Release != nil && o.Release.HelmRelease != nil {
 		target, prefix = o.Release.HelmRelease, path{"spec", "values"}
@@ -170,9 +175,9 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *ob
 		hasPatches bool
 	)
 	switch {
-	case slices.ContainsFunc(others, func(l landing) bool { return l.object == o }):
+	case slices.ContainsFunc(others, func(dest landing) bool { return dest.object == o }):
 		return &obstacle{why: why, remedy: "give it a block of its own"}
-	case o.MadeBy != nil && slices.ContainsFunc(others, func(l landing) bool { return l.object.MadeBy == o.MadeBy }):
+	case o.MadeBy != nil && slices.ContainsFunc(others, func(dest landing) bool { return dest.object.MadeBy == o.MadeBy }):
 		return &obstacle{why: why, remedy: "give each workload of the chart a value of its own"}
 	case o.MadeBy != nil && o.Release == nil:
 		return &obstacle{why: why, remedy: "give its release values of its own, such as an empty file that only it reads"}
@@ -188,8 +193,8 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *ob
 	case root.Deployer != nil && root.Deployer.Kind == "Application" && root.Kustomization != "":
 		place = "the field kustomize in the source of the " + root.String()
 		hasPatches = gitops.Get(root.Deployer.Tree, "spec", "source", "kustomize", "patches") != nil
-	case slices.ContainsFunc(others, func(l landing) bool {
-		return l.object.Root.Path != root.Path && l.object.Root.Reads(root.Kustomization)
+	case slices.ContainsFunc(others, func(dest landing) bool {
+		return dest.object.Root.Path != root.Path && dest.object.Root.Reads(root.Kustomization)
 	}):
 		return &obstacle{why: why, remedy: "give each environment that includes " + root.Path + " a patch with requests and limits of its own"}
 	default:
@@ -205,7 +210,7 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *ob
 	if group := model.APIGroup(operator.KindOf(target.APIVersion, target.Kind)); group != "" {
 		selector["group"] = group
 	}
-	if slices.ContainsFunc(others, func(l landing) bool { return l.object.Root == root && l.object.Name == o.Name }) {
+	if slices.ContainsFunc(others, func(dest landing) bool { return dest.object.Root == root && dest.object.Name == o.Name }) {
 		selector["namespace"] = target.Namespace
 	}
 	patch := map[string]any{"target": selector, "patch": encode(patchFor(target, name, tree, writes))}
@@ -247,7 +252,8 @@ func patchFor(o *gitops.Object, name string, tree any, writes []write) any {
 	return operations
 }
 
-// partialTree returns the part of a tree at a path that has only some writes, and what the seed has.
+// partialTree returns the content of a patch for the part of a tree at a path: only the written values, with the maps and lists that lead
+// to them. If the result is a map, it also has the fields of seed, which may be nil.
 func partialTree(tree any, at path, writes []write, seed map[string]any) any {
 	writes = slices.DeleteFunc(slices.Clone(writes), func(w write) bool { return !w.path.hasPrefix(at) })
 	if len(writes) == 1 && len(writes[0].path) == len(at) {

@@ -10,7 +10,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
-// path leads to a value in a tree of the package gitops. A step is the key of a map, or the index of a list.
+// path leads to a value in a tree, which is decoded YAML as the package gitops has it. A step is the key of a map, or the index of a list.
+// An example is spec, template, spec, containers, 0, resources.
 type path []string
 
 var pointerEscapes = strings.NewReplacer("~", "~0", "/", "~1")
@@ -29,7 +30,7 @@ func (p path) String() string { return strings.Join(p, ".") }
 
 func (p path) with(steps ...string) path { return slices.Concat(p, steps) }
 
-// parent returns the path without its last steps, as far as it has those.
+// parent returns the path without a number of steps at its end. The result is empty if the path has no more than those.
 func (p path) parent(steps int) path { return p[:max(0, len(p)-steps)] }
 
 func (p path) hasPrefix(prefix path) bool {
@@ -84,8 +85,8 @@ func podSpecOf(kind string) path {
 	return strings.Split(known.podSpec, ".")
 }
 
-// findInResource returns the path in a custom resource for one of its description, or nil if the resource lacks it. Only a last key
-// "resources" may be missing, as adding any other might add a component.
+// findInResource converts a path from the description of an operator into a path in one of its custom resources. It returns nil if the
+// resource lacks that path. Only a last key "resources" may be missing, as adding any other key might switch on a component.
 func findInResource(tree any, described operator.Path) (found path) {
 	for key, value := range described.Steps() {
 		if value == "" {

@@ -18,6 +18,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file runs the steps that find the edits for `tidemark export --write`; doc.go lists them. A "round" runs all steps on one rendering
+// of the repository, which is the set of objects that it deploys. A "block" is a YAML map with requests and limits, and a "marker" is a
+// comment by which the owner says which block belongs to a service.
+
 // Placer puts sizes into the files of a repository.
 type Placer struct {
 	Operators []*operator.Kind // besides the built-in ones
@@ -90,8 +94,8 @@ func (p *Placer) Place(ctx context.Context, repository *gitops.Repository, servi
 		return nil, err
 	}
 	result := &Placement{Notes: describeProblems(original.Problems), Untracked: repository.UntrackedFiles()}
-	// When one service gets a patch of its own, the base that it has shared may be free for the other. Without another round, the next
-	// export would change that.
+	// Two services may share a block of a base. Once one of them has got amounts of its own, the base serves only the other, and may be
+	// edited for it. So the services that were left out get another round. Otherwise, a second export would find more to change.
 	rendering, changed, past := original, map[string][]byte{}, map[string][]kube.Resources{}
 	for pending := sorted(services.Chosen); len(pending) > 0; {
 		r := &round{Placement: result, matcher: newMatcher(ctx, p, repository, rendering, past), files: &sources{rendering, map[string]*source{}}}
@@ -143,13 +147,13 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 	marked := slices.DeleteFunc(slices.Clone(chosen), func(e Entry) bool { return !r.markers.has(e.GetService()) })
 	others := slices.DeleteFunc(slices.Clone(chosen), func(e Entry) bool { return r.markers.has(e.GetService()) })
 	matching := r.matchAll(fleet, others)
-	planner, err := r.newPlanner(ctx, matching, fleet, chosen)
+	finder, err := r.newPlanner(ctx, matching, fleet, chosen)
 	if err != nil {
 		return outcome{}, err
 	}
 	prover := &prover{original: r.files.rendering, isDeployed: matching.isDeployed}
 	for _, e := range marked {
-		prover.given = append(prover.given, r.placeMarked(planner, e)...)
+		prover.given = append(prover.given, r.placeMarked(finder, e)...)
 	}
 	files, err := applyEdits(prover.given)
 	if err != nil {
@@ -163,7 +167,7 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 
 	var candidates []candidate
 	for _, e := range others {
-		if c := r.plan(planner, matching, e); len(c.plans) > 0 {
+		if c := r.plan(finder, matching, e); len(c.plans) > 0 {
 			candidates = append(candidates, c)
 		}
 	}
@@ -171,8 +175,8 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 	if err != nil {
 		return outcome{}, err
 	}
-	for _, plan := range proven {
-		r.addChange(plan)
+	for _, set := range proven {
+		r.addChange(set)
 	}
 	for _, e := range others {
 		if why := failed[e.GetService()]; why != nil {
@@ -181,7 +185,7 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 	}
 	for i, left := range r.leftOut {
 		if c, ok := matching.matches[left.GetService()]; ok && !left.isFinal {
-			left.isFinal = !planner.mayBeFreed(c, result.after)
+			left.isFinal = !finder.mayBeFreed(c, result.after)
 		}
 		for _, c := range matching.candidates[left.GetService()] {
 			if c.block != nil {
@@ -192,24 +196,25 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 	return result, nil
 }
 
-// mayBeFreed reports whether a round has changed another object that shared an amount with a match. Only then is it worth another.
-func (p *planner) mayBeFreed(c match, after map[gitops.ID]*gitops.Object) bool {
-	hasChanged := func(l landing) bool {
-		now := after[l.object.ID()]
-		return now != nil && l.path.text(now.Tree) != l.path.text(l.object.Tree)
+// mayBeFreed reports whether another round may succeed for a match that was left out. That is so if the match shared an amount with other
+// places, and this round has given all of those another value.
+func (f *planner) mayBeFreed(c match, after map[gitops.ID]*gitops.Object) bool {
+	hasChanged := func(dest landing) bool {
+		now := after[dest.object.ID()]
+		return now != nil && dest.path.text(now.Tree) != dest.path.text(dest.object.Tree)
 	}
-	return slices.ContainsFunc(p.sitesOf(c.object, c.block), func(s *site) bool {
+	return slices.ContainsFunc(f.sitesOf(c.object, c.block), func(s *site) bool {
 		if s == nil {
 			return false
 		}
-		others := slices.DeleteFunc(slices.Clone(s.landings), func(l landing) bool {
-			return !p.isDeployed(l.object) || (l.object == c.object && l.path.hasPrefix(c.block))
+		others := slices.DeleteFunc(slices.Clone(s.landings), func(dest landing) bool {
+			return !f.isDeployed(dest.object) || (dest.object == c.object && dest.path.hasPrefix(c.block))
 		})
-		return len(others) > 0 && !slices.ContainsFunc(others, func(l landing) bool { return !hasChanged(l) })
+		return len(others) > 0 && !slices.ContainsFunc(others, func(dest landing) bool { return !hasChanged(dest) })
 	})
 }
 
-// newPlanner traces the files that the matches and the markers are in.
+// newEditFinder traces the files of the matches and of the markers (see trace.go), and returns an editFinder that uses that trace.
 func (r *round) newPlanner(ctx context.Context, matching matching, fleet, chosen []Entry) (*planner, error) {
 	names, roots := map[string]bool{}, map[*gitops.Root]bool{}
 	options := traceOptions{isValues: map[string]bool{}}
@@ -238,7 +243,7 @@ func (r *round) newPlanner(ctx context.Context, matching matching, fleet, chosen
 		names[m.source.path] = true
 	}
 	traced, err := newTrace(ctx, r.files, slices.Sorted(maps.Keys(names)), options)
-	strays := sync.OnceValue(func() []Entry {
+	undeployed := sync.OnceValue(func() []Entry {
 		return slices.DeleteFunc(slices.Clone(fleet), func(e Entry) bool {
 			return slices.ContainsFunc(r.candidates(e), func(c match) bool { return !isAssumed(c.object) })
 		})
@@ -246,30 +251,31 @@ func (r *round) newPlanner(ctx context.Context, matching matching, fleet, chosen
 	isDeployed := func(o *gitops.Object) bool { return matching.isDeployed(o) && !isCopy[o] }
 	return &planner{
 		trace: traced, repository: r.repository, problems: r.files.rendering.Problems, marked: r.markers.maps(),
-		isDeployed: isDeployed, isCopy: isCopy, claimed: matching.claimed, charts: newChartUsers(r.rendering, strays),
+		isDeployed: isDeployed, isCopy: isCopy, claimed: matching.claimed, charts: newChartUsers(r.rendering, undeployed),
 	}, err
 }
 
-// plan returns the plans of a service without a marker. If there are none, it notes why.
-func (r *round) plan(planner *planner, matching matching, e Entry) candidate {
+// findEditSets returns the possible edit sets of a service without a marker. If there are none, it records the service as left out or as
+// unchanged.
+func (r *round) plan(finder *planner, matching matching, e Entry) candidate {
 	c, ok := matching.matches[e.GetService()]
 	if !ok {
 		r.leaveOut(e, matching.obstacles[e.GetService()])
 		return candidate{}
 	}
-	sites := planner.sitesOf(c.object, c.block)
+	sites := finder.sitesOf(c.object, c.block)
 	for _, o := range c.copies {
-		if !slices.Equal(sites, planner.sitesOf(o, c.block)) {
+		if !slices.Equal(sites, finder.sitesOf(o, c.block)) {
 			r.leaveOut(e, r.ambiguous([]match{c, {object: o}}))
 			return candidate{}
 		}
 	}
 	in := r.evidenceIn(c.object, c.block)
 	sized := r.withSetting(e, in)
-	u, plans, why := planner.plansFor(sized, c, r.optionsFor(sized, in))
-	if len(plans) > 0 {
+	u, sets, why := finder.plansFor(sized, c, r.optionsFor(sized, in))
+	if len(sets) > 0 {
 		var doubt *obstacle
-		plans, doubt = r.withoutDoubtful(e, c, plans)
+		sets, doubt = r.withoutDoubtful(e, c, sets)
 		why = cmp.Or(doubt, why)
 	} else if why == nil && sized.Change() > 0 { // The files have the size, but that is no success if the cluster will not get it.
 		var files []string
@@ -282,7 +288,7 @@ func (r *round) plan(planner *planner, matching matching, e Entry) candidate {
 		}
 	}
 	switch {
-	case len(plans) > 0:
+	case len(sets) > 0:
 	case why != nil && u != nil: // Under AllAmounts, the file may be behind a service that should not change.
 		r.leftOut = append(r.leftOut, LeftOut{e, why})
 	case why != nil:
@@ -290,56 +296,57 @@ func (r *round) plan(planner *planner, matching matching, e Entry) candidate {
 	default:
 		r.addUnchanged(e, u)
 	}
-	return candidate{plans, why}
+	return candidate{sets, why}
 }
 
-// placeMarked returns the edits of a service with a marker. They are made whatever the rendering shows, but the reviewer is told that.
-func (r *round) placeMarked(planner *planner, e Entry) []edit {
+// placeMarked returns the edits of a service with a marker. They are made even if the rendering does not confirm them, but the reviewer
+// then gets a caution.
+func (r *round) placeMarked(finder *planner, e Entry) []edit {
 	marked, why := r.markers.of(e.GetService())
 	if why != nil {
 		r.leaveOut(e, why)
 		return nil
 	}
 	m := marked[0]
-	landings, hasSites := planner.landingsOf(marked)
+	destinations, hasSites := finder.landingsOf(marked)
 	in := evidence{tree: gitops.TreeOf(m.document), block: m.block}
 	sized := r.withSetting(e, in)
 	var (
 		names   []string
 		objects []*gitops.Object
 	)
-	for _, l := range landings {
-		sized = r.withSetting(sized, r.evidenceIn(l.object, l.path))
-		names, objects = append(names, "the "+l.object.String()), append(objects, l.object)
+	for _, dest := range destinations {
+		sized = r.withSetting(sized, r.evidenceIn(dest.object, dest.path))
+		names, objects = append(names, "the "+dest.object.String()), append(objects, dest.object)
 	}
-	var plan plan
+	var set plan
 	if m.mapping != nil {
-		plan, why = planAmounts(marked, sized, r.optionsFor(sized, in))
+		set, why = planAmounts(marked, sized, r.optionsFor(sized, in))
 	} else {
-		plan, why = m.planFor(sized, r.optionsFor(sized, in))
+		set, why = m.planFor(sized, r.optionsFor(sized, in))
 	}
 	if why != nil {
 		r.leaveOut(e, why)
 		return nil
 	}
-	if len(plan.edits) == 0 {
-		r.addUnchanged(e, plan.update)
+	if len(set.edits) == 0 {
+		r.addUnchanged(e, set.update)
 		return nil
 	}
 	isRead := slices.ContainsFunc(r.files.rendering.Objects, func(o *gitops.Object) bool { return o.Root.Reads(m.source.path) })
-	if len(landings) > 1 {
-		plan.cautions = append(plan.cautions, "the marked block serves "+listSome(names))
-	} else if len(landings) == 0 && hasSites && isRead {
-		plan.cautions = append(plan.cautions, "nothing that was rendered gets the amounts of the marked block: see that no patch or later file overrides it")
+	if len(destinations) > 1 {
+		set.cautions = append(set.cautions, "the marked block serves "+listSome(names))
+	} else if len(destinations) == 0 && hasSites && isRead {
+		set.cautions = append(set.cautions, "nothing that was rendered gets the amounts of the marked block: see that no patch or later file overrides it")
 	}
-	doubt := r.deploymentDoubt(plan.update, objects, []string{m.source.path})
+	doubt := r.deploymentDoubt(set.update, objects, []string{m.source.path})
 	if doubt != nil {
-		plan.cautions = append(plan.cautions, doubt.why)
+		set.cautions = append(set.cautions, doubt.why)
 	}
-	isShown := len(landings) == 1 && landings[0].object.Release == nil
-	plan.isUnproven = doubt != nil || !isShown || !r.isConfirmed(e, match{object: landings[0].object, block: landings[0].path})
-	r.addChange(plan)
-	return plan.edits
+	isShown := len(destinations) == 1 && destinations[0].object.Release == nil
+	set.isUnproven = doubt != nil || !isShown || !r.isConfirmed(e, match{object: destinations[0].object, block: destinations[0].path})
+	r.addChange(set)
+	return set.edits
 }
 
 func (r *round) optionsFor(e Entry, in evidence) updateOptions {
@@ -354,6 +361,7 @@ func (r *round) isInRepository(e Entry) bool {
 	return r.markers.has(e.GetService()) || len(r.candidates(e)) > 0
 }
 
+// leaveOut records that the size of a service cannot be written.
 func (r *round) leaveOut(e Entry, why *obstacle) {
 	if e.Change() > 0 || e.GetLastChange() != nil { // Under --all, it would lose the size that an agent has given it.
 		r.leftOut = append(r.leftOut, LeftOut{e, why})
@@ -369,17 +377,17 @@ func (p *Placement) Skip(entries []Entry, why, remedy string) {
 	}
 }
 
-func (r *round) addChange(p plan) {
-	change := Change{Entry: p.entry, places: p.places(), before: p.before, amounts: p.amounts, cautions: slices.Concat(p.entry.cautions(), p.cautions)}
-	change.isUnproven, change.keepsPods = p.isUnproven, keepsPods(p.tree, p.block)
-	if p.object != nil && p.object.Release != nil {
-		change.value, change.isUnproven = p.block.String(), true
+func (r *round) addChange(set plan) {
+	change := Change{Entry: set.entry, places: set.places(), before: set.before, amounts: set.amounts, cautions: slices.Concat(set.entry.cautions(), set.cautions)}
+	change.isUnproven, change.keepsPods = set.isUnproven, keepsPods(set.tree, set.block)
+	if set.object != nil && set.object.Release != nil {
+		change.value, change.isUnproven = set.block.String(), true
 	}
-	if p.moved != "" {
-		change.cautions = append(change.cautions, "some amounts are added here and override others, because "+p.moved)
+	if set.moved != "" {
+		change.cautions = append(change.cautions, "some amounts are added here and override others, because "+set.moved)
 	}
 	r.Changed = append(r.Changed, change)
-	r.addNotes(p.update)
+	r.addNotes(set.update)
 }
 
 // addUnchanged notes a service whose block needs no edit.
@@ -445,7 +453,8 @@ func (p *Placement) finish(repository *gitops.Repository, rendering *gitops.Rend
 	}
 }
 
-// nameUnreadable adds to some obstacles, which are given by the name of their workload, a file that has that name but is not YAML.
+// nameUnreadable looks for files that contain the name of a missing workload, but cannot be read as YAML. It adds such a file to the
+// obstacles of that workload. missing has the obstacles by the workload's name.
 func nameUnreadable(repository *gitops.Repository, files *sources, missing map[string][]*obstacle) {
 	for _, name := range slices.DeleteFunc(repository.WritableFiles(), repository.IsPartOfChart) {
 		content, _ := files.rendering.Read(name) // The rendering names a file that is too large.

@@ -13,21 +13,27 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/quantity"
 )
 
-// plan is one way to make an update.
+// This file chooses the edits that give one rendered object its new requests and limits (its "amounts").
+//
+// It relies on the trace (see trace.go), which has the "site" of each amount, where it is written in a file, and its "destinations", where
+// it arrives in rendered objects. An amount is edited at its site if that changes nothing else. If the site is in a base that staging and
+// production share, the amount is instead added to a patch or to Helm values that only this object gets.
+
+// editSet is one way to make an update: the edits of files that together give a service its size.
 type plan struct {
 	*update
 	object *gitops.Object   // nil for a marked block
 	copies []*gitops.Object // see match
 	edits  []edit
-	// moved says why amounts are written to another place than they have now, if any are.
+	// moved says why some amounts cannot be edited where they are written, and are added elsewhere. It is "" if none are.
 	moved string
-	// isTrial says that nothing but the names in a chart's values speaks for the edits.
+	// isTrial says that the edits are a guess from the names of the keys in a chart's values. See editFinder.trials.
 	isTrial bool
-	// isUnproven says that nothing but a marker does.
+	// isUnproven says that the edits rest on a marker alone, and that no rendering confirms them.
 	isUnproven bool
 }
 
-// planner finds the edits that change a rendered object. It goes by the trace, and the proof has the last word.
+// editFinder finds the edits that change a rendered object. It only proposes them: the prover then checks them by rendering again.
 type planner struct {
 	*trace
 	repository *gitops.Repository
@@ -39,64 +45,65 @@ type planner struct {
 	isCopy     map[*gitops.Object]bool // the copies of all matches, with their releases
 }
 
-// home is a map in a file that becomes a part of a rendered object.
+// insertionPoint is a map in a file to which amounts can be added. The map becomes the part of a rendered object at the path at.
 type home struct {
 	source  *source
 	mapping *yaml.Node
 	at      path
 }
 
-// plans returns the ways to make an update, the best first, or why there is none.
-func (p *planner) plans(u *update, o *gitops.Object) ([]plan, *obstacle) {
-	plans, why := p.plansForAll(u, o)
-	if len(plans) > 0 || u.replicas == nil || len(u.writes) == 0 {
-		return plans, why
+// editSets returns the ways to make an update, the best first, or why there is none. If only the replicas cannot be written, it returns the
+// ways to write the rest.
+func (f *planner) plans(u *update, o *gitops.Object) ([]plan, *obstacle) {
+	sets, why := f.plansForAll(u, o)
+	if len(sets) > 0 || u.replicas == nil || len(u.writes) == 0 {
+		return sets, why
 	}
 	without := *u
 	without.skipReplicas()
-	if plans, _ := p.plansForAll(&without, o); len(plans) > 0 {
-		return plans, nil
+	if sets, _ := f.plansForAll(&without, o); len(sets) > 0 {
+		return sets, nil
 	}
 	return nil, why
 }
 
-// plansForAll returns the plans that make all writes of an update.
-func (p *planner) plansForAll(u *update, o *gitops.Object) ([]plan, *obstacle) {
-	plans, why := p.tracedPlans(u, o)
-	if len(plans) > 0 {
-		return plans, why
+// editSetsForAllWrites returns the edit sets that make all writes of an update. It guesses only if the trace shows no way.
+func (f *planner) plansForAll(u *update, o *gitops.Object) ([]plan, *obstacle) {
+	sets, why := f.tracedPlans(u, o)
+	if len(sets) > 0 {
+		return sets, why
 	}
-	choices, blocked := p.trials(u, o)
+	choices, blocked := f.trials(u, o)
 	for _, edits := range choices {
-		plans = append(plans, plan{update: u, object: o, edits: edits, isTrial: true})
+		sets = append(sets, plan{update: u, object: o, edits: edits, isTrial: true})
 	}
 	if o.MadeBy != nil && o.Release == nil {
-		return plans, cmp.Or(why, blocked, notInValues(o.MadeBy))
+		return sets, cmp.Or(why, blocked, notInValues(o.MadeBy))
 	}
-	return plans, cmp.Or(why, withOwnPatch("no file has a place for its new amounts", u, o, nil))
+	return sets, cmp.Or(why, withOwnPatch("no file has a place for its new amounts", u, o, nil))
 }
 
-// tracedPlans edits each amount where it is written. Those that are missing, or that cannot be edited there, go into a block or a document
-// that only this object has.
-func (p *planner) tracedPlans(u *update, o *gitops.Object) (plans []plan, why *obstacle) {
+// tracedEditSets returns edit sets that change each amount where it is written. Amounts that are missing, or that cannot be edited there,
+// go into a block or a document that only this object gets. There is one edit set for each such place.
+func (f *planner) tracedPlans(u *update, o *gitops.Object) (sets []plan, why *obstacle) {
 	var (
 		inPlace []edit
 		pending []write
 	)
 	for _, w := range u.allWrites() {
-		s := p.siteAt(o, w.path)
+		s := f.siteAt(o, w.path)
 		if s == nil && w.path.text(u.tree) != "" {
-			return nil, p.notWritten(o, w.path)
+			return nil, f.notWritten(o, w.path)
 		}
 		if s == nil {
 			pending = append(pending, w)
 			continue
 		}
 		if _, err := quantity.Parse(s.value().Value); err != nil {
-			return nil, p.notWritten(o, w.path)
+			return nil, f.notWritten(o, w.path)
 		}
 		e := edit{s.source, s.mapping, yamledit.Field{Key: s.key, Value: w.value, IsNumber: w.isNumber && s.value().ShortTag() != "!!str"}}
-		blocked := p.checkEdit(u, o, e, p.others(s.landings, u, o, w.value))
+		blocked := f.checkEdit(u, o, e, f.others(s.landings, u, o, w.value))
 		if blocked == nil {
 			inPlace = append(inPlace, e)
 			continue
@@ -111,74 +118,76 @@ func (p *planner) tracedPlans(u *update, o *gitops.Object) (plans []plan, why *o
 	if why != nil {
 		moved = why.why
 	}
-	choices, blockedInValues := p.overrides(u, o, pending)
+	choices, blockedInValues := f.overrides(u, o, pending)
 	if len(choices) > 0 {
 		moved = "" // Overriding a chart's defaults is what values are for, and needs no note.
 	}
-	for _, h := range p.homes(u, o) {
-		edits, blocked := p.editsIn(h.home, h.others, u, o, pending)
+	for _, shared := range f.homes(u, o) {
+		edits, blocked := f.editsIn(shared.point, shared.others, u, o, pending)
 		if edits != nil {
 			choices = append(choices, edits)
 		}
 		why = cmp.Or(why, blocked)
 	}
 	for _, edits := range choices {
-		plans = append(plans, plan{update: u, object: o, edits: slices.Concat(inPlace, edits), moved: moved})
+		sets = append(sets, plan{update: u, object: o, edits: slices.Concat(inPlace, edits), moved: moved})
 	}
-	return plans, cmp.Or(blockedInValues, why)
+	return sets, cmp.Or(blockedInValues, why)
 }
 
-// others returns the landings of a site that an update does not give a value.
-func (p *planner) others(landings []landing, u *update, o *gitops.Object, value string) []landing {
-	return slices.DeleteFunc(slices.Clone(landings), func(l landing) bool {
-		isIntended := func(w write) bool { return w.value == value && slices.Equal(w.path, l.path) }
-		if l.object == o {
+// others returns the destinations that would change unintentionally if their site got a value. Those in objects that are not deployed do
+// not count.
+func (f *planner) others(destinations []landing, u *update, o *gitops.Object, value string) []landing {
+	return slices.DeleteFunc(slices.Clone(destinations), func(dest landing) bool {
+		isIntended := func(w write) bool { return w.value == value && slices.Equal(w.path, dest.path) }
+		if dest.object == o {
 			return slices.ContainsFunc(u.allWrites(), isIntended)
 		}
-		return !p.isDeployed(l.object)
+		return !f.isDeployed(dest.object)
 	})
 }
 
-// sharedHome is a home, and the other objects that it is a part of.
+// sharedInsertionPoint is an insertion point, with its destinations in other deployed objects.
 type sharedHome struct {
-	home
+	point  home
 	others []landing
 }
 
-// homes returns the blocks from which an object has its present amounts, and then all documents that it is made of.
-func (p *planner) homes(u *update, o *gitops.Object) (homes []sharedHome) {
-	add := func(h home, landings []landing) {
-		isKnown := slices.ContainsFunc(homes, func(known sharedHome) bool { return known.mapping == h.mapping })
-		if h.mapping != nil && !isKnown {
-			others := slices.DeleteFunc(slices.Clone(landings), func(l landing) bool { return l.object == o || !p.isDeployed(l.object) })
-			homes = append(homes, sharedHome{h, others})
+// insertionPoints returns the maps to which amounts of an object could be added: first the blocks from which it gets its present amounts,
+// and then all documents that it is made of.
+func (f *planner) homes(u *update, o *gitops.Object) (points []sharedHome) {
+	add := func(point home, destinations []landing) {
+		isKnown := slices.ContainsFunc(points, func(known sharedHome) bool { return known.point.mapping == point.mapping })
+		if point.mapping != nil && !isKnown {
+			others := slices.DeleteFunc(slices.Clone(destinations), func(dest landing) bool { return dest.object == o || !f.isDeployed(dest.object) })
+			points = append(points, sharedHome{point, others})
 		}
 	}
 	for _, amount := range amountPaths {
-		if s := p.siteAt(o, u.block.with(amount...)); s != nil {
+		if s := f.siteAt(o, u.block.with(amount...)); s != nil {
 			add(home{s.source, s.block, u.block}, s.landings)
 			add(home{s.source, s.list, u.block.with(amount[0])}, s.landings)
 		}
 	}
-	for _, d := range p.documentsOf(o) {
+	for _, d := range f.documentsOf(o) {
 		if d.missingKeys == nil {
 			add(home{d.source, d.mapping, nil}, d.landings)
 		}
 	}
-	return homes
+	return points
 }
 
-// editsIn returns the edits that make some writes in a home. Without edits and an obstacle, the home has no place for them.
-func (p *planner) editsIn(h home, others []landing, u *update, o *gitops.Object, writes []write) (edits []edit, why *obstacle) {
+// editsIn returns the edits that make some writes at an insertion point. If both results are nil, that map has no place for them.
+func (f *planner) editsIn(point home, others []landing, u *update, o *gitops.Object, writes []write) (edits []edit, why *obstacle) {
 	for _, w := range writes {
-		e, ok := editBelow(h.source, h.mapping, h.at, u.tree, w)
+		e, ok := editBelow(point.source, point.mapping, point.at, u.tree, w)
 		if !ok {
 			return nil, nil
 		}
-		if s := p.siteAt(o, w.path); s != nil && s.mapping == e.mapping {
+		if s := f.siteAt(o, w.path); s != nil && s.mapping == e.mapping {
 			return nil, nil // That is the place that cannot be edited.
 		}
-		if why := p.checkEdit(u, o, e, others); why != nil {
+		if why := f.checkEdit(u, o, e, others); why != nil {
 			return nil, why
 		}
 		edits = append(edits, e)
@@ -186,28 +195,30 @@ func (p *planner) editsIn(h home, others []landing, u *update, o *gitops.Object,
 	return edits, nil
 }
 
-// checkEdit returns why an edit must not be made, or nil. The others are what it would change besides.
-func (p *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landing) *obstacle {
+// checkEdit returns why an edit must not be made, or nil. others are the destinations that the edit would change unintentionally.
+func (f *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landing) *obstacle {
 	file, at := e.source.path, e.source.at(e.line())
-	isOfRelease := func(l landing) bool { return l.object == o || (o.MadeBy != nil && l.object.MadeBy == o.MadeBy) }
-	if why := p.checkDefaults(u.entry, o, e.source); why != nil && !slices.ContainsFunc(others, isOfRelease) {
+	isOfRelease := func(dest landing) bool {
+		return dest.object == o || (o.MadeBy != nil && dest.object.MadeBy == o.MadeBy)
+	}
+	if why := f.checkDefaults(u.entry, o, e.source); why != nil && !slices.ContainsFunc(others, isOfRelease) {
 		return why
 	}
 	if len(others) > 0 {
 		if o.MadeBy != nil {
 			others = prefer(others, isOfRelease) // Values of its own would keep the other releases out of it.
 		}
-		return withOwnPatch(at+" "+p.describeSharing(o, others), u, o, slices.Concat(others, p.heirs(u, o))).under(causeShared)
+		return withOwnPatch(at+" "+f.describeSharing(o, others), u, o, slices.Concat(others, f.heirs(u, o))).under(causeShared)
 	}
-	for i := range p.problems {
-		if problem := &p.problems[i]; problem.MayInclude(file) {
+	for i := range f.problems {
+		if problem := &f.problems[i]; problem.MayInclude(file) {
 			return &obstacle{
 				cause: "something that cannot be rendered may share the size",
 				why:   "the file with the size may serve more than is known, as " + problem.Message, remedy: markIt,
 			}
 		}
 	}
-	if generator := p.repository.GeneratorOf(file); generator != "" || e.source.isGenerated() {
+	if generator := f.repository.GeneratorOf(file); generator != "" || e.source.isGenerated() {
 		why := withOwnPatch(file+" says that it is generated", u, o, nil).under("the file is generated")
 		if generator != "" {
 			why.why = file + " seems to be written by " + generator + ", which would undo an edit"
@@ -220,13 +231,13 @@ func (p *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landin
 	if e.source.isSigned() {
 		return signedObstacle(e.source)
 	}
-	if !p.repository.MayWrite(file) && p.repository.Contains(file) {
+	if !f.repository.MayWrite(file) && f.repository.Contains(file) {
 		return withOwnPatch(file+" is in a submodule or a hidden directory, which the export does not write to", u, o, nil)
 	}
-	if !p.repository.MayWrite(file) {
+	if !f.repository.MayWrite(file) {
 		return &obstacle{why: at + " is outside the directory that the export may write to", remedy: "pass a directory to --write that has that file"}
 	}
-	if service, ok := p.marked[e.mapping]; ok && service != u.entry.GetService() {
+	if service, ok := f.marked[e.mapping]; ok && service != u.entry.GetService() {
 		return &obstacle{why: fmt.Sprintf("%s is marked for %s", at, service), remedy: "give it a block of its own, or correct that marker"}
 	}
 	if err := e.check(); err != nil {
@@ -235,30 +246,31 @@ func (p *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landin
 	return nil
 }
 
-// heirs returns the landings in other roots that a patch in the kustomization of an object would change too.
-func (p *planner) heirs(u *update, o *gitops.Object) (landings []landing) {
+// inheritingDestinations returns the destinations of an object's amounts in the overlays that include the object's kustomization. A patch
+// in that kustomization would change them too.
+func (f *planner) heirs(u *update, o *gitops.Object) (destinations []landing) {
 	for _, w := range u.allWrites() {
-		if s := p.siteAt(o, w.path); s != nil {
-			landings = append(landings, s.landings...)
+		if s := f.siteAt(o, w.path); s != nil {
+			destinations = append(destinations, s.landings...)
 		}
 	}
-	return slices.DeleteFunc(landings, func(l landing) bool {
-		return l.object.Root == o.Root || !l.object.Root.Reads(o.Root.Kustomization) || !p.isDeployed(l.object)
+	return slices.DeleteFunc(destinations, func(dest landing) bool {
+		return dest.object.Root == o.Root || !dest.object.Root.Reads(o.Root.Kustomization) || !f.isDeployed(dest.object)
 	})
 }
 
-// describeSharing says whom a place serves besides an object. Several workloads of one release all get the same words, so that the text
-// names the place once.
-func (p *planner) describeSharing(o *gitops.Object, others []landing) string {
+// describeSharing says which other objects or containers get their size from the same place as an object. Several workloads of one release
+// all get the same sentence, so that the text can group them and name the place once.
+func (f *planner) describeSharing(o *gitops.Object, others []landing) string {
 	var names []string
 	areSiblings := o.MadeBy != nil
-	for _, l := range others {
-		name := l.describe(o)
-		if l.object.IsIncluded && l.object != o { // A base counts only because of these services, which its own name does not tell.
-			name += " as the manifest of " + listSome(slices.Clone(p.claimed[l.object.ID()]))
+	for _, dest := range others {
+		name := dest.describe(o)
+		if dest.object.IsIncluded && dest.object != o { // A base counts only because of these services, which its own name does not tell.
+			name += " as the manifest of " + listSome(slices.Clone(f.claimed[dest.object.ID()]))
 		}
 		names = append(names, name)
-		areSiblings = areSiblings && l.object != o && l.object.MadeBy == o.MadeBy
+		areSiblings = areSiblings && dest.object != o && dest.object.MadeBy == o.MadeBy
 	}
 	if areSiblings && len(names) > 1 {
 		return "serves " + listSome(append(names, "the "+o.Kind+" "+o.Name))
@@ -267,8 +279,8 @@ func (p *planner) describeSharing(o *gitops.Object, others []landing) string {
 }
 
 // notWritten returns the obstacle of a value that is no plain amount in any file.
-func (p *planner) notWritten(o *gitops.Object, at path) *obstacle {
-	if s := p.siteAt(o, at); s != nil {
+func (f *planner) notWritten(o *gitops.Object, at path) *obstacle {
+	if s := f.siteAt(o, at); s != nil {
 		return notAnAmount(s.String(), s.value().Value)
 	}
 	if o.MadeBy != nil {
@@ -286,11 +298,12 @@ func notAnAmount(at, text string) *obstacle {
 	return &obstacle{why: fmt.Sprintf("%s has %.40q, which is not an amount", at, text), remedy: "write an amount there, or change the variable by hand where it is set, as in postBuild.substitute"}
 }
 
-// plansFor returns the ways to give a service its size in a block of an object. It returns no plan and no obstacle if the block has that.
-func (p *planner) plansFor(e Entry, c match, options updateOptions) (*update, []plan, *obstacle) {
+// editSetsFor returns the ways to give a service its size in the block of a match. It returns neither an edit set nor an obstacle if the
+// block has that size already.
+func (f *planner) plansFor(e Entry, c match, options updateOptions) (*update, []plan, *obstacle) {
 	u, err := newUpdate(e, c.object.Tree, c.block, options)
 	if variable, ok := errors.AsType[notAnAmountError](err); ok {
-		return nil, nil, p.notWritten(c.object, variable.path)
+		return nil, nil, f.notWritten(c.object, variable.path)
 	}
 	if why, ok := errors.AsType[*obstacle](err); ok {
 		return nil, nil, why
@@ -314,17 +327,17 @@ func (p *planner) plansFor(e Entry, c match, options updateOptions) (*update, []
 		}
 		u.cautions = append(u.cautions, "the size is for each of "+listSome(roots))
 	}
-	plans, why := p.plans(u, c.object)
-	for i := range plans {
-		plans[i].copies = c.copies
+	sets, why := f.plans(u, c.object)
+	for i := range sets {
+		sets[i].copies = c.copies
 	}
-	return u, plans, why
+	return u, sets, why
 }
 
-// sitesOf returns where an object has each amount of a block from. One that is not written is nil.
-func (p *planner) sitesOf(o *gitops.Object, block path) (sites []*site) {
+// sitesOf returns the site of each of the four amounts of a block, in the order of amountPaths. It is nil for an amount that no file has.
+func (f *planner) sitesOf(o *gitops.Object, block path) (sites []*site) {
 	for _, amount := range amountPaths {
-		sites = append(sites, p.siteAt(o, block.with(amount...)))
+		sites = append(sites, f.siteAt(o, block.with(amount...)))
 	}
 	return sites
 }

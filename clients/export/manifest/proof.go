@@ -13,29 +13,34 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/gitops"
 )
 
-// prover renders the repository with edits, and compares all that it deploys with how that was before.
+// This file proves edits before they are written. An edit of a base, a patch or Helm values may be overridden by something later, or may
+// reach other workloads too. So the repository is rendered with the edits, and each service's edit set has to pass two tests: its object
+// gets the intended requests and limits, and nothing else that is deployed changes (a "side effect").
+
+// prover renders the repository with edits, and compares all deployed objects with those from before.
 type prover struct {
 	original   *gitops.Rendering
-	given      []edit                       // for markers, which need no proof
-	before     map[gitops.ID]*gitops.Object // with those edits
+	given      []edit                       // the edits of marked blocks, which need no proof
+	before     map[gitops.ID]*gitops.Object // the objects of a rendering with only the given edits
 	isDeployed func(*gitops.Object) bool
 }
 
-// candidate is a service with the plans that have not failed yet.
+// candidate has the edit sets of one service that have not failed yet, the best first.
 type candidate struct {
 	plans []plan
-	why   *obstacle // that the trace has found for the place where its amounts are written, or nil
+	why   *obstacle // what is reported if all of them fail; at first, why its amounts cannot be edited in place, or nil
 }
 
-// failedBy drops the first plan, which has done some harm, or else has had no effect.
-func (c *candidate) failedBy(harm string) {
+// failedBy drops the first edit set, which has failed the proof. description says what else it has changed, and is "" if the edit set
+// has had no effect.
+func (c *candidate) failedBy(description string) {
 	failed := c.plans[0]
 	c.plans = c.plans[1:]
-	isUnusedValue := failed.object.MadeBy != nil && harm == "" && c.why != nil
+	isUnusedValue := failed.object.MadeBy != nil && description == "" && c.why != nil
 	if failed.moved != "" || isUnusedValue {
-		return // The place where its amounts are written is the real obstacle.
+		return // This edit set was only a fallback. Keep the reason why the amounts cannot be edited where they are written.
 	}
-	why := fmt.Sprintf("an edit of %s %s", failed.places()[0], cmp.Or(harm, "would have no effect, as something later overrides it"))
+	why := fmt.Sprintf("an edit of %s %s", failed.places()[0], cmp.Or(description, "would have no effect, as something later overrides it"))
 	c.why = withOwnPatch(why, failed.update, failed.object, nil).under("an edit would change too much or too little")
 	if failed.object.MadeBy != nil {
 		c.why.remedy, c.why.snippet = "have the chart use that value for this container's size alone; or, to accept the edit, "+markIt, ""
@@ -50,8 +55,11 @@ type outcome struct {
 	harms     map[harmKey]harm
 }
 
-// prove returns the outcome of the first plan of each candidate that holds, and why the others are left out. All are rendered together,
-// because one root may have hundreds of services. Each pass drops all plans that fail in it.
+// prove finds the first edit set of each candidate that passes the proof. It returns the outcome of all those together, and an obstacle for
+// each service that has none.
+//
+// The edit sets of all candidates are rendered together, because one kustomization may have hundreds of services. Each pass drops all edit
+// sets that fail in it, and the next pass tries the next ones of those services.
 func (p *prover) prove(ctx context.Context, candidates []candidate) (result outcome, proven []plan, failed map[string]*obstacle, err error) {
 	failed = map[string]*obstacle{}
 	for {
@@ -59,12 +67,12 @@ func (p *prover) prove(ctx context.Context, candidates []candidate) (result outc
 		for _, c := range candidates {
 			proven = append(proven, c.plans[0])
 		}
-		var blamed map[int]string
-		if result, blamed, err = p.judge(ctx, proven); err != nil || len(blamed) == 0 {
+		var failures map[int]string
+		if result, failures, err = p.judge(ctx, proven); err != nil || len(failures) == 0 {
 			return result, proven, failed, err
 		}
-		for i, harm := range blamed {
-			candidates[i].failedBy(harm)
+		for i, description := range failures {
+			candidates[i].failedBy(description)
 			if len(candidates[i].plans) == 0 {
 				failed[proven[i].entry.GetService()] = candidates[i].why
 			}
@@ -73,39 +81,42 @@ func (p *prover) prove(ctx context.Context, candidates []candidate) (result outc
 	}
 }
 
-// judge renders some plans, and returns the harm of those that fail by their index. It is "" for one that has had no effect.
-func (p *prover) judge(ctx context.Context, plans []plan) (result outcome, blamed map[int]string, err error) {
-	if blamed = p.findUnwritable(plans); len(blamed) > 0 {
-		return outcome{}, blamed, nil
+// findFailures renders the repository with some edit sets, and returns those that fail, by their index. The text describes the side effect,
+// and is "" for an edit set that has had no effect.
+func (p *prover) judge(ctx context.Context, sets []plan) (result outcome, failures map[int]string, err error) {
+	if failures = p.findUnwritable(sets); len(failures) > 0 {
+		return outcome{}, failures, nil
 	}
-	if result, err = p.try(ctx, plans); err != nil {
+	if result, err = p.try(ctx, sets); err != nil {
 		return outcome{}, nil, err
 	}
-	blamed = map[int]string{}
-	for i, plan := range plans {
-		// Where there is harm, only a trial is blamed for having no effect: it is probably at the block of another container.
-		isWrongTrial := plan.isTrial && result.after[plan.object.ID()] != nil && !plan.hasChanged(result.after)
-		if isWrongTrial || (len(result.harms) == 0 && !plan.hasEffect(result.after)) {
-			blamed[i] = ""
+	failures = map[int]string{}
+	for i, set := range sets {
+		// While there are side effects, a missing effect may be the fault of another edit set, so it does not count yet. The exception is a
+		// trial, which is a guessed block of Helm values. If that leaves its own object unchanged, it is probably another container's
+		// block.
+		isWrongTrial := set.isTrial && result.after[set.object.ID()] != nil && !set.hasChanged(result.after)
+		if isWrongTrial || (len(result.harms) == 0 && !set.hasEffect(result.after)) {
+			failures[i] = ""
 		}
 	}
-	if len(blamed) > 0 || len(result.harms) == 0 {
-		return result, blamed, nil
+	if len(failures) > 0 || len(result.harms) == 0 {
+		return result, failures, nil
 	}
-	if len(plans) == 0 {
+	if len(sets) == 0 {
 		return outcome{}, nil, errors.New("the repository renders differently each time, so no edit can be checked")
 	}
-	blamed, err = p.blame(ctx, plans, result.harms)
-	return result, blamed, err
+	failures, err = p.blame(ctx, sets, result.harms)
+	return result, failures, err
 }
 
-// findUnwritable returns why some plans cannot be written together with those before them, by their index.
-func (p *prover) findUnwritable(plans []plan) map[int]string {
-	if _, err := applyEdits(p.editsOf(plans)); err == nil {
+// findUnwritable returns the edit sets that cannot be written together with those before them: the reason of each, by its index.
+func (p *prover) findUnwritable(sets []plan) map[int]string {
+	if _, err := applyEdits(p.editsOf(sets)); err == nil {
 		return nil
 	}
 	failed, inFile := map[int]string{}, map[*source][]plan{}
-	for i, next := range plans {
+	for i, next := range sets {
 		together := []plan{next}
 		for s := range next.firstLines() {
 			together = append(together, inFile[s]...)
@@ -124,24 +135,26 @@ func (p *prover) findUnwritable(plans []plan) map[int]string {
 	return failed
 }
 
-func (p *prover) editsOf(plans []plan) []edit {
+func (p *prover) editsOf(sets []plan) []edit {
 	edits := slices.Clone(p.given)
-	for _, plan := range plans {
-		edits = append(edits, plan.edits...)
+	for _, set := range sets {
+		edits = append(edits, set.edits...)
 	}
 	return edits
 }
 
-func (p plan) hasChanged(objects map[gitops.ID]*gitops.Object) bool {
-	return !reflect.DeepEqual(p.block.in(objects[p.object.ID()].Tree), p.block.in(p.tree))
+func (set plan) hasChanged(objects map[gitops.ID]*gitops.Object) bool {
+	return !reflect.DeepEqual(set.block.in(objects[set.object.ID()].Tree), set.block.in(set.tree))
 }
 
-func (p plan) objects() []*gitops.Object { return append([]*gitops.Object{p.object}, p.copies...) }
+func (set plan) objects() []*gitops.Object {
+	return append([]*gitops.Object{set.object}, set.copies...)
+}
 
-func (p plan) hasEffect(objects map[gitops.ID]*gitops.Object) bool {
-	return !slices.ContainsFunc(p.objects(), func(o *gitops.Object) bool {
+func (set plan) hasEffect(objects map[gitops.ID]*gitops.Object) bool {
+	return !slices.ContainsFunc(set.objects(), func(o *gitops.Object) bool {
 		after := objects[o.ID()]
-		return after == nil || slices.ContainsFunc(p.allWrites(), func(w write) bool { return !isSameValue(w.path.text(after.Tree), w.value) })
+		return after == nil || slices.ContainsFunc(set.allWrites(), func(w write) bool { return !isSameValue(w.path.text(after.Tree), w.value) })
 	})
 }
 
@@ -155,15 +168,15 @@ func isSameValue(a, b string) bool {
 	return firstErr == nil && secondErr == nil && first == second
 }
 
-// try renders the repository with the edits of some plans.
-func (p *prover) try(ctx context.Context, plans []plan) (result outcome, err error) {
+// try renders the repository with some edit sets.
+func (p *prover) try(ctx context.Context, sets []plan) (result outcome, err error) {
 	intended := map[gitops.ID][]write{}
-	for _, plan := range plans {
-		for _, o := range plan.objects() {
-			intended[o.ID()] = append(intended[o.ID()], plan.allWrites()...)
+	for _, set := range sets {
+		for _, o := range set.objects() {
+			intended[o.ID()] = append(intended[o.ID()], set.allWrites()...)
 		}
 	}
-	if result.files, err = applyEdits(p.editsOf(plans)); err != nil {
+	if result.files, err = applyEdits(p.editsOf(sets)); err != nil {
 		return outcome{}, err
 	}
 	if result.rendering, err = p.original.With(ctx, result.files); err != nil {
@@ -174,17 +187,17 @@ func (p *prover) try(ctx context.Context, plans []plan) (result outcome, err err
 	return result, nil
 }
 
-// findHarms returns all that has changed in another way than is intended.
+// findSideEffects returns every change of the rendering other than the intended writes.
 func (p *prover) findHarms(result outcome, intended map[gitops.ID][]write) map[harmKey]harm {
-	harms := map[harmKey]harm{}
+	sideEffects := map[harmKey]harm{}
 	for id, o := range result.after {
 		before := p.before[id]
 		if before == nil {
-			harms[harmKey{object: id}] = harm{o, "would add the " + o.String()}
+			sideEffects[harmKey{object: id}] = harm{o, "would add the " + o.String()}
 			continue
 		}
 		if what := harmToRelease(before.Release, o.Release); what != "" {
-			harms[harmKey{object: id}] = harm{o, what}
+			sideEffects[harmKey{object: id}] = harm{o, what}
 			continue
 		}
 		if !p.isDeployed(before) {
@@ -195,18 +208,18 @@ func (p *prover) findHarms(result outcome, intended map[gitops.ID][]write) map[h
 			if len(intended[id]) > 0 {
 				what += " in another place"
 			}
-			harms[harmKey{id, at}] = harm{o, what}
+			sideEffects[harmKey{id, at}] = harm{o, what}
 		}
 	}
 	for id, before := range p.before {
 		if result.after[id] == nil && p.isDeployed(before) {
-			harms[harmKey{object: id}] = harm{before, "would keep " + before.Root.String() + " from being rendered"}
+			sideEffects[harmKey{object: id}] = harm{before, "would keep " + before.Root.String() + " from being rendered"}
 		}
 	}
-	return harms
+	return sideEffects
 }
 
-// harmToRelease returns why Helm would refuse a release after an edit, or "". Both may be nil.
+// whyHelmRefuses returns why Helm would refuse a release after an edit, or "". Both releases may be nil.
 func harmToRelease(before, after *gitops.Release) string {
 	if before == nil || after == nil {
 		return ""
@@ -222,7 +235,8 @@ func harmToRelease(before, after *gitops.Release) string {
 	return ""
 }
 
-// differences returns the pointers of what has changed in an object, except for some writes. Those need not have been made.
+// differences returns the JSON pointers of the values that have changed in an object, except for the intended writes. It does not check
+// that those have been made.
 func differences(writes []write, before, after *gitops.Object) (pointers []string) {
 	if before.Name != after.Name || before.Namespace != after.Namespace {
 		return []string{""}
@@ -263,10 +277,10 @@ func leavesOf(tree any) map[string]string {
 	return leaves
 }
 
-// firstLines returns one line that the plan changes in each file.
-func (p plan) firstLines() map[*source]int {
+// firstLines returns one line that the edit set changes in each file.
+func (set plan) firstLines() map[*source]int {
 	first := map[*source]int{}
-	for _, e := range p.edits {
+	for _, e := range set.edits {
 		if _, ok := first[e.source]; !ok { // The service's own block comes before those of init containers.
 			first[e.source] = e.line()
 		}
@@ -274,8 +288,8 @@ func (p plan) firstLines() map[*source]int {
 	return first
 }
 
-func (p plan) places() (places []string) {
-	for s, line := range p.firstLines() {
+func (set plan) places() (places []string) {
+	for s, line := range set.firstLines() {
 		places = append(places, s.at(line))
 	}
 	slices.Sort(places)

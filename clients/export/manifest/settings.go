@@ -22,10 +22,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size/sizing"
 )
 
-// Prometheus does not show a heap or a buffer pool unless the engine has an exporter, and the repository may have a new setting that the
-// cluster has not got yet. So the manifest is read as the Kubernetes source reads a pod, and memory stays above what it finds.
+// This file keeps an export from lowering memory below what a setting of the engine needs. The engine is the program in the container: a
+// JVM with -Xmx4g needs 4 GiB and some overhead, however little it has used so far.
+//
+// The server may not know of the setting. Prometheus does not show a heap or a buffer pool unless the engine has an exporter, and the
+// repository may have a new setting that is not deployed yet. So the manifest is searched in the same way as the Kubernetes source searches
+// a pod. What a setting needs is a "floor": the exported memory stays above it.
 
-// evidence is a block in a tree, around which an engine may be configured.
+// evidence is where to look for the settings of a container: the tree of YAML around its block of requests and limits, and what that refers
+// to.
 type evidence struct {
 	tree  any
 	block path
@@ -66,7 +71,8 @@ func (p *Placer) withSetting(e Entry, in evidence) Entry {
 	return e.withFloor(floor, now, why)
 }
 
-// settingFloor returns the least request and limit that a setting needs, and why. A reason without a floor says that it is unknown.
+// settingFloor returns the least request and limit that a setting needs, and why. If it returns a reason but no floor, there seems to be a
+// setting whose value is unknown.
 func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted sizing.Amount) (floor sizing.Amount, why string) {
 	s := spec.Setting(now.Limit)
 	if s.Bytes > 0 && s.Mode != recommender.SettingFollows {
@@ -74,7 +80,7 @@ func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted sizing.A
 		return sizing.Amount{Request: need, Limit: need}, fmt.Sprintf("the repository sets `%s` to %s, and %s may need %s with its overhead",
 			s.Name, recommender.Amount(size.Memory, s.Bytes), s.Engine, recommender.Amount(size.Memory, need))
 	}
-	// A source that has seen the engine has told the server, which also knows what people have stated about it.
+	// If a source has seen the engine, the recommendation already allows for the setting, and for what people have stated about it.
 	isWeighed := e.GetLabels()[labelname.Engine] != "" || model.HasReason(e.Recommendation, reason.EngineSetting) ||
 		labelname.FindStatement(e.GetLabels(), labelname.SettingFollows) == "true"
 	if isWeighed || isStated(e, in) {
@@ -155,7 +161,8 @@ func isStated(e Entry, in evidence) bool {
 	return false
 }
 
-// withFloor returns the entry with at least a floor of memory. A floor only holds a scale-down, so it ends at the present amounts.
+// withFloor returns the entry with its memory raised to a floor. A floor only limits a scale-down, so it never raises memory above now,
+// which are the present amounts.
 func (e Entry) withFloor(floor, now sizing.Amount, why string) Entry {
 	const (
 		step         = 64 << 20
@@ -179,7 +186,8 @@ func (e Entry) withFloor(floor, now sizing.Amount, why string) Entry {
 	return e
 }
 
-// engineOf returns the engine that is configured around a block, or nil. The kind is that of the tree, and may be nil.
+// engineOf returns the engine that is configured around a block, or nil. kind describes the tree if that is an operator's resource, and is
+// nil otherwise.
 func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Spec {
 	set := p.Engines
 	if set == nil {
@@ -220,11 +228,12 @@ func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Sp
 	}, nil)
 }
 
-// decode fills the fields of a pod or a container that say something about engines. The others may have variables in place of amounts,
-// or amounts that take minutes to parse.
+// decode fills a PodSpec or a Container from a tree, but only the fields that say something about engines. The other fields may have
+// variables in place of amounts, or amounts that take minutes to parse.
 func decode(tree, into any) {
 	encoded, _ := json.Marshal(withoutOthers(tree)) // A tree has only what JSON has.
-	// A tree has no numbers and booleans. Decoding goes on after such a field, and none of those matters here.
+	// A tree keeps numbers and booleans as text, so such a field causes an error. Decoding goes on after it, and no such field matters
+	// here.
 	_ = kubejson.UnmarshalCaseSensitivePreserveInts(encoded, into)
 }
 

@@ -12,13 +12,16 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
+// This file has the YAML files that an export may edit, and turns a change of a rendered object into a change of such a file. A "write" is
+// a value that the object should have at a path. An "edit" sets one field of one map in a file.
+
 // source is a file of the repository in which amounts may be edited.
 type source struct {
 	*yamledit.File
 	path string
 }
 
-// sources parses each file of a rendering once, so that a node stands for a place.
+// sources parses each file of a rendering only once, so that a pointer to a YAML node identifies a place in the repository.
 type sources struct {
 	rendering *gitops.Rendering
 	parsed    map[string]*source
@@ -112,8 +115,9 @@ func (e edit) line() int {
 	return e.mapping.Line
 }
 
-// editBelow returns the edit that makes a write in a map of a file, which has a part of the tree at some path. It adds the maps that are
-// missing, and returns false if an item of a list is. Items are found by their names, as a patch lists only some of them.
+// editBelow returns the edit that makes a write within a map of a file. That map becomes the part of the rendered tree at the path at. The
+// edit adds the maps that are missing on the way, but the result is false if an item of a list is missing. Items are found by their names,
+// as a patch lists only some of them.
 func editBelow(s *source, mapping *yaml.Node, at path, tree any, w write) (edit, bool) {
 	if !w.path.hasPrefix(at) || mapping.Kind != yaml.MappingNode {
 		return edit{}, false
@@ -140,7 +144,7 @@ func editBelow(s *source, mapping *yaml.Node, at path, tree any, w write) (edit,
 	return edit{s, mapping, field}, true
 }
 
-// itemLike returns the one of some items that is the item of a tree at a path, or nil.
+// itemLike returns the item of a list in a file that corresponds to the item of the rendered tree at a path, or nil.
 func itemLike(items []*yaml.Node, at path, tree any) *yaml.Node {
 	name := at.with("name").text(tree)
 	isSameList := len(items) == len(gitops.Items(at.parent(1).in(tree)))
@@ -159,7 +163,7 @@ func itemLike(items []*yaml.Node, at path, tree any) *yaml.Node {
 
 // applyEdits returns the new content of the files that some edits change.
 func applyEdits(edits []edit) (map[string][]byte, error) {
-	// Two edits may add the same key to a map, so those of one map are planned together.
+	// Two edits may add the same key to a map, so those of one map are merged first.
 	var merged []edit
 	places := map[*yaml.Node]int{}
 	for _, e := range edits {
@@ -169,16 +173,16 @@ func applyEdits(edits []edit) (map[string][]byte, error) {
 		all := &merged[places[e.mapping]].field
 		all.Fields = withField(all.Fields, e.field)
 	}
-	planned := map[*source][]yamledit.Edit{}
+	bySource := map[*source][]yamledit.Edit{}
 	for _, e := range merged {
 		next, err := e.source.Plan(e.mapping, e.field.Fields...)
 		if err != nil {
 			return nil, fmt.Errorf("in %s, %w", e.source.path, err)
 		}
-		planned[e.source] = append(planned[e.source], next)
+		bySource[e.source] = append(bySource[e.source], next)
 	}
 	files := map[string][]byte{}
-	for s, edits := range planned {
+	for s, edits := range bySource {
 		content, err := s.With(edits...)
 		if err != nil {
 			return nil, fmt.Errorf("%s cannot be edited: %w", s.path, err)

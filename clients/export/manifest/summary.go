@@ -15,7 +15,7 @@ import (
 
 // This file has the beginning of the text for a pull request: what a reviewer needs to decide on a merge.
 
-// count returns the first sentence of the text.
+// count returns the first sentence of the text, which counts the changed services and those that are left out.
 func (p *Placement) count(verb string) string {
 	text := fmt.Sprintf("%s %s in %s, and left out %d", verb, phrase.Count(len(p.Changed), "service"), phrase.Count(len(p.Files), "file"), len(p.LeftOut)+len(p.Kept))
 	if p.Unchanged > 0 {
@@ -49,7 +49,8 @@ func (l LeftOut) requests(r size.Resource) (from, to int64) {
 	return l.Unchanged().Requests.Get(r), l.Requests.Get(r)
 }
 
-// weightOf returns by how much the requests of all replicas change, in cores. A core costs about as much as 8 GiB.
+// weightOf returns by how much the requests of all replicas change, in cores, so that the largest changes can be listed first. 8 GiB of
+// memory count as one core, because they cost about the same.
 func weightOf(requests func(size.Resource) (from, to int64)) (weight float64) {
 	fromReplicas, toReplicas := requests(size.Replicas)
 	for r, perCore := range [...]float64{size.CPU: 1000, size.Memory: 8 << 30} {

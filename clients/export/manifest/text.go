@@ -11,13 +11,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file writes the text for the pull request of an export, in Markdown. The text has a summary with a table (summary.go), the services
+// that are left out (leftout.go), and the place and the reasons of each change.
+
 const introduction = "Tidemark has compared what these containers reserve with what they have used. A request is what a container reserves on its " +
 	"node, and a limit is the most that it may use."
 
 const (
 	// maxTextLength leaves room for headings within the 65,536 characters that GitHub allows a pull request.
 	maxTextLength = 62_000
-	// leastForLeftOut is the part of that which the table does not take from the services that are left out.
+	// leastForLeftOut is the length that is reserved for the services that are left out, however long the table of changes is.
 	leastForLeftOut = 8_000
 )
 
@@ -43,10 +46,10 @@ func lengthOf(lines []string) (length int) {
 }
 
 // cutList returns as many rows or items as fit, and counts the others.
-func cutList(lines []string, room int) []string {
+func cutList(lines []string, maxLength int) []string {
 	for i := range lines {
-		room -= lengthOf(lines[i : i+1])
-		if room < 0 {
+		maxLength -= lengthOf(lines[i : i+1])
+		if maxLength < 0 {
 			return append(lines[:i], "", fmt.Sprintf("There is no room for %d more.", len(lines)-i), "")
 		}
 	}
@@ -54,15 +57,15 @@ func cutList(lines []string, room int) []string {
 }
 
 // describeChanged returns the place and the reasons of as many changes as fit.
-func (p *Placement) describeChanged(room int) []string {
+func (p *Placement) describeChanged(maxLength int) []string {
 	if len(p.Changed) == 0 {
 		return nil
 	}
 	lines := []string{"## Changes", "", introduction, ""}
 	for i, c := range p.Changed {
 		section := c.section()
-		room -= lengthOf(section)
-		if room < 0 {
+		maxLength -= lengthOf(section)
+		if maxLength < 0 {
 			rest := phrase.Count(len(p.Changed)-i, "more change")
 			return append(lines, "There is no room for the reasons of "+rest+". `tidemark explain SERVICE` has them.", "")
 		}
@@ -120,7 +123,8 @@ func (c Change) items() (items []string) {
 	return items
 }
 
-// describeAmounts says which amounts of a resource are written and why, which they may be although the cluster has them.
+// describeAmounts says which amounts of a resource are written, and why. Under --all, an amount may be written only because the file has to
+// catch up with the cluster.
 func (c Change) describeAmounts(r size.Resource) []string {
 	reasons := []string{r.String() + ": " + strings.Join(c.amounts[r], ", ")}
 	if !c.changes(r) && c.setting == "" {

@@ -15,9 +15,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/quantity"
 )
 
-// Patches, components, replacements and layers of values all decide which amount has the last word. Nothing here interprets them. The
-// repository is rendered once more, with a number of its own in place of each amount, and with a key of its own in each document. The
-// output then shows where each amount is written, which documents make up an object, and what else those reach.
+// This file finds out where in the repository each request or limit (an "amount") of a rendered object is written.
+//
+// Patches, components, replacements and layers of Helm values can all override an amount, and nothing here interprets them. Instead, the
+// repository is rendered once more, with two changes. Each amount is replaced by a unique number, its "token". Each YAML document gets a
+// unique key, its "tag". If a Deployment then requests 1900000007 of memory, the request comes from the amount that got this token.
+// Likewise, the tags show which documents make up an object, and both show what else an edit would reach.
 
 // firstToken is the number that stands for the first amount. It fits a count of replicas, and no real amount is near it.
 const firstToken = 1_900_000_000
@@ -47,7 +50,7 @@ type document struct {
 	missingKeys path
 }
 
-// landing is a place in a rendered object that a site or a document reaches.
+// destination is a place in a rendered object at which a site's amount or a document's content arrives.
 type landing struct {
 	object *gitops.Object
 	path   path
@@ -176,8 +179,8 @@ func (t *trace) documentsOf(o *gitops.Object) (documents []*document) {
 	return documents
 }
 
-// copyDocuments returns documents with their tokens and tags, and whether they have any. The depth counts the strings around them,
-// and the key is that of the innermost one.
+// copyDocuments returns copies of documents with tokens and tags, and whether it has added any. A document may be inside a string, as an
+// inline patch is. depth is the number of strings around the documents, and key is the key of the innermost string.
 func (t *trace) copyDocuments(s *source, documents []*yaml.Node, key string, depth int) (copies []*yaml.Node, isChanged bool) {
 	before := len(t.sites) + len(t.documents)
 	for _, n := range documents {

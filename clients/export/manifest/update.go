@@ -15,6 +15,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size/sizing"
 )
 
+// This file compares the size that a service should have with its block, which is the map with its requests and limits in a rendered object
+// or in a marked document. The result is a list of values to write. Which files have to be edited for that is decided in edits.go.
+
 // update is what has to change in an object or a document, so that a service has its size.
 type update struct {
 	entry Entry
@@ -22,7 +25,7 @@ type update struct {
 	block path // of the map with the requests and limits, which may be missing
 
 	before         size.Size // the requests that the block has
-	isBelowCluster bool      // the block has less memory than the pods
+	isBelowCluster bool      // the block has no more memory than the pods
 
 	writes   []write
 	replicas *write      // nil if they stay
@@ -100,15 +103,17 @@ func (u *update) isDue(r size.Resource, allAmounts bool) bool {
 	if !allAmounts {
 		return false
 	}
-	// After a rescue, a scale-down may be withheld. The file still has to catch up, or the next release would bring the kills back.
+	// After a rescue, such as a raise for an OOM kill, the pods have more memory than the file. The file has to catch up even if a
+	// scale-down of memory is withheld, or the next release would bring the kills back.
 	isBehind := r == size.Memory && u.isBelowCluster
 	return isBehind || !slices.Contains(u.entry.GetWithheld(), model.ResourceKey(r))
 }
 
-// changeOf compares the amounts of a resource with those of the block, which are 0 if it has none.
+// changeOf returns the request and the limit of a resource that have to be written. Each is 0 if it stays. written has the amounts of the
+// block, with 0 for a missing one, and isEmpty says that the block has no amount of any resource.
 //
-// A missing amount comes from elsewhere, such as a chart or a LimitRange, so it is added only if it changes. An empty block gets all amounts,
-// because many charts and operators use their defaults only while it is empty.
+// A missing amount comes from elsewhere, such as a chart or a LimitRange, so it is added only if it changes. An empty block gets all
+// amounts, because many charts and operators use their defaults only while it is empty.
 func (u *update) changeOf(r size.Resource, written sizing.Amount, isEmpty bool) (c sizing.Amount, err error) {
 	e, current := u.entry, u.entry.Unchanged()
 	request, limit := e.Requests.Get(r), e.Limits.Get(r)

@@ -11,8 +11,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// If a chart is not in the repository, nothing proves which block of values a container gets. A block counts as the service's if its
-// release is the workload's, and if no other block of that release fits as well, by its amounts or by its name.
+// This file finds the size of a service in the values of a Helm release whose chart is not in the repository.
+//
+// Such a chart cannot be rendered, so nothing proves which block (a map with requests and limits) a container gets. The values may have
+// both server.resources and worker.resources, for example. A block counts as the service's if the workload is from that release, and if no
+// other block of the release fits as well, by its amounts or by the names of its keys.
 
 // releasesOf returns the releases that may have made the workload of a service.
 func (m *matcher) releasesOf(e Entry) (found []match) {
@@ -234,7 +237,8 @@ func (n naming) hits(block path, words []string) (count int) {
 	return count
 }
 
-// explains reports whether the keys of a block and the names of the service say the same.
+// explains reports whether the keys of a block name the service, and nothing else. For example, repoServer.resources explains the workload
+// argocd-repo-server of the release argocd.
 func (n naming) explains(block path) bool {
 	if n.isSidecar && n.hits(block, wordsOf(n.container)) == 0 {
 		return false
@@ -242,13 +246,14 @@ func (n naming) explains(block path) bool {
 	return !n.hasForeignWord(block) && n.hits(block, n.workload) == len(slices.Compact(slices.Sorted(slices.Values(n.workload))))
 }
 
-// isContainers reports whether a block is explained, and is under the name of the service's container.
+// isContainers reports whether the keys of a block name the service, and the key just above the block is the name of its container.
 func (n naming) isContainers(block path) bool {
 	keys := n.keysOf(block)
 	return len(keys) > 1 && slices.Equal(wordsOf(keys[len(keys)-2]), wordsOf(n.container)) && n.explains(block)
 }
 
-// ownParts returns the maps at the top of the values that are named as the service's workload is within its release.
+// ownParts returns the maps at the top of the values that are named after the workload, such as worker for the workload shop-worker of the
+// release shop.
 func (n naming) ownParts() (parts []path) {
 	for _, key := range slices.Sorted(maps.Keys(gitops.Map(n.tree))) {
 		if len(n.workload) > 0 && gitops.Map(n.tree, key) != nil && slices.Equal(wordsOf(key), n.workload) {

@@ -10,6 +10,9 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
+// This file computes edits. An Edit is a list of replacements in the original text, so comments, quotes and indentation stay as they are.
+// File.With applies them.
+
 // Field is a key of a map with either a value or further fields. Values are words that need no escapes.
 type Field struct {
 	Key    string
@@ -32,31 +35,32 @@ type change struct {
 	to   string
 }
 
-// splice replaces a stretch of the text.
+// splice replaces the bytes from begin to end of the text.
 type splice struct {
 	begin, end int
 	text       string
 	indent     int // of the lines that it adds
 }
 
-// Plan returns the edit that sets fields of a map, and adds those that are missing. It also changes what an alias repeats elsewhere, so
-// see IsShared.
+// NewEdit returns the edit that sets fields of a map, and adds those that are missing. If an alias repeats the map or a value elsewhere,
+// the edit changes that place too. Callers can check for that with IsShared.
 func (f *File) Plan(mapping *yaml.Node, fields ...Field) (Edit, error) {
-	p := planner{File: f, edit: Edit{mapping: mapping}}
-	p.isJSON = isFlow(mapping) && len(mapping.Content) > 0 && mapping.Content[0].Style == yaml.DoubleQuotedStyle
+	b := planner{File: f, edit: Edit{mapping: mapping}}
+	b.isJSON = isFlow(mapping) && len(mapping.Content) > 0 && mapping.Content[0].Style == yaml.DoubleQuotedStyle
 	if f.isEmptyMap(mapping) {
-		p.fill(mapping, fields)
-		return p.edit, nil
+		b.fill(mapping, fields)
+		return b.edit, nil
 	}
-	if err := p.setFields(mapping, nil, fields); err != nil {
+	if err := b.setFields(mapping, nil, fields); err != nil {
 		return Edit{}, err
 	}
-	return p.edit, nil
+	return b.edit, nil
 }
 
 // IsShared reports whether a node is an alias, or is repeated by one.
 func (f *File) IsShared(n *yaml.Node) bool { return n.Kind == yaml.AliasNode || f.shared[n] }
 
+// editBuilder collects the replacements of one Edit.
 type planner struct {
 	*File
 	edit   Edit
@@ -65,18 +69,18 @@ type planner struct {
 
 func refuse(n *yaml.Node, why string) error { return fmt.Errorf("line %d %s", n.Line, why) }
 
-func (p *planner) checkOwn(n *yaml.Node) error {
+func (b *planner) checkOwn(n *yaml.Node) error {
 	if n.Kind == yaml.AliasNode {
 		return refuse(n, "is shared through a YAML anchor, so a change would reach other places too")
 	}
-	if p.misplaced[n] {
+	if b.misplaced[n] {
 		return refuse(n, "has it inside a string that does not begin with |")
 	}
 	return nil
 }
 
-func (p *planner) setFields(mapping *yaml.Node, keys []string, fields []Field) error {
-	if err := p.checkOwn(mapping); err != nil {
+func (b *planner) setFields(mapping *yaml.Node, keys []string, fields []Field) error {
+	if err := b.checkOwn(mapping); err != nil {
 		return err
 	}
 	if mapping.Kind != yaml.MappingNode || len(mapping.Content) == 0 {
@@ -98,7 +102,7 @@ func (p *planner) setFields(mapping *yaml.Node, keys []string, fields []Field) e
 		i, ok := places[field.Key]
 		if !ok {
 			missing = append(missing, field)
-		} else if err := p.setField(mapping, i, keys, field); err != nil {
+		} else if err := b.setField(mapping, i, keys, field); err != nil {
 			return err
 		}
 	}
@@ -108,43 +112,43 @@ func (p *planner) setFields(mapping *yaml.Node, keys []string, fields []Field) e
 	if i, ok := places["<<"]; ok {
 		return refuse(mapping.Content[i], "merges a YAML anchor, whose values a new key would hide")
 	}
-	p.noteAdded(keys, missing)
-	return p.insert(mapping, missing)
+	b.noteAdded(keys, missing)
+	return b.insert(mapping, missing)
 }
 
 // setField sets the field whose key has an index in the content of a map.
-func (p *planner) setField(mapping *yaml.Node, index int, keys []string, field Field) error {
+func (b *planner) setField(mapping *yaml.Node, index int, keys []string, field Field) error {
 	key, value := mapping.Content[index], mapping.Content[index+1]
-	if err := p.checkOwn(value); err != nil {
+	if err := b.checkOwn(value); err != nil {
 		return err
 	}
 	isEmpty := value.ShortTag() == "!!null" || value.Kind == yaml.MappingNode && len(value.Content) == 0
 	if !isEmpty && field.Fields != nil {
-		return p.setFields(value, append(slices.Clip(keys), field.Key), field.Fields)
+		return b.setFields(value, append(slices.Clip(keys), field.Key), field.Fields)
 	}
-	begin, end, ok := p.extent(key, value)
+	begin, end, ok := b.extent(key, value)
 	if !ok {
 		return refuse(key, "has a value that is not one word")
 	}
 	if !isEmpty {
-		text := p.flowValue(field)
+		text := b.flowValue(field)
 		if quote := quoteOf(value); quote != "" {
 			text = quote + field.Value + quote
 		} else if value.ShortTag() != "!!str" && isNumber(field.Value) {
 			text = field.Value
 		}
-		p.edit.changes = append(p.edit.changes, change{append(slices.Clip(keys), field.Key), field.Value})
-		p.replace(begin, end, text)
+		b.edit.changes = append(b.edit.changes, change{append(slices.Clip(keys), field.Key), field.Value})
+		b.replace(begin, end, text)
 		return nil
 	}
-	p.noteAdded(keys, []Field{field})
-	begin = len(strings.TrimRight(p.text[:begin], " \t"))
+	b.noteAdded(keys, []Field{field})
+	begin = len(strings.TrimRight(b.text[:begin], " \t"))
 	if field.Fields == nil || isFlow(mapping) {
-		p.replace(begin, end, " "+p.flowValue(field))
+		b.replace(begin, end, " "+b.flowValue(field))
 		return nil
 	}
-	p.replace(begin, end, "")
-	p.addLines(key.Line, key.Column-1+indentStep, field.Fields)
+	b.replace(begin, end, "")
+	b.addLines(key.Line, key.Column-1+indentStep, field.Fields)
 	return nil
 }
 
@@ -158,7 +162,7 @@ func quoteOf(n *yaml.Node) string {
 }
 
 // extent returns where the text of a value is, if that is a scalar or an empty map on the line of its key.
-func (p *planner) extent(key, value *yaml.Node) (begin, end int, ok bool) {
+func (b *planner) extent(key, value *yaml.Node) (begin, end int, ok bool) {
 	token := quoteOf(value) + value.Value + quoteOf(value)
 	if value.Kind == yaml.MappingNode {
 		token = "{}"
@@ -166,76 +170,77 @@ func (p *planner) extent(key, value *yaml.Node) (begin, end int, ok bool) {
 	if value.Line != key.Line || len(value.Content) > 0 || value.Kind == yaml.SequenceNode || value.Kind == yaml.AliasNode {
 		return 0, 0, false
 	}
-	begin = p.offset(value)
-	isAfterColon := strings.HasSuffix(strings.TrimRight(p.text[:begin], " \t"), ":")
+	begin = b.offset(value)
+	isAfterColon := strings.HasSuffix(strings.TrimRight(b.text[:begin], " \t"), ":")
 	isBare := value.Style&(yaml.TaggedStyle|yaml.LiteralStyle|yaml.FoldedStyle) == 0
 	if value.Anchor != "" {
-		rest, ok := strings.CutPrefix(p.text[begin:], "&"+value.Anchor+" ")
+		rest, ok := strings.CutPrefix(b.text[begin:], "&"+value.Anchor+" ")
 		if !ok || value.Kind != yaml.ScalarNode || value.ShortTag() == "!!null" {
-			return 0, 0, false // The anchor stays, so it needs a word to stay with.
+			return 0, 0, false // The anchor is kept, which works only if a scalar follows it.
 		}
-		begin = len(p.text) - len(strings.TrimLeft(rest, " "))
+		begin = len(b.text) - len(strings.TrimLeft(rest, " "))
 	}
-	return begin, begin + len(token), isAfterColon && isBare && strings.HasPrefix(p.text[begin:], token)
+	return begin, begin + len(token), isAfterColon && isBare && strings.HasPrefix(b.text[begin:], token)
 }
 
-// insert adds fields to a map that has others. A node does not tell where it ends, so they go behind the last value that is one word,
-// or else at the end of the file, or before the first key.
-func (p *planner) insert(mapping *yaml.Node, fields []Field) error {
+// insert adds fields to a map that already has some. A yaml.Node does not record where it ends, so the end of the map is unknown. The
+// fields therefore go behind the last value that is a single word. If there is none, they go at the end of the file, or before the first
+// key.
+func (b *planner) insert(mapping *yaml.Node, fields []Field) error {
 	first := mapping.Content[0]
 	for i := len(mapping.Content) - 2; i >= 0; i -= 2 {
 		key, value := mapping.Content[i], mapping.Content[i+1]
-		_, end, ok := p.extent(key, value)
+		_, end, ok := b.extent(key, value)
 		if !ok || value.Value == "" || value.ShortTag() == "!!null" { // An empty value may be replaced by lines of its own.
 			continue
 		}
 		if isFlow(mapping) {
-			p.replace(end, end, ", "+p.flowText(fields))
+			b.replace(end, end, ", "+b.flowText(fields))
 		} else {
-			p.addLines(key.Line, key.Column-1, fields)
+			b.addLines(key.Line, key.Column-1, fields)
 		}
 		return nil
 	}
-	if at := p.offset(first); isFlow(mapping) {
-		p.replace(at, at, p.flowText(fields)+", ")
+	if at := b.offset(first); isFlow(mapping) {
+		b.replace(at, at, b.flowText(fields)+", ")
 		return nil
 	}
-	if mapping == p.Documents[len(p.Documents)-1] && first.Column == 1 {
-		p.addAtEnd(fields)
+	if mapping == b.Documents[len(b.Documents)-1] && first.Column == 1 {
+		b.addAtEnd(fields)
 		return nil
 	}
 	above := first.Line - 1
-	for above > 0 && strings.HasPrefix(strings.TrimSpace(p.Line(above)), "#") { // The comments stay with their key.
+	for above > 0 && strings.HasPrefix(strings.TrimSpace(b.Line(above)), "#") { // The comments stay with their key.
 		above--
 	}
-	if above == 0 || strings.TrimSpace(p.text[p.lines[first.Line-1].begin:p.offset(first)]) != "" {
+	if above == 0 || strings.TrimSpace(b.text[b.lines[first.Line-1].begin:b.offset(first)]) != "" {
 		return refuse(first, "has no place for a new key")
 	}
-	p.addLines(above, first.Column-1, fields)
+	b.addLines(above, first.Column-1, fields)
 	return nil
 }
 
-func (p *planner) replace(begin, end int, text string) {
-	p.edit.splices = append(p.edit.splices, splice{begin: begin, end: end, text: text})
+func (b *planner) replace(begin, end int, text string) {
+	b.edit.splices = append(b.edit.splices, splice{begin: begin, end: end, text: text})
 }
 
 // addLines adds fields below a line, with the line break of that one, or of the one before if it has none.
-func (p *planner) addLines(below, indent int, fields []Field) {
+func (b *planner) addLines(below, indent int, fields []Field) {
 	lineBreak := "\n"
-	if next := min(below, len(p.lines)-1); next > 0 {
-		lineBreak = p.text[p.lines[next-1].end:p.lines[next].begin]
+	if next := min(below, len(b.lines)-1); next > 0 {
+		lineBreak = b.text[b.lines[next-1].end:b.lines[next].begin]
 	}
-	at := p.lines[below-1].end
-	p.edit.splices = append(p.edit.splices, splice{at, at, p.blockText(fields, lineBreak+strings.Repeat(" ", indent)), indent})
+	at := b.lines[below-1].end
+	b.edit.splices = append(b.edit.splices, splice{at, at, b.blockText(fields, lineBreak+strings.Repeat(" ", indent)), indent})
 }
 
-func (p *planner) noteAdded(keys []string, fields []Field) {
+func (b *planner) noteAdded(keys []string, fields []Field) {
 	for _, field := range fields {
 		path := append(slices.Clip(keys), field.Key)
 		if field.Fields == nil {
-			p.edit.changes = append(p.edit.changes, change{path, field.Value})
+			b.edit.changes = append(b.edit.changes, change{path, field.Value})
 		}
-		p.noteAdded(path, field.Fields)
+		b.noteAdded(path, field.Fields)
 	}
 }
 
@@ -245,13 +250,13 @@ func isNumber(text string) bool {
 }
 
 // flowValue returns the value of a field in flow style.
-func (p *planner) flowValue(field Field) string {
+func (b *planner) flowValue(field Field) string {
 	switch {
 	case field.Fields != nil:
-		return "{" + p.flowText(field.Fields) + "}"
+		return "{" + b.flowText(field.Fields) + "}"
 	case field.IsNumber:
 		return field.Value
-	case p.isJSON, isNumber(field.Value), field.Value == "":
+	case b.isJSON, isNumber(field.Value), field.Value == "":
 		return `"` + field.Value + `"`
 	default:
 		return field.Value
@@ -261,28 +266,28 @@ func (p *planner) flowValue(field Field) string {
 // plainKey matches the keys that YAML reads as they are written.
 var plainKey = regexp.MustCompile(`^[A-Za-z][\w./-]*$`)
 
-func (p *planner) key(field Field) string {
-	if p.isJSON || !plainKey.MatchString(field.Key) {
+func (b *planner) key(field Field) string {
+	if b.isJSON || !plainKey.MatchString(field.Key) {
 		return strconv.Quote(field.Key)
 	}
 	return field.Key
 }
 
-func (p *planner) flowText(fields []Field) string {
+func (b *planner) flowText(fields []Field) string {
 	pairs := make([]string, len(fields))
 	for i, field := range fields {
-		pairs[i] = p.key(field) + ": " + p.flowValue(field)
+		pairs[i] = b.key(field) + ": " + b.flowValue(field)
 	}
 	return strings.Join(pairs, ", ")
 }
 
 // blockText returns a line for each field. The prefix is a line break and the indentation.
-func (p *planner) blockText(fields []Field, prefix string) (text string) {
+func (b *planner) blockText(fields []Field, prefix string) (text string) {
 	for _, field := range fields {
 		if field.Fields == nil {
-			text += prefix + p.key(field) + ": " + p.flowValue(field)
+			text += prefix + b.key(field) + ": " + b.flowValue(field)
 		} else {
-			text += prefix + p.key(field) + ":" + p.blockText(field.Fields, prefix+strings.Repeat(" ", indentStep))
+			text += prefix + b.key(field) + ":" + b.blockText(field.Fields, prefix+strings.Repeat(" ", indentStep))
 		}
 	}
 	return text

@@ -6,7 +6,8 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// TreatEmptyAsMap makes a file without any value a map, to which Plan can add fields. That is how Helm reads a file of values.
+// TreatEmptyAsMap turns a file without any value into an empty map, to which NewEdit can add fields. That is how Helm reads an empty file
+// of values.
 func (f *File) TreatEmptyAsMap() {
 	if len(f.Documents) == 0 || (len(f.Documents) == 1 && f.Documents[0].ShortTag() == "!!null") {
 		f.Documents = []*yaml.Node{{Kind: yaml.MappingNode}}
@@ -19,25 +20,25 @@ func (f *File) isEmptyMap(n *yaml.Node) bool {
 	return isOnly && n.Kind == yaml.MappingNode && len(n.Content) == 0
 }
 
-// fill gives such a map its first fields.
-func (p *planner) fill(mapping *yaml.Node, fields []Field) {
-	p.noteAdded(nil, fields)
+// fill adds the first fields to a map for which isEmptyMap is true.
+func (b *planner) fill(mapping *yaml.Node, fields []Field) {
+	b.noteAdded(nil, fields)
 	if isFlow(mapping) {
-		at := p.offset(mapping) + len("{")
-		p.replace(at, at, p.flowText(fields))
+		at := b.offset(mapping) + len("{")
+		b.replace(at, at, b.flowText(fields))
 		return
 	}
-	p.addAtEnd(fields)
+	b.addAtEnd(fields)
 }
 
 // addAtEnd adds fields to the end of the file, without indentation.
-func (p *planner) addAtEnd(fields []Field) {
+func (b *planner) addAtEnd(fields []Field) {
 	switch {
-	case p.text == "":
-		p.replace(0, 0, strings.TrimPrefix(p.blockText(fields, "\n"), "\n")+"\n")
-	case p.Line(p.Lines()) == "":
-		p.addLines(p.Lines()-1, 0, fields)
+	case b.text == "":
+		b.replace(0, 0, strings.TrimPrefix(b.blockText(fields, "\n"), "\n")+"\n")
+	case b.Line(b.Lines()) == "":
+		b.addLines(b.Lines()-1, 0, fields)
 	default:
-		p.addLines(p.Lines(), 0, fields)
+		b.addLines(b.Lines(), 0, fields)
 	}
 }

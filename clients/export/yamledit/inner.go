@@ -9,7 +9,7 @@ import (
 // Inner returns the documents in a string, such as a patch or the values of a chart, or nil if the string is not a map or a list in YAML.
 //
 // If the string begins with |, its lines are those of the file. Its nodes then have their positions in the file, and can be edited like
-// any others. The nodes of another string are all at the line of that string, and Plan refuses them.
+// any others. The nodes of another string are all at the line of that string, and NewEdit refuses them.
 func (f *File) Inner(n *yaml.Node) []*yaml.Node {
 	if documents, ok := f.inner[n]; ok || n.Kind != yaml.ScalarNode {
 		return documents

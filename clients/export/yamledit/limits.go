@@ -7,8 +7,9 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// A node takes about 200 bytes, and whoever renders a file makes several copies. So the size of a text says little: 16 MiB of "1," are
-// 8 million nodes, and ten lines of aliases may stand for a billion.
+// These limits keep a YAML file from an untrusted repository from using up the memory. A parsed node takes about 200 bytes, and rendering a
+// file makes several copies. A limit on the size of the text is not enough: 16 MiB of "1," are 8 million nodes, and ten lines of aliases
+// may stand for a billion.
 const (
 	maxNodes = 250_000
 	maxDepth = 200
@@ -17,8 +18,9 @@ const (
 // ErrTooLarge says that a text has more nodes, or deeper ones, than any manifest.
 var ErrTooLarge = errors.New("it has more than 250,000 keys and values, or more than 200 levels of them")
 
-// mayBeTooLarge reports whether a text is too large to be parsed for counting its nodes. Each needs one of a few characters. Strings and
-// comments may have those too, so the limit is a multiple of that for nodes.
+// mayBeTooLarge estimates, without parsing a text, whether it has far too many nodes. Parsing such a text to count them would already take
+// too much memory. Each node needs a separator such as a comma, so those are counted. Strings and comments may contain separators too, so
+// the limit is three times that for nodes.
 func mayBeTooLarge(text string) bool {
 	separators := 0
 	for _, separator := range []string{",", ":", "- ", "-\t", "-\n", "-\r", "[", "{", "?"} {

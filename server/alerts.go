@@ -14,12 +14,13 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
-// This file turns the alerts of services into lines of the status.
+// This file turns the alerts of services into the lines that `tidemark status` prints. An alert is a reason in a service's latest
+// recommendation that needs a person, such as a crash loop.
 
 const (
 	// maxAlerts is how many services the status describes for each kind of alert.
 	maxAlerts = 10
-	// maxExamples is how many services a line names that is about many.
+	// maxExamples is how many services are named as examples in a line that is about many services.
 	maxExamples = 3
 )
 
@@ -44,8 +45,9 @@ func describeAlerts(alerts []state.Alert, titleOf func(code string) string) (lin
 	return lines
 }
 
-// withPolicyDetails names the other policy in the listed alerts about an uncertain one, for a token that may read the policy file. The
-// stored reason does not, because the service's tenant reads it.
+// withPolicyDetails adds details to the alerts which say that a service may be meant to have another policy. The stored reason does not
+// name that policy, because the service's tenant can read the reason. A token that may read the policy file may see the name. Only the
+// alerts that the status lists are changed.
 func (s *Server) withPolicyDetails(alerts []state.Alert) []state.Alert {
 	listed := 0
 	for i, alert := range alerts {
@@ -64,8 +66,8 @@ func (s *Server) withPolicyDetails(alerts []state.Alert) []state.Alert {
 	return alerts
 }
 
-// describeHeldRaises returns one line for each cause that keeps raises from services which suffer. A fleet that is only observed has
-// many of those, and a person has to do the same thing for all of them.
+// describeHeldRaises describes the services that lack CPU or memory and whose scale-up is held back, in one line for each cause. In a fleet
+// that is only observed there are many such services, and a person has to do the same thing for all of them.
 func describeHeldRaises(alerts []state.Alert) (lines []string) {
 	byCause := map[string][]state.Alert{}
 	for _, alert := range alerts {

@@ -11,14 +11,15 @@ import (
 const (
 	// burstBatch is the size of a batch whose histories take about 25 MB.
 	burstBatch = 400
-	// burstEndsAfter is longer than the tick of routine batches. So a fleet whose batches are always large keeps its memory.
+	// burstEndsAfter is how long after the last large batch the memory is returned. It is longer than the interval of routine batches, so a
+	// server whose batches are always large keeps its memory.
 	burstEndsAfter = 12 * time.Second
 )
 
-// burst returns memory to the system after many services were evaluated at once, as at a start or for a new policy.
+// burst returns memory to the operating system after many services were evaluated at once, as at a start or for a new policy.
 //
-// Their histories stay in a sync.Pool for two garbage collections, and until then let the heap grow by as much again. A server at
-// rest makes so little garbage that it would keep those 200 MB for minutes.
+// The histories of those services are reused through a sync.Pool, which keeps them for two garbage collections. Until then they count as
+// live, so the heap may also grow by as much again. An idle server makes so little garbage that it would keep those 200 MB for minutes.
 type burst struct {
 	lastBatch atomic.Pointer[time.Time] // nil once the memory is returned
 }

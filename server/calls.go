@@ -13,10 +13,12 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/overrideapi"
 )
 
+// This file has the gRPC interceptors that refuse calls while the server starts, end streams when it stops, and hide database errors.
+
 var errNotReady = api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,
 	"the server is loading its state from ClickHouse; try again")
 
-// checkReady refuses calls that need the state before it is loaded. An empty one would look like "no services".
+// checkReady refuses calls that need the state until the state is loaded. Otherwise a client would conclude that there are no services.
 func (s *Server) checkReady(method string) error {
 	if s.ready.Load() || !strings.HasPrefix(method, "/tidemark.") ||
 		method == tidemarkv1.QueueService_GetStatus_FullMethodName || method == tidemarkv1.CallerService_GetCaller_FullMethodName {
@@ -61,7 +63,8 @@ func endWith(stopping context.Context) grpc.StreamServerInterceptor {
 	}
 }
 
-// hideDatabaseErrors is the interceptor that keeps ClickHouse's messages from tokens with tenants. They may quote any service.
+// hideDatabaseErrors is the interceptor that removes ClickHouse's messages from an error if the caller's token is limited to some tenants.
+// Those messages may quote the services of any tenant.
 func hideDatabaseErrors(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	response, err := handler(ctx, request)
 	return response, api.HideDatabaseError(ctx, err)

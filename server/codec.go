@@ -12,6 +12,7 @@ import (
 )
 
 const (
+	// maxFields is the most top-level fields that an encoded request may have. Each item of a list is one field.
 	maxFields = 500_000
 	// maxInnerFields is for a request whose items have lists of their own, as pods have containers.
 	maxInnerFields = 1_500_000

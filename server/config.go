@@ -65,9 +65,9 @@ type Config struct {
 	WithoutAgents bool `kong:"-"`
 }
 
-// Tables is what the server reads and writes. [storage.Open] returns the implementation on ClickHouse. Any other must be safe for
-// concurrent use, and wrap [storage.ErrUnavailable] during an outage. The server then has no IngestService, HistoryService
-// or OverrideService.
+// Tables is what the server reads and writes. [storage.Open] returns the implementation on ClickHouse. Any other implementation must be
+// safe for concurrent use, and its errors must wrap [storage.ErrUnavailable] during an outage. With only these methods, the server has no
+// IngestService, HistoryService or OverrideService.
 type Tables interface {
 	// Histories returns the sizes, signals and the last recommender.Window of usage of the services, and leaves unknown ones out.
 	Histories(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error)

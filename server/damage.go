@@ -16,14 +16,18 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// damageInterval is how soon the status follows broken parts that were deleted, or that a restart of ClickHouse has found.
+// ClickHouse stores a table in parts. When it finds a broken part, it detaches the part, and those rows are missing from then on. If they
+// held sizes or signals, such as an OOM kill, a scale-down could take away memory that a service needs. This file shows broken parts in the
+// status, and blocks scale-downs for three minutes, in which the sources can repeat their reports.
+
+// damageInterval is how soon the status shows that broken parts were deleted, or that a restart of ClickHouse has found new ones.
 const damageInterval = 10 * time.Second
 
 var dataLost = recommender.Reason{
 	Code: reason.DataLost, Message: "scale-down blocked: ClickHouse has lost sizes or signals, and sources get three minutes to repeat them; see tidemark status",
 }
 
-// damageLister is tables that can tell which of them have broken parts.
+// damageLister is implemented by Tables that can list their broken parts.
 type damageLister interface {
 	Damage(context.Context) ([]clickhouse.Damage, error)
 }
@@ -35,8 +39,8 @@ type damage struct {
 	holdUntil time.Time
 }
 
-// checkDamage shows broken parts in the status, and blocks scale-downs if sizes or signals are newly among them. ClickHouse
-// does not record when it has detached a part, so all are new to a server that starts. It fails only if ClickHouse is unavailable.
+// checkDamage shows broken parts in the status, and blocks scale-downs if a table of sizes or signals has new ones. ClickHouse does not
+// record when it detached a part, so a server that starts treats all of them as new. checkDamage fails only if ClickHouse is unavailable.
 func (s *Server) checkDamage(ctx context.Context) error {
 	tables, ok := s.tables.(damageLister)
 	if !ok {
@@ -74,13 +78,14 @@ func (s *Server) checkDamage(ctx context.Context) error {
 	return nil
 }
 
-// recheckDamage reports whether all is in order. No table shows when somebody deletes the broken parts.
+// recheckDamage calls checkDamage, and reports whether no damage is left. Until then the poll has to repeat the check, because no table
+// changes when somebody deletes the broken parts.
 func (s *Server) recheckDamage(ctx context.Context) bool {
 	return s.checkDamage(ctx) == nil && !s.hasProblem("broken parts") // checkHealth reports outages
 }
 
-// blockScaleDowns is the worker's BlockScaleDowns, except that an empty reason ends neither the wait after a loss of data, nor that for
-// another server.
+// blockScaleDowns calls the worker's BlockScaleDowns. An empty reason lifts the block, unless the wait after a loss of data is not over, or
+// scale-downs are blocked because of another server.
 func (s *Server) blockScaleDowns(why recommender.Reason) (changed bool) {
 	s.damage.mu.Lock()
 	defer s.damage.mu.Unlock()

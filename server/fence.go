@@ -16,10 +16,14 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
-// successorInterval is how soon a leader that cannot reach its Lease ends after it has been replaced, if nobody calls it.
+// With leader election, a leader can be replaced without noticing, for example while its process is paused. This file keeps such a server
+// from acknowledging calls that the new leader would never hear of. leader.Fence finds out whether the server still leads.
+
+// successorInterval is how often an idle leader checks whether another server has replaced it. That matters while it cannot reach its
+// Lease.
 const successorInterval = 2 * time.Second
 
-// fence is a leader.Fence to whose callers a server that has been replaced looks like one that stops.
+// fence wraps a leader.Fence so that callers get the same error from a replaced server as from a server that is stopping.
 type fence struct{ *leader.Fence }
 
 // Confirm implements state.Fence.

@@ -21,7 +21,8 @@ import (
 const (
 	// filesInterval is how soon a changed file is read.
 	filesInterval = time.Second
-	// leaseGrace is how long a leader without its lease leaves published scale-downs in force. The next leader counts them too.
+	// leaseGrace is how long a leader that cannot renew its Lease leaves its published scale-downs in force. That is safe for a short time,
+	// because the next leader also counts them against the brake, the hourly limit on scale-downs.
 	leaseGrace = time.Minute
 )
 
@@ -100,7 +101,7 @@ func (s *Server) setPolicies(written *policy.Set) {
 	s.followHoldFile()
 }
 
-// followHoldFile begins or ends the hold of --hold-file. A file that cannot be looked for counts as present.
+// followHoldFile puts all changes on hold while the file of --hold-file exists. If it is unknown whether the file exists, the hold applies.
 func (s *Server) followHoldFile() {
 	if _, err := os.Stat(s.config.HoldFile); errors.Is(err, fs.ErrNotExist) { // as for an empty path
 		s.policies.Store(s.written)
@@ -117,8 +118,8 @@ type policyReloader struct {
 	problem  error // of the last content that was read twice
 }
 
-// reload puts a changed file into force when it has been read twice, because the first half of a file that is being written is
-// often valid too. A hold does not wait for that.
+// reload puts a changed policy file into force once two reads in a row have returned the same content. A file that is still being written
+// often parses too, and would apply half of the policies. A file that sets a hold is put into force at the first read.
 func (r *policyReloader) reload(s *Server) error {
 	if s.config.Policy == "" {
 		return nil

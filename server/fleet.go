@@ -11,6 +11,8 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/search"
 )
 
+// This file checks the prices in the configuration, and passes them to FleetService, which uses them to show costs and savings.
+
 // maxPrice keeps the cost of any fleet finite.
 const maxPrice = 1e9
 

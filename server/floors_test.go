@@ -91,7 +91,7 @@ func TestAlarmCountsRaisesWhateverAsksForThem(t *testing.T) {
 			hasAlarm := func() bool {
 				status, err := tidemarkv1.NewQueueServiceClient(s.Conn).GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
 				require.NoError(t, err)
-				return strings.Contains(fmt.Sprint(status.GetProblems()), "were offered more")
+				return strings.Contains(fmt.Sprint(status.GetProblems()), "got a target with more")
 			}
 			require.Equal(t, test.isAlarm, hasAlarm(), name)
 			time.Sleep(61 * time.Minute)

@@ -19,6 +19,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/gateway"
 )
 
+// This file opens the HTTP port. It always serves metrics and health checks. It also serves the console and the HTTP API, unless that would
+// expose them to other machines without authentication.
+
 var errExposed = errors.New("the console and the HTTP API are off, because --http-listen is open to other machines and the " +
 	"server has no tokens: start it with --tokens, or with --http-insecure if everybody who can reach this port may read and change everything")
 

@@ -22,6 +22,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file is the work of the leader, which is the one server that evaluates services. It loads the state from ClickHouse, starts the
+// workers, and runs the loops that notice changes in the tables, such as a new size.
+
 const (
 	servicesInterval = 3 * time.Second  // how soon a new size or a new service is noticed
 	reconcileAfter   = time.Hour        // how soon a forgotten service comes back when it is busy again
@@ -35,9 +38,9 @@ const (
 
 	componentsInterval = 5 * time.Second  // how soon the status shows what a source has reported to ClickHouse
 	totalsInterval     = 5 * time.Minute  // how soon the overview's chart shows the present hour
-	alertsInterval     = time.Minute      // how soon it shows that a crash loop is over
+	alertsInterval     = time.Minute      // how soon the status shows that a crash loop is over
 	feedInterval       = 10 * time.Second // how far the feed of changes falls behind while no console is open
-	inputInterval      = 30 * time.Second // how soon it shows input that is skipped
+	inputInterval      = 30 * time.Second // how soon the status shows input that is skipped
 )
 
 // lead loads the state, evaluates every service once, and then those that the queue gives out, until the context ends.
@@ -173,7 +176,8 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 		return newest, err
 	}
 	if s.takeTurn(ctx) != nil {
-		// A ClickHouse whose disk is full takes no claim, but the stored recommendations can be served. followTurn tries again.
+		// This server could not record that it is the one that scales down, as when ClickHouse's disk is full. It can still serve the
+		// stored recommendations, so block only the scale-downs. followTurn tries again.
 		s.holdForRival(rivalsUnknown, nil)
 	}
 	s.worker.RestoreBrake()
@@ -190,7 +194,9 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	return newest, nil
 }
 
-// completeRescues has the tables add what the last leader had not stored yet of the rescues that it showed.
+// completeRescues repairs the rescues, which are urgent raises, that the last leader has published. To answer sooner, a leader stores a
+// part of a rescue's rows only afterwards, and it may have stopped before that. The tables find those rescues, and the next evaluation of
+// each stores the missing rows.
 func (s *Server) completeRescues(ctx context.Context) error {
 	if s.database == nil {
 		return nil
@@ -204,7 +210,9 @@ func (s *Server) completeRescues(ctx context.Context) error {
 	return s.database.CompleteRescues(ctx, rescues)
 }
 
-// followServices notices new services, new sizes and services that are gone.
+// followServices notices new services, new sizes and services that are gone. It usually reads only the rows after newest, the time of the
+// latest row that it knows. A row can become visible after newer ones, so every rereadInterval it reads the last minutes again, and every
+// reconcileAfter it reads all services.
 func (s *Server) followServices(ctx context.Context, newest time.Time) {
 	newRows, oldRows := s.newPoll(clickhouse.SubjectSizes), s.newPoll(clickhouse.SubjectSizes)
 	read, reread, reconciled := time.Now(), time.Now(), time.Now()
@@ -242,7 +250,8 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 	})
 }
 
-// followImports enqueues the services that get sizes of the past. followServices sees only the newest size, which an import leaves as it is.
+// followImports enqueues the services that get sizes which are dated in the past, as from an import of history. followServices does not
+// notice them, because it reads only the newest size of each service.
 func (s *Server) followImports(ctx context.Context, since time.Time) {
 	s.poll(ctx, clickhouse.SubjectSizes, importsInterval, func(ctx context.Context) bool {
 		services, next, err := s.database.Backdated(ctx, rewind(since))
@@ -252,7 +261,8 @@ func (s *Server) followImports(ctx context.Context, since time.Time) {
 	})
 }
 
-// rewind moves a cursor back that a clock that was ahead has set. It would skip all rows until its time has come.
+// rewind moves a cursor back if a row from a clock that was ahead has moved it into the future. Otherwise the cursor would skip all rows
+// until its time has come.
 func rewind(cursor time.Time) time.Time {
 	if model.IsAhead(cursor) {
 		return time.Now().Add(-lateRows)
@@ -260,7 +270,8 @@ func rewind(cursor time.Time) time.Time {
 	return cursor
 }
 
-// readServices enqueues the services with a new size since a time, given the newest that is known. It returns the time of the latest.
+// readServices reads the sizes that were stored after since, and enqueues the services that have changed. newest is the time of the latest
+// row that was read before. It returns the time of the latest row that it has processed.
 func (s *Server) readServices(ctx context.Context, since, newest time.Time) (latest time.Time, err error) {
 	epoch := s.state.Epoch()
 	services, err := s.tables.Services(ctx, since)
@@ -295,7 +306,8 @@ func (s *Server) hasGroups(service string) bool {
 	return len(latest.GetGroups()) > 0
 }
 
-// replanGroups evaluates the services that have groups, as their intervals are shorter than the period of a sweep.
+// enqueueServicesWithGroups enqueues the services that are scaled by groups of replicas. A policy may allow a change of groups more often
+// than the sweep evaluates a service.
 func (s *Server) replanGroups(context.Context) {
 	for _, service := range s.state.Summaries() {
 		if service.HasGroups {

@@ -13,7 +13,8 @@ import (
 // Run has started. The caller closes it.
 func (s *Server) DialLocal() (*grpc.ClientConn, error) { return dialInMemory(s.local) }
 
-// dialInMemory fixes the windows of flow control. Otherwise gRPC enlarges them to 16 MiB, which each watcher that does not read would hold.
+// dialInMemory connects to a listener in memory, with flow-control windows of a fixed size. Otherwise gRPC enlarges them to 16 MiB, and
+// each watcher that does not read would hold that much memory.
 func dialInMemory(listener *bufconn.Listener) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///local", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithStaticStreamWindowSize(64<<10), grpc.WithStaticConnWindowSize(1<<20),

@@ -9,6 +9,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file keeps the leader's overrides in step with their table. An override is what a person has set for a time: a hold, which stops all
+// changes of a service, or a pin, which gives it a chosen size.
+
 const (
 	// enforceInterval is how soon a hold or a pin takes effect after its start or end.
 	enforceInterval = 500 * time.Millisecond

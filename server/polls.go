@@ -8,7 +8,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// dueInterval is how often a poll asks whether it is due. The polls share the statement behind the answer.
+// Other processes write to the tables too, so the server has to poll them. To read each table all the time would keep ClickHouse busy. So a
+// poll has a subject, such as the sizes, and is due when the tables of that subject have changed.
+
+// dueInterval is how often a poll checks whether it is due. All polls share the query that tells which tables have changed.
 const dueInterval = time.Second
 
 // sharedTables are tables in ClickHouse, to which other processes may write.
@@ -27,7 +30,7 @@ func (s *Server) newPoll(subject clickhouse.Subject) *clickhouse.Poll {
 
 // poll calls read when its subject has changed, at most once in an interval, until the context ends. If read returns false, it is
 // called again after the interval anyway.
-func (s *Server) poll(ctx context.Context, subject clickhouse.Subject, interval time.Duration, read func(context.Context) (isSettled bool)) {
+func (s *Server) poll(ctx context.Context, subject clickhouse.Subject, interval time.Duration, read func(context.Context) (isDone bool)) {
 	poll := s.newPoll(subject)
 	for pause := interval; ; {
 		select {

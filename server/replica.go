@@ -13,6 +13,10 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
+// With replicated tables, the server may read from a ClickHouse replica that is behind. That replica may lack a new size, an OOM kill or a
+// hold, so a scale-down could do harm. This file blocks scale-downs until the replica has caught up. It also handles tables that were
+// restored from a backup, which lack rows in the same way.
+
 // replicaInterval is how soon the server notices that a replica has caught up. Asking costs no statement.
 const replicaInterval = time.Second
 
@@ -32,7 +36,7 @@ func (s *Server) watchReplica() {
 	s.holdForReplica(s.database.Lag())
 }
 
-// holdForReplica shows a lag in the status, and withdraws the scale-downs that are on offer. It does nothing without a lag.
+// holdForReplica shows a lag in the status, blocks scale-downs, and withdraws those that are published. It does nothing without a lag.
 func (s *Server) holdForReplica(lag error) {
 	if lag == nil {
 		return
@@ -51,7 +55,7 @@ func (s *Server) holdForReplica(lag error) {
 	}
 }
 
-// updateBlock is blockScaleDowns, except that it keeps the hold for a replica.
+// updateBlock calls blockScaleDowns, but keeps scale-downs blocked while a replica is behind, whatever the given reason is.
 func (s *Server) updateBlock(why recommender.Reason) (changed bool) {
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()
@@ -92,8 +96,8 @@ func (s *Server) checkReplica(ctx context.Context) {
 	}
 }
 
-// noticeRestore returns when the tables were restored, or the zero time if a server has stored a recommendation in them since. New
-// tables count too, but all their rows are newer.
+// noticeRestore returns when the tables were restored, or the zero time if a server has stored a recommendation in them since. For new
+// tables it returns their creation, which does no harm, because all their rows are newer.
 func (s *Server) noticeRestore(ctx context.Context, saved []model.Record) (time.Time, error) {
 	if s.database == nil {
 		return time.Time{}, nil
@@ -112,7 +116,7 @@ func wasSavedSince(saved []model.Record, t time.Time) bool {
 	})
 }
 
-// doubtSizes holds the services whose newest size the tables may lack when the server begins to lead.
+// markSizesUnconfirmed keeps the services from changing whose newest size the tables may lack when the server begins to lead.
 func (s *Server) doubtSizes(services []model.Service, restored time.Time) {
 	if s.ingest == nil {
 		return
@@ -125,7 +129,8 @@ func (s *Server) doubtSizes(services []model.Service, restored time.Time) {
 	}
 }
 
-// readLateRows reads the holds, pins, sizes and signals again. Late rows keep the time of their insert, so the polls may be past them.
+// readLateRows reads the holds, pins, sizes and signals again after a replica has caught up. Rows that arrive late keep the time of their
+// insert, so the cursors of the polls may already be past them.
 func (s *Server) readLateRows(ctx context.Context) error {
 	if s.overrides != nil {
 		if err := s.refreshOverrides(ctx); err != nil {

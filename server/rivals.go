@@ -19,10 +19,14 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// Two servers may use the same tables without electing a leader together, for example by mistake. Each has its own brake, the hourly limit
+// on scale-downs, so together they would allow twice as many. Package turn therefore lets only one of them scale down: that server has the
+// turn, and to the others it is a rival. This file takes the turn, and blocks scale-downs while this server lacks it.
+
 const (
 	// releaseTimeout is how long a server that stops tries to say so. If it fails, the next one waits as after a crash.
 	releaseTimeout = 2 * time.Second
-	// maxClockSkew is how far the clock of another server may be behind, which dates its scale-downs.
+	// maxClockSkew is how far the clock of another server may be behind. That clock has dated the server's scale-downs.
 	maxClockSkew = time.Minute
 	// othersLookback is how long a scale-down of another server can count against the brake: an hour until it is applied, and one after.
 	othersLookback = 2 * time.Hour
@@ -44,7 +48,7 @@ var (
 type rivals struct {
 	turn    *turn.Turn // nil if the tables cannot tell
 	claims  int        // of the turn, when the scale-downs of others were last counted
-	counted time.Time  // the brake has all scale-downs that others have offered before this time
+	counted time.Time  // the brake has all scale-downs that others have published before this time
 
 	aloneUntil atomic.Pointer[time.Time]          // no other server scales down before this time
 	block      atomic.Pointer[recommender.Reason] // nil while this server has the turn
@@ -58,8 +62,8 @@ func (r *rivals) reason() recommender.Reason {
 	return recommender.Reason{}
 }
 
-// isSoleLeader reports whether the server is sure that no other gives out places in the brake. It is not after it has been frozen or cut
-// off from ClickHouse, until it has read the table again.
+// isSoleLeader reports whether the server is sure that no other server allows scale-downs. After it has been paused or cut off from
+// ClickHouse, it is not sure until it has read the table of servers again.
 func (s *Server) isSoleLeader() bool {
 	if s.shared == nil {
 		return s.leaseHeld()
@@ -81,10 +85,11 @@ func (s *Server) prepareTurn(address net.Addr) {
 	s.rivals.turn = turn.New(table, s.newPoll(clickhouse.SubjectServers), fmt.Sprintf("%s on the host %q", address, host), lease)
 }
 
-// announceLead shows the last leader that it has been replaced; see leader.Fence. Call it before the state is read.
+// announceLead writes a row from which the last leader learns that it has been replaced; see leader.Fence. Call it before the state is
+// read.
 //
-// A ClickHouse whose disk is full takes no row, and the server has to start all the same. Its first claim of the turn then stands in
-// for the row, and every service is evaluated after that.
+// It ignores errors, because a ClickHouse whose disk is full accepts no row, and the server has to start all the same. The row that the
+// server writes when it first claims the turn then has the same effect, and every service is evaluated after that.
 func (s *Server) announceLead(ctx context.Context) {
 	if s.elector != nil && s.rivals.turn != nil {
 		_ = s.rivals.turn.Announce(ctx)
@@ -140,10 +145,11 @@ func (s *Server) takeTurn(ctx context.Context) error {
 	return nil
 }
 
-// catchUpWithOthers gives the brake the scale-downs that other servers have offered before this one got the turn.
+// catchUpWithOthers counts the scale-downs that other servers have published against this server's brake, after each claim of the turn.
 //
-// A leader has to claim the turn again if its row was lost, or was ended by a server that was paused before it began to lead. That row
-// is what stops the other server, which may thus have accepted requests meanwhile. So every service is evaluated again.
+// With leader election, it also has every service evaluated again. A leader has to claim the turn again if its row was lost, or was marked
+// inactive by a server that had been paused just before it began to lead. That row is what tells the other server to stop, so the other
+// server may have accepted requests meanwhile that this one has not seen.
 func (s *Server) catchUpWithOthers(ctx context.Context) error {
 	r := &s.rivals
 	if r.claims == r.turn.Claims() {
@@ -162,7 +168,7 @@ func (s *Server) catchUpWithOthers(ctx context.Context) error {
 	return nil
 }
 
-// holdForRival blocks scale-downs, withdraws those that are on offer, and shows the problem if there is one.
+// holdForRival blocks scale-downs, withdraws those that are published, and shows the problem if there is one.
 func (s *Server) holdForRival(why recommender.Reason, problem error) {
 	s.rivals.aloneUntil.Store(nil)
 	s.SetProblem("second server", problem)

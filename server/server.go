@@ -78,7 +78,7 @@ type Server struct {
 	consoleURL  atomic.Value // string
 }
 
-// database is what only the tables of [storage.Open] offer. A server on other tables does without all of it.
+// database has the methods that only the tables of [storage.Open] have. A server on other tables lacks the features that need them.
 type database interface {
 	history.Tables
 	overview.Tables

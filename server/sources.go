@@ -14,6 +14,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
+// The server relies on sources to ask for two kinds of evaluations. `tidemark source cron` asks for the sweep, which is the regular
+// evaluation of all services. `tidemark source clickhouse` asks when a signal, such as an OOM kill, is written directly to the tables. This
+// file tells a person when one of them is missing.
+
 const (
 	// sweepWait is how long it may be until a source asks for the next regular evaluation.
 	sweepWait = time.Hour
@@ -54,7 +58,8 @@ func (s *Server) checkSweeps(ctx context.Context) error {
 // checkFirstSweep returns an error if there is no sign of a source of regular evaluations, which checkSweeps would say only after an hour.
 func (s *Server) checkFirstSweep() error {
 	if s.ingest == nil || s.state.Len() == 0 {
-		return nil // Without the reports of sources, one that waits for its first turn would count as missing.
+		// Without ingest, sources cannot report that they run. One that waits for its first sweep would then count as missing.
+		return nil
 	}
 	if s.calls.LastSweep.Load() != nil || s.hasSource("source cron") {
 		return nil

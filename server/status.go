@@ -24,6 +24,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file collects what `tidemark status` shows. A problem is a reason not to trust the recommendations, such as usage that has stopped
+// arriving. A warning needs a person soon. Both are kept by subject, such as "policy", so that each check replaces or clears its own text.
+
 const (
 	// longWait is how long a signal may wait for its evaluation.
 	longWait = 30 * time.Second
@@ -31,7 +34,7 @@ const (
 	firstUsageWait = 5 * time.Minute
 )
 
-// problems are reasons not to trust answers, by subject.
+// problems holds the server's own problems and warnings, by subject.
 type problems struct {
 	mu       sync.Mutex
 	texts    map[string]string
@@ -148,8 +151,8 @@ func (s *Server) readComponents(ctx context.Context) bool {
 	return err == nil
 }
 
-// recheckAlerts evaluates the services that are being killed, crash, thrash or lack CPU, and those that wait for another service
-// to go. No signal says when that is over.
+// recheckAlerts enqueues the services whose alert can end without any signal, so that the alert does not stay until the next sweep. Those
+// are services that are being killed, crash, thrash or lack CPU, and those that wait for another service to be deleted.
 func (s *Server) recheckAlerts(context.Context) {
 	for _, alert := range s.state.Alerts() {
 		if reason.EndsUnnoticed(alert.Code) {

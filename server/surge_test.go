@@ -56,7 +56,7 @@ func TestSurgeOfAFleetTouchesNeitherBrakeNorAlarmNorReports(t *testing.T) {
 			require.InDelta(t, services, saved.GetTotal().GetCurrent().GetCpuCores(), 1e-9)
 			require.InDelta(t, services, saved.GetTotal().GetRecommended().GetCpuCores(), 1e-9)
 			require.Zero(t, saved.GetTotal().GetPast().GetChanges())
-			require.NotRegexp(t, "prod/|were offered", complaints(t, s))
+			require.NotRegexp(t, "prod/|got a target with more", complaints(t, s))
 			return page.GetRecommendations()
 		}
 		applyAll := func(cause string) {

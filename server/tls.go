@@ -134,8 +134,8 @@ func (s servingCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 // Clone implements credentials.TransportCredentials.
 func (s servingCredentials) Clone() credentials.TransportCredentials { return s }
 
-// peerCredentials connect to the leader. All servers share one certificate, so the leader's must have the same name, and be
-// known to the system or to the certificate's own file.
+// peerCredentials are those with which a server connects to the leader. All servers share one certificate. So the leader's certificate must
+// have the same name as this server's, and be trusted by the system's CAs or by a certificate in this server's own file.
 type peerCredentials struct {
 	credentials.TransportCredentials
 	files *tlsFiles

@@ -96,7 +96,8 @@ func parseCallers(path, text string) (callers map[tokenHash]Caller, first error)
 		}
 		hash, who, err := parseLine(line)
 		if err != nil && strings.HasPrefix(strings.ToLower(line), "tenant") && strings.Contains(line, "=") && hash == (tokenHash{}) {
-			hash, err = previous, errors.New("tenants belong on the line of their token") // which would otherwise get all
+			// A list of tenants on a line of its own also invalidates the previous token, which would otherwise be valid for all tenants.
+			hash, err = previous, errors.New("tenants belong on the line of their token")
 		}
 		if other := callers[hash]; err == nil && lines[hash] > 0 && (other.Role != who.Role || other.Scope.ID() != who.Scope.ID()) {
 			err = fmt.Errorf("line %d has the same token with another role or other tenants: remove one of them", lines[hash])

@@ -21,6 +21,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file compares two policy files: it computes the size that each service would end up with under both, and sums the differences.
+
 // Diff is what changes in a fleet under other policies.
 type Diff struct {
 	Baseline string   `json:"baseline"` // what the new file is compared with
@@ -126,8 +128,9 @@ func Compare(ctx context.Context, db *clickhouse.DB, before, after *policy.Set, 
 	return diff, nil
 }
 
-// readAgentFacts returns what the stored recommendations say about agents. Only a server knows the agent of a service whose memory request
-// does not follow the usage yet.
+// readAgentFacts returns a function for Comparison.AddAgentFacts. It takes from the stored recommendations which services have an agent
+// that resizes in place. They show that only for a memory request that already follows the usage. The agents of other services are known
+// only to a running server.
 func readAgentFacts(ctx context.Context, db *clickhouse.DB) (func(string, *model.History), error) {
 	hasInPlaceAgent := map[string]bool{}
 	err := db.Recommendations(ctx, func(record model.Record) {
@@ -186,7 +189,8 @@ func lastingSize(set *policy.Set, service string, history *model.History) (size.
 		switch mode := decision.Modes.Of(r); {
 		case set.Hold || mode == recommender.ModeOff || mode == recommender.ModeObserveOnly:
 			lasting.Set(r, current)
-		case reason.IsPlanned(decision.Adjustment(r).Cause): // A pin or the end of a minimum has passed what follows.
+		// A change for a pin, or for the end of a minimum, is exempt from the next case.
+		case reason.IsPlanned(decision.Adjustment(r).Cause):
 		case mode == recommender.ModeUpOnly || hasInvalidSetting:
 			lasting.Set(r, max(current, lasting.Get(r)))
 		}

@@ -14,6 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file simulates a policy for one service. A fork is a point in the service's history: the past up to that point is taken as it was,
+// and from then on the policy decides the sizes. The result is scored against the usage that really followed.
+
 const (
 	// minWarmUp is the usage that a policy gets to see before it takes over, and minScored what has to follow.
 	minWarmUp, minScored = 24 * time.Hour, time.Hour
@@ -35,10 +38,11 @@ type Tables interface {
 	SignalsOf(ctx context.Context, service string, start, end time.Time) ([]clickhouse.Signal, bool, error)
 }
 
-// ReadFork adds usage and signals to the sizes of a service. It forks them at the start of the period, or after the first day of usage.
-// The window is how far the policies look back.
+// ReadFork adds usage and signals to the sizes in h, and returns the fork from which to simulate. That is the start of the period, but no
+// earlier than a day after the first usage. window is how far the policies look back.
 func ReadFork(ctx context.Context, tables Tables, service string, h recommender.History, period, window time.Duration) (fork backtest.Fork, err error) {
-	h.Signals, h.NearLimit = nil, nil // Those of a decision are thinned out, and a score counts each one.
+	// The signals in h were thinned out for a decision. A score has to count each one, so they are read again.
+	h.Signals, h.NearLimit = nil, nil
 	at := h.Now.Add(-period).Truncate(recommender.SlotLength)
 	if h.Usage, err = tables.Slots(ctx, service, at.Add(-window), h.Now); err != nil {
 		return fork, err

@@ -25,6 +25,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file defines the errors that callers see. Handlers return plain Go errors, and an interceptor turns each into a gRPC status with an
+// ErrorReason.
+
 // maxErrorBytes bounds the message of an error, which travels in HTTP/2 headers.
 const maxErrorBytes = 2000
 
@@ -47,10 +50,10 @@ func FieldError(field, description string) error {
 		&errdetails.BadRequest{FieldViolations: []*errdetails.BadRequest_FieldViolation{{Field: field, Description: description}}})
 }
 
-// DetailsHidden stands for a text that may name the services of any tenant.
+// DetailsHidden replaces a text that may name the services of any tenant, for a caller whose token is limited to some tenants.
 const DetailsHidden = "the details need a token for all tenants"
 
-// HideDatabaseError returns an error, which may be nil, without ClickHouse's message if the caller has a token with tenants.
+// HideDatabaseError removes ClickHouse's message from an error if the caller's token is limited to some tenants. The error may be nil.
 func HideDatabaseError(ctx context.Context, err error) error {
 	if kind := clickhouse.KindOf(err); kind != nil && scope.FromContext(ctx) != nil {
 		return fmt.Errorf("%w: %s", kind, DetailsHidden)

@@ -13,12 +13,14 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// saveGroups stores the sizes of groups in a report, and has the next step planned.
+// saveGroups stores the sizes of groups that an agent reports, and enqueues the service so that its next group change is decided. A group
+// is a further set of a service's replicas, with a size from a template in the policy. It is stored as a service of its own.
 func (r *Recommendations) saveGroups(ctx context.Context, request *tidemarkv1.ReportScalingRequest, latest *tidemarkv1.Recommendation) error {
 	var rows []storage.Service
 	for name, has := range request.GetGroups() {
 		i := slices.IndexFunc(latest.GetGroups(), func(g *tidemarkv1.Group) bool { return g.GetName() == name })
-		if i < 0 && has.GetReplicas() == 0 { // its template has left the policy, and a source has seen it go
+		// The group's template was removed from the policy, and a source has already reported that the group is gone.
+		if i < 0 && has.GetReplicas() == 0 {
 			continue
 		}
 		if i < 0 {

@@ -14,7 +14,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/whatif"
 )
 
-// Policy implements PolicyService.
+// Policy implements PolicyService, which shows the policy file and the settings that apply to one service.
 type Policy struct {
 	tidemarkv1.UnsafePolicyServiceServer
 

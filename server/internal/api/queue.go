@@ -30,20 +30,20 @@ var itemStates = map[queue.State]tidemarkv1.ItemState{
 	queue.Failed:     tidemarkv1.ItemState_ITEM_STATE_FAILED,
 }
 
-// Queue implements QueueService.
+// Queue implements QueueService, which serves the server's status and lists the services that wait for an evaluation.
 type Queue struct {
 	tidemarkv1.UnsafeQueueServiceServer
 
 	Queue  *queue.Queue
 	State  *state.State
 	Status func() Status
-	// ScopedStatus returns the status for a token with tenants, given their part of the state and the queue.
+	// ScopedStatus returns the status for a token that is limited to some tenants, given those tenants' part of the state and the queue.
 	ScopedStatus func(context.Context, *state.State, queue.Stats) Status
 	// ListOverrides, if set, adds holds and pins to the status.
 	ListOverrides ListOverrides
 }
 
-// ListOverrides is that call of OverrideService.
+// ListOverrides is the signature of OverrideService.ListOverrides, which lists the holds and pins that people have set.
 type ListOverrides func(context.Context, *tidemarkv1.ListOverridesRequest) (*tidemarkv1.ListOverridesResponse, error)
 
 // Status is what GetStatus returns besides the numbers of the queue and the state.
@@ -89,7 +89,8 @@ func (q *Queue) GetStatus(ctx context.Context, _ *tidemarkv1.GetStatusRequest) (
 	return response, nil
 }
 
-// fitComponents drops the texts of components before it drops components: sources read from the list which others are alive.
+// fitComponents shortens the list of sources and agents so that it fits into a status. It first drops their texts, and only then whole
+// entries, because sources read this list to find out which other sources are alive.
 func fitComponents(components []*tidemarkv1.Component) []*tidemarkv1.Component {
 	if len(page.Fit(components, statusListBytes)) == len(components) {
 		return components

@@ -43,8 +43,8 @@ var triggers = map[tidemarkv1.Trigger]queue.Trigger{
 	tidemarkv1.Trigger_TRIGGER_MANUAL:      queue.Manual,
 }
 
-// Recommendations implements RecommendationService. It embeds the interface without defaults, so that a new call without an
-// implementation does not compile.
+// Recommendations implements RecommendationService: sources ask it for evaluations, and agents watch recommendations and report what they
+// have applied. It embeds the gRPC interface without default methods, so that a new call without an implementation does not compile.
 type Recommendations struct {
 	tidemarkv1.UnsafeRecommendationServiceServer
 
@@ -56,7 +56,7 @@ type Recommendations struct {
 	Log       *slog.Logger
 	LastSweep atomic.Pointer[time.Time] // when somebody last asked for a regular evaluation, or nil
 
-	// AddAgent, if set, is told of each watch, and end is called when that is over.
+	// AddAgent is called, if set, when a watch begins. The function that it returns is called when the watch ends.
 	AddAgent func(context.Context, *tidemarkv1.WatchRecommendationsRequest) (end func(), err error)
 	// SaveReport, if set, stores the sizes that agents report in place of SaveSizes. An amount of 0 is unchanged.
 	SaveReport func(context.Context, storage.Service, tidemarkv1.ScalingOutcome) error
@@ -115,7 +115,8 @@ func (r *Recommendations) BatchEnqueue(
 	return response, nil
 }
 
-// enqueue asks for the evaluation of a known service, unless the latest one has seen the signal.
+// enqueue asks for the evaluation of a known service. If the request is about a signal, such as an OOM kill, which the latest evaluation
+// has already taken into account, nothing is queued.
 func (r *Recommendations) enqueue(request *tidemarkv1.EnqueueRequest) (tidemarkv1.EnqueueOutcome, error) {
 	if !r.State.Has(request.GetService()) {
 		return 0, fmt.Errorf("%w: %q", state.ErrNotFound, request.GetService())
@@ -185,9 +186,11 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 	return &tidemarkv1.EvaluateResponse{Recommendation: recommendation}, err
 }
 
-// agentStep says why an agent has not applied a recommendation, or only a part of it. It returns nil if no agent objects or waits.
+// agentStep returns a step for the explanation of a recommendation, which says why an agent has not applied it, or only a part of it. It
+// returns nil unless an agent has refused, failed or deferred the change.
 func agentStep(r *tidemarkv1.Recommendation) *tidemarkv1.Step {
-	report := model.AsReported(r.GetScalingReport()) // The reasons already say why one is overruled.
+	// The server may have overruled a report of success. The recommendation's reasons explain that, so use the agent's own report.
+	report := model.AsReported(r.GetScalingReport())
 	switch {
 	case model.LacksReplicas(r):
 		return &tidemarkv1.Step{Name: "agent", Text: "not all replicas run at this size: " + model.Refusal(r).GetMessage()}
@@ -208,7 +211,7 @@ func agentStep(r *tidemarkv1.Recommendation) *tidemarkv1.Step {
 	}
 }
 
-// await waits for an evaluation, but not for the end of an outage. The evaluation stays queued.
+// await waits for an evaluation to end. If ClickHouse is unavailable, it returns that error instead, and the evaluation stays queued.
 func (r *Recommendations) await(ctx context.Context, evaluation *queue.Evaluation) error {
 	ticker := time.NewTicker(outageInterval)
 	defer ticker.Stop()
@@ -323,6 +326,8 @@ func (r *Recommendations) ReportScaling(
 	if err != nil {
 		return nil, err
 	}
+	// An urgent raise may share its target with the scale-down of another resource. If the agent could not apply that target, evaluate the
+	// service again, so that the raise is published without the scale-down.
 	addsMemory := recommendation.GetTarget().GetMemoryBytes() > recommendation.GetCurrent().GetMemoryBytes()
 	isUrgent := addsMemory || model.IsSurge(recommendation)
 	failedWithScaleDown := model.ScalesDown(recommendation) && model.IsRejection(request.GetOutcome())
@@ -331,13 +336,13 @@ func (r *Recommendations) ReportScaling(
 		if addsMemory {
 			trigger = queue.Manual
 		}
-		_, _, err = r.Queue.Enqueue(request.GetService(), trigger) // an urgent raise is offered again without the scale-down
+		_, _, err = r.Queue.Enqueue(request.GetService(), trigger)
 	}
 	return &tidemarkv1.ReportScalingResponse{}, err
 }
 
-// isFollowUp reports whether a report is about no change, but says that replicas lack the size that the service already had, or that
-// they have it again.
+// isFollowUp reports whether an agent's report is about a size that the service already had, and not about a change. Such a report says
+// that some replicas lack that size, or that they have it again.
 func isFollowUp(request *tidemarkv1.ReportScalingRequest, r *tidemarkv1.Recommendation) bool {
 	const applied = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED
 	last := model.AsReported(r.GetScalingReport())
@@ -345,15 +350,15 @@ func isFollowUp(request *tidemarkv1.ReportScalingRequest, r *tidemarkv1.Recommen
 	case model.Differs(r.GetCurrent(), request.GetSize()), len(request.GetGroups()) > 0, request.GetMovedReplica() != "":
 		return false // Something has changed.
 	case request.GetConstraint() != "":
-		return false // Agents repeat during a cool-down what has cut the change before it.
+		return false // During a cool-down, agents repeat the constraint that cut the previous change short.
 	case request.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED:
 		return false // The status names failed attempts in its own way.
 	case request.GetOutcome() == applied && !last.GetFollowUp():
-		return false // There is nothing to end.
+		return false // No earlier follow-up has said that replicas lack the size.
 	case request.GetRevision() == r.GetRevision() && !model.HasChange(r) && !model.ChangesGroups(r):
 		return true
 	case request.GetRevision() != last.GetRevision(), request.GetAgent() != last.GetAgent():
-		return false // This is the agent's first word on a change.
+		return false // This is the agent's first report on a change.
 	default:
 		return last.GetOutcome() == applied || last.GetFollowUp()
 	}
@@ -393,7 +398,8 @@ func (r *Recommendations) saveSize(
 		return nil // The service has gone, and a late report must not bring it back.
 	}
 	reported.Size, reported.Labels = ingest.FillSize(applied, stored.Current), stored.Labels
-	if reported.HasDetails() { // It then inherits none.
+	// A row that has any detail, such as limits, inherits no other details from the row before it.
+	if reported.HasDetails() {
 		reported.Workload, reported.Conflict = stored.Workload, stored.Conflict
 	}
 	return r.SaveSizes(ctx, []storage.Service{reported})

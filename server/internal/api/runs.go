@@ -19,18 +19,25 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// A source such as `tidemark source cron` asks for evaluations on a schedule. In this file, a slot is a time at which a schedule is due,
+// and a run is the work for one slot. Several sources may run the same schedule, so the server decides between them: the first source to
+// report a slot owns its run. If that source stops reporting, the run is lost, and another source may take it over.
+
 const (
-	lostAfter         = time.Minute      // how long the source of a run may be silent
-	takeoverGrace     = 20 * time.Second // after a start or an outage, in which every source that is alive gets a report through
-	schedulesPerQuery = 200              // the longest names fit into ClickHouse's max_query_size
+	// lostAfter is how long the source of a run may be silent before the run is lost.
+	lostAfter = time.Minute
+	// takeoverGrace is how long no run is taken over after a start or an outage. Every live source can report in that time.
+	takeoverGrace = 20 * time.Second
+	// schedulesPerQuery keeps a query within ClickHouse's max_query_size, even with the longest names.
+	schedulesPerQuery = 200
 )
 
-// Runs implements RunService. All it knows is in the table.
+// Runs implements RunService. It keeps no runs in memory, and reads them from the table for each call.
 type Runs struct {
 	tidemarkv1.UnsafeRunServiceServer
 
 	Table RunTable
-	// LeaseHeld says whether this server is sure to be the only leader. Otherwise it gives out no slots.
+	// LeaseHeld reports whether this server is sure to be the only leader. While it is not, no source can claim a slot.
 	LeaseHeld func() bool
 
 	mu        sync.Mutex // one report after the other, so that a slot has one owner
@@ -45,7 +52,8 @@ type RunTable interface {
 	SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error
 }
 
-// scheduleLister has the optional methods of a RunTable. Without them, a token with tenants finds its runs only among the newest of all.
+// scheduleLister has the optional methods of a RunTable. Without them, the server reads the newest runs of all tenants and filters those,
+// so a token that is limited to some tenants may not see its older runs.
 type scheduleLister interface {
 	Schedules(ctx context.Context) ([]string, error)
 	LatestRuns(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error)
@@ -132,8 +140,8 @@ func isLost(run *tidemarkv1.Run) bool {
 	return isRunning(run) && (run.GetSource() == "" || time.Since(run.GetReportTime().AsTime()).Abs() > lostAfter)
 }
 
-// isFromAhead reports whether a run was recorded while the clock was ahead. It does not count then, or nobody could claim a slot until
-// its time has come. A run of a past slot that is still under way counts, as its next report corrects the time.
+// isDatedInFuture reports whether a run was recorded while a clock was ahead. Such a run is ignored, because otherwise nobody could claim a
+// slot until the run's time has come. The exception is a run of a past slot that is still under way, as its next report corrects the time.
 func isFromAhead(run *tidemarkv1.Run) bool {
 	isUnderWay := isRunning(run) && !model.IsAhead(run.GetSlotTime().AsTime())
 	return model.IsAhead(run.GetReportTime().AsTime()) && !isUnderWay
@@ -226,8 +234,8 @@ func (r *Runs) setNextSlot(ctx context.Context, known []*tidemarkv1.Run, report 
 	return known[i], r.Table.SaveRuns(ctx, known[i:i+1])
 }
 
-// takeOverLocked gives a lost run to the source of the report. While the server or its table was away, every source was silent, so
-// they first get time to report. r.mu must be held.
+// takeOverLocked gives a lost run to the source of the report. While the server or its table was unavailable, no source could report, so
+// all runs look lost. Their sources therefore get takeoverGrace to report first. r.mu must be held.
 func (r *Runs) takeOverLocked(known []*tidemarkv1.Run, report *tidemarkv1.Run) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
 	i := slices.IndexFunc(known, func(run *tidemarkv1.Run) bool { return sameSlot(run, report) })
 	if i < 0 {
@@ -272,7 +280,8 @@ func checkSlotTime(field string, slot *timestamppb.Timestamp) error {
 // applyReport returns the answer to a report, and the runs that it changes.
 func applyReport(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
 	report := request.GetRun()
-	var newest *tidemarkv1.Run // nil before the first one: all that it is asked for is empty then
+	// newest stays nil if the schedule has no run yet. Its getters then return zero values.
+	var newest *tidemarkv1.Run
 	for _, run := range known {
 		if sameRun(run, report) {
 			return updateRun(run, request)
@@ -293,14 +302,15 @@ func applyReport(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) 
 		return report, append(ended, report)
 	}
 	if newest.GetState() == report.GetState() && newest.GetMessage() == report.GetMessage() && newest.GetTiming() == report.GetTiming() {
-		newest.Slots += report.GetSlots() // one row for all that were left out in a row
+		newest.Slots += report.GetSlots() // Consecutive slots that were left out for the same reason share one row.
 		newest.LastSlotTime, newest.NextSlotTime = report.GetLastSlotTime(), report.GetNextSlotTime()
 		return newest, []*tidemarkv1.Run{newest}
 	}
 	return report, []*tidemarkv1.Run{report}
 }
 
-// useOwnClock makes a run start now, as the clock of its source may be wrong. It may take as long as before.
+// useOwnClock sets the start of a run to the server's present time, as the clock of its source may be wrong. The deadline moves by the same
+// amount.
 func useOwnClock(run *tidemarkv1.Run) {
 	if run.GetStartTime() == nil {
 		return
@@ -312,7 +322,7 @@ func useOwnClock(run *tidemarkv1.Run) {
 	}
 }
 
-// updateRun records how a run gets on. One that is over stays as it is.
+// updateRun records the progress of a run. A run that has ended stays as it is.
 func updateRun(run *tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
 	if !isRunning(run) {
 		return run, nil

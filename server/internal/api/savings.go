@@ -17,6 +17,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
+// This file implements GetSavings, which says how much CPU and memory the recommendations would free, and how much past changes have freed.
+
 // History is what ClickHouse knows of the past of services.
 type History interface {
 	// Peaks returns the highest usage of a replica of each service since the given time. No names select all services.
@@ -62,8 +64,8 @@ func (r *Recommendations) GetSavings(
 	return response, nil
 }
 
-// poolsOfCaller returns the node pools, or nil if the caller may not see them. A failure is only noted, as the requests are of use
-// without the pools.
+// poolsOfCaller returns the node pools, or nil if the caller may not see them. A failure becomes a note in the response, because the
+// savings of the services are useful without the pools.
 func (r *Recommendations) poolsOfCaller(ctx context.Context) *tidemarkv1.ListPoolsResponse {
 	if r.ListPools == nil || scope.FromContext(ctx) != nil {
 		return nil

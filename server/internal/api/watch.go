@@ -52,7 +52,8 @@ func (r *Recommendations) WatchRecommendations(
 
 	token, issuedTo, _ := strings.Cut(request.GetResumeToken(), "@")
 	if issuedTo != scopeID {
-		token = "foreign " + token // no position to resume from, but the state still reads its other marks
+		// The prefix makes the token's position invalid. The state can still see from its end whether the last server had unsaved changes.
+		token = "foreign " + token
 	}
 	return r.State.Watch(ctx, filter, token, func(event *tidemarkv1.WatchRecommendationsResponse) error {
 		if err := ctx.Err(); err != nil { // the filter may have skipped services
@@ -68,8 +69,11 @@ func (r *Recommendations) WatchRecommendations(
 	})
 }
 
-// withinScope hides a workload that the token of its source may not have. If the doubt is about the cluster, an agent that works only
-// for the service's tenant still sees it: whoever gave it that token has put the tenant there.
+// withinScope hides the workload of a recommendation from a watcher if the source that reported it had no token for that namespace or
+// cluster. Otherwise one tenant could have an agent resize the workload of another.
+//
+// If only the cluster is in question, a watcher whose token has just the service's tenant still sees the workload. Whoever gave that token
+// to the agent has thereby said that the tenant runs in that cluster.
 func withinScope(watcher *scope.Scope, r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if where := r.GetLabels()[model.LabelOutOfScope]; where == "" || where == model.OtherCluster && len(watcher.Tenants()) == 1 {
 		return r
@@ -103,7 +107,8 @@ func withoutRestart(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 		return r
 	}
 	r = proto.CloneOf(r)
-	// The policy may couple CPU with memory, but not while any CPU is temporary.
+	// The policy may couple CPU with memory, so a scale-down of CPU is dropped together with that of memory. The coupling does not apply
+	// while the service has temporary CPU.
 	keepsCPU := r.GetTarget().GetCpuMillis() <= current.GetCpuMillis() && r.GetLastingCpu() == nil && model.CPULimitChange(r) == 0
 	if keepsCPU {
 		r.Target.CpuMillis, r.TargetLimits = current.GetCpuMillis(), proto.CloneOf(r.GetCurrentLimits())

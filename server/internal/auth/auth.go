@@ -84,7 +84,7 @@ var rights = map[string]right{
 
 const healthPrefix = "/grpc.health.v1.Health/"
 
-// changes are the calls that leave a line in the log, with the caller's name.
+// changes are the methods whose calls are logged with the caller's name, because they change something.
 var changes = []string{
 	tidemarkv1.RecommendationService_ReportScaling_FullMethodName,
 	tidemarkv1.RecommendationService_DeleteService_FullMethodName,
@@ -95,7 +95,8 @@ var changes = []string{
 	tidemarkv1.OverrideService_Release_FullMethodName,
 }
 
-// scopeHeader records the scope with which a call began. It is forwarded to the leader, and can only make a call fail.
+// scopeHeader records the scope, which is the token's set of tenants, with which a call began. It is forwarded to the leader. A caller
+// gains nothing by setting it, as it can only make a call fail.
 const scopeHeader = "tidemark-scope"
 
 type callerKey struct{}
@@ -158,7 +159,8 @@ func authorize(ctx context.Context, who tokens.Caller) (context.Context, error) 
 	return context.WithValue(scope.NewContext(ctx, who.Scope), callerKey{}, who), nil
 }
 
-// pinScope fails a call that began with another scope: before the tokens were reloaded, or on the server that forwarded it.
+// pinScope records the scope in the call's metadata, and fails if another scope is recorded there already. That happens when the tokens
+// were reloaded during a stream, or when the server that forwarded the call has other tenants for the token.
 func pinScope(ctx context.Context, current *scope.Scope) (context.Context, error) {
 	id := cmp.Or(current.ID(), "all")
 	pinned := metadata.ValueFromIncomingContext(ctx, scopeHeader)
@@ -205,7 +207,8 @@ func (s *checkedStream) SendMsg(message any) error {
 func LogChanges(log *slog.Logger) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		response, err := handler(ctx, request)
-		if slices.Contains(changes, info.FullMethod) && status.Code(err) != codes.InvalidArgument { // agents check their role that way
+		// Agents send an invalid request to find out whether their role allows the call. That is not logged.
+		if slices.Contains(changes, info.FullMethod) && status.Code(err) != codes.InvalidArgument {
 			who, _ := ctx.Value(callerKey{}).(tokens.Caller)
 			log.Info("write request", slices.Concat([]any{"method", info.FullMethod, "caller", who.Name}, subjectOf(request), []any{"code", status.Code(err)})...)
 		}

@@ -1,5 +1,7 @@
-// Package coverage knows which services have an agent. Every watch counts as the agent of all that it is sent, unless it says otherwise.
-// Programs that poll are unknown here, so the lack of an agent is never a reason to withhold a target.
+// Package coverage knows which services have an agent that applies their recommendations, and what that agent can do.
+//
+// The server sees an agent only as a call of WatchRecommendations. Every watch counts as the agent of all services that it is sent, unless
+// its request says otherwise. Programs that poll are unknown here, so the lack of an agent is never a reason to withhold a target.
 package coverage
 
 import (
@@ -26,10 +28,11 @@ const (
 	restartTime = 2 * time.Minute
 	// reconnectTime is how long agents may take to find a server that has just begun to lead.
 	reconnectTime = time.Minute
-	// outageTime is how long memory requests go on following the usage without their agent. Otherwise each outage would raise all of
-	// them to the peak of the whole window, and its end would lower them again.
+	// outageTime is how long a service is still sized for an agent that resizes in place after that agent has gone. With such an agent, a
+	// memory request follows the recent usage. Without one, it covers the peak of the whole window of 8 days. So without this delay, each
+	// outage of the agent would raise all those requests, and its end would lower them again.
 	outageTime = time.Hour
-	// maxRemembered is the number of different watches above which those that end are forgotten at once.
+	// maxRemembered bounds the memory for watches. While there are more different watches than this, one that ends is forgotten at once.
 	maxRemembered = 1000
 )
 
@@ -45,7 +48,7 @@ type Agents struct {
 	reviewed   int64                        // the newest revision that Review has compared with the present watches
 }
 
-// watch stands for all streams that cover the same.
+// watch stands for all streams that have the same tenants, filter, coverage and abilities.
 type watch struct {
 	filter     *state.Filter
 	tenants    *scope.Scope
@@ -109,12 +112,13 @@ func (w *watch) coversNamespace(r *tidemarkv1.Recommendation) bool {
 }
 
 // WhyUnserved returns the message of the reason NO_AGENT, or "" if a service has an agent. It reads only the name, the workload and the
-// labels. Until the agents have had the time to connect, a service keeps what the last leader has stored.
+// labels. Until agents have had the time to connect to a new leader, no service gets that reason unless the last leader has stored it.
 func (a *Agents) WhyUnserved(r *tidemarkv1.Recommendation) string {
 	wasUnserved := a.state.HasReason(r.GetService(), reason.NoAgent)
 	why := a.whyUnwatched(r, wasUnserved)
 	if why != "" && !wasUnserved && a.isRejected(r.GetService()) {
-		return "" // An agent that polls has answered, and a new revision would hide its words.
+		// An agent that polls has reported on this revision. Adding NO_AGENT would make a new revision, which hides that report.
+		return ""
 	}
 	return why
 }
@@ -148,8 +152,9 @@ func (a *Agents) whyUnwatched(r *tidemarkv1.Recommendation, wasUnserved bool) st
 	return "no agent serves its namespace"
 }
 
-// SizesNewPods reports whether a service has an agent that can give a size to its new pods alone. It reads what WhyUnserved does. Until
-// the agents have had the time to connect, a target that awaits a release stays.
+// SizesNewPods reports whether a service has an agent that can give a size to its new pods alone. It reads only the name, the workload and
+// the labels. Until agents have had the time to connect, it is also true for a service whose target waits for the workload's next release,
+// so that this target stays.
 func (a *Agents) SizesNewPods(r *tidemarkv1.Recommendation) bool {
 	isAwaited := a.state.HasReason(r.GetService(), reason.NextRelease)
 	a.mu.Lock()
@@ -162,8 +167,9 @@ func (a *Agents) SizesNewPods(r *tidemarkv1.Recommendation) bool {
 	return !a.isComplete && isAwaited
 }
 
-// ResizesInPlace reports whether a service has an agent that changes the memory of its pods in place. It reads what WhyUnserved does. A
-// service that counts on one keeps it for outageTime after the end of its watch, and after the server has begun to lead.
+// ResizesInPlace reports whether a service has an agent that changes the memory of its pods in place. It reads only the name, the workload
+// and the labels. If the latest recommendation relies on such an agent, the answer stays true for outageTime after the agent's watch has
+// ended, and after this server has begun to lead.
 func (a *Agents) ResizesInPlace(r *tidemarkv1.Recommendation) bool {
 	countsOnIt := a.state.HasInPlaceAgent(r.GetService())
 	resizes := func(w *watch) bool { return w.resizesInPlace && w.coversNamespace(r) && w.filter.Watches(r) }
@@ -178,8 +184,9 @@ func (a *Agents) ResizesInPlace(r *tidemarkv1.Recommendation) bool {
 	return countsOnIt && (isNewLeader || slices.ContainsFunc(a.departed, resizes))
 }
 
-// SizesPools reports whether the agents of a split DaemonSet size each node pool, or else give all pods one size. The service is the whole
-// or a pool. Until the agents have had the time to connect, a service stays without its target.
+// SizesPools is for a DaemonSet that has one service for each node pool, and one for all its pods (the whole). r may be either. SizesPools
+// reports whether the agents size each node pool, or else give all pods one size. Until agents have had the time to connect, a service that
+// had no target because the other one sizes its pods stays without one.
 func (a *Agents) SizesPools(r *tidemarkv1.Recommendation) (byPool, asWhole bool) {
 	wasElsewhere, isPool := a.state.HasReason(r.GetService(), reason.SizedElsewhere), model.IsPool(r.GetLabels())
 	whole := &tidemarkv1.Recommendation{Service: model.WholeService(r.GetService(), r.GetLabels()), Workload: r.GetWorkload(), Labels: maps.Clone(r.GetLabels())}
@@ -217,7 +224,8 @@ func (a *Agents) Review() (outdated []string) {
 	return outdated
 }
 
-// beginReview forgets the agents that are gone, and returns the revision up to which nothing has to be compared again.
+// beginReview forgets the agents that are gone. It returns the revision up to which recommendations were already compared with the present
+// watches, or 0 if the watches have changed.
 func (a *Agents) beginReview(newest int64) (reviewed int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

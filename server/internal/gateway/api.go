@@ -173,7 +173,8 @@ func (w *deadlineWriter) Flush() {
 	}
 }
 
-// earlyErrorConn makes a stream that is refused fail like any other call. grpc-gateway would wrap its status in {"error": …}.
+// earlyErrorConn makes a stream that the server refuses return the same error response as any other call. Without it, grpc-gateway would
+// wrap the status in {"error": …}.
 type earlyErrorConn struct{ grpc.ClientConnInterface }
 
 // NewStream implements grpc.ClientConnInterface.

@@ -13,6 +13,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/sniff"
 )
 
+// This file decides which HTTP requests may reach the console and the API. A server without tokens trusts everybody who can reach its port,
+// so it must also refuse requests that a foreign web page sends through a user's browser, or that a proxy passes on from elsewhere.
+
 // checkAccess returns an error if a request may see nothing but the probes.
 func (s *site) checkAccess(r *http.Request) error {
 	switch {
@@ -20,7 +23,8 @@ func (s *site) checkAccess(r *http.Request) error {
 		return s.Disabled
 	case r.TLS == nil && s.needsTLS(r):
 		return errors.New("this server has TLS: use https:// on the same port; only /metrics, /healthz and /readyz answer plain HTTP")
-	case s.HasTokens: // neither a foreign page nor a proxy has one
+	// The backend checks the token, and neither a foreign page nor a proxy has one.
+	case s.HasTokens:
 		return nil
 	case !s.isOwnHost(r.Host):
 		return fmt.Errorf("a server without tokens does not answer to the host name %.100q: "+

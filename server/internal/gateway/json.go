@@ -19,6 +19,8 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/api"
 )
 
+// This file encodes and decodes the JSON of the HTTP API, including its error responses.
+
 // codec writes each message as one line, like `tidemark get -o json`, and reads strictly.
 type codec struct{ runtime.JSONPb }
 

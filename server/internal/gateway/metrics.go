@@ -13,7 +13,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// The series that name services are not on /metrics, which needs no token. These routes show a caller the services that it may list.
+// This file serves Prometheus metrics for single services. They are not on /metrics, because that path needs no token and must not reveal
+// the names of services. These routes show a caller only the services that its token may list.
 const (
 	alertsPath          = "/v1/alerts"
 	alertMetricsPath    = "/v1/metrics/alerts"

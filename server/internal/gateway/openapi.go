@@ -10,6 +10,8 @@ import (
 	"sync"
 )
 
+// This file serves /openapi.json, the description of the HTTP API.
+
 //go:embed generated/api.swagger.json
 var generatedOpenAPI []byte
 

@@ -24,6 +24,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/api"
 )
 
+// This file checks the token, the query string and the body of an HTTP request before grpc-gateway parses it. grpc-gateway alone would
+// ignore unknown query parameters, and read a body of any size.
+
 const (
 	maxBodyBytes = 16 << 20
 	// maxBodyValues bounds the decoded size of a body: an empty item takes three bytes in JSON and over a hundred in memory.
@@ -33,7 +36,7 @@ const (
 //go:embed routes.yaml
 var routesYAML []byte
 
-// derivedRoutes return what another route does, in another format and with all pages.
+// derivedRoutes are not generated from the protos. Each returns all pages of another route, named by like, in a different format.
 var derivedRoutes = []struct{ path, like, id, summary, mediaType string }{
 	{csvPath, searchPath, "ExportServices", "returns all pages of SearchServices as a CSV file.", "text/csv"},
 	{alertMetricsPath, alertsPath, "GetAlertMetrics", "returns ListAlerts as metrics for Prometheus.", "text/plain"},

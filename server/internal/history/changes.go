@@ -18,6 +18,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file implements ListChanges, the list of the fleet's latest recommended and applied changes. A service gets a new revision of its
+// recommendation for many small reasons, so the list has only those that are news: a revision that asks for a new change, or for an amount
+// that differs by at least minDrift from the one that was last listed.
+
 const (
 	defaultChanges, maxChanges = 20, 200
 
@@ -30,16 +34,16 @@ const (
 	forgetAfter = time.Hour
 )
 
-// feed follows service_recommendation_history and keeps the revisions that are news. That depends on the revisions before them,
-// so a query would have to read the whole day for each call. After a restart the feed reads only the last day again, so a change
-// that has been pending for longer may be listed once more.
+// feed reads new rows of service_recommendation_history, and keeps the revisions that are news in memory. Whether a revision is news
+// depends on the revisions before it, so a query would have to read the whole day for each call. After a restart the feed reads only the
+// last day again, so a change that has been pending for longer may be listed once more.
 type feed struct {
 	lock      *semaphore.Weighted // guards all below
 	refreshed time.Time           // when the last complete read began
 	cursor    int64               // the newest revision that was read
 	services  map[string]*announced
 	news      changeList // what was recommended
-	applied   changeList // what was made of it
+	applied   changeList // what was applied
 }
 
 // changeList holds the latest changes of each tenant.
@@ -160,14 +164,15 @@ func (l *changeList) add(change clickhouse.Revision) {
 	l.pruned = len(l.changes)
 }
 
-// announced is what the feed has said about a service. Amounts of 0 have not been announced.
+// announced holds the amounts that the feed has last listed for a service. An amount of 0 has not been listed.
 type announced struct {
 	current, recommended, target size.Size
 	settled                      int64  // the revision since which no change is pending, or 0
 	codes                        string // of the latest revision that asked for a change
 }
 
-// applied returns the change that a revision shows to have been made, as far as it had been asked for. Call it before update.
+// applied compares a revision with the one before it, and returns the change of size between them. It includes only the resources that
+// moved in the direction that had been asked for. Call it before update.
 func (a *announced) applied(r *clickhouse.Revision) (made clickhouse.Revision, ok bool) {
 	made = clickhouse.Revision{Service: r.Service, Number: r.Number, Current: a.current, Target: a.current, Codes: a.codes}
 	for _, resource := range size.Resources {
@@ -180,8 +185,8 @@ func (a *announced) applied(r *clickhouse.Revision) (made clickhouse.Revision, o
 	return made, made.Target != made.Current
 }
 
-// update notes the next revision, and reports whether it is news. Each resource counts by itself, as an autoscaler may change the
-// replicas all the time while the same change of memory waits.
+// update records the next revision, and reports whether it is news. Each resource is compared by itself, because an autoscaler may change
+// the replicas all the time while the same change of memory is pending.
 func (a *announced) update(r *clickhouse.Revision) (isNews bool) {
 	if r.Recommended == r.Current && r.Target == r.Current {
 		a.settled = cmp.Or(a.settled, r.Number)

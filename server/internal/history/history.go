@@ -56,7 +56,7 @@ type Service struct {
 	tidemarkv1.UnsafeHistoryServiceServer
 	tidemarkv1.UnsafeResizeServiceServer
 
-	// ListOverrides, if set, adds the decisions of people to a history.
+	// ListOverrides, if set, adds the holds and pins that people have set to a history.
 	ListOverrides api.ListOverrides
 	// Overrides, if set, has the pins, which explain changes that have no stored cause.
 	Overrides *override.Store
@@ -82,7 +82,7 @@ func New(tables Tables, state *state.State, policies func() *policy.Set) *Servic
 type query struct {
 	service    string
 	start, end time.Time
-	horizon    time.Time // events up to then are included; later than end if that is now
+	horizon    time.Time // events up to this time are included; if end is now, it is later by maxClockSkew
 	points     int
 }
 
@@ -149,14 +149,15 @@ func (s *Service) GetHistory(ctx context.Context, request *tidemarkv1.GetHistory
 		state.Complete(record)
 	}
 	sizes := response.GetSizes()
-	addSentences(sizes, records) // Each is about the step from the size before, which thinning may drop.
+	// A sentence describes the change from the previous size, so add them before thinning drops any sizes.
+	addSentences(sizes, records)
 	response.Sizes = thinSizes(q, sizes)
 	thinnedRecords := s.addRecommendationsAndReports(q, records, response) || cutRecords
 	response.Thinned = thinnedSignals || thinnedRecords || len(response.GetSizes()) < len(sizes)
 	return response, nil
 }
 
-// addSentences says of each size but the first why the service has got it.
+// addSentences gives each size but the first a sentence that says why the service got it.
 func addSentences(sizes []*tidemarkv1.SizePoint, records []*tidemarkv1.Recommendation) {
 	byRevision := make(map[int64]*tidemarkv1.Recommendation, len(records))
 	for _, record := range records {
@@ -218,15 +219,16 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 		if signal.GetMemoryBytes() > 0 { // name the same limit as the reason does
 			signal.MemoryBytes = h.MemoryAt(recommender.Signal{Time: signal.GetSignalTime().AsTime(), MemoryBytes: signal.GetMemoryBytes()})
 		}
-		if signal.GetMemoryBytes() == 1 { // neither the reporter nor the sizes know it
+		// A stored value of 1 says that the limit is unknown: the source has not named it, and the sizes do not show it either.
+		if signal.GetMemoryBytes() == 1 {
 			signal.MemoryBytes = 0
 		}
 	}
 	return cut || len(response.GetSignals()) < len(signals), nil
 }
 
-// sizePoints returns the size in force at the start of a query, and the changes until its end. The authors are those of the
-// changes, or nil.
+// sizePoints returns the size in force at the start of a query, and the changes until its end. authors says who made each of the changes,
+// by resource, and may be nil.
 func sizePoints(q query, changes []recommender.Change, authors [][3]recommender.Author) []*tidemarkv1.SizePoint {
 	var points []*tidemarkv1.SizePoint
 	var cpu recommender.CPU

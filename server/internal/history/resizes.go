@@ -30,7 +30,8 @@ const (
 	maxResizedServices = 10_000
 )
 
-// ListResizes returns the newest changes of size of the services that a pattern matches. It only counts the routine ones.
+// ListResizes returns the newest changes of size of the services that a pattern matches. Routine changes, in which a request only follows
+// the usage, are counted but not listed.
 func (s *Service) ListResizes(ctx context.Context, request *tidemarkv1.ListResizesRequest) (*tidemarkv1.ListResizesResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -76,7 +77,8 @@ func (s *Service) ListResizes(ctx context.Context, request *tidemarkv1.ListResiz
 	return response, nil
 }
 
-// patternFor returns what a text without wildcards selects: the services of that name, or else the tenant, or else the names that contain it.
+// patternFor turns a text without wildcards into the first pattern that matches one of the caller's services. It tries the services of that
+// name, then the tenant of that name, and then the names that contain the text. A text with a slash is tried as a prefix.
 func (s *Service) patternFor(tenants *scope.Scope, text string) string {
 	if strings.ContainsAny(text, nameglob.Wildcards) || s.state.Has(text) && tenants.Contains(text) {
 		return text

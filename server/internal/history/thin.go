@@ -13,11 +13,16 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/page"
 )
 
-// maxListBytes is the share of each list with texts: sizes, recommendations, reports, OOM kills, shortages of CPU and other signals.
+// The history of a busy service has more sizes, recommendations and signals than a chart can show or a response can hold. This file thins
+// those lists: it drops items, but keeps the peaks and the newest ones.
+
+// maxListBytes is the part of a response that each of its six lists with texts may take: sizes, recommendations, reports, OOM kills,
+// shortages of CPU and other signals.
 const maxListBytes = page.MaxBytes / 6
 
-// thin returns at most q.points of the items, which are ordered by time. It keeps the first, the newest, and in each interval between
-// them the largest by each measure. Intervals are aligned to the epoch, so that the next call picks the same items.
+// thin returns at most q.points of the items, which are ordered by time. It keeps the first item and the newest ones. It divides the time
+// between them into intervals, and keeps from each the largest item by each measure. Intervals are aligned to the Unix epoch, so that the
+// next call picks the same items.
 func thin[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Timestamp, measures ...func(M) int64) []M {
 	kept := items
 	for most := min(q.points, len(items)); len(kept) > q.points || len(page.Fit(kept, maxListBytes)) < len(kept); most /= 2 {
@@ -48,8 +53,9 @@ func thin[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Times
 	return kept
 }
 
-// thinSteps thins a step line. It also keeps the last size of each interval, as a short peak would else seem to last. Among routine
-// changes, it keeps one of each interval that is not.
+// thinSteps thins sizes that a chart draws as a step line. Besides the highest CPU and memory of each interval, it keeps the last size,
+// because a short peak would otherwise seem to last until the next interval. If there are routine changes, in which a request only follows
+// the usage, it also keeps one change of each interval that is not routine.
 func thinSteps[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Timestamp, sizeOf func(M) *tidemarkv1.Size, isRoutine func(M) bool) []M {
 	measures := []func(M) int64{
 		func(item M) int64 { return int64(sizeOf(item).GetCpuMillis()) },
@@ -78,7 +84,7 @@ func thinRecommendations(q query, all []*tidemarkv1.PastRecommendation) []*tidem
 	return thinSteps(q, all, (*tidemarkv1.PastRecommendation).GetChangeTime, (*tidemarkv1.PastRecommendation).GetRecommended, isRoutine)
 }
 
-// thinReports prefers moves, and then refusals and failures.
+// thinReports thins the reports of agents. It prefers those about a replica that was moved to another node, and then refusals and failures.
 func thinReports(q query, reports []*tidemarkv1.ScalingReport) []*tidemarkv1.ScalingReport {
 	return thin(q, reports, (*tidemarkv1.ScalingReport).GetReportTime, func(r *tidemarkv1.ScalingReport) int64 {
 		if r.GetMovedReplica() != "" {
@@ -91,7 +97,8 @@ func thinReports(q query, reports []*tidemarkv1.ScalingReport) []*tidemarkv1.Sca
 	})
 }
 
-// thinSignals gives other signals the room that OOM kills leave, and shortages of CPU the rest.
+// thinSignals divides q.points among the kinds of signals. OOM kills are served first, then other signals, and shortages of CPU get the
+// rest.
 func thinSignals(q query, signals []*tidemarkv1.Signal) []*tidemarkv1.Signal {
 	var kills, others, surges, kept []*tidemarkv1.Signal
 	for _, signal := range signals {

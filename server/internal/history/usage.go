@@ -13,7 +13,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// Times and lengths in this file are Unix seconds.
+// This file computes the line of usage for the chart of a service. It has two inputs: the samples that sources have written, and slots, in
+// which ClickHouse summarizes ten minutes of the busiest replica. Times and lengths in this file are Unix seconds.
 const (
 	slotSeconds = int64(recommender.SlotLength / time.Second)
 	// maxRawSeconds is the longest period for which samples are read.
@@ -22,8 +23,8 @@ const (
 	maxSampleInterval = 360
 )
 
-// readUsage returns usage from samples for a short period. For a long one it uses slots, and samples only for the newest of them,
-// which ClickHouse computes once a minute.
+// readUsage returns the usage in the period of a query. For a short period it uses samples. For a long one it uses slots, and samples only
+// for the newest slots, because ClickHouse computes slots only once a minute.
 func (s *Service) readUsage(ctx context.Context, q query) ([]*tidemarkv1.UsagePoint, error) {
 	g := newGrid(q)
 	first := floor(g.start, slotSeconds)
@@ -110,7 +111,8 @@ func (g *grid) add(r size.Resource, from, to, amount int64) {
 
 func (g *grid) at(t int64) *cell { return &g.cells[(t-g.start)/g.step] }
 
-// addSlots adds stored slots, and those that samples will become. The CPU of a slot is the median of its minutes.
+// addSlots adds the stored slots, and computes the newest ones from the samples of each minute. The CPU of a slot is the median of its
+// minutes.
 func (g *grid) addSlots(slots []recommender.Slot, minutes []clickhouse.Series) {
 	eachAmount(slots, func(r size.Resource, start, amount int64) { g.add(r, start, start+slotSeconds, amount) })
 	for _, slot := range slots {
@@ -141,7 +143,8 @@ func (g *grid) addCPUPeak(start, amount int64) {
 	}
 }
 
-// addSamples adds samples, and fills their gaps with those slots that know more, as after a backfill.
+// addSamples adds samples. If a slot has a higher amount than any of its samples, or has no samples, as after a backfill, the slot's amount
+// fills the steps that have no sample.
 func (g *grid) addSamples(all []clickhouse.Series, slots []recommender.Slot) {
 	peaks := [2]map[int64]int64{{}, {}} // by resource and slot
 	for _, series := range all {

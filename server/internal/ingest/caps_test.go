@@ -43,7 +43,7 @@ func TestWrongSettingOfAFleetIsAProblemUntilItIsDiscarded(t *testing.T) {
 	s.write(fleet...)
 	s.reportSetting(7680, nil, fleet...)
 	hasAlarm := func() bool {
-		return strings.Contains(s.problems(), `11 of the 11 services in "*" were offered more memory`)
+		return strings.Contains(s.problems(), `11 of the 11 services in "*" got a target with more memory`)
 	}
 	require.Eventually(t, hasAlarm, time.Minute, 50*time.Millisecond)
 	s.Restart(t)

@@ -18,6 +18,8 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
+// This file validates the items of a write request. An invalid item is rejected alone, and the other items of the request are stored.
+
 const (
 	maxConflictLength = 2000
 	maxSlotAge        = 600 * 24 * time.Hour // one insert may fill 100 weekly partitions
@@ -38,7 +40,8 @@ func split[T interface{ GetService() string }](
 	return valid, rejections
 }
 
-// newRejection returns the rejection of one of so many items. It is short enough for all of them to fit into a response.
+// newRejection returns the rejection of the item at an index. items is the length of the request: the message is shortened so that a
+// response can hold a rejection for every item.
 func newRejection(index, items int, err error) *tidemarkv1.Rejection {
 	return &tidemarkv1.Rejection{Index: int32(index), Message: phrase.Shorten(err.Error(), page.MaxBytes/items)}
 }

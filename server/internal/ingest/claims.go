@@ -8,9 +8,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// claims decides what to store when several sources report the same service. A service belongs to the source in its newest row
-// for as long as that source is alive. Another source that means another workload is a rival, and the service is in conflict
-// until one of the two gives up the name or falls silent.
+// claims decides what to store when several sources report a service of the same name.
+//
+// A service belongs to the source in its newest row, its owner, for as long as that source is alive. Another source that uses the name for
+// a different workload, as in a second cluster, is a rival. The service is then in conflict until one of the two stops using the name or
+// stops reporting.
 type claims struct {
 	components *Components
 
@@ -32,7 +34,8 @@ func newClaims(components *Components) *claims {
 func (c *claims) resolve(stored, reported model.Service) model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if reported.Workload == nil && reported.Source == "" { // such as a script, which adds to what a source has said
+	// A report without a source and a workload, as from a script, only adds to what a source has reported.
+	if reported.Workload == nil && reported.Source == "" {
 		reported.Workload, reported.Source = stored.Workload, stored.Source
 		reported.Conflict, reported.ConflictReporter = stored.Conflict, stored.ConflictReporter
 		if !reported.Limits.Known {
@@ -54,6 +57,7 @@ func (c *claims) resolve(stored, reported model.Service) model.Service {
 
 // resolveForeignLocked handles a report about a service that belongs to another source. c.mu must be held.
 func (c *claims) resolveForeignLocked(stored, reported model.Service) model.Service {
+	// Only a source that watches the pods through the Kubernetes API reports the workload's UID.
 	ownerWatches, reporterWatches := stored.Workload.GetUid() != "", reported.Workload.GetUid() != ""
 	switch {
 	case !reported.Exists():
@@ -94,7 +98,7 @@ func (c *claims) expire() {
 	maps.DeleteFunc(c.rivals, func(_ string, r rival) bool { return time.Since(r.seen) > model.MaxSilence })
 }
 
-// rewritten returns a stored row as the base of a new one.
+// rewritten returns a copy of a stored row without its time and origin, so that it can be stored as a new row.
 func rewritten(stored model.Service) model.Service {
 	stored.Time, stored.Origin = time.Time{}, ""
 	return stored

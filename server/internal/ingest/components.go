@@ -24,7 +24,8 @@ const (
 // ErrTooManyComponents is returned for the report of a new component when there are too many.
 var ErrTooManyComponents = fmt.Errorf("the limit of %d sources and agents within an hour is reached: give them names that survive a restart", maxComponents)
 
-// Components holds the newest report of each source and agent. The zero value is ready for concurrent use.
+// Components holds the newest report of each component, which is a running source or agent. The status shows these reports, and their age
+// tells whether a source is still alive. The zero value is ready for concurrent use.
 type Components struct {
 	mu      sync.Mutex
 	reports map[string]*tidemarkv1.Component // by name; never changed in place
@@ -63,8 +64,8 @@ func (c *Components) wasStored(name string) bool {
 	return c.stored[name]
 }
 
-// replaces reports whether a report counts in place of another, which may be nil. One from a clock that was ahead does not hide
-// those that are made for now.
+// replaces reports whether a report should replace another one of the same component, which may be nil. Usually the newer one wins. But a
+// report from a clock that was ahead must not hide the reports that are made after the clock was corrected.
 func replaces(report, other *tidemarkv1.Component) bool {
 	at, otherAt := report.GetReportTime().AsTime(), other.GetReportTime().AsTime()
 	if model.IsAhead(at) != model.IsAhead(otherAt) {
@@ -73,7 +74,7 @@ func replaces(report, other *tidemarkv1.Component) bool {
 	return !at.Before(otherAt)
 }
 
-// checkRoom returns ErrTooManyComponents if the owner of a name has too many others.
+// checkComponentLimit returns ErrTooManyComponents if a name is new, and its set of tenants already has maxComponents.
 func (c *Components) checkRoom(name string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

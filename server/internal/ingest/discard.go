@@ -13,7 +13,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// DiscardSignals has evaluations ignore the input of some services and a period. The services need not exist at the moment.
+// DiscardSignals makes evaluations ignore what was reported for some services in a period, for example false OOM kills from a faulty
+// source. Usage is discarded only if the request asks for that. The services need not exist at the moment.
 func (s *Service) DiscardSignals(ctx context.Context, request *tidemarkv1.DiscardSignalsRequest) (*tidemarkv1.DiscardSignalsResponse, error) {
 	filter, err := state.NewFilter(&tidemarkv1.Filter{Services: request.GetServices(), AllContainers: true})
 	if err != nil {

@@ -85,7 +85,7 @@ func TestMassRescueIsAProblemUntilItsSignalsAreDiscarded(t *testing.T) {
 	}
 	s.send(kills...)
 	require.Len(t, rescued(), 13)
-	require.Contains(t, s.problems(), `13 of the 13 services in "*" were offered more memory`)
+	require.Contains(t, s.problems(), `13 of the 13 services in "*" got a target with more memory`)
 
 	request := &tidemarkv1.DiscardSignalsRequest{Services: []string{"prod/db-?", "prod/db-10"}, StartTime: ago(time.Hour), DryRun: true}
 	for _, want := range []int{13, 3} {
@@ -95,7 +95,7 @@ func TestMassRescueIsAProblemUntilItsSignalsAreDiscarded(t *testing.T) {
 		require.Len(t, rescued(), want)
 		request.DryRun = false
 	}
-	require.NotContains(t, s.problems(), "offered more memory")
+	require.NotContains(t, s.problems(), "a target with more memory")
 	history, err := s.Client.GetHistory(t.Context(), &tidemarkv1.GetHistoryRequest{Service: "prod/db-0"})
 	require.NoError(t, err)
 	require.Len(t, history.GetSignals(), 1)

@@ -16,6 +16,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
+// Some input is accepted although it probably does not do what its writer means, such as a sample of a metric that nothing reads. This file
+// warns of such mistakes in the response, in the status and in the log.
+
 const (
 	// warningLifetime is how long the status shows a warning that does not recur.
 	warningLifetime = time.Hour
@@ -25,7 +28,7 @@ const (
 	maxResponseWarnings = 100
 	// maxSampleAge is beyond the longest time that any rule looks back.
 	maxSampleAge = 90 * 24 * time.Hour
-	// kindsInterval is how long the custom kinds of signals are taken not to change.
+	// kindsInterval is the least time between two reads of the custom kinds of signals.
 	kindsInterval = 10 * time.Second
 )
 
@@ -95,7 +98,7 @@ func (m *mistakes) expire() {
 	})
 }
 
-// Warnings returns a sentence for each kind of recent input of some tenants that was accepted without having its effect.
+// Warnings returns one sentence for each kind of mistake in the recent input of some tenants.
 func (s *Service) Warnings(tenants *scope.Scope) (sentences []string) {
 	s.mistakes.mu.Lock()
 	defer s.mistakes.mu.Unlock()

@@ -93,7 +93,8 @@ func (s *Service) Refresh(ctx context.Context) error {
 	return nil
 }
 
-// Expire forgets the claims, warnings, refusals and doubts whose time is over. Call it every few seconds.
+// Expire forgets outdated claims, warnings and refusals, and ends the waits for unconfirmed sizes whose time is over. Call it every few
+// seconds.
 func (s *Service) Expire() {
 	s.claims.expire()
 	s.mistakes.expire()
@@ -101,8 +102,8 @@ func (s *Service) Expire() {
 	s.expireDoubts()
 }
 
-// WriteSamples stores settings and samples, and enqueues the services that have a signal among them. If the settings cannot be
-// stored, the call fails so that it is repeated, but its signals are answered.
+// WriteSamples stores settings and samples, and enqueues the services that have a signal, such as an OOM kill, among the samples. If the
+// settings cannot be stored, the samples are still stored and evaluated. The call then fails, so that the source repeats it.
 func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSamplesRequest) (*tidemarkv1.WriteSamplesResponse, error) {
 	settingRejections, settingsErr := s.saveSettings(ctx, request.GetSettings())
 	valid, rejections := split(scope.FromContext(ctx), request.GetSamples(), checkSample)
@@ -111,7 +112,7 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	now := time.Now()
 	for i, sample := range valid {
 		samples[i] = model.SampleFromAPI(sample, now)
-		metric, _ := model.FindMetric(sample.GetMetric()) // Custom kinds of signals wait for the ClickHouse source.
+		metric, _ := model.FindMetric(sample.GetMetric()) // `tidemark source clickhouse` enqueues the custom kinds of signals.
 		if metric.IsSurge() && sample.GetValue() > 0 {
 			surging = append(surging, sample.GetService())
 		} else if metric.Signal && sample.GetValue() > 0 {
@@ -137,8 +138,8 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections, SettingRejections: settingRejections, Warnings: warner.warnings}, settingsErr
 }
 
-// enqueueOutgrown has the services evaluated whose memory has passed a request that follows it. On a full node, they take that memory
-// from the page cache of their neighbours, which must not last until the next sweep.
+// enqueueOutgrown enqueues the services whose memory request follows their usage, and that now use more than that request. On a full node,
+// they take that memory from the page cache of their neighbours, so the raise must not wait for the next sweep.
 func (s *Service) enqueueOutgrown(samples []model.Sample) {
 	for _, sample := range samples {
 		if sample.Metric == model.MetricMemory && s.worker.State.IsOutgrownBy(sample.Service, int64(sample.Value)) {
@@ -147,7 +148,8 @@ func (s *Service) enqueueOutgrown(samples []model.Sample) {
 	}
 }
 
-// readAhead begins the evaluation of a service while its signals are stored. Those of several services are evaluated as a batch.
+// prefetchUsage starts to read the usage of a service while its signals are being stored, so that its evaluation ends sooner. It does
+// nothing if the signals are of several services, because those are read together as a batch.
 func (s *Service) readAhead(ctx context.Context, services []string) {
 	tables, ok := s.tables.(interface{ ReadAhead(context.Context, string) })
 	if !ok || len(slices.Compact(slices.Clone(services))) != 1 {

@@ -12,7 +12,7 @@ type serviceLocks struct {
 	held map[string]*serviceLock
 }
 
-// serviceLock is what one call holds.
+// serviceLock is the lock of one call on all its services.
 type serviceLock struct {
 	unlock   func()
 	released chan struct{}

@@ -15,8 +15,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
-// A size that is refused may have said that the service is larger now, or on hold. The call succeeds all the same, and its caller
-// may not look at the rejections. So the status shows them, and the service is not scaled down on what was known before.
+// When a source reports an invalid size, the server refuses that item, and the stored size may then be outdated. The refused report may
+// have said that the service is larger now, or on hold. The call succeeds all the same, and its caller may not look at the rejections. So
+// the status shows the refusal, and the service is not scaled down until a valid size arrives.
 
 // refusals remembers the services whose latest size was refused. The zero value is ready for concurrent use.
 type refusals struct {
@@ -33,7 +34,8 @@ type refusal struct {
 func (s *Service) refuse(ctx context.Context, service, source string, cause error) {
 	tenants := scope.FromContext(ctx)
 	why := phrase.Shorten(cause.Error(), model.MaxProblemLength/2)
-	if !tenants.Contains(service) || !s.worker.State.Has(service) { // The name may be anything, and must not crowd out others.
+	// An unknown or foreign name may be any text. File the warning under the token, so that such names cannot crowd out real services.
+	if !tenants.Contains(service) || !s.worker.State.Has(service) {
 		subject := tokenOf(ctx)
 		if own := tenants.Tenants(); len(own) == 1 { // Then that tenant sees it too.
 			subject = own[0] + "/*"
@@ -43,6 +45,7 @@ func (s *Service) refuse(ctx context.Context, service, source string, cause erro
 	}
 	text := fmt.Sprintf("its size from %s is refused: %s", tokenOf(ctx), why)
 	s.mistakes.add(refusedSize, service, text)
+	// A refused size from another source than the service's own does not block scale-downs.
 	if owner := s.repeats.source(service); owner != "" && source != "" && owner != source {
 		return
 	}
@@ -63,14 +66,15 @@ func (r *refusals) add(service string, last refusal) (isNew bool) {
 	return !isKnown
 }
 
-// recallRefusal goes on with a refusal that a stored recommendation names.
+// recallRefusal restores a refusal after a restart, if the stored recommendation of the service has the reason SIZE_REFUSED.
 func (s *Service) recallRefusal(service string) {
 	if s.worker.State.HasReason(service, reason.SizeRefused) {
 		s.refusals.add(service, refusal{text: "its size was refused before the server started", time: time.Now()})
 	}
 }
 
-// accept ends the refusal of a service's size. That of a caller without a name ends with the next size from anybody.
+// accept ends the refusal of a service's size when a valid size has arrived from the same source, or from the source that the service
+// belongs to. If the refused size named no source, a valid size from anybody ends the refusal.
 func (s *Service) accept(service, source string) {
 	s.refusals.mu.Lock()
 	last, isOver := s.refusals.services[service]

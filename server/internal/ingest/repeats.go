@@ -11,16 +11,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// repeats recognizes the sizes that sources repeat every minute, and those that repeat all but the amounts. To look each of them
-// up would cost more than all evaluations.
+// repeats is a cache of the newest stored size of each service. Sources repeat all their sizes every minute, and to look each of them up in
+// ClickHouse would cost more than all evaluations. The cache recognizes a report that repeats the stored row, and one that differs from it
+// only in the size and the limits.
 //
-// It knows the newest row of each service that belongs to a source and is in no conflict. Whatever may have changed that row
-// removes it, so the next report is looked up again.
+// It has only services that belong to a source and whose name no other source claims. Whatever may have changed a row removes it from the
+// cache, so the next report is looked up again.
 type repeats struct {
 	mu     sync.Mutex
 	newest map[string]known // by service
 }
 
+// known is what the cache keeps of a row.
 type known struct {
 	size    size.Size
 	limits  size.Limits
@@ -86,7 +88,7 @@ func (r *repeats) source(service string) string {
 	return ""
 }
 
-// remember notes the newest row of a service. Nobody else in this server may be writing one.
+// remember caches the newest row of a service. The caller must make sure that no other goroutine is writing a row of that service.
 func (r *repeats) remember(row model.Service) {
 	hasOneSource := row.Source != "" && row.Conflict == ""
 	if !hasOneSource || !row.Exists() || row.DatedAhead {
@@ -104,7 +106,7 @@ func (r *repeats) forget(service string) {
 	delete(r.newest, service)
 }
 
-// RememberSizes takes the newest rows from the start of the server, before it answers calls.
+// RememberSizes fills the cache with the rows that the server has read at its start. Call it before the server answers calls.
 func (s *Service) RememberSizes(rows []model.Service) {
 	for _, row := range rows {
 		s.repeats.remember(row)
@@ -112,14 +114,16 @@ func (s *Service) RememberSizes(rows []model.Service) {
 	}
 }
 
-// ForgetSizes has the next report of each service compared with the tables, which may have lost its row.
+// ForgetSizes empties the cache, so that the next report of each service is compared with the tables. They may have lost its row.
 func (s *Service) ForgetSizes() {
 	s.repeats.mu.Lock()
 	defer s.repeats.mu.Unlock()
 	clear(s.repeats.newest)
 }
 
-// NoticeSizes takes rows that anybody has written, so that the next report of a source corrects them. A new one confirms its size.
+// NoticeSizes is given rows that were read from the tables, whoever wrote them. A row that differs from the cached one removes that from
+// the cache, so that the source's next report is compared with the tables and can correct the row. A new row also confirms the size of its
+// service; see unconfirmed.go.
 func (s *Service) NoticeSizes(rows []model.Service) {
 	for _, row := range rows {
 		if !s.repeats.has(row) || row.DatedAhead {

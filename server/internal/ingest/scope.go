@@ -10,8 +10,11 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
-// This file keeps a source from pointing agents at the workloads of other tenants. A workload that its token rules out is refused.
-// One that the token only fails to allow gets model.LabelOutOfScope, so its service is evaluated, but no agent changes it.
+// This file keeps a source from pointing agents at the workloads of other tenants. A source's token has a scope: its tenants, and the
+// namespaces and clusters of their workloads.
+//
+// A size is refused if its workload is clearly outside that scope. If the token neither rules the workload out nor allows it, the size is
+// stored with model.LabelOutOfScope. The service is then evaluated, but agents do not change it.
 
 // checkWorkload returns an error if a token rules a workload out.
 func checkWorkload(tenants *scope.Scope, w *tidemarkv1.Workload) error {
@@ -64,8 +67,9 @@ func withScopeLabel(row model.Service, value string) model.Service {
 	return row
 }
 
-// keepScopeLabel gives a row that has taken over the stored workload the stored label too, as another token may have reported it. A
-// deletion may have lost its labels.
+// keepScopeLabel sets model.LabelOutOfScope on a row that has inherited its workload from the stored row. The label is inherited too,
+// because the workload may have been reported with another token. A stored deletion may have lost its labels, so in that case the label is
+// computed again.
 func keepScopeLabel(tenants *scope.Scope, stored, row model.Service) model.Service {
 	switch {
 	case row.Workload.GetName() == "" || row.Workload != stored.Workload:
@@ -85,8 +89,8 @@ func tokenOf(ctx context.Context) string {
 	return "a caller without a token"
 }
 
-// warnOfOtherCluster says why the central agent of a cluster leaves a service alone. Only the status has it, as sources show the
-// warnings of a response as their own.
+// warnOfOtherCluster adds a warning to the status if a token does not name the cluster of a workload, so that the cluster's central agent
+// leaves the service alone. The warning is not in the response, because a source would repeat it in the status as its own.
 func (s *Service) warnOfOtherCluster(ctx context.Context, row model.Service) {
 	if row.Labels[model.LabelOutOfScope] != model.OtherCluster || !row.Exists() {
 		s.mistakes.clear(otherCluster, row.Name)

@@ -17,6 +17,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
+// This file stores the sizes that sources and agents report. A source repeats all its sizes every minute, so a row is stored only if it
+// changes something. A report may also be dated in the past, as in an import of history, or come from a second source; see claims.go.
+
 const howToWriteReplicas = "write size.replicas, or asleep if it is scaled to zero, or no CPU and memory to delete it"
 
 var errNothingToDelete = errors.New("size.replicas is 0, which deletes a service, and this one has never existed: " + howToWriteReplicas)
@@ -74,16 +77,17 @@ type sizeReport struct {
 	reject func(error)
 }
 
-// isKnown reports whether a service is neither forgotten, after a week without usage, nor missing from the tables.
+// isKnown reports whether the state has a service and the tables still have its rows. A service is forgotten after a week without usage.
 func (s *Service) isKnown(service string) bool {
 	return s.worker.State.Has(service) && !s.worker.State.HasReason(service, reason.RowsMissing)
 }
 
-// lacksReplicas reports whether a size deletes its service although it has CPU or memory, which is what leaving replicas out does.
+// lacksReplicas reports whether a size has CPU or memory, but 0 replicas. Such a size deletes its service, although the writer may only
+// have left the replicas out.
 func lacksReplicas(s size.Size) bool { return s.Replicas == 0 && s != size.Size{} }
 
-// findNothingToDelete returns an error for each service that has never existed, and gets only sizes that lack replicas. For a
-// service that exists, a writer may mean the deletion.
+// findNothingToDelete returns an error for each service that has never existed, and for which all sizes in the request lack replicas. The
+// writer has probably left the replicas out by mistake. For a service that exists, the writer may mean the deletion.
 func (s *Service) findNothingToDelete(ctx context.Context, allocations []*tidemarkv1.Allocation) (map[string]error, error) {
 	found := map[string]error{}
 	for _, a := range allocations {
@@ -125,7 +129,8 @@ func (s *Service) saveReported(
 	for _, report := range reported {
 		stored := newest[report.Name]
 		row := keepScopeLabel(scope.FromContext(ctx), stored, s.claims.resolve(stored, report.Service))
-		if err := checkImpliedWorkload(scope.FromContext(ctx), row); err != nil { // only now, as it may keep the stored one
+		// This check has to come after resolve, because a report without a workload may inherit the stored one.
+		if err := checkImpliedWorkload(scope.FromContext(ctx), row); err != nil {
 			report.reject(err)
 			continue
 		}
@@ -168,8 +173,8 @@ func (s *Service) saveReported(
 	return nil
 }
 
-// importPast returns the rows from before a watching source first reported their service, and the other reports. Any source that
-// knows the same workload may add such rows, although the service is not its own.
+// importPast separates the reports that only add history from the others. A service belongs to the source that watches its pods. Another
+// source, such as Prometheus, may still add sizes for the same workload, if they are dated before the first stored size.
 func importPast(
 	tenants *scope.Scope, reported []sizeReport, newest map[string]model.Service, past pastSizes,
 ) (imported []model.Service, others []sizeReport) {
@@ -185,7 +190,8 @@ func importPast(
 	return imported, others
 }
 
-// readNewest returns the newest row of each of the named services. It asks ClickHouse unless all of them have only been resized.
+// readNewest returns the newest row of each of the named services. It uses the cache if all reports differ from the cached rows in no more
+// than size and limits, and asks ClickHouse otherwise.
 func (s *Service) readNewest(ctx context.Context, names []string, reported []sizeReport) (map[string]model.Service, error) {
 	newest := make(map[string]model.Service, len(names))
 	for _, report := range reported {
@@ -198,7 +204,8 @@ func (s *Service) readNewest(ctx context.Context, names []string, reported []siz
 	return newest, nil
 }
 
-// pastSizes holds the stored sizes of the services that get a size with a time, oldest first.
+// pastSizes holds the stored sizes of services, oldest first. It has only the services for which a report may be dated before the newest
+// row.
 type pastSizes map[string][]recommender.Change
 
 func (s *Service) readPast(ctx context.Context, reported []sizeReport, newest map[string]model.Service) (pastSizes, error) {
@@ -234,8 +241,10 @@ func (p pastSizes) add(row model.Service) bool {
 	return true
 }
 
-// SaveReport stores the size and limits that an agent reports. All else stays as its source last wrote it. A size that was
-// applied is left to a source that watches the pods: by the time that the report arrives, they may have the next one.
+// SaveReport stores the size and limits that an agent reports. The rest of the row stays as its source last wrote it.
+//
+// If a running source watches the service's pods, a report of an applied size is not stored. That source reports the size itself, and the
+// pods may already have the next size when the agent's report arrives.
 func (s *Service) SaveReport(ctx context.Context, reported model.Service, outcome tidemarkv1.ScalingOutcome) error {
 	isApplied := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED
 	if isApplied && s.isRunning(s.repeats.watcher(reported.Name)) {
@@ -257,7 +266,8 @@ func (s *Service) SaveReport(ctx context.Context, reported model.Service, outcom
 	row := rewritten(stored)
 	row.Size = FillSize(reported.Size, stored.Size)
 	row.Limits, row.Asleep = stored.Limits.Scaled(stored.Size, row.Size), row.Size.Replicas == 0
-	// Only a source makes limits known: one that does not know them does not report kills at the limit either.
+	// Take the agent's limits only if the source reports limits too. A source that does not know the limits does not report kills at the
+	// limit either.
 	if reported.Limits.Known && stored.Limits.Known {
 		row.Limits = reported.Limits
 	}
@@ -328,8 +338,9 @@ func (s *Service) saveSizes(ctx context.Context, rows []model.Service) error {
 	return nil
 }
 
-// TriggerFor says how soon a new size has to be evaluated. Usually that can wait for a batch. But a scale-down that is still on offer
-// after somebody has raised the service could take that raise back. The brake keeps such services few.
+// TriggerFor says how soon a service with a new size has to be evaluated. Usually that can wait for a batch. But if somebody has raised the
+// service while a scale-down is published for it, an agent could apply the old target and undo the raise. Such a service is evaluated at
+// once. There are few of them, because the brake limits the number of scale-downs.
 func TriggerFor(row model.Service, latest *tidemarkv1.Recommendation) queue.Trigger {
 	if !model.ScalesDown(latest) {
 		return queue.Periodic

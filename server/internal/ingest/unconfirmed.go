@@ -13,11 +13,12 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
-// Tables that were restored, or whose replica is behind, may lack the newest size of any service. If that service has grown, even a
-// raise from the stored size shrinks it. So nothing changes until one of these has happened:
+// Tables that were restored from a backup, or whose ClickHouse replica is behind, may lack the newest size of any service. If a service has
+// grown from 2 to 8 GiB meanwhile, even a raise of the stored size to 3 GiB would shrink it. So the stored size counts as unconfirmed, and
+// the service is not changed until one of these has happened:
 //
 //   - Anybody has reported a size of the service, through the API or in the tables.
-//   - A replica was OOM-killed at the stored limit.
+//   - A replica was OOM-killed at the stored limit, which shows that it has this limit.
 //   - The service's source has had the time to repeat its sizes and has not, so it writes them only when they change.
 
 const (
@@ -29,12 +30,13 @@ const (
 	longestRead = 10 * time.Minute
 )
 
-// doubts holds the services whose stored size may be outdated. The zero value is ready for concurrent use.
+// unconfirmedSizes holds the services whose stored size may be outdated. The zero value is ready for concurrent use.
 type doubts struct {
 	mu       sync.Mutex
 	services map[string]*doubt
 }
 
+// unconfirmedSize is the wait for one service's size to be confirmed.
 type doubt struct {
 	since, until time.Time
 	source       string    // the component that is waited for, if the size is from one
@@ -42,8 +44,8 @@ type doubt struct {
 	confirmed    time.Time // zero until then
 }
 
-// DoubtRestored holds the services whose row has arrived before the tables were restored, and those that the last server held so.
-// The time is zero without a restore. Call it before the server answers calls.
+// MarkRestoredUnconfirmed marks a size as unconfirmed if its row arrived before the tables were restored, or if the previous server had
+// marked it so. restored is zero if there was no restore. Call it before the server answers calls.
 func (s *Service) DoubtRestored(rows []model.Service, restored time.Time) {
 	sources := map[string]string{}
 	for _, row := range rows {
@@ -55,7 +57,7 @@ func (s *Service) DoubtRestored(rows []model.Service, restored time.Time) {
 	s.doubt(sources, doubt{})
 }
 
-// DoubtAll holds all services while a replica is behind. It runs no query.
+// MarkAllUnconfirmed marks the sizes of all services as unconfirmed, for as long as a ClickHouse replica is behind. It runs no query.
 func (s *Service) DoubtAll() {
 	sources := map[string]string{}
 	for _, service := range s.worker.State.Names() {
@@ -90,7 +92,8 @@ func (s *Service) doubt(sources map[string]string, base doubt) {
 	s.worker.EnforceUnconfirmed(slices.Collect(maps.Keys(sources)))
 }
 
-// confirm ends the doubt about a service's size if that began before a time. The size must be in the tables by now.
+// confirm marks the size of a service as confirmed by a report, unless the report is from before the size became unconfirmed. The reported
+// size must already be in the tables.
 func (s *Service) confirm(service string, reported time.Time) {
 	s.doubts.mu.Lock()
 	d := s.doubts.services[service]
@@ -104,12 +107,13 @@ func (s *Service) confirm(service string, reported time.Time) {
 	}
 }
 
-// EndLag ends what DoubtAll has begun, as the tables have all rows again.
+// EndLag confirms the sizes that MarkAllUnconfirmed has marked, as the tables have all rows again.
 func (s *Service) EndLag() {
 	s.confirmWhere(func(d *doubt) bool { return d.isForLag })
 }
 
-// expireDoubts ends the wait for sources that do not repeat their sizes. The time of a component begins when it is back.
+// expireUnconfirmed ends the wait for sources that do not repeat their sizes. For a source that reports as a component, repeatTime begins
+// only when that source has reported again.
 func (s *Service) expireDoubts() {
 	now := time.Now()
 	s.confirmWhere(func(d *doubt) bool {
@@ -120,7 +124,7 @@ func (s *Service) expireDoubts() {
 	})
 }
 
-// confirmWhere ends the doubts that meet a condition, and forgets those that have ended long ago.
+// confirmWhere confirms the sizes that meet a condition, and forgets those that were confirmed long ago.
 func (s *Service) confirmWhere(isOver func(*doubt) bool) {
 	var ended []string
 	s.doubts.mu.Lock()

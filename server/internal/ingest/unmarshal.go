@@ -12,6 +12,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file decodes a WriteSamplesRequest by hand, because sources send very many samples and the protobuf library is slow at that.
+
 // The tags of WriteSamplesRequest.samples and of the fields of Sample. Each takes one byte on the wire.
 const (
 	tagSamples = 1<<3 | byte(protowire.BytesType)
@@ -22,10 +24,11 @@ const (
 	tagValue   = 5<<3 | byte(protowire.Fixed64Type)
 )
 
-// UnmarshalSamples is proto.Unmarshal for a request that has so many fields. The samples may share their times.
+// UnmarshalSamples is like proto.Unmarshal. fields is the number of top-level fields in the encoded request. Samples with the same time may
+// share one Timestamp.
 //
-// The library makes five allocations for each sample, which with their garbage are a quarter of the server's CPU time in a large
-// fleet. This function handles only the usual encoding, and leaves everything else to the library, errors included.
+// The library makes five allocations for each sample, which with their garbage are a quarter of the server's CPU time in a large fleet.
+// This function handles only the usual encoding, and leaves everything else to the library, errors included.
 func UnmarshalSamples(encoded []byte, fields int, request *tidemarkv1.WriteSamplesRequest) error {
 	request.Reset()
 	request.Samples = make([]*tidemarkv1.Sample, 0, fields)

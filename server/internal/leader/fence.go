@@ -21,12 +21,12 @@ type Election interface {
 	Depose()
 }
 
-// Fence keeps a leader that has been replaced from acknowledging calls and from showing recommendations.
+// Fence keeps a leader that has been replaced from acknowledging calls and from publishing recommendations.
 //
-// A leader whose Lease has run out cannot tell from that alone whether it was replaced. It may have been paused or cut off, or the
-// Kubernetes API may be frozen for everybody, and then it has to go on. So the table of servers decides. Each new leader writes a row
-// there before it loads the state and evaluates every service. Whatever the last leader has done before it still finds no such row is
-// therefore known to the next.
+// A leader whose Lease has run out cannot tell from that alone whether it was replaced. It may have been paused or cut off. But the
+// Kubernetes API may also be frozen for everybody, and then the leader has to go on. So the table of servers in ClickHouse decides. Each
+// new leader writes a row there before it loads the state and evaluates every service. If the old leader finishes some work and then finds
+// no such row, the next leader is therefore certain to see that work.
 //
 // A Fence is the turn.Table of its server, since it has to see all rows that the server reads and writes. It is safe for concurrent use.
 type Fence struct {
@@ -42,16 +42,16 @@ type Fence struct {
 	hasRead bool
 }
 
-// NewFence returns the fence of a server that competes for a Lease. The table is nil if the server's tables have none of servers.
-// Only the Lease can then show a successor.
+// NewFence returns the fence of a server that competes for a Lease. The table is nil if the storage has no table of servers. Only the Lease
+// can then show that another server has taken over.
 func NewFence(election Election, table turn.Table, lease string) *Fence {
 	f := &Fence{election: election, table: table, lease: lease, reading: semaphore.NewWeighted(1), known: map[string]bool{}}
 	f.confirmed.Store(new(time.Time))
 	return f
 }
 
-// Confirm returns nil if no other server had begun to lead when it was called, and ErrDeposed if one has. It costs nothing while the
-// Lease is held. Otherwise it reads the table, and fails with clickhouse.ErrAway if that is unavailable too.
+// Confirm returns nil if no other server had begun to lead when it was called, and ErrDeposed if one has. It costs nothing while the Lease
+// is held. Otherwise it reads the table, and fails with clickhouse.ErrUnavailable if that is unavailable too.
 func (f *Fence) Confirm(ctx context.Context) error {
 	called := time.Now()
 	if f.election.IsDeposed() {

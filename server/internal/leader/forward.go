@@ -20,7 +20,7 @@ const (
 	// forwardedBy marks a call that has been forwarded once. It is not forwarded again: for a moment two servers may each
 	// believe that the other leads.
 	forwardedBy = "tidemark-forwarded-by"
-	// ownMethods is how the methods begin that only the leader answers. Health and reflection are answered by every server.
+	// ownMethods is the prefix of the methods that only the leader answers. Health and reflection are answered by every server.
 	ownMethods = "/tidemark."
 	// getCaller needs no leader. The HTTP API calls it before each write.
 	getCaller = tidemarkv1.CallerService_GetCaller_FullMethodName

@@ -20,7 +20,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/lease"
 )
 
-// A crash of the leader costs at most 6.2 s, a planned stop 1.1 s.
+// With these times, no server leads for at most 6.2 s after a crash of the leader, and for 1.1 s after an orderly stop.
 const (
 	leaseDuration = 4 * time.Second
 	renewDeadline = 3 * time.Second
@@ -127,11 +127,11 @@ func (e *Elector) IsDeposed() bool { return e.lock.deposed.Load() }
 // Depose ends this server's lead for good. It is for a caller that has learned of a successor in another way than from the lease.
 func (e *Elector) Depose() { e.lock.deposed.Store(true) }
 
-// singleTermLock keeps a server from leading again after another one has led.
+// singleTermLock keeps a server from leading again after another one has led, because its state in memory is then outdated.
 //
-// A server that has led and left in the meantime shows only in the lease's count of transitions. A slow API may store a write
-// without acknowledging it, so a leader that raised the count could not tell its own transitions from those of others.
-// It therefore always writes the count with which it began to lead.
+// If another server has led and left in the meantime, only the Lease's count of transitions shows that. But a slow API may store a write
+// without acknowledging it, so a leader that raised the count could not tell its own transitions from those of others. This lock therefore
+// always writes the count with which the server began to lead, and takes any other count for a successor.
 type singleTermLock struct {
 	resourcelock.Interface
 	transitions *int // nil until this server has held the lease

@@ -1,5 +1,5 @@
-// Package memtables has the tables of servertest. It does not import the server, so the tests of the state and the workers need not
-// compile all of client-go with the race detector.
+// Package memtables implements the server's tables in memory, for tests. Package servertest exports them. They are in a package that does
+// not import the server, so that the tests of the state and the workers need not compile all of client-go with the race detector.
 package memtables
 
 import (

@@ -1,4 +1,5 @@
-// Package override keeps the holds and pins of people in memory, in step with their table.
+// Package override keeps overrides in memory, in step with their table. An override is what a person has set for a time: a hold, which
+// stops all changes of some services, or a pin, which gives a service a chosen size.
 package override
 
 import (
@@ -11,7 +12,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// Set is a snapshot of overrides. Neither it nor they ever change. A nil Set is empty.
+// Set is a snapshot of overrides. Neither the set nor its overrides ever change. A nil Set is empty.
 type Set struct {
 	all        []*model.Override            // by their start, and then by their creation
 	byService  map[string][]*model.Override // in that order
@@ -58,7 +59,8 @@ func (s *Set) With(overrides []*model.Override) *Set {
 // IsIncomplete reports whether there may be other overrides, as their table cannot be read.
 func (s *Set) IsIncomplete() bool { return s != nil && s.unreadable }
 
-// Hold returns the reason and the end of the longest hold in force, or an empty reason. Main differs from service for a sidecar.
+// Hold returns the reason and the end of the longest hold in force, or an empty reason. For a sidecar, main is the service of the pod's
+// main container, whose holds apply too. Otherwise it equals service.
 func (s *Set) Hold(service, main string, now time.Time) (why recommender.Reason, end time.Time) {
 	var longest *model.Override
 	for _, o := range s.Of(service, main) {
@@ -72,7 +74,7 @@ func (s *Set) Hold(service, main string, now time.Time) (why recommender.Reason,
 	if longest == nil {
 		return why, end
 	}
-	// For this code, agents leave earlier resizes unrepaired too.
+	// With this reason code, agents also stop repairing pods that lack an earlier size.
 	return recommender.Reason{Code: reason.Hold, Message: "all changes are put on hold" + longest.Describe()}, longest.End
 }
 
@@ -83,7 +85,8 @@ func outlasts(a, b *model.Override) bool {
 	return a.End.IsZero() || a.End.After(b.End)
 }
 
-// Of returns the overrides for a service, also those that have just ended. Main differs from service for a sidecar.
+// Of returns the overrides for a service, also those that have just ended. For a sidecar, main is the service of the pod's main container.
+// Otherwise it equals service.
 func (s *Set) Of(service, main string) (found []*model.Override) {
 	if s == nil {
 		return nil
@@ -102,7 +105,8 @@ func (s *Set) Of(service, main string) (found []*model.Override) {
 	return found
 }
 
-// Pins returns what recommender.History needs. A node pool also has the pins of its whole DaemonSet, unless one of its own is in force.
+// Pins returns the pins of a service for recommender.History. The service of a DaemonSet's node pool also gets the pins of the whole
+// DaemonSet, unless a pin of its own is in force.
 func (s *Set) Pins(service string, labels map[string]string, now time.Time) (pins []recommender.Pin) {
 	if s == nil {
 		return nil
@@ -128,7 +132,8 @@ func (s *Set) Pins(service string, labels map[string]string, now time.Time) (pin
 	return pins
 }
 
-// Changes returns the overrides that are in force in only one of two sets, each at its time.
+// Changes returns the overrides that have begun or ended between two snapshots: those that were in force in before at the time then, or are
+// in force in after now, but not both.
 func Changes(before *Set, then time.Time, after *Set, now time.Time) (changed []*model.Override) {
 	if before == after {
 		for _, o := range after.All() {

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// keptAfterEnd is how long an override stays in memory after its end. A resize that comes late may still follow it. Afterwards
-	// only the stored causes of changes count, so memory does not grow with the age of the table.
+	// keptAfterEnd is how long an override stays in memory after its end, because a resize that arrives late may still be due to it. For
+	// older changes only their stored causes count, so memory does not grow with the age of the table.
 	keptAfterEnd = 2 * time.Hour
 	// recheckTimeout is how long Save looks for its rows after an insert that got no answer.
 	recheckTimeout = 3 * time.Second
@@ -32,7 +32,8 @@ type Table interface {
 	Overrides(ctx context.Context, filter clickhouse.OverrideFilter, yield func(*model.Override)) error
 }
 
-// Store has the latest Set. It is safe for concurrent use.
+// Store reads and writes the table of overrides, which are the holds and pins of people, and keeps its latest Set in memory. It is safe for
+// concurrent use.
 type Store struct {
 	table Table
 	set   atomic.Pointer[Set]
@@ -78,7 +79,7 @@ func (s *Store) Save(ctx context.Context, choose func(*Set) ([]*model.Override, 
 	return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 }
 
-// wereStored reads the table again, and reports whether it has some overrides as they are.
+// wereStored reads the table again, and reports whether it has all the overrides, each released or not as given.
 func (s *Store) wereStored(ctx context.Context, overrides []*model.Override) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recheckTimeout) // The insert may have used up all the time.
 	defer cancel()

@@ -18,9 +18,11 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
-// This file says in words what a call does, and what stands against it.
+// This file describes the effects of a hold, a pin or a release for the person who asks for it: how the target of each service changes, and
+// which obstacles may keep the service from that target.
 
-// addEffect counts an effect. It lists it if there is room, or in place of one that changes nothing. Those that change come first.
+// addEffect counts an effect, and adds it to the result's list of at most maxListed. Effects that change a size come first, so in a full
+// list they displace those that change nothing.
 func addEffect(result *tidemarkv1.OverrideResult, effect *tidemarkv1.OverrideEffect) {
 	place := len(result.GetEffects())
 	if effect.GetChanges() {
@@ -64,7 +66,7 @@ func newEffect(r *tidemarkv1.Recommendation) *tidemarkv1.OverrideEffect {
 	return effect
 }
 
-// pinEffect says what a pin would do if it began now.
+// pinEffect says what a pin would do if it began now, by previewing the service's recommendation with that pin.
 func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.OverrideEffect, error) {
 	main, _ := model.MainService(pin.Service, h.Workload)
 	pin.Start, pin.Created.Time = h.Now, h.Now
@@ -114,7 +116,7 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 	return effect, nil
 }
 
-// findOverruled names the settings of a team that would forbid the target for some pinned amounts.
+// findOverruled names the settings of the service's team that a pin overrules, which are those that would forbid its target.
 func findOverruled(p *recommender.Policy, pinned size.Size, r *tidemarkv1.Recommendation) (settings []string) {
 	if p.Central == nil {
 		return nil
@@ -175,7 +177,7 @@ func whyNotPinned(r *tidemarkv1.Recommendation) string {
 	}
 }
 
-// releaseEffect says what follows when only some overrides are left.
+// releaseEffect says how the target of a service changes after a release. left has the overrides as they are after that release.
 func (s *Service) releaseEffect(service string, h *model.History, left *override.Set) (*tidemarkv1.OverrideEffect, error) {
 	r, err := s.worker.PreviewWith(service, h, left)
 	if err != nil {
@@ -190,7 +192,7 @@ func (s *Service) releaseEffect(service string, h *model.History, left *override
 	return effect, nil
 }
 
-// agentWarnings says whether an agent is there to apply a pin.
+// agentWarnings returns a warning if no agent is running that could apply a pin, and otherwise the first problems that agents report.
 func (s *Service) agentWarnings(tenants *scope.Scope) (warnings []string) {
 	const maxWarnings = 5
 	isRunning := false

@@ -15,14 +15,17 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
+// Holds and pins begin and end at given times, and other servers may write them too. This file notices that, and brings the published
+// recommendations into line with them.
+
 // evaluationTimeout is how long a call waits for the new recommendations. Its overrides are in force either way.
 const evaluationTimeout = 3 * time.Second
 
 // Refresh reads the table if it has changed. Call Enforce afterwards.
 func (s *Service) Refresh(ctx context.Context) error { return s.store.Refresh(ctx) }
 
-// Enforce withdraws what the overrides forbid that have begun since its last call, and has the services of those and of the ones that
-// have ended evaluated. It needs no ClickHouse. Call it every second.
+// Enforce handles the overrides that have begun or ended since its last call. It withdraws the published changes that they forbid, and
+// enqueues their services. It needs no ClickHouse. Call it every second.
 func (s *Service) Enforce() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -44,7 +47,7 @@ func (s *Service) Enforce() {
 	}
 }
 
-// covered returns the services of some tenants to which one of the overrides applies, by name.
+// covered returns the services of some tenants to which one of the overrides applies, sorted by name.
 func (s *Service) covered(set *override.Set, tenants *scope.Scope) []*summary.Summary {
 	services := slices.DeleteFunc(s.worker.State.Summaries(), func(one *summary.Summary) bool {
 		main, _ := one.Main()

@@ -20,7 +20,8 @@ import (
 
 const maxPageSize = 1000
 
-// ListOverrides lists the overrides that the caller may see. The token of a page is the last ID on the page before.
+// ListOverrides lists the overrides, which are holds and pins, that the caller may see. The token of a page is the last ID on the page
+// before.
 func (s *Service) ListOverrides(ctx context.Context, request *tidemarkv1.ListOverridesRequest) (*tidemarkv1.ListOverridesResponse, error) {
 	tenants, now := scope.FromContext(ctx), time.Now()
 	pattern := request.GetServices()

@@ -20,10 +20,13 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
+// A pin gives a service a size that a person has chosen, in place of the recommended one. This file implements the call Pin, and pinEach,
+// which Undo uses too. A pin below what a service is known to need is refused unless the request forces it.
+
 // maxPinned is how many services one call may pin. Each is read, and gets a row.
 const maxPinned = 10_000
 
-// choice is what a call gives one service.
+// choice is the pin that a call has chosen for one service, with explanations for the caller.
 type choice struct {
 	pin     recommender.Pin // without a size, the service is left out
 	remark  string
@@ -43,7 +46,8 @@ func (s *Service) Pin(ctx context.Context, request *tidemarkv1.PinRequest) (*tid
 	if err != nil {
 		return nil, err
 	}
-	if asked != (size.Size{}) && !strings.Contains(base.Pattern, ":") { // An amount is for one program.
+	// An amount is meant for the main container. Leave sidecars out, unless the pattern names containers.
+	if asked != (size.Size{}) && !strings.Contains(base.Pattern, ":") {
 		services = slices.DeleteFunc(services, func(one *summary.Summary) bool {
 			_, isSidecar := one.Main()
 			return isSidecar
@@ -98,7 +102,7 @@ func isPinnedByDefault(p *recommender.Policy, h *recommender.History, r size.Res
 	return hasGroups || recommender.Decide(p, h).SizesReplicas
 }
 
-// presentAmount counts the replicas of groups too, as the policy's bounds do.
+// presentAmount returns how much of a resource a service has now. The replicas include those of its groups, as the policy's bounds do.
 func presentAmount(h *recommender.History, r size.Resource) int64 {
 	amount := h.Current.Get(r)
 	for name := range h.Groups {
@@ -122,8 +126,8 @@ type pinOptions struct {
 	whyNone  string // ends the error if no service gets a size
 }
 
-// pinEach makes a pin like base for each service to which choose gives a size.
-// Base.Forced says whether a pin may be below what its service is known to need.
+// pinEach makes a pin for each service to which choose gives a size. The pins take their other fields, such as author and end, from base.
+// base.Forced says whether a pin may be below what its service is known to need.
 func (s *Service) pinEach(
 	ctx context.Context, base model.Override, services []*summary.Summary, options pinOptions, choose chooseFunc,
 ) (*tidemarkv1.OverrideResult, error) {
@@ -142,13 +146,15 @@ func (s *Service) pinEach(
 			return err
 		}
 		needs, doubts := pin.Objections(p, &h.History)
-		if len(needs) > 0 && !base.Forced && base.Kind == model.KindPin { // An undo has refused by resource.
+		// Only a pin is refused as a whole. An undo has already left out the resources that the service needs.
+		if len(needs) > 0 && !base.Forced && base.Kind == model.KindPin {
 			refusals = append(refusals, fmt.Sprintf("%s is not pinned to %s: %s", service, model.DescribeAmounts(pin.Size), strings.Join(needs, "; ")))
 			return nil
 		}
 		o := base
 		o.ID, o.Service, o.Size, o.Limits, o.AtLeast = newID(), service, pin.Size, pin.Limits, pin.AtLeast
-		beginsLater := o.Start.After(o.Created.Time) // Nobody knows yet what will speak against it then.
+		// For a pin that begins later, it is unknown what the service will need then, so a forced pin stays forced.
+		beginsLater := o.Start.After(o.Created.Time)
 		mayMeetNeeds := len(needs) > 0 || beginsLater
 		o.Forced = base.Forced && mayMeetNeeds
 		o.Limits.Known = o.Limits != size.Limits{}
@@ -169,7 +175,8 @@ func (s *Service) pinEach(
 	if err := s.withClickHouse(ctx, func() error { return s.worker.Inspect(ctx, names(services), add) }); err != nil {
 		return nil, err
 	}
-	// Nearly every hour has a raise that was needed, and that must not keep the rest from being taken back.
+	// An undo of many services goes on without the refused ones. Nearly every hour has a raise that was needed, and that must not keep the
+	// other changes from being undone.
 	goesOnWithout := base.Kind == model.KindUndo && len(pins) > 0
 	switch {
 	case len(refusals) > 0 && !goesOnWithout:
@@ -185,13 +192,13 @@ func (s *Service) pinEach(
 	}
 	result.Warnings = slices.Concat(warnings, nameFirst(left), result.GetWarnings())
 	result.TotalServices = int32(len(pins))
-	return result, s.commit(ctx, options.isDryRun, result, func(set *override.Set, planned *plan) error {
+	return result, s.commit(ctx, options.isDryRun, result, func(set *override.Set, overrides *plan) error {
 		for _, pin := range pins {
 			redated := redatePinsFromAhead(set, pin)
 			if len(redated) > 0 {
-				set, planned.stored = set.With(redated), append(planned.stored, redated...)
+				set, overrides.stored = set.With(redated), append(overrides.stored, redated...)
 			}
-			if err := planned.add(set, pin, overruled); err != nil {
+			if err := overrides.add(set, pin, overruled); err != nil {
 				return err
 			}
 		}
@@ -220,8 +227,9 @@ func isCutByBounds(p *recommender.Policy, pin recommender.Pin, target size.Size)
 	})
 }
 
-// redatePinsFromAhead returns the pins that would decide in place of a new one, dated just before it and in their order. A server whose
-// clock was ahead has dated them in the future. They are in force already, and would still count as the last to begin.
+// redateFuturePins handles pins that a server whose clock was ahead has dated in the future. They are in force already. But the pin that
+// began last decides, so they would win over a new pin for the same resource. The function returns copies of them that are dated just
+// before the new pin, in their old order.
 func redatePinsFromAhead(set *override.Set, pin *model.Override) (redated []*model.Override) {
 	now := pin.Created.Time
 	for _, other := range slices.Backward(set.Of(pin.Service, pin.Service)) {

@@ -20,10 +20,11 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
-// maxExamined is for how many services a release says what follows. Each is read for that, and the hold should end soon.
+// maxExamined is the number of services for which a release describes its effect. Each has to be read for that, which delays the release.
 const maxExamined = 1000
 
-// Release ends holds and pins.
+// Release ends holds and pins. Unless the request has an ID or asks for all, it ends only the holds if there are any, and otherwise the
+// pins.
 func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseRequest) (*tidemarkv1.ReleaseResponse, error) {
 	tenants := scope.FromContext(ctx)
 	var err error
@@ -56,15 +57,16 @@ func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseReques
 			return nil
 		})
 	})
-	err = s.commit(ctx, request.GetDryRun(), result, func(set *override.Set, planned *plan) error {
+	err = s.commit(ctx, request.GetDryRun(), result, func(set *override.Set, chosen *plan) error {
 		released, _, err := s.chooseReleased(tenants, request, signature, set)
-		planned.stored, planned.listed = released, released
+		chosen.stored, chosen.listed = released, released
 		return err
 	})
 	return &tidemarkv1.ReleaseResponse{Result: result}, err
 }
 
-// chooseReleased returns the overrides that a request ends, as they are afterwards, and how many pins it leaves for now.
+// chooseReleased returns the overrides that a request ends, as copies that are marked as released. staying counts the pins that stay in
+// force because only the holds end.
 func (s *Service) chooseReleased(
 	tenants *scope.Scope, request *tidemarkv1.ReleaseRequest, signature model.Signature, set *override.Set,
 ) (released []*model.Override, staying int, err error) {
@@ -97,9 +99,11 @@ func (s *Service) chooseReleased(
 		return nil, 0, s.nothingToRelease(tenants, request)
 	case !isGeneral(request):
 		return slices.Concat(holds, pins), 0, nil
-	case len(holds) > 0: // A pin does nothing under a hold, so whoever ends the hold is waiting for the pin.
+	// A pin does nothing under a hold, so whoever ends the hold probably wants the pin to take effect.
+	case len(holds) > 0:
 		return holds, len(pins), nil
-	case mayBeRepeat: // The answer to the first call may have been lost.
+	// The caller may be retrying the release of the hold after a lost response. That must not end the pins.
+	case mayBeRepeat:
 		return nil, 0, api.Error(codes.FailedPrecondition, tidemarkv1.ErrorReason_ERROR_REASON_NOTHING_TO_DO, fmt.Sprintf(
 			"the hold of %q has just been released, and its pins stay: to end those too, add --all or --id", request.GetServices()))
 	default:
@@ -112,7 +116,8 @@ func isGeneral(request *tidemarkv1.ReleaseRequest) bool {
 	return !request.GetAll() && request.GetId() == ""
 }
 
-// namedBy returns a function that reports whether the ID in a request admits an override. Without an ID it admits all.
+// namedBy returns a function that reports whether an override has the ID in a request. With whole_call, the overrides that were made in the
+// same call match too. Without an ID, all match.
 func namedBy(request *tidemarkv1.ReleaseRequest, set *override.Set) func(*model.Override) bool {
 	hasID := func(o *model.Override) bool { return request.GetId() == "" || request.GetId() == o.ID }
 	i := slices.IndexFunc(set.All(), hasID)
@@ -123,7 +128,7 @@ func namedBy(request *tidemarkv1.ReleaseRequest, set *override.Set) func(*model.
 	return func(o *model.Override) bool { return callOf(o) == named }
 }
 
-// call is what the overrides of one call have in common.
+// call identifies the call that has made an override. One call for a pattern makes a pin for each service.
 type call struct {
 	kind, pattern, token string
 	millis               int64
@@ -143,12 +148,14 @@ func selects(request *tidemarkv1.ReleaseRequest, o *model.Override) bool {
 		return false
 	case o.Service != "":
 		return nameglob.Match(asked, o.Service)
-	default: // Only a star stands for all that the wildcards of another pattern match.
+	// The override has a pattern too. Only a * is sure to match all that its wildcards match, so other wildcards select nothing.
+	default:
 		return !strings.ContainsAny(asked, `?[\`) && nameglob.Match(asked, o.Pattern)
 	}
 }
 
-// isOthersHold reports whether the pattern of a hold meant other tenants than it does in a scope.
+// isOthersHold reports whether a hold with a pattern was made by a token for other tenants than the caller's. A pattern such as * covers
+// only the tenants of the token that made it, so the same text means other services to this caller.
 func isOthersHold(tenants *scope.Scope, o *model.Override) bool {
 	if o.Service != "" || hasOneTenant(o.Pattern) {
 		return false
@@ -170,7 +177,7 @@ func mayRelease(tenants *scope.Scope, o *model.Override) bool {
 	}
 }
 
-// nothingToRelease names what the caller may have meant.
+// nothingToRelease returns the error for a request that selects no override. It names the override that the caller may have meant.
 func (s *Service) nothingToRelease(tenants *scope.Scope, request *tidemarkv1.ReleaseRequest) error {
 	message := fmt.Sprintf("%q has no hold or pin of its own", request.GetServices())
 	if request.GetId() != "" {

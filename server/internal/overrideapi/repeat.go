@@ -8,17 +8,19 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/override"
 )
 
-// An answer may be lost, and a script may run again. Neither must leave two overrides, of which a release would end only one.
+// The same request for a hold or a pin may arrive twice, because a response was lost or a script ran again. That must not leave two
+// overrides, of which a release would end only one. This file recognizes such a repeat, and keeps or renews the earlier override.
 
 // repeatTime is for how long a request that comes again is taken for a retry.
 const repeatTime = 5 * time.Minute
 
-// plan is what a call stores, and what it lists in its result.
+// callOverrides has the overrides that a call stores, and those that it lists in its result.
 type plan struct{ stored, listed []*model.Override }
 
-// add plans a new override. One that repeats an earlier decision is dropped, unless it lasts longer or decides otherwise. Then it takes
-// the place of the earlier one. Overruled has the services that would get another target from it, as after a raise by hand.
-func (p *plan) add(set *override.Set, o *model.Override, overruled map[string]bool) error {
+// add adds a new override to the call. If it repeats an earlier override, it is dropped, and the earlier one is listed. But if it lasts
+// longer or has another effect, it replaces the earlier one. overruled has the services whose target the new override would change, as
+// after somebody has raised a pinned service by hand.
+func (c *plan) add(set *override.Set, o *model.Override, overruled map[string]bool) error {
 	earlier := findRepeated(set, o)
 	switch {
 	case earlier == nil:
@@ -29,12 +31,12 @@ func (p *plan) add(set *override.Set, o *model.Override, overruled map[string]bo
 		renewed := *earlier
 		renewed.Released = o.Created
 		renewed.Released.Reason = "renewed"
-		p.stored = append(p.stored, &renewed)
+		c.stored = append(c.stored, &renewed)
 	default:
-		p.listed = append(p.listed, earlier)
+		c.listed = append(c.listed, earlier)
 		return nil
 	}
-	p.stored, p.listed = append(p.stored, o), append(p.listed, o)
+	c.stored, c.listed = append(c.stored, o), append(c.listed, o)
 	return nil
 }
 
@@ -58,8 +60,8 @@ func findRepeated(set *override.Set, o *model.Override) *model.Override {
 	return nil
 }
 
-// isSameDecision compares all but the times. The hold or pin of a colleague, or one for another reason, has an end of its own. An undo
-// takes back the same change, whoever asks for it.
+// isSameDecision reports whether two overrides ask for the same, apart from their times. A hold or pin by a colleague, or for another
+// reason, is a separate decision that ends separately. An undo takes back the same change, whoever asks for it.
 func isSameDecision(earlier, o *model.Override) bool {
 	isForSameServices := earlier.Service == o.Service && earlier.Pattern == o.Pattern && slices.Equal(earlier.Tenants, o.Tenants)
 	hasSameSize := earlier.Size == o.Size && earlier.Limits == o.Limits && earlier.AtLeast == o.AtLeast
@@ -88,7 +90,8 @@ func addsTo(o, earlier *model.Override) bool {
 	return o.End.IsZero() || o.End.Sub(earlier.End) > retrySlack(o)
 }
 
-// retrySlack returns by how much a retry may move times that count from now. It is less for a short override, which a script may renew.
+// retrySlack returns how much later than the earlier override a retry may begin or end. A request for "two hours from now" ends a little
+// later each time that it is sent. The slack is less for a short override, because a script may be renewing that on purpose.
 func retrySlack(o *model.Override) time.Duration {
 	if o.End.IsZero() {
 		return repeatTime
@@ -96,7 +99,7 @@ func retrySlack(o *model.Override) time.Duration {
 	return min(repeatTime, o.End.Sub(o.Start)/10)
 }
 
-// hasLaterPin reports whether another pin in force decides in place of one.
+// hasLaterPin reports whether a pin for the same resource has begun after the given pin and is in force, so that it wins.
 func hasLaterPin(set *override.Set, pin *model.Override, now time.Time) bool {
 	return slices.ContainsFunc(set.Of(pin.Service, pin.Service), func(other *model.Override) bool {
 		return competes(pin, other) && other.IsInForce(now) && other.Start.After(pin.Start)

@@ -1,4 +1,5 @@
-// Package overrideapi implements OverrideService, and puts overrides into force when they begin and end.
+// Package overrideapi implements OverrideService, and puts overrides into force when they begin and end. An override is what a person has
+// set for a time: a hold, which stops all changes of some services, or a pin, which gives a service a chosen size.
 package overrideapi
 
 import (
@@ -32,7 +33,8 @@ import (
 const (
 	// maxListed is how many overrides and effects a result has.
 	maxListed = 50
-	// maxPerService and maxPatterns bound the overrides that have not ended: of one service, and of the patterns of one set of tenants.
+	// maxPerService and maxPatterns limit the overrides that have not ended. The first counts those of one service, and the second those
+	// with a pattern that were made for one set of tenants.
 	maxPerService, maxPatterns = 50, 100
 	// saveTimeout is how long a person waits for a ClickHouse that does not answer.
 	saveTimeout = 10 * time.Second
@@ -83,8 +85,8 @@ func (s *Service) Hold(ctx context.Context, request *tidemarkv1.HoldRequest) (*t
 	result := &tidemarkv1.OverrideResult{TotalServices: int32(len(services))}
 	addHoldEffects(result, services)
 	result.Warnings = []string{"A hold also stops rescues after an OOM kill; a pin does not. An agent finishes the step that it is in."}
-	err = s.commit(ctx, request.GetTerms().GetDryRun(), result, func(set *override.Set, planned *plan) error {
-		return planned.add(set, &hold, nil)
+	err = s.commit(ctx, request.GetTerms().GetDryRun(), result, func(set *override.Set, chosen *plan) error {
+		return chosen.add(set, &hold, nil)
 	})
 	return &tidemarkv1.HoldResponse{Result: result}, err
 }
@@ -97,7 +99,8 @@ func sign(ctx context.Context, author, reason string) model.Signature {
 	return model.Signature{Time: time.Now().Truncate(time.Millisecond), Author: author, Token: caller.GetName(), Reason: reason}
 }
 
-// readTerms returns an override without an ID, and the services that it is for, by name.
+// readTerms reads what the requests Hold, Pin and Undo have in common. It returns an override without an ID, and the services that the
+// override is for, sorted by name.
 func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms, kind string) (model.Override, []*summary.Summary, error) {
 	o := model.Override{Kind: kind, Created: sign(ctx, terms.GetAuthor(), terms.GetReason())}
 	var err error
@@ -133,8 +136,9 @@ func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms
 	}
 }
 
-// expandTenant returns "shop/*" for the name of a tenant, and any other text as it is. A workload often has the name of its namespace.
-// The text is refused then, because whoever means that workload must not pin all its neighbours.
+// expandTenant returns "shop/*" for the name of the tenant shop, and any other text as it is. A workload often has the name of its
+// namespace. If the text names both a tenant and a service, it is refused, because whoever means that one workload must not pin all its
+// neighbours.
 func (s *Service) expandTenant(tenants *scope.Scope, text string) (string, error) {
 	if tenants != nil {
 		return text, nil // It may be a service without a tenant, and the answer must not tell this caller whether that exists.
@@ -173,8 +177,8 @@ func (s *Service) isName(tenants *scope.Scope, text string) (bool, error) {
 	return false, nil
 }
 
-// isOnlyName reports whether a text with wildcards is the name of a service, and selects nothing as a pattern. Otherwise the pattern
-// wins, or a service that is called shop/* would keep the hold of that pattern from all the others.
+// isOnlyName reports whether a text with wildcards is the name of a service, and matches no service as a pattern. If it matches any, it
+// counts as a pattern. Otherwise a service that is literally called shop/* would keep a hold of shop/* from applying to the tenant.
 func (s *Service) isOnlyName(tenants *scope.Scope, text string) bool {
 	if !tenants.Contains(text) || !s.worker.State.Has(text) {
 		return false
@@ -227,7 +231,7 @@ func readPeriod(terms *tidemarkv1.OverrideTerms, now time.Time) (start, end time
 
 func describeTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// checkRoom fails if the subject of a new override has too many, as every evaluation goes through them.
+// checkOverrideLimit fails if a new override would exceed maxPerService or maxPatterns. Every evaluation goes through those overrides.
 func checkRoom(set *override.Set, o *model.Override) error {
 	others, most, subject := set.Of(o.Service, o.Service), maxPerService, o.Service
 	if o.Service == "" {
@@ -247,12 +251,12 @@ func checkRoom(set *override.Set, o *model.Override) error {
 		fmt.Sprintf("there are already %d holds and pins for %s: release some", count, subject))
 }
 
-// commit stores the overrides that choose plans, puts them into force and lists them in the result. A dry run only lists them.
+// commit stores the overrides that choose selects, puts them into force and lists them in the result. A dry run only lists them.
 func (s *Service) commit(ctx context.Context, isDryRun bool, result *tidemarkv1.OverrideResult, choose func(*override.Set, *plan) error) error {
-	var planned plan
+	var chosen plan
 	remember := func(set *override.Set) ([]*model.Override, error) {
-		err := choose(set, &planned)
-		return planned.stored, err
+		err := choose(set, &chosen)
+		return chosen.stored, err
 	}
 	err := s.withClickHouse(ctx, func() error {
 		if isDryRun {
@@ -267,11 +271,11 @@ func (s *Service) commit(ctx context.Context, isDryRun bool, result *tidemarkv1.
 	if err != nil {
 		return err
 	}
-	if len(planned.stored) == 0 {
+	if len(chosen.stored) == 0 {
 		result.Warnings = slices.Insert(result.GetWarnings(), 0, "This has been decided already, so nothing more changes.")
 	}
-	result.TotalOverrides = int32(len(planned.listed))
-	for _, o := range planned.listed[:min(len(planned.listed), maxListed)] {
+	result.TotalOverrides = int32(len(chosen.listed))
+	for _, o := range chosen.listed[:min(len(chosen.listed), maxListed)] {
 		result.Overrides = append(result.Overrides, toAPI(scope.FromContext(ctx), o))
 	}
 	if !isDryRun {

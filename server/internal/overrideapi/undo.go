@@ -16,7 +16,8 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/api"
 )
 
-// Undo pins the size from before Tidemark's last lasting change, or before all its changes since a time.
+// Undo takes back Tidemark's last change of a service, or all its changes since a time, by pinning the size from before. Temporary CPU does
+// not count as a change.
 func (s *Service) Undo(ctx context.Context, request *tidemarkv1.UndoRequest) (*tidemarkv1.UndoResponse, error) {
 	base, services, err := s.readTerms(ctx, request.GetTerms(), model.KindUndo)
 	if err != nil {
@@ -70,7 +71,8 @@ func (s *Service) Undo(ctx context.Context, request *tidemarkv1.UndoRequest) (*t
 	return &tidemarkv1.UndoResponse{Result: result, SinceTime: request.GetSinceTime()}, err
 }
 
-// withoutNeeded returns an undo without the resources of which it would take what the service needs, and a sentence for each of those.
+// withoutNeeded removes from an undo each resource whose old amount is below what the service is known to need. It returns a sentence for
+// each resource that it has removed.
 func withoutNeeded(service string, pin recommender.Pin, p *recommender.Policy, h *recommender.History) (_ recommender.Pin, refused []string) {
 	for _, r := range size.Resources {
 		amount := pin.Size.Get(r)
@@ -93,7 +95,8 @@ func withoutNeeded(service string, pin recommender.Pin, p *recommender.Policy, h
 	return pin, refused
 }
 
-// readSince returns how far back an undo goes, or the zero time. Older changes are condensed, so not each of them could be taken back.
+// readSince returns how far back an undo goes, or the zero time. The limit is 8 days, because the history keeps only some of the older
+// changes, so not all of them could be taken back.
 func readSince(asked *timestamppb.Timestamp, now time.Time) (time.Time, error) {
 	const clockSkew = time.Minute
 	switch since := asked.AsTime(); {

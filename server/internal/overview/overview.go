@@ -1,4 +1,4 @@
-// Package overview implements OverviewService.
+// Package overview implements OverviewService: the hourly totals of the fleet, the list of policies, and the comparison of policy files.
 package overview
 
 import (
@@ -45,8 +45,8 @@ func New(tables Tables, state *state.State, policies func() *policy.Set) *Servic
 	return &Service{tables: tables, state: state, policies: policies, comparing: semaphore.NewWeighted(1)}
 }
 
-// SaveTotals stores the sums of each tenant as those of the present hour. It waits for a later call while a tenth of the services
-// has not been evaluated, as after a start, since their usage would be missing.
+// SaveTotals stores the sums of each tenant as those of the present hour. It stores nothing while more than a tenth of the services have
+// not been evaluated, as after a start, since their usage would be missing.
 func (s *Service) SaveTotals(ctx context.Context) error {
 	summaries, tenants, unseen := s.state.Summaries(), map[string]clickhouse.Totals{}, 0
 	for _, one := range summaries {

@@ -38,7 +38,8 @@ func (s *Service) ListPolicies(ctx context.Context, _ *tidemarkv1.ListPoliciesRe
 	return response, nil
 }
 
-// DiffPolicy decides for a page of services under two policy files. The token of a page is the last service on the page before.
+// DiffPolicy computes the sizes of a page of services under two policy files, so that a person sees what a new file would change. The token
+// of a page is the last service on the page before.
 func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicyRequest) (*tidemarkv1.DiffPolicyResponse, error) {
 	before := s.policies()
 	defaultMode := cmp.Or(recommender.Mode(request.GetDefaultMode()), before.DefaultMode)

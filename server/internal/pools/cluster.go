@@ -12,6 +12,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// Several sources may report the nodes of the same cluster, for example one from the API server and one from Prometheus, and they need not
+// name the cluster. This file groups their reports by cluster, so that no node is counted twice. The best report of a cluster supplies its
+// nodes; see rank.
+
 // maxReportAge is how long a report stands for the present nodes.
 const maxReportAge = 30 * time.Minute
 
@@ -25,8 +29,8 @@ type cluster struct {
 	isStale     bool
 	hasNode     map[string]bool
 	hourlyCosts map[string]float64 // by node, from the best report that has any
-	// history is whose hours are shown. Those of two sources are never joined: they may differ in prices and pools, and the step from
-	// one to the other would look like a change of the bill.
+	// history says from which source the hourly history of the cluster is shown. The histories of two sources are never joined: they may
+	// differ in prices and pools, and the step from one to the other would look like a change of the bill.
 	history reporter
 }
 
@@ -69,7 +73,8 @@ func newCluster(report clickhouse.NodeReport, now time.Time) *cluster {
 	return c
 }
 
-// rank is lowest for the best report. Among present ones it ignores the age, so that two sources do not take turns.
+// rank orders reports, the best first: current ones from the API server, other current ones, and then stale ones by age. It ignores the age
+// of current reports, so that the choice does not alternate between two sources.
 func (c *cluster) rank(now time.Time) int64 {
 	switch {
 	case c.isStale:
@@ -81,7 +86,8 @@ func (c *cluster) rank(now time.Time) int64 {
 	}
 }
 
-// repeats reports whether this is the cluster of a better report.
+// repeats reports whether c describes the same cluster as a better report. If a name is missing, they are the same when they share more
+// than half of the nodes of the smaller one.
 func (c *cluster) repeats(better *cluster) bool {
 	if c.name != "" && better.name != "" {
 		return c.name == better.name // The names of nodes may be the same in two clusters.

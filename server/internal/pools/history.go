@@ -17,6 +17,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// Smaller requests save money only if the cluster then runs fewer nodes. This file reads the hourly history of the node pools, and says
+// whether nodes and costs have followed the requests.
+
 const (
 	trendPeriod = 30 * 24 * time.Hour
 	// A pool has kept its nodes if its requests fell by minRequestsFall, and its capacity by less than maxCapacityFall.
@@ -85,8 +88,8 @@ func (h history) toAPI(pool string) (hours []*tidemarkv1.PoolHour) {
 	return hours
 }
 
-// trends compares the beginning of the history with its end, and names the pools whose requests fell while their nodes did not. With
-// two days it compares whole days, so that a night is not taken for a saving.
+// trends compares the beginning of the history with its end, and names the pools whose requests fell while their nodes did not. If there
+// are at least two days, it compares whole days, so that a quiet night is not taken for a saving.
 func (h history) trends() []string {
 	if len(h.hours) < 2 {
 		return nil

@@ -1,5 +1,5 @@
-// Package pools implements PoolService. Nothing in it runs in the background: sources store their nodes in ClickHouse, and an
-// estimate is made when somebody asks for one.
+// Package pools implements PoolService, which estimates how many nodes each node pool would need with the recommended sizes. Nothing in it
+// runs in the background: sources store their nodes in ClickHouse, and an estimate is made when somebody asks for one.
 package pools
 
 import (
@@ -124,7 +124,8 @@ func (s *Service) latestEstimate(ctx context.Context) (estimate, error) {
 	if err != nil {
 		return estimate{}, err
 	}
-	begin = time.Now() // A busy ClickHouse is no reason to show old figures.
+	// Measure only the computation. A slow ClickHouse is no reason to reuse an old estimate.
+	begin = time.Now()
 	clusters := findClusters(reports, begin)
 	next := estimate{response: s.estimatePools(clusters), histories: map[string]reporter{}}
 	if took := time.Since(begin); took > slowEstimate {

@@ -6,7 +6,11 @@ import (
 	"time"
 )
 
-// wakeUp is the services that are due at one time. That may be much of a fleet, as when the hours of a policy begin.
+// This file schedules evaluations for a later time, such as the end of a service's cool-down. Services that are due at the same time share
+// a timer.
+
+// wakeUp holds the services that are due at one time. That may be much of a fleet, as when the hours begin in which a policy allows
+// changes.
 type wakeUp struct {
 	at       int64
 	services map[string]bool

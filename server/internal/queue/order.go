@@ -6,6 +6,10 @@ import (
 	"sync/atomic"
 )
 
+// This file orders the services that wait for an evaluation. There are three lanes, each first in, first out. The urgent lane is for
+// signals, such as an OOM kill, and for requests by people. The next is for surges, which are shortages of CPU. The routine lane is for the
+// sweep, the regular evaluation of all services.
+
 // maxOvertakings is how many services in a row go ahead of a routine one, so that a flood of signals does not stop the sweep.
 const maxOvertakings = 3
 
@@ -29,8 +33,8 @@ func (e *Evaluation) priority() priority {
 	}
 }
 
-// urgentFirst is the order in which services are given out, with now and then one of the sweep in between. The workqueue
-// calls it under its own lock.
+// urgentFirst implements workqueue.Queue. It gives out the first service of the most urgent lane, but a routine service after every
+// maxOvertakings others. The workqueue calls it under its own lock.
 type urgentFirst struct {
 	queue      *Queue
 	lanes      [routine + 1]list.List

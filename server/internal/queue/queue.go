@@ -58,10 +58,11 @@ type Queue struct {
 
 // item is a service that waits, runs, backs off or was given up.
 type item struct {
-	next      *Evaluation // that waits, or nil
-	running   *Evaluation // or nil
-	isLent    bool        // see Lend
-	attempts  int         // failures in a row
+	next    *Evaluation // that waits, or nil
+	running *Evaluation // or nil
+	// isPreemptible says that a more urgent request may take the service out of its running batch; see AllowPreemption.
+	isLent    bool
+	attempts  int // failures in a row
 	lastError error
 	index     int // in its lane of the tally, while it waits
 }
@@ -98,8 +99,10 @@ func New(retries Retries) *Queue {
 	return q
 }
 
-// Enqueue asks for an evaluation that begins after now. It reports whether the service was waiting for one already. A
-// service that backs off after a failure is tried at once only for a person, or for a signal if there was none before.
+// Enqueue asks for an evaluation that begins after now. merged reports whether the service was already waiting for one.
+//
+// A service that waits for a retry after a failure usually goes on waiting. It is tried at once if a person asks, or for the first signal
+// of each kind.
 func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation, merged bool, err error) {
 	q.mu.Lock()
 	if q.isShutDown() {
@@ -119,14 +122,14 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 		i.attempts = 0 // it had been given up
 	}
 	evaluation = i.request(time.Now(), trigger)
-	overtakes := i.overtake()
+	preempts := i.overtake()
 	q.tally.add(i)
 	q.mu.Unlock()
 
-	if !backsOff || overtakes {
+	if !backsOff || preempts {
 		q.work.Add(service)
 	}
-	if overtakes {
+	if preempts {
 		q.work.Done(service)
 	}
 	return evaluation, merged, nil
@@ -141,13 +144,13 @@ func (i *item) keepsBackingOff(trigger Trigger) bool {
 		return true
 	case trigger == Manual: // A person is waiting.
 		return false
-	default: // A signal is news only once.
+	default: // Only the first signal of its kind ends the backoff.
 		return slices.Contains(i.next.Triggers, trigger)
 	}
 }
 
-// overtake takes a service out of the batch that it is lent to if a more urgent request waits, and reports whether it has. The caller
-// must then tell the workqueue that the service is done.
+// preempt takes a service out of its running batch if that is allowed and a more urgent request waits. The waiting evaluation then also
+// answers those who waited for the running one. If preempt returns true, the caller must tell the workqueue that the service is done.
 func (i *item) overtake() bool {
 	if !i.isLent || i.next == nil {
 		return false
@@ -160,22 +163,22 @@ func (i *item) overtake() bool {
 	return true
 }
 
-// follow ends an evaluation with another one that has taken its place.
+// follow waits for the evaluation that has replaced e, and then ends e with the same result.
 func (e *Evaluation) follow(other *Evaluation) {
 	<-other.done
 	e.err = other.err
 	close(e.done)
 }
 
-// Lend lets a more urgent request take its service out of a batch that was taken, so that it need not wait while the others are read.
-// Reclaim must be called before an answer is stored, and before Finish.
+// AllowPreemption lets a more urgent request take its service out of a batch that a worker has taken. An OOM kill then need not wait while
+// hundreds of other services are read. EndPreemption must be called before a result is stored, and before Finish.
 func (q *Queue) Lend(batch map[string]*Evaluation) { q.setLent(batch, true) }
 
-// Reclaim ends Lend, and deletes the services that were taken out from the batch.
+// EndPreemption ends AllowPreemption, and deletes the preempted services from the batch.
 func (q *Queue) Reclaim(batch map[string]*Evaluation) { q.setLent(batch, false) }
 
-func (q *Queue) setLent(batch map[string]*Evaluation, isLent bool) {
-	var overtaken []string
+func (q *Queue) setLent(batch map[string]*Evaluation, isPreemptible bool) {
+	var preempted []string
 	q.mu.Lock()
 	for service, evaluation := range batch {
 		i := q.items[service]
@@ -183,19 +186,19 @@ func (q *Queue) setLent(batch map[string]*Evaluation, isLent bool) {
 			delete(batch, service)
 			continue
 		}
-		i.isLent = isLent
+		i.isLent = isPreemptible
 		if i.next == nil {
 			continue
 		}
 		q.tally.remove(i)
 		if i.overtake() {
-			overtaken = append(overtaken, service)
+			preempted = append(preempted, service)
 			delete(batch, service)
 		}
 		q.tally.add(i)
 	}
 	q.mu.Unlock()
-	for _, service := range overtaken {
+	for _, service := range preempted {
 		q.work.Done(service) // Enqueue has added it again.
 	}
 }
@@ -214,13 +217,15 @@ func (i *item) request(since time.Time, triggers ...Trigger) *Evaluation {
 		}
 	}
 	if !wasUrgent && i.next.Urgent() {
-		i.next.Since = since // The time that the service has spent in a long sweep would pass for the delay of its signal.
+		// Restart the clock. Otherwise the time that the service has waited in a long sweep would count as the delay of its signal.
+		i.next.Since = since
 	}
 	return i.next
 }
 
-// Take blocks until a service waits, and returns a batch of up to limit services. The batch ends with the last urgent service
-// of its priority, so that its answer comes soon. After the shut-down Take returns nothing. Finish must be called for each service.
+// Take blocks until a service waits, and returns a batch of up to limit services. A batch ends early when it has emptied the urgent lane or
+// the lane of surges, so that those services are answered soon. After the shut-down Take returns nothing. Finish must be called for each
+// service.
 func (q *Queue) Take(limit int) map[string]*Evaluation {
 	q.taking <- struct{}{}
 	defer func() { <-q.taking }()
@@ -234,7 +239,7 @@ func (q *Queue) TakeWithSurges(limit int) map[string]*Evaluation {
 	return q.takeLocked(limit, urgent)
 }
 
-// TakeUrgent is like Take, but returns nothing if others have taken all that AwaitUrgent has seen.
+// TakeUrgent is like Take, but returns nothing if no urgent service waits. Other workers may have taken them since AwaitUrgent returned.
 func (q *Queue) TakeUrgent(limit int) map[string]*Evaluation {
 	q.taking <- struct{}{}
 	defer func() { <-q.taking }()
@@ -244,7 +249,8 @@ func (q *Queue) TakeUrgent(limit int) map[string]*Evaluation {
 	return q.takeLocked(limit, urgent)
 }
 
-// takeLocked returns the next batch, which ends with the last service of a priority up to the given one. q.taking must be held.
+// takeLocked returns the next batch. The batch ends early when it has emptied the lane endsWith, or a more urgent one. q.taking must be
+// held.
 func (q *Queue) takeLocked(limit int, endsWith priority) map[string]*Evaluation {
 	batch := map[string]*Evaluation{}
 	canGrow := func() bool { return len(batch) < limit && q.work.Len() > 0 }
@@ -266,8 +272,8 @@ func (q *Queue) takeLocked(limit int, endsWith priority) map[string]*Evaluation 
 	return batch
 }
 
-// IsReady reports whether waiting for more requests is pointless: a whole batch waits or an urgent service for more than a
-// Surge, or the queue is shut down.
+// IsReady reports whether waiting for more requests is pointless: a whole batch waits, a service waits because of a Signal or a Manual
+// request, or the queue is shut down.
 func (q *Queue) IsReady(limit int) bool {
 	if q.work.ShuttingDown() {
 		return true
@@ -278,7 +284,7 @@ func (q *Queue) IsReady(limit int) bool {
 // HasSurge reports whether a service waits because of a Surge.
 func (q *Queue) HasSurge() bool { return q.order.waits(surging) }
 
-// AwaitUrgent blocks until an urgent service waits for more than a Surge. It returns false once the queue is shut down.
+// AwaitUrgent blocks until a service waits because of a Signal or a Manual request. It returns false once the queue is shut down.
 func (q *Queue) AwaitUrgent() bool {
 	for {
 		select {

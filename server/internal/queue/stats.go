@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Stats counts the queue.
+// Stats counts the services in the queue by their state, for the status and the metrics.
 type Stats struct {
 	Urgent, Routine             Lane
 	Running, BackingOff, Failed int
@@ -37,8 +37,9 @@ func (q *Queue) StatsOf(contains func(service string) bool) Stats {
 	return subset.stats()
 }
 
-// tally counts items as they change. To count those of a whole sweep at each status would hold up signals for tens of
-// milliseconds. An item is removed before it changes, and added again afterwards.
+// tally keeps the counts of Stats up to date as items change. To count the items of a whole fleet for each status would hold the queue's
+// lock, and so delay signals, for tens of milliseconds. An item must be removed from the tally before it changes, and added again
+// afterwards.
 type tally struct {
 	states          [Failed + 1]int
 	urgent, routine oldestFirst

@@ -1,4 +1,4 @@
-// Package scope restricts a caller to the services of some tenants.
+// Package scope restricts a caller to the services of some tenants. The tenant is the part of a service's name before the first slash.
 //
 // Revisions are counted across all tenants, so a scoped watch can tell that another tenant's recommendation has changed, but not which.
 package scope
@@ -161,8 +161,9 @@ func (s *Scope) ListsClusters() bool { return s != nil && len(s.clusters) > 0 }
 
 // CheckCluster returns ErrDenied unless the tenants may have workloads in a namespace of a cluster, which is "" if it has no name.
 //
-// If the scope lists no clusters, its namespaces limit it. With all namespaces, its tenants have to: each is then a cluster, a
-// namespace, or both with a hyphen between them.
+// A scope that lists no clusters allows any cluster, because its namespaces already limit it. If it also allows all namespaces, only the
+// names of its tenants can limit it. A named cluster is then allowed if a tenant is named after the cluster, the namespace, or both with a
+// hyphen between them.
 func (s *Scope) CheckCluster(cluster, namespace string) error {
 	isTenant := func(name string) bool { return slices.Contains(s.prefixes, name+"/") }
 	switch {
@@ -188,7 +189,8 @@ func (s *Scope) CheckWholeCluster(cluster string) error {
 	return s.CheckCluster(cluster, "*")
 }
 
-// Seek moves a position in the sorted names of all services past those of other tenants. It returns false at the end of the scope.
+// Seek is for paging through the sorted names of all services. It moves a position forward past the names of other tenants, and returns
+// false if none of the scope's tenants follows.
 func (s *Scope) Seek(after string) (string, bool) {
 	if s == nil {
 		return after, true
@@ -201,8 +203,8 @@ func (s *Scope) Seek(after string) (string, bool) {
 	return "", false
 }
 
-// Qualify returns the name under which the caller's component or schedule is stored. Callers choose these names freely, so each
-// set of tenants has its own.
+// Qualify returns the name under which the caller's component (a source or an agent) or schedule is stored. Callers choose these names
+// freely, so Qualify appends the caller's tenants. Otherwise one tenant could overwrite the entry of another.
 func (s *Scope) Qualify(name string) string {
 	if s == nil || name == "" {
 		return name
@@ -218,7 +220,8 @@ func (s *Scope) CheckName(name string) error {
 	return nil
 }
 
-// Reveal returns a stored name as the caller knows it, and whether the caller may see it: only if it has all the owner's tenants.
+// Reveal returns a stored name as the caller knows it, and whether the caller may see it. That is so only if the caller has all tenants
+// that Qualify has appended to the name.
 func (s *Scope) Reveal(stored string) (string, bool) {
 	if s == nil {
 		return stored, true

@@ -6,11 +6,13 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
-// breakDown divides the requests of some services, in all and by a label or else by namespace.
+// breakDown says how the CPU and memory that some services request divide into what is used, what could be freed, and what has to stay. It
+// does that for all of them together, and for each value of a label. Without a label it groups them by namespace.
 func (s *Service) breakDown(services []*summary.Summary, label string) *tidemarkv1.Breakdown {
 	breakdown, groupOf := savings.NewBreakdown(s.Prices, s.Currency), savings.Grouping(label)
 	for _, one := range services {
-		if one.IsSplit { // Its pods count in their node pools.
+		// This DaemonSet also has a service for each node pool, and its pods are counted there.
+		if one.IsSplit {
 			continue
 		}
 		breakdown.Add(&savings.Account{

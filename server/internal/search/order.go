@@ -23,8 +23,8 @@ const (
 	lastAttention = tidemarkv1.Attention_ATTENTION_MISCONFIGURED
 )
 
-// order sorts rows by a key, the largest first, and then by name. A page token holds both of the last row, so it stays valid when
-// that row or others come and go, and on another server.
+// order sorts the results of a search by a key, the largest first, and then by name. A page token holds the key and the name of the last
+// row, so it stays valid when that row or others come and go, and on another server.
 type order struct {
 	by      tidemarkv1.ServiceOrder
 	reverse bool
@@ -59,7 +59,8 @@ func (o *order) key(s *summary.Summary) float64 {
 	}
 }
 
-// priority puts a service into its class, and within that orders it by the size of its change.
+// priority returns the key for the order by priority. Services that need attention come first, then those at risk, then those that should
+// grow, and then the rest. Within each of these classes, the largest change comes first.
 func (o *order) priority(s *summary.Summary) float64 {
 	class := o.classOf(s)
 	weight := o.prices.Weight(s.Totals().Changed())
@@ -98,7 +99,8 @@ func (o *order) rowsAfter(token string, services []*summary.Summary, sidecars ma
 	rows := make([]row, 0, len(services))
 	for _, service := range services {
 		r := row{service, o.key(service)}
-		if o.by == byAttention || o.by == byChange || o.by == byPriority { // or a healthy main container would hide a sidecar's crash loop
+		// A row takes the highest key of its sidecars. Otherwise a healthy main container would hide a sidecar's crash loop.
+		if o.by == byAttention || o.by == byChange || o.by == byPriority {
 			for _, sidecar := range sidecars[service.Service] {
 				r.key = max(r.key, o.key(sidecar))
 			}

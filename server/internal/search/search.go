@@ -1,4 +1,5 @@
-// Package search implements FleetService and AlertService on snapshots of the state.
+// Package search implements FleetService and AlertService, which search, sort and sum the services of the fleet. It works on snapshots of
+// the state, so it delays no evaluation.
 package search
 
 import (
@@ -125,7 +126,8 @@ func containsAll(name string, words []string) bool {
 	})
 }
 
-// nest splits services into rows and, by the name of their row, nested sidecars. It overwrites its argument.
+// nest puts sidecars under the row of their main container. It returns the rows, and the nested sidecars by the name of their row. A
+// sidecar keeps a row of its own if its main container is not among the services, or already has maxNested. nest overwrites its argument.
 func nest(services []*summary.Summary) (rows []*summary.Summary, nested map[string][]*summary.Summary) {
 	rows = services[:0]
 	sidecars := map[string][]*summary.Summary{}

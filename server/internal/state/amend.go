@@ -11,6 +11,12 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// Usually a recommendation is saved in ClickHouse before watchers see it. But when a hold begins, the published changes have to be
+// withdrawn at once, also while ClickHouse is down. An amendment is such an edit: it is shown first, and saved later.
+//
+// An evaluation that began before an amendment must not overwrite it. So the state has a logical clock, the epoch. An evaluation takes the
+// epoch before it reads anything, and its result is refused if the service was amended at a later epoch.
+
 // ErrOutdated says that a service was amended or recreated while it was evaluated. Evaluate it again.
 var ErrOutdated = errors.New("the evaluation is outdated")
 
@@ -43,7 +49,8 @@ func (s *State) Amend(services []string, edit func(*tidemarkv1.Recommendation) b
 	}
 }
 
-// outdate marks running evaluations as outdated, and returns the services with those first that an agent may be changing.
+// outdate marks the running evaluations of some services as outdated. It returns the known services, with those first that have a pending
+// change, because an agent may be about to apply it.
 func (s *State) outdate(services []string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -94,8 +101,8 @@ func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) b
 	}
 }
 
-// reissue gives new revisions to what was loaded. Another server has shown revisions that this one did not load, and its watchers
-// ignore lower ones.
+// reissue gives new revisions to all recommendations that this server has loaded and not changed since. It is for a watcher that has seen
+// revisions from another server which this one did not load. That watcher would ignore recommendations with lower revisions.
 func (s *State) reissue() {
 	s.reissued.Do(func() {
 		s.Amend(s.Names(), func(r *tidemarkv1.Recommendation) bool {

@@ -13,6 +13,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// The tables may hold recommendations (answers) in an older data format, which lack fields that the code relies on. This file derives those
+// fields from the reasons and the sizes when such a recommendation is read.
+
 // notStartedPrefix begins the messages of some stored reports. It says the same as their field not_started, which those from before data
 // format 21 may lack.
 const notStartedPrefix = "not started: "
@@ -63,7 +66,8 @@ func removeSelectors(r *tidemarkv1.Recommendation) (found bool) {
 	return found
 }
 
-// modesByReasons never returns the mode off, under which new pods would lose their size. A reason does not say which resource is off.
+// modesByReasons derives the modes of a recommendation from its reasons. It returns observe-only also for the reason OFF, because that
+// reason does not say which resource is off, and with the mode off new pods would lose their size.
 func modesByReasons(r *tidemarkv1.Recommendation) *tidemarkv1.Modes {
 	mode := tidemarkv1.Mode_MODE_ENFORCE
 	isForbidden := model.HasReason(r, reason.Off) || model.HasReason(r, reason.ObserveOnly)

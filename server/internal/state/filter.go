@@ -25,12 +25,13 @@ func (e *FilterError) Error() string { return e.Field + ": " + e.Description }
 
 // Filter selects services. The zero value selects all.
 type Filter struct {
-	allowed     func(service string) bool // nil allows all
-	names       map[string]bool           // those without a slash apply to every tenant
-	globs       []string
-	selector    []requirement
-	states      []tidemarkv1.RecommendationState
-	shownStates []string // a service needs one of these or one of states
+	allowed  func(service string) bool // nil allows all
+	names    map[string]bool           // those without a slash apply to every tenant
+	globs    []string
+	selector []requirement
+	states   []tidemarkv1.RecommendationState
+	// shownStates are states as a Sizing shows them. A service matches if it has one of these, or one of states.
+	shownStates []string
 	minChange   changeShares
 
 	allContainers bool // the name of a service also selects its sidecars
@@ -178,8 +179,8 @@ func (l label) Has(string) bool              { return l.exists }
 func (l label) Get(string) string            { return l.value }
 func (l label) Lookup(string) (string, bool) { return l.value, l.exists }
 
-// hidesFromWatch reports whether a service is a sidecar or a node pool that the watcher has not asked for. An agent that knows nothing
-// of those might give the size to the main container, or to all pods.
+// hidesFromWatch reports whether a service is a sidecar, or one node pool of a DaemonSet, and the watcher has not asked for such services.
+// An agent that does not know them might give a sidecar's size to the main container, or a pool's size to all pods.
 func (f *Filter) hidesFromWatch(r *tidemarkv1.Recommendation) bool {
 	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
 	if isSidecar && !f.allContainers && !f.namesWith(":", r.GetService()) {
@@ -188,7 +189,8 @@ func (f *Filter) hidesFromWatch(r *tidemarkv1.Recommendation) bool {
 	return model.IsPool(r.GetLabels()) && !f.nodePools && !f.namesWith("@", r.GetService())
 }
 
-// namesWith reports whether the filter has the name of a service, or a glob for it that has a separator.
+// namesWith reports whether the filter asks for a service explicitly: by its name, or by a glob that matches it and contains the separator.
+// That is ":" for a sidecar and "@" for a node pool.
 func (f *Filter) namesWith(separator, service string) bool {
 	return f.hasName(service) || slices.ContainsFunc(f.globs, func(glob string) bool {
 		return strings.Contains(glob, separator) && nameglob.Match(glob, service)

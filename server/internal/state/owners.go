@@ -8,6 +8,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
+// Two services can point at the same Kubernetes workload, for example after the names of services have changed, or when a source of another
+// tenant names it. An agent would then resize that workload for both. This file records which workload each service claims, and decides
+// which of the services owns it.
+
 // claim is the workload that agents resize for a service. It is the one that a source has reported, or else the one that the
 // service's name implies.
 type claim struct {
@@ -16,7 +20,8 @@ type claim struct {
 	cluster, kind, container, uid string
 }
 
-// claimOf returns nil for a service whose source may not have its workload. It would take that from its true owner.
+// claimOf returns the claim of a service, or nil if the token of its source does not allow that workload. Such a service must not take the
+// workload from its true owner.
 func claimOf(service string, w *tidemarkv1.Workload, labels map[string]string) *claim {
 	if labels[model.LabelOutOfScope] != "" {
 		return nil
@@ -33,7 +38,8 @@ func newClaim(service string, w *tidemarkv1.Workload, labels map[string]string) 
 	return c
 }
 
-// competesWith reports whether an agent might resize the workload of another claim for this one.
+// competesWith reports whether an agent that applies the size of c might resize the workload of other. Both claims have the same path. The
+// relation is not symmetric, because a claim without a cluster may mean any cluster.
 func (c *claim) competesWith(other *claim) bool {
 	differ := func(a, b string) bool { return a != "" && b != "" && a != b }
 	switch {
@@ -47,12 +53,15 @@ func (c *claim) competesWith(other *claim) bool {
 		return c.cluster == other.cluster
 	case other.cluster == "":
 		return !differ(c.uid, other.uid)
-	default: // It may be in a cluster without a name. That is credible if its name is the usual one, or agents can check its UID.
+	// Only other names a cluster. c may be in a different cluster that has no name. That is believed if c's service is named after its
+	// workload, as is the default, or if c has another UID, which agents can check.
+	default:
 		return c.path != c.main && (c.uid == "" || c.uid == other.uid)
 	}
 }
 
-// setClaim replaces the claim of a record; nil removes it. A claim keeps its turn while its path stays. s.mu must be held.
+// setClaim replaces the claim of a record; nil removes it. A claim keeps its position among the claims of a workload while its path and
+// cluster stay the same. s.mu must be held.
 func (s *State) setClaim(r *record, next *claim) {
 	if r.claim != nil && next != nil && r.claim.path == next.path && r.claim.cluster == next.cluster {
 		*r.claim = *next
@@ -72,24 +81,25 @@ func (s *State) setClaim(r *record, next *claim) {
 
 // Owner returns the other service that a service's workload belongs to, or "" if there is none.
 //
-// A workload belongs to the service that had it first, so that no source can take it away or have it put on hold. The order of
-// arrival is lost in a restart, but the stored recommendations of the later services say that it was taken.
+// A workload belongs to the service that claimed it first, so that no source can take it away or have it put on hold. The order of arrival
+// is lost in a restart. But the stored recommendations of the later services have the reason WORKLOAD_TAKEN, and such a service comes after
+// one without that reason.
 func (s *State) Owner(service string, w *tidemarkv1.Workload, labels map[string]string) string {
 	own := newClaim(service, w, labels)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	isTaken := func(c *claim) bool { return s.records[c.service].summary.HasReason(reason.WorkloadTaken) }
 	claims := s.claims[own.path]
-	turn := slices.IndexFunc(claims, func(c *claim) bool { return c.service == service && c.cluster == own.cluster })
+	position := slices.IndexFunc(claims, func(c *claim) bool { return c.service == service && c.cluster == own.cluster })
 	for i, other := range claims {
 		if !own.competesWith(other) {
 			continue
 		}
-		isFirst := turn < 0 || i < turn
-		if turn >= 0 && isTaken(other) != isTaken(claims[turn]) {
+		isFirst := position < 0 || i < position
+		if position >= 0 && isTaken(other) != isTaken(claims[position]) {
 			isFirst = !isTaken(other)
 		}
-		if isFirst && (other.competesWith(own) || turn < 0 || isTaken(claims[turn]) || s.records[service].pending) {
+		if isFirst && (other.competesWith(own) || position < 0 || isTaken(claims[position]) || s.records[service].pending) {
 			return other.service
 		}
 	}

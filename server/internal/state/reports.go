@@ -17,7 +17,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// pendingReport waits for the next write. Its other fields are guarded by State.writing until it is saved.
+// An agent reports what it did with a recommendation: it has applied, deferred or refused the change, or has failed. This file stores such
+// a report with the service's recommendation.
+
+// pendingReport is a report that waits for the next write. Until it is saved, its fields saved and err are guarded by State.writing.
 type pendingReport struct {
 	service string
 	report  *tidemarkv1.ScalingReport
@@ -26,10 +29,11 @@ type pendingReport struct {
 	err   error // why it cannot be saved
 }
 
-// Report keeps what an agent says it did with a recommendation. That changes no answer, so only watchers that observe are told.
+// Report stores what an agent says it did with a recommendation. That makes no new revision, so it is sent only to watchers that observe.
 //
-// Reports that arrive during a write share the next one. Otherwise the answer to an OOM kill would wait for an insert for each.
-// While changes are applied all the time, their reports wait up to six seconds for each other, as nothing is waiting for them.
+// Reports that arrive during a write share the next write. Otherwise the answer to an OOM kill would have to wait for one insert for each
+// report. While agents apply changes all the time, the reports of applied changes also wait up to six seconds to share an insert, as
+// nothing depends on them.
 func (s *State) Report(ctx context.Context, service string, report *tidemarkv1.ScalingReport) error {
 	own := &pendingReport{service: service, report: report}
 	s.mu.Lock()
@@ -104,8 +108,8 @@ func (s *State) reportChanges(batch []*pendingReport) (changes []storage.Change)
 	return changes
 }
 
-// shownReport returns the report to show with a recommendation. An agent's word that a size is applied does not stand while replicas are
-// down for lack of memory, since that agent may not watch them, or may be gone.
+// shownReport returns the report to show with a recommendation. If an agent has reported a size as applied, but replicas are still being
+// OOM-killed, the report is shown as deferred. That agent may not watch the replicas, or may be gone.
 func shownReport(r *tidemarkv1.Recommendation) *tidemarkv1.ScalingReport {
 	report := model.AsReported(r.GetScalingReport())
 	switch {
@@ -114,7 +118,9 @@ func shownReport(r *tidemarkv1.Recommendation) *tidemarkv1.ScalingReport {
 	case runsJobAtKilledSize(r):
 		return model.Overrule(report)
 	case report.GetRevision() == r.GetRevision() && isChanging(r):
-		return report // The change is newer than the reasons, and an agent that restarts would make it again.
+		// The agent has applied this revision, so the reasons describe the time before the change. If the report were shown as deferred, an
+		// agent that restarts would make the change again.
+		return report
 	case isBeingKilled(r):
 		return model.Overrule(report)
 	default:

@@ -12,7 +12,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// comparedFields are all fields of a recommendation but those that are known to drift, so a change of a new field is published.
+// Every sweep evaluates all services, and most results differ from the stored recommendation only in times and in numbers that drift. This
+// file decides whether a result is the same, so that it need not be saved or sent to watchers.
+
+// comparedFields are all fields of a recommendation but those that are known to drift. A field that is added to the proto is therefore
+// compared by default.
 var comparedFields = fieldsExcept(
 	"revision", "scaling_report", "brake_end_time", "summary", // The state sets these.
 	"triggers", "evaluate_time", "data_time", "need", "mean_replicas", "replica_growth", // These move with every evaluation.
@@ -55,7 +59,8 @@ func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
 	return slices.EqualFunc(a.GetReasons(), b.GetReasons(), sameReason) && slices.EqualFunc(a.GetCauses(), b.GetCauses(), sameCause)
 }
 
-// sameReason compares the messages only of people's decisions. Those do not drift, and name an author and an end that may be replaced.
+// sameReason compares the codes of two reasons. For a hold or a pin it also compares the messages. Those do not drift, and they name an
+// author and an end, which change when a person replaces the hold or pin.
 func sameReason(a, b *tidemarkv1.Reason) bool {
 	if a.GetCode() == reason.Hold || a.GetCode() == reason.Pinned {
 		return proto.Equal(a, b)
@@ -75,8 +80,8 @@ func sameCause(a, b *tidemarkv1.Cause) bool {
 	return sameReason(a.GetReason(), b.GetReason()) && sameReason(a.GetObstacle(), b.GetObstacle())
 }
 
-// endedTargets reports, by resource, whether an answer replaces one with temporary CPU, or with a change that was not made. If that
-// were not stored, a person's later change could pass for the old target.
+// endedTargets reports, by resource, whether the previous recommendation had temporary CPU, or a target that was never applied. The tables
+// have to record that such a target has ended. Otherwise, if a person later set the same amount, that change would be taken for Tidemark's.
 func endedTargets(before, next *tidemarkv1.Recommendation) (ended [3]bool) {
 	for _, r := range size.Resources {
 		isMade := model.SizeFromAPI(before.GetTarget()).Get(r) == model.SizeFromAPI(next.GetCurrent()).Get(r)

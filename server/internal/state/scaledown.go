@@ -10,22 +10,27 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// The brake (worker.Brake) limits how many services are scaled down within an hour. This file tracks, for each service, whether a
+// scale-down counts against that limit. It counts while it is open, which means that the target is below the current size, and for some
+// time afterwards. The end of that time is stored in the recommendation as brake_end_time.
+
 // How long a scale-down counts against the brake after it is over.
 const (
-	afterLoss       = time.Hour        // the service has lost something, or may have
+	afterLoss       = time.Hour        // the service has become smaller, or may have
 	afterWithdrawal = 5 * time.Minute  // an agent may have begun just before; its report or the new size arrives by then
-	afterRefusal    = 10 * time.Second // the agent has answered
+	afterRefusal    = 10 * time.Second // the agent has refused, so nothing has changed
 )
 
 // ScaleDown is the state of a service's latest scale-down. It is derived from the recommendation, so it survives a restart.
 type ScaleDown struct {
 	Open    bool      // the target is below the current size
-	Since   time.Time // it has been open at the current size
+	Since   time.Time // since when it has been open at the current size
 	Begun   bool      // an agent may be rolling it out
 	Refused bool
 	End     time.Time // it counts against the brake until then, and while it is open
 
-	// awaitsRelease says that only new pods get it. That may take weeks, so it counts like one that was made when its agent first said so.
+	// awaitsRelease says that only new pods get the smaller size, at the workload's next release. That may take weeks, so the scale-down
+	// counts as if it had been made when the agent first reported this.
 	awaitsRelease   bool
 	current, target size.Size
 	lastOpen        int64 // no later revision was a scale-down
@@ -52,7 +57,8 @@ func (s *State) ScaleDowns(after time.Time) map[string]ScaleDown {
 	return found
 }
 
-// notAhead returns d, or a copy whose times are no later than they can be. Others may be reading d.
+// withoutFutureTimes returns d, or a corrected copy if a clock that was ahead has set its times. It does not change d, which others may be
+// reading.
 func (d *ScaleDown) notAhead() *ScaleDown {
 	beginsAhead, endsAhead := model.IsAhead(d.Since), model.IsAhead(d.End.Add(-afterLoss))
 	if !beginsAhead && !endsAhead {
@@ -123,7 +129,7 @@ func (d *ScaleDown) stillAwaitsRelease(r *tidemarkv1.Recommendation) bool {
 	return !granted.Exceeds(target)
 }
 
-// follow sets the brake_end_time of the service's next recommendation.
+// follow sets the brake_end_time of r, the service's next recommendation. The time depends on how the scale-down d has ended, if it has.
 func (d *ScaleDown) follow(r *tidemarkv1.Recommendation) {
 	if !d.isRecent() {
 		return
@@ -142,7 +148,8 @@ func (d *ScaleDown) follow(r *tidemarkv1.Recommendation) {
 	}
 }
 
-// followReport does the same for an agent's report, which may be about a scale-down that has been withdrawn meanwhile.
+// followReport extends the brake_end_time of r if the agent's report in it says that a scale-down may have been made. The report may be
+// about a scale-down that has been withdrawn meanwhile.
 func (d *ScaleDown) followReport(r *tidemarkv1.Recommendation) {
 	report := r.GetScalingReport()
 	isLate := d != nil && report.GetRevision() < r.GetRevision() && report.GetRevision() <= d.lastOpen
@@ -154,7 +161,8 @@ func (d *ScaleDown) followReport(r *tidemarkv1.Recommendation) {
 
 func (d *ScaleDown) isRecent() bool { return d != nil && (d.Open || time.Since(d.End) < afterLoss) }
 
-// hasLost reports whether the service now has less. Replicas count only if they were to fall, as an autoscaler may own them.
+// hasLost reports whether the service now has less of any resource than when d was published. Replicas count only if the target lowered
+// them, because otherwise an autoscaler may have removed them.
 func (d *ScaleDown) hasLost(now size.Size) bool {
 	if d.target.Replicas >= d.current.Replicas {
 		now.Replicas = d.current.Replicas

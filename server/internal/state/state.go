@@ -1,5 +1,8 @@
-// Package state holds the latest recommendation of every known service and tells watchers of changes. ClickHouse is its
-// memory: a change is written there before anybody sees it. The one exception is Amend.
+// Package state holds the latest recommendation of every known service, and tells watchers of changes. A change is written to ClickHouse
+// before anybody sees it, so a new server can load all that was shown. The one exception is Amend.
+//
+// Two counters order the changes. A revision numbers each published change, and watchers resume from it. The epoch is a logical clock
+// within one process. It tells whether something was read before or after a change; see Epoch.
 package state
 
 import (
@@ -57,7 +60,7 @@ type State struct {
 	revision  int64               // of the newest change
 	began     int64               // the newest revision when the server began; tells servers apart in resume tokens
 	forgotten int64               // revision of the newest deletion that is no longer remembered
-	compacted time.Time           // when the log was
+	compacted time.Time           // when the log was last compacted
 	changed   chan struct{}
 	watchers  int
 	issued    int64 // the newest revision, shown or not
@@ -77,14 +80,16 @@ type record struct {
 	observed   int64      // epoch of the newest read that found the service, or found it gone
 	scaleDown  *ScaleDown // nil if there is no recent one
 	changing   bool       // the target is not the current size
-	mustSave   bool       // the tables lack its adjustments, without which the change would pass for a person's
-	hasReport  bool
-	deleted    bool
-	pending    bool      // known, and not evaluated yet: watchers are not told
-	signal     time.Time // arrival of the newest signal that the latest evaluation has seen
-	summary    *summary.Summary
-	claim      *claim // nil if it is deleted
-	index      int    // in State.summaries, unless it is deleted
+	// mustSave says that Complete has added adjustments which the tables lack. Without them, the history would take the change for a
+	// person's.
+	mustSave  bool
+	hasReport bool
+	deleted   bool
+	pending   bool      // known, and not evaluated yet: watchers are not told
+	signal    time.Time // arrival of the newest signal that the latest evaluation has seen
+	summary   *summary.Summary
+	claim     *claim // nil if it is deleted
+	index     int    // in State.summaries, unless it is deleted
 }
 
 type change struct {
@@ -92,7 +97,7 @@ type change struct {
 	service  string
 }
 
-// Answer is a recommendation, and the arrival of the newest signal that it takes into account.
+// Answer is the result of an evaluation: a recommendation, and the arrival time of the newest signal that it takes into account.
 type Answer struct {
 	*tidemarkv1.Recommendation
 	Signal time.Time
@@ -167,7 +172,8 @@ func (s *State) addLocked(epoch int64, service storage.Service) {
 	}
 	pending.Summary = sentence.Summarize(pending)
 	encoded, err := proto.Marshal(pending)
-	if err != nil { // a name that is no text, which ClickHouse is asked to replace
+	// Only a name that is not valid UTF-8 fails here, and the queries ask ClickHouse to replace such bytes.
+	if err != nil {
 		return
 	}
 	added := &record{encoded: encoded, pending: true, amended: s.amended, observed: epoch, summary: summary.New(pending, encoded, summary.Evaluation{})}
@@ -275,8 +281,10 @@ func (s *State) DeleteAsOf(ctx context.Context, epoch int64, services ...string)
 	return cmp.Or(err, outdated)
 }
 
-// write saves what choose returns and then shows it. Changes without a revision get a new one. All of that happens under
-// one lock, one batch after the other: a watcher that had seen a later revision would else miss an earlier one.
+// write saves the changes that choose returns, and then publishes them. Changes without a revision get a new one. If an amendment overtakes
+// the write, choose is called again. shown, if not nil, is called under s.mu when the changes are published.
+//
+// Writes run one after the other. Otherwise a watcher that had seen a later revision would miss an earlier one.
 func (s *State) write(ctx context.Context, choose func() ([]storage.Change, error), shown func()) error {
 	select {
 	case s.writing <- struct{}{}:
@@ -393,7 +401,8 @@ func (s *State) show(c storage.Change) {
 	}
 }
 
-// replace returns the new record of a service, which counts as relabelled. s.mu must be held.
+// replace stores a change as the new record of its service, and returns that record. It marks the labels as changed at this revision, which
+// the caller undoes if they are the same. s.mu must be held.
 func (s *State) replace(c storage.Change) *record {
 	service, revision := c.Recommendation.GetService(), c.Recommendation.GetRevision()
 	old := s.records[service]
@@ -436,8 +445,8 @@ func (s *State) isUnsaved(service string) bool {
 	return s.unsaved[service]
 }
 
-// beginDeletion notes that a known service was found gone, and forgets it at once if it was never evaluated. It returns ErrOutdated if
-// the service was found after epoch.
+// beginDeletion records that a known service was found gone, and forgets it at once if it was never evaluated. It returns ErrOutdated if a
+// read that began after epoch has found the service.
 func (s *State) beginDeletion(service string, epoch int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -476,7 +485,7 @@ func (s *State) compact() {
 	})
 }
 
-// find returns a copy of the record of a service, and what it holds.
+// find returns a copy of the record of a service, and its decoded recommendation.
 func (s *State) find(service string) (record, *tidemarkv1.Recommendation, error) {
 	s.mu.Lock()
 	r := s.records[service]
@@ -569,9 +578,10 @@ func (s *State) IsOutgrownBy(service string, memoryBytes int64) bool {
 
 func (r *record) exists() bool { return r != nil && !r.deleted }
 
-// HasSeen reports whether the latest evaluation of a service took into account what had arrived by then.
+// HasSeen reports whether the latest evaluation of a service took into account a signal that arrived at the given time.
 //
-// The newest signal that it has seen usually tells that. If a clock that was ahead has dated that signal, the time of the evaluation has to.
+// It usually compares that time with the newest signal that the evaluation has seen. If a clock that was ahead has dated that signal, it
+// would hide all real signals until its time has come. The time of the evaluation decides then.
 func (s *State) HasSeen(service string, arrival time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,6 +7,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
+// This file answers questions about the whole fleet, such as counts and alerts. It uses the summary that the state keeps for each service,
+// so it decodes no recommendation.
+
 // Summaries returns a snapshot of all known services, in no order. It holds the lock only to copy a pointer for each, so
 // whatever looks at the whole fleet begins here and delays no evaluation.
 func (s *State) Summaries() []*summary.Summary {
@@ -23,7 +26,7 @@ func (s *State) addSummary(r *record) {
 	s.names = nil
 }
 
-// removeSummary gives the place of a record to the last one. s.mu must be held.
+// removeSummary removes the summary of a record from s.summaries, by moving the last one into its position. s.mu must be held.
 func (s *State) removeSummary(r *record) {
 	last := len(s.summaries) - 1
 	s.summaries[r.index] = s.summaries[last]
@@ -33,7 +36,7 @@ func (s *State) removeSummary(r *record) {
 	s.names = nil
 }
 
-// ForgetRescues stops counting the rescues that services have had, as their signals have been discarded.
+// ForgetRescues keeps the past raises of some services from counting for the alarm about mass raises, as their signals have been discarded.
 func (s *State) ForgetRescues(services []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

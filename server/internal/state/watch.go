@@ -11,11 +11,15 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file streams recommendations to watchers, such as agents. The state keeps a log of changes by revision, and each watcher has a
+// cursor in it. A watcher that has caught up gets a resume token, "BEGAN.REVISION". BEGAN is the newest revision at the start of this
+// server, and tells servers apart. With that token, a watcher that reconnects gets only what it has missed, in place of a snapshot.
+
 const (
 	chunk     = 1000 // how many changes a stream reads at once
 	heartbeat = 10 * time.Second
 
-	// unsavedMark and the ID of the state end a resume token while amendments are not saved.
+	// unsavedMark and the ID of the state are appended to a resume token while the state shows amendments that are not in ClickHouse yet.
 	unsavedMark = ".unsaved."
 )
 
@@ -39,8 +43,8 @@ func (s *State) Watch(
 	return s.follow(ctx, filter, o, known, 0, send)
 }
 
-// follow sends the records after the cursor. Removals up to the revision known are left out, as the reader does not need them.
-// Each watcher has a cursor and no buffer, so a slow one costs the others nothing.
+// follow sends the records after the cursor, and then every change. Removals up to the revision known are left out, because the watcher has
+// already heard of them, or has never had those services. Each watcher has a cursor and no buffer, so a slow one costs the others nothing.
 func (s *State) follow(
 	ctx context.Context, filter *Filter, o *observer, known, cursor int64, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {
@@ -64,7 +68,7 @@ func (s *State) follow(
 		if len(records) == chunk {
 			continue
 		}
-		// A token from the middle of a catch-up would hide removals from whoever resumes there.
+		// Send a resume token only after the watcher has caught up. A watcher that resumed from the middle would miss removals.
 		cursor, known = head, head
 		if err := send(s.synced(head)); err != nil {
 			return err
@@ -78,13 +82,14 @@ func (s *State) follow(
 	}
 }
 
-// observer is a watcher that is also told of reports. They make no new revision, so its cursor does not find them.
+// observer is a watcher that applies nothing, and is also sent the reports of agents. A report makes no new revision, so the observer's
+// cursor does not find it.
 type observer struct {
 	reported map[string]bool // the services that it has yet to be sent; guarded by State.mu
 }
 
-// addWatcher returns nil for a watcher that may apply what it is sent. Only those are counted, because people alert on a count of 0 to
-// find out that their agent is gone.
+// addWatcher registers a watcher, and returns its observer if it only observes. Otherwise it returns nil, and counts the watcher. Observers
+// are not counted, because people alert on a count of 0 to find out that their agent is gone.
 func (s *State) addWatcher(filter *Filter, resumed bool) *observer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,7 +147,8 @@ type namedRecord struct {
 	isReport bool // only its report is new
 }
 
-// event returns what to tell a reader about a record: nothing if the service does not match and the reader cannot know it.
+// event returns what to send to a watcher for a record: the recommendation if it matches the filter, a removal if the watcher may still
+// have an earlier one that matched, and otherwise nil.
 func (r *namedRecord) event(filter *Filter, known int64) (*tidemarkv1.WatchRecommendationsResponse, error) {
 	if !filter.MatchesName(r.service) {
 		return nil, nil
@@ -190,8 +196,8 @@ func (s *State) after(cursor int64) (records []namedRecord, head int64, changed 
 	return records, s.revision, s.changed
 }
 
-// enter returns the revision up to which a new watcher knows everything. It has to start anew if its token is too
-// old, or comes from a server that went on after another one had taken over.
+// resumePosition returns the revision from which a new watcher goes on. resumed is false if the watcher needs a snapshot, because its token
+// is invalid or too old, or comes from a server that went on after another one had taken over.
 func (s *State) enter(token string) (known int64, resumed bool) {
 	if s.isAhead(token) {
 		s.reissue()
@@ -209,7 +215,8 @@ func (s *State) enter(token string) (known int64, resumed bool) {
 	return revision, true
 }
 
-// isAhead reports whether a token comes from a server that could not save all it showed, or went on after this one took over.
+// hasSeenUnknownRevisions reports whether the holder of a token may have revisions that this server has not loaded. That is so if the token
+// comes from another server that could not save all that it showed, or that went on after this one took over.
 func (s *State) isAhead(token string) bool {
 	if _, id, ok := strings.Cut(token, unsavedMark); ok {
 		return id != s.id

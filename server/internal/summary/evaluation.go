@@ -14,8 +14,9 @@ import (
 
 const slotsPerDay = int64(24 * time.Hour / recommender.SlotLength)
 
-// Evaluation is what the latest evaluation saw, which may have confirmed an older recommendation. It is not stored, so it is zero
-// until this server has evaluated the service.
+// Evaluation holds what the latest evaluation of a service saw, such as its mean and peak usage. An evaluation that changes nothing stores
+// no new recommendation, so these values can be newer than the recommendation. They are kept only in memory, and are zero until this server
+// has evaluated the service.
 type Evaluation struct {
 	evaluateTime, dataTime      int64 // Unix time in nanoseconds
 	meanReplicas, replicaGrowth float64
@@ -26,7 +27,7 @@ type Evaluation struct {
 // Usage summarizes the history of a service.
 type Usage struct {
 	HasUsage        bool // there is usage of CPU or memory
-	IsSizable       bool // there is a day of it, so that the service could be scaled down
+	IsSizable       bool // there is a day of usage, so that the service could be scaled down
 	IsAboveRequest  bool // see ServiceSummary.above_request
 	PeakCPUMillis   int32
 	PeakMemoryBytes int64
@@ -52,7 +53,8 @@ func (s *Summary) Evaluated(r *tidemarkv1.Recommendation, usage *Usage) *Summary
 	return &next
 }
 
-// IsOutgrownBy reports whether a sample of memory is above a request that follows the usage, and news to the latest evaluation.
+// IsOutgrownBy reports whether a sample of memory calls for a new evaluation. That is so if the memory request follows the usage, and the
+// sample is above both that request and the usage that the latest evaluation saw.
 func (s *Summary) IsOutgrownBy(memoryBytes int64) bool {
 	return s.followedMemory > 0 && memoryBytes > max(s.Current.MemoryBytes, s.followedMemory)
 }
@@ -71,7 +73,8 @@ func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth flo
 	isPool := model.IsPool(labels)
 	for i := range h.Usage {
 		slot, share := &h.Usage[i], 1.0
-		if replicas := int64(max(slot.CPUReplicas, slot.MemoryReplicas)); isPool && replicas > h.Current.Replicas { // It may be that of all pools.
+		// The service of a DaemonSet's node pool may have inherited this slot from the service for all pods. Count only its own share.
+		if replicas := int64(max(slot.CPUReplicas, slot.MemoryReplicas)); isPool && replicas > h.Current.Replicas {
 			share = float64(h.Current.Replicas) / float64(replicas)
 		}
 		if total := max(slot.CPUTotalMillis, slot.CPUMillis); slot.CPUReplicas > 0 && total <= size.MaxCPUMillis {
@@ -93,7 +96,8 @@ func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth flo
 	}
 	usage.LastHour, usage.IsAboveRequest = lastHour(h), isAboveRequest(h, peakMemory)
 	usage.Saved, usage.StillReserved = freedSinceFirst(h, labels, replicaGrowth)
-	if model.IsSplit(labels) { // Its pods count in their node pools.
+	// This DaemonSet also has a service for each node pool, and its pods are counted there.
+	if model.IsSplit(labels) {
 		usage.Mean, usage.Saved, usage.StillReserved = savings.Amount{}, savings.Amount{}, savings.Amount{}
 	}
 	if len(h.Signals) > 0 {
@@ -103,8 +107,8 @@ func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth flo
 	return usage
 }
 
-// isAboveRequest reports whether a node might evict a replica for its memory. The request of a service without data may follow the last
-// day on purpose, so only its peak of that day counts.
+// isAboveRequest reports whether a replica has used more memory than it requests, so that a node might evict it. peak is the highest usage
+// in the history. The request of a stateless service may be meant to cover only the last day, so there only the peak of that day counts.
 func isAboveRequest(h *recommender.History, peak int64) bool {
 	if request := h.Current.MemoryBytes; request == 0 || peak <= request {
 		return false
@@ -131,9 +135,11 @@ func lastHour(h *recommender.History) (mean savings.Amount) {
 	return mean
 }
 
-// freedSinceFirst returns how much less the replicas reserve than they would with the oldest size, and what they have given up
-// beyond that but still reserve for init containers. A request that was unknown or missing then is left out. The growth is the share
-// of replicas that an autoscaler has added for the smaller size.
+// freedSinceFirst returns how much less the replicas reserve than they would with the oldest size in the history. A pod reserves at least
+// the requests of its init containers, so a part of a scale-down may free nothing. That part is stillReserved.
+//
+// A request that was unknown or missing in the oldest size is left out. replicaGrowth is the share of replicas that an autoscaler has added
+// because of the smaller size.
 func freedSinceFirst(h *recommender.History, labels map[string]string, replicaGrowth float64) (freed, stillReserved savings.Amount) {
 	if len(h.Changes) == 0 {
 		return freed, stillReserved

@@ -8,6 +8,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file reads the labels and the namespace of a service directly from the protobuf encoding of its recommendation.
+
 // The field numbers of Recommendation.labels and workload, of Workload.namespace, and of the entries of any map.
 const (
 	labelsField    = 11

@@ -69,7 +69,7 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 	s.HasGroups, s.meanReplicas, s.initFollows = len(r.GetGroups()) > 0, r.GetMeanReplicas(), savings.InitFollows(r)
 	s.lacksMemory, s.replicaGrowth = lacksMemory(r), r.GetReplicaGrowth()
 	s.IsPool, s.IsSplit, s.withheld = model.IsPool(r.GetLabels()), model.IsSplit(r.GetLabels()), savings.WithheldOf(r)
-	if slices.Contains(codes, reason.SizedElsewhere) { // The service that sizes its pods also tells of their trouble.
+	if slices.Contains(codes, reason.SizedElsewhere) { // Another service sizes its pods, and has the alerts about them.
 		s.attention = tidemarkv1.Attention_ATTENTION_UNSPECIFIED
 		return s
 	}
@@ -96,10 +96,10 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 
 // lacksMemory reports whether a service should have more memory now. A raise for a pin or a minimum says nothing about its need.
 func lacksMemory(r *tidemarkv1.Recommendation) bool {
-	isPlanned := slices.ContainsFunc(r.GetCauses(), func(cause *tidemarkv1.Cause) bool {
+	isOverride := slices.ContainsFunc(r.GetCauses(), func(cause *tidemarkv1.Cause) bool {
 		return cause.GetResource() == model.ResourceKey(size.Memory) && reason.IsPlanned(cause.GetReason().GetCode())
 	})
-	return !isPlanned && r.GetRecommended().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes()
+	return !isOverride && r.GetRecommended().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes()
 }
 
 // unwantedEvictor returns the node autoscaler that may evict the pods of a service whose policy allows no disruption, or "".
@@ -113,7 +113,8 @@ func unwantedEvictor(r *tidemarkv1.Recommendation) string {
 	return r.GetLabels()[labelname.EvictableBy]
 }
 
-// addRefusal adds an agent's refusal to another alert. It may be why the kills go on.
+// addRefusal appends an agent's refusal of the change to the service's alert, if that is about something else. The refusal may be why OOM
+// kills go on.
 func (s *Summary) addRefusal(r *tidemarkv1.Recommendation) {
 	refusal := model.Refusal(r)
 	switch {
@@ -128,7 +129,7 @@ func (s *Summary) addRefusal(r *tidemarkv1.Recommendation) {
 	}
 }
 
-// heldShortage returns the reason which says that a service suffers, if the raise that would end that is held back.
+// heldShortage returns the reason which says that a service lacks CPU or memory, if the raise that would end the shortage is held back.
 func heldShortage(r *tidemarkv1.Recommendation) *tidemarkv1.Reason {
 	for _, why := range r.GetReasons() {
 		if !reason.IsShortage(why.GetCode()) {
@@ -193,8 +194,8 @@ func LargestRecommendedChange(r *tidemarkv1.Recommendation) float64 {
 	return max(LargestChange(r), model.LargestChange(model.SizeWithGroups(r), recommended), provisional)
 }
 
-// Totals returns what the replicas request on average, at the current and at the recommended size. Those of a split DaemonSet count in
-// its pools.
+// Totals returns what the replicas request on average, at the current and at the recommended size. It is zero for a DaemonSet that also has
+// a service for each node pool, because its pods are counted there.
 func (s *Summary) Totals() savings.Totals {
 	if s.IsSplit {
 		return savings.Totals{}
@@ -223,7 +224,8 @@ func (s *Summary) Policy() string { return s.policy.Value() }
 // ShownState returns the state as a Sizing has it.
 func (s *Summary) ShownState() string { return s.shownState.Value() }
 
-// Attention returns why somebody should look at the service. Once it has the memory that it lacked, any other trouble comes first.
+// Attention returns why somebody should look at the service. A crash loop comes first, and then having run out of memory within the last
+// day. But once the service has the memory that it lacked, any other cause comes before that.
 func (s *Summary) Attention(now time.Time) tidemarkv1.Attention {
 	if s.attention == tidemarkv1.Attention_ATTENTION_CRASH_LOOP {
 		return s.attention
@@ -237,7 +239,8 @@ func (s *Summary) Attention(now time.Time) tidemarkv1.Attention {
 	return s.attention
 }
 
-// IsRescued reports whether the service has recently run out of memory, has got what it needs since, and has no other trouble.
+// IsRescued reports whether the service has recently run out of memory, has got the memory that it needs since, and needs no attention for
+// another cause.
 func (s *Summary) IsRescued(now time.Time) bool {
 	return s.Attention(now) == tidemarkv1.Attention_ATTENTION_OUT_OF_MEMORY && s.hasGotMemory()
 }

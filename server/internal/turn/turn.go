@@ -1,12 +1,13 @@
-// Package turn lets only one of the servers on the same tables scale down. Each has a brake of its own, so together they would allow
-// several times its number.
+// Package turn makes sure that only one of the servers on the same tables scales services down. That server has the turn. Each server has
+// its own brake, the hourly limit on scale-downs, so two servers together would allow twice as many.
 //
-// The servers agree through the table servers, without comparing clocks:
+// The servers agree through the ClickHouse table servers, without comparing clocks:
 //
-//   - A server that finds no active row of another writes its own as active, and reads the table again. If there is still no other, it
-//     has the turn. Of two that do this at the same moment, at least one sees the other. That also holds on replicated tables,
-//     where each read waits for the rows of the other replicas.
-//   - A server that finds another active row writes its own as inactive, again and again. That asks the other whether it still runs.
+//   - A server that finds no active row of another writes its own as active, and reads the table again. If there is still no other, it has
+//     the turn. Of two that do this at the same moment, at least one sees the other. That also holds on replicated tables, where each read
+//     waits for the rows of the other replicas.
+//   - A server that finds the active row of another, its rival, writes its own row as inactive, again and again. Each such row is a
+//     question: it asks the rival whether it still runs.
 //   - The server that has the turn answers each new row by repeating its own. So a server that is alone writes nothing after its start.
 //   - A server that stops writes its row as inactive. For one that has crashed, the next server does that when it gets no answer.
 package turn
@@ -25,8 +26,8 @@ const (
 	Interval = 2 * time.Second
 	// maxQuestions is how often a server is asked in vain before it counts as gone.
 	maxQuestions = 10
-	// Validity is how long after the start of a call of Take no other server can take the turn. It is less than maxQuestions take,
-	// because a poll may be a few seconds behind the table.
+	// Validity is how long after the start of a call of Take no other server can take the turn. It is shorter than the time that
+	// maxQuestions questions take, because a poll may be a few seconds behind the table.
 	Validity = 15 * time.Second
 )
 
@@ -110,10 +111,11 @@ func (t *Turn) negotiate(ctx context.Context) error {
 	return t.claim(ctx, rivals)
 }
 
-// mayBeRunning reports whether the server of an active row has to be waited for.
+// mayBeRunning reports whether this server has to wait for the server of an active row.
 //
-// A server that starts at the address of another, or has won its Lease, has replaced it. Host names and Leases may repeat in other
-// networks, though. The other server then finds its row inactive within seconds, and waits in its turn.
+// A server that starts at the address of another, or has won its Lease, has replaced that server, and does not wait. That can be wrong,
+// because host names and Leases may repeat in other networks. The other server then finds its row inactive within seconds, and is the one
+// that waits.
 func (t *Turn) mayBeRunning(other clickhouse.Server) bool {
 	isPredecessor := other.Name == t.self.Name || (other.Lease != "" && other.Lease == t.self.Lease)
 	if isPredecessor && !t.hasWritten {

@@ -15,9 +15,12 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// Raises are never braked. An alarm tells a person when there are too many, whatever has asked for them.
+// The brake limits scale-downs, but nothing limits raises, because a service may need one to survive. A faulty source could therefore raise
+// a whole fleet. This file has the alarm for that case: the status shows a problem when too many services get a raise within an hour,
+// whatever has asked for them.
 
-// raiseTime returns since when a decision's raise of CPU or memory counts for the alarm, as Unix time in milliseconds, or 0.
+// raiseTime returns the time at which a decision's raise of CPU or memory counts for the alarm, as Unix time in milliseconds. It returns 0
+// if the decision has no raise that counts.
 func (w *Worker) raiseTime(service string, h *storage.History, p *recommender.Policy, d *recommender.Decision) (since int64) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if d.Target.Get(r) <= d.Current.Get(r) || isRoutine(p, d, r) {
@@ -32,7 +35,8 @@ func (w *Worker) raiseTime(service string, h *storage.History, p *recommender.Po
 			return h.Now.UnixMilli()
 		case a.Cause == reason.KilledForMemory && len(h.Signals) > 0 && h.Now.Sub(h.Signals[len(h.Signals)-1].Time) > recommender.Window:
 			// A new source reports the kills of months at once.
-		case a.Urgent: // These two times are stored, so the alarm outlasts a restart.
+		// This case and the next use times that are stored, so the alarm outlasts a restart.
+		case a.Urgent:
 			since = max(since, h.SignalArrival.UnixMilli())
 		case a.Cause == reason.EngineSetting:
 			since = max(since, time.UnixMicro(latest.GetRevision()).UnixMilli())
@@ -41,7 +45,7 @@ func (w *Worker) raiseTime(service string, h *storage.History, p *recommender.Po
 	return since
 }
 
-// isRoutine reports whether a raise only follows the load or a plan, as those of a whole fleet do every morning.
+// isRoutine reports whether a raise only follows the load, a pin or a minimum. A whole fleet may get such raises every morning.
 func isRoutine(p *recommender.Policy, d *recommender.Decision, r size.Resource) bool {
 	switch {
 	case reason.IsPlanned(d.Adjustment(r).Cause):
@@ -57,9 +61,9 @@ func isRoutine(p *recommender.Policy, d *recommender.Decision, r size.Resource) 
 	}
 }
 
-// DescribeMassRescues returns a sentence if more than the brake's share of the fleet was offered a raise within the last hour, or else one
-// for each tenant where that is so. A faulty source is then more likely than so many services that need more at once. A share of 0
-// turns the check off.
+// DescribeMassRescues returns a sentence if more than the brake's share of the fleet got a higher target within the last hour. Otherwise it
+// returns one for each tenant where that is so. A faulty source is then more likely than so many services that need more at once. A share
+// of 0 turns the check off.
 func DescribeMassRescues(share float64, all []*summary.Summary) (sentences []string) {
 	if share == 0 {
 		return nil
@@ -72,7 +76,7 @@ func DescribeMassRescues(share float64, all []*summary.Summary) (sentences []str
 		}
 	}
 	describe := func(budget, pattern string) string {
-		return fmt.Sprintf("%d of the %d services in %q were offered more memory or CPU within an hour: "+
+		return fmt.Sprintf("%d of the %d services in %q got a target with more memory or CPU within an hour: "+
 			"if a source is at fault, stop it and run `tidemark discard`", rescued[budget], b.services[budget], pattern)
 	}
 	if rescued[fleetBudget] > b.capacity(fleetBudget) {

@@ -11,14 +11,18 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// Workers read up to 500 services in one batch. A small or busy ClickHouse may lack the time or the memory for that. This file halves the
+// size of batches when that happens, and lets it grow again later.
+
 const (
 	// slowRead is the time from which reading a batch makes the later ones smaller.
 	slowRead = 15 * time.Second
 	// growAfter is how long batches stay small before twice their size is tried.
 	growAfter = time.Minute
-	// limitLifetime is when a limit ends anyway, as batches that are never full do not show whether larger ones would succeed.
+	// limitLifetime is the time after which a limit ends in any case. Batches that are never full do not show whether larger ones would
+	// succeed.
 	limitLifetime = time.Hour
-	// probeTimeout is how long ClickHouse may take to say that it knows nothing about probeService.
+	// probeTimeout is how long ClickHouse may take for the smallest query, which reads probeService. No such service exists.
 	probeTimeout = 10 * time.Second
 	probeService = "tidemark/is-clickhouse-there"
 )
@@ -32,7 +36,7 @@ type batchLimit struct {
 	cause   error
 }
 
-// of returns the size of the next batch.
+// of returns the size of the next batch, given the configured size.
 func (l *batchLimit) of(most int) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -42,7 +46,7 @@ func (l *batchLimit) of(most int) int {
 	return min(l.size, most)
 }
 
-// halve notes that a batch of a size was too much.
+// halve lowers the limit to half the size of a batch that was too large.
 func (l *batchLimit) halve(size int, cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -89,7 +93,8 @@ func (w *Worker) Slowness() string {
 		l.size, l.cause)
 }
 
-// overload is an error for which the size of a batch is to blame, or its only service.
+// overload is the error of a query that ClickHouse could not answer although it answers others. The batch was too large, or its only
+// service has too much data.
 type overload struct{ cause error }
 
 func (o overload) Error() string {
@@ -101,7 +106,8 @@ func (o overload) Is(target error) bool {
 	return target == queue.ErrTransient && clickhouse.IsShortOfMemory(o.cause)
 }
 
-// blame returns an overload if a query has run out of time or memory while a small one succeeds. Otherwise it returns the error.
+// classifyOverload tells a batch that is too large from an outage. It returns an overload if a query has run out of time or memory while a
+// small one succeeds. Otherwise it returns the error as it is.
 func (w *Worker) blame(ctx context.Context, err error) error {
 	if !clickhouse.IsOverload(err) || ctx.Err() != nil {
 		return err

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// startTimeout is how long a scale-down may wait for an agent while others wait for its place. It counts for five more
-	// minutes, so the next one has the place within the hour.
+	// startTimeout is how long a scale-down may wait for an agent while others wait for its place in the Brake. After it is withdrawn, it
+	// counts for five more minutes, so the next service gets the place within the hour.
 	startTimeout = 54 * time.Minute
 	// rolloutTimeout is the same for a scale-down that has begun.
 	rolloutTimeout = 6 * time.Hour
@@ -36,12 +36,12 @@ var braked = recommender.Reason{
 
 // Brake limits how many services are scaled down within any hour, so that wrong usage data cannot shrink a whole fleet.
 //
-// Each of its budgets has a number of places. A service has one in all of its budgets while its target is below its current size,
-// because an agent may apply that at any moment, and afterwards until state.ScaleDown.End. Other services wait in the order of
-// their arrival.
+// The fleet and each tenant have a budget, which is a number of places: with a share of 5 %, 1,000 services have 50. A service needs a
+// place in all of its budgets before its scale-down is published. It keeps the place while its target is below its current size, because an
+// agent may apply that at any moment, and afterwards until state.ScaleDown.End. Other services wait in the order of their arrival.
 //
-// Services without an agent get only the places that no other waits for. They still need one, because a program that polls, or an agent
-// that starts, may apply their targets.
+// Services without an agent get only the places that no other service waits for. They still need one, because a program that polls, or an
+// agent that starts, may apply their targets.
 type Brake struct {
 	share float64 // of all services; 0 is no limit
 
@@ -66,8 +66,8 @@ func NewBrake(share float64, lowered map[string]time.Time) *Brake {
 	return b
 }
 
-// CountOthers gives places to the scale-downs that another server has offered, given when it first did. Agents may have applied them
-// later than that, so each counts as if it had waited for an hour, or until now.
+// CountOthers gives places to the scale-downs that another server has published. lowered says when it first published each. Agents may have
+// applied them later than that, so each counts as if it had been applied an hour later, or now if that is earlier.
 func (b *Brake) CountOthers(lowered map[string]time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -80,7 +80,8 @@ func (b *Brake) CountOthers(lowered map[string]time.Time) {
 // RestoreBrake fills the brake from the loaded state. It withdraws the scale-downs that do not fit, such as after a restart with
 // a lower --brake.
 func (w *Worker) RestoreBrake() {
-	// It is not stored how much usage a service has, so here any counts. New places wait for the evaluations.
+	// Budgets usually count only the services with a day of usage, but that is not stored. So count all that have a recommendation here.
+	// ReviewBrake counts properly, so new places are given out only as the services are evaluated.
 	budgets := newBudgets(w.Brake.share, w.State.Summaries(), func(s *summary.Summary) bool { return s.Revision > 0 })
 	excess := w.Brake.restore(w.State.ScaleDowns(time.Now().Add(-time.Hour)), w.State.HeldBy(reason.Brake), budgets)
 	w.amend(excess, func(s subject, d *recommender.Decision) { d.Brake(s.policy(w.Policies()), braked) })
@@ -145,15 +146,16 @@ func (w *Worker) onlyAwaitsRelease(service string, d *recommender.Decision) bool
 // isSoleLeader reports whether places may be given out. A second leader would give out the same ones.
 func (w *Worker) isSoleLeader() bool { return w.IsSoleLeader == nil || w.IsSoleLeader() }
 
-// admit reports whether a service has or gets a place. If not, it waits. It overtakes nobody, as places become free only in a
-// review, which offers them to the waiting services.
+// admit reports whether a service has or gets a place. If not, the service joins the queue. It cannot overtake a waiting service, because
+// places become free only in ReviewBrake, which gives them to the waiting services first.
 func (b *Brake) admit(service string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if _, ok := b.evicted[service]; ok {
 		return false
 	}
-	// After a restart there are more places than the capacity, as a precaution. None of them may be used again.
+	// After a restart, all recent scale-downs keep a place as a precaution, so there may be more places than a budget allows. While that is
+	// so, even a service that has a place must wait.
 	needed := 1
 	if _, hasPlace := b.places[service]; hasPlace {
 		needed = 0
@@ -167,7 +169,7 @@ func (b *Brake) admit(service string) bool {
 	return true
 }
 
-// holds reports whether a service is waiting for a place.
+// isWaiting reports whether a service is waiting for a place, or has had to give up its place.
 func (b *Brake) holds(service string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -251,7 +253,7 @@ func (b *Brake) count(scaleDowns map[string]state.ScaleDown, budgets budgets) {
 	}
 }
 
-// admitWaiting gives the free places to the waiting services that are not skipped, and returns those.
+// admitWaiting gives the free places to the waiting services that are not skipped, and returns the services that got one.
 func (b *Brake) admitWaiting(exists func(string) bool, skipped map[string]bool) (admitted []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -270,7 +272,8 @@ func (b *Brake) admitWaiting(exists func(string) bool, skipped map[string]bool) 
 	return admitted
 }
 
-// review returns the services that may queue again or have lost their place, and need an evaluation.
+// review takes places from scale-downs that have no agent or make no progress, if other services wait for them. It returns the services
+// that need an evaluation, because they have lost their place or may queue again.
 func (b *Brake) review(scaleDowns map[string]state.ScaleDown, unserved map[string]bool) (changed []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -288,9 +291,9 @@ func (b *Brake) review(scaleDowns map[string]state.ScaleDown, unserved map[strin
 	return append(changed, b.evict(scaleDowns, func(_ string, d state.ScaleDown) bool { return isStalled(d) }, nil)...)
 }
 
-// evict takes as many places from the scale-downs that must yield as services are waiting for in their budgets. Waiting services that
-// are skipped do not count. b.mu must be held.
-func (b *Brake) evict(scaleDowns map[string]state.ScaleDown, mustYield func(string, state.ScaleDown) bool, skipped map[string]bool) (evicted []string) {
+// revokePlaces takes places from the scale-downs for which mustYield is true, the oldest first. It takes only as many as services are
+// waiting for in their budgets. Waiting services that are skipped do not count. b.mu must be held.
+func (b *Brake) evict(scaleDowns map[string]state.ScaleDown, mustYield func(string, state.ScaleDown) bool, skipped map[string]bool) (revoked []string) {
 	now := time.Now()
 	stalled := maps.Clone(scaleDowns)
 	maps.DeleteFunc(stalled, func(service string, d state.ScaleDown) bool {
@@ -305,7 +308,8 @@ func (b *Brake) evict(scaleDowns map[string]state.ScaleDown, mustYield func(stri
 			wanted[budget]++
 		}
 	}
-	// A place that is free only in an hour does not make up for one that could be free in minutes.
+	// Count the revoked places that will become free, so that no more are revoked than needed. Count those that will be free within minutes
+	// separately: a place that is free only in an hour is no reason to spare one that could be free sooner.
 	comingSoon, coming := map[string]int{}, map[string]int{}
 	freesSoon := func(service string) bool {
 		return !scaleDowns[service].Begun && scaleDowns[service].End.Sub(now) <= time.Hour-startTimeout
@@ -329,10 +333,10 @@ func (b *Brake) evict(scaleDowns map[string]state.ScaleDown, mustYield func(stri
 		if slices.ContainsFunc(b.budgets.of(service), func(budget string) bool { return wanted[budget] > expected[budget] }) {
 			expect(service)
 			b.evicted[service], b.places[service] = now, now // from here on, the state says how long it counts
-			evicted = append(evicted, service)
+			revoked = append(revoked, service)
 		}
 	}
-	return evicted
+	return revoked
 }
 
 func isStalled(d state.ScaleDown) bool {

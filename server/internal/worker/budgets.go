@@ -7,14 +7,17 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
+// This file computes the limits of the Brake, which bounds how many services are scaled down within an hour. A budget is such a limit for a
+// set of services, and a place is one service that counts against it. With a share of 5 %, a tenant of 1,000 services has 50 places.
+
 // minPlaces is how many services a budget allows within an hour, however few it covers.
 const minPlaces = 10
 
 // The names of the budgets that are no tenant's. No tenant has a slash in its name.
 const (
 	fleetBudget = "/fleet"
-	// smallTenantsBudget covers the tenants whose share is below minPlaces. Without it, each of many small tenants could use up its
-	// minPlaces from the share of a large one.
+	// smallTenantsBudget covers the tenants whose share comes to fewer than minPlaces. Each of them still has minPlaces. Without a common
+	// budget, many small tenants could use up the places that a large tenant adds to the fleet's budget.
 	smallTenantsBudget = "/small"
 )
 
@@ -64,7 +67,7 @@ func (b budgets) use(used map[string]int, service string) {
 	}
 }
 
-// short returns the narrowest budget of a service that has fewer than so many places free, if there is one.
+// short returns the narrowest budget of a service that has fewer unused places than free, if there is one.
 func (b budgets) short(used map[string]int, service string, free int) (budget string, ok bool) {
 	for _, budget := range b.of(service) {
 		if b.capacity(budget)-used[budget] < free {

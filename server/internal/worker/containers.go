@@ -11,8 +11,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// addContainers gives each service whose autoscaler goes by CPU or memory the other containers of its pods. Each of those
-// is a service of its own, but the autoscaler sees only their sums.
+// addContainers adds to the history of a service the histories of the other containers in its pods, if its autoscaler scales on CPU or
+// memory. Each container is a service of its own, but the autoscaler sees only the sums of a pod, so the recommender needs them all.
 func (w *Worker) addContainers(ctx context.Context, histories map[string]*storage.History) error {
 	others := map[string][]string{} // by service
 	var names []string

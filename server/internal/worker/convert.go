@@ -17,6 +17,8 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
+// This file converts the recommender's decisions into the messages of the API.
+
 var (
 	states = map[recommender.State]tidemarkv1.RecommendationState{
 		recommender.StateOK:      tidemarkv1.RecommendationState_RECOMMENDATION_STATE_OK,
@@ -87,10 +89,10 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 	if d.Partial != (size.Size{}) {
 		r.Partial, r.PartialLimits = model.SizeToAPI(d.Partial), model.LimitsToAPI(d.PartialLimits)
 	}
-	if plans := d.Plans; plans != (recommender.PlannedSizes{}) {
+	if overrides := d.Plans; overrides != (recommender.PlannedSizes{}) {
 		r.Planned = &tidemarkv1.PlannedSizes{
-			Manifest: model.SizeToAPI(plans.Manifest), ManifestLimits: model.LimitsToAPI(plans.ManifestLimits),
-			MeanCurrent: model.SizeToAPI(plans.MeanCurrent), MeanRecommended: model.SizeToAPI(plans.MeanRecommended),
+			Manifest: model.SizeToAPI(overrides.Manifest), ManifestLimits: model.LimitsToAPI(overrides.ManifestLimits),
+			MeanCurrent: model.SizeToAPI(overrides.MeanCurrent), MeanRecommended: model.SizeToAPI(overrides.MeanRecommended),
 		}
 	}
 	return r
@@ -104,7 +106,8 @@ func (w *Worker) lastChange(service string, h *model.History) *tidemarkv1.LastCh
 	})
 }
 
-// summarizePreview gives a preview its summary. What an agent has said about the published target holds for the same target in it.
+// summarizePreview sets the summary of a preview, which is a recommendation that is not published. If the preview has the same target as
+// the published recommendation, the summary takes the agent's report on that target into account.
 func (w *Worker) summarizePreview(preview *tidemarkv1.Recommendation) {
 	reported := proto.CloneOf(preview)
 	if published, err := w.State.Get(preview.GetService()); err == nil && proto.Equal(published.GetTarget(), preview.GetTarget()) {
@@ -113,7 +116,8 @@ func (w *Worker) summarizePreview(preview *tidemarkv1.Recommendation) {
 	preview.Summary = sentence.Summarize(reported)
 }
 
-// restrictAPI applies a function that holds changes back to a recommendation, and reports whether that has changed it.
+// restrictAPI holds back changes of a published recommendation, and reports whether that has changed it. Holds are written for a
+// recommender.Decision, so it rebuilds as much of one as they need, calls restrict, and copies the result back.
 func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommender.Decision)) bool {
 	d := recommender.Decision{
 		Current: model.SizeFromAPI(r.GetCurrent()), CurrentLimits: model.LimitsFromAPI(r.GetCurrentLimits()),

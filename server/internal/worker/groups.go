@@ -13,15 +13,18 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// addGroups tells the services that are groups so, and reads the groups of those whose policy has any. In the tables a group is a
-// service like any other, so its last change survives a restart.
+// A policy can scale a service by groups: further sets of replicas, each with a size from a template in the policy. The service that they
+// are added to is their base. In the tables a group is a service like any other, named "base.group", so its last change survives a restart.
+
+// addGroups sets Group in the history of each service that is a group, and adds to the history of each base the histories of its groups.
 func (w *Worker) addGroups(ctx context.Context, histories map[string]*storage.History) error {
 	policies := w.Policies()
 	templates := map[string]recommender.Groups{} // by base
 	var services []string
 	for service, h := range histories {
 		main, _ := model.MainService(service, h.Workload)
-		if base, name, ok := model.CutGroup(main); ok && w.State.Has(base) { // whoever reports its size may know nothing of the label
+		// Recognize a group by its name, because the source that reports its size may not set the group's label.
+		if base, name, ok := model.CutGroup(main); ok && w.State.Has(base) {
 			if _, ok := policies.ForMain(base, "", w.labelsOf(base)).Groups.Template(name); ok {
 				h.Group = name
 			}

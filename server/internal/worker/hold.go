@@ -19,6 +19,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
+// The recommender decides from a service's history and policy alone. This file holds its decisions back for causes that only the server
+// knows, such as a hold by a label or by the policy file, a policy that is uncertain, or two services that claim the same workload. The
+// methods named Enforce apply a new hold to recommendations that are already published, without waiting for their next evaluation.
+
 // HoldUntilLabel is the label that freezes a service until a day, such as "2026-12-24".
 const HoldUntilLabel = "tidemark.dev/hold-until"
 
@@ -55,7 +59,8 @@ func (w *Worker) EnforceHolds() {
 	}
 }
 
-// EnforceHoldLabels does the same for services whose hold label has just been read, as their evaluation may be far back in the queue.
+// EnforceHoldLabels withdraws the published changes of services that have just got a hold label. Their evaluation may be far back in the
+// queue.
 func (w *Worker) EnforceHoldLabels(services []storage.Service) {
 	var held []string
 	labels := map[string]map[string]string{}
@@ -73,12 +78,12 @@ func (w *Worker) EnforceHoldLabels(services []storage.Service) {
 	})
 }
 
-// EnforceRefusal does the same for a service for which Refusal has just begun to return a reason.
+// EnforceRefusal withdraws the published scale-down of a service for which Refusal has just begun to return a reason.
 func (w *Worker) EnforceRefusal(service string) {
 	w.amend([]string{service}, func(s subject, d *recommender.Decision) { w.hold(s, w.Policies(), d) })
 }
 
-// EnforceUnconfirmed does the same for services for which IsUnconfirmed has just begun to return true.
+// EnforceUnconfirmed withdraws the published changes of services for which IsUnconfirmed has just begun to return true.
 func (w *Worker) EnforceUnconfirmed(services []string) { w.amend(services, holdUnconfirmed) }
 
 func holdUnconfirmed(_ subject, d *recommender.Decision) {
@@ -108,7 +113,9 @@ func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) 
 	}
 	for _, why := range reasons {
 		d.HoldUntil(why, end)
-		addReason(d, why) // the Kubernetes agent also repairs resizes while the target is the current size
+		// Add the reason even if no change was held back. Otherwise the Kubernetes agent would still repair pods that lack the current
+		// size.
+		addReason(d, why)
 	}
 	if why := w.blocker(); why.Code != "" {
 		d.HoldScaleDown(s.policy(policies), why)
@@ -149,8 +156,8 @@ func labelHold(labels map[string]string) []recommender.Reason {
 	return []recommender.Reason{{Code: reason.HoldUntil, Message: "changes are on hold until " + day + " by " + place}}
 }
 
-// findHoldDay returns the value of the longest hold in any of the places of a team's settings, and words for that place. A value that is
-// no date holds longest.
+// findHoldDay returns the value of the longest hold among the places where a team can set one, such as the workload and its namespace, and
+// a description of that place. A value that is not a date holds longest.
 func findHoldDay(labels map[string]string) (day, place string) {
 	for _, origin := range labelname.Origins {
 		value, ok := labels[string(origin)+labelname.HoldUntil]
@@ -172,8 +179,9 @@ func (s subject) checkPolicy(policies *policy.Set) error {
 	return evaluation.CheckPolicy(policies, s.name, s.workload, s.labels)
 }
 
-// policyForPins returns the policy of a pinned service of which only the team's settings cannot be read, or else nil. Those limit no
-// pin, so they must not hold it. They count as wrong instead, which holds all other scale-downs.
+// policyForPins is for a pinned service whose policy is uncertain only because the settings of its team cannot be read. A team's settings
+// never limit a pin, so they must not hold it back either. The returned policy treats those settings as invalid, which lets the pin pass
+// and holds all other scale-downs. For any other service it returns nil.
 func (s subject) policyForPins(policies *policy.Set, h *recommender.History) *recommender.Policy {
 	isInForce := func(pin recommender.Pin) bool {
 		return !pin.Start.After(h.Now) && (pin.End.IsZero() || pin.End.After(h.Now))
@@ -194,7 +202,8 @@ func (s subject) policyForPins(policies *policy.Set, h *recommender.History) *re
 	return &p
 }
 
-// holdUncertain lets only a rescue pass if the service may be meant to have another policy, unless the decision has allowed for that.
+// holdUncertain holds all changes but a rescue, which is an urgent raise, if the service may be meant to have another policy. It does not
+// if the decision already has the reason POLICY_UNCERTAIN from policyForPins.
 func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
 	isAllowedFor := slices.ContainsFunc(d.Reasons, func(why recommender.Reason) bool { return why.Code == reason.PolicyUncertain })
 	if err := s.checkPolicy(policies); err != nil && !isAllowedFor {
@@ -212,7 +221,8 @@ func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
 	}
 }
 
-// rescueFirst separates an urgent raise from the scale-down of another resource, once an agent could not apply them together.
+// rescueFirst holds back the scale-down of one resource while another needs an urgent raise, once an agent has failed to apply a change or
+// refused it. The scale-down may be what the agent cannot do, and it must not block the raise.
 func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommender.Decision) {
 	if !d.IsUrgent() || !d.Current.Exceeds(d.Target) {
 		return
@@ -261,12 +271,13 @@ func (w *Worker) holdCollision(service string, h *storage.History, d *recommende
 	d.State, d.Groups, d.Floors, d.Partial = recommender.StateHeld, nil, nil, size.Size{}
 	memory := d.Verdicts[size.Memory]
 	d.Plans, d.ManifestMemoryBytes, d.Verdicts = recommender.PlannedSizes{}, 0, [3]recommender.Verdict{}
-	if memory.Urgent { // Its team has to learn that nothing answers the kill.
+	// Keep the cause, so that the service's team sees that an OOM kill goes unanswered.
+	if memory.Urgent {
 		d.Verdicts[size.Memory] = recommender.Verdict{Cause: memory.Cause, Urgent: true}
 	}
 }
 
-// noteMissingAgent says so if no agent would apply a change. It holds nothing back.
+// noteMissingAgent adds the reason NO_AGENT if no agent would apply a change. It holds nothing back.
 func (w *Worker) noteMissingAgent(s subject, d *recommender.Decision) {
 	isPending := d.Changes() || slices.ContainsFunc(d.Groups, func(g recommender.Group) bool { return g.Target.Replicas != g.Current.Replicas })
 	if w.WhyUnserved == nil || !isPending {

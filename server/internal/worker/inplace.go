@@ -10,10 +10,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// A source may not see that a resize restarts a container, or that the cluster cannot make it at all. The agent finds that out at the
-// first change of a memory request that follows the usage, and refuses it. Recommendations then pass the time of that refusal on.
+// A memory request may follow the recent usage only if an agent can resize the pods in place. Otherwise it has to cover the peak of the
+// whole window of 8 days. A source may not see that a resize restarts a container, or that the cluster cannot resize at all. The agent
+// finds that out at the first such change, and refuses it. Each recommendation then copies the time of that refusal from the one before.
 
-// inPlaceRetry is how long after such a refusal the request covers the whole window. The pods may have changed by then.
+// inPlaceRetry is how long after such a refusal the request covers the whole window. Then a resize in place is tried again, as the pods may
+// have changed.
 const inPlaceRetry = 30 * 24 * time.Hour
 
 // AddAgentFacts adds to a history what the service's agent can do. model.AddFacts has to come first.

@@ -15,10 +15,14 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
+// A service that the tables no longer have is deleted. But the tables may also have lost their rows, as on a ClickHouse replica that has
+// never replicated. This file tells the two apart: if most of the fleet has vanished at once, the tables are at fault.
+
 const (
 	// fleetSample is how many services are read to tell whether most of the fleet is missing.
 	fleetSample = 100
-	// lossTime is how long that verdict holds. Sources soon write their services again, and the others must not be deleted then.
+	// lossTime is how long the fleet counts as lost once that was found. Sources soon write some of the services again, so a new sample
+	// would look healthy, and the services that are still missing would be deleted.
 	lossTime = time.Hour
 )
 
@@ -28,8 +32,8 @@ var rowsMissing = recommender.Reason{
 		"run `tidemark schema check` on each replica, restore a backup, or use `tidemark delete`",
 }
 
-// removeGone deletes services that are gone. If most of the fleet has vanished at once, the tables are at fault, as on a replica
-// that has never replicated. Agents would take that for the end of their services, so these are kept without a target.
+// removeGone deletes services that are gone. If most of the fleet has vanished at once, it keeps them and only withdraws their targets,
+// because agents would take a deletion for the end of the service.
 func (w *Worker) removeGone(ctx context.Context, gone []string, histories map[string]*storage.History, epoch int64, failures map[string]error) error {
 	var vanished []*tidemarkv1.Recommendation
 	for _, service := range gone {

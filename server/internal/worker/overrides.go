@@ -14,6 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
+// This file applies overrides to decisions and to published recommendations. An override is what a person has set for a time: a hold, which
+// stops all changes of a service, or a pin, which gives it a chosen size.
+
 // holdForOverrides applies the holds of people.
 func holdForOverrides(s subject, p *recommender.Policy, overrides *override.Set, d *recommender.Decision) {
 	for _, service := range slices.Compact([]string{s.name, model.WholeService(s.name, s.labels)}) {

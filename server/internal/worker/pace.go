@@ -8,26 +8,28 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
+// Reading one service costs ClickHouse about as much as reading a hundred more in the same query. So when routine requests keep coming, the
+// workers wait a few seconds and take them as one batch. This file decides how long they wait.
+
 const (
-	// After promptBatches in quick succession, routine batches are batchInterval apart.
+	// Routine batches are batchInterval apart. After a quiet time, up to promptBatches start without a wait.
 	batchInterval = 10 * time.Second
 	promptBatches = 12
-	// The sweep of a small fleet asks for less than one service in each batchInterval, so there is little to share. Its shorter tick
-	// only bounds the cost of services that change all the time.
+	// A fleet of fewer than smallFleet services uses the shorter smallInterval. Its sweep asks for less than one service in each
+	// batchInterval, so waiting would gain little. The interval only bounds the cost of services that change all the time.
 	smallFleet         = 60
 	smallInterval      = 2 * time.Second
 	promptSmallBatches = 60
 	// fullPoll is how soon a worker notices that a batch has become full.
 	fullPoll = 100 * time.Millisecond
-	// A surge has a batch of its own, unless more than promptSurges come in quick succession or more than one in each surgeInterval.
-	// Then it waits up to maxSurgeWait for the next routine batch.
+	// A surge, which is a shortage of CPU, gets a batch of its own at once. But if more than promptSurges come in quick succession, or more
+	// than one in each surgeInterval, a surge waits up to maxSurgeWait for the next routine batch.
 	promptSurges  = 10
 	surgeInterval = 15 * time.Second
 	maxSurgeWait  = 3 * time.Second
 )
 
-// pacer lets routine requests gather in the queue when they keep coming, as reading one service costs ClickHouse as much as reading
-// a hundred more. A full batch never waits, and urgent requests have a worker of their own.
+// pacer lets routine requests gather in the queue. A full batch never waits, and urgent requests have a worker of their own.
 type pacer struct {
 	once                   sync.Once
 	taking                 chan struct{} // a lock; a mutex would stop the clock of testing/synctest
@@ -73,8 +75,8 @@ func (w *Worker) takeBatch() map[string]*queue.Evaluation {
 	return batch
 }
 
-// routineDelay returns how long the next batch may still gather. The time that a request has spent behind full batches counts, or the
-// last services of each sweep would wait once more.
+// routineDelay returns how long the next batch may still wait for more requests. It is 0 if a request has already waited for batchInterval,
+// as behind full batches. Otherwise the last services of each sweep would wait twice.
 func routineDelay(q *queue.Queue, tick *gather.Tick) time.Duration {
 	if routine := q.Stats().Routine; routine.Waiting > 0 && time.Since(routine.Oldest) >= batchInterval {
 		return 0

@@ -11,7 +11,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// addWholes gives each node pool of a DaemonSet what it inherits from the service for all pods.
+// The pods of a DaemonSet may need different sizes in different node pools. Such a DaemonSet is split: it has one service for each node
+// pool, named "service@pool", and one service for all its pods, the whole.
+
+// addWholes adds to the history of each node pool what it inherits from the history of the whole.
 func (w *Worker) addWholes(ctx context.Context, histories map[string]*storage.History) error {
 	var pools, names []string
 	for service, h := range histories {
@@ -22,7 +25,7 @@ func (w *Worker) addWholes(ctx context.Context, histories map[string]*storage.Hi
 	if len(pools) == 0 {
 		return nil
 	}
-	// Those of the batch are read again, as its histories are changed and recycled while it is evaluated.
+	// Read a whole again even if it is in this batch, because the batch's histories are changed and recycled while it is evaluated.
 	slices.Sort(names)
 	wholes, err := w.readNow(ctx, slices.Compact(names))
 	if err != nil {
@@ -39,8 +42,9 @@ func (w *Worker) addWholes(ctx context.Context, histories map[string]*storage.Hi
 	return nil
 }
 
-// holdSizedElsewhere leaves the pods of a split DaemonSet to one service each: to that of their pool, or to the whole if their agent can
-// give them only one size. What the other recommends still counts for exports and reports.
+// holdSizedElsewhere makes sure that only one service sizes each pod of a split DaemonSet. That is the service of the pod's pool, or the
+// whole if the agent can give all pods only one size. The other service is held, but its recommendation still counts for exports and
+// reports.
 func (w *Worker) holdSizedElsewhere(s subject, d *recommender.Decision) {
 	isPool, isSplit := model.IsPool(s.labels), model.IsSplit(s.labels)
 	if w.Agents == nil || (!isPool && !isSplit) {

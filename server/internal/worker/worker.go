@@ -134,7 +134,7 @@ func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluatio
 	}
 }
 
-// evaluateInParts answers a batch that was too much at once.
+// evaluateInParts evaluates a batch that was too large for ClickHouse in smaller parts, the urgent services first.
 func (w *Worker) evaluateInParts(ctx context.Context, batch map[string]*queue.Evaluation) {
 	w.Queue.Lend(batch)
 	var urgent, routine []string
@@ -265,8 +265,8 @@ func (w *Worker) addOlderUsage(ctx context.Context, histories map[string]*storag
 	return evaluation.AddOlderUsage(ctx, w.MemoryPeaks, histories, w.Policies())
 }
 
-// isolate makes one call for all services. If that fails, it finds those that are to blame by halves, and adds them to the failures.
-// It returns only errors for which no service is to blame.
+// isolate makes one call for all services. If that fails, it repeats the call for each half, until it has found the services that cause the
+// error, and adds those to the failures. It returns only errors that no single service causes, such as an outage.
 func isolate(ctx context.Context, services []string, failures map[string]error, call func([]string) error) error {
 	if len(services) == 0 {
 		return nil
@@ -289,7 +289,8 @@ func isolate(ctx context.Context, services []string, failures map[string]error, 
 	return isolate(ctx, services[half:], failures, call)
 }
 
-// RetryOutages repeats a call until ClickHouse answers. While it is unavailable, no service is to blame, and the batch waits.
+// RetryOutages repeats a call for as long as ClickHouse is unavailable. An outage thus counts as no service's failure. Outage reports it
+// meanwhile.
 func (w *Worker) RetryOutages(ctx context.Context, call func() error) error {
 	waits := false
 	delays := backoff.NewExponentialBackOff()
@@ -420,7 +421,8 @@ func (w *Worker) decide(service string, h *storage.History, overrides *override.
 	w.noteMissingAgent(s, &d)
 	observes := d.Modes.Memory == recommender.ModeObserveOnly || d.Modes.Memory == recommender.ModeOff
 	staysAsItIs := h.Workload != nil && !d.Changes()
-	if observes && staysAsItIs { // no pod is replaced to repair an earlier resize
+	// The service is only observed, so an agent must not replace a pod to repair an earlier resize.
+	if observes && staysAsItIs {
 		d.Disruption = recommender.DisruptionNone
 	}
 	return p, d, nil

@@ -1,5 +1,5 @@
-// Package monitor makes the state of a source or an agent visible: its problems in `tidemark status`, and its metrics and probes
-// over HTTP.
+// Package monitor makes the state of a component visible: its problems in `tidemark status`, and its metrics and probes over HTTP. A
+// component is a source, which sends data to the server, or an agent, which applies the server's recommendations.
 package monitor
 
 import (
@@ -94,16 +94,17 @@ func (m *Monitor) SetReady() {
 	}
 }
 
-// SetStandby says whether another replica of the component acts. The two have one name, so Run reports nothing for a standby, not
-// even that it has stopped.
+// SetStandby says whether this process is a standby, which waits while another replica of the component is the leader. Both have the same
+// name, so the standby's reports would replace those of the leader. Run therefore reports nothing for a standby, not even that it has
+// stopped.
 func (m *Monitor) SetStandby(isStandby bool) {
 	if m != nil && m.isStandby.Swap(isStandby) != isStandby {
 		m.notify()
 	}
 }
 
-// SetProblem records what keeps the component from doing its job, which makes `tidemark status` fail. A nil error clears the
-// subject's problem.
+// SetProblem records what keeps the component from doing its job, which makes `tidemark status` fail. The subject is a key that the caller
+// chooses, such as "TLS", and has at most one problem at a time. A nil error clears the subject's problem.
 func (m *Monitor) SetProblem(subject string, err error) {
 	if m != nil {
 		m.set(m.problems, subject, err)

@@ -15,7 +15,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
-const byWorkload = "workload" // an index
+// This file has the informer cache in which the agents for VPA and KEDA keep Kubernetes objects, such as pods and autoscalers. It keeps
+// only the fields that an agent needs, and finds the objects by the workload that they belong to.
+
+// byWorkload is the name of the index by Workload.key.
+const byWorkload = "workload"
 
 // Client lists and watches a resource in one namespace. L is the type of its lists.
 type Client[L runtime.Object] interface {
@@ -122,6 +126,7 @@ func (c *Cache[T]) Of(w Workload) []*T {
 // OfAnyGroup is like Of, but ignores the API group of the workload.
 func (c *Cache[T]) OfAnyGroup(w Workload) []*T { return valuesOf[T](c.find(w)) }
 
+// find returns the cached objects of all workloads that have the namespace, the kind and the name of w, in any API group.
 func (c *Cache[T]) find(w Workload) []any {
 	i := c.informerOf(w.Namespace)
 	if i == nil {

@@ -1,5 +1,8 @@
-// Package relay has what the agents for VPA and KEDA share. Both pass targets on to another autoscaler, find their services by
-// that autoscaler's objects, and read from the cluster what the services have.
+// Package relay has the code that the agents for VPA and KEDA share. Such an agent is called a relay, because it changes no pod or workload
+// itself. It passes each target (the size that the server wants applied now) on to the other autoscaler, which makes the change.
+//
+// A relay is responsible for the services that an object of that autoscaler selects. A service is one container of one workload. The relay
+// reads their present size from the cluster.
 package relay
 
 import (
@@ -22,7 +25,7 @@ import (
 )
 
 const (
-	// progressInterval is how often a change that has been passed on is looked at.
+	// progressInterval is how often the agent checks whether the other autoscaler has made a change that was passed on.
 	progressInterval = 2 * time.Second
 	// refusalInterval is how often a refused change is tried again, unless the autoscaler's object changes.
 	refusalInterval = 10 * time.Minute
@@ -37,7 +40,8 @@ type Config struct {
 	Logger      *slog.Logger
 }
 
-// Workload identifies a workload in the cluster. Its kind is that of operator.KindOf.
+// Workload identifies a workload in the cluster. Its kind is written as operator.KindOf returns it, so a custom kind with a well-known name
+// includes its API group: StatefulSet.apps.kruise.io.
 type Workload struct{ Namespace, Kind, Name string }
 
 func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
@@ -45,7 +49,7 @@ func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.
 // key is the same for the workloads that differ only in their API group.
 func (w Workload) key() string { return model.KindName(w.Kind) + " " + w.Namespace + "/" + w.Name }
 
-// TargetOf returns the workload that a reference of Kubernetes means.
+// TargetOf returns the workload that an autoscaler's targetRef or scaleTargetRef, or an owner reference, points to.
 func TargetOf(namespace, apiVersion, kind, name string) Workload {
 	return Workload{namespace, operator.KindOf(apiVersion, kind), name}
 }
@@ -66,7 +70,7 @@ type Services struct {
 	isSynced   atomic.Bool
 }
 
-// NewServices returns an empty store for the cluster of a name, which may be empty, and for some namespaces or all.
+// NewServices returns an empty store. The name of the cluster may be empty. Without namespaces, the relay works in all of them.
 func NewServices(cluster string, namespaces ...string) *Services {
 	index := func(r any) ([]string, error) {
 		return []string{WorkloadOf(r.(*tidemarkv1.Recommendation)).key()}, nil
@@ -74,7 +78,7 @@ func NewServices(cluster string, namespaces ...string) *Services {
 	return &Services{cluster: cluster, namespaces: namespaces, store: cache.NewThreadSafeStore(cache.Indexers{byWorkload: index}, cache.Indices{})}
 }
 
-// Coverage returns where the relay works.
+// Coverage returns the cluster and the namespaces in which the relay applies targets.
 func (s *Services) Coverage() *tidemarkv1.Coverage {
 	return &tidemarkv1.Coverage{Cluster: s.cluster, Namespaces: s.namespaces, AllNamespaces: len(s.namespaces) == 0}
 }
@@ -97,7 +101,10 @@ func (s *Services) Latest(service string) *tidemarkv1.Recommendation {
 
 // Put replaces the recommendation of a service, and reports whether it is for a workload of this cluster. Nil removes the service.
 func (s *Services) Put(service string, r *tidemarkv1.Recommendation) bool {
-	if w := r.GetWorkload(); w.GetName() == "" || w.GetCluster() != "" && s.cluster == "" || !model.MayApply(r, s.cluster, w.GetNamespace()) {
+	w := r.GetWorkload()
+	// If the workload's cluster has a name and ours has none, they are different clusters.
+	isInOtherCluster := w.GetCluster() != "" && s.cluster == ""
+	if w.GetName() == "" || isInOtherCluster || !model.MayApply(r, s.cluster, w.GetNamespace()) {
 		s.store.Delete(service)
 		return false
 	}
@@ -112,7 +119,8 @@ func (s *Services) Of(w Workload) ([]*tidemarkv1.Recommendation, error) {
 		return nil, fmt.Errorf("Tidemark has no recommendation for the %s: check that a source reports it, "+
 			"and the agent's --cluster-name, --service, --selector and token", w)
 	}
-	// Any source can leave the cluster out, so that must not take the workload from a service that names it.
+	// A source of any cluster can report a workload without the cluster's name. Such a service must not take the workload away from a
+	// service that names this cluster.
 	isUnnamed := func(r *tidemarkv1.Recommendation) bool { return r.GetWorkload().GetCluster() == "" }
 	if named := slices.DeleteFunc(slices.Clone(found), isUnnamed); len(named) > 0 {
 		found = named
@@ -126,7 +134,7 @@ func (s *Services) Of(w Workload) ([]*tidemarkv1.Recommendation, error) {
 	return found, nil
 }
 
-// Recheck has the agent look at the services of a workload again.
+// Recheck makes the agent observe and apply the recommendations of a workload again.
 func (s *Services) Recheck(w Workload) {
 	for _, r := range s.all(w) {
 		s.recheck(r.GetService())
@@ -145,8 +153,8 @@ func (s *Services) all(w Workload) []*tidemarkv1.Recommendation {
 	return found
 }
 
-// CheckOptOut returns an error if the workload of a recommendation has opted out. A new answer then has no target, but a stored
-// one may until the service is evaluated again.
+// CheckOptOut returns an error if the workload of a recommendation has opted out of changes. The server gives no target to such a workload,
+// but a recommendation from before the opt-out may still have one until the service is evaluated again.
 func CheckOptOut(r *tidemarkv1.Recommendation) error {
 	if _, ok := labelname.FindOptOut(r.GetLabels()); ok {
 		return fmt.Errorf("the workload's %s forbids changes", labelname.OwnPrefix+labelname.OptOut)
@@ -159,8 +167,8 @@ func Wait(format string, args ...any) error {
 	return &agent.Error{Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, RetryAfter: progressInterval}
 }
 
-// WaitToStart is like Wait, for a change that has taken nothing away yet. The server may give its share of the brake's budget to
-// another service.
+// WaitToStart is like Wait, for a change that has not reduced any resource yet. The server's brake limits how many services are scaled down
+// within an hour. It may let another service go in place of one whose scale-down has not started.
 func WaitToStart(r *tidemarkv1.Recommendation, format string, args ...any) error {
 	return &agent.Error{
 		Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, RetryAfter: progressInterval,
@@ -168,7 +176,8 @@ func WaitToStart(r *tidemarkv1.Recommendation, format string, args ...any) error
 	}
 }
 
-// Refuse returns an error that says why a change is not passed on until somebody changes something.
+// Refuse returns an error that says why a change cannot be passed on. It is for causes that a person has to remove, such as a bound in the
+// autoscaler's object.
 func Refuse(format string, args ...any) error {
 	return &agent.Error{Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, RetryAfter: refusalInterval}
 }

@@ -18,6 +18,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file turns the recommendation for one container into an item of a Sizing's status. A Sizing is the custom resource that shows a team
+// what Tidemark recommends for one workload. The amounts of a recommendation differ a little at every evaluation, so the file also decides
+// which differences are worth an immediate write to the API server (see differsNoticeably).
+
 var modeNames = map[tidemarkv1.Mode]string{
 	tidemarkv1.Mode_MODE_ENFORCE: "enforce", tidemarkv1.Mode_MODE_UP_ONLY: "up-only",
 	tidemarkv1.Mode_MODE_OBSERVE_ONLY: "observe-only", tidemarkv1.Mode_MODE_OFF: "off",
@@ -61,25 +65,28 @@ type lastChange struct {
 	Message string `json:"message,omitempty"`
 }
 
-// container is what is kept of a recommendation. It does not change.
+// container is the part of a recommendation that is kept in memory. It is never modified: a new recommendation replaces it.
 type container struct {
 	containerStatus
 
 	workload        *tidemarkv1.Workload
-	killedAt        int64
-	settings        string // those of its team, only to be compared
+	killedAt        int64  // the highest memory limit at which a replica was OOM-killed, in bytes, or 0
+	settings        string // what its team has set; only used to notice a change
 	isSidecar       bool
-	isUrgent        bool // it is short of something
-	hasTemporaryCPU bool
+	isUrgent        bool // it urgently needs more of a resource; see isUrgent
+	hasTemporaryCPU bool // it has extra CPU for a surge of load, or its CPU request follows the load
 	followsUsage    bool // a request changes every day or more often
 	isInRoutineStep bool // its summary is about one of the many steps by which a request or temporary CPU follows the load
 }
 
-// newContainer leaves out what moves all the time: temporary CPU, and replicas that something else sets.
+// newContainer converts a recommendation. It leaves out the values that change all the time: temporary CPU, and replicas that Tidemark does
+// not size, such as those of a HorizontalPodAutoscaler.
 func newContainer(whole *tidemarkv1.Recommendation) *container {
 	r, summary := model.Lasting(whole), whole.GetSummary()
 	recommended := newResources(r.GetRecommended(), r.GetRecommendedLimits())
-	if r.GetManifestMemoryBytes() > 0 { // Teams paste this into their manifests.
+	// The recommended memory request follows the usage of the last day. Teams paste the amount into their manifests, where it stays for
+	// weeks, so they are shown the request that is safe for that long.
+	if r.GetManifestMemoryBytes() > 0 {
 		recommended.Requests.Memory = size.FormatMemory(model.LastingMemory(r, r.GetRecommended().GetMemoryBytes(), r.GetRecommendedLimits().GetMemoryBytes()))
 	}
 	c := &container{
@@ -115,6 +122,8 @@ func newContainer(whole *tidemarkv1.Recommendation) *container {
 	return c
 }
 
+// isUrgent reports whether a container needs a rescue, which is an urgent scale-up such as after an OOM kill. A rescue that is blocked
+// counts. Temporary CPU that only follows the load does not.
 func isUrgent(r *tidemarkv1.Recommendation) bool {
 	if r.GetSummary().GetRescueBlocked() {
 		return true
@@ -157,7 +166,8 @@ func newAmounts(cpuMillis, memoryBytes int64) (amounts perResource) {
 // amountInText matches the quantities of a sentence, but not its dates and times.
 var amountInText = regexp.MustCompile(`\b[\d.]+ ?((m|[KMGT]iB?|cores?)\b|%)`)
 
-// differsNoticeably reports whether a person who reads what is shown would miss something.
+// differsNoticeably reports whether the container differs so much from what its Sizing shows that a reader would miss something. Smaller
+// differences wait for the Sizing's next routine write, some hours later.
 func (c *container) differsNoticeably(shown containerStatus) bool {
 	switch {
 	case c.Name != shown.Name, c.Service != shown.Service, c.Mode != shown.Mode:
@@ -177,7 +187,7 @@ func (c *container) differsNoticeably(shown containerStatus) bool {
 	case c.State == sentence.Resizing:
 		return !reflect.DeepEqual(c.containerStatus, shown) // The pods get exactly these amounts.
 	case c.hasTemporaryCPU && (c.State == sentence.Sized || c.State == sentence.Observing):
-		return false // Its sentence and its last change follow each step.
+		return false // The message and the last change differ after each step of temporary CPU.
 	case c.Reason != shown.Reason, c.LastChange != shown.LastChange:
 		return true
 	default: // The usage that a sentence names is a little different in each evaluation.
@@ -185,6 +195,7 @@ func (c *container) differsNoticeably(shown containerStatus) bool {
 	}
 }
 
+// hasSameWords reports whether two sentences are equal apart from their quantities.
 func hasSameWords(a, b string) bool {
 	return amountInText.ReplaceAllString(a, "") == amountInText.ReplaceAllString(b, "")
 }
@@ -216,7 +227,8 @@ func isNear(a, b string, negligible float64) bool {
 	return max(difference, -difference) <= max(larger/10, negligible)
 }
 
-// concern says how much a container needs its team's attention.
+// attentionRank ranks a container by how much it needs its team's attention. A Sizing shows the state and the message of the container with
+// the highest rank.
 func (c *container) concern() int {
 	switch {
 	case c.RescueBlocked:

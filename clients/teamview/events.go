@@ -27,7 +27,8 @@ import (
 )
 
 const (
-	// repeatAfter is how soon an Event comes back after Kubernetes has dropped it, which it does after an hour.
+	// repeatAfter is how often an Event is written again while its cause lasts. Kubernetes deletes Events after an hour, so this is how
+	// long one may be missing.
 	repeatAfter   = 10 * time.Minute
 	eventsWarning = "events for teams"
 )
@@ -39,8 +40,10 @@ var eventReasons = map[tidemarkv1.TeamSettingOutcome]string{
 	tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_IGNORED: "SettingIgnored",
 }
 
-// eventWriter warns of settings that are wrong, cut or ignored, and of blocked rescues. An Event is named by its content, so that it
-// exists once however many processes write it.
+// eventWriter writes Kubernetes Events that warn a team of two things. One is a setting in the team's annotations that is invalid, or that
+// the policy limits or ignores. The other is a blocked rescue: an urgent scale-up, such as after an OOM kill, that cannot be applied.
+//
+// The name of an Event is a hash of its content, so the Event exists only once, however many processes write it.
 type eventWriter struct {
 	*Reporter
 
@@ -83,9 +86,10 @@ func (e *eventWriter) follow(event tidemark.Event) {
 	}
 }
 
+// hasFaultySettings reports whether a service needs Events because a setting of its team is invalid or limited.
 func hasFaultySettings(r *tidemarkv1.Recommendation) bool {
 	if _, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); isSidecar || model.IsPool(r.GetLabels()) {
-		return false // The main container speaks for the annotations of the workload.
+		return false // The annotations belong to the workload, so only the service of its main container reports them.
 	}
 	if r.GetLabels()[labelname.HasTeamSettings] == "" {
 		return false
@@ -110,7 +114,7 @@ func (e *eventWriter) run(ctx context.Context) {
 	}
 }
 
-// report writes the Events of a service, and comes back to it for as long as it needs any.
+// report writes the Events of a service, and queues the service again for as long as it needs any.
 func (e *eventWriter) report(ctx context.Context, service string) error {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -121,10 +125,11 @@ func (e *eventWriter) report(ctx context.Context, service string) error {
 		return nil
 	}
 	if namespace := r.GetWorkload().GetNamespace(); e.Covers != nil && !e.Covers(namespace) {
-		return fmt.Errorf("the namespace %s is not selected", namespace) // It may be at the next attempt.
+		return fmt.Errorf("the namespace %s is not selected", namespace) // It may be selected at the next attempt.
 	}
 	if e.sizings != nil && e.sizings.mayBeRivals(r) {
-		// A second installation has its own policy, and would warn of settings and rescues that work.
+		// Another installation of Tidemark may be in charge of this workload, with a different policy. This one would then warn of settings
+		// and rescues that in fact work.
 		return errors.New("another installation may have the Sizing of the workload")
 	}
 	e.queue.AddAfter(service, repeatAfter)
@@ -133,7 +138,8 @@ func (e *eventWriter) report(ctx context.Context, service string) error {
 		return err
 	}
 	if r.GetSummary().GetRescueBlocked() {
-		// The sentence may change with each kill of a crash loop, so the topic is its obstacle.
+		// The message may change with each OOM kill of a crash loop. So that those do not each get an Event, the topic has only the state
+		// and the reason code, which say what blocks the rescue.
 		topic := fmt.Sprintln(service, workload.UID, r.GetSummary().GetState(), r.GetSummary().GetCode())
 		if err := e.write(ctx, topic, newRescueEvent(workload, r)); err != nil {
 			return err
@@ -158,8 +164,8 @@ func (e *eventWriter) report(ctx context.Context, service string) error {
 	return nil
 }
 
-// findWorkload returns a reference with the UID, by which `kubectl describe` looks for Events, and with the API version, by which
-// `kubectl events --for` does.
+// findWorkload returns the involved object for a workload's Events. It needs the UID, because `kubectl describe` finds Events by that, and
+// the API version, because `kubectl events --for` does.
 func (e *eventWriter) findWorkload(ctx context.Context, w *tidemarkv1.Workload) (corev1.ObjectReference, error) {
 	owner, err := e.owners.find(ctx, w)
 	switch {
@@ -183,7 +189,8 @@ func (e *eventWriter) write(ctx context.Context, topic string, event *corev1.Eve
 	switch {
 	case err == nil, apierrors.IsAlreadyExists(err):
 		e.Monitor.SetWarning(eventsWarning, nil)
-	case apierrors.IsNotFound(err), apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause): // Nobody is left to tell.
+	case apierrors.IsNotFound(err), apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
+		// The namespace is gone or is being deleted, so nobody would read the Event.
 	case apierrors.IsForbidden(err):
 		e.Monitor.SetWarning(eventsWarning,
 			fmt.Errorf("teams are not told of wrong settings and blocked rescues: grant the right to create events: %w", err))
@@ -205,8 +212,8 @@ func newRescueEvent(workload corev1.ObjectReference, r *tidemarkv1.Recommendatio
 	return newWarning(workload, "RescueBlocked", message)
 }
 
-// newSettingEvent returns the Event for a setting. That of a Namespace goes into the namespace itself, where its team may read it. That
-// of a pod goes to the workload, whose manifest has to be corrected.
+// newSettingEvent returns the Event for a setting. If the setting is on a Namespace, the Event is about that Namespace and is created
+// inside it, where the team may read it. If it is on a pod, the Event is about the workload, whose manifest has to be corrected.
 func newSettingEvent(object corev1.ObjectReference, setting *tidemarkv1.TeamSetting) *corev1.Event {
 	if setting.GetOrigin() == labelname.OnNamespace.String() {
 		object = corev1.ObjectReference{APIVersion: "v1", Kind: "Namespace", Namespace: object.Namespace, Name: object.Namespace}

@@ -6,8 +6,11 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// urgentFirst is the order of a workqueue. Of the urgent Sizings the newest goes first, since a first start may find hundreds of
-// workloads that have been short of something for weeks.
+// urgentFirst implements workqueue.Queue for the Sizings that have to be written. A Sizing is the custom resource that shows a team the
+// recommendation for one workload. Urgent Sizings, such as that of a workload with an OOM kill, go before routine ones.
+//
+// Routine Sizings are written in the order of their arrival, but among the urgent ones the newest goes first. A first start may find
+// hundreds of workloads that have lacked CPU or memory for weeks, and a new OOM kill should not wait behind them.
 type urgentFirst struct {
 	isUrgent        func(cache.ObjectName) bool
 	urgent, routine []cache.ObjectName
@@ -23,7 +26,7 @@ func (q *urgentFirst) Push(key cache.ObjectName) {
 	}
 }
 
-// Touch is called when a key is added that waits already.
+// Touch is called when a key is added that is in the queue already. If the key is urgent, it moves to the front.
 func (q *urgentFirst) Touch(key cache.ObjectName) {
 	if !q.isUrgent(key) {
 		return

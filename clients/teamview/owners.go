@@ -20,6 +20,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file finds the Kubernetes object of a workload that a recommendation names. A Sizing (the custom resource that shows the
+// recommendation to a team) needs that object as its owner, and an Event needs it as its involved object.
+
 var errNoWorkload = errors.New("this cluster has no such workload")
 
 var builtInKinds = map[string]schema.GroupVersionResource{
@@ -30,7 +33,7 @@ var builtInKinds = map[string]schema.GroupVersionResource{
 	"CronJob":     {Group: "batch", Version: "v1", Resource: "cronjobs"},
 }
 
-// dependentsOf returns what a workload of a custom kind may control.
+// dependentsOf returns the resources whose objects a workload of a custom kind may control.
 func dependentsOf(kind string) []schema.GroupVersionResource {
 	if kind == kube.DeploymentConfig {
 		return []schema.GroupVersionResource{{Version: "v1", Resource: "replicationcontrollers"}}
@@ -40,8 +43,10 @@ func dependentsOf(kind string) []schema.GroupVersionResource {
 	}
 }
 
-// ownerFinder looks workloads up in the cluster. A recommendation has no API version, from Prometheus no UID either, and it may be about
-// a workload that was deleted or is in another cluster without a name. It reads only metadata, with the rights of the Kubernetes source.
+// ownerFinder looks workloads up in the cluster. The recommendation alone is not enough: it has no API version, and no UID either if the
+// data came from Prometheus. It may also be about a workload that was deleted, or that is in another cluster that has no name.
+//
+// The finder reads only metadata, and needs no permission beyond those of the Kubernetes source.
 type ownerFinder struct {
 	client      metadata.Interface
 	controllers *cache.Expiring // recent results of listControllers
@@ -78,8 +83,8 @@ func (f *ownerFinder) find(ctx context.Context, w *tidemarkv1.Workload) (metav1.
 	return metav1.OwnerReference{}, cmp.Or(failure, errNoWorkload)
 }
 
-// listControllers returns the custom resources that control objects in a namespace. Their references say all that we need, so nobody has
-// to grant a right for each operator.
+// listControllers lists the objects of a resource in a namespace, such as its pods, and returns the custom resources that control them. The
+// owner references have the API version and the UID, so nobody has to grant permission to read each operator's resources.
 func (f *ownerFinder) listControllers(
 	ctx context.Context, resource schema.GroupVersionResource, namespace string,
 ) (map[kindAndName]metav1.OwnerReference, error) {
@@ -115,7 +120,7 @@ func (f *ownerFinder) listControllers(
 	}
 }
 
-// isWorkload reports whether a reference may be to the workload that a source has reported.
+// isWorkload reports whether an owner reference may point to the workload that a source has reported.
 func isWorkload(owner metav1.OwnerReference, w *tidemarkv1.Workload) bool {
 	hasUID := w.GetUid() != "" && w.GetKind() != kube.DeploymentConfig // For that kind, the Kubernetes source makes one up.
 	if hasUID && w.GetUid() != string(owner.UID) {

@@ -1,8 +1,9 @@
-// Package teamview shows teams in their own namespaces what the server knows: a Sizing for each workload, and Events about wrong
-// settings and blocked rescues.
+// Package teamview shows teams in their own namespaces what the server knows. It keeps a Sizing for each workload, which is a custom
+// resource with the present and the recommended size. It also writes Events about wrong settings, and about rescues (urgent scale-ups) that
+// are blocked.
 //
-// The server has no access to the cluster, so a source runs a Reporter. The Kubernetes agent runs one too, for the Events alone, as an
-// installation may have no source that reaches the cluster.
+// The server has no access to the cluster, so a source, which sends it the cluster's data, runs a Reporter. The Kubernetes agent runs one
+// too, for the Events alone, as an installation may have no source that reaches the cluster.
 package teamview
 
 import (
@@ -24,7 +25,8 @@ import (
 )
 
 const (
-	// requestsPerSecond and requestBurst limit each client of a Reporter. It shares none with a source or an agent.
+	// requestsPerSecond and requestBurst limit each Kubernetes client of a Reporter. These clients are separate from those of the source or
+	// the agent that runs the Reporter.
 	requestsPerSecond = 50
 	requestBurst      = 200
 
@@ -37,7 +39,8 @@ type Reporter struct {
 	Cluster     *rest.Config
 	ClusterName string
 	Namespaces  []string // by default all
-	// Writer tells this installation's Sizings from those of others. It has to be a label's value. Without it, only Events are written.
+	// Writer is the name of this installation of Tidemark, which tells its Sizings from those of others. It has to be a valid label value.
+	// Without it, only Events are written.
 	Writer  string
 	Monitor *monitor.Monitor
 	Logger  *slog.Logger
@@ -47,7 +50,7 @@ type Reporter struct {
 
 // follower is a part of a Reporter that keeps one kind of object in step with the server.
 type follower interface {
-	// follow takes note of an event of the watch, and does not block.
+	// follow records an event of the watch on the server's recommendations. It does not block.
 	follow(tidemark.Event)
 	run(context.Context)
 }
@@ -57,7 +60,8 @@ func (r *Reporter) Start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		wait.UntilWithContext(ctx, func(ctx context.Context) { // A watch ends if its token is refused, which may be mended.
+		// The watch ends if the server refuses the token. Somebody may correct the token, so it is tried again.
+		wait.UntilWithContext(ctx, func(ctx context.Context) {
 			if err := r.run(ctx); ctx.Err() == nil {
 				r.Logger.WarnContext(ctx, "stopped writing Sizings and Events for teams, retrying in a minute", "error", err)
 			}
@@ -125,7 +129,8 @@ func (r *Reporter) mayShow(recommendation *tidemarkv1.Recommendation) bool {
 		return false
 	}
 	if model.IsHiddenKind(w.GetKind()) || model.HasReason(recommendation, reason.WorkloadTaken) {
-		return false // One tenant would write into the namespace of another.
+		// The service names a workload that is not its own. Showing it would let one tenant write into the namespace of another.
+		return false
 	}
 	// A service outside Kubernetes has no workload, and a source may send any text.
 	name := sizingName(recommendation.GetService(), w)

@@ -5,19 +5,23 @@ import (
 	"time"
 )
 
+// This file handles a cluster with several installations of Tidemark. Each writes Sizings, the custom resources that show teams their
+// recommendations, and puts its name as their writer into a label. Two running installations must not overwrite each other's Sizings for
+// ever, but the Sizings of an installation that is gone have to be taken over, or they would never be updated.
+
 // These are variables for the tests.
 var (
 	// answerTime is how long a writer has to show that it runs.
 	answerTime = 30 * time.Second
-	// askAgainAfter is how long its answer, or its silence, counts.
+	// askAgainAfter is how long an answer, or the lack of one, stays valid.
 	askAgainAfter = 10 * time.Minute
 )
 
-// rivals finds out whether the other writers of Sizings still run. Two installations would otherwise overwrite each other for ever, or
-// else the Sizings of one that is gone would stay as they are.
+// otherWriters finds out whether the other writers of Sizings still run.
 //
-// The question is an annotation on one of the rival's Sizings, which a writer undoes like any edit. Unlike a Lease, that needs no further
-// right, and costs nothing while there is one installation. It is asked in each namespace, as a writer may have given up only some.
+// To ask, this installation adds wantedByAnnotation to one of the other writer's Sizings. A writer that runs removes the annotation, as it
+// undoes any edit, and that is its answer. Unlike a Lease, this needs no further permission, and costs nothing while there is only one
+// installation. The question is asked in each namespace, because a writer may have given up only some namespaces.
 type rivals struct {
 	mu        sync.Mutex
 	questions map[rival]question
@@ -34,9 +38,9 @@ type rivalState int
 
 const (
 	rivalUnknown rivalState = iota // it has to be asked
-	rivalAsked
-	rivalRunning
-	rivalGone
+	rivalAsked                     // it has been asked, and still has time to answer
+	rivalRunning                   // it has answered
+	rivalGone                      // it has not answered within answerTime
 )
 
 func rivalOf(s *sizing) rival { return rival{s.writer, s.key.Namespace} }
@@ -58,7 +62,7 @@ func (r *rivals) stateOf(s *sizing) (rivalState, time.Duration) {
 	}
 }
 
-// ask notes the question before it is sent, because the answer may arrive before send returns.
+// ask sends a question to the writer of a Sizing. It records the question first, because the answer may arrive before send returns.
 func (r *rivals) ask(s *sizing, send func() error) error {
 	r.mu.Lock()
 	for other, q := range r.questions {

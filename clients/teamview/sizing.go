@@ -25,11 +25,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
+// This file describes a Sizing: its name, its metadata and its status. A Sizing is the custom resource that Tidemark keeps beside each
+// workload, so that `kubectl get sizings` shows a team the present and the recommended size.
+
 const (
 	// writerLabel names the installation that keeps a Sizing. It is the only label: Argo CD would take a Sizing with the labels of its
 	// workload for a part of that application.
 	writerLabel = labelname.OwnPrefix + "writer"
-	// wantedByAnnotation names another installation that asks whether that writer still runs. See rivals.
+	// wantedByAnnotation is set by another installation, to ask whether the Sizing's writer still runs. See otherWriters.
 	wantedByAnnotation = labelname.OwnPrefix + "wanted-by"
 
 	fieldManager = "tidemark"
@@ -38,8 +41,10 @@ const (
 
 var sizingResource = schema.GroupVersionResource{Group: "tidemark.dev", Version: "v1alpha1", Resource: "sizings"}
 
-// sizingName returns a name such as "web-deployment". The kind comes last, so that `kubectl describe sizing web` finds it. It has its
-// API group only if the service's name has, which is how two workloads with one kind and name become two services.
+// sizingName returns a name such as "web-deployment". The kind comes last, so that `kubectl describe sizing web` finds it.
+//
+// Two workloads may differ only in their API group. They are separate services only if the services' names include that group, so the
+// Sizing's name includes the group in just that case.
 func sizingName(service string, w *tidemarkv1.Workload) string {
 	kind := w.GetKind()
 	if !strings.Contains(service, model.APIGroup(kind)) {
@@ -137,14 +142,15 @@ func newStatus(containers []*container, before status) status {
 	return s
 }
 
-// untilRefresh returns how much longer a Sizing may stay as it is. Each is written again after one to two refreshTime, so that its
-// CheckTime tells a reader whether its writer still runs.
+// untilRefresh returns how much longer a Sizing may stay as it is. Each Sizing is written again after between one and two times
+// refreshTime, so that its CheckTime tells a reader whether its writer still runs.
 func (s *sizing) untilRefresh() time.Duration {
 	checked, err := time.Parse(time.RFC3339, s.status.CheckTime)
 	if err != nil || time.Until(checked) > refreshTime {
 		return 0
 	}
-	share := float64(crc32.ChecksumIEEE([]byte(s.key.String()))) / math.MaxUint32 // All may have been written in the same minute.
+	// All Sizings may have been written in the same minute, so a hash of the name spreads their next writes.
+	share := float64(crc32.ChecksumIEEE([]byte(s.key.String()))) / math.MaxUint32
 	return time.Until(checked.Add(refreshTime + time.Duration(share*float64(refreshTime))))
 }
 

@@ -9,10 +9,14 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// urgentFor is how long a Sizing goes before others, so that the end of a rescue shows as soon as its beginning.
+// This file groups the server's recommendations by workload. The server has one recommendation for each service, which is one container of
+// a workload. A Sizing, the custom resource that teams read, shows all containers of the workload together.
+
+// urgentFor is how long a Sizing is written before others after an urgent change. So the end of a rescue (an urgent scale-up) is shown as
+// quickly as its beginning.
 const urgentFor = time.Minute
 
-// workloads holds what the server says, by the key of each Sizing. It is safe for concurrent use.
+// workloads holds the latest recommendations, by the namespace and the name of their Sizing. It is safe for concurrent use.
 type workloads struct {
 	mu       sync.Mutex
 	byKey    map[cache.ObjectName]*workload
@@ -102,7 +106,8 @@ func (ws *workloads) get(key cache.ObjectName) workload {
 	return *cmp.Or(ws.byKey[key], &workload{})
 }
 
-// recordShown notes that a Sizing shows what get has returned.
+// recordShown records that a Sizing shows the workload as get has returned it. That ends needsExact, unless a newer recommendation has
+// arrived in the meantime.
 func (ws *workloads) recordShown(key cache.ObjectName, shown workload) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

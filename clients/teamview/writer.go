@@ -29,16 +29,19 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file is the controller that keeps the Sizings up to date. A Sizing is the custom resource that shows a team the present and the
+// recommended size of one workload. The controller watches both the server's recommendations and the Sizings in the cluster.
+
 const (
 	sizingsWarning = "writing sizings"
-	// editDelay is the wait before a change in the cluster is undone. It may come from a replica that has heard from the server a moment
-	// sooner, or from the garbage collector.
+	// editDelay is how long the writer waits before it undoes a change to a Sizing in the cluster. The change may be right: it may come
+	// from another replica that has heard from the server a moment sooner, or from the garbage collector.
 	editDelay = time.Second
 )
 
 var errWatchIsBehind = errors.New("the watch has yet to show the last write")
 
-// sizingWriter compares the Sizings in the cluster with what the server says, one at a time, and closes the difference.
+// sizingWriter compares each Sizing with the server's recommendations, one at a time, and creates, updates or deletes it.
 type sizingWriter struct {
 	*Reporter
 
@@ -49,11 +52,11 @@ type sizingWriter struct {
 	backoff   workqueue.TypedRateLimiter[cache.ObjectName]
 	workloads workloads
 	rivals    rivals
-	isSynced  atomic.Bool      // with the server
+	isSynced  atomic.Bool      // all recommendations have been read from the server
 	warnedOf  cache.ObjectName // the Sizing that the monitor's warning is about
 
 	mu     sync.Mutex
-	parked map[string]map[cache.ObjectName]bool // what waits for the server or an informer, by namespace
+	parked map[string]map[cache.ObjectName]bool // the Sizings that wait for isReady, by namespace
 }
 
 func newSizingWriter(r *Reporter, cluster *rest.Config) (*sizingWriter, error) {
@@ -132,7 +135,8 @@ func (s *sizingWriter) stored(key cache.ObjectName) *sizing {
 	return watch.ValueOf[*sizing](object)
 }
 
-// mayBeRivals reports whether another installation writes the Sizing of a workload, or that is not known yet.
+// mayHaveOtherWriter reports whether another installation writes the Sizing of a workload. It also returns true while the Sizings are still
+// being listed.
 func (s *sizingWriter) mayBeRivals(r *tidemarkv1.Recommendation) bool {
 	if informer := s.informerOf(r.GetWorkload().GetNamespace()); !informer.HasSynced() {
 		return informer.Err() == nil // Without the CRD or the right to read it, teams still get their Events.
@@ -148,12 +152,14 @@ func (s *sizingWriter) isUrgent(key cache.ObjectName) bool {
 	return time.Now().Before(s.workloads.get(key).urgentUntil)
 }
 
-// isReady reports whether both sides are known. With half of a snapshot, Sizings would be deleted or lose their sidecars.
+// isReady reports whether all recommendations, and all Sizings of a namespace, have been read. With only a part of the recommendations,
+// Sizings would be deleted or would lose their sidecars.
 func (s *sizingWriter) isReady(namespace string) bool {
 	informer := s.informerOf(namespace)
 	return s.isSynced.Load() && informer.HasSynced() && informer.Err() == nil
 }
 
+// postpone keeps a Sizing out of the queue until its namespace is ready.
 func (s *sizingWriter) park(key cache.ObjectName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -196,7 +202,7 @@ func (s *sizingWriter) run(ctx context.Context) {
 			return
 		}
 		if s.isReady(key.Namespace) {
-			s.requeueParked(ctx) // They have waited longer than whatever comes next.
+			s.requeueParked(ctx) // These Sizings have waited longer than any that is queued later.
 			s.recordOutcome(ctx, key, s.reconcile(ctx, key))
 		} else {
 			s.park(key)
@@ -205,7 +211,8 @@ func (s *sizingWriter) run(ctx context.Context) {
 	}
 }
 
-// recordOutcome retries a Sizing that has failed. The status names one such Sizing at a time.
+// recordOutcome queues a Sizing again if writing it has failed. It also keeps the warning in `tidemark status` up to date, which names one
+// failing Sizing at a time.
 func (s *sizingWriter) recordOutcome(ctx context.Context, key cache.ObjectName, err error) {
 	if err == nil {
 		s.backoff.Forget(key)
@@ -228,7 +235,7 @@ func (s *sizingWriter) recordOutcome(ctx context.Context, key cache.ObjectName, 
 	s.Monitor.SetWarning(sizingsWarning, nil)
 }
 
-// isPassing reports whether an error only says that the informer or the server has yet to hear of a change.
+// isTransient reports whether an error only means that the informer or the server has not seen a change in the cluster yet.
 func isPassing(err error) bool {
 	switch {
 	case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err), errors.Is(err, errWatchIsBehind):
@@ -273,7 +280,8 @@ func (s *sizingWriter) deleteOwn(ctx context.Context, stored *sizing) error {
 	return s.client.Namespace(stored.key.Namespace).Delete(ctx, stored.key.Name, *metav1.NewRVDeletionPrecondition(stored.version))
 }
 
-// negotiate leaves a Sizing to the writer that has it, for as long as that runs.
+// acquire reports whether this installation may write a Sizing. A Sizing of another installation is left alone for as long as that
+// installation runs. If that is not known, acquire asks it (see otherWriters).
 func (s *sizingWriter) negotiate(ctx context.Context, stored *sizing) (mayWrite bool, err error) {
 	if stored == nil || stored.writer == "" || stored.writer == s.Writer {
 		return true, nil
@@ -296,7 +304,8 @@ func (s *sizingWriter) negotiate(ctx context.Context, stored *sizing) (mayWrite 
 	}
 }
 
-// findOwner trusts the owner that a Sizing has, since the garbage collector deletes a Sizing whose owner does not exist.
+// findOwner returns the owner reference for a Sizing. If the Sizing's present owner fits all containers, it is not looked up again: the
+// garbage collector would delete the Sizing if that owner did not exist.
 func (s *sizingWriter) findOwner(ctx context.Context, w workload, stored *sizing) (metav1.OwnerReference, error) {
 	if stored != nil && len(containersOf(stored.owner, w)) == len(w.containers) {
 		return stored.owner, nil
@@ -304,7 +313,8 @@ func (s *sizingWriter) findOwner(ctx context.Context, w workload, stored *sizing
 	return s.owners.find(ctx, w.containers[0].workload)
 }
 
-// containersOf leaves out the services of namesakes, which were deleted or are in another cluster, and has each container once.
+// containersOf returns the containers that belong to an owner, each once. It leaves out those of other workloads with the same name, which
+// were deleted or are in another cluster.
 func containersOf(owner metav1.OwnerReference, w workload) (containers []*container) {
 	for _, c := range w.containers {
 		isListed := slices.ContainsFunc(containers, func(other *container) bool { return other.Name == c.Name })
@@ -350,7 +360,8 @@ func (s *sizingWriter) patchMetadata(ctx context.Context, stored *sizing, metada
 	return readSizing(patched), nil
 }
 
-// writeStatus writes at once what a person would notice, and anything else after some hours.
+// writeStatus writes the status at once if a person would notice the difference. Otherwise it waits for the Sizing's routine refresh, some
+// hours later.
 func (s *sizingWriter) writeStatus(ctx context.Context, stored *sizing, w workload, containers []*container) error {
 	next := newStatus(containers, stored.status)
 	isSame := reflect.DeepEqual(next, stored.status)

@@ -16,8 +16,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// retries repeats calls for about three seconds while the server is unavailable, which is how long a restart takes. All methods
-// are safe to repeat. Watch has retries of its own, and a person's hold or pin should fail at once.
+// retries is the gRPC service config. It repeats calls for about three seconds while the server is unavailable, which is how long a restart
+// takes. All methods are safe to repeat, but two kinds are left out. Watch has retries of its own. A call with which a person overrides
+// Tidemark, such as Hold or Pin, should fail at once.
 const retries = `{"methodConfig": [{
 	"name": [{"service": "tidemark.v1.RecommendationService", "method": "WatchRecommendations"}]
 }, {

@@ -29,7 +29,8 @@ func WithTokenFile(path string) grpc.DialOption {
 		mu.Lock()
 		defer mu.Unlock()
 		token, err := secretfile.Token(path)
-		if errors.Is(err, secretfile.ErrNoToken) && last != "" { // it is being rewritten, or is a pipe that has been read
+		// The file is empty. It is being rewritten, or it is a pipe that has been read already, so the last token is used.
+		if errors.Is(err, secretfile.ErrNoToken) && last != "" {
 			return last, nil
 		}
 		last = token
@@ -83,8 +84,9 @@ func readTLSFiles(caFile, certFile, keyFile string) (*tls.Config, error) {
 	return config, nil
 }
 
-// tlsCredentials explain a refused client certificate. In TLS 1.3 the client finishes its handshake before the server checks the
-// certificate, so the first write often fails with "broken pipe" before the server's alert is read.
+// tlsCredentials are TLS credentials that read their files for each connection, and whose errors say when the server may have refused the
+// client certificate. In TLS 1.3 the client finishes its handshake before the server checks the certificate, so the first write often fails
+// with nothing but "broken pipe", before the server's alert is read.
 type tlsCredentials struct {
 	credentials.TransportCredentials
 	files *secretfile.Renewable[*tls.Config]
@@ -95,7 +97,8 @@ func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
 
 // ClientHandshake implements credentials.TransportCredentials.
 func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	valid, _ := c.files.Get() // If the last valid files are out of date, the handshake says so.
+	// While a file is invalid, Get returns the last valid configuration. If that is out of date, the handshake reports it.
+	valid, _ := c.files.Get()
 	conn, config := new(tlsConn), valid.Clone()
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		conn.mayBeRefused.Store(true)

@@ -20,6 +20,10 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file turns the server's stream of recommendations into an iterator that survives lost connections. A stream begins with a snapshot
+// of all recommendations or, given a resume token, with the changes since an earlier stream. The client remembers the revision of each
+// service that it has yielded, so that it can skip repeats and notice which services a new snapshot lacks.
+
 // maxSilence is how long a stream may receive nothing. The server sends a message every ten seconds.
 const maxSilence = 30 * time.Second
 
@@ -50,21 +54,24 @@ func (c *Client) Watch(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2
 	return c.WatchWith(ctx, &tidemarkv1.WatchRecommendationsRequest{Filter: filter})
 }
 
-// WatchWithRestarts is like Watch, for a caller that heeds Recommendation.NeedsRestart or applies nothing. Watch yields such a
-// recommendation without its scale-down, and those of Kubernetes workloads without temporary CPU.
+// WatchWithRestarts is like Watch, for a caller that respects Recommendation.NeedsRestart or that applies nothing.
+//
+// Watch leaves out two changes that could do harm in the hands of other callers: a scale-down that needs a restart, and the temporary CPU
+// of Kubernetes workloads, which is extra CPU for a surge of load. WatchWithRestarts includes both.
 func (c *Client) WatchWithRestarts(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2[Event, error] {
 	return c.WatchWith(ctx, &tidemarkv1.WatchRecommendationsRequest{Filter: filter, HeedsNeedsRestart: true})
 }
 
-// WatchWith is like Watch, for a request that also says what the caller can apply, such as AppliesTemporaryCpu. The request's
-// resume token is ignored, as the client keeps its own. With OnlyObserves, a revision is yielded again when an agent reports on it,
-// and may be after an interruption.
+// WatchWith is like Watch, for a request that also says what the caller can apply, such as AppliesTemporaryCpu. The request's resume token
+// is ignored, as the client keeps its own. With OnlyObserves, the same revision is yielded again when an agent reports on it, and it may
+// also be yielded again after an interruption.
 func (c *Client) WatchWith(ctx context.Context, request *tidemarkv1.WatchRecommendationsRequest) iter.Seq2[Event, error] {
 	return c.WatchCovering(ctx, request, nil)
 }
 
-// WatchCovering is like WatchWith, for an agent whose namespaces change. It calls coverage every second, from another goroutine, and
-// tells the server of each new answer. With a nil function, the request's coverage stands.
+// WatchCovering is like WatchWith, for an agent whose namespaces change. The coverage is the cluster and the namespaces in which the agent
+// applies recommendations. WatchCovering calls coverage every second, from another goroutine, and tells the server whenever the result
+// changes. With a nil function, the coverage in the request applies.
 func (c *Client) WatchCovering(
 	ctx context.Context, request *tidemarkv1.WatchRecommendationsRequest, coverage func() *tidemarkv1.Coverage,
 ) iter.Seq2[Event, error] {
@@ -156,7 +163,7 @@ func (w *watch) stream(ctx context.Context) iter.Seq2[Event, error] {
 				yield(Event{}, streamError(ctx, err))
 				return
 			}
-			silence.Stop() // the loop may take its time
+			silence.Stop() // The time that the caller's loop takes is not silence of the server.
 			for _, event := range w.receive(message) {
 				if !yield(event, nil) {
 					return

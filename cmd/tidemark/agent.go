@@ -19,6 +19,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file has `tidemark agent`, the flags that all agents share, and the agents webhook and exec. An agent watches the server's
+// recommendations and applies them.
+
 // agentCmd groups the agents, which apply recommendations.
 type agentCmd struct {
 	Webhook    agentWebhookCmd    `cmd:"" help:"Post each recommendation to a URL."`
@@ -39,7 +42,7 @@ type agentFlags struct {
 	monitorFlags
 }
 
-// run applies recommendations until ctx ends. The function completes the configuration for one kind of agent.
+// run applies recommendations until ctx ends. configure completes the configuration for one kind of agent.
 func (f *agentFlags) run(ctx context.Context, kind string, logger *slog.Logger, configure func(*agent.Config) error) error {
 	if f.Name == "" {
 		f.Name, _ = os.Hostname()

@@ -22,7 +22,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/policy"
 )
 
-// agentKubernetesCmd resizes workloads.
+// agentKubernetesCmd is `tidemark agent kubernetes`, which applies the server's recommendations to the workloads of a cluster.
 type agentKubernetesCmd struct {
 	Workload          string            `default:"{tenant}/{name}" placeholder:"NAMESPACE/NAME" help:"StatefulSet or Deployment of a service, if it is not the one that the source reports. {tenant} and {name} are the parts of the service's name."`
 	Container         string            `placeholder:"NAME" help:"Container to resize in pods that have several and no annotation kubectl.kubernetes.io/default-container, unless the source reports one."`
@@ -91,8 +91,10 @@ func (c *agentKubernetesCmd) Validate() error {
 	return cmp.Or(checkNamespaces(c.Namespace), err)
 }
 
-// parseLease returns nil for an agent that runs once. The flags are not named like the server's --lease and --advertise, which may be
-// set in a config file or an environment that the two share.
+// parseLease returns the Lease by which the agent's replicas elect a leader, or nil for an agent with a single replica.
+//
+// The flags are not named like the server's --lease and --advertise, because those may be set in a config file or an environment that the
+// agent and the server share.
 func (c *agentKubernetesCmd) parseLease() (*kubernetes.Lease, error) {
 	if c.AgentLease == "" {
 		if c.AgentAddress != "" {
@@ -122,7 +124,7 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 	if err != nil {
 		return err
 	}
-	cluster.QPS = -1 // the API server guards itself
+	cluster.QPS = -1 // no rate limit in the client, as the API server has its own
 	cluster.UserAgent = "tidemark-agent/" + version
 	client, err := kubernetesclient.NewForConfig(cluster)
 	if err != nil {

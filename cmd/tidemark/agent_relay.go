@@ -17,7 +17,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 )
 
-// relayFlags are the flags of the agents that pass targets on to another autoscaler.
+// This file has `tidemark agent vpa` and `tidemark agent keda`. These agents are relays: they change no workload themselves, but pass the
+// server's recommendations on to another autoscaler.
+
+// relayFlags are the flags that both relays have.
 type relayFlags struct {
 	Kubeconfig  string   `type:"path" placeholder:"FILE" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
 	Context     string   `placeholder:"NAME" help:"Context in the kubeconfig."`
@@ -35,7 +38,7 @@ func (f *relayFlags) runRelay(ctx context.Context, kind string, logger *slog.Log
 	if err != nil {
 		return err
 	}
-	cluster.QPS = -1 // the API server guards itself
+	cluster.QPS = -1 // no rate limit in the client, as the API server has its own
 	cluster.UserAgent = "tidemark-" + kind + "/" + version
 	return f.run(ctx, strings.TrimSpace(kind+" "+f.ClusterName), logger, func(config *agent.Config) error {
 		return build(relay.Config{

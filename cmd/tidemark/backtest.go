@@ -25,7 +25,8 @@ import (
 	"github.com/tidemark-project/tidemark/server/whatif"
 )
 
-// backtestCmd replays usage.
+// backtestCmd is `tidemark backtest`. It replays recorded usage through one or more sizing rules, and compares how well each would have
+// sized the services.
 type backtestCmd struct {
 	Usage    []string `type:"existingfile" placeholder:"FILE" help:"CSV file with recorded usage, optionally gzipped. Columns: service, ts_unix, cpu_cores, mem_bytes."`
 	Services []string `type:"existingfile" placeholder:"FILE" help:"CSV file with the requests of the recorded services. Columns: service, prov_cpu_cores, prov_mem_bytes, and optionally limit_cpu_cores, limit_mem_bytes, container. Other columns are labels."`
@@ -58,7 +59,8 @@ type namedRecording struct {
 
 // Run replays and prints.
 func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
-	debug.SetGCPercent(400) // almost nothing outlives a decision, and there are millions
+	// A replay makes millions of decisions, whose allocations nearly all become garbage at once. Collecting less often saves time.
+	debug.SetGCPercent(400)
 	policies, err := policy.Load(c.Policy, "")
 	if err != nil {
 		return err

@@ -19,6 +19,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
+// This file has `tidemark backup` and `tidemark restore`, for the ClickHouse that is embedded in `tidemark up`. A restore has two steps. It
+// first stages the backup, which unpacks and verifies it beside the present data. It then activates the staged data: at once if the data
+// directory is not in use, and otherwise at the next start of `tidemark up`.
+
 type backupCmd struct {
 	File string `arg:"" help:"File to write, such as backup.tar.gz, or - for standard output."`
 	targetFlags
@@ -35,7 +39,8 @@ func (c *backupCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 		if isTerminal(stdout) {
 			return errors.New("standard output is a terminal: redirect it to a file, and run kubectl exec without -t")
 		}
-		signal.Ignore(syscall.SIGPIPE) // to delete the snapshot if the reader goes away
+		// If the reader goes away, SIGPIPE would end the process before it has deleted the snapshot.
+		signal.Ignore(syscall.SIGPIPE)
 	} else if info, err := os.Lstat(c.File); c.File == "" || err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("%q is not a regular file: name one, or - for standard output", c.File)
 	} else if _, err := os.Stat(filepath.Dir(c.File)); err != nil {

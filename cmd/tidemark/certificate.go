@@ -21,10 +21,11 @@ import (
 	"k8s.io/client-go/util/keyutil"
 )
 
-// certificateAge is that of the certificates which Helm generates for the chart.
+// certificateAge is how long a certificate is valid. It is the same as for the certificates that Helm generates for the chart.
 const certificateAge = 10 * 365 * 24 * time.Hour
 
-// certificateCmd is what the chart's Job runs where Helm cannot keep a certificate itself.
+// certificateCmd is `tidemark certificate`, which keeps the server's TLS certificate in a Secret. A Job of the Helm chart runs it where
+// Helm cannot keep a certificate from one release to the next, as under Argo CD.
 type certificateCmd struct {
 	Secret     string   `arg:"" help:"Name of the Secret."`
 	Hosts      []string `arg:"" name:"host" help:"Names and IP addresses of the server."`

@@ -13,7 +13,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/engine"
 )
 
-// clickhouseCmd runs the embedded ClickHouse.
+// clickhouseCmd is `tidemark clickhouse`, which runs ClickHouse as a library inside this process and serves its native protocol. The
+// commands up, sql and backup use this type too, to run their embedded ClickHouse.
 type clickhouseCmd struct {
 	Listen       string `default:"localhost:9000" help:"Address to listen on for ClickHouse's native protocol."`
 	Data         string `type:"path" placeholder:"DIR" help:"Directory for the data. Without it, all data is lost at exit."`
@@ -40,7 +41,7 @@ func (c *clickhouseCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.
 	})
 }
 
-// check validates the settings without opening anything. flag is what the command calls c.Listen.
+// check validates the settings without opening anything. flag is the name of the flag for c.Listen, for error messages.
 func (c *clickhouseCmd) check(flag string) error {
 	if isPipe(c.PasswordFile) {
 		return fmt.Errorf("--clickhouse-password-file: %s is a pipe, but is read for each connection: use a file", c.PasswordFile)
@@ -60,7 +61,8 @@ func (c *clickhouseCmd) check(flag string) error {
 	return nil
 }
 
-// password refuses an empty file, which would let everybody in while it is being rewritten.
+// password returns the password from the file or from the flag. An empty file is an error, because everybody could otherwise log in while
+// the file is being rewritten.
 func (c *clickhouseCmd) password() (string, error) {
 	if c.PasswordFile == "" {
 		return c.Password, nil

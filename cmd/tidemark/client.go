@@ -32,7 +32,7 @@ type clientFlags struct {
 
 	InsecureToken bool `group:"Server" help:"Send the token without TLS to a server beyond loopback, as where a service mesh encrypts all traffic."`
 
-	dial func() (*grpc.ClientConn, error) // set by up, in place of all flags
+	dial func() (*grpc.ClientConn, error) // set by `tidemark up` to reach its own server; it replaces all flags
 }
 
 // withClient calls a function with a client, and makes its error readable.
@@ -66,7 +66,9 @@ func withSuggestion(ctx context.Context, client *tidemark.Client, service string
 	if status.Code(err) != codes.NotFound {
 		return err
 	}
-	pattern := service // A name without a tenant selects it in all of them.
+	// A service is named tenant/name. A name without a tenant is looked up in all tenants. Otherwise the most similar name of that tenant
+	// is suggested.
+	pattern := service
 	tenant, name, hasTenant := strings.Cut(service, "/")
 	if hasTenant {
 		pattern = tenant + "/*"
@@ -134,8 +136,8 @@ func (f *clientFlags) checkPlainText(target string) error {
 	return fmt.Errorf("the token would travel to %s in clear text: add --tls or --tls-ca, or --insecure-token if the network is trusted", f.Server)
 }
 
-// isLocalTarget reports whether a gRPC target is on this machine. It goes by the name and not by the connection, which may end at a
-// local proxy that passes everything on.
+// isLocalTarget reports whether a gRPC target is on this machine. It checks the target's name and not the connection's address, because a
+// connection may end at a local proxy that forwards the token over the network.
 func isLocalTarget(target string) bool {
 	if strings.HasPrefix(target, "unix:/") {
 		return true

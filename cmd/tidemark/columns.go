@@ -18,7 +18,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file formats recommendations for tables.
+// This file formats recommendations for the tables of list, get, watch and savings. A recommendation has several sizes. The current size is
+// what the service has, and the recommended size is what it should have. The target is the part of that change to apply now, so a
+// recommended size that is not the target is held back. A provisional size is an estimate that is never applied, such as for a service that
+// is too new to be scaled down.
 
 var recommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"SERVICE", (*tidemarkv1.Recommendation).GetService},
@@ -62,7 +65,8 @@ func formatState(r *tidemarkv1.Recommendation) string {
 	return cmp.Or(r.GetSummary().GetState(), "GONE")
 }
 
-// agentsObjection returns the message with which an agent has turned down or deferred the present target, or a part of it.
+// formatAgentRefusal returns the message with which an agent has refused or deferred the present target, or a part of it. It also returns
+// the agent's message if that says that a replica is missing or cannot get its size. Otherwise it returns a dash.
 func agentsObjection(r *tidemarkv1.Recommendation) string {
 	report := model.AsReported(r.GetScalingReport())
 	if model.LacksReplicas(r) {
@@ -112,8 +116,8 @@ func formatChangeOrHeld(r *tidemarkv1.Recommendation, resource size.Resource) st
 	return text
 }
 
-// formatCPU is like formatChangeOrHeld. It marks temporary CPU, and adds a limit that moves without its request. The cell stays one
-// word: "1→2,temporary", "500m,limit:1→2,temporary".
+// formatCPU is like formatChangeOrHeld. It marks temporary CPU, which a service gets only for a surge of load, and adds the limit if that
+// changes without the request. The cell has no spaces: "1→2,temporary", "500m,limit:1→2,temporary".
 func formatCPU(r *tidemarkv1.Recommendation) string {
 	text, lasting := formatChangeOrHeld(r, size.CPU), model.Lasting(r)
 	request, limit := r.GetTarget().GetCpuMillis(), r.GetTargetLimits().GetCpuMillis()
@@ -129,7 +133,8 @@ func formatCPU(r *tidemarkv1.Recommendation) string {
 	return text
 }
 
-// heldAmount formats the amount that is recommended but no target, or returns "" if there is none.
+// heldAmount formats a recommended or provisional amount that is held back. It returns "" if there is none, or if the target changes the
+// resource.
 func heldAmount(r *tidemarkv1.Recommendation, resource size.Resource) (text string, isProvisional bool) {
 	current := model.SizeFromAPI(r.GetCurrent()).Get(resource)
 	differs := func(s *tidemarkv1.Size) bool { return cmp.Or(model.SizeFromAPI(s).Get(resource), current) != current }
@@ -196,7 +201,8 @@ func formatTotalChange(s savings.Sized) string {
 	return orDash(strings.Join(parts, ", "))
 }
 
-// formatGroups formats the groups that have or get replicas, to follow those of the base: "+small:3+large:0→1".
+// formatGroups formats the groups that have or will get replicas: "+small:3+large:0→1". A group is a set of additional replicas with a size
+// of its own. The text follows the number of the service's own replicas.
 func formatGroups(r *tidemarkv1.Recommendation) (text string) {
 	for _, g := range r.GetGroups() {
 		switch has, gets := g.GetCurrent().GetReplicas(), g.GetTarget().GetReplicas(); {

@@ -14,7 +14,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// completionScripts make a shell call `tidemark __complete` with the words typed so far. If it prints nothing, they offer files.
+// completionScripts make a shell call `tidemark __complete` with the words typed so far. If that prints nothing, the shell completes file
+// names.
 var completionScripts = map[string]string{
 	"bash": `# To load it: source <(tidemark completion bash)
 _tidemark() {
@@ -122,11 +123,12 @@ func (c *completeCmd) services(ctx context.Context, prefix string) []string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	pattern := prefix + "*"
-	if !strings.Contains(prefix, "/") { // Such a pattern would only be for what follows the tenant.
+	// A service is named tenant/name, and a pattern without a slash matches only the name. The prefix may also begin a tenant.
+	if !strings.Contains(prefix, "/") {
 		pattern += "/*"
 	}
 	var names []string
-	_ = c.withClient(ctx, func(client *tidemark.Client) error { // an error leaves nothing to offer
+	_ = c.withClient(ctx, func(client *tidemark.Client) error { // after an error there are no completions
 		page, err := client.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{
 			Filter: &tidemarkv1.Filter{Services: []string{pattern, prefix + "*"}}, PageSize: 1000,
 		})

@@ -17,7 +17,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 )
 
-// One config file serves all commands, and each skips the flags of the others. A command that serves warns if it skips a security flag.
+// This file reads flags from YAML config files, in which each key is the long name of a flag. kong is the library that parses the command
+// line.
+
+// One config file serves all commands, and each command ignores the flags that it does not have. Somebody could thus set a client's flag
+// such as tls, and believe that it protects a server. So a command that listens on a port warns when it ignores a security flag.
 var (
 	servingCommands = []string{"server", "up", "clickhouse", "demo"}
 	securityFlags   = []string{"token", "tls", "clickhouse-password", "clickhouse-tls", "clickhouse-ca"} // prefixes
@@ -196,10 +200,11 @@ func (c *config) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, e
 	return s.value, nil
 }
 
-// isForOtherCommand reports whether a value is a choice that only other commands offer, as "output: wide" is for status.
+// isForOtherCommand reports whether a value is invalid for this command's flag, but valid for the flag of the same name in another command.
+// For example, "output: wide" in a config file is meant for list, and must not make status fail.
 func (c *config) isForOtherCommand(flag *kong.Flag, value any) bool {
-	offers := func(flag *kong.Flag) bool { return flag.Enum != "" && checkFlagValue(flag, value) == nil }
-	return flag.Enum != "" && !offers(flag) && slices.ContainsFunc(c.flags[flag.Name], offers)
+	accepts := func(flag *kong.Flag) bool { return flag.Enum != "" && checkFlagValue(flag, value) == nil }
+	return flag.Enum != "" && !accepts(flag) && slices.ContainsFunc(c.flags[flag.Name], accepts)
 }
 
 // checkFlagValue decodes a value without setting the flag. Kong's own error would not say where the value comes from.

@@ -14,7 +14,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// discardCmd has the input of a faulty source ignored.
+// discardCmd is `tidemark discard`. It makes the server ignore the data that a faulty source has reported in some period, such as OOM kills
+// that never happened.
 type discardCmd struct {
 	Services []string `arg:"" name:"service" help:"Services or patterns such as 'prod/*', with their sidecars."`
 	Since    moment   `required:"" placeholder:"TIME" help:"Start of the period: a time such as 2026-12-24T18:00:00Z, or a duration before now such as 2h."`

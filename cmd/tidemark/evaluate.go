@@ -11,6 +11,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file has `tidemark evaluate` and `tidemark enqueue`. Both make the server evaluate services, which computes new recommendations for
+// them. evaluate waits for the results, and enqueue does not.
+
 // evaluateCmd evaluates services now.
 type evaluateCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
@@ -19,7 +22,7 @@ type evaluateCmd struct {
 	clientFlags
 }
 
-// Run prints the fresh answers.
+// Run prints the new recommendations.
 func (c *evaluateCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
 	rows := newPrinter(stdout, c.outputFlags, recommendationColumns, wideRecommendationColumns)
 	err := c.forEach(ctx, c.Services, func(client *tidemark.Client, service string) error {
@@ -55,7 +58,8 @@ func (c *enqueueCmd) Run(ctx context.Context, stdout io.Writer) error {
 	})
 }
 
-// evaluate calls Evaluate, which waits out an outage of ClickHouse. If that takes a while, it prints the server's problems.
+// evaluate calls the server's Evaluate, which blocks for as long as ClickHouse is down. If the call takes more than two seconds, evaluate
+// prints the server's problems, and repeats that at growing intervals.
 func evaluate(
 	ctx context.Context, client *tidemark.Client, notes notes, request *tidemarkv1.EvaluateRequest,
 ) (*tidemarkv1.EvaluateResponse, error) {

@@ -19,7 +19,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// explainCmd says why services have their recommendations.
+// explainCmd is `tidemark explain`, which says why services have their recommendations. This file prints the short form, and
+// explain_verbose.go the form for --verbose.
 type explainCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
 	Output   string   `short:"o" default:"text" enum:"text,json,yaml" help:"Output format: ${enum}."`
@@ -28,7 +29,7 @@ type explainCmd struct {
 	clientFlags
 }
 
-// Run evaluates the services without publishing the answers, and prints their causes.
+// Run evaluates the services without publishing the results, and prints their causes.
 func (c *explainCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
 	return c.forEach(ctx, c.Services, func(client *tidemark.Client, service string) error {
 		response, err := evaluate(ctx, client, notes, &tidemarkv1.EvaluateRequest{Service: service, Preview: true})
@@ -57,7 +58,8 @@ func printSentences(out io.Writer, r *tidemarkv1.Recommendation) {
 	}
 }
 
-// printSummary prints the sentences, the sizes that differ, and what people and agents have said.
+// printSummary prints the short explanation: the state and its causes, the sizes that should change, what agents have reported, the holds
+// and pins, and the team's settings.
 func printSummary(stdout io.Writer, response *tidemarkv1.EvaluateResponse) error {
 	out := bufio.NewWriter(stdout)
 	r := response.GetRecommendation()
@@ -72,7 +74,8 @@ func printSummary(stdout io.Writer, response *tidemarkv1.EvaluateResponse) error
 		printLine(out, "  Last change, on %s: %s", recommender.Date(last.GetChangeTime().AsTime()), last.GetSentence())
 	}
 	for _, step := range response.GetSteps() {
-		if step.GetName() == "agent" || step.GetName() == "constraint" { // The sentence quotes only a part of that, or none.
+		// The summary at the top quotes only a part of these steps, or nothing of them.
+		if step.GetName() == "agent" || step.GetName() == "constraint" {
 			printLine(out, "  %s: %s", step.GetName(), step.GetText())
 		}
 	}
@@ -140,6 +143,7 @@ func printTeamSettings(out io.Writer, settings []policy.TeamSetting) {
 	fmt.Fprint(out, &rows)
 }
 
+// printGroups prints a row for each group, which is a set of additional replicas with a size of its own.
 func printGroups(out io.Writer, groups []*tidemarkv1.Group) {
 	var rows report.Table
 	for i, g := range groups {

@@ -14,7 +14,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// printExplanation prints the sentences, all sizes, the arithmetic and the floors.
+// This file prints the long form of an explanation, for `tidemark explain --verbose` and `tidemark scan --explain`. It shows how the
+// policy's rule has computed each amount from the usage, and lists the floors. A floor is the least that a service should have for one
+// cause, such as a past OOM kill.
+
+// printExplanation prints the state and its causes, all sizes, the steps of the computation and the floors.
 func printExplanation(stdout io.Writer, response *tidemarkv1.EvaluateResponse) error {
 	out := bufio.NewWriter(stdout)
 	r := response.GetRecommendation()
@@ -69,7 +73,8 @@ func printExplanation(stdout io.Writer, response *tidemarkv1.EvaluateResponse) e
 	return out.Flush()
 }
 
-// printTemporaryCPU says what a service has without a surge, and what it gets for a start.
+// printTemporaryCPU prints the CPU of a service without the temporary CPU that it has for a surge of load. It also prints the startup
+// boost, which is extra CPU for new pods.
 func printTemporaryCPU(out io.Writer, r *tidemarkv1.Recommendation) {
 	if lasting := model.Lasting(r); lasting != r {
 		printLine(out, "  without temporary CPU: request %s, limit %s", formatChangeOrHeld(lasting, size.CPU), report.FormatLimit(size.CPU, lasting.GetTargetLimits()))

@@ -16,7 +16,8 @@ import (
 	"github.com/tidemark-project/tidemark/server"
 )
 
-// exportCmd prints sizes for Git.
+// exportCmd is `tidemark export`, which turns the recommended sizes into patches, Helm values or edits of a Git repository. The sizes come
+// from a server or from a scan, which reads a Prometheus once and needs no server.
 type exportCmd struct {
 	Services  []string `arg:"" optional:"" name:"service" help:"Services or patterns such as 'prod/*', each with its sidecars. By default all services."`
 	Selector  string   `short:"l" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
@@ -106,8 +107,9 @@ func (c *exportCmd) checkWriteFlags(command *kong.Context) error {
 	return nil
 }
 
-// chooseSource keeps the URL of Prometheus only if it is on the command line. Elsewhere it is probably meant for a source, and a
-// scan would ignore the server's policy and holds.
+// chooseSource decides whether the export asks a server or makes a scan. Only a Prometheus on the command line selects a scan. A URL in the
+// environment or in a config file is probably meant for `tidemark source prometheus`, and is dropped, because a scan would ignore the
+// server's policy and holds.
 func (c *exportCmd) chooseSource(command *kong.Context) error {
 	given := slices.DeleteFunc([]string{"server", "prometheus-url", "prometheus-service"}, func(flag string) bool { return !isTyped(command, flag) })
 	if len(given) > 1 {
@@ -119,7 +121,7 @@ func (c *exportCmd) chooseSource(command *kong.Context) error {
 	c.URL = nil
 	for _, flag := range command.Flags() {
 		if flag.Name == "engine" && c.Write != "" {
-			continue // The descriptions also say how to read a manifest.
+			continue // --write needs the descriptions of engines too, to read manifests.
 		}
 		if flag.Group != nil && flag.Group.Key == "Prometheus" && isTyped(command, flag.Name) {
 			return fmt.Errorf("--%s is only for a scan: add --prometheus-url or --prometheus-service, or leave it out to ask the server", flag.Name)
@@ -133,7 +135,8 @@ func (c *exportCmd) withSource(ctx context.Context, notes notes, use func(*tidem
 	if c.URL == nil && c.Service == "" {
 		return c.withClient(ctx, use)
 	}
-	input, err := c.prometheusInput(ctx, true, notes) // A hold may be a label.
+	// The scan has to read labels, because a label may put a service on hold, which stops all its changes.
+	input, err := c.prometheusInput(ctx, true, notes)
 	if err != nil {
 		return err
 	}

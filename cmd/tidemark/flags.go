@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
+// This file has the types and checks for flag values that several commands share.
+
 // enumWord is an enum's value as people type it, in any case. The flag's tag lists the values.
 type enumWord string
 
@@ -21,7 +23,7 @@ func (w *enumWord) UnmarshalText(typed []byte) error { //nolint:unparam // The i
 	return nil
 }
 
-// durationMapper reads flags with a duration, in the syntax of the files.
+// durationMapper reads flags with a duration. They have the same syntax as in policy files, which includes days: 8d.
 func durationMapper(parse func(string) (time.Duration, error)) kong.MapperFunc {
 	return func(flag *kong.DecodeContext, target reflect.Value) error {
 		var text string
@@ -34,7 +36,8 @@ func durationMapper(parse func(string) (time.Duration, error)) kong.MapperFunc {
 	}
 }
 
-// readURL reads a flag with the URL of an HTTP server. In "localhost:9090", localhost would be the scheme.
+// readURL reads a flag with the URL of an HTTP server. It requires http or https, because url.Parse accepts "localhost:9090" and takes
+// localhost for the scheme.
 func readURL(flag *kong.DecodeContext, target reflect.Value) error {
 	var text string
 	if err := flag.Scan.PopValueInto("url", &text); err != nil {

@@ -22,7 +22,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// historyCmd lists what has happened to a service, or how the services of a pattern have changed.
+// historyCmd is `tidemark history`. For one service, it lists resizes, signals (events such as an OOM kill), the reports of agents, and the
+// holds and pins with which people have overridden Tidemark. For a pattern, it lists the resizes of all matching services.
 type historyCmd struct {
 	Service string        `arg:"" placeholder:"TENANT/NAME" help:"A service, such as prod/orders-db, a pattern such as 'shop/*', or '*' for all."`
 	Since   moment        `env:"-" config:"-" placeholder:"TIME" help:"Where to begin, in place of --period: a time, or a duration before now such as 1h."`
@@ -79,7 +80,8 @@ func (c *historyCmd) period() (time.Duration, error) {
 	}
 }
 
-// isPattern reports whether a text selects services by wildcards. A name such as db[0] has some too, but does not match itself.
+// isPattern reports whether a text is a pattern, as opposed to the name of one service. A name such as db[0] has wildcard characters too.
+// If such a text does not match itself, it counts as a name when the server has a service of that name.
 func isPattern(ctx context.Context, client *tidemark.Client, text string) bool {
 	if !strings.ContainsAny(text, nameglob.Wildcards) {
 		return false
@@ -122,7 +124,7 @@ func (c *historyCmd) printEvents(ctx context.Context, client *tidemark.Client, p
 // routineKind is the kind of a resize that only follows the load or the usage.
 const routineKind = "routine"
 
-// foldRoutine keeps only the last of the routine resizes that follow each other, and says there how many they were.
+// foldRoutine replaces each run of consecutive routine resizes by the last of them, whose text then says how many there were.
 func foldRoutine(events []event) (folded []event) {
 	first := 0
 	for i, e := range events {
@@ -173,6 +175,7 @@ func (c *historyCmd) printResizes(ctx context.Context, client *tidemark.Client, 
 	return nil
 }
 
+// overrideEvents returns events for each hold and pin: its creation, its start if that was later, and its release or end.
 func overrideEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 	for _, o := range history.GetOverrides() {
 		created, start, what := o.GetCreated().GetSignTime().AsTime(), o.GetStartTime().AsTime(), describeKind(o)
@@ -221,8 +224,8 @@ func signalEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 	return events
 }
 
-// reportEvents lists the replicas that agents have moved, and what they could not do. What else they did shows as a resize. A refusal
-// that each new revision repeats is listed once.
+// reportEvents returns events for the replicas that agents have moved, and for the changes that they could not apply. The changes that they
+// did apply are listed as resizes. A refusal that an agent repeats for each new revision is listed only once.
 func reportEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 	var last string
 	for _, report := range history.GetReports() {

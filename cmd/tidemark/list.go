@@ -16,7 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// listCmd lists recommendations.
+// listCmd is `tidemark list`, which prints the recommendations of all services that match its flags.
 type listCmd struct {
 	filterFlags
 	Reason    string   `env:"-" placeholder:"CODE" help:"Only services that have this reason, such as COOL_DOWN."`
@@ -74,7 +74,7 @@ func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger
 	return err
 }
 
-// isSearch reports whether the flags ask for more than a filter can say.
+// isSearch reports whether a flag is set that the API's Filter cannot express. SearchServices supports those flags, but a watch does not.
 func (c *listCmd) isSearch() bool {
 	return c.Reason != "" || c.Attention || c.Sort != "NAME"
 }

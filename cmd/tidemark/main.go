@@ -26,7 +26,8 @@ import (
 // version is set by the build.
 var version = "unknown"
 
-// cli is the command line.
+// cli is the command line. The library kong builds the commands and flags from its fields and their tags, and calls the Run method of the
+// selected command.
 type cli struct {
 	Demo   demoCmd   `cmd:"" group:"report" help:"Run everything on a simulated or recorded fleet."`
 	Scan   scanCmd   `cmd:"" group:"report" help:"Read a Prometheus once, and print what to resize. It needs no server."`
@@ -99,7 +100,8 @@ Every flag can also be set by an environment variable, such as TIDEMARK_LOG_LEVE
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, stop) }) // then another Ctrl-C ends the process at once
+	// The first signal begins a graceful shutdown. A second later the handler is removed, so that another Ctrl-C ends the process at once.
+	context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, stop) })
 	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }
 
@@ -137,7 +139,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		if group := command.Selected().ClosestGroup(); group != nil && group.Key == "run" {
 			return 0 // servers, sources and agents are meant to run until they are stopped
 		}
-		return 130 // as a shell has it after Ctrl-C
+		return 130 // the status that a shell reports after Ctrl-C
 	}
 	if err != nil {
 		return fail(stderr, err)

@@ -7,6 +7,8 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
+// This file tunes Go's garbage collector for Tidemark's own processes.
+
 // These are the shares of a container's memory limit that Go's heap may take before garbage is collected more often. The embedded
 // ClickHouse reads the limit by itself, and refuses queries that would exceed it.
 const (

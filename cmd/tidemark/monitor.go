@@ -15,12 +15,12 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// monitorFlags are the flags of every source and agent. The name differs from the server's --http-listen, which may be set in a
-// config file or an environment that they share.
+// monitorFlags are the flags by which every source and agent serves its metrics and probes. The flag is not named like the server's
+// --http-listen, because that may be set in a config file or an environment that they share with the server.
 type monitorFlags struct {
 	MetricsListen string `placeholder:"HOST:PORT" help:"Address to listen on for /metrics, /healthz and /readyz. Off by default."`
 
-	shared          *prometheus.Registry // set by up, whose server serves the metrics
+	shared          *prometheus.Registry // set by `tidemark up`, whose server serves the metrics of all components
 	startsAsStandby bool                 // set by an agent that has to be elected first
 }
 

@@ -9,7 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/nameglob"
 )
 
-// namespaceFlag is for commands whose first argument names services. It puts the tenant into these names before the command runs.
+// namespaceFlag is the flag -n, for commands whose first argument names services. A service is named tenant/name, and its tenant is by
+// default its namespace. The flag rewrites that argument before the command runs, so `tidemark get -n shop db` means shop/db.
 type namespaceFlag struct {
 	Namespace string `short:"n" env:"-" config:"-" placeholder:"TENANT" help:"Only the services of this tenant, which by default is their namespace."`
 }
@@ -37,7 +38,8 @@ func (f *namespaceFlag) AfterApply(command *kong.Context) error {
 	return nil
 }
 
-// restrict returns the names and patterns for the part of the services that is in the namespace. It fails if that part must be empty.
+// restrict narrows names and patterns to the namespace. For the namespace shop, "db" and "*/db" both become "shop/db", and "prod/db" is
+// dropped. It returns an error if nothing is left.
 func (f *namespaceFlag) restrict(services []string) ([]string, error) {
 	if len(services) == 0 {
 		return []string{f.Namespace + "/*"}, nil

@@ -22,6 +22,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/printable"
 )
 
+// This file prints the results, hints and errors of all commands. Results are messages of the API, printed as a table, as JSON or as YAML.
+
 // outputFlags choose how results are printed.
 type outputFlags struct {
 	Output string `short:"o" default:"table" enum:"table,wide,json,yaml" help:"Output format: table, wide, json (one object per line) or yaml."`
@@ -124,8 +126,8 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 // printLine, fail or a table. JSON goes through a printable.JSONWriter.
 func printLine(out io.Writer, format string, args ...any) { printable.Line(out, format, args...) }
 
-// fail prints the error of a command, escaped, and returns the exit status. Further lines are indented, so that none passes
-// for another message.
+// fail prints the error of a command, escaped, and returns the exit status. Further lines are indented, so that none of them can be
+// mistaken for a separate message.
 func fail(out io.Writer, err error) int {
 	prefix := "tidemark: "
 	for line := range strings.SplitSeq(err.Error(), "\n") {

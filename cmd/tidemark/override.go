@@ -21,8 +21,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// decisionFlags are those of all commands with which a person overrules Tidemark. A variable that was meant for another command must
-// not change what these do, so only the author has one.
+// This file has the commands hold, pin and release. A hold stops all changes of a service, and a pin gives it a size that a person has
+// chosen. Both are overrides, which last until their end time or until somebody releases them.
+
+// decisionFlags are the flags of all commands that create or end overrides. An environment variable or a config file that was meant for
+// another command must not change what these commands do, so most of their own flags are read only from the command line.
 type decisionFlags struct {
 	Services string `arg:"" name:"service" help:"A service, a tenant, a pattern such as 'shop/*', or '*' for all."`
 	Reason   string `env:"-" config:"-" placeholder:"TEXT" help:"Why. Everybody who may see the services can read it."`
@@ -40,7 +43,7 @@ func (f *decisionFlags) author() string {
 	return f.Author
 }
 
-// resultCarrier is the response to a decision.
+// resultCarrier is the server's response to Hold, Pin, Undo or Release.
 type resultCarrier interface {
 	proto.Message
 	GetResult() *tidemarkv1.OverrideResult
@@ -64,7 +67,7 @@ func (f *decisionFlags) decide(ctx context.Context, stdout io.Writer, call func(
 	})
 }
 
-// termFlags add when an override applies.
+// termFlags are decisionFlags with the start and the end of an override.
 type termFlags struct {
 	decisionFlags
 	For   time.Duration `env:"-" config:"-" xor:"end" placeholder:"DURATION" help:"How long it lasts, such as 2h or 3d. By default until it is released."`
@@ -89,11 +92,11 @@ type comingMoment struct{ time *timestamppb.Timestamp }
 func (m *comingMoment) UnmarshalText(text []byte) error {
 	at, err := time.Parse(time.RFC3339, string(text))
 	if err != nil {
-		ahead, err := yamlfile.ParsePositiveDuration(string(text))
+		delay, err := yamlfile.ParsePositiveDuration(string(text))
 		if err != nil {
 			return fmt.Errorf("%.40q is not a time: write one with its zone, such as 2026-12-24T18:00:00+01:00, or a duration from now such as 2h", text)
 		}
-		at = time.Now().Add(ahead)
+		at = time.Now().Add(delay)
 	}
 	m.time = timestamppb.New(at)
 	return nil

@@ -15,7 +15,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// overridesCmd lists holds and pins.
+// overridesCmd is `tidemark overrides`, which lists holds and pins. A hold stops all changes of a service, and a pin gives it a size that a
+// person has chosen. This file also formats overrides for the other commands that print them.
 type overridesCmd struct {
 	Services string `arg:"" optional:"" name:"service" help:"A service, or a pattern such as 'shop/*'."`
 	Ended    bool   `help:"Also list those that have ended within the last 90 days."`
@@ -92,7 +93,7 @@ func describeKind(o *tidemarkv1.Override) string {
 	}
 }
 
-// describeOverride says what an override does, from when if that is later than another time, by whom, until when and why.
+// describeOverride says what an override does, who has made it, until when it lasts and why. It includes the start if that is after now.
 func describeOverride(o *tidemarkv1.Override, now time.Time) string {
 	text := describeKind(o)
 	if start := o.GetStartTime().AsTime(); start.After(now) {
@@ -120,7 +121,7 @@ func printOverrides(out io.Writer, overrides []*tidemarkv1.Override, total int) 
 	}
 }
 
-// printResult prints what has been decided, and what follows from it.
+// printResult prints the overrides that a command has created or ended, and their effects on the services.
 func printResult(out io.Writer, result *tidemarkv1.OverrideResult) {
 	overrides := result.GetOverrides()
 	if len(overrides) > maxDescribed {
@@ -173,10 +174,12 @@ func printCounts(out io.Writer, result *tidemarkv1.OverrideResult) {
 	printLine(out, "Each of %d services is %s%s.", result.GetTotalOverrides(), what, strings.TrimPrefix(describeOwn(first), describeKind(first)))
 }
 
-// printEffects prints what happens to each service. Of many, it names only those that change or that something stands against.
+// printEffects prints what happens to each service. If there are many, it names only those whose target changes, or for which an obstacle
+// keeps the override from taking effect.
 func printEffects(out io.Writer, result *tidemarkv1.OverrideResult) {
 	isBrief := result.GetTotalServices() > maxDescribed
-	// What stands against a pin matters to whoever makes it. After a release, something holds nearly every service.
+	// A person who pins a service needs to know the obstacles. After a release, nearly every service has some obstacle to its next change,
+	// so that alone is no reason to list it.
 	isRelease := slices.ContainsFunc(result.GetOverrides(), func(o *tidemarkv1.Override) bool { return o.GetReleased() != nil })
 	printed := 0
 	for _, effect := range result.GetEffects() {

@@ -16,7 +16,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/policy"
 )
 
-// policyCmd is for people who write policy files.
+// policyCmd is `tidemark policy`, for people who write policy files. A policy has the settings for a class of services, such as their
+// bounds and whether they may be scaled down.
 type policyCmd struct {
 	Check   policyCheckCmd   `cmd:"" help:"Check policy files and list all problems."`
 	Explain policyExplainCmd `cmd:"" help:"Show the policy of a service, and where each value comes from."`

@@ -23,7 +23,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// policyDiffCmd compares what services get under two policy files.
+// policyDiffCmd is `tidemark policy diff`. It computes the size of each service under the present policy file and under a new one, and
+// prints the differences. It changes nothing.
 type policyDiffCmd struct {
 	File        string           `arg:"" help:"New policy file, or - for standard input."`
 	Policy      string           `placeholder:"FILE" help:"Policy file to compare with. By default the server's policy, or the built-in one if no server provides it."`
@@ -38,7 +39,7 @@ func (*policyDiffCmd) Help() string {
 	return `The server makes the comparison. This command reads ClickHouse itself only if the flags name one, or if no server can.`
 }
 
-// Run reads the history of all services that get another policy, and decides for each under both files.
+// Run reads the history of all services whose policy differs between the two files, and sizes each service under both.
 func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
 	before, err := c.baseline(ctx, notes)
 	if err != nil {
@@ -87,7 +88,8 @@ func readPolicyFile(name string, defaultMode recommender.Mode) (policyFile, erro
 	return policyFile{set, name, content}, err
 }
 
-// compare asks the server, or else reads ClickHouse.
+// compare asks the server to make the comparison. It reads ClickHouse itself if the flags name another address or database than the
+// default, or if the call to the server fails.
 func (c *policyDiffCmd) compare(ctx context.Context, before, after policyFile, progress func(batch, total int)) (diff *whatif.Diff, err error) {
 	var fromServer error
 	if slices.Equal(c.ClickHouse.Addr, []string{"localhost:9000"}) && c.ClickHouse.Database == "tidemark" {

@@ -13,7 +13,7 @@ import (
 
 const itemStatePrefix = "ITEM_STATE_"
 
-// queueCmd lists what is in the queue.
+// queueCmd is `tidemark queue`, which lists the services in the server's queue of evaluations.
 type queueCmd struct {
 	Services []string   `arg:"" optional:"" name:"service" help:"Services or patterns such as 'prod/*'. By default all services."`
 	State    []enumWord `enum:"WAITING,RUNNING,BACKING_OFF,FAILED" placeholder:"STATE" help:"Only services in these states: ${enum}."`

@@ -16,6 +16,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file has `tidemark get` and `tidemark watch`, and the flags by which several commands select services.
+
 // getCmd shows the recommendations of some services.
 type getCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
@@ -66,7 +68,8 @@ func (f *filterFlags) filter() *tidemarkv1.Filter {
 	return filter
 }
 
-// reportFilter is like filter, but it also selects changes that are held back. A watch may feed a scaler, and a report does not.
+// reportFilter is like filter, but --min-change also selects changes that are recommended and held back. That suits a report for people. A
+// watch uses filter, because its output may feed a program that applies the changes.
 func (f *filterFlags) reportFilter() *tidemarkv1.Filter {
 	filter := f.filter()
 	filter.MinChangePercent, filter.MinRecommendedChangePercent = 0, float64(f.MinChange)
@@ -86,7 +89,7 @@ func (f *filterFlags) noMatch() string {
 	return "There are no services yet. They appear when a source has reported them."
 }
 
-// stateWord is the state of a Sizing.
+// stateWord is the value of --state: one of the states that a service is shown with, as in the STATE column.
 type stateWord string
 
 // UnmarshalText makes "UPONLY", "UpOnly" and "up-only" the same. It leaves an unknown word to kong, whose error lists the states.
@@ -133,7 +136,8 @@ func follow(
 	return server.withClient(ctx, func(client *tidemark.Client) error {
 		rows := newPrinter(stdout, output, recommendationColumns, wideRecommendationColumns)
 		request := &tidemarkv1.WatchRecommendationsRequest{Filter: filter.filter(), HeedsNeedsRestart: true}
-		// A state also changes with an agent's report, which only observers are sent. A watch for changes under way may feed a scaler.
+		// A service's state also changes when an agent reports on it, and the server sends such updates only to a watch that only observes.
+		// A watch for the state Resizing is the exception, because it may feed a program that applies the changes.
 		request.OnlyObserves = len(filter.State) > 0 && !slices.Contains(filter.State, sentence.Resizing)
 		synced := false
 		for event, err := range client.WatchWith(ctx, request) {

@@ -13,7 +13,8 @@ import (
 
 const outcomePrefix = "SCALING_OUTCOME_"
 
-// reportCmd says what was done with recommendations.
+// reportCmd is `tidemark report`. A person or a script that applies recommendations uses it to tell the server the outcome, as an agent
+// would.
 type reportCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
 	Outcome  enumWord `required:"" enum:"APPLIED,REFUSED,FAILED,DEFERRED" placeholder:"OUTCOME" help:"What happened: ${enum}."`
@@ -50,7 +51,7 @@ func (c *reportCmd) Run(ctx context.Context, stdout io.Writer) error {
 	})
 }
 
-// deleteCmd has services forgotten.
+// deleteCmd is `tidemark delete`, which removes services from the server.
 type deleteCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
 	namespaceFlag

@@ -11,7 +11,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// runsCmd lists what became of schedules.
+// runsCmd is `tidemark runs`. A schedule makes the server evaluate services at certain times, much like a CronJob. Each of those times is
+// called a slot in the API. A run that was started has one slot, and one row can stand for several slots that were skipped or missed.
 type runsCmd struct {
 	Schedules []string `arg:"" optional:"" name:"schedule" help:"Names of schedules. By default all schedules."`
 	Limit     int32    `default:"50" help:"Maximum number of runs to show."`

@@ -29,7 +29,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// savingsCmd compares what services have with what they use and should have.
+// savingsCmd is `tidemark savings`, which compares the requests of services with their usage and their recommended sizes.
 type savingsCmd struct {
 	filterFlags
 	groupByFlag
@@ -68,7 +68,8 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 			return c.printCSV(ctx, client, filter, c.csvLimit(command), stdout, notes)
 		}
 		request.Filter = filter
-		// Services share their nodes, so a part of them has no bill of its own.
+		// The costs of node pools are only shown for all services together. Services share nodes, so a subset of them has no cost of its
+		// own.
 		request.WithPools = proto.Equal(filter, &tidemarkv1.Filter{AllContainers: c.AllContainers})
 		return c.print(ctx, client, request, newPrinter(stdout, outputFlags{c.Output}, columns, wideSavingsColumns), stdout)
 	})
@@ -162,7 +163,8 @@ func printBill(stdout io.Writer, pools *tidemarkv1.ListPoolsResponse) {
 	}
 }
 
-// csvLimit returns --limit, but not its default.
+// csvLimit returns the maximum number of rows in CSV. The default of --limit does not apply there, but only a value that the user has
+// given.
 func (c *savingsCmd) csvLimit(command *kong.Context) int {
 	given := slices.ContainsFunc(command.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == "limit" })
 	if c.Limit > 0 && (given || os.Getenv("TIDEMARK_LIMIT") != "") {
@@ -202,7 +204,9 @@ func (c *savingsCmd) printCSV(
 	}
 	writer := fleetcsv.NewWriter(stdout, currency, min(covered, time.Duration(c.For)))
 	for _, r := range savings.Largest(rows, limit) {
-		if past := r.service.GetPast(); past != nil { // a page of new services has averages over a shorter time
+		// The amounts are averages over the time that their page covers, which is shorter for a page of new services. They are scaled to
+		// the longest time, so that all rows are comparable.
+		if past := r.service.GetPast(); past != nil {
 			share := float64(r.covered) / float64(covered)
 			past.Saved, past.Added = scaleResources(past.GetSaved(), share), scaleResources(past.GetAdded(), share)
 		}
@@ -258,7 +262,7 @@ func formatResources(r *tidemarkv1.Resources) string {
 	return fmt.Sprintf("%.1f cores, %.1f GiB", r.GetCpuCores(), r.GetMemoryGib())
 }
 
-// sooner says how long before it was made a change had been recommended, on average.
+// sooner formats the average time from the recommendation of a change until it was made.
 func sooner(past *tidemarkv1.PastSavings) string {
 	if past.GetChanges() == 0 {
 		return "-"

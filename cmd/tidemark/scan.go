@@ -22,7 +22,8 @@ import (
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
-// scanCmd prints a report from the history in a Prometheus or in files.
+// scanCmd is `tidemark scan`, which prints a report without an installation. It reads the history in a Prometheus or in files once, and
+// runs a temporary server inside this process to compute the recommendations.
 type scanCmd struct {
 	Services []string `arg:"" optional:"" name:"service" help:"Services or patterns such as 'prod/*', each with its sidecars. By default all services."`
 	Selector string   `short:"l" env:"-" config:"-" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
@@ -72,7 +73,7 @@ func (c *scanCmd) Run(ctx context.Context, command *kong.Context, stdout io.Writ
 	})
 }
 
-// runScan calls a function with a client of a scan, and makes its error readable.
+// runScan loads the input into a temporary server, calls use with a client of that server, and makes the error readable.
 func runScan(ctx context.Context, input *scan.Input, config server.Config, notes notes, use func(*tidemark.Client) error) error {
 	local := clientFlags{Server: "the scan"}
 	return local.explain(ctx, input.Run(ctx, config, notes.stderr, use))
@@ -203,7 +204,7 @@ func (f *scanFlags) chooseCluster(command *kong.Context) error {
 	return nil
 }
 
-// prometheusInput returns the input for a scan of Prometheus. Without a URL, it looks for one in the cluster.
+// prometheusInput returns the input for a scan of Prometheus. Without a URL, it looks for a Prometheus in the cluster.
 func (f *scanFlags) prometheusInput(ctx context.Context, needsLabels bool, notes notes) (*scan.Input, error) {
 	for _, namespace := range f.Namespace {
 		if len(validation.IsDNS1123Label(namespace)) > 0 {

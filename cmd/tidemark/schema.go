@@ -11,7 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// schemaCmd is about the tables in ClickHouse.
+// schemaCmd is `tidemark schema`, which prints, creates and checks Tidemark's tables in ClickHouse.
 type schemaCmd struct {
 	Print schemaPrintCmd `cmd:"" help:"Print the SQL that creates the tables."`
 	Apply schemaApplyCmd `cmd:"" help:"Create or upgrade the tables. Existing ones keep their rows."`

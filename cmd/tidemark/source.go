@@ -19,7 +19,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// sourceCmd is one of the sources.
+// sourceCmd groups the sources. A source is a process that collects data about services, or that asks the server to evaluate them. This
+// file has the sources cron and clickhouse, and the code that all sources share.
 type sourceCmd struct {
 	Cron       sourceCronCmd       `cmd:"" help:"Request an evaluation of every service once per period, or on schedules."`
 	Clickhouse sourceClickhouseCmd `cmd:"" help:"Request an evaluation as soon as ClickHouse has a signal, such as an OOM kill."`
@@ -46,7 +47,7 @@ func publicURL(address *url.URL) string {
 	return address.Host + strings.TrimSuffix(address.Path, "/")
 }
 
-// sourceCronCmd runs the regular sweep, or schedules of one's own.
+// sourceCronCmd runs the sweep, which is the routine evaluation of all services, or else the schedules in a file.
 type sourceCronCmd struct {
 	Period    time.Duration `default:"10m" help:"How often to evaluate each service."`
 	Schedules string        `type:"path" placeholder:"FILE" help:"Follow the schedules in this file instead. It is reloaded when it changes."`
@@ -77,7 +78,7 @@ func (c *sourceCronCmd) Run(ctx context.Context, logger *slog.Logger) error {
 	})
 }
 
-// sourceClickhouseCmd looks for signals.
+// sourceClickhouseCmd polls ClickHouse for signals, which are events such as an OOM kill, and has their services evaluated at once.
 type sourceClickhouseCmd struct {
 	PollInterval time.Duration `default:"2s" help:"How often to check ClickHouse for signals."`
 	ObserveOnly  bool          `help:"Log what each signal changes instead of requesting an evaluation. The next sweep still acts on it, unless the policy has signals: observe-only."`
@@ -106,8 +107,8 @@ func (c *sourceClickhouseCmd) run(ctx context.Context, tables *clickhouse.DB, lo
 	})
 }
 
-// sizingsFlags are the flags of the sources that can write Sizings. That is off by default, so that somebody who tries Tidemark from a
-// laptop does not compete with the cluster's own installation.
+// sizingsFlags are the flags of the sources that can write Sizings, the custom resources that show teams their recommendations. That is off
+// by default, so that somebody who tries Tidemark from a laptop does not compete with the cluster's own installation.
 type sizingsFlags struct {
 	SizingsWriter string `placeholder:"NAME" group:"Kubernetes" help:"Keep a Sizing beside each workload, for kubectl get sizings. The name tells this installation from others in the cluster. Off by default."`
 }

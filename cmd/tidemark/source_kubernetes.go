@@ -17,6 +17,9 @@ import (
 	"github.com/tidemark-project/tidemark/sources/kubernetes"
 )
 
+// This file has `tidemark source kubernetes`, which reads sizes, OOM kills and usage from a cluster and sends them to the server. `tidemark
+// up` shares its flags.
+
 const kubeconfigHelp = "Kubeconfig file. By default the same as kubectl's, or the pod's service account."
 
 const engineHelp = "File that describes a database or runtime beside the built-in ones. Can be repeated."
@@ -48,7 +51,7 @@ func (f *poolFlags) checkPoolLabel() error {
 	return nil
 }
 
-// nodeWriter returns a source's SaveNodes for a server.
+// nodeWriter returns a function that sends nodes to the server, for the field SaveNodes of a source.
 func nodeWriter(client *tidemark.Client) func(context.Context, *tidemarkv1.WriteNodesRequest) error {
 	return func(ctx context.Context, nodes *tidemarkv1.WriteNodesRequest) error {
 		_, err := client.WriteNodes(ctx, nodes)

@@ -24,6 +24,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file has `tidemark source prometheus`, which copies usage, sizes and OOM kills from a Prometheus. The commands up, scan and export
+// share its flags.
+
 const defaultServiceName = "{{.Namespace}}/{{.Name}}"
 
 // prometheusFlags say which Prometheus is asked, and what for.
@@ -38,7 +41,7 @@ type prometheusFlags struct {
 	poolFlags
 }
 
-// showProgress returns a function that draws how much history has been read, if a person looks on.
+// showProgress returns a function that draws how much history has been read. It returns nil unless out is a terminal.
 func showProgress(out io.Writer) func(read, all time.Duration) {
 	if !isTerminal(out) {
 		return nil
@@ -51,7 +54,8 @@ func showProgress(out io.Writer) func(read, all time.Duration) {
 		}
 		bar.ChangeMax64(int64(all))
 		_ = bar.Set64(int64(read))
-		if all-read <= 2*recommender.SlotLength { // The rest is read as samples.
+		// History is read in slots of ten minutes. The last two slots are read as single samples, so the bar ends before them.
+		if all-read <= 2*recommender.SlotLength {
 			_ = bar.Finish()
 		}
 	}
@@ -70,7 +74,7 @@ type sourcePrometheusCmd struct {
 	clickhouseFlags
 
 	cluster    *rest.Config // set by load, if Sizings are written
-	namespaces []string     // of the Sizings; set by up
+	namespaces []string     // in which Sizings are written; set by `tidemark up`
 }
 
 // Run works until it is stopped.
@@ -133,7 +137,7 @@ func (c *sourcePrometheusCmd) run(ctx context.Context, source *prometheus.Promet
 		logger.InfoContext(ctx, "source is running", "source", "prometheus", "url", c.URL.Redacted())
 		source.Monitor = m
 		if c.cluster != nil {
-			client, err := c.newClient() // Without --ingest, the source itself has none.
+			client, err := c.newClient() // Without --ingest, the source has no client that the reporter could use.
 			if err != nil {
 				return err
 			}

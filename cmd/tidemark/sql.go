@@ -21,6 +21,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file has `tidemark sql`, which runs statements on Tidemark's tables in ClickHouse and prints their results as a table, as CSV or as
+// JSON.
+
 const maxScriptBytes = 32 << 20
 
 type sqlCmd struct {
@@ -153,10 +156,11 @@ func (r *tableResult) flush() error { return r.table.Flush(r.out) }
 
 var numberType = regexp.MustCompile(`^(?:Nullable\(|LowCardinality\(|SimpleAggregateFunction\(\w+, )*(?:U?Int|B?Float|Decimal)`)
 
-// formula matches where a spreadsheet would begin one, also if it splits cells at semicolons.
+// formula matches the places in a cell at which a spreadsheet would begin a formula, also if it splits cells at semicolons.
 var formula = regexp.MustCompile(`(^|;)([\pZ"]*[=+@-])`)
 
-// csvText escapes a cell. Unlike fleetcsv it leaves dates, arrays and the like alone, as programs read them.
+// csvText escapes a cell, so that a spreadsheet does not run it as a formula. Unlike the package fleetcsv, it leaves dates, arrays and the
+// like alone, because programs read them.
 func csvText(cell string) string { return formula.ReplaceAllString(printable.Text(cell), "$1'$2") }
 
 type csvResult struct {

@@ -17,6 +17,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
+// This file connects commands such as sql and backup to ClickHouse. That may be a separate server, the ClickHouse that is embedded in a
+// running `tidemark up`, or the data directory of a stopped one. Below, "up" means that command, and "engine" the embedded ClickHouse.
+
 // defaultData is the default of --data in up.
 const defaultData = "tidemark-data"
 
@@ -26,7 +29,8 @@ type clickhouseFlags struct {
 	clickhouse.Config
 }
 
-// AfterApply has connections find the password of up. As in targetFlags, a --data on the command line also decides the address.
+// AfterApply is called by kong. It makes connections look for the password that up keeps in its data directory. As in targetFlags, a --data
+// on the command line also decides the address.
 func (f *clickhouseFlags) AfterApply(command *kong.Context) error {
 	dir := datadir.Dir(cmp.Or(f.Data, defaultData))
 	f.FindPassword = dir.PasswordFor
@@ -41,7 +45,8 @@ func (f *clickhouseFlags) AfterApply(command *kong.Context) error {
 	return nil
 }
 
-// targetFlags say where the tables are. They mean what they mean for up, so that one config file or environment serves both.
+// targetFlags say where the tables are. Unlike clickhouseFlags, they also work while up is stopped. They have the same meaning as for up,
+// so that one config file or environment serves both.
 type targetFlags struct {
 	Data             string `type:"path" placeholder:"DIR" help:"Data directory of tidemark up, running or stopped."`
 	ClickHouseListen string `name:"clickhouse-listen" default:"localhost:9000" placeholder:"HOST:PORT" help:"Address of the embedded ClickHouse, used without --data and --clickhouse-addr."`
@@ -93,7 +98,7 @@ func (f *targetFlags) withTables(ctx context.Context, command *kong.Context, log
 	})
 }
 
-// withRunning connects to the engine that has a directory open, and to no other.
+// withRunning connects to the engine that has a data directory open. It fails if another ClickHouse answers at that address.
 func (f *targetFlags) withRunning(ctx context.Context, dir datadir.Dir, use func(*clickhouse.DB) error) error {
 	config := f.Config
 	config.Addr, config.TLS, config.CA = []string{cmp.Or(dir.Address(), f.Addr[0])}, false, ""

@@ -96,11 +96,12 @@ func printStatus(stdout io.Writer, s *tidemarkv1.GetStatusResponse) error {
 	return out.Flush()
 }
 
-func waiting(lane *tidemarkv1.QueueLane) string {
-	if lane.GetWaiting() == 0 {
+// waiting says how many services wait in the urgent or the routine queue, and for how long the oldest has waited.
+func waiting(queue *tidemarkv1.QueueLane) string {
+	if queue.GetWaiting() == 0 {
 		return "0"
 	}
-	return fmt.Sprintf("%d waiting, the first for %s", lane.GetWaiting(), age(lane.GetOldestTime()))
+	return fmt.Sprintf("%d waiting, the first for %s", queue.GetWaiting(), age(queue.GetOldestTime()))
 }
 
 func ago(t *timestamppb.Timestamp) string {
@@ -110,7 +111,7 @@ func ago(t *timestamppb.Timestamp) string {
 	return age(t) + " ago"
 }
 
-// versionCmd shows what runs.
+// versionCmd shows the versions of this program and of the server.
 type versionCmd struct{ clientFlags }
 
 // Run prints the version of this program, and then that of the server if one can be reached.

@@ -13,6 +13,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// undoCmd is `tidemark undo`. It gives services the size that they had before Tidemark's last change, or before all its changes since a
+// time. It does so with a pin, which keeps that size until the pin ends or is released.
 type undoCmd struct {
 	Since moment `env:"-" config:"-" placeholder:"TIME" help:"Take back all changes since a time, or since a duration before now such as 1h, up to 8d."`
 	Force bool   `env:"-" config:"-" help:"Also go back to less than a service is known to need."`

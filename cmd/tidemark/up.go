@@ -29,7 +29,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
-// upCmd runs everything but an agent in one process.
+// upCmd is `tidemark up`, which runs the server, its sources and by default an embedded ClickHouse in one process. The sources collect data
+// and request evaluations. It runs no agent, so it applies no recommendation.
 type upCmd struct {
 	Data             string        `default:"tidemark-data" type:"path" placeholder:"DIR" help:"Directory for all data."`
 	ClickHouseListen string        `name:"clickhouse-listen" default:"localhost:9000" placeholder:"HOST:PORT" help:"Address to listen on for the embedded ClickHouse, which takes samples and queries."`
@@ -45,7 +46,7 @@ type upCmd struct {
 	prometheusFlags
 	clickhouse.Config
 
-	tables    *clickhouse.DB // the server's; the source of signals shares its poll
+	tables    *clickhouse.DB // the server's connection; the source clickhouse uses it too, so that both share one poll
 	shownAddr string         // of ClickHouse, without the password that a DSN may have
 }
 
@@ -57,8 +58,9 @@ restart it continues where it left off. With --clickhouse-addr it uses that Clic
 components on several machines, see the commands server and source.`
 }
 
-// adaptServerFlagsToUp changes the help of the server's flags that mean more in up. The flags for several servers are hidden rather
-// than removed, so that up can refuse them: otherwise it would ignore them in the environment and in config files.
+// adaptServerFlagsToUp changes the help of the server's flags that have a wider meaning in up. The flags that only make sense with several
+// servers are hidden rather than removed, so that up can refuse them. Otherwise it would silently ignore them in the environment and in
+// config files.
 func adaptServerFlagsToUp(parser *kong.Kong) error {
 	up := parser.Model.Children[slices.IndexFunc(parser.Model.Children, func(command *kong.Node) bool { return command.Name == "up" })]
 	for _, flag := range up.Flags {
@@ -142,7 +144,7 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 			for ctx.Err() == nil {
 				s.SetProblem("disk", c.checkDisk())
 				s.SetWarning("disk", engine.CheckDiskReserve(c.engine().Data))
-				if datadir.Dir(c.Data).Address() == "" { // the disk was full
+				if datadir.Dir(c.Data).Address() == "" { // The address could not be written, as on a full disk.
 					claim.Announce(address)
 				}
 				ctxtime.Sleep(ctx, time.Second)
@@ -152,8 +154,9 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 	})
 }
 
-// generatesPassword reports whether the embedded ClickHouse gets the password of the data directory. Without one, every user of the
-// machine could do in the tables what the server allows only some callers.
+// generatesPassword reports whether the embedded ClickHouse gets a generated password, which is kept in the data directory. That happens if
+// the server authenticates its callers and the user has set no password. Without one, every user of the machine could bypass the server's
+// authentication by using the tables directly.
 func (c *upCmd) generatesPassword() bool {
 	checksCallers := c.Server.Tokens != "" || c.Server.TLSClientCA != ""
 	return checksCallers && c.Password == "" && c.PasswordFile == ""
@@ -166,7 +169,8 @@ func (c *upCmd) engine() *clickhouseCmd {
 	}
 }
 
-// checkDisk checks the engine's directory, which may be a volume of its own, but prefers to name --data.
+// checkDisk checks the disk of the embedded ClickHouse's directory, which may be a volume of its own. If --data has the problem too, the
+// error names that directory, which is the one that the user knows.
 func (c *upCmd) checkDisk() error {
 	if err := engine.CheckDisk(c.engine().Data); err != nil {
 		return cmp.Or(engine.CheckDisk(c.Data), err)

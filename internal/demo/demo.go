@@ -1,4 +1,6 @@
-// Package demo runs the whole product on one machine. Only the services and the platform that resizes them are simulated.
+// Package demo implements `tidemark demo`, which runs the whole product on one machine. It starts `tidemark up` and a webhook agent as
+// child processes. Only two things are simulated: the services with their usage, and the platform, which is an HTTP handler that resizes a
+// service when the agent posts a recommendation.
 package demo
 
 import (
@@ -77,7 +79,7 @@ type demo struct {
 	seedRows int64
 	seedTime time.Duration
 	result   Result
-	resizing sync.Mutex // held while a new size and its notification disagree
+	resizing sync.Mutex // held from a resize until the incident has been notified, so that nobody sees only one of the two
 	resizes  atomic.Int64
 	incident atomic.Pointer[incident] // nil unless a service is out of memory
 }
@@ -175,7 +177,8 @@ func (d *demo) play(ctx context.Context) error {
 	return d.runScenario(ctx)
 }
 
-// runScenario waits for the first sweep. Then one service rejects requests, one runs out of CPU, and others are OOM-killed.
+// runScenario waits until all services have been evaluated. Then one service rejects requests for lack of memory, one runs out of CPU, and
+// others are OOM-killed.
 func (d *demo) runScenario(ctx context.Context) (err error) {
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -253,7 +256,7 @@ func (d *demo) wait(ctx context.Context, what string, call func() error) error {
 	}
 }
 
-// resize is the platform. It gives a service the size that the agent posts.
+// resize is the HTTP handler of the simulated platform. It gives a service the size that the agent posts.
 func (d *demo) resize(response http.ResponseWriter, request *http.Request) {
 	received := time.Now()
 	r := &tidemarkv1.Recommendation{}
@@ -287,6 +290,7 @@ func (d *demo) resize(response http.ResponseWriter, request *http.Request) {
 	}
 }
 
+// isPinned reports whether the simulated platform refuses to resize a service. That has nothing to do with `tidemark pin`.
 func isPinned(service *fleet.Service) bool {
 	return service.Workload != nil && service.Labels[fleet.PinnedLabel] != ""
 }
@@ -310,12 +314,12 @@ func (d *demo) waitForSweep(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctxtime.Sleep(ctx, time.Second) // the agent changes what has to change
+	ctxtime.Sleep(ctx, time.Second) // gives the agent time to apply the first recommendations
 	d.say(green, "all %d services have been evaluated, and %d of them resized", len(d.fleet.Services), d.resizes.Load())
 	return nil
 }
 
-// invite prints commands to try.
+// printCommandsToTry prints commands and links for the user to try. killed is the service that was OOM-killed.
 func (d *demo) invite(killed string) {
 	flag := ""
 	if d.serverAddress != "127.0.0.1:8433" {

@@ -21,6 +21,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file gives the demo a past, so that the console has charts and changes to show from the start. For a generated fleet, it replays the
+// last 8 days through the real recommender, and stores the usage, the recommendations and the resizes. Usage is kept in slots of ten
+// minutes.
+
 const (
 	slotsPerDay = int(24 * time.Hour / recommender.SlotLength)
 	// slotsPerEvaluation makes past evaluations six hours apart, so that the demo starts quickly.
@@ -59,7 +63,9 @@ func (d *demo) saveHistory(ctx context.Context) (err error) {
 }
 
 func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
-	p := newPast() // saved at once, as the server's list of changes does not go back for older revisions
+	// The past of all batches is saved together at the end. The server reads new recommendations in the order of their revisions, and would
+	// miss older ones that a later batch added.
+	p := newPast()
 	for batch := range slices.Chunk(d.fleet.All(), 250) {
 		usage := map[string][]recommender.Slot{}
 		for _, i := range batch {
@@ -78,14 +84,16 @@ func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
 	return p.save(ctx, d.tables)
 }
 
-// replay takes a service through the last 8 days, and returns its usage. From the second day on the recommender decides, and
-// its targets are applied. Every 40th service is new to Tidemark, so that the first sweep has something to change.
+// replay takes a service through the last 8 days, and returns its usage. From the second day on, the recommender evaluates the service, and
+// its targets are applied. Every 40th service is never evaluated here, so that the server's first evaluation of the fleet has something to
+// change.
 func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time) []recommender.Slot {
 	service, isNew := &f.Services[i], i%40 == 39
 	rules := policyFor(policies, service)
 	h := recommender.History{Now: now.Add(-recommender.Window).Truncate(recommender.SlotLength)}
 	h.Pods = model.PodsOf(service.Workload)
-	h.Pods.SlowCPUResize = true // Past evaluations are too far apart to give temporary CPU back.
+	// This prevents temporary CPU, which is extra CPU for a surge of load. The past evaluations are too far apart to take it back in time.
+	h.Pods.SlowCPUResize = true
 	if setting := service.Setting; setting.Bytes > 0 {
 		setting.Time, setting.LastSeen = h.Now, now
 		h.Settings, p.settings = []recommender.Setting{setting}, append(p.settings, model.Setting{Service: service.Name, Setting: setting})

@@ -18,6 +18,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file simulates the nodes on which the demo's services run, so that the demo can show savings in nodes. It packs the pods onto the
+// nodes of three pools, and stores those nodes as a source would.
+
 const nodesSource = "demo"
 
 // pool is a simulated node pool.
@@ -34,7 +37,7 @@ var pools = []pool{
 	{name: "general", cores: 48, gib: 192},
 }
 
-// cluster plays the scheduler and the node autoscaler of a made-up fleet.
+// cluster simulates the scheduler and the node autoscaler for a generated fleet.
 type cluster struct {
 	fleet *fleet.Fleet
 	kept  map[string]int // the number of nodes of the pools that keep them
@@ -108,7 +111,7 @@ func (c *cluster) schedule(sizeOf func(service int) size.Size) (nodes []nodepool
 
 // place puts each pod on the first node with room, and returns at least minNodes nodes.
 func (p pool) place(pods []nodepool.Pod, minNodes int) (nodes []nodepool.Node) {
-	const openNodes = 50 // Earlier ones count as full, or a large fleet would take long.
+	const openNodes = 50 // Only so many of the newest nodes are tried, or a large fleet would take long.
 	var free []nodepool.Resources
 	addNode := func() {
 		room := nodepool.Resources{CPUMillis: p.cores*1000 - 500, MemoryBytes: (p.gib - 6) << 30}

@@ -34,7 +34,8 @@ func (d *demo) start(name string, args ...string) *process {
 	d.processes = append(d.processes, p)
 	go func() {
 		defer close(p.done)
-		runtime.LockOSThread() // the process is killed when this thread ends, so a demo that is killed leaves none behind
+		// On Linux the child process is killed when this thread ends, so a demo that is killed leaves no process behind.
+		runtime.LockOSThread()
 		for ctx.Err() == nil {
 			err := d.runOnce(ctx, p, args)
 			if ctx.Err() != nil {
@@ -68,7 +69,8 @@ func (d *demo) runOnce(ctx context.Context, p *process, args []string) error {
 	return command.Wait()
 }
 
-// environment leaves out what the user has set for commands of his own.
+// environment returns the environment of the child processes. It hides the user's TIDEMARK_ variables and config file, which are meant for
+// the user's own server.
 func (d *demo) environment() []string {
 	kept := slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "TIDEMARK_") })
 	// On macOS, only HOME says where the config file is.
@@ -141,7 +143,8 @@ func (d *demo) listen(asked, defaultPort string) (net.Listener, error) {
 	return net.Listen("tcp", "localhost:0")
 }
 
-// reserve leaves a connection in TIME_WAIT. For a minute the port is then only given to a process that asks for it by number.
+// reserve keeps a port free between the closing of the listener and the start of the child process. It leaves a connection in TIME_WAIT, so
+// that for a minute the kernel gives the port only to a process that asks for it by number.
 func reserve(listener net.Listener) error {
 	client, err := net.Dial("tcp", listener.Addr().String())
 	if err != nil {

@@ -14,6 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has the part of the demo in which a service runs out of memory. The demo writes the signal (an OOM kill, or requests rejected
+// for lack of memory) into ClickHouse, and measures how long it takes until the agent posts a larger size.
+
 // Result is what --json prints. Except for Surge, it describes the service that rejected requests.
 type Result struct {
 	Services            int              `json:"services"`
@@ -62,7 +65,7 @@ type scaleUp struct {
 	received time.Time
 }
 
-// notify ends the wait if the recommendation answers the incident.
+// notify ends the wait in runOutOfMemory if the recommendation gives the failing service more memory because of this failure.
 func (in *incident) notify(service int, up scaleUp) {
 	hasReason := slices.ContainsFunc(up.GetReasons(), func(r *tidemarkv1.Reason) bool { return r.GetCode() == in.reason })
 	if service == in.service && hasReason && up.GetTarget().GetMemoryBytes() > up.GetCurrent().GetMemoryBytes() {
@@ -73,14 +76,17 @@ func (in *incident) notify(service int, up scaleUp) {
 	}
 }
 
-// candidates returns the services that may run out of memory: those that are sure to get more, and are no example of thrashing.
+// candidates returns the services that the demo may run out of memory. Those are the ones that are sure to get more memory, except for the
+// service that demonstrates thrashing.
 func (d *demo) candidates(now time.Time) []int {
 	return slices.DeleteFunc(d.fleet.All(), func(i int) bool {
 		service, limit := &d.fleet.Services[i], d.fleet.MemoryLimit(i)
 		p, used := policyFor(d.policies, service), d.fleet.Use(i, 0, now)
 		_, isSidecar := model.MainService(service.Name, service.Workload)
-		return isSidecar || isPinned(service) || p.Modes.Memory == recommender.ModeObserveOnly || used.MemoryBytes == 0 || used.Refuses || used.HotBytes > 0 ||
-			limit != d.fleet.Size(i).MemoryBytes || limit > 200<<30 // scale-ups stop at 256Gi
+		isNeverResized := isPinned(service) || p.Modes.Memory == recommender.ModeObserveOnly
+		hasUnsuitableUsage := used.MemoryBytes == 0 || used.Refuses || used.HotBytes > 0
+		isNearMaximum := limit > 200<<30 // Scale-ups stop at 256Gi.
+		return isSidecar || isNeverResized || hasUnsuitableUsage || limit != d.fleet.Size(i).MemoryBytes || isNearMaximum
 	})
 }
 
@@ -129,7 +135,8 @@ func (d *demo) runOutOfMemory(ctx context.Context, i int, how failure) (Result, 
 		if answered && failedAt > 0 {
 			return nil
 		}
-		if limit != failedAt { // also after a resize for another reason has crossed the signal
+		// The signal is sent once for each limit. It is sent again if the service was resized for another reason in the meantime.
+		if limit != failedAt {
 			sent = time.Now()
 			if err := d.signal(ctx, in, limit, sent); err != nil {
 				return err

@@ -12,6 +12,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file has the part of the demo in which a service has a surge of load. The service is throttled at its CPU limit, and Tidemark gives
+// it temporary CPU, which it takes back when the surge is over.
+
 const (
 	surgeFactor = 3 // times the CPU limit, so that one doubling is not enough
 	surgeLength = time.Minute

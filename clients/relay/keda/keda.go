@@ -1,9 +1,10 @@
-// Package keda is an external scaler for KEDA. Its metric is the number of replicas that a workload should have, and the
-// HorizontalPodAutoscaler that KEDA makes sets them.
+// Package keda is an external scaler for KEDA. Its metric is the number of replicas that a workload should have. KEDA creates a
+// HorizontalPodAutoscaler (below, "the autoscaler") for that metric, and the autoscaler sets the replicas.
 //
-// That autoscaler enforces whatever it is told. So the metric is the target only from the change's turn in the agent until the
-// workload has it or the server withdraws it. At all other times it is what the workload has, unless the autoscaler itself has
-// set a number that nobody asked for (see noticeDrift).
+// The autoscaler enforces any number that the metric reports. So the metric reports the recommendation's target only for a limited time:
+// from when the agent, which limits the rate of changes, calls Apply, until the workload has the target or the server withdraws it. At all
+// other times the metric reports the workload's present replicas, so that nothing changes. The exception is a number that the autoscaler
+// has set although nobody asked for it (see noticeDrift).
 package keda
 
 import (
@@ -40,7 +41,7 @@ type Config struct {
 	Credentials credentials.TransportCredentials
 }
 
-// Scaler answers KEDA from memory.
+// Scaler answers KEDA's calls from its caches of the cluster and of the recommendations.
 type Scaler struct {
 	*relay.Services
 
@@ -51,7 +52,7 @@ type Scaler struct {
 
 	mu      sync.Mutex
 	objects map[types.NamespacedName]*autoscaler // by ScaledObject
-	changes map[string]change                    // those that have had their turn, by service
+	changes map[string]change                    // the changes that Apply has begun, by service
 	drifted map[relay.Workload]int32             // the replicas that a workload had before its autoscaler changed them by itself
 }
 
@@ -61,10 +62,10 @@ var _ agent.Relay = (*Scaler)(nil)
 type autoscaler struct {
 	object          types.NamespacedName // its ScaledObject
 	workload        relay.Workload
-	least, most     int32
+	least, most     int32 // its minReplicas and maxReplicas
 	hasOtherMetrics bool
-	isAverage       bool // of the metric, as it has to be
-	isTolerant      bool // it ignores a metric within 10 % of the pods that there are
+	isAverage       bool // the metric's target is an AverageValue, as this scaler requires
+	isTolerant      bool // its tolerance is not 0; by default it ignores a metric within 10 % of the number of pods
 }
 
 func (a *autoscaler) String() string { return "ScaledObject " + a.object.String() }
@@ -116,10 +117,12 @@ func stripStatefulSet(o *appsv1.StatefulSet) (*scale, relay.Workload) {
 	return s, w
 }
 
-// noticeDrift remembers the replicas of a workload when its autoscaler sets a number that nobody asked for.
+// noticeDrift is called when a Deployment or a StatefulSet changes. If the autoscaler has set a number of replicas that nobody asked for,
+// which is called drift here, it remembers the intended number. The metric then keeps reporting the intended number.
 //
-// While the metric is within its tolerance, the autoscaler sets the replicas to the number of pods, which is higher or lower during a
-// rollout. If the metric followed that, the rollout would add or remove another pod, and so on until it ends.
+// Drift happens during a rollout. While the metric is within its tolerance, the autoscaler sets the replicas to the number of pods. A
+// Deployment with 20 replicas and one surge pod thus gets 21 replicas. If the metric then reported 21, the rollout would add another pod,
+// and so on until it ends. A rollout that removes pods first would lose replicas in the same way.
 func (s *Scaler) noticeDrift(before, after *scale) {
 	if before != nil && after != nil && before.spec == after.spec {
 		return
@@ -146,7 +149,8 @@ func (s *Scaler) noticeDrift(before, after *scale) {
 	if a == nil {
 		return
 	}
-	// Other triggers may ask for any number, so beside them only a surplus that the pods explain is drift.
+	// If the ScaledObject has other triggers, they may have asked for any number. Then only an increase up to the number of pods counts as
+	// drift, because a rollout's surge pods explain it.
 	intended = min(max(intended, a.least), a.most)
 	isSurge := intended < after.spec && after.spec <= max(before.pods, after.pods)
 	if after.spec != intended && (isSurge || !a.hasOtherMetrics) {
@@ -171,7 +175,8 @@ func (c change) within(a *autoscaler) change {
 	return change{c.from, c.from}
 }
 
-// passes reports whether a number of replicas is on the way. Any other was set by somebody else since the evaluation.
+// includes reports whether a number of replicas lies between the start and the end of the change. Any other number was set by somebody else
+// after the server evaluated the service.
 func (c change) passes(replicas int32) bool {
 	return min(c.from, c.to) <= replicas && replicas <= max(c.from, c.to)
 }
@@ -243,8 +248,8 @@ func (s *Scaler) Run(ctx context.Context, paused func() agent.Pause) error {
 	return s.serve(ctx)
 }
 
-// Observe implements agent.Controller. A service is the agent's to change if a ScaledObject asks for it, and its change is not
-// just one of CPU or memory.
+// Observe implements agent.Controller. It returns true if a ScaledObject has a trigger of Tidemark for the service's workload, unless the
+// recommendation changes only CPU or memory.
 func (s *Scaler) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	isOurs := s.Put(service, r) && len(s.autoscalers.Of(relay.WorkloadOf(r))) > 0
 	s.mu.Lock()
@@ -263,7 +268,8 @@ func (s *Scaler) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	return isOurs && (!wanted.isEmpty() || !model.HasChange(r))
 }
 
-// Apply implements agent.Actuator. It has the metric ask for a change, and succeeds once the workload has the replicas.
+// Apply implements agent.Actuator. It makes the metric report the target. The agent calls it again and again, and it succeeds once the
+// workload has those replicas.
 func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error) {
 	w := relay.WorkloadOf(r)
 	a := cmp.Or(s.autoscalers.Of(w)...)
@@ -290,7 +296,8 @@ func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidema
 	case allowed.isEmpty():
 		return nil, relay.Refuse("%s allows %d to %d replicas, not %d: change its minReplicaCount or maxReplicaCount", a, a.least, a.most, wanted.to)
 	case has == allowed.to:
-		s.changes[r.GetService()] = change{has, has} // noticeDrift may have yet to hear of it
+		// noticeDrift may not have been called for the new replicas yet. This entry keeps it from taking them for drift.
+		s.changes[r.GetService()] = change{has, has}
 		delete(s.drifted, w)
 		return &tidemarkv1.Size{Replicas: has}, nil
 	case allowed.to < has && current.mustKeep:
@@ -314,7 +321,7 @@ func (s *Scaler) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendati
 	return size, nil, err
 }
 
-// check returns an error if an autoscaler cannot be served.
+// check returns an error if the scaler cannot provide the metric for an autoscaler.
 func (s *Scaler) check(a *autoscaler) error {
 	switch {
 	case s.replicas[a.workload.Kind] == nil:
@@ -326,8 +333,8 @@ func (s *Scaler) check(a *autoscaler) error {
 	}
 }
 
-// replicasOf returns the replicas in the spec of an autoscaler's workload. A recommendation's current size lags behind a change by
-// hand, which the autoscaler would undo meanwhile.
+// replicasOf returns the replicas of an autoscaler's workload, as the cluster has them. The current size in a recommendation would not do:
+// after somebody scales the workload by hand, it is out of date for a while, and the autoscaler would undo that change.
 func (s *Scaler) replicasOf(a *autoscaler) (scale, error) {
 	if err := s.check(a); err != nil {
 		return scale{}, err
@@ -343,16 +350,18 @@ func (s *Scaler) replicasOf(a *autoscaler) (scale, error) {
 	return *replicas, nil
 }
 
-// answer is what a trigger is told.
+// answer is what the scaler reports for the trigger of one ScaledObject.
 type answer struct {
 	replicas        int32
-	isChange        bool // otherwise they are what the workload has
+	isChange        bool // replicas is a target, and not the workload's present number
 	hasOtherMetrics bool
-	hasSurplus      bool // there are more pods, which the autoscaler's tolerance could keep
+	hasSurplus      bool // there are more pods than replicas, and the autoscaler's tolerance could keep them
 }
 
-// value returns the metric. The autoscaler rounds it up, so a little more than one replica less means the same. That takes it out of
-// the tolerance of 10 % around one more pod, up to 18 replicas.
+// value returns the metric.
+//
+// With 13 pods, a metric of 12 is within the autoscaler's tolerance of 10 %, so the extra pod would stay. The autoscaler rounds the metric
+// up, so 11.01 also means 12 replicas, but it is outside the tolerance. This removes one extra pod for up to 18 replicas.
 func (a answer) value() float64 {
 	if a.hasSurplus && a.replicas > 0 {
 		return float64(a.replicas) - 0.99
@@ -360,7 +369,7 @@ func (a answer) value() float64 {
 	return float64(a.replicas)
 }
 
-// tolerantReplicas is from how many replicas one more is within the default tolerance.
+// tolerantReplicas is the smallest number of replicas at which one extra pod is within the autoscaler's default tolerance.
 const tolerantReplicas = 9
 
 // answerFor returns the replicas that the workload of a ScaledObject should have now.
@@ -398,8 +407,9 @@ func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
 	if allowed := begun.within(a); ok && !begun.isEmpty() && allowed.passes(has.spec) && s.paused() == agent.NotPaused {
 		result = answer{replicas: allowed.to, isChange: true}
 	}
-	// With a few pods missing, a tolerant autoscaler would take the rest as the replicas, and remove the missing ones for good. Only a
-	// number beyond its tolerance prevents that. Too many replicas for a while are the lesser harm.
+	// If a few pods are missing, an autoscaler with a tolerance lowers the replicas to the number of remaining pods, so the missing ones
+	// never come back. Only a metric beyond its tolerance prevents that. The workload may then have too many replicas for a while, which is
+	// the lesser harm.
 	if a.isTolerant && !result.isChange && has.pods < result.replicas {
 		result.replicas = max(result.replicas, has.pods+has.pods/10+1)
 		return result, nil

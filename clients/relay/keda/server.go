@@ -18,8 +18,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
+// This file serves KEDA's gRPC protocol for external scalers. The metric is the number of replicas that the workload of a ScaledObject
+// should have, which Scaler.answerFor computes.
+
 const (
-	// streamInterval is how often a stream looks for another answer.
+	// streamInterval is how often StreamIsActive checks whether its result has changed.
 	streamInterval = time.Second
 	// maxRequest is the size of the largest request, in bytes.
 	maxRequest = 64 << 10
@@ -70,8 +73,8 @@ func (s *server) IsActive(_ context.Context, ref *externalscaler.ScaledObjectRef
 	return &externalscaler.IsActiveResponse{Result: answer.replicas > 0}, nil
 }
 
-// StreamIsActive sends only changes, as each "active" restarts KEDA's cool-down. It is silent while there is no answer, because
-// KEDA waits up to a minute before it opens another stream.
+// StreamIsActive sends only changes, because each "active" restarts KEDA's cool-down. While the scaler has no answer, it sends nothing and
+// keeps the stream open. After an error, KEDA would wait up to a minute before it opens another stream.
 func (s *server) StreamIsActive(ref *externalscaler.ScaledObjectRef, stream grpc.ServerStreamingServer[externalscaler.IsActiveResponse]) error {
 	ticker := time.NewTicker(streamInterval)
 	defer ticker.Stop()
@@ -95,7 +98,8 @@ func (s *server) StreamIsActive(ref *externalscaler.ScaledObjectRef, stream grpc
 	}
 }
 
-// answer returns what a trigger is told. Without an answer it fails: any number would be applied.
+// answer returns what the scaler reports for a ScaledObject. If the replicas are not known, it returns an error instead of a default,
+// because the autoscaler would apply any number.
 func (s *server) answer(ref *externalscaler.ScaledObjectRef) (answer, error) {
 	if ref.GetNamespace() == "" || ref.GetName() == "" {
 		return answer{}, status.Error(codes.InvalidArgument, "the request needs the namespace and the name of a ScaledObject")
@@ -109,7 +113,10 @@ func (s *server) answer(ref *externalscaler.ScaledObjectRef) (answer, error) {
 	if err != nil {
 		return answer{}, status.Errorf(codes.Unavailable, "ScaledObject %.320s: %v", object, err)
 	}
-	if observe == "zero" && result.hasOtherMetrics && !result.isChange { // as the only metric, 0 would remove the replicas
+	// The autoscaler takes the highest of its metrics, so reporting the present replicas would keep other triggers from scaling down. With
+	// "observe: zero", the scaler reports 0 while it asks for no change. It does not do so as the only metric, because 0 would then remove
+	// the replicas.
+	if observe == "zero" && result.hasOtherMetrics && !result.isChange {
 		return answer{}, nil
 	}
 	return result, nil

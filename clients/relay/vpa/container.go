@@ -16,7 +16,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// dimension is CPU in millicores, or memory in bytes.
+// This file decides what the status of a VerticalPodAutoscaler says about one container. Tidemark's recommendation has a target, which is
+// the size to apply now. The code finds the parts of that change that VPA can make, writes them as a target and bounds in VPA's format, and
+// counts the pods that have the new size.
+
+// dimension is a resource that VPA sets. Amounts of CPU are in millicores, and amounts of memory in bytes.
 type dimension corev1.ResourceName
 
 const (
@@ -117,7 +121,8 @@ func (s step) isDone(request int64) bool {
 	return request <= s.to
 }
 
-// plan returns the parts of the recommended change that VPA can make, and what prevents the first of the others.
+// possibleSteps returns the parts of the recommended change that VPA can make, by resource. If VPA cannot change a resource, obstacle says
+// why. With two such resources, it is about the first.
 func (c *container) plan() (steps map[dimension]step, obstacle error) {
 	steps = map[dimension]step{}
 	for _, d := range dimensions {
@@ -133,6 +138,8 @@ func (c *container) plan() (steps map[dimension]step, obstacle error) {
 	return steps, obstacle
 }
 
+// step returns as much of the recommended change of one resource as the VerticalPodAutoscaler allows. It returns an error if VPA cannot
+// make the change, or would do harm by making it.
 func (c *container) step(d dimension) (step, error) {
 	r := c.recommendation
 	wanted := step{d.of(r.GetCurrent()), d.of(r.GetTarget())}
@@ -154,7 +161,8 @@ func (c *container) step(d dimension) (step, error) {
 	case keepsLimit && limit > 0:
 		s.to = min(s.to, limit)
 	case !s.isRaise() && limit > 0 && d.of(r.GetTargetLimits()) >= limit:
-		// The recommender has judged the request alone. A lower limit would throttle or kill, which raises both again.
+		// VPA keeps the ratio of the limit to the request, but Tidemark has only decided to lower the request. A lower limit would cause
+		// throttling or OOM kills, after which both would be raised again.
 		return s, fmt.Errorf("VPA would lower the %s limit with the request, but the policy keeps it: "+
 			"write `limits: ratio` in the policy, or set controlledValues to RequestsOnly", d)
 	}
@@ -164,6 +172,8 @@ func (c *container) step(d dimension) (step, error) {
 	return s, c.checkDisruption()
 }
 
+// withoutNudges removes the few pages of memory that Tidemark's Kubernetes agent may have added to a pod, to make the kubelet repeat a
+// resize. They are not part of the container's size.
 func withoutNudges(r kube.Resources) kube.Resources {
 	r.MemoryRequest, r.MemoryLimit = kube.WithoutNudges(r.MemoryRequest), kube.WithoutNudges(r.MemoryLimit)
 	return r
@@ -194,7 +204,8 @@ func (c *container) checkDisruption() error {
 	}
 }
 
-// isUnderWay reports whether the status already asks for a step. That is all the memory that the agent needs across a restart.
+// isUnderWay reports whether the VerticalPodAutoscaler's status already asks for a step. The status is the only record of a change in
+// progress, so the agent loses nothing when it restarts.
 func (c *container) isUnderWay(d dimension, s step) bool {
 	published := c.autoscaler.published(c.name)
 	if s.isRaise() {
@@ -203,8 +214,9 @@ func (c *container) isUnderWay(d dimension, s step) bool {
 	return d.in(published.UpperBound) == s.to
 }
 
-// kept returns the request that takes nothing away from any pod. It comes from the pods, as the recommendation's current size
-// lags behind a change by hand, and stays the old one until the last pod has been resized.
+// kept returns the request to publish while no change is asked for. That is the largest request of any pod, so that no pod loses anything.
+// The recommendation's current size would not do: it is out of date for a while after a change by hand, and stays the old size until the
+// last pod has been resized.
 func (c *container) kept(d dimension) int64 {
 	if len(c.replicas) == 0 { // sources report the template's size for a workload without pods
 		return cmp.Or(d.in(c.autoscaler.published(c.name).Target), d.of(c.recommendation.GetCurrent()))
@@ -216,9 +228,11 @@ func (c *container) kept(d dimension) int64 {
 	return largest
 }
 
-// status returns what to publish while some steps are to be made. Only those get a bound, which makes the updater act in its next
-// loop. Without a bound, the updater changes only a pod that is 12 hours old and 10 % off, or was OOM-killed soon after its start.
-// Under updateMode Off nothing acts on the status, so it shows Tidemark's target. The target is empty if VPA has nothing to set.
+// status returns the container's entry for the VerticalPodAutoscaler's status, given the steps that VPA should make now.
+//
+// Only a resource with a step gets a lower or an upper bound, which makes VPA's updater act in its next loop. Without a bound, the updater
+// changes only a pod that is 12 hours old and 10 % off the target, or that was OOM-killed soon after its start. Under updateMode Off
+// nothing acts on the status, so it shows Tidemark's target. The target is empty if VPA has nothing to set.
 func (c *container) status(steps map[dimension]step) containerStatus {
 	s := containerStatus{
 		Name: c.name, Target: corev1.ResourceList{}, LowerBound: corev1.ResourceList{}, UpperBound: corev1.ResourceList{}, UncappedTarget: corev1.ResourceList{},
@@ -246,7 +260,8 @@ func (c *container) status(steps map[dimension]step) containerStatus {
 	return s
 }
 
-// progress returns how many pods have made all steps, and whether any may have lost something.
+// progress returns how many running pods have made all steps. hasBegun reports whether the change may already have reduced something: a pod
+// is missing, or requests less than the recommendation's current size.
 func (c *container) progress(steps map[dimension]step) (done int, hasBegun bool) {
 	for _, has := range c.running {
 		isDone := true

@@ -18,6 +18,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
+// This file has the parts of VerticalPodAutoscalers and of pods that the recommender keeps in its caches, and the functions that extract
+// those parts from the API server's objects.
+
 // boostPrefix begins the annotations of a pod to which VPA has given extra CPU for its start.
 const boostPrefix = "vpaCpuStartupBoost/"
 
@@ -29,7 +32,7 @@ type autoscaler struct {
 	spec     spec
 	status   status
 	workload relay.Workload
-	invalid  error // why it cannot be served
+	invalid  error // why the object cannot get a recommendation, or nil
 }
 
 type spec struct {
@@ -76,7 +79,8 @@ type condition struct {
 	Message            string                 `json:"message,omitempty"`
 }
 
-// checkedSpec and checkedStatus have the places that hold quantities, whose size the API server does not bound.
+// checkedSpec and checkedStatus mirror the fields of spec and status that hold quantities. The API server does not limit the size of those
+// quantities, so kube.CheckQuantities checks them before they are parsed.
 type (
 	checkedList = map[string]kube.CheckedQuantity
 	checkedSpec struct {
@@ -91,6 +95,8 @@ type (
 	}
 )
 
+// stripAutoscaler returns what to keep of a VerticalPodAutoscaler, and its workload. It returns nil unless the object's first recommender
+// is Tidemark.
 func stripAutoscaler(o *unstructured.Unstructured) (*autoscaler, relay.Workload) {
 	recommenders, _, _ := unstructured.NestedSlice(o.Object, "spec", "recommenders")
 	if len(recommenders) == 0 {
@@ -111,7 +117,7 @@ func stripAutoscaler(o *unstructured.Unstructured) (*autoscaler, relay.Workload)
 		return runtime.DefaultUnstructuredConverter.FromUnstructured(content, into)
 	}
 	if decode("status", &checkedStatus{}, &a.status) != nil {
-		a.status = status{} // it is replaced
+		a.status = status{} // The next write replaces the unreadable status.
 	}
 	if err := decode("spec", &checkedSpec{}, &a.spec); err != nil {
 		a.invalid = fmt.Errorf("its spec cannot be read: %w", err)
@@ -175,13 +181,16 @@ type pod struct {
 
 var scheduledRun = regexp.MustCompile(`^(.+)-\d{8,}$`) // the name of a CronJob's Job
 
+// stripPod returns what to keep of a pod, and its workload. It returns nil for a pod that has no controller, has ended, is being deleted or
+// has a startup boost from VPA.
 func stripPod(o *corev1.Pod) (*pod, relay.Workload) {
 	owner := metav1.GetControllerOf(o)
 	if owner == nil || !kube.IsLive(o) {
 		return nil, relay.Workload{}
 	}
 	for name := range o.Annotations {
-		if strings.HasPrefix(name, boostPrefix) { // its CPU must not become the target, which would be boosted again
+		// The published target follows the requests of the pods. If it took in the boosted CPU, VPA would boost that amount again.
+		if strings.HasPrefix(name, boostPrefix) {
 			return nil, relay.Workload{}
 		}
 	}
@@ -197,7 +206,8 @@ func stripPod(o *corev1.Pod) (*pod, relay.Workload) {
 	return p, p.workload
 }
 
-// workloadOfPod finds the controller of a ReplicaSet or a Job by its name, which needs no right to read them.
+// workloadOfPod returns the workload of a pod. For a pod of a ReplicaSet or a Job, it derives the Deployment, Rollout or CronJob from the
+// owner's name, so that the agent needs no permission to read ReplicaSets and Jobs.
 func workloadOfPod(o *corev1.Pod, owner *metav1.OwnerReference) relay.Workload {
 	for kind, label := range map[string]string{"Deployment": "pod-template-hash", "Rollout": "rollouts-pod-template-hash"} {
 		if name, ok := strings.CutSuffix(owner.Name, "-"+o.Labels[label]); ok && owner.Kind == "ReplicaSet" {

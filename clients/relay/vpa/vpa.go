@@ -1,8 +1,9 @@
-// Package vpa is a recommender for the Vertical Pod Autoscaler. It writes the status of the VerticalPodAutoscalers that name
-// Tidemark, and VPA's updater and admission controller change the pods.
+// Package vpa is a recommender for the Vertical Pod Autoscaler. It writes the status of the VerticalPodAutoscalers that name Tidemark, and
+// VPA's updater and admission controller change the pods.
 //
-// A status never expires, and VPA acts on it whatever its conditions say. So it asks for a change only from the change's turn in
-// the agent until the server withdraws it. At all other times it has what the pods have, which new pods then get too.
+// A status never expires, and VPA acts on it whatever its conditions say. So the status has Tidemark's target (the size to apply now) only
+// for a limited time: from when the agent, which limits the rate of changes, calls ApplyWithLimits, until the server withdraws the target.
+// At all other times the status repeats the present requests of the pods, which new pods then get too.
 package vpa
 
 import (
@@ -107,7 +108,8 @@ func (v *Recommender) podChanged(before, after *pod) {
 	}
 }
 
-// Observe implements agent.Controller. A service is the agent's to change if VPA acts on it, and its change is one of requests.
+// Observe implements agent.Controller. It returns true if a VerticalPodAutoscaler changes the pods of the service's workload, unless the
+// recommendation has a change that leaves both requests alone, such as one of replicas.
 func (v *Recommender) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	before := v.Latest(service)
 	isHere := v.Put(service, r)
@@ -117,7 +119,8 @@ func (v *Recommender) Observe(service string, r *tidemarkv1.Recommendation) bool
 	return isHere && !changesNoRequest && v.acting(v.workloadOf(r)) != nil
 }
 
-// workloadOf returns the workload of a recommendation. If its source knows no API groups, an autoscaler may tell.
+// workloadOf returns the workload of a recommendation. A source such as Prometheus reports a kind without its API group. The group is then
+// taken from a VerticalPodAutoscaler whose workload has the same kind and name.
 func (v *Recommender) workloadOf(r *tidemarkv1.Recommendation) relay.Workload {
 	w := relay.WorkloadOf(r)
 	if len(v.autoscalers.Of(w)) > 0 {
@@ -169,7 +172,8 @@ func (v *Recommender) Run(ctx context.Context, paused func() agent.Pause) error 
 	return ctx.Err()
 }
 
-// pause returns why changes are withdrawn. A short outage is no reason: VPA would take back the half of a scale-down that it has made.
+// pause returns why the agent is paused, in which case the statuses ask for no changes. The first minute without the server does not count.
+// Otherwise a short outage would withdraw a scale-down that VPA is halfway through, and VPA would enlarge those pods again.
 func (v *Recommender) pause() agent.Pause {
 	if pause := v.paused(); pause != agent.PausedByReconnect {
 		return pause
@@ -185,7 +189,9 @@ func (v *Recommender) work(ctx context.Context) {
 		}
 		var failure error
 		for _, a := range v.autoscalers.Of(w) {
-			if v.HasSynced() || v.pause() != agent.NotPaused { // until then, what an earlier agent has asked for may be right
+			// Until all recommendations have been read, the status stays as it is: a change that the agent asked for before its restart may
+			// still be right. A pause withdraws that change all the same.
+			if v.HasSynced() || v.pause() != agent.NotPaused {
 				failure = cmp.Or(v.publish(ctx, a, nil), failure)
 			}
 		}
@@ -198,7 +204,8 @@ func (v *Recommender) work(ctx context.Context) {
 	}
 }
 
-// publish writes an autoscaler's status if it differs. Begin is a recommendation whose change has got its turn, or nil.
+// publish writes an autoscaler's status if it is out of date. begin is a recommendation whose change should start now. If it is nil, only
+// the changes that the status already asks for continue.
 func (v *Recommender) publish(ctx context.Context, a *autoscaler, begin *tidemarkv1.Recommendation) error {
 	if err := cmp.Or(v.pods.Check(a.Namespace), v.autoscalers.Check(a.Namespace)); err != nil {
 		return err
@@ -226,6 +233,7 @@ func (v *Recommender) publish(ctx context.Context, a *autoscaler, begin *tidemar
 	return err
 }
 
+// statusOf returns the status that an autoscaler should have. begin is as for publish.
 func (v *Recommender) statusOf(a *autoscaler, begin *tidemarkv1.Recommendation) status {
 	provided := condition{Type: providedCondition, Status: metav1.ConditionTrue, LastTransitionTime: metav1.Now()}
 	recommendations, missing := v.Of(a.workload)
@@ -266,8 +274,8 @@ func sameTarget(a, b *tidemarkv1.Recommendation) bool {
 	return cpu.of(a.GetTarget()) == cpu.of(b.GetTarget()) && memory.of(a.GetTarget()) == memory.of(b.GetTarget())
 }
 
-// containersOf returns the containers that have a recommendation, and then the others in the status. Without an entry, new pods
-// would fall back to the template's size.
+// containersOf returns the containers that have a recommendation, followed by the other containers that the status lists. Those keep their
+// entries, because new pods would otherwise fall back to the size in the pod template.
 func (v *Recommender) containersOf(a *autoscaler, recommendations []*tidemarkv1.Recommendation) (containers []*container) {
 	pods := v.podsOf(a.workload)
 	add := func(name string, r *tidemarkv1.Recommendation) {
@@ -302,7 +310,7 @@ func (v *Recommender) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recomme
 		return nil, nil, relay.Refuse("%s: %w", a, err)
 	}
 	if latest := v.Latest(r.GetService()); latest != nil && !model.Differs(latest.GetCurrent(), r.GetTarget()) {
-		return latest.GetCurrent(), latest.GetCurrentLimits(), nil // a source has seen it first
+		return latest.GetCurrent(), latest.GetCurrentLimits(), nil // A source has already reported the new size.
 	}
 	c := newContainer(a, r.GetWorkload().GetContainer(), r, v.podsOf(w))
 	steps, obstacle := c.plan()

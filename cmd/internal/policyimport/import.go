@@ -1,4 +1,5 @@
-// Package policyimport turns the manifests of other autoscalers into policies.
+// Package policyimport implements `tidemark policy import`. It turns VerticalPodAutoscalers and TidbClusterAutoScalers into a policy file,
+// which has the settings by which Tidemark sizes services. Whatever has no equivalent becomes a note for the user.
 package policyimport
 
 import (
@@ -31,19 +32,20 @@ type manifest struct {
 type Importer struct {
 	Namespace string // of manifests that name none
 
-	policies strings.Builder // those of TiDB
+	policies strings.Builder // the YAML of the policies for TidbClusterAutoScalers
 	services map[string]bool
 	vpas     merged[vpaPolicy]
 	notes    merged[string]
 }
 
-// merged lists the services that each value is for, in the order of the values' first use.
+// merged groups services by a value that they share, such as a note. It keeps the values in the order of their first use.
 type merged[V comparable] struct {
 	values   []V
 	services map[V][]string
 }
 
-// add must be called for one service after the other.
+// add records that a value applies to a service. All calls for one service must come before those for the next, because add only compares
+// with the last service to avoid duplicates.
 func (m *merged[V]) add(value V, service string) {
 	if m.services == nil {
 		m.services = map[V][]string{}
@@ -57,7 +59,7 @@ func (m *merged[V]) add(value V, service string) {
 	}
 }
 
-// claim reports whether no earlier autoscaler is for a service.
+// claim records that an autoscaler is for a service. It returns false if an earlier autoscaler was for that service too.
 func (i *Importer) claim(service string) bool {
 	if i.services == nil {
 		i.services = map[string]bool{}
@@ -67,7 +69,7 @@ func (i *Importer) claim(service string) bool {
 	return isNew
 }
 
-// Notes returns what a person has to do or know besides. Services with the same note share it.
+// Notes returns what the user has to do or know apart from the policy file. Each note begins with the services that it is about.
 func (i *Importer) Notes() (notes []string) {
 	for _, note := range i.notes.values {
 		notes = append(notes, strings.Join(i.notes.services[note], ", ")+": "+note)
@@ -75,7 +77,7 @@ func (i *Importer) Notes() (notes []string) {
 	return notes
 }
 
-// policyName returns a valid name that begins with some words. One that is too long ends in a checksum instead.
+// policyName joins words to a valid name for a policy. A name that would be too long is cut, and ends in a checksum.
 func policyName(words ...string) string {
 	const longest, checksumLength = 63, len("-01234567")
 	name := strings.ReplaceAll(strings.Join(words, "."), "/", ".")

@@ -22,7 +22,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file imports the TiDB operator's TidbClusterAutoScaler, which was last in its release 1.6.1, as policies with groups.
+// This file imports the TiDB operator's TidbClusterAutoScaler, which the operator last had in its release 1.6.1. That autoscaler adds
+// groups of replicas beside the cluster's own TiKV or TiDB pods, and each group can have another size. Each of the two components becomes a
+// policy with the field groups, which has a template for each size.
 
 type spec struct {
 	Cluster struct {
@@ -96,7 +98,7 @@ func (i *Importer) addTiDB(m manifest) error {
 	return nil
 }
 
-// addComponent adds the policy of a service. Its errors begin with a field.
+// addComponent adds the policy for TiKV or TiDB. Its errors begin with the name of a field, so that the caller can prepend the path.
 func (i *Importer) addComponent(service string, c *component) error {
 	if !i.claim(service) {
 		return fmt.Errorf("rules: another autoscaler is for %s too: import one of them", service)
@@ -145,7 +147,7 @@ func (i *Importer) convertRules(service string, c *component) (rule string, temp
 	}
 	rule = fmt.Sprintf("\n      threshold:\n        cpu: {max: %s, min: %s}", percent(cpu.Max), percent(low))
 	if len(c.Resources) == 0 {
-		return rule, []string{"name: default"}, nil // as large as the base, and any number
+		return rule, []string{"name: default"}, nil // any number of replicas, as large as the cluster's own
 	}
 	chosen := cpu.Templates
 	if len(chosen) == 0 {
@@ -178,7 +180,8 @@ func percent(share float64) string {
 	return strconv.FormatFloat(math.Round(share*1e6)/1e4, 'f', -1, 64) + "%"
 }
 
-// fields returns what follows the name of a template. Its errors begin with a field.
+// fields returns the YAML that follows the name of a template, such as ", cpu: 2, max_replicas: 3". Its errors begin with the name of a
+// field.
 func (t template) fields() (text string, err error) {
 	for _, field := range []struct {
 		name   string

@@ -20,7 +20,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file imports VerticalPodAutoscalers.
+// This file converts one VerticalPodAutoscaler into the YAML fields of Tidemark's policies: one policy for each container that it names,
+// and one for all other containers. A setting that has no equivalent becomes a note for the user.
 
 type vpaSpec struct {
 	TargetRef struct {
@@ -132,7 +133,8 @@ func (i *Importer) addVPA(m manifest) error {
 	return nil
 }
 
-// readUpdatePolicy sets the modes and the disruption. Its errors begin with a field.
+// readUpdatePolicy converts the updatePolicy to modes, which say whether changes are applied, and to a disruption, which says whether pods
+// may be restarted. Its errors begin with the name of a field, so that the caller can prepend the path.
 func (v *vpaImport) readUpdatePolicy(s *vpaSpec) error {
 	update, mode := s.UpdatePolicy, recommender.ModeEnforce
 	v.disruption = recommender.DisruptionRolling
@@ -263,7 +265,8 @@ func (v *vpaImport) boostLine(boost startupBoost) (string, error) {
 	return fmt.Sprintf("    startup_boost: {%s, duration: %ds}\n", amount, min(cpu.Seconds, mostSeconds)), nil
 }
 
-// bounds returns the lines for min and max, as far as the container has any.
+// bounds returns the policy's lines for min and max, as far as the container has such bounds. It adds a line for step, the unit to which
+// sizes are rounded, if the built-in step is above the maximum.
 func (v *vpaImport) bounds(c containerPolicy) (lines string, err error) {
 	least, err := v.readAmounts("minAllowed", c.Min)
 	if err != nil {

@@ -6,12 +6,14 @@ import (
 	"strings"
 )
 
-// This file writes the policies of all VerticalPodAutoscalers.
+// This file prints the policies that `tidemark policy import` has made from VerticalPodAutoscalers. Workloads with the same settings share
+// one policy.
 
-// vpaPolicy is the policy for one container, or for * as all others.
+// vpaPolicy is the policy for the container of a name, or for all other containers if the name is *. fields is its YAML.
 type vpaPolicy struct{ container, fields string }
 
-// withoutVPA is the last policy. The built-in one enforces, and would resize the workloads that VPA has left alone.
+// withoutVPA is the last policy in the file, for all workloads without a VerticalPodAutoscaler. They would otherwise get the built-in
+// policy, whose mode is enforce, so Tidemark would resize workloads that VPA has left alone.
 const withoutVPA = `  - name: "without-vpa"
     services: ["*/*"]
     mode: observe-only

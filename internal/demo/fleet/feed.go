@@ -9,6 +9,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
+// This file writes the simulated fleet into ClickHouse: samples of its present usage, its sizes, and its history. The history is made of
+// slots, each of which sums up ten minutes of a service's usage.
+
 // Tables is where a fleet is written, such as a *clickhouse.DB.
 type Tables interface {
 	SaveSamples(ctx context.Context, samples []model.Sample) error
@@ -56,7 +59,7 @@ func (f *Fleet) Allocation(i int, at time.Time) model.Service {
 	}
 }
 
-// History returns what a service would have used in all ten minutes of the last 8 days, if it had had its present size.
+// History returns the slots of the last 8 days, as they would be if the service had always had its present size.
 func (f *Fleet) History(i int, now time.Time) []recommender.Slot {
 	var slots []recommender.Slot
 	start := now.Add(-recommender.Window).Truncate(recommender.SlotLength)
@@ -90,7 +93,7 @@ func (f *Fleet) Slot(i int, start time.Time) recommender.Slot {
 	return slot
 }
 
-// SaveHistory writes the last 8 days of all services, and what they have. It returns the number of rows of usage.
+// SaveHistory writes the usage of all services in the last 8 days, and their sizes. It returns the number of rows of usage.
 func (f *Fleet) SaveHistory(ctx context.Context, tables Tables, now time.Time) (int64, error) {
 	rows := int64(0)
 	for batch := range slices.Chunk(f.All(), 100) {

@@ -20,7 +20,7 @@ type Service struct {
 	Size     size.Size   // the initial one
 	Limits   size.Limits // the initial ones; if they are unknown, the size is the limit
 	Workload *tidemarkv1.Workload
-	Setting  recommender.Setting // of its engine; the zero value if it has none
+	Setting  recommender.Setting // its database's memory setting, such as shared_buffers; zero if it has none
 	// Demand returns what a replica would use if it had all it wants. Amounts that are not known are 0.
 	Demand func(replica int, at time.Time) Use
 }
@@ -46,7 +46,8 @@ func (s *Service) Replicas() []string {
 	return names
 }
 
-// Fleet is services whose sizes change. It is safe for concurrent use.
+// Fleet is a set of simulated services whose sizes can change. Its methods name a service by its index in Services. It is safe for
+// concurrent use.
 type Fleet struct {
 	Services []Service
 	index    map[string]int
@@ -122,7 +123,7 @@ func (f *Fleet) Surge(i int, cores float64, end time.Time) {
 	f.states[i].surgeCores, f.states[i].surgeEnd = cores, end
 }
 
-// Use returns what a replica uses of what it has.
+// Use returns what a replica uses at a time: its demand, capped by its limits.
 func (f *Fleet) Use(i, replica int, at time.Time) Use {
 	use, state := f.Services[i].Demand(replica, at), f.state(i)
 	if at.Before(state.surgeEnd) {

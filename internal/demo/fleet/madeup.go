@@ -12,6 +12,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file generates a fleet of database services from a seed. Each workload has a size that fits its peak usage, and requests that are
+// some multiple of that size. Its usage over time follows one of the patterns at the end of the file, such as a daily wave.
+
 // database is a kind of service, with its own way of using what it has.
 type database struct {
 	name    string
@@ -43,10 +46,10 @@ const PinnedLabel = "pinned"
 // SurgingService is the made-up service whose limits equal its requests, and which the demo gives a surge of load.
 const SurgingService = "shop/checkout-postgres"
 
-// load is a part of the highest use that a service ever has: from 0 to 1.
+// load is the usage at one moment, as a share from 0 to 1 of the service's usual peak.
 type load struct{ cpu, memory float64 }
 
-// cpuShare and memoryShare are what a service of the right size uses of it at most.
+// cpuShare and memoryShare are the shares of its requests that a service of the right size uses at its peak.
 const cpuShare, memoryShare = 0.84, 0.82
 
 // workload describes a made-up workload.

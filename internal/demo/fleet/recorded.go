@@ -15,9 +15,10 @@ import (
 
 const day = 24 * time.Hour
 
-// Load returns recorded services, up to limit. What each used last is moved to now, and what follows is its last day again
-// and again. One that was recorded for less than a day is left out. The file of services says what they had; without it, or
-// where it does not know, that is derived from what they used.
+// Load returns up to limit services that replay the usage recorded in a CSV file. Each recording is shifted so that it ends at now, and
+// after that its last day repeats. A service that was recorded for less than a day is left out.
+//
+// The optional file of services has their requests. A request that it lacks is derived from the peak usage.
 func Load(usageFile, servicesFile string, limit int, now time.Time) ([]Service, error) {
 	var known map[string]backtest.Service
 	if servicesFile != "" {
@@ -46,7 +47,7 @@ func Load(usageFile, servicesFile string, limit int, now time.Time) ([]Service, 
 	return services, nil
 }
 
-// recording is what a service used within the time that counts.
+// recording is the last 8 days of a service's recorded usage.
 type recording struct {
 	samples []backtest.Sample
 	shift   time.Duration // from the time of the recording to now
@@ -78,7 +79,7 @@ func (r *recording) service(recorded *backtest.Service) Service {
 	}
 }
 
-// demand returns what was used. A sample speaks of the time before it, for half an hour at most.
+// demand returns the recorded usage at a time. A sample stands for the time before it, for half an hour at most.
 func (r *recording) demand(_ int, at time.Time) Use {
 	at = at.Add(-r.shift)
 	end := time.Unix(r.samples[len(r.samples)-1].Time, 0)

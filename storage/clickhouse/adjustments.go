@@ -14,13 +14,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The cause of each change is stored with its target. Sources report only the size that a service got, and a raise of ours that
-// passed for a person's would lift the caps.
+// A source reports that a service's memory went from 1 GiB to 2 GiB, but not why. So Tidemark stores each target (the size that it tells an
+// agent to apply) together with its cause, and later matches the reported changes with those targets. Without that, a raise by Tidemark
+// would look like a raise by a person, and that would lift the caps on further raises.
 
 const adjustmentsTable = "service_recommendation_adjustments"
 
-// saveAdjustments stores a row for each adjustment. A resource also has one, without a cause, when its target has ended, and CPU while
-// a part of it is temporary.
+// saveAdjustments stores a row for each resource that a recommendation changes. It also stores a row without a cause when the target of a
+// resource has ended, and for CPU while a part of the CPU is temporary.
 func (db *DB) saveAdjustments(ctx context.Context, changes []model.Change) error {
 	var rows [][]any
 	for _, change := range changes {
@@ -47,7 +48,8 @@ func (db *DB) saveAdjustments(ctx context.Context, changes []model.Change) error
 	return db.insertOptional(ctx, adjustmentsTable, columns, rows)
 }
 
-// checkCPUCauses finds out whether the causes of CPU could be read, for services whose CPU is about to change for the first time.
+// checkCPUCauses tests whether the table of adjustments can be read, and records in h if it cannot. It is for services whose CPU is about
+// to change for the first time: they have no changes yet for which readTargets would read the table.
 func (db *DB) checkCPUCauses(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
 		return nil
@@ -55,15 +57,17 @@ func (db *DB) checkCPUCauses(ctx context.Context, h *histories, services []strin
 	return db.tolerateRead(h, adjustmentsTable, db.scan(ctx, "SELECT lasting_target_limit FROM "+db.table(adjustmentsTable)+" LIMIT 0", func() {}))
 }
 
+// hasNewChanges reports whether the list has changes that still need their causes. The first size and the cached changes need none.
 func (l *changeList) hasNewChanges() bool { return len(l.changes) > l.known+1 }
 
-// readTargets reads what was offered to agents from a time on. Without the table, the recommender guesses the causes.
+// readTargets reads the targets that agents were given from a time on, and adds them to the lists. If the table cannot be read, the
+// recommender guesses the causes of changes.
 func (db *DB) readTargets(ctx context.Context, h *histories, lists []*changeList, from time.Time) error {
 	if len(lists) == 0 {
 		return nil
 	}
 	var (
-		place            proto.ColUInt32
+		position         proto.ColUInt32
 		revision         proto.ColInt64
 		resource         proto.ColUInt8
 		cause            = new(proto.ColStr).LowCardinality()
@@ -77,10 +81,10 @@ func (db *DB) readTargets(ctx context.Context, h *histories, lists []*changeList
 		amount := func(i int) follow.Amount {
 			return follow.Amount{Request: int64(requests[i][row]), Limit: int64(limits[i][row])}
 		}
-		lists[place[row]].targets.Add(size.Resources[resource[row]-1], follow.Target{
+		lists[position[row]].targets.Add(size.Resources[resource[row]-1], follow.Target{
 			Time: time.UnixMicro(revision[row]), Cause: cause.Row(row), Current: amount(0), Goal: amount(1), Lasting: amount(2),
 		})
-	}, &place, &revision, &resource, cause, &requests[0], &limits[0], &requests[1], &limits[1], &requests[2], &limits[2])
+	}, &position, &revision, &resource, cause, &requests[0], &limits[0], &requests[1], &limits[1], &requests[2], &limits[2])
 	if err != nil {
 		return db.tolerateRead(h, adjustmentsTable, err)
 	}
@@ -97,12 +101,14 @@ func (db *DB) readTargets(ctx context.Context, h *histories, lists []*changeList
 	return nil
 }
 
-// targetsMigration is the version from which on the targets of all resources are stored.
+// targetsMigration is the first version of the tables that stores the targets of all resources.
 const targetsMigration = 17
 
-// targetsCompleteAfter returns the time after which each target is in the table: that of targetsMigration if the history is older,
-// or else the beginning of time. It returns zero if that is unknown for now. Causes are then guessed, so that no rescue depends on these
-// queries.
+// targetsCompleteAfter returns the time after which no target is missing from the table. That is when targetsMigration ran, if there are
+// recommendations from before it, and otherwise the start of Unix time.
+//
+// If the queries fail, it returns the zero time instead of an error, so that an urgent raise never depends on them. The recommender then
+// guesses the causes.
 func (db *DB) targetsCompleteAfter(ctx context.Context) time.Time {
 	if known := db.targetsComplete.Load(); known != nil {
 		return *known
@@ -118,7 +124,7 @@ func (db *DB) targetsCompleteAfter(ctx context.Context) time.Time {
 	return complete
 }
 
-// targetsWarning returns a sentence while targetsCompleteAfter fails, and else nothing.
+// targetsWarning returns one warning while targetsCompleteAfter fails, and otherwise nil.
 func (db *DB) targetsWarning() []string {
 	err := db.targetsUnknown.Load()
 	if err == nil || db.targetsComplete.Load() != nil {
@@ -146,7 +152,8 @@ func (db *DB) readTargetsComplete(ctx context.Context) (time.Time, error) {
 	return time.Unix(1, 0), nil
 }
 
-// addCauses gives the new changes the causes of the targets that have been read. It keeps how far that had come at the last settled one.
+// addCauses matches the new changes with the targets that have been read, and sets their causes. It leaves l.causes as it was after the
+// last old change (see countOld), because the cache of condensed history continues from there.
 func (l *changeList) addCauses() {
 	byTime := func(a, b follow.Target) int { return a.Time.Compare(b.Time) }
 	for _, targets := range l.targets.ByResource {

@@ -9,41 +9,45 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Half of the reads of an evaluation are about usage, which a signal does not change. They can run while the signal is being stored.
+// A signal such as an OOM kill is first stored, and then its service is evaluated. Half of the evaluation's queries read usage, which the
+// signal does not change. This file runs those queries while the signal is being stored, so that the answer comes sooner.
 
-// aheadLifetime is how soon the evaluation has to follow. A later one reads everything itself.
+// prefetchLifetime is how soon after a prefetch the evaluation has to begin. A later evaluation reads the usage itself.
 const aheadLifetime = time.Second
 
-// usageAhead is the usage of a service, with its throttling, page cache and peaks.
+// usagePrefetch is a background read of one service's usage, including its throttling, page cache and CPU peaks.
 type usageAhead struct {
 	service string
 	began   time.Time
 	done    chan struct{}      // closed when usage is set
-	usage   []recommender.Slot // nil if it has none, or if any read has failed
+	usage   []recommender.Slot // nil if the service has no usage, or if any read has failed
 }
 
-// ReadAhead begins the next call of Histories for one service, and returns at once. It does that for one service at a time, since many
-// signals together leave no core idle, and share their reads.
+// ReadAhead starts to prefetch the usage of a service for the next call of Histories, and returns at once.
+//
+// Only one service is prefetched at a time. When many signals arrive together, no core is idle, and their services are read in one batch
+// anyway.
 func (db *DB) ReadAhead(ctx context.Context, service string) {
 	other := db.ahead.Load()
 	if other != nil && time.Since(other.began) < aheadLifetime {
 		return
 	}
-	ahead := &usageAhead{service: service, began: time.Now(), done: make(chan struct{})}
-	if !db.ahead.CompareAndSwap(other, ahead) {
+	prefetch := &usageAhead{service: service, began: time.Now(), done: make(chan struct{})}
+	if !db.ahead.CompareAndSwap(other, prefetch) {
 		return
 	}
 	go func() {
-		defer close(ahead.done)
+		defer close(prefetch.done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*aheadLifetime) // The evaluation outlives the caller.
 		defer cancel()
 		stop := context.AfterFunc(db.lifetime, cancel)
 		defer stop()
-		ahead.usage = db.readWholeUsage(withoutPrewhere(ctx), service)
+		prefetch.usage = db.readWholeUsage(withoutPrewhere(ctx), service)
 	}()
 }
 
-// readWholeUsage leaves errors to the evaluation, which meets them again.
+// readWholeUsage reads the usage of a service with its throttling, page cache and CPU peaks. It returns nil after any error. The evaluation
+// then repeats the queries, and handles the error itself.
 func (db *DB) readWholeUsage(ctx context.Context, service string) []recommender.Slot {
 	h, services := &histories{now: time.Now(), found: map[string]*model.History{}}, []string{service}
 	for _, read := range []readFunc{db.readUsage, db.readThrottlingKnown, db.readPageCache, db.readCPUPeaks} {
@@ -57,30 +61,33 @@ func (db *DB) readWholeUsage(ctx context.Context, service string) []recommender.
 	return h.found[service].Usage
 }
 
-// takeAhead returns what has been read ahead for a batch at a time, or nil. It serves one evaluation at most.
+// takePrefetch returns the prefetch for an evaluation of the services, or nil if there is no usable one. A prefetch is used at most once,
+// only for its service alone, and only within prefetchLifetime.
 func (db *DB) takeAhead(services []string, now time.Time) *usageAhead {
-	ahead := db.ahead.Load()
-	if ahead == nil || !slices.Contains(services, ahead.service) {
+	prefetch := db.ahead.Load()
+	if prefetch == nil || !slices.Contains(services, prefetch.service) {
 		return nil
 	}
-	if !db.ahead.CompareAndSwap(ahead, nil) {
+	if !db.ahead.CompareAndSwap(prefetch, nil) {
 		return nil
 	}
-	if len(services) > 1 || now.Sub(ahead.began).Abs() >= aheadLifetime {
+	if len(services) > 1 || now.Sub(prefetch.began).Abs() >= aheadLifetime {
 		return nil
 	}
-	return ahead
+	return prefetch
 }
 
-// addTo gives the usage to a history whose other parts have been read, and reports whether it could.
-func (a *usageAhead) addTo(h *histories) bool {
-	<-a.done
-	if a.usage == nil || len(h.discards) > 0 {
+// addTo waits for the prefetch, and puts its usage into a history whose other parts have been read. It returns false if the prefetch has no
+// usage, or if the service has discarded input, which the prefetch did not leave out.
+func (p *usageAhead) addTo(h *histories) bool {
+	<-p.done
+	if p.usage == nil || len(h.discards) > 0 {
 		return false
 	}
-	history := h.history([]byte(a.service))
-	history.Usage = a.usage
-	if !needsCPUPeaks(history) { // The answer must not depend on how its history was read.
+	history := h.history([]byte(p.service))
+	history.Usage = p.usage
+	// Without a prefetch, CPU peaks are read only for services that need them. The recommendation must be the same either way.
+	if !needsCPUPeaks(history) {
 		for i := range history.Usage {
 			history.Usage[i].CPUPeakMillis, history.Usage[i].Starting = 0, false
 		}

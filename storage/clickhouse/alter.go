@@ -11,8 +11,9 @@ import (
 	"github.com/cenkalti/backoff/v7"
 )
 
-// Replicas apply an ALTER in the background, and refuse the table's next one with code 517 until they have. ClickHouse Cloud by
-// default waits for no replica, and other servers only for their own.
+// This file runs the statements of migrations on replicated tables. ClickHouse's replicas apply an ALTER in the background. Until they have
+// finished, they refuse the next ALTER of that table with code 517. By default, ClickHouse Cloud waits for no replica, and other servers
+// wait only for their own.
 
 // alterRetryTime is how long a refused ALTER is repeated.
 const alterRetryTime = time.Minute
@@ -23,7 +24,8 @@ var errAlterPending = errors.New("a replica has not applied an earlier ALTER")
 // errUnfinished stands for code 341, UNFINISHED.
 var errUnfinished = errors.New("a statement has not finished on every replica")
 
-// changeSchema runs statements in order. It waits until the replicas have applied each, and repeats one that comes too early.
+// changeSchema runs statements in order. It waits until the replicas have applied each statement, and retries one that is refused because
+// an earlier ALTER is pending.
 func (db *DB) changeSchema(ctx context.Context, statements ...string) error {
 	delays := backoff.NewExponentialBackOff()
 	delays.InitialInterval, delays.MaxInterval = 100*time.Millisecond, 5*time.Second
@@ -45,8 +47,9 @@ func (db *DB) changeSchema(ctx context.Context, statements ...string) error {
 	return nil
 }
 
-// waitForReplicas returns the setting that has an ALTER wait. On ClickHouse Cloud, the idle services of a warehouse count as replicas, so
-// it waits only for active ones there. ReplicatedMergeTree can do that only from 26.10 on.
+// waitForReplicas returns the setting that makes an ALTER wait for the replicas. On ClickHouse Cloud, the idle services of a warehouse
+// count as replicas, so there the ALTER waits only for active replicas. Elsewhere it waits for all, because ReplicatedMergeTree supports
+// waiting for the active ones only from version 26.10 on.
 func waitForReplicas(l *layout) chgo.Settings {
 	const allReplicas, activeReplicas = 2, 3
 	if l.isCloud {
@@ -62,20 +65,20 @@ var addition = regexp.MustCompile(`^(?:--.*\n)*ALTER TABLE (.+) (ADD (?:COLUMN|P
 // their own statements, because a Replicated database refuses an ALTER that mixes these kinds. The migrations themselves stay as they
 // were released.
 func combineAdditions(statements []string) (combined []string) {
-	places := map[string]int{} // in combined, by table
+	positions := map[string]int{} // for each table, the index of its statement in combined
 	for _, statement := range statements {
 		match := addition.FindStringSubmatch(statement)
 		if match == nil {
-			clear(places)
+			clear(positions)
 			combined = append(combined, statement)
 			continue
 		}
 		table, command := match[1], match[2]
-		if place, ok := places[table]; ok {
-			combined[place] += "\n, " + command // The line before may end in a comment.
+		if position, ok := positions[table]; ok {
+			combined[position] += "\n, " + command // The line before may end in a comment.
 			continue
 		}
-		places[table] = len(combined)
+		positions[table] = len(combined)
 		combined = append(combined, statement)
 	}
 	return combined

@@ -10,25 +10,28 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// This file reads and writes column by column with ch-go, the layer below clickhouse-go. That is only for rows that come by
-// the hundred thousand: samples, usage, and what the server loads at its start. BenchmarkDrivers measures the gain.
+// This file reads and writes column by column with ch-go, the client library below clickhouse-go. It is used only for rows that come by the
+// hundred thousand: samples, usage, and what the server loads at its start. BenchmarkDrivers measures the gain. All other queries go
+// through driver.go.
 
 // pingAfter is how long a connection may be idle before it is checked, as the server may have closed it.
 const pingAfter = time.Second
 
+// connection is one of the maxConnections entries of the pool DB.idle. It is opened when it is first needed.
 type connection struct {
 	client  *ch.Client // nil if it is not open
 	replica *replica
 	used    time.Time
 }
 
-// query runs a SELECT and calls read for each row. The columns hold one block of rows after the other; i is the place in it.
+// query runs a SELECT and calls read for each row. The result arrives in blocks of rows. The columns hold the current block, and i is the
+// index of the row in that block.
 func (db *DB) query(ctx context.Context, sql string, read func(i int), columns ...proto.ColResult) error {
 	results := make(proto.Results, len(columns))
 	for i, column := range columns {
 		results[i].Data = column
 	}
-	// The comment spares the embedded engine a second query for the columns of an empty result.
+	// The SQL comment tells the embedded engine that an empty result needs no column names, which saves it a second query.
 	return db.do(ctx, ch.Query{Body: sql + " -- rows or nothing", Result: results, OnResult: func(_ context.Context, block proto.Block) error {
 		for i := range block.Rows {
 			read(i)
@@ -57,7 +60,7 @@ func (db *DB) do(ctx context.Context, query ch.Query) error {
 			query.Settings = append(query.Settings, ch.Setting{Key: name, Value: fmt.Sprint(value), Important: true})
 		}
 		client := c.client // as c changes below
-		// Without this, the query would end with the server's next word.
+		// Close the connection when the context ends. Otherwise the query would end only when the server next sends something.
 		stop := context.AfterFunc(ctx, func() { _ = client.Close() })
 		err = client.Do(ctx, query)
 		if !stop() || err != nil {
@@ -70,7 +73,7 @@ func (db *DB) do(ctx context.Context, query ch.Query) error {
 	})
 }
 
-// acquire returns an open connection, which must be given back.
+// acquire takes a connection from the pool, and opens it if necessary. The caller must send it back to db.idle.
 func (db *DB) acquire(ctx context.Context) (c connection, err error) {
 	var open bool
 	select {
@@ -81,7 +84,7 @@ func (db *DB) acquire(ctx context.Context) (c connection, err error) {
 	if !open {
 		return c, net.ErrClosed
 	}
-	if c.client != nil && (c.replica.ctx.Err() != nil || time.Since(c.used) > pingAfter && !answers(ctx, c.client)) {
+	if c.client != nil && c.isStale(ctx) {
 		_ = c.client.Close()
 		c.client = nil
 	}
@@ -93,6 +96,14 @@ func (db *DB) acquire(ctx context.Context) (c connection, err error) {
 		db.idle <- connection{}
 	}
 	return c, err
+}
+
+// isStale reports whether an open connection has to be replaced.
+func (c connection) isStale(ctx context.Context) bool {
+	if c.replica.ctx.Err() != nil {
+		return true // Queries go to another server by now.
+	}
+	return time.Since(c.used) > pingAfter && !answers(ctx, c.client)
 }
 
 func answers(ctx context.Context, client *ch.Client) bool {

@@ -11,9 +11,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// The page cache is stored by the hour. It changes slowly and only its peak counts, and each evaluation would pay for more rows.
+// This file stores and reads how much page cache the replicas of a service use. The table service_page_cache has the peak of each hour, and
+// not of each ten-minute slot like other usage. The page cache changes slowly, only its peak counts, and more rows would slow down every
+// evaluation.
+
 const hourSeconds = 3600
 
+// savePageCache stores the largest page cache of each hour in the usage, which is keyed by service.
 func (db *DB) savePageCache(ctx context.Context, usage map[string][]recommender.Slot) error {
 	var rows [][]any
 	for service, slots := range usage {
@@ -30,7 +34,8 @@ func (db *DB) savePageCache(ctx context.Context, usage map[string][]recommender.
 	return db.insertOptional(ctx, "service_page_cache", "service, hour, bytes", rows)
 }
 
-// readPageCache sets CacheBytes and CacheKnown in the usage that has been read.
+// readPageCache sets CacheBytes and CacheKnown in the usage that has been read. All slots of an hour get that hour's peak. Hours whose
+// input a person has discarded are skipped.
 func (db *DB) readPageCache(ctx context.Context, h *histories, services []string) error {
 	var (
 		service proto.ColStr

@@ -11,16 +11,18 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// Anybody may write to the tables, so the server and the source of signals have to look for new rows every few seconds. One statement
-// finds which tables have changed, and their own statements run only then.
+// Other programs may write to the tables, so Tidemark's server and its source of signals look for new rows every few seconds. To keep that
+// cheap, one shared query on system.tables reads the number of rows and bytes of every table. A loop runs its own query only when those
+// numbers have changed for its tables.
 
-// Subject is what a Poll reads.
+// Subject is the set of tables that a Poll watches.
 type Subject struct {
 	tables []string
-	// quiet is how long it is not read while its tables show no change. They do not show everything, such as a revoked grant.
+	// maxInterval is the longest time between two reads while the tables show no change. The numbers of rows and bytes do not show
+	// everything, such as a revoked grant.
 	quiet time.Duration
-	// isSynced says that its reader waits for other replicas. A replica that is behind shows no change, so on replicated tables the
-	// subject is always due.
+	// waitsForReplicas says that the reader first waits for the rows of other ClickHouse replicas. A replica that is behind shows no
+	// change, so on replicated tables the poll is always due.
 	isSynced bool
 }
 
@@ -37,8 +39,8 @@ var (
 	subjectSignals = Subject{tables: []string{"recommendation_signals"}, quiet: 5 * time.Minute}
 )
 
-// sharedFor is how long one reading of the tables' states serves the polls of a server. That is a little longer than the default
-// interval of the source of signals, so a server in the same process adds no statement of its own.
+// tableStatesLifetime is how long the polls of a server share one reading of system.tables. It is a little longer than the default interval
+// of the source of signals. A server in the same process can therefore use that source's readings, and adds no query.
 const sharedFor = 2500 * time.Millisecond
 
 // Poll tells a loop whether to read its subject again. It is not safe for concurrent use. A nil Poll is always due.
@@ -47,7 +49,7 @@ type Poll struct {
 	subject Subject
 	maxAge  time.Duration
 
-	version string // at the last read; empty if it is unknown
+	version string // the result of versionOf at the last read; empty if it is unknown
 	read    time.Time
 }
 
@@ -56,7 +58,7 @@ func (db *DB) NewPoll(subject Subject) *Poll {
 	return &Poll{db: db, subject: subject, maxAge: sharedFor}
 }
 
-// IsDue reports whether the subject may have changed since IsDue last returned true. In doubt it has, as during an outage.
+// IsDue reports whether the subject may have changed since IsDue last returned true. In doubt, as during an outage, it returns true.
 func (p *Poll) IsDue(ctx context.Context) bool {
 	if p == nil || (p.subject.isSynced && p.db.canSync()) {
 		return true
@@ -99,7 +101,7 @@ func (db *DB) versionOf(ctx context.Context, tables []string, maxAge time.Durati
 // tableStates is one reading of system.tables.
 type tableStates struct {
 	time    time.Time
-	byTable map[string]string // of the tables that the user can see; empty for one without counts
+	byTable map[string]string // "ROWS/BYTES" of each table that the user can see; "" for a table without counts
 	err     error
 
 	epoch   int // rises whenever ClickHouse may have been restarted or replaced
@@ -109,14 +111,14 @@ type tableStates struct {
 
 // sharedStates holds the latest tableStates.
 type sharedStates struct {
-	lock   *semaphore.Weighted // also held while they are read
+	lock   *semaphore.Weighted // also held during the query, so that concurrent polls share it
 	latest tableStates
 }
 
 // statesTimeout is how long the polls wait for the states before they run without them.
 const statesTimeout = 3 * time.Second
 
-// readTableStates asks ClickHouse, unless that has been done within maxAge.
+// readTableStates returns the latest reading if it is younger than maxAge, and otherwise asks ClickHouse.
 func (db *DB) readTableStates(ctx context.Context, maxAge time.Duration) (tableStates, error) {
 	ctx, cancel := context.WithTimeout(ctx, statesTimeout)
 	defer cancel()
@@ -134,7 +136,7 @@ func (db *DB) readTableStates(ctx context.Context, maxAge time.Duration) (tableS
 		name        string
 		rows, bytes *uint64
 	)
-	// The rows alone would miss one that has replaced another.
+	// The bytes are read too, because the number of rows stays the same when one row replaces another.
 	sql := "SELECT name, total_rows, total_bytes, uptime() FROM system.tables WHERE database = " + quoteText(db.config.Database)
 	now.err = db.scan(ctx, sql, func() {
 		now.byTable[name] = ""
@@ -152,13 +154,13 @@ func (db *DB) readTableStates(ctx context.Context, maxAge time.Duration) (tableS
 	return now, now.err
 }
 
-// RecentSignals serves a loop that calls Signals again and again. It is not safe for concurrent use.
+// RecentSignals caches the result of DB.Signals for a loop that calls it repeatedly. It is not safe for concurrent use.
 type RecentSignals struct {
 	poll  Poll
 	found []model.Arrival
 }
 
-// RecentSignals returns a reader that notices each signal at its next call.
+// RecentSignals returns a new reader. It checks the table for changes at every call, so it notices a new signal at once.
 func (db *DB) RecentSignals() *RecentSignals {
 	return &RecentSignals{poll: Poll{db: db, subject: subjectSignals}}
 }

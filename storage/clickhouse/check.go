@@ -14,6 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file implements `tidemark schema check`. It looks for problems with the ClickHouse server, the tables, the user's grants and the
+// rows that others write. Most checks pass each problem that they find to a function addProblem, and return an error only if a query fails.
+
 // StaleAfter is how old the newest usage may be: a slot of ten minutes, and some time for samples to arrive.
 const StaleAfter = 25 * time.Minute
 
@@ -29,13 +32,13 @@ var (
 // Check returns everything that is wrong with the tables, each problem in a sentence with its remedy. It fails if ClickHouse
 // does not answer.
 func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err error) {
-	note := func(format string, values ...any) { problems = append(problems, fmt.Sprintf(format, values...)) }
+	addProblem := func(format string, values ...any) { problems = append(problems, fmt.Sprintf(format, values...)) }
 	ctx = unsynced(ctx)
 	found, err := db.inspect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if schema, err = db.checkServer(ctx, schema, found, note); err != nil {
+	if schema, err = db.checkServer(ctx, schema, found, addProblem); err != nil {
 		return nil, err
 	}
 	if err := db.CheckVersion(ctx); errors.Is(err, ErrSetup) {
@@ -65,36 +68,36 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 		}
 		if errors.Is(err, ErrSetup) {
 			complete = false
-			note("%s", strings.TrimPrefix(err.Error(), ErrSetup.Error()+": "))
+			addProblem("%s", strings.TrimPrefix(err.Error(), ErrSetup.Error()+": "))
 		} else if err != nil {
 			return problems, err
 		}
 	}
 	if !complete {
-		return slices.Compact(problems), nil // one database may be missing, or a right on all tables
+		return slices.Compact(problems), nil // A missing database or grant gives the same message for every table.
 	}
 	if found.hasRevertedSignals() {
-		note("recommendation_signals_view ignores %s: run `tidemark schema apply`", model.MetricMemoryNearLimit)
+		addProblem("recommendation_signals_view ignores %s: run `tidemark schema apply`", model.MetricMemoryNearLimit)
 	}
 	for _, change := range found.changes(schema) {
-		note("%s: run `tidemark schema apply` with the same flags", change.problem)
+		addProblem("%s: run `tidemark schema apply` with the same flags", change.problem)
 	}
 	for _, check := range []func(context.Context, func(string, ...any)) error{db.checkParts, db.checkServices, db.checkSamples, db.checkWriters, db.checkUsage} {
-		if err := check(ctx, note); err != nil {
+		if err := check(ctx, addProblem); err != nil {
 			return problems, err
 		}
 	}
 	return problems, nil
 }
 
-// checkServices looks for services that are skipped, or whose size or labels cannot be used.
-func (db *DB) checkServices(ctx context.Context, note func(string, ...any)) error {
+// checkServices looks for services that are skipped because of an invalid name, or whose size or labels cannot be used.
+func (db *DB) checkServices(ctx context.Context, addProblem func(string, ...any)) error {
 	skipped, err := db.Skipped(ctx)
 	if err != nil {
 		return err
 	}
 	for _, sentence := range skipped {
-		note("%s", sentence)
+		addProblem("%s", sentence)
 	}
 	services, err := db.Services(ctx, time.Time{})
 	var incomplete []string
@@ -105,20 +108,20 @@ func (db *DB) checkServices(ctx context.Context, note func(string, ...any)) erro
 		}
 	}
 	if len(incomplete) > 0 {
-		note("%s in service_allocations has labels that are dropped: write valid UTF-8, at most %d KiB per service",
+		addProblem("%s in service_allocations has labels that are dropped: write valid UTF-8, at most %d KiB per service",
 			describeServices(incomplete[0], len(incomplete)), model.MaxLabelBytes>>10)
 	}
 	return err
 }
 
-// checkServer returns the schema that fits the cluster.
-func (db *DB) checkServer(ctx context.Context, schema Schema, found storedSchema, note func(string, ...any)) (Schema, error) {
+// checkServer checks ClickHouse's version, and the cluster and its replicas. It returns the schema, adapted to the cluster.
+func (db *DB) checkServer(ctx context.Context, schema Schema, found storedSchema, addProblem func(string, ...any)) (Schema, error) {
 	version, recent, err := db.hasVersion(ctx, 24, 10)
 	if err != nil {
 		return schema, err
 	}
 	if !recent {
-		note("ClickHouse is version %s: use 24.10 or newer, which has refreshable materialized views", version)
+		addProblem("ClickHouse is version %s: use 24.10 or newer, which has refreshable materialized views", version)
 	}
 	schema, problems, err := db.checkCluster(ctx, schema, found)
 	if err == nil && schema.Cluster == "" && found.isReplicated() {
@@ -127,15 +130,15 @@ func (db *DB) checkServer(ctx context.Context, schema Schema, found storedSchema
 		problems = append(problems, readOnly...)
 	}
 	if err == nil {
-		err = db.checkReplicas(ctx, schema, note)
+		err = db.checkReplicas(ctx, schema, addProblem)
 	}
 	if table := found.unreplicated(); table != "" && found.replicatedDatabase {
 		problems = append(problems, unreplicatedInReplicated(table))
 	} else if table != "" && schema.Cluster == "" && len(db.config.Addr) > 1 {
-		note("%s is not replicated, and --clickhouse-addr names several servers: name one, or create the tables with --cluster", table)
+		addProblem("%s is not replicated, and --clickhouse-addr names several servers: name one, or create the tables with --cluster", table)
 	}
 	for _, problem := range slices.Compact(problems) {
-		note("%s", problem)
+		addProblem("%s", problem)
 	}
 	return schema, err
 }
@@ -192,7 +195,8 @@ func (db *DB) checkTable(ctx context.Context, table string) error {
 	return db.exec(ctx, fmt.Sprintf("INSERT INTO %s (%s) SELECT '' LIMIT 0", db.table(table), cmp.Or(described.key, "service")))
 }
 
-// checkView returns an error if a view is missing. Users who have rights table by table see none of the views, and need not.
+// checkView returns an error if a view is missing. A user whose grants are for single tables sees no view at all, and does not need to, so
+// that is no error.
 func (s storedSchema) checkView(view string) error {
 	seesViews := slices.ContainsFunc(slices.Collect(maps.Keys(s.definitions)), func(name string) bool { return strings.HasSuffix(name, "_view") })
 	if seesViews && s.definitions[view] == "" {
@@ -202,7 +206,7 @@ func (s storedSchema) checkView(view string) error {
 }
 
 // checkUsage checks that samples arrive and become usage.
-func (db *DB) checkUsage(ctx context.Context, note func(string, ...any)) error {
+func (db *DB) checkUsage(ctx context.Context, addProblem func(string, ...any)) error {
 	health, err := db.Health(ctx)
 	if err != nil {
 		return err
@@ -212,38 +216,39 @@ func (db *DB) checkUsage(ctx context.Context, note func(string, ...any)) error {
 	case err != nil:
 		return err
 	case health.ViewError != "":
-		note("usage cannot be computed: %s", health.ViewError)
+		addProblem("usage cannot be computed: %s", health.ViewError)
 	case samples.IsZero() && health.UsageTime.IsZero():
-		note("there are no samples yet: write them into prometheus_metrics")
+		addProblem("there are no samples yet: write them into prometheus_metrics")
 	case samples.IsZero():
-		note("no samples have arrived within their retention: look at what writes into prometheus_metrics")
+		addProblem("no samples have arrived within their retention: look at what writes into prometheus_metrics")
 	case time.Since(samples) > StaleAfter:
-		note("no samples have arrived since %s: look at what writes into prometheus_metrics", samples.UTC().Format(time.DateTime))
+		addProblem("no samples have arrived since %s: look at what writes into prometheus_metrics", samples.UTC().Format(time.DateTime))
 	case health.UsageTime.IsZero():
-		note("samples arrive, but there is no usage yet: it comes within a minute, from the metrics %s and %s", model.MetricCPU, model.MetricMemory)
+		addProblem("samples arrive, but there is no usage yet: it comes within a minute, from the metrics %s and %s", model.MetricCPU, model.MetricMemory)
 	case time.Since(health.UsageTime) > StaleAfter:
-		note("samples arrive, but the newest usage is that of %s: the samples may have wrong timestamps", health.UsageTime.UTC().Format(time.DateTime))
+		addProblem("samples arrive, but the newest usage is that of %s: the samples may have wrong timestamps", health.UsageTime.UTC().Format(time.DateTime))
 	}
 	return nil
 }
 
 // checkSamples looks for services most of whose samples are out of range.
-func (db *DB) checkSamples(ctx context.Context, note func(string, ...any)) error {
+func (db *DB) checkSamples(ctx context.Context, addProblem func(string, ...any)) error {
 	var service string
 	sql := fmt.Sprintf("SELECT service FROM (SELECT service FROM %s WHERE slot >= now() - INTERVAL 1 HOUR AND 2 * bad_samples > samples) ORDER BY service LIMIT 1",
 		db.table("service_usage"))
 	return db.scan(ctx, sql, func() {
-		note("most samples of some services are out of range, such as those of %.253s: write %s in cores, not as a counter, and memory in bytes", service, model.MetricCPU)
+		addProblem("most samples of some services are out of range, such as those of %.253s: write %s in cores, not as a counter, and memory in bytes", service, model.MetricCPU)
 	}, &service)
 }
 
-// checkWriters looks for services about which somebody writes something else than the tables expect.
-func (db *DB) checkWriters(ctx context.Context, note func(string, ...any)) error {
+// checkWriters looks for two mistakes of programs that write to the tables: a row of sizes although the size has not changed, and
+// throttling written as a counter.
+func (db *DB) checkWriters(ctx context.Context, addProblem func(string, ...any)) error {
 	var service string
 	sql := fmt.Sprintf("SELECT service FROM %s WHERE arrived_at > now() - INTERVAL 30 DAY GROUP BY service HAVING count() > %d ORDER BY service LIMIT 1",
 		db.table("service_allocations"), maxChanges)
 	err := db.scan(ctx, sql, func() {
-		note("service_allocations has more than %d rows of %.253s in 30 days, which slows its evaluations: write one only when its size changes", maxChanges, service)
+		addProblem("service_allocations has more than %d rows of %.253s in 30 days, which slows its evaluations: write one only when its size changes", maxChanges, service)
 	}, &service)
 	if err != nil {
 		return err
@@ -252,6 +257,6 @@ func (db *DB) checkWriters(ctx context.Context, note func(string, ...any)) error
 		HAVING count() >= 20 AND min(value) > 0 AND arraySort(groupArray((ts, value))).2 = arraySort(groupArray(value)) ORDER BY service LIMIT 1`,
 		db.table("prometheus_metrics"), model.MetricThrottled)
 	return db.scan(ctx, sql, func() {
-		note("%s of %.253s never decreases: write the seconds since the last sample, not a counter", model.MetricThrottled, service)
+		addProblem("%s of %.253s never decreases: write the seconds since the last sample, not a counter", model.MetricThrottled, service)
 	}, &service)
 }

@@ -13,6 +13,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// Each component (a source of data or an agent) regularly reports its problems and warnings. This file stores and reads those reports.
+
 const componentColumns = "name, problems, warnings, stopped, reported_at, component_kind, component_public_name"
 
 // SaveComponent replaces the report of a source or an agent. Its time defaults to now.
@@ -22,7 +24,7 @@ func (db *DB) SaveComponent(ctx context.Context, c *tidemarkv1.Component) error 
 		reported = c.GetReportTime().AsTime()
 	}
 	rows := [][]any{{c.GetName(), c.GetProblems(), c.GetWarnings(), c.GetStopped(), reported, c.GetKind().String(), c.GetPublicName()}}
-	if c.GetStopped() { // its process waits to exit
+	if c.GetStopped() { // The component waits for this insert before it exits, so it must not wait for other reports.
 		return db.insertReports(ctx, rows)
 	}
 	return db.components.Write(ctx, gather.Call[[]any]{Items: rows, Weight: 1})
@@ -34,8 +36,9 @@ func (db *DB) insertReports(ctx context.Context, rows [][]any) error {
 
 // Components returns the newest report of each source and agent that has reported within the last hour, ordered by name.
 //
-// The table prefers the row with the latest time, even if a clock that was ahead has dated it. So a later report is then looked for among
-// the rows that have not been merged with that one yet.
+// With FINAL, ClickHouse returns the row with the latest time. If a component's clock was ahead, that row hides its later reports. In that
+// case Components reads again without FINAL and prefers rows that are not dated in the future. That finds a later report as long as
+// ClickHouse has not merged it away.
 func (db *DB) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
 	isRecent := fmt.Sprintf("reported_at >= toDateTime(%d)", time.Now().Add(-time.Hour).Unix())
 	components, err := db.readComponents(ctx, "FINAL WHERE "+isRecent+" ORDER BY name")

@@ -10,7 +10,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// saveReporters stores who has found the conflicts of services. It comes before their sizes, so whoever sees a conflict sees that.
+// A conflict means that several workloads map to the name of one service. Its text is stored with the service's size. If the conflict is
+// between two sources, the table service_conflicts also says which component has found it: the reporter.
+
+// saveReporters stores the reporter of each conflict. It is called before the sizes are stored, so that a reader who sees a conflict also
+// sees its reporter.
 func (db *DB) saveReporters(ctx context.Context, services []model.Service, now time.Time) error {
 	var rows [][]any
 	for _, s := range services {

@@ -7,15 +7,17 @@ import (
 	"strings"
 )
 
-// Damage describes a table with parts that ClickHouse could not read, and has detached.
+// Damage describes a table with broken parts. A part is a directory with some of a table's rows. When ClickHouse cannot read one, as after
+// a power loss, it detaches the part and goes on without those rows.
 type Damage struct {
 	Database, Table string
 	Parts           uint64
 
-	renamed string // clauses that drop the parts with a suffix such as _try1, which DROP DETACHED PARTITION skips
+	renamed string // SQL that drops the parts with a suffix such as _try1, which DROP DETACHED PARTITION skips
 }
 
-// LosesSizesOrSignals reports whether the missing rows may have forbidden a scale-down.
+// LosesSizesOrSignals reports whether the table holds rows that can forbid a scale-down, such as past OOM kills. Without the lost rows, a
+// service might be scaled down wrongly.
 func (d Damage) LosesSizesOrSignals() bool { return findTable(d.Table).is(guarding) }
 
 // String returns the cause and the remedy in one line.
@@ -36,8 +38,9 @@ func (db *DB) Damage(ctx context.Context) ([]Damage, error) {
 	if err != nil || len(found) == 0 {
 		return found, err
 	}
-	// A replica fetches a broken part again. Any other table may have a part that covers its numbers, but lacks its rows. So has a
-	// replica that has found it nowhere.
+	// A replicated table fetches a broken part again from another replica, and then nothing is lost. That shows as an active part that
+	// covers the block numbers of the broken one. But such a part may lack the rows if the table is not replicated, or if no other replica
+	// had the part (lost_part_count), so it proves nothing in those cases.
 	isFetched := fmt.Sprintf(`(database, table, name) IN (
 		SELECT broken.database, broken.table, broken.name FROM system.detached_parts AS broken
 		JOIN system.parts AS part ON broken.database = part.database AND broken.table = part.table AND broken.partition_id = part.partition_id
@@ -62,14 +65,14 @@ func (db *DB) brokenParts(ctx context.Context, databases []string, isHarmless st
 	return found, err
 }
 
-func (db *DB) checkParts(ctx context.Context, note func(string, ...any)) error {
+func (db *DB) checkParts(ctx context.Context, addProblem func(string, ...any)) error {
 	found, err := db.Damage(ctx)
 	if errors.Is(err, errForbidden) {
-		note("broken parts cannot be listed: %s", strings.TrimPrefix(err.Error(), ErrSetup.Error()+": "))
+		addProblem("broken parts cannot be listed: %s", strings.TrimPrefix(err.Error(), ErrSetup.Error()+": "))
 		return nil
 	}
 	for _, damage := range found {
-		note("%s", damage)
+		addProblem("%s", damage)
 	}
 	return err
 }

@@ -1,4 +1,3 @@
-// Package clickhouse holds the tables that Tidemark keeps in ClickHouse and every query on them.
 package clickhouse
 
 import (
@@ -26,10 +25,10 @@ import (
 )
 
 const (
-	maxConnections = 12 // two workers take up to ten, and an OOM kill must not wait for one
+	maxConnections = 12 // The server's two workers use up to ten, and an OOM kill must not wait for a connection.
 	dialTimeout    = 5 * time.Second
 	queryTimeout   = time.Minute // of a query whose context has no deadline
-	loginDatabase  = "system"    // exists before ours does
+	loginDatabase  = "system"    // exists before Tidemark's database does
 )
 
 // Config says where ClickHouse is and who logs in. Embed it in a command to get its flags.
@@ -49,36 +48,40 @@ type Config struct {
 
 // DB is a set of connections to ClickHouse. It may be used by several goroutines.
 //
-// Queries go through clickhouse-go (driver.go), apart from bulk reads and writes (bulk.go). All connections lead to one server
-// (replica.go). Users who may only read are sent no settings, as they are not allowed to change any.
+// Queries go through clickhouse-go (driver.go), apart from bulk reads and writes (bulk.go). All connections lead to the same ClickHouse
+// server (replica.go). No settings are sent for a read-only user, who is not allowed to change any.
 type DB struct {
-	config     Config
-	tls        *tls.Config
-	settings   chgo.Settings // from a DSN
-	replica    atomic.Pointer[replica]
-	pool       driver.Conn
-	idle       chan connection     // for bulk queries: always maxConnections, less those in use; some are not open
-	killLock   *semaphore.Weighted // held from looking up an OOM kill until it is stored
-	reports    *semaphore.Weighted // see maxReports
+	config   Config
+	tls      *tls.Config
+	settings chgo.Settings // from a DSN
+	replica  atomic.Pointer[replica]
+	pool     driver.Conn
+	idle     chan connection     // the unused connections for bulk queries, of maxConnections in all; some are not open
+	killLock *semaphore.Weighted // held from looking up an OOM kill until it is stored
+	reports  *semaphore.Weighted // see maxReportQueries
+
+	// These combine the inserts of concurrent callers.
 	usage      *gather.Writer[[]model.Sample]
 	components *gather.Writer[[]any]
-	states     sharedStates
-	ahead      atomic.Pointer[usageAhead]
-	owed       owedRows
 
+	states sharedStates               // see Poll
+	ahead  atomic.Pointer[usageAhead] // see ReadAhead
+	owed   owedRows                   // see RescuesFirst
+
+	// These cache a condensed form of the old sizes and signals of each service; see condensed.go.
 	settledSizes   settledCache[settledSizes]
 	settledSignals settledCache[settledSignals]
 
 	targetsComplete atomic.Pointer[time.Time] // see targetsCompleteAfter
-	targetsUnknown  atomic.Pointer[error]     // why that has last failed
+	targetsUnknown  atomic.Pointer[error]     // why targetsCompleteAfter has last failed
 
 	unsuperseded atomic.Pointer[error] // why supersedeFuture has failed in the latest poll, if it has
 
-	failing  sync.Map // by the name of a table; see tolerate
-	suspects sync.Map // likewise; see tolerateRead
+	failing  sync.Map // optional tables that are missing or forbidden, by name; see tolerate
+	suspects sync.Map // optional tables for which a read of histories has failed, by name; see tolerateRead
 
 	onLag           atomic.Pointer[func()]
-	skippedReplicas atomic.Int64    // see skipIfUnfit
+	skippedReplicas atomic.Int64    // see leaveIfBroken
 	lifetime        context.Context // ends with Close
 	endLifetime     context.CancelFunc
 }
@@ -123,8 +126,9 @@ func Open(config Config) (*DB, error) {
 	return db, err
 }
 
-// readDSN replaces an address that is a DSN by what it says. What it leaves out stays as the other flags have it.
-// Only its addresses, database, user, password, TLS and settings count. Its options for the pool, timeouts and compression are ignored.
+// readDSN handles an address that is a DSN, such as clickhouse://USER@HOST:9000/DATABASE. It copies the DSN's addresses, database, user,
+// password, TLS and settings into the configuration. What the DSN leaves out keeps the value from the other flags. The DSN's options for
+// the pool, timeouts and compression are ignored.
 func (db *DB) readDSN() error {
 	dsn := strings.Join(db.config.Addr, ",") // a flag is split at commas
 	if !strings.Contains(dsn, "://") {
@@ -135,7 +139,7 @@ func (db *DB) readDSN() error {
 		return errors.New("--clickhouse-addr: the DSN is not for the native protocol: " + example)
 	}
 	options, err := chgo.ParseDSN(dsn)
-	if err != nil { // which may quote the password
+	if err != nil { // The error is not passed on, because it may quote the password.
 		return errors.New("--clickhouse-addr: the DSN cannot be read: " + example)
 	}
 	c, auth := &db.config, options.Auth
@@ -147,7 +151,7 @@ func (db *DB) readDSN() error {
 // Database returns the name of the database that has the tables.
 func (db *DB) Database() string { return db.config.Database }
 
-// Addresses returns those of the servers, without anything else that a DSN has.
+// Addresses returns HOST:PORT of each server. It leaves out the other parts of a DSN, such as the password.
 func (db *DB) Addresses() []string { return db.config.Addr }
 
 // Close closes all connections. Queries under way run to their end.
@@ -159,7 +163,8 @@ func (db *DB) Close() error {
 	return db.pool.Close()
 }
 
-// call runs a query on the current replica. It gives it a deadline if it has none, and explains its error.
+// call runs a query on the current ClickHouse server, and starts again if another server takes over before the query is sent. It adds a
+// deadline if the context has none. It translates the query's error with explain.
 func (db *DB) call(ctx context.Context, query func(context.Context, *layout) error) (err error) {
 	if err := ctx.Err(); err != nil {
 		return db.explain(err)
@@ -184,7 +189,7 @@ func (db *DB) call(ctx context.Context, query func(context.Context, *layout) err
 	deadline, _ := ctx.Deadline()
 	isOver := ctx.Err() != nil || time.Now().After(deadline)
 	if err != nil && isOver {
-		err = cmp.Or(ctx.Err(), context.DeadlineExceeded) // the connection may notice it first
+		err = cmp.Or(ctx.Err(), context.DeadlineExceeded) // The connection may time out before the context does.
 	}
 	if used != nil && db.isUnfit(err, time.Since(began)) {
 		used.leave()

@@ -17,10 +17,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// details is a row of service_allocation_details, which holds what service_allocations has no columns for. ClickHouse has no
-// transactions, so details are written before their allocation and read after it. Whoever sees a request then sees its limits.
+// details is a row of service_allocation_details. A service's size is stored in two tables: service_allocations has its requests and
+// replicas (an allocation), and the details add its limits, its workload, and who has set the size. The two rows share the service,
+// updated_at and the requests. Details are optional.
+//
+// ClickHouse has no transactions, so details are written before their allocation and read after it. A reader who sees a request therefore
+// also sees its limits.
 type details struct {
-	exist    bool
+	exist    bool      // false if the allocation has no details
 	updated  int64     // milliseconds
 	arrived  int64     // milliseconds
 	requests size.Size // without replicas
@@ -51,7 +55,7 @@ func detailRow(s *model.Service, updated time.Time) []any {
 	}
 }
 
-// detailNumbers and detailTexts are what a detailReader takes.
+// detailNumbers and detailTexts are the SQL expressions whose results a detailReader reads.
 const (
 	detailNumbers = "toUnixTimestamp64Milli(updated_at), toUnixTimestamp64Milli(arrived_at), cpu_millis, memory_bytes, limits_known, " +
 		"cpu_limit_millis, memory_limit_bytes, asleep, origin"
@@ -70,7 +74,7 @@ type detailReader struct {
 
 func newDetailReader() *detailReader { return &detailReader{texts: new(proto.ColStr).Array()} }
 
-// columns returns the column that says what a row is about, and then those for detailNumbers and detailTexts.
+// columns returns the destinations for a query: first key, which identifies the service, and then those for detailNumbers and detailTexts.
 func (r *detailReader) columns(key proto.ColResult) []proto.ColResult {
 	return []proto.ColResult{key, &r.updated, &r.arrived, &r.cpu, &r.memory, &r.known, &r.cpuLimit, &r.memoryLimit, &r.asleep, &r.origin, r.texts}
 }
@@ -81,7 +85,8 @@ func (r *detailReader) row(i int) details {
 		origin: recommender.Origin(r.origin.Row(i)), asleep: r.asleep[i],
 	}
 	limits := model.AllocatedSize(r.cpuLimit[i], r.memoryLimit[i], 0)
-	if r.known[i] && limits.CPUMillis == int64(r.cpuLimit[i]) && uint64(limits.MemoryBytes) == r.memoryLimit[i] { // impossible ones are unknown
+	isInRange := limits.CPUMillis == int64(r.cpuLimit[i]) && uint64(limits.MemoryBytes) == r.memoryLimit[i]
+	if r.known[i] && isInRange { // Limits that are out of range count as unknown.
 		d.limits = size.Limits{Known: true, CPUMillis: limits.CPUMillis, MemoryBytes: limits.MemoryBytes}
 	}
 	if t := r.texts.Row(i); len(t) > 0 {
@@ -139,16 +144,21 @@ func (db *DB) readAllDetails(ctx context.Context, newest map[string]allocation) 
 	return db.matchDetails(ctx, newest, found)
 }
 
-// matchDetails returns the details of the newest allocation of each service, given its newest details.
+// matchDetails returns the details that belong to the newest allocation of each service. found has each service's newest details.
+//
+// Those can be newer than the allocation, because the next allocation is still being written or its insert has failed. For such a service,
+// matchDetails reads all its details and looks for the right ones.
 func (db *DB) matchDetails(ctx context.Context, newest map[string]allocation, found map[string][]details) (map[string]details, error) {
-	var ahead []string // their next allocation is being written, or its insert has failed
+	var unmatched []string
 	for service, a := range newest {
-		if last := found[service]; len(last) > 0 && last[0].updated >= min(a.since, a.updated) && !last[len(last)-1].belongTo(&a) {
-			ahead = append(ahead, service)
+		last := found[service]
+		mayBeNewer := len(last) > 0 && last[0].updated >= min(a.since, a.updated)
+		if mayBeNewer && !last[len(last)-1].belongTo(&a) {
+			unmatched = append(unmatched, service)
 		}
 	}
-	if len(ahead) > 0 {
-		all, err := db.readDetailsWhere(ctx, oneOf(ahead))
+	if len(unmatched) > 0 {
+		all, err := db.readDetailsWhere(ctx, oneOf(unmatched))
 		if err != nil {
 			return nil, err
 		}
@@ -161,14 +171,16 @@ func (db *DB) matchDetails(ctx context.Context, newest map[string]allocation, fo
 	return result, nil
 }
 
+// belongTo reports whether the details were written for the allocation.
 func (d *details) belongTo(a *allocation) bool {
 	requests := a.size()
 	requests.Replicas = 0
 	return d.updated == a.updated && d.requests == requests
 }
 
-// detailsOf returns the details of an allocation, given those of its service, oldest first. An allocation without its own
-// inherits the ones before it. Its limits then keep their ratio to the requests, as agents that report no limits do that.
+// detailsOf returns the details of an allocation, given all details of its service, oldest first. An allocation without details of its own
+// inherits the last ones before it. The inherited limits are scaled to keep their ratio to the requests, because an agent that reports no
+// limits keeps that ratio when it resizes a pod.
 func detailsOf(a *allocation, all []details) details {
 	upTo := func(millis int64) []details {
 		return all[:sort.Search(len(all), func(i int) bool { return all[i].updated > millis })]
@@ -178,18 +190,19 @@ func detailsOf(a *allocation, all []details) details {
 			return *d
 		}
 	}
-	earlier := upTo(min(a.since, a.arrived)) // see supersedeFuture
+	earlier := upTo(min(a.since, a.arrived)) // A copy made by supersedeFuture is dated after its arrival.
 	if len(earlier) == 0 {
 		return details{}
 	}
 	inherited := earlier[len(earlier)-1]
 	inherited.limits, inherited.origin = inherited.limits.Scaled(inherited.requests, a.size()), ""
-	inherited.asleep = false // for a writer that gives no details, 0 replicas mean gone
+	inherited.asleep = false // From a writer that gives no details, 0 replicas mean that the service is deleted.
 	return inherited
 }
 
-// ownersSize returns the last size that an owner has set before a time, given the details of a service, oldest first. Without one it
-// returns the first size. Details have no replicas, so those are always the first size's.
+// ownersSize returns the last size that the service's owner (and not Tidemark) has set before a Unix time in milliseconds. all has the
+// service's details, oldest first. If there is no such size, it returns the service's first size. Details have no replicas, so the replicas
+// are always those of the first size.
 func ownersSize(first recommender.Change, all []details, before int64) recommender.Change {
 	for _, d := range slices.Backward(all) {
 		if d.updated < before && d.origin == recommender.OriginOwner {
@@ -200,7 +213,7 @@ func ownersSize(first recommender.Change, all []details, before int64) recommend
 	return first
 }
 
-// addTo fills in a service. Anybody may have written the texts.
+// addTo copies the details into a service. It cleans and shortens the texts, because any program may have written them.
 func (d *details) addTo(service *model.Service) {
 	service.Limits, service.Origin = d.limits, d.origin
 	service.Asleep = d.asleep && service.Size.Replicas == 0

@@ -13,15 +13,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// This file has what keeps the input of a faulty source from counting. The rows stay, and reads leave them out before they merge or
-// limit any.
+// When a source has reported wrong data, such as OOM kills that never happened, a person can discard the input of that period. This file
+// stores such discards and applies them. No row is deleted. Reads leave out the discarded rows, and do so before they merge rows or limit
+// their number.
 
-// Extent says which input a discard takes back. Each includes those before it.
+// Extent says which kinds of input a discard covers. Each extent includes the ones before it.
 type Extent int
 
-// The extents. A row of signal_discards without details has the first.
+// The extents. A row of signal_discards without a row in signal_discard_details has the extent OnlySignals.
 const (
-	OnlySignals Extent = iota // with all kinds of trouble
+	OnlySignals Extent = iota // also all incidents, such as crashes and evictions
 	AllButUsage               // also settings, page cache and advice
 	AllInput
 )
@@ -34,8 +35,9 @@ type Discard struct {
 	made time.Time
 }
 
-// Discardable returns those of the selected services that have input which a discard covers, and counts it. What has been
-// discarded before counts too. If the details of the discard cannot be stored, its extent is lowered to signals, with a warning.
+// Discardable counts the input that a discard would cover, and returns the selected services that have such input. Input that has been
+// discarded before is counted too. If the table signal_discard_details cannot be used, it lowers d.Extent from AllButUsage to OnlySignals
+// and adds a warning; for AllInput it fails.
 func (db *DB) Discardable(ctx context.Context, d *Discard, selects func(service string) bool) ([]string, *tidemarkv1.DiscardSignalsResponse, error) {
 	counts, services := &tidemarkv1.DiscardSignalsResponse{}, map[string]bool{}
 	if err := db.checkTable(ctx, "signal_discard_details"); errors.Is(err, ErrSetup) && d.Extent != AllInput {
@@ -93,7 +95,7 @@ func (db *DB) Discardable(ctx context.Context, d *Discard, selects func(service 
 // SaveDiscard makes reads leave out the input of services that a discard covers.
 func (db *DB) SaveDiscard(ctx context.Context, services []string, d Discard) error {
 	var periods, details [][]any
-	now := time.Now() // the clock that dates the reports of settings
+	now := time.Now() // SaveSettings dates reports by this clock too, and readSettings compares the two.
 	for _, service := range services {
 		periods = append(periods, []any{service, d.Start, d.End})
 		if d.Extent > OnlySignals {
@@ -106,10 +108,10 @@ func (db *DB) SaveDiscard(ctx context.Context, services []string, d Discard) err
 	return db.insertRows(ctx, "signal_discards", "service, start_time, end_time", periods)
 }
 
-// discards holds the discards of some services.
+// discards holds the discards of some services, by service.
 type discards map[string][]Discard
 
-// readDiscards sets h.discards, which the reads of input need.
+// readDiscards sets h.discards. It has to run before the reads that leave out discarded input.
 func (db *DB) readDiscards(ctx context.Context, h *histories, services []string) error {
 	h.discards = discards{}
 	if len(services) == 0 {
@@ -136,7 +138,8 @@ func (db *DB) readDiscards(ctx context.Context, h *histories, services []string)
 	return db.tolerateRead(h, "signal_discard_details", err)
 }
 
-// discardDetails returns the table and the condition for the details that count: those whose row of signal_discards exists.
+// discardDetails returns the SQL after FROM that selects the details of the services' discards. Details are written first, so they count
+// only if their row in signal_discards exists too.
 func (db *DB) discardDetails(services []string) string {
 	return fmt.Sprintf("%s WHERE (service, start_time, end_time) IN (SELECT service, start_time, end_time FROM %s WHERE %s)",
 		db.table("signal_discard_details"), db.table("signal_discards"), oneOf(services))
@@ -145,10 +148,11 @@ func (db *DB) discardDetails(services []string) string {
 // noneDiscarded is what discards.condition returns if no discard has the extent.
 const noneDiscarded = "(false)"
 
-// condition returns the SQL that says whether a row is covered by a discard of at least an extent. In covers, d.1 and d.2 are the
-// ends of the period and d.3 is when it was discarded, all in milliseconds.
+// condition returns an SQL condition that is true for a row if a discard with at least the given extent covers it. covers is the SQL that
+// tests the row against one discard d. There, d.1 and d.2 are the start and the end of the period, and d.3 is when the discard was made,
+// all in Unix milliseconds.
 func (all discards) condition(extent Extent, covers string) string {
-	services := map[string][]string{} // by their periods, which most share
+	services := map[string][]string{} // by their list of periods, which is the same for most services
 	for service, discards := range all {
 		var periods []string
 		for _, d := range discards {
@@ -167,7 +171,7 @@ func (all discards) condition(extent Extent, covers string) string {
 	return "(" + strings.Join(conditions, " OR ") + ")"
 }
 
-// inPeriod is the argument of discards.condition for rows that go by one column of times.
+// inPeriod returns the argument covers of discards.condition for rows whose time is in the given column.
 func inPeriod(column string) string {
 	return "toUnixTimestamp64Milli(" + column + ") BETWEEN d.1 AND d.2"
 }
@@ -177,14 +181,16 @@ func (all discards) cover(service string, millis int64) bool {
 	return slices.ContainsFunc(all[service], func(d Discard) bool { return d.Start.UnixMilli() <= millis && millis <= d.End.UnixMilli() })
 }
 
-// overlap reports whether a discard of at least an extent overlaps the slot or the hour, as seconds says, that has a Unix time.
+// overlap reports whether a discard with at least the given extent overlaps the slot or the hour that contains the Unix time at. seconds is
+// the length of that slot or hour.
 func (all discards) overlap(service string, extent Extent, at, seconds int64) bool {
 	return slices.ContainsFunc(all[service], func(d Discard) bool {
 		return d.Extent >= extent && d.Start.Unix()/seconds <= at/seconds && at/seconds <= d.End.Unix()/seconds
 	})
 }
 
-// dropDiscardedUsage drops slots, before anything is added to them. No query may be under way.
+// dropDiscardedUsage removes the discarded slots from the usage. Call it before throttling, page cache and peaks are added to the slots,
+// and while no query is running.
 func (h *histories) dropDiscardedUsage() {
 	for service := range h.discards {
 		history := h.found[service]
@@ -194,7 +200,8 @@ func (h *histories) dropDiscardedUsage() {
 		isDiscarded := func(slot recommender.Slot) bool {
 			return h.discards.overlap(service, AllInput, slot.Start, slotSeconds)
 		}
-		// A service with an old size and no recent usage is deleted. Wrong usage still shows that it exists.
+		// A service with an old size and no recent usage counts as deleted. Discarded usage still proves that the service exists, so keep
+		// its time.
 		if newest := history.Usage[len(history.Usage)-1]; isDiscarded(newest) && newest.Start > history.SizeArrival.Unix() {
 			history.SizeArrival = time.Unix(newest.Start, 0)
 		}
@@ -206,8 +213,9 @@ func (h *histories) dropDiscardedUsage() {
 	}
 }
 
-// readKeptSlots runs a query on slots from a time on, which leaves out the discarded ones by itself and so needs no other. It gets
-// the conditions that the usage of a slot is kept, and its page cache. If discards cannot be read, it runs again and keeps all.
+// readKeptSlots calls read to run a query on slots from a time on. It passes two SQL conditions: that a slot's usage is not discarded, and
+// that its page cache is not. The conditions look up the discards in a subquery, so no separate query is needed. If the tables of discards
+// cannot be read, it calls read again with conditions that keep all slots.
 func (db *DB) readKeptSlots(services []string, since time.Time, read func(usageKept, cacheKept string) error) error {
 	kept := func(where string, seconds int64) string {
 		return fmt.Sprintf(`(service, intDiv(toUInt32(slot), %d)) NOT IN (SELECT service,

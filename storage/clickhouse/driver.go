@@ -13,6 +13,8 @@ import (
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 )
 
+// This file runs ordinary queries through clickhouse-go, row by row. Queries with very many rows use bulk.go instead.
+
 // ddlTimeout is longer than the 180 s that ClickHouse waits for the servers of a cluster, so that its error names the late ones.
 const ddlTimeout = 200 * time.Second
 
@@ -55,7 +57,7 @@ func (db *DB) scan(ctx context.Context, query string, read func(), destinations 
 }
 
 func (db *DB) scanRows(ctx context.Context, settings chgo.Settings, query string, read func(), destinations ...any) error {
-	// The comment spares the embedded engine a second query for the columns of an empty result.
+	// The SQL comment tells the embedded engine that an empty result needs no column names, which saves it a second query.
 	rows, err := db.pool.Query(withSettings(ctx, settings), query+" -- rows only")
 	if err != nil {
 		return err

@@ -17,8 +17,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file sorts ClickHouse's errors into a few kinds, by which a caller decides what to do: wait and retry, read a smaller batch, or
+// treat one service as the cause. It also adds the remedy to each message.
+
 var (
-	// ErrAway says that ClickHouse cannot be reached, or cannot run the query at the moment.
+	// ErrUnavailable says that ClickHouse cannot be reached, or cannot run the query at the moment.
 	ErrAway = errors.New("ClickHouse is unavailable")
 	// ErrSlow is the ErrAway for a query that has reached a time limit. A smaller one may succeed.
 	ErrSlow error = slowError{}
@@ -38,7 +41,7 @@ type slowError struct{}
 func (slowError) Error() string { return "ClickHouse is too slow" }
 func (slowError) Unwrap() error { return ErrAway }
 
-// transientCodes are the errors that pass without a change to the query or its rows.
+// transientCodes are the errors that go away by themselves, without a change to the query or its rows.
 var transientCodes = []proto.Error{
 	// Overload
 	proto.ErrTooManySimultaneousQueries, proto.ErrServerOverloaded, proto.ErrNoFreeConnection, proto.ErrCannotScheduleTask,
@@ -80,8 +83,8 @@ func IsOutage(err error) bool {
 	return errors.Is(err, ErrAway) || errors.Is(err, ErrSetup)
 }
 
-// KindOf returns which of ErrAway, ErrSetup and ErrQuery an error is, or nil. That is all that a tenant may read of it, because
-// ClickHouse's messages may quote the rows of any service.
+// KindOf returns which of ErrUnavailable, ErrSetup and ErrQuery an error is, or nil. A tenant may be shown only this kind, because
+// ClickHouse's messages may quote the rows of other tenants' services.
 func KindOf(err error) error {
 	for _, kind := range []error{ErrAway, ErrSetup, ErrQuery} {
 		if errors.Is(err, kind) {
@@ -109,7 +112,7 @@ func IsOverload(err error) bool {
 // IsShortOfMemory reports whether a query has failed because the server as a whole lacked memory.
 func IsShortOfMemory(err error) bool { return errors.As(err, new(memoryError)) }
 
-// explain says what an error means and what to do.
+// explain wraps an error of either client library in one of this package's kinds, and adds the remedy if one is known.
 func (db *DB) explain(err error) error {
 	var network net.Error
 	exception, ok := asException(err)
@@ -119,7 +122,7 @@ func (db *DB) explain(err error) error {
 	case errors.As(err, &network), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF),
 		errors.Is(err, chgo.ErrAcquireConnTimeout), errors.Is(err, chgo.ErrConnectionClosed):
 		return fmt.Errorf("%w: %w", ErrAway, err)
-	case !ok: // it was answered, but not as expected
+	case !ok: // ClickHouse has answered without an error, but the answer is not as expected.
 		return fmt.Errorf("%w: %w: `tidemark schema check` may say more", ErrSetup, err)
 	}
 	message := plain(exception.Message)
@@ -174,10 +177,11 @@ func hasCode(err error, codes ...proto.Error) bool {
 	return ok && slices.Contains(codes, exception.Code)
 }
 
-// noise is what a message has before and after its first sentence, such as the whole query.
+// messageNoise matches what ClickHouse adds before and after the actual message, such as the error code or the whole query.
 var noise = regexp.MustCompile(`(?is)^(code: \d+\. )?DB::Exception: |[:.,]? (while processing query|in scope|stack trace) .*`)
 
-// plain returns what a message of ClickHouse says to people. It may quote rows, so it is made fit for the API.
+// cleanMessage returns the part of a ClickHouse message that is useful to people. The message may quote rows, so it is also made valid text
+// of a length that the API allows.
 func plain(message string) string {
 	return model.ValidText(strings.TrimSuffix(noise.ReplaceAllString(message, ""), "."), model.MaxProblemLength)
 }
@@ -188,7 +192,7 @@ var systemTable = regexp.MustCompile(` ON (system\.\w+)`)
 // missingRight finds the right that a message asks for, such as INSERT or CREATE TABLE.
 var missingRight = regexp.MustCompile(`grant ([A-Z ]+?)(?:\(| ON )`)
 
-// grant returns the statement that gives the right that ClickHouse says is missing.
+// grantStatement returns the GRANT statement for the right that a message says is missing.
 func (db *DB) grant(message string) string {
 	right, object := "SELECT", quoteName(db.config.Database)+".*"
 	if found := missingRight.FindStringSubmatch(message); found != nil {

@@ -11,7 +11,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A person who commits an export applies what was recommended, which may never have been a target.
+// A person can export Tidemark's recommendations and commit them to Git. The new size then arrives as a change by the service's owner, and
+// it may never have been a target for an agent. This file reads the scale-downs that were recommended in the past, so that such a change is
+// recognized as following a recommendation, and not taken for the owner's own choice.
 
 // hasOwnersScaleDown reports whether a person has lowered a request in one of the new changes.
 func (l *changeList) hasOwnersScaleDown() bool {
@@ -25,14 +27,15 @@ func (l *changeList) hasOwnersScaleDown() bool {
 	return false
 }
 
-// readRecommended reads each lower request that has been recommended, with the time at which it first was.
+// readRecommended adds to each list every CPU or memory request that was recommended below the request of that time, with the time at which
+// it was first recommended.
 func (db *DB) readRecommended(ctx context.Context, h *histories, lists []*changeList) error {
 	const table = "service_recommendation_history"
 	if len(lists) == 0 {
 		return nil
 	}
 	var (
-		place       uint32
+		position    uint32
 		revision    int64
 		recommended size.Size
 	)
@@ -43,9 +46,9 @@ func (db *DB) readRecommended(ctx context.Context, h *histories, lists []*change
 	return db.tolerateRead(h, table, db.scan(ctx, sql, func() {
 		for r, cause := range []string{size.CPU: reason.NeedsLessCPU, size.Memory: reason.NeedsLessMemory} {
 			if request := recommended.Get(size.Resource(r)); request > 0 {
-				targets := &lists[place].targets.ByResource[r]
+				targets := &lists[position].targets.ByResource[r]
 				targets.Recommended = append(targets.Recommended, follow.Target{Time: time.UnixMicro(revision), Cause: cause, Goal: follow.Amount{Request: request}})
 			}
 		}
-	}, &place, &revision, &recommended.CPUMillis, &recommended.MemoryBytes))
+	}, &position, &revision, &recommended.CPUMillis, &recommended.MemoryBytes))
 }

@@ -7,10 +7,13 @@ import (
 	"strings"
 )
 
+// This file has the queries with which the package datadir backs up the embedded ClickHouse of `tidemark up`. To freeze a table is
+// ClickHouse's word for making hard links to its files, which can then be copied while the table changes.
+
 // embeddedName is what the embedded engine calls itself in the handshake.
 const embeddedName = "chDB"
 
-// ErrNotEmbedded says that the server is a ClickHouse of its own.
+// ErrNotEmbedded says that the server is a separate ClickHouse installation.
 var ErrNotEmbedded = errors.New("this is not the embedded ClickHouse")
 
 // Embedded describes the embedded engine.
@@ -50,8 +53,9 @@ type StoredTable struct {
 // HasParts reports whether the table can be frozen.
 func (t StoredTable) HasParts() bool { return strings.HasSuffix(t.Engine, "MergeTree") }
 
-// StoredTables lists the tables in the order in which to freeze them while they take writes. A table comes before those that its rows
-// rely on: usage before the samples that complete it, recommendations before sizes, and all of them before their side tables.
+// StoredTables lists the tables in the order in which to freeze them while writes go on. A table comes before the tables that its rows rely
+// on, so that the backup has everything that a row needs. Usage comes before the samples that complete it, recommendations before sizes,
+// and all of them before the tables that add details to their rows.
 func (db *DB) StoredTables(ctx context.Context) ([]StoredTable, error) {
 	const sql = `SELECT database, name, engine, create_table_query, if(engine = 'MaterializedView', '', data_paths[1]) FROM system.tables
 		WHERE lower(database) NOT IN ('system', 'information_schema') AND NOT is_temporary
@@ -63,7 +67,8 @@ func (db *DB) StoredTables(ctx context.Context) ([]StoredTable, error) {
 	return tables, err
 }
 
-// DetachedTables returns the full names of the tables that StoredTables does not list. The engine cannot tell for the database default.
+// DetachedTables returns the full names of the detached tables, which StoredTables does not list. It leaves out the database "default", for
+// which the engine cannot list them.
 func (db *DB) DetachedTables(ctx context.Context) (names []string, err error) {
 	err = db.scanOne(ctx, "SELECT groupArray(concat(database, '.', table)) FROM system.detached_tables WHERE database != 'default'", &names)
 	return names, err

@@ -9,12 +9,14 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// The row with the latest time is the size of a service. If ClickHouse's clock was ahead for a while, the rows of that time would
-// hide all that are written until their time has come. So a size that is written after them gets a copy that is dated just behind
-// them. All readers then find that copy, and no row is changed.
+// The current size of a service is its row with the latest time in the column since. Suppose that ClickHouse's clock was a day ahead for a
+// while. The rows from that period would hide every size that is written during the next day.
+//
+// So a size that is written after such a row gets a copy, which is dated one millisecond after that row. All readers then find the copy,
+// and no row has to be changed. Settings have the same problem, which SaveSettings solves with readFutureSettings.
 
-// supersedeFuture copies the sizes that have been written after one that is dated in the future. The number of a row's
-// block tells the order of the inserts, whatever the clock said.
+// supersedeFuture inserts that copy for each service whose latest size was written after a row that is dated in the future. ClickHouse's
+// _block_number gives the order of the inserts, whatever the clock said.
 func (db *DB) supersedeFuture(ctx context.Context) error {
 	sql := fmt.Sprintf(`INSERT INTO %[1]s (service, cpu_millis, memory_bytes, replicas, labels, updated_at, since)
 		SELECT service, present.1, present.2, present.3, present.4, present.5, last + INTERVAL 1 MILLISECOND FROM (
@@ -26,8 +28,8 @@ func (db *DB) supersedeFuture(ctx context.Context) error {
 	return db.exec(requireSetting(ctx, "insert_allow_materialized_columns"), sql)
 }
 
-// withoutSuperseded drops the copies from the rows of a service, and the rows that lie between a copy and its original. Only a copy
-// is dated after its arrival.
+// withoutSuperseded removes the copies of supersedeFuture from a service's rows, which are oldest first. It also removes the wrongly dated
+// rows between each copy and its original. A copy is the only kind of row that is dated after its arrival.
 func withoutSuperseded(rows []allocation) []allocation {
 	for i := len(rows) - 1; i > 0; i-- {
 		if rows[i].since <= rows[i].arrived {
@@ -47,9 +49,10 @@ func withoutSuperseded(rows []allocation) []allocation {
 type futureSetting struct {
 	fromEngine      bool
 	since, reported time.Time
-	present         time.Time // the since of the newest row that is not in the future
+	present         time.Time // the column since of the newest row that is not in the future
 }
 
+// readFutureSettings returns the stored rows that are dated in the future, for the services of the given settings.
 func (db *DB) readFutureSettings(ctx context.Context, settings []model.Setting, now time.Time) (map[string][]futureSetting, error) {
 	services := make([]string, len(settings))
 	for i, s := range settings {

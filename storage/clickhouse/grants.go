@@ -5,14 +5,16 @@ import (
 	"strings"
 )
 
-// Role is what one component, or one kind of user, needs.
+// This file derives the ClickHouse grants for each of Tidemark's components from the readers and writers that tables.go lists.
+
+// Role is a ClickHouse role with the rights that one component, or one kind of user, needs.
 type Role struct {
 	Name, Purpose string
 
 	id roleSet
 }
 
-// roleSet says who reads or writes a table.
+// roleSet is a set of roles, with one bit for each.
 type roleSet uint
 
 const (
@@ -25,7 +27,7 @@ const (
 	roleReader
 )
 
-// Roles are all that there are.
+// Roles lists all roles.
 var Roles = []Role{
 	{"migrate", "tidemark schema apply; the views run with this user's rights, so keep the user", roleMigrate},
 	{"server", "tidemark server, and schema check", roleServer},
@@ -36,7 +38,7 @@ var Roles = []Role{
 	{"reader", "tidemark backtest and policy diff", roleReader},
 }
 
-// Privileges returns the least rights for a schema, each as it stands between GRANT and TO.
+// Privileges returns the least rights that the role needs on a schema. Each is written as it stands between GRANT and TO.
 func (r Role) Privileges(s Schema) (privileges []string) {
 	add := func(format string, args ...any) { privileges = append(privileges, fmt.Sprintf(format, args...)) }
 	databases := []string{quoteName(s.Database)}
@@ -56,15 +58,15 @@ func (r Role) Privileges(s Schema) (privileges []string) {
 			}
 		}
 	}
-	checks := r.id == roleMigrate || r.id == roleServer
-	if checks {
+	runsChecks := r.id == roleMigrate || r.id == roleServer
+	if runsChecks {
 		add("SELECT ON system.view_refreshes")
 		add("SELECT ON system.detached_parts")
 	}
 	if s.Cluster == "" {
 		return privileges
 	}
-	if checks {
+	if runsChecks {
 		add("SELECT ON system.clusters")
 		add("SELECT ON system.replicas")
 		add("SELECT ON system.parts")
@@ -76,7 +78,7 @@ func (r Role) Privileges(s Schema) (privileges []string) {
 	switch {
 	case s.Sharded && r.id == roleMigrate:
 		add("DROP TABLE ON %s.*", databases[0]) // Distributed tables are replaced
-	case s.Sharded && checks:
+	case s.Sharded && runsChecks:
 		add("SELECT ON %s.%s", databases[0], refreshesTable)
 	case !s.Sharded && r.id&ingesters != 0:
 		add("SYSTEM SYNC REPLICA ON %s.*", databases[0])

@@ -15,14 +15,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
+// A history is everything that an evaluation of a service needs from the tables: its usage, past sizes, signals (such as OOM kills),
+// incidents (such as crashes) and settings. This file reads the histories of a batch of services. It coordinates the queries, most of which
+// are in the files of their tables.
+
 const (
-	// signalWindow is how long a kill is remembered.
+	// signalWindow is how far back signals and sizes are read: as long as an OOM kill affects recommendations.
 	signalWindow = recommender.SignalLifetime
-	// maxHeldChanges bounds the memory of the histories of one call, at 136 bytes for each change.
+	// maxHeldChanges is how many changes of size the histories of one call may have together; see Bounded. Each takes 136 bytes.
 	maxHeldChanges = 500_000
 )
 
-// hasCPULimit reports whether a CPU limit is known, or shows as throttling or in a signal.
+// hasCPULimit reports whether the service is known to have a CPU limit, or whether throttling or a shortage of CPU suggests one.
 func hasCPULimit(h *model.History) bool {
 	if hasCPUTrouble(h) {
 		return true
@@ -33,8 +37,8 @@ func hasCPULimit(h *model.History) bool {
 	return slices.ContainsFunc(h.Usage, func(slot recommender.Slot) bool { return slot.ThrottledSeconds > 0 })
 }
 
-// Histories returns what is known of the services. Those in no table or with invalid names are missing. Services whose names
-// follow one another in the alphabet are read several times faster than any others.
+// Histories returns the history of each service. Services that are in no table or have invalid names are left out. A batch of services that
+// are adjacent in alphabetical order is read several times faster than a scattered one.
 func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error) {
 	if len(services) == 0 {
 		return nil, nil
@@ -42,10 +46,10 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 	return db.readInBatches(ctx, services, now, db.readHistories)
 }
 
-// readFunc adds what some tables have about services to their histories.
+// readFunc reads the rows of some services from one or more tables, and adds them to the histories.
 type readFunc func(ctx context.Context, h *histories, services []string) error
 
-// readInBatches returns the histories that read fills, given as many of the services at a time as fit into a query.
+// readInBatches splits the services into batches whose names fit into a query, calls read for each, and returns the histories.
 func (db *DB) readInBatches(ctx context.Context, services []string, now time.Time, read readFunc) (map[string]*model.History, error) {
 	if err := db.saveOwedRows(ctx, services); err != nil {
 		return nil, err
@@ -69,14 +73,16 @@ func withoutPrewhere(ctx context.Context) context.Context {
 
 type boundedKey struct{}
 
-// Bounded makes Histories return ErrTooLarge instead of histories that take too much memory together.
+// Bounded returns a context with which Histories fails with ErrTooLarge if the histories of several services take too much memory together.
+// The caller can then ask for fewer services.
 func Bounded(ctx context.Context) context.Context { return context.WithValue(ctx, boundedKey{}, true) }
 
-// readHistories reads one batch in two rounds of concurrent queries. The second adds to what the first has found.
+// readHistories reads one batch in two rounds of concurrent queries. The first reads usage, sizes, signals and settings. The second adds
+// details to the usage, and reads what only some services need, depending on the results of the first.
 func (db *DB) readHistories(ctx context.Context, h *histories, services []string) error {
-	ahead := db.takeAhead(services, h.now)
-	var reads errgroup.Group // a failure cancels no other read, as that would close its connection
-	if ahead == nil {
+	prefetch := db.takeAhead(services, h.now)
+	var reads errgroup.Group // A failure does not cancel the other reads, because that would close their connections.
+	if prefetch == nil {
 		reads.Go(func() error { return db.readUsage(ctx, h, services) })
 	}
 	reads.Go(func() error { return db.readSizes(ctx, h, services) })
@@ -100,8 +106,8 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	if err := reads.Wait(); err != nil {
 		return err
 	}
-	hasWholeUsage := ahead != nil && ahead.addTo(h)
-	if ahead != nil && !hasWholeUsage {
+	hasWholeUsage := prefetch != nil && prefetch.addTo(h)
+	if prefetch != nil && !hasWholeUsage {
 		if err := db.readUsage(ctx, h, services); err != nil {
 			return err
 		}
@@ -110,32 +116,33 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	if err := db.readOffers(ctx, h, h.selectServices(services, needsOffers)); err != nil {
 		return err
 	}
-	limited, peaking := h.selectServices(services, needsOlderStart), h.selectServices(services, needsCPUPeaks)
-	tried, surging := h.selectServices(services, needsStarts), h.selectServices(services, hasCPUTrouble)
-	reads.Go(func() error { return db.readStarts(ctx, h, tried) })
-	reads.Go(func() error { return db.readOlderStart(ctx, h, limited) })
-	reads.Go(func() error { return db.checkCPUCauses(ctx, h, surging) })
+	withOlderStart, withCPUPeaks := h.selectServices(services, needsOlderStart), h.selectServices(services, needsCPUPeaks)
+	withStarts, shortOfCPU := h.selectServices(services, needsStarts), h.selectServices(services, hasCPUTrouble)
+	reads.Go(func() error { return db.readStarts(ctx, h, withStarts) })
+	reads.Go(func() error { return db.readOlderStart(ctx, h, withOlderStart) })
+	reads.Go(func() error { return db.checkCPUCauses(ctx, h, shortOfCPU) })
 	if !hasWholeUsage {
-		reads.Go(func() error { return db.readCPUPeaks(ctx, h, peaking) })
+		reads.Go(func() error { return db.readCPUPeaks(ctx, h, withCPUPeaks) })
 		reads.Go(func() error { return db.readThrottlingKnown(ctx, h, services) })
 		reads.Go(func() error { return db.readPageCache(ctx, h, services) })
 	}
 	return reads.Wait()
 }
 
-// histories is filled by several queries at once.
+// histories collects the results of one call, by service. Several queries fill it at once.
 type histories struct {
 	now   time.Time
 	mu    sync.Mutex
 	found map[string]*model.History
 
 	isBounded  bool     // see Bounded
-	changes    int      // in all histories
+	changes    int      // the number of changes of size in all histories
 	discards   discards // of the batch that is being read
-	unreadable sync.Map // by the name of a table; see tolerateRead
+	unreadable sync.Map // optional tables that could not be read, by name; see tolerateRead
 }
 
-// history returns the history of a service, to be filled. The name is only valid until the next row. h.mu must be held.
+// history returns the history of a service, and creates it if necessary. It copies the name, which may point into the buffer of the current
+// row. h.mu must be held.
 func (h *histories) history(service []byte) *model.History {
 	history := h.found[string(service)]
 	if history == nil {
@@ -145,7 +152,7 @@ func (h *histories) history(service []byte) *model.History {
 	return history
 }
 
-// hasUnreadable reports whether a table could not be read, so that nothing may go into the cache.
+// hasUnreadable reports whether a table could not be read. The histories may then be incomplete, and must not be cached.
 func (h *histories) hasUnreadable() bool {
 	for range h.unreadable.Range {
 		return true
@@ -158,7 +165,7 @@ func (h *histories) selectServices(services []string, meets func(*model.History)
 	return slices.DeleteFunc(slices.Clone(services), func(service string) bool { return h.found[service] == nil || !meets(h.found[service]) })
 }
 
-// clamp returns the time, or now if it lies in the future: clocks differ.
+// clamp returns t, or h.now if t is later. Rows can be dated in the future, because the clocks of machines differ.
 func (h *histories) clamp(t time.Time) time.Time {
 	if t.After(h.now) {
 		return h.now
@@ -184,6 +191,7 @@ func sortSignals(h *model.History) {
 	})
 }
 
+// readAdvice reads the newest advice of an external recommender for each service. names is a result of nameList.
 func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error {
 	var (
 		service, message string
@@ -192,7 +200,7 @@ func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error 
 		memory           uint64
 		forGroup         uint8
 	)
-	// Advice from a clock that was ahead comes last.
+	// Advice that is dated in the future, by a clock that was ahead, counts only if there is no other.
 	sql := fmt.Sprintf(`WITH (arrived_at <= now64(3), arrived_at) AS rank
 		SELECT service, toUnixTimestamp64Milli(argMax(arrived_at, rank)), argMax(cpu_millis, rank),
 			argMax(memory_bytes, rank), argMax(replicas, rank), argMax(message, rank), argMax(for_group, rank)

@@ -8,14 +8,17 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// One OOM kill can be reported several times, by different sources or by the same one again. The value of each report is the memory limit
+// at which the container was killed. This file makes sure that a kill is stored once, with the right limit.
+
 const (
 	// unknownLimit is the value of an OOM kill whose reporter does not know the memory limit.
 	unknownLimit = 1
-	// maxSignalValue is the value from which the view ignores a sample.
+	// maxSignalValue bounds the value of a signal. recommendation_signals_view ignores samples with this value or more.
 	maxSignalValue = 1 << 50
 )
 
-// firstKnownLimit is the SQL that picks, of the reports of one signal, the first that knows the limit.
+// firstKnownLimit is the SQL aggregate that returns the limit from the earliest report of a signal that knows the limit.
 var firstKnownLimit = fmt.Sprintf("argMin(memory_bytes, (memory_bytes <= %d, arrived_at))", unknownLimit)
 
 // kill identifies an OOM kill, whoever reports it.
@@ -28,8 +31,8 @@ func isKill(s model.Sample) bool {
 	return s.Metric == model.MetricMemoryKill && s.Value > 0 && s.Value < maxSignalValue
 }
 
-// withoutRepeatedKills drops reports of known OOM kills, as a late reporter may see a limit that has been raised since. Only a
-// report with a limit replaces one without.
+// withoutRepeatedKills removes the samples that report an OOM kill which is already stored. A late reporter may see a limit that has been
+// raised since the kill, so the first report counts. The exception is a report with a limit, if the stored one has none.
 func (db *DB) withoutRepeatedKills(ctx context.Context, samples []model.Sample) ([]model.Sample, error) {
 	known, err := db.readKills(ctx, samples)
 	if err != nil {
@@ -74,7 +77,8 @@ func (db *DB) readKills(ctx context.Context, samples []model.Sample) (map[kill]f
 	if err != nil || len(known) == 0 {
 		return known, err
 	}
-	// If a node's clock is ahead, the signal has the time of its arrival, and only the sample has the reported one.
+	// If a node's clock is ahead, its signal is stored with the time of its arrival. Only the original sample has the reported time, by
+	// which a repeat is recognized, so read those samples too.
 	isAhead := fmt.Sprintf("slot >= now() - INTERVAL 1 HOUR AND ts > arrived_at AND value > 0 AND value < %d", maxSignalValue)
 	return known, read("prometheus_metrics", "value", mayBeRepeated+" AND "+isAhead)
 }

@@ -13,8 +13,10 @@ import (
 	"github.com/cenkalti/backoff/v7"
 )
 
-// A server that crashes may be the only one with its newest parts, and the other replicas then cannot catch up until it returns.
-// OOM kills cannot wait for that. So queries read the rows that are there, and Lag tells Tidemark's server to hold scale-downs.
+// This file handles a ClickHouse replica that lacks rows which other replicas have received. Normally the first queries wait briefly until
+// it has caught up. But a ClickHouse server that crashes may be the only one with its newest rows, and the others then cannot catch up
+// until it returns. The answer to an OOM kill cannot wait that long. So queries read the rows that are there, and Lag tells Tidemark's
+// server to stop scale-downs meanwhile.
 
 const (
 	// catchUpWait is how long the first queries on a replica wait for it to catch up.
@@ -49,8 +51,8 @@ func (db *DB) Lag() error {
 	return errors.New("a ClickHouse replica is catching up")
 }
 
-// OnLag sets the function that is called when Lag begins to return an error. No query reads the incomplete tables before it has
-// returned, so it must not run one.
+// OnLag sets a function that is called when Lag begins to return an error. Queries wait until notify has returned before they read the
+// incomplete tables, so notify must not run a query.
 func (db *DB) OnLag(notify func()) { db.onLag.Store(&notify) }
 
 func (db *DB) notifyLag() {
@@ -59,7 +61,7 @@ func (db *DB) notifyLag() {
 	}
 }
 
-// awaitSync has the replica fetch the parts that others have written. All callers together wait for at most catchUpWait.
+// awaitSync makes the replica fetch the parts that other replicas have written. All callers together wait for at most catchUpWait.
 func (db *DB) awaitSync(ctx context.Context, r *replica, tables []string) error {
 	r.lag.syncOnce.Do(func() {
 		r.lag.isReplicated.Store(true)
@@ -77,6 +79,8 @@ func (db *DB) awaitSync(ctx context.Context, r *replica, tables []string) error 
 	return nil
 }
 
+// syncReplica waits until the replica has caught up on the tables. If that takes longer than catchUpWait, it marks the replica as behind
+// and lets the queries go on.
 func (db *DB) syncReplica(r *replica, tables []string) {
 	done := make(chan struct{})
 	go func() {
@@ -111,7 +115,8 @@ func (db *DB) canSync() bool {
 	return r != nil && r.lag.isReplicated.Load()
 }
 
-// awaitOtherReplicas has the replica fetch the rows that others have got for a table so far. It waits for at most catchUpWait.
+// awaitOtherReplicas makes the replica fetch the rows of a table that other replicas have received so far. It waits for at most
+// catchUpWait.
 func (db *DB) awaitOtherReplicas(ctx context.Context, table string) error {
 	if !db.canSync() {
 		return nil
@@ -127,8 +132,8 @@ func (db *DB) awaitOtherReplicas(ctx context.Context, table string) error {
 
 func isStaleShard(err error) bool { return hasCode(err, proto.ErrAllReplicasAreStale) }
 
-// tolerateStaleShard is called when a query has failed because all replicas of a shard are behind. It lets the next queries read
-// those replicas, until each table can be read without them.
+// tolerateStaleShard is called when a query has failed because all replicas of a shard are behind. It switches to settings with which the
+// next queries read those replicas anyway, and switches back once every table can be read with the usual settings.
 func (db *DB) tolerateStaleShard(ctx context.Context, r *replica) {
 	strict := r.layout.Load()
 	if strict == nil || !strict.sharded || strict.readOnly {
@@ -158,7 +163,8 @@ func (db *DB) probeShards(ctx context.Context, l *layout, table string) error {
 	return db.scanRows(ctx, l.settings, "SELECT count() FROM "+db.table(table), func() {}, new(uint64))
 }
 
-// catchUp repeats an attempt for one table after the other until it succeeds. It gives up when the replica is no longer used.
+// catchUp calls attempt for one table after the other, and repeats each call until it succeeds. Meanwhile it keeps the message for Lag up
+// to date, in which who names the replica or the shard. It gives up when the replica is no longer used.
 func (db *DB) catchUp(r *replica, who, database string, tables []string, attempt func(context.Context, string) error) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
@@ -185,8 +191,8 @@ func (db *DB) catchUp(r *replica, who, database string, tables []string, attempt
 	db.skippedReplicas.Store(0)
 }
 
-// skipIfUnfit leaves a replica that has lost Keeper, as another may work. Leaving ends all running queries, so it stays once each
-// address has been tried.
+// leaveIfBroken stops using a replica that has lost its connection to ClickHouse Keeper, because another replica may work. Leaving a
+// replica ends all running queries, so it stops doing that once each address has been tried.
 func (db *DB) skipIfUnfit(r *replica, err error) {
 	if !db.isUnfit(err, 0) {
 		return

@@ -9,7 +9,8 @@ import (
 	chgo "github.com/ClickHouse/clickhouse-go/v2"
 )
 
-// layout is how the tables are kept, and what queries therefore need.
+// layout describes how ClickHouse keeps the tables (on one server, replicated, sharded, or on ClickHouse Cloud), and has the settings that
+// every query needs because of that. loadLayout finds it out once for each ClickHouse server that Tidemark connects to.
 type layout struct {
 	sharded  bool
 	isCloud  bool // the tables are SharedMergeTrees
@@ -17,7 +18,7 @@ type layout struct {
 	settings chgo.Settings
 }
 
-// forContext returns the layout with the settings that a context asks for.
+// forContext returns the layout with the additional settings from overrideSettings and requireSetting.
 func (db *DB) forContext(ctx context.Context, l *layout) *layout {
 	overrides, _ := ctx.Value(overridesKey{}).(chgo.Settings)
 	l = db.withOverrides(l, overrides)
@@ -44,7 +45,8 @@ func overrideSettings(ctx context.Context, settings chgo.Settings) context.Conte
 	return context.WithValue(ctx, overridesKey{}, settings)
 }
 
-// withOverrides returns a layout with further settings. Those of the DSN win, and a user who may change no setting gets none.
+// withOverrides returns a layout with further settings. Settings from the DSN take precedence. For a read-only user, who may not change
+// settings, it returns the layout unchanged.
 func (db *DB) withOverrides(l *layout, overrides chgo.Settings) *layout {
 	if len(overrides) == 0 || l.readOnly {
 		return l
@@ -57,12 +59,13 @@ func (db *DB) withOverrides(l *layout, overrides chgo.Settings) *layout {
 
 type unsyncedKey struct{}
 
-// unsynced marks the queries that check or repair the tables, for which a replica need not catch up.
+// withoutCatchUp returns a context whose queries do not wait for a replica to catch up. It is for checking and repairing the tables.
 func unsynced(ctx context.Context) context.Context {
 	return context.WithValue(ctx, unsyncedKey{}, true)
 }
 
-// prepare returns the layout. Before the first query on a replica, it gives that some time to catch up.
+// loadLayout returns the layout of the current ClickHouse server, and reads it if it is not known yet. Before the first query on a replica,
+// it waits briefly for that replica to catch up with the others.
 func (db *DB) prepare(ctx context.Context) (*layout, error) {
 	if r := db.replica.Load(); r != nil && r.ctx.Err() == nil && r.layout.Load() != nil {
 		return r.layout.Load(), nil
@@ -77,19 +80,19 @@ func (db *DB) prepare(ctx context.Context) (*layout, error) {
 		return nil, err
 	}
 	r := db.replica.Load()
-	has := func(prefix string) bool {
+	hasEngine := func(prefix string) bool {
 		return slices.ContainsFunc(tableNames(synced), func(table string) bool { return strings.HasPrefix(engines[table], prefix) }) ||
 			strings.HasPrefix(engines["prometheus_metrics"], prefix)
 	}
-	// While sharded tables are being created, the one for refreshes may be the only one.
-	found := &layout{sharded: has("Distributed") || engines[refreshesTable] == "Distributed", readOnly: readonly == 1, settings: chgo.Settings{}}
-	found.isCloud = has("Shared") || strings.HasPrefix(engines["schema_migrations"], "Shared") // A new database has only that table.
+	// While sharded tables are being created, refreshesTable may be the only Distributed table so far.
+	found := &layout{sharded: hasEngine("Distributed") || engines[refreshesTable] == "Distributed", readOnly: readonly == 1, settings: chgo.Settings{}}
+	found.isCloud = hasEngine("Shared") || strings.HasPrefix(engines["schema_migrations"], "Shared") // A new database has only that table.
 	if !found.readOnly && len(engines) > 0 {
-		found.settings["async_insert"] = 0 // since 26.2 each insert would wait up to a second for others
-		if has("Replicated") || found.sharded {
-			found.settings["insert_keeper_max_retries"] = 3 // a read-only replica would keep an insert for minutes
+		found.settings["async_insert"] = 0 // From ClickHouse 26.2 on, each insert would wait up to a second for others.
+		if hasEngine("Replicated") || found.sharded {
+			found.settings["insert_keeper_max_retries"] = 3 // A read-only replica would retry an insert for minutes.
 		}
-		if found.isCloud { // Its replicas cannot be told apart.
+		if found.isCloud { // Its replicas cannot be told apart, so the connections cannot keep to one of them.
 			found.settings["select_sequential_consistency"] = 1
 		}
 		if found.sharded {
@@ -97,7 +100,9 @@ func (db *DB) prepare(ctx context.Context) (*layout, error) {
 		}
 	}
 	maps.Copy(found.settings, db.settings)
-	if len(engines) == 0 || has("Replicated") && ctx.Value(unsyncedKey{}) != nil {
+	// Do not remember the layout if there are no tables yet, or if this query skips the wait that later queries need.
+	skipsCatchUp := hasEngine("Replicated") && ctx.Value(unsyncedKey{}) != nil
+	if len(engines) == 0 || skipsCatchUp {
 		return found, nil
 	}
 	replicated := slices.DeleteFunc(tableNames(synced), func(table string) bool { return !strings.HasPrefix(engines[table], "Replicated") })
@@ -110,8 +115,9 @@ func (db *DB) prepare(ctx context.Context) (*layout, error) {
 	return found, nil
 }
 
+// shardSettings are the settings for all queries on sharded tables.
 var shardSettings = chgo.Settings{
-	"skip_unavailable_shards":       0,          // a shard that is away must not look empty
+	"skip_unavailable_shards":       0,          // a shard that is down must not look empty
 	"distributed_foreground_insert": 1,          // an acknowledged row is on its shard
 	"distributed_product_mode":      "local",    // subqueries are about the same services, which are on the same shard
 	"load_balancing":                "in_order", // keep to one replica of each shard

@@ -12,6 +12,9 @@ import (
 	"strings"
 )
 
+// This file creates the tables and migrates them, as `tidemark schema apply` does. It also reads which tables exist (storedSchema).
+// pending.go decides which migrations have to run.
+
 // Create creates the tables, or migrates them to this build's version. Existing tables keep their retention and signals. Tables
 // that are up to date need no right to change them, and those of a newer version are left alone.
 func (db *DB) Create(ctx context.Context, schema Schema) error {
@@ -28,7 +31,7 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	if len(problems) > 0 {
 		return fmt.Errorf("%w: %s", ErrSetup, strings.Join(problems, "; "))
 	}
-	if inspectErr != nil { // only now, as an unknown cluster has a better message
+	if inspectErr != nil { // This is returned late, because checkCluster has a better message for an unknown cluster.
 		return inspectErr
 	}
 	first, err := db.firstPending(ctx, schema, found)
@@ -48,7 +51,7 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 		return err
 	}
 	if r := db.replica.Load(); r != nil {
-		r.layout.Store(nil) // it may have been read while the tables were incomplete
+		r.layout.Store(nil) // The layout may have been read while the tables were incomplete.
 	}
 	return nil
 }
@@ -56,13 +59,14 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 // migrate runs the migrations from a version on, and the statements that follow them.
 func (db *DB) migrate(ctx context.Context, schema Schema, found storedSchema, first int) error {
 	closing := schema.distributedTables()
-	// The version does not show an interruption if migrations are repeated, or if Distributed tables follow the last one.
+	// Usually the stored version shows that a run was interrupted. It does not if completed migrations are repeated, or if Distributed
+	// tables have to be created after the last migration. A comment on schema_migrations then marks the run as unfinished.
 	needsComment := first <= found.version || schema.Sharded
 	if needsComment && found.definitions["schema_migrations"] != "" {
 		if err := db.changeSchema(ctx, schema.commentOnMigrations(unfinishedComment+strconv.Itoa(first))); err != nil {
 			return err
 		}
-		// The last Distributed table is that of schema_migrations, and would copy the comment.
+		// Reset the comment before the last statement. That one creates the Distributed table for schema_migrations, which would copy it.
 		closing = slices.Insert(closing, max(0, len(closing)-1), schema.commentOnMigrations(finishedComment))
 	}
 	_, hasDroppedTable := found.definitions[droppedTable]
@@ -96,8 +100,10 @@ func (db *DB) dropUnusedTable(ctx context.Context, schema Schema) error {
 	return nil
 }
 
-// wideMerges are the settings of busy tables. By default, ClickHouse writes a part of under a megabyte again for every few rows that
-// are added. ClickHouse before 25.3 may lack the first two, so some migrations limit the size of merges instead. The third puts that
+// wideMerges are the settings of tables that get frequent inserts. They make ClickHouse merge many parts at a time. By default, it rewrites
+// a part of under a megabyte for every few rows that are added.
+//
+// ClickHouse before 25.3 may lack the first two settings, so some migrations limit the size of merges instead. The third setting puts that
 // limit back to ClickHouse's default of 150 GiB.
 const wideMerges = "min_parts_to_merge_at_once = 10, merge_selector_base = 10, max_bytes_to_merge_at_max_space_in_pool = 161061273600"
 
@@ -114,8 +120,9 @@ func (db *DB) widenMerges(ctx context.Context, schema Schema) error {
 	return nil
 }
 
-// Apply is Create, and then changes the retention and the signals where the schema sets them. It fails if a column
-// is missing or has another type. It does not add one, as zeros in place of lost replicas or labels would delete services or holds.
+// Apply runs Create, and then changes the retention and the signal metrics where the schema sets them. It fails if a column is missing or
+// has another type. It does not add a missing column, because its rows would be empty: 0 replicas would delete services, and missing labels
+// would end holds.
 func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	ctx = unsynced(ctx)
 	if err := db.Create(ctx, schema); err != nil {
@@ -171,7 +178,7 @@ func (db *DB) CheckVersion(ctx context.Context) error {
 type storedSchema struct {
 	version     int // 0 without tables
 	sharded     bool
-	definitions map[string]string // the CREATE statement of each table and view, as ClickHouse prints it; with shards, of the local ones
+	definitions map[string]string // the CREATE statement of each table and view; with shards, those in localDatabase
 	catalog     string            // where the definitions are from: system.tables of this server, or of all
 
 	// replicatedDatabase says that the tables are in a database with the engine Replicated. ClickHouse then sets up new replicas by
@@ -199,14 +206,18 @@ func (db *DB) inspect(ctx context.Context) (storedSchema, error) {
 	return found, err
 }
 
-// readCatalog returns what a catalog shows, which has no version above 1, and the definitions in the database that Tidemark uses.
+// readCatalog reads the definitions of the tables from a catalog, which is system.tables of one server or of all. The version in its result
+// is only 0 (no tables) or 1; inspect reads the real one.
+//
+// front has the definitions in the database that queries use. With shards, these are the Distributed tables, while found has the tables
+// behind them.
 func (db *DB) readCatalog(ctx context.Context, catalog string) (found storedSchema, front map[string]string, err error) {
 	found.catalog = catalog
 	front, err = db.definitions(ctx, catalog, db.config.Database)
 	if err != nil || len(front) == 0 {
 		return found, nil, err
 	}
-	found.version, found.definitions = 1, front // which had no version table
+	found.version, found.definitions = 1, front // Version 1 has no table schema_migrations.
 	found.sharded = slices.ContainsFunc(slices.Collect(maps.Values(front)), func(sql string) bool {
 		return strings.Contains(sql, "ENGINE = Distributed") && strings.Contains(sql, quoteText(db.config.Database+"_shard"))
 	})
@@ -223,7 +234,7 @@ func (db *DB) definitions(ctx context.Context, catalog, database string) (map[st
 	return definitions, db.scan(ctx, sql, func() { definitions[name] = definition }, &name, &definition)
 }
 
-// Retention and signals are stored nowhere but in the definitions of the tables.
+// The retention and the signal metrics are stored only in the definitions of the tables. These expressions extract them.
 var (
 	storedDays    = regexp.MustCompile(` TTL \S+ \+ toIntervalDay\((\d+)\)`)
 	storedSignals = regexp.MustCompile(` WHERE \(+metric_name IN \(((?:'(?:[^'\\]|\\.)*'(?:, )?)+)\)`)
@@ -248,10 +259,10 @@ func (s storedSchema) signalKinds() string {
 	return match[1]
 }
 
-// change makes a table what it should be.
+// schemaChange is a difference between a table and the schema: a description, and the statement that removes the difference.
 type change struct{ problem, sql string }
 
-// changes returns where retention and signals differ from what the schema sets.
+// changes returns where the retention and the signal metrics differ from what the schema sets.
 func (s storedSchema) changes(schema Schema) []change {
 	var changes []change
 	for _, table := range Tables {

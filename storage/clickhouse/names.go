@@ -13,7 +13,7 @@ import (
 // namesPerQuery bounds the memory of a query.
 const namesPerQuery = 500
 
-// hasValidName is ValidName in SQL.
+// hasValidName is model.ValidName as an SQL condition on the column service.
 var hasValidName = fmt.Sprintf(`isValidUTF8(service) AND lengthUTF8(service) BETWEEN 1 AND %d AND NOT match(service, '\\p{Cc}')`, model.MaxNameLength)
 
 // validNames returns the valid names, sorted and each once. An invalid one may be too long for a query.
@@ -37,8 +37,8 @@ func nameBatches(names []string) [][]string {
 	return batches
 }
 
-// nameList returns valid names, which have no line breaks, as the right side of IN. ClickHouse takes about 4 ms to analyse 500
-// literals in each query, so the names are one string.
+// nameList returns SQL for the right side of IN. The names must be valid, and so have no line breaks. They are sent as one string that
+// ClickHouse splits, because it takes about 4 ms to analyse 500 separate literals in each query.
 func nameList(names []string) string {
 	if len(names) == 1 {
 		return "[" + quoteText(names[0]) + "]"
@@ -46,13 +46,15 @@ func nameList(names []string) string {
 	return `splitByChar('\n', ` + quoteText(strings.Join(names, "\n")) + ")"
 }
 
-// selectPlace begins a query about valid names, which it calls names. Its first column is the place of a row's service among them,
-// which is cheaper than the name to send with each of half a million rows.
+// selectPosition returns the beginning of a query: "WITH [...] AS names SELECT position". The rest of the query can refer to the list as
+// names. The first column is the index of the row's service in that list. With half a million rows, sending the index is cheaper than
+// sending the name.
 func selectPlace(names []string) string {
 	return "WITH " + nameList(names) + " AS names SELECT " + placeAmong(names)
 }
 
-// placeAmong returns the SQL for that place. A single service is often one that somebody waits for, and each function takes time to plan.
+// positionAmong returns the SQL for the index of a row's service in names. For a single service it is a constant. Such a query is often
+// urgent, and each SQL function adds to the time that ClickHouse needs to plan it.
 func placeAmong(names []string) string {
 	if len(names) == 1 {
 		return "toUInt32(0)"
@@ -63,8 +65,8 @@ func placeAmong(names []string) string {
 // maxListBytes lets a list of names fit twice into ClickHouse's default max_query_size of 256 KiB.
 const maxListBytes = 120 << 10
 
-// oneOf is the condition that a row is about one of the services, or about any if none is named. If the names do not fit into a
-// query, it also selects the services between them.
+// oneOf returns the SQL condition that a row belongs to one of the services. Without services, it is true for all rows. If the names do not
+// fit into a query, it selects the whole range from the first name to the last, and the caller filters with keepOnly.
 func oneOf(services []string) string {
 	if len(services) == 0 {
 		return "true"
@@ -75,7 +77,7 @@ func oneOf(services []string) string {
 	return "service BETWEEN " + quoteText(slices.Min(services)) + " AND " + quoteText(slices.Max(services))
 }
 
-// only drops what oneOf has selected beyond the services.
+// keepOnly returns the entries of the given services, or all entries if none is given. It removes what oneOf has selected in excess.
 func only[V any](services []string, found map[string]V) map[string]V {
 	if len(services) == 0 {
 		return found

@@ -9,38 +9,55 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// needsOffers reports whether a signal of a service would count for less if nothing had been offered.
+// A signal such as an OOM kill names the memory limit at which it happened, and the next limit is computed from that. A wrong report of 64
+// GiB for a service with 1 GiB must not cause a huge raise, so the recommender accepts only a limit that the service can have had.
+//
+// The stored sizes do not show all such limits. A size is stored when all replicas have it, but one replica may have been raised to 2 GiB
+// and killed again before that. So this file reads the memory limits of past targets, which are the sizes that agents were told to apply.
+// Few services need them.
+
+// needsTargetLimits reports whether a signal or a report of thrashing names a memory limit that the stored sizes do not confirm. Only the
+// limit of a past target can confirm it then.
 func needsOffers(h *model.History) bool {
-	strict := h.History
-	strict.OffersKnown = true
-	isCut := func(s recommender.Signal) bool {
-		return s.MemoryBytes > unknownLimit && strict.MemoryAt(s) < s.MemoryBytes
+	if !h.Limits.Known {
+		return false
 	}
-	return h.Limits.Known && (slices.ContainsFunc(h.Signals, isCut) || slices.ContainsFunc(h.NearLimit, isCut) ||
-		slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
-			return t.Kind == recommender.TroubleThrashing && isCut(recommender.Signal{Time: t.Time, MemoryBytes: t.MemoryBytes})
-		}))
+	// Ask the recommender which limit it would accept if there had been no targets at all.
+	withoutTargets := h.History
+	withoutTargets.OffersKnown = true
+	isUnconfirmed := func(s recommender.Signal) bool {
+		return s.MemoryBytes > unknownLimit && withoutTargets.MemoryAt(s) < s.MemoryBytes
+	}
+	if slices.ContainsFunc(h.Signals, isUnconfirmed) || slices.ContainsFunc(h.NearLimit, isUnconfirmed) {
+		return true
+	}
+	return slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
+		return t.Kind == recommender.TroubleThrashing && isUnconfirmed(recommender.Signal{Time: t.Time, MemoryBytes: t.MemoryBytes})
+	})
 }
 
-// readOffers reads the memory limits of past targets. If the table is forbidden, the offers stay unknown.
+// readTargetLimits adds to each history the memory limits to which agents were told to raise the service, each with the time of its first
+// target. If the table is missing or forbidden, the histories say that these limits are unknown.
 func (db *DB) readOffers(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
 		return nil
 	}
 	var (
 		service string
-		offer   recommender.Offer
+		limit   recommender.Offer
 	)
-	// A row that the next server has added is later than its offer. The revision has that time, if a server of ours has chosen it.
+	// A row can be written long after its target was given, if a server stopped and the next one added it (see CompleteRescues). The
+	// revision has the real time, in Unix microseconds, if a Tidemark server has chosen it. So take the earlier of the two times, unless
+	// the revision is too small to be a recent time.
 	begin := h.now.Add(-signalWindow)
-	offered := fmt.Sprintf("if(revision >= %d, least(written_at, toDateTime(intDiv(revision, 1000000), 'UTC')), written_at)", begin.UnixMicro())
+	targetTime := fmt.Sprintf("if(revision >= %d, least(written_at, toDateTime(intDiv(revision, 1000000), 'UTC')), written_at)", begin.UnixMicro())
 	sql := fmt.Sprintf(`SELECT service, min(%s), toInt64(assumeNotNull(target_memory_limit_bytes)) AS bytes FROM %s
 		WHERE %s AND written_at >= toDateTime(%d) AND target_memory_limit_bytes > current_memory_limit_bytes GROUP BY service, bytes`,
-		offered, db.table("service_recommendation_limits"), oneOf(services), begin.Unix())
+		targetTime, db.table("service_recommendation_limits"), oneOf(services), begin.Unix())
 	err := db.scan(ctx, sql, func() {
 		history := h.history([]byte(service))
-		history.Offers = append(history.Offers, offer)
-	}, &service, &offer.Time, &offer.MemoryBytes)
+		history.Offers = append(history.Offers, limit)
+	}, &service, &limit.Time, &limit.MemoryBytes)
 	for _, service := range services {
 		h.history([]byte(service)).OffersKnown = err == nil
 	}

@@ -10,10 +10,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file lets rescues continue while an optional table is missing or forbidden.
+// Most tables are optional: if one is missing, or the user lacks the right to it, Tidemark still raises memory after an OOM kill. But the
+// table's rows might have forbidden a scale-down, so the scale-downs that depend on it are held back. This file records which tables cannot
+// be used, and marks the histories accordingly. tables.go says which tables are optional.
 
-// tolerate notes the result of a query on an optional table, and drops an ErrSetup. The table then holds its scale-downs in all
-// histories, until such a query succeeds or CheckOptional finds the table in order.
+// tolerate takes the result of a query on an optional table. If the table is missing or forbidden (ErrSetup), it records that and returns
+// nil. The scale-downs that depend on the table are then held back for all services, until such a query succeeds or CheckOptional finds the
+// table in order. Other errors are returned unchanged.
 func (db *DB) tolerate(table string, err error) error {
 	switch {
 	case err == nil:
@@ -25,7 +28,7 @@ func (db *DB) tolerate(table string, err error) error {
 	return err
 }
 
-// tolerateRead is tolerate for a read of histories, and holds scale-downs only in those.
+// tolerateRead is like tolerate for a query that reads histories. It holds back scale-downs only for the histories in h.
 func (db *DB) tolerateRead(h *histories, table string, err error) error {
 	if !errors.Is(err, ErrSetup) {
 		return err
@@ -35,7 +38,8 @@ func (db *DB) tolerateRead(h *histories, table string, err error) error {
 	return nil
 }
 
-// holdForTables holds the scale-downs that the tables which cannot be used could have forbidden.
+// holdForTables marks each history with the tables that cannot be used, so that the recommender holds back the scale-downs which their rows
+// could have forbidden.
 func (db *DB) holdForTables(h *histories) {
 	for _, table := range Tables {
 		_, isFailing := db.failing.Load(table.Name)
@@ -47,6 +51,7 @@ func (db *DB) holdForTables(h *histories) {
 	}
 }
 
+// hold records in a history that the table cannot be used.
 func (t Table) hold(h *model.History) {
 	h.CausesUnknown = h.CausesUnknown || t.Name == adjustmentsTable
 	if t.is(holdsCPU) {
@@ -65,8 +70,9 @@ func (db *DB) insertOptional(ctx context.Context, table, columns string, rows []
 	return db.tolerate(table, db.insertRows(ctx, table, columns, rows))
 }
 
-// insertThroughViews runs an insert into a table that views read. ClickHouse refuses it if the target of any view is missing, so
-// it is then repeated without those views. That is not done while the table of signals is missing, as it would lose them.
+// insertThroughViews runs an insert into a table from which materialized views fill other tables. ClickHouse refuses the insert if any of
+// those other tables is missing, so it is then repeated with a setting that skips their views. It is not repeated while
+// recommendation_signals cannot be used, because the signals would be lost.
 func (db *DB) insertThroughViews(ctx context.Context, insert func(context.Context) error) error {
 	err := insert(ctx)
 	if !errors.Is(err, ErrSetup) || db.checkTable(ctx, "recommendation_signals") != nil {
@@ -81,15 +87,15 @@ func (db *DB) insertThroughViews(ctx context.Context, insert func(context.Contex
 // CheckOptional returns a sentence for each optional table that is missing, and for each to which the server lacks a right. It needs
 // only one query while all are in order, as it only tries the tables that the user cannot see or whose queries have failed.
 func (db *DB) CheckOptional(ctx context.Context) (missing, forbidden []string, err error) {
-	states, err := db.readTableStates(ctx, 0) // Checks are far apart, so what an older reading misses would long go unnamed.
+	states, err := db.readTableStates(ctx, 0) // Checks are rare, so a problem that a cached reading misses would stay hidden for long.
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, table := range Tables {
 		_, isFailing := db.failing.Load(table.Name)
-		_, isSuspect := db.suspects.Load(table.Name)
+		_, hasFailedRead := db.suspects.Load(table.Name)
 		_, isVisible := states.byTable[table.Name]
-		isInOrder := isVisible && !isFailing && !isSuspect
+		isInOrder := isVisible && !isFailing && !hasFailedRead
 		if isInOrder || !table.IsOptional() {
 			continue
 		}

@@ -10,6 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// An override is what a person has set for a time: a hold, which stops all changes of a service, or a pin or a minimum for its size. To
+// release an override is to end it early. That writes a second row with the same ID, which replaces the first.
+
 const (
 	maxReasonLength = 500 // as in the API
 
@@ -51,8 +54,8 @@ type OverrideFilter struct {
 	ID         string   // if it is set, only that one
 }
 
-// prewhere returns the conditions on what a release leaves as it is. They hold for both rows of an override or for none, so
-// ClickHouse may check them before it looks for the later row, and reads little of a table that is full of ended pins.
+// prewhere returns the filter's conditions on the columns that a release does not change. They are true for both rows of an override or for
+// neither. So ClickHouse may check them before FINAL picks the later row, and then reads little of a table that is full of ended pins.
 func (f OverrideFilter) prewhere() string {
 	conditions := fmt.Sprintf("ifNull(end_time >= toDateTime(%d), true)", f.NotEndedAt.Unix())
 	if len(f.Services) > 0 {

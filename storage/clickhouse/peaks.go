@@ -16,7 +16,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// This file reads the peaks that only some services need, so that the others do not pay for them.
+// The CPU usage of a ten-minute slot is a median, which hides short bursts. The table service_cpu_peaks has the highest CPU sample of each
+// slot, and whether a replica was starting in it. This file stores and reads that table, and reads the memory peaks from before the usual
+// window of usage. Only some services need these, so the functions named needs... decide for whom they are read.
 
 func (db *DB) saveCPUPeaks(ctx context.Context, usage map[string][]recommender.Slot) error {
 	var rows [][]any
@@ -42,27 +44,30 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 	}
 	h.mu.Unlock()
 	var (
-		place, start, peak proto.ColUInt32
-		starting           proto.ColUInt8
+		position, start, peak proto.ColUInt32
+		starting              proto.ColUInt8
 	)
 	sql := fmt.Sprintf("%s, toUnixTimestamp(slot), CAST(cpu_millis, 'UInt32'), CAST(starting, 'UInt8') FROM %s WHERE service IN names AND slot >= toDateTime(%d)",
 		selectPlace(services), db.table("service_cpu_peaks"), h.now.Add(-recommender.Window).Unix())
 	return db.tolerateRead(h, "service_cpu_peaks", db.query(ctx, sql, func(i int) { // needs no lock, as no other query touches these fields
-		if same := slotsWithin(usage[place[i]], int64(start[i]), 1); len(same) > 0 {
+		if same := slotsWithin(usage[position[i]], int64(start[i]), 1); len(same) > 0 {
 			slot := &same[0]
 			slot.CPUPeakMillis = max(slot.CPUPeakMillis, model.ValidSize(peak[i], 0, 0).CPUMillis)
 			slot.Starting = slot.Starting || starting[i] > 0
 		}
-	}, &place, &start, &peak, &starting))
+	}, &position, &start, &peak, &starting))
 }
 
+// needsCPUPeaks reports whether the service needs an older start, or has an autoscaler that goes by CPU.
 func needsCPUPeaks(h *model.History) bool {
 	return needsOlderStart(h) || strings.Contains(h.Labels[labelname.AutoscalerTargets], "cpu")
 }
 
+// needsOlderStart reports whether the service's last start matters even if it was before the window of usage.
 func needsOlderStart(h *model.History) bool { return hasCPULimit(h) || hasPlannedMemory(h) }
 
-// hasPlannedMemory reports whether the last change of memory has followed a plan. The way back depends on whether a replica has started since.
+// hasMemoryOverride reports whether a pin or a minimum has caused the last change of memory. How that change is reverted depends on whether
+// a replica has started since.
 func hasPlannedMemory(h *model.History) bool {
 	for _, change := range slices.Backward(h.Changes) {
 		if change.MemoryCause != "" {
@@ -72,23 +77,25 @@ func hasPlannedMemory(h *model.History) bool {
 	return false
 }
 
-// needsStarts reports whether a service has had both trouble and a scale-down of memory, or has its memory from a plan.
+// needsStarts reports whether the recommender needs to know when replicas have started. That is so if a pin or a minimum has set the
+// service's memory, or if the service has had both a scale-down of memory and a signal, a crash or thrashing.
 func needsStarts(h *model.History) bool {
 	if hasPlannedMemory(h) {
 		return true
 	}
-	hasTrouble := len(h.Signals) > 0 || slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
+	hasIncident := len(h.Signals) > 0 || slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
 		return t.Kind == recommender.TroubleCrash || t.Kind == recommender.TroubleThrashing
 	})
-	return hasTrouble && !slices.IsSortedFunc(h.Changes, func(a, b recommender.Change) int {
+	return hasIncident && !slices.IsSortedFunc(h.Changes, func(a, b recommender.Change) int {
 		return cmp.Compare(cmp.Or(a.Limits.MemoryBytes, a.Size.MemoryBytes), cmp.Or(b.Limits.MemoryBytes, b.Size.MemoryBytes))
 	})
 }
 
-// slotInPeriod is the condition that a row's slot overlaps a discarded period.
+// slotInPeriod is the argument of discards.condition that tests whether a row's slot overlaps a discarded period.
 var slotInPeriod = fmt.Sprintf("1000 * toInt64(slot) BETWEEN d.1 - %d AND d.2", recommender.SlotLength.Milliseconds()-1)
 
-// readOlderStart reads the peaks of the last start before the window. Few rows are of starts, so their column is read first.
+// readOlderStart reads the CPU peaks of the last slots before the window of usage in which a replica was starting. Few rows are of starts,
+// so PREWHERE reads the column starting first.
 func (db *DB) readOlderStart(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
 		return nil
@@ -130,8 +137,8 @@ func (db *DB) readStarts(ctx context.Context, h *histories, services []string) e
 	}, &service, &start))
 }
 
-// MemoryPeaks returns what recommender.History.OlderUsage needs of the slots that begin from start on and before end: the two
-// with the highest memory usage of each day, oldest first. One alone may be a wrong sample.
+// MemoryPeaks returns the two slots with the highest memory usage of each day, oldest first, for recommender.History.OlderUsage. It
+// considers the slots that begin at start or later, and before end. It returns two because one alone may be a wrong sample.
 func (db *DB) MemoryPeaks(ctx context.Context, services []string, start, end time.Time) (map[string][]recommender.Slot, error) {
 	peaks := map[string][]recommender.Slot{}
 	services = validNames(services)

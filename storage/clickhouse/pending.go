@@ -31,14 +31,14 @@ func (db *DB) inspectAvailable(ctx context.Context, schema Schema) (storedSchema
 	if !found.sharded || !errors.Is(err, ErrSetup) {
 		return found, err
 	}
-	// The version cannot be read from all shards, so that of this one has to do.
+	// The version cannot be read from all shards, so use the version on this server.
 	var version uint32
 	err = db.scanOne(ctx, "SELECT max(version) FROM "+quoteName(db.fit(schema, found).localDatabase())+".schema_migrations", &version)
 	found.version = max(found.version, int(version))
 	return found, err
 }
 
-// firstPending returns the version from which migrations have to run for any server that answers.
+// firstPending returns the first migration that has to run on any server of the cluster that answers.
 func (db *DB) firstPending(ctx context.Context, schema Schema, found storedSchema) (int, error) {
 	if found.version > len(migrations) {
 		return found.version + 1, nil
@@ -52,13 +52,13 @@ func (db *DB) firstPending(ctx context.Context, schema Schema, found storedSchem
 		SELECT CAST(groupArrayIf((name, create_table_query), database = %s), 'Map(String, String)') AS definitions, groupArrayIf(name, database = %s) AS front
 		FROM system.tables WHERE database IN (%[2]s, %[3]s)))`, quoteText(schema.Cluster), quoteText(schema.localDatabase()), quoteText(schema.Database))
 	server := storedSchema{version: found.version}
-	var front []string
+	var frontTables []string
 	err := db.scan(skipUnavailable(ctx), sql, func() {
 		first = min(first, server.firstPending(schema))
-		if schema.Sharded && lacksDistributedTable(front) {
+		if schema.Sharded && lacksDistributedTable(frontTables) {
 			first = min(first, len(migrations)) // These tables are created after the last migration.
 		}
-	}, &server.definitions, &front)
+	}, &server.definitions, &frontTables)
 	if errors.Is(err, ErrSetup) || errors.Is(err, ErrQuery) {
 		return 1, nil // The user cannot ask the other servers, and one of them may be new.
 	}
@@ -69,7 +69,8 @@ func lacksDistributedTable(existing []string) bool {
 	return slices.ContainsFunc(append(tableNames(), refreshesTable), func(table string) bool { return !slices.Contains(existing, table) })
 }
 
-// firstPending returns the version from which migrations have to run. Completed ones are repeated to restore what is missing.
+// firstPending returns the first migration that has to run. That can be a completed one, which is repeated to restore a missing table or
+// view.
 func (s storedSchema) firstPending(schema Schema) int {
 	first := s.version + 1
 	if version, ok := s.interruptedFrom(); ok {
@@ -91,13 +92,13 @@ func (s storedSchema) firstPending(schema Schema) int {
 	return first
 }
 
-// hasRevertedSignals reports whether the view of signals has the definition of migration 1, although later ones have run.
+// hasRevertedSignals reports whether recommendation_signals_view has its definition from migration 1, although later migrations have run.
 func (s storedSchema) hasRevertedSignals() bool {
 	return s.version >= 2 && !strings.Contains(s.definitions["recommendation_signals_view"], model.MetricMemoryNearLimit)
 }
 
-// While migrations are repeated, tables and views pass through their earlier definitions, although the version is the newest. The
-// comment of schema_migrations says so meanwhile, so that the next run finishes an interrupted one.
+// While migrations are repeated, tables and views pass through their earlier definitions, although the stored version is the newest. The
+// table comment of schema_migrations is set to unfinishedComment meanwhile, so that the next run can finish an interrupted one.
 const (
 	finishedComment   = "The migrations that have completed. Without a row, the tables have version 1."
 	unfinishedComment = "tidemark schema apply has not finished the migrations from version "
@@ -115,8 +116,8 @@ func (s storedSchema) interruptedFrom() (version int, ok bool) {
 		version, _ = strconv.Atoi(match[1]) // Only digits match.
 		return version, true
 	}
-	// Tables may have been left unfinished without the comment, as by the output of `schema print`. Their views show it, because
-	// migrations 8 and 14 write views that 20 replaces.
+	// A run can also be interrupted without leaving the comment, as when somebody runs the output of `schema print`. The views show that:
+	// migrations 8 and 14 write definitions that migration 20 replaces, so they must be gone from version 20 on.
 	if s.version < 20 || s.version > len(migrations) {
 		return 0, false
 	}

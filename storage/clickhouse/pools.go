@@ -13,6 +13,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// Sources report the nodes of each cluster. This file stores the latest whole report in node_reports, and one row for each node pool and
+// hour in node_pools, from which the cost of the cluster over time is computed.
+
 const (
 	// maxNodeReports is how many reports are read, the newest first.
 	maxNodeReports = 500
@@ -21,8 +24,8 @@ const (
 		"own_monthly_cost, reported_at"
 )
 
-// PoolHour is a node pool as it was last seen in an hour. The server's prices are not in it, or else a change of them would look
-// like a change of the bill.
+// PoolHour is a node pool as it was last seen in an hour. It does not include the prices that the server is configured with. Otherwise a
+// change of those prices would look like a change of the bill.
 type PoolHour struct {
 	Hour               time.Time
 	Pool               string
@@ -57,7 +60,8 @@ func (db *DB) SaveNodes(ctx context.Context, report *tidemarkv1.WriteNodesReques
 	if err := db.SavePoolHours(ctx, cluster, source, MeasurePools(poolapi.DecodeNodes(report), at)); err != nil {
 		return err
 	}
-	// The table keeps the row with the latest time, so this one has to be dated after one from a clock that was ahead.
+	// The table keeps the row with the latest time. If a stored row is dated in the future, by a clock that was ahead, the new row has to
+	// be dated after it.
 	var latest time.Time
 	sql := fmt.Sprintf("SELECT max(reported_at) FROM %s WHERE cluster = %s AND source = %s", db.table("node_reports"), quoteText(cluster), quoteText(source))
 	if err := db.scanOne(ctx, sql, &latest); err != nil && !IsForbidden(err) { // A source's user may only write.
@@ -87,8 +91,8 @@ type NodeReport struct {
 	Time time.Time
 }
 
-// NodeReports returns the valid reports of the last seven days. It finds them first, because FINAL would read each older report that
-// has not been merged away, and one may have megabytes.
+// NodeReports returns the newest valid report of each source and cluster from the last seven days. It first looks up their times and then
+// reads each report. FINAL would also read each older report that has not been merged away, and one may have megabytes.
 func (db *DB) NodeReports(ctx context.Context) (reports []NodeReport, err error) {
 	var (
 		conditions               []string
@@ -127,7 +131,7 @@ func (db *DB) PoolHours(ctx context.Context, cluster, source string, since time.
 		switch last := len(hours) - 1; {
 		case last < 0 || !hours[last][0].Hour.Equal(h.Hour):
 			hours = append(hours, []PoolHour{h})
-		case hours[last][0].reported.Equal(h.reported): // Otherwise the pool went within the hour, and would count beside its successor.
+		case hours[last][0].reported.Equal(h.reported): // A pool with an older time was removed within the hour, and must not be counted.
 			hours[last] = append(hours[last], h)
 		}
 	}, &h.Hour, &h.Pool, &h.Nodes, &h.Capacity.CPUMillis, &h.Capacity.MemoryBytes, &h.Requests.CPUMillis, &h.Requests.MemoryBytes,

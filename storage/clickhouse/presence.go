@@ -8,26 +8,27 @@ import (
 	"time"
 )
 
-// presence says which services of a batch have rows in the tables where most have none.
+// presence lists which services of a batch have rows in the tables that are empty for most services. Only those services are then read from
+// each table.
 type presence struct {
 	signals, trouble, settings, advice, discards []string
-	// settledRows counts the signals and the trouble before signalsSettledAt.
+	// oldRows is each service's number of signals and incidents before signalsCutoff. It shows whether their cached form is still valid.
 	settledRows map[string]int
 }
 
-// readPresence asks all these tables in one query. The queries that summarize their rows cost ClickHouse more to plan than that,
-// even when there is nothing to summarize.
+// readPresence asks all these tables in one query. That is cheaper than the queries that read and summarize their rows, which take
+// ClickHouse longer to plan even if they find nothing.
 //
-// If a table is missing or forbidden, all services count as present everywhere, so that the read of each table meets its own error.
+// If a table is missing or forbidden, all services count as present in all tables. The read of each table then handles its own error.
 func (db *DB) readPresence(ctx context.Context, services []string, now time.Time) (presence, error) {
 	p := presence{settledRows: map[string]int{}}
-	settled := "countIf(ts < " + instant(signalsSettledAt(now)) + ")"
+	countOld := "countIf(ts < " + instant(signalsSettledAt(now)) + ")"
 	tables := []struct {
 		name, count string
 		services    *[]string
 	}{
-		{"recommendation_signals", settled, &p.signals},
-		{"service_trouble", settled, &p.trouble},
+		{"recommendation_signals", countOld, &p.signals},
+		{"service_trouble", countOld, &p.trouble},
 		{"service_settings", "0", &p.settings},
 		{"service_advice", "0", &p.advice},
 		{"service_group_advice", "0", &p.advice},
@@ -54,6 +55,6 @@ func (db *DB) readPresence(ctx context.Context, services []string, now time.Time
 	} else if err != nil {
 		return presence{}, err
 	}
-	p.advice = validNames(p.advice) // each once, or the list may not fit into a query
+	p.advice = validNames(p.advice) // Both tables of advice add to this list, and with duplicates it may not fit into a query.
 	return p, nil
 }

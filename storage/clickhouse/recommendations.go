@@ -15,6 +15,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
+// This file stores recommendations. The table service_recommendations has the latest one of each service, both in columns and as an encoded
+// protobuf message, which is called its record. Its limits, groups and causes are also written to side tables. Materialized views keep the
+// earlier recommendations; see revisions.go.
+
 // Recommendations calls yield with the latest record of each service, deletions of the last day included.
 func (db *DB) Recommendations(ctx context.Context, yield func(model.Record)) error {
 	var (
@@ -29,8 +33,9 @@ func (db *DB) Recommendations(ctx context.Context, yield func(model.Record)) err
 	}, &service, &revision, state, &record)
 }
 
-// LoweredSince returns the services that were told to have less of something since the given time, and when first. A temporary
-// change of CPU does not count, nor does a routine one of memory.
+// LoweredSince returns the services that were told to scale down CPU, memory or replicas since the given time, each with the time of the
+// first such recommendation. A temporary change of CPU does not count, nor does a small change of a memory request that follows the usage
+// (reason.Routine).
 func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error) {
 	lowered := map[string]time.Time{}
 	var (
@@ -87,8 +92,9 @@ func (db *DB) SaveRecommendations(ctx context.Context, changes []model.Change) e
 	return db.insertThroughViews(ctx, func(ctx context.Context) error { return db.insertRows(ctx, "service_recommendations", columns, rows) })
 }
 
+// saveSideRows stores the limits, groups and causes of recommendations in their side tables.
 func (db *DB) saveSideRows(ctx context.Context, changes []model.Change) error {
-	var inserts errgroup.Group // Each waits for the disk.
+	var inserts errgroup.Group // The inserts run concurrently, because each waits for the disk.
 	inserts.Go(func() error { return db.saveLimits(ctx, changes) })
 	inserts.Go(func() error { return db.saveGroups(ctx, changes) })
 	inserts.Go(func() error { return db.saveAdjustments(ctx, changes) })
@@ -117,7 +123,7 @@ func (db *DB) saveLimits(ctx context.Context, changes []model.Change) error {
 	return db.insertOptional(ctx, "service_recommendation_limits", columns, rows)
 }
 
-// saveGroups does the same for their groups.
+// saveGroups stores the groups of recommendations, also only for queries in SQL.
 func (db *DB) saveGroups(ctx context.Context, changes []model.Change) error {
 	var rows [][]any
 	for _, change := range changes {

@@ -15,32 +15,37 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
+// This file chooses the ClickHouse server to connect to, and switches to another if it fails. There may be several addresses, and several
+// servers behind a load balancer at one address.
+
 const (
-	// balancerAttempts is how many connections a load balancer may hand to other servers before ours counts as gone.
+	// balancerAttempts is how many connections in a row a load balancer may hand to other servers before the current one counts as gone.
 	balancerAttempts = 16
 	// hangTime is how long a query must have waited in vain before another address is tried.
 	hangTime = 10 * time.Second
 )
 
-// errNewReplica ends an attempt before its query is sent, because the server has to catch up first.
+// errNewReplica says that another server has become the current one. The query has not been sent, because that server has to catch up
+// first. DB.call then tries again.
 var errNewReplica = fmt.Errorf("%w: another server has taken over", ErrAway)
 
-// replica is the server that all connections go to. Replicas get rows at different times, so with connections to several a
-// read could miss what has just been written.
+// replica is the ClickHouse server that all connections go to. Replicas receive rows at different times, so with connections to several of
+// them a read could miss what has just been written.
 type replica struct {
-	address int    // an index
+	address int    // an index into Config.Addr
 	name    string // tells the servers behind one address apart
 	layout  atomic.Pointer[layout]
 	lag     lag
 
-	ctx   context.Context // ends when another server is to be used, and closes the connections
-	leave context.CancelFunc
+	ctx   context.Context    // ends when another server is to be used, and closes the connections
+	leave context.CancelFunc // ends ctx
 }
 
 // loginFunc does the handshake on a new connection.
 type loginFunc func(ctx context.Context, conn net.Conn, password string) error
 
-// connect connects to the current replica. If there is none or it does not answer, the next server that does becomes it.
+// connect connects to the current replica. If there is none or it does not answer, connect tries the other addresses, and the first server
+// that answers becomes the current replica.
 func (db *DB) connect(ctx context.Context, login loginFunc) error {
 	current, first, count := db.replica.Load(), 0, len(db.config.Addr)
 	var failures error
@@ -71,8 +76,9 @@ func (db *DB) connect(ctx context.Context, login loginFunc) error {
 	return failures
 }
 
-// noteAbsence is called when no connection could be made. A server with replicated tables may miss rows while it is away, so it has to
-// catch up again like any other, even if it is the only one with an address.
+// leaveIfUnreachable is called when no connection to the replica could be made. A server with replicated tables may miss rows while it is
+// down. Leaving it makes the next connection treat it as a new server, which has to catch up first. That is needed even if there is no
+// other address.
 func (r *replica) noteAbsence(err error) {
 	if _, hasAnswered := asException(err); !hasAnswered && r.lag.isReplicated.Load() {
 		r.leave()
@@ -95,7 +101,8 @@ func (db *DB) reconnect(ctx context.Context, r *replica, login loginFunc) (found
 	return false, nil
 }
 
-// choose makes the server of a connection the replica, unless another connection has chosen one meanwhile.
+// adoptReplica makes the server at the other end of conn the current replica, unless another goroutine has chosen one meanwhile. It keeps
+// the connection only if there was no replica before, and otherwise returns errNewReplica.
 func (db *DB) choose(previous *replica, address int, conn *serverConn) error {
 	next := &replica{address: address, name: conn.serverName()}
 	next.ctx, next.leave = context.WithCancel(context.Background())
@@ -113,7 +120,8 @@ func (db *DB) choose(previous *replica, address int, conn *serverConn) error {
 	return errNewReplica
 }
 
-// isUnfit reports whether an error shows a server that connects but does not work, such as a replica that has lost Keeper.
+// isBrokenServer reports whether an error shows a server that accepts connections but does not work. Either it has lost its connection to
+// ClickHouse Keeper, or a query has hung while there is another address to try.
 func (db *DB) isUnfit(err error, took time.Duration) bool {
 	if exception, ok := asException(err); ok {
 		return slices.Contains([]proto.Error{proto.ErrTableIsReadOnly, proto.ErrKeeperException, proto.ErrNoZookeeper}, exception.Code)
@@ -150,13 +158,14 @@ func (db *DB) connectTo(ctx context.Context, address string, login loginFunc) (*
 	return conn, nil
 }
 
-// serverConn keeps the beginning of what a server says, as clickhouse-go does not show who has answered a new connection.
+// serverConn is a connection that keeps the first bytes from the server. They contain the server's name, which clickhouse-go does not
+// expose for a new connection.
 type serverConn struct {
 	net.Conn
 
 	hello []byte
 	stop  atomic.Pointer[func() bool]
-	left  <-chan struct{} // closed before the connection is
+	left  <-chan struct{} // closed when the replica is left, just before the connection is closed
 }
 
 func (c *serverConn) Read(p []byte) (int, error) {
@@ -175,6 +184,7 @@ func (c *serverConn) serverName() string {
 	return hello.DisplayName
 }
 
+// closeWith closes the connection when the context ends.
 func (c *serverConn) closeWith(ctx context.Context) {
 	c.left = ctx.Done()
 	c.stop.Store(new(context.AfterFunc(ctx, func() { _ = c.Conn.Close() })))
@@ -204,7 +214,7 @@ func (c *serverConn) SyscallConn() (syscall.RawConn, error) {
 	return noSocket{}, nil
 }
 
-// noSocket stands for the socket of a connection in memory, on which the driver finds nothing wrong.
+// noSocket replaces the socket of an in-memory connection, so that clickhouse-go's check finds the connection open.
 type noSocket struct{ syscall.RawConn }
 
 // Read implements syscall.RawConn.

@@ -8,11 +8,12 @@ import (
 	"strings"
 )
 
-// Replicas of a table find each other by its path in Keeper, which by default contains the table's UUID. Each CREATE makes a new
-// UUID, so the migrations alone would give a new server empty tables that replicate with nobody.
+// This file adds a new ClickHouse server to existing replicated tables, and checks the replicas. The replicas of a table find each other by
+// the table's path in ClickHouse Keeper, which by default contains its UUID. Each CREATE makes a new UUID, so the migrations alone would
+// give a new server empty tables that replicate with no other server.
 
-// inspectCluster returns what exists on any server of the cluster, as the one that the connections go to may be new. If the
-// others cannot be asked, it returns what this one has, and fails only if that is nothing.
+// inspectCluster returns the tables that exist on any server of the cluster, because the connected server may be new and empty. If the
+// other servers cannot be asked, it returns the tables of the connected one, and fails only if that has none.
 func (db *DB) inspectCluster(ctx context.Context, cluster string, local storedSchema) (storedSchema, error) {
 	if cluster == "" || local.replicatedDatabase {
 		return local, nil
@@ -36,9 +37,9 @@ func (db *DB) joinReplicas(ctx context.Context, schema Schema, found storedSchem
 		return nil
 	}
 	var (
-		statements                    = []string{"CREATE DATABASE IF NOT EXISTS " + quoteName(schema.localDatabase()) + schema.onCluster()}
-		name, uuid, definition, split string
-		uuids                         uint64
+		statements                            = []string{"CREATE DATABASE IF NOT EXISTS " + quoteName(schema.localDatabase()) + schema.onCluster()}
+		name, uuid, definition, divergedTable string
+		uuids                                 uint64
 	)
 	sql := fmt.Sprintf(`SELECT name, toString(any(uuid)), any(create_table_query), uniqExact(uuid)
 		FROM (SELECT name, uuid, create_table_query FROM %s WHERE database = %s AND name IN (%s))
@@ -46,7 +47,7 @@ func (db *DB) joinReplicas(ctx context.Context, schema Schema, found storedSchem
 		found.catalog, quoteText(schema.localDatabase()), quoteTexts(tableNames()), quoteText(schema.Cluster))
 	err := db.scan(ctx, sql, func() {
 		if uuids > 1 && strings.Contains(definition, "{uuid}") {
-			split = name
+			divergedTable = name
 		}
 		_, columns, _ := strings.Cut(definition, " (`")
 		statements = append(statements, fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s.%s UUID %s%s (`%s",
@@ -55,8 +56,8 @@ func (db *DB) joinReplicas(ctx context.Context, schema Schema, found storedSchem
 	if err != nil {
 		return err
 	}
-	if split != "" {
-		return fmt.Errorf("%w: the servers have different tables named %s, so a new one cannot join: %s", ErrSetup, split, dropOwnTables(schema))
+	if divergedTable != "" {
+		return fmt.Errorf("%w: the servers have different tables named %s, so a new one cannot join: %s", ErrSetup, divergedTable, dropOwnTables(schema))
 	}
 	for _, statement := range statements {
 		err := db.exec(ctx, statement)
@@ -70,14 +71,15 @@ func (db *DB) joinReplicas(ctx context.Context, schema Schema, found storedSchem
 	return nil
 }
 
+// dropOwnTables returns the remedy for a server that has created separate tables instead of joining the existing ones.
 func dropOwnTables(schema Schema) string {
 	return fmt.Sprintf("keep the original tables; only on a later server that got tables of its own, save their rows and run `DROP DATABASE %s SYNC`, "+
 		"then apply again", quoteName(schema.localDatabase()))
 }
 
-// checkReplicas compares the replicas that Keeper knows with the servers of this shard. A database with the engine Replicated
-// is a cluster of the same name. Users who may not ask get no answer.
-func (db *DB) checkReplicas(ctx context.Context, schema Schema, note func(string, ...any)) error {
+// checkReplicas compares the replicas that Keeper knows with the servers of this shard. For a database with the engine Replicated,
+// ClickHouse lists the servers as a cluster with the database's name. The check is skipped if the user may not read the system tables.
+func (db *DB) checkReplicas(ctx context.Context, schema Schema, addProblem func(string, ...any)) error {
 	var (
 		cluster, database      = cmp.Or(schema.Cluster, schema.Database), schema.localDatabase()
 		table                  string
@@ -94,11 +96,11 @@ func (db *DB) checkReplicas(ctx context.Context, schema Schema, note func(string
 		drop := fmt.Sprintf("`SYSTEM DROP REPLICA 'NAME' FROM DATABASE %s`", quoteName(database))
 		switch {
 		case total < servers:
-			note("%s: run `tidemark schema apply --cluster %s`; if that does not help, %s", counts, cluster, dropOwnTables(schema))
+			addProblem("%s: run `tidemark schema apply --cluster %s`; if that does not help, %s", counts, cluster, dropOwnTables(schema))
 		case total > servers && servers > 0:
-			note("%s: add the others to the cluster, or run %s for each that is gone", counts, drop)
+			addProblem("%s: add the others to the cluster, or run %s for each that is gone", counts, drop)
 		default:
-			note("only %d of the %d replicas of %s are active: start the others; for one that has lost its data, run %s and `tidemark schema apply --cluster NAME`",
+			addProblem("only %d of the %d replicas of %s are active: start the others; for one that has lost its data, run %s and `tidemark schema apply --cluster NAME`",
 				active, total, table, drop)
 		}
 	}, &table, &total, &active, &servers)

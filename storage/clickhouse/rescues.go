@@ -15,19 +15,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A recommendation is stored as a record, and its limits and causes also in side tables. Usually those come first. But a watcher needs
-// only the record, so for a rescue they come after it has been shown.
+// A recommendation is stored as one row with the encoded message (its record). Its limits and causes are also stored in side tables, and
+// usually these side rows are written first. A rescue, which is an urgent raise of memory such as after an OOM kill, should not wait for
+// them, and agents need only the record. So the side rows of a rescue are written after it has been published.
 //
-// Without its cause, a raise would later pass for a person's. So no history of the service is read until the rows are stored, and a
-// server that starts adds those that the last one did not get to.
+// They must not get lost: without its stored cause, the raise would later look like a person's. So no history of the service is read until
+// the rows are stored, and a starting server adds the rows that the previous one did not write.
 
-// owedRows holds the rescues whose side rows are not stored yet, by service.
+// deferredRows holds the rescues whose side rows are not stored yet, by service.
 type owedRows struct {
 	mu      sync.Mutex
 	rescues map[string]model.Change
 }
 
-// deferral is the value of deferralKey. It tells the caller of RescuesFirst what is left to do.
+// deferral is the value of deferralKey in a context. deferSideRows records in it the services whose side rows RescuesFirst has to store.
 type deferral struct {
 	db       *DB
 	services []string
@@ -35,13 +36,14 @@ type deferral struct {
 
 type deferralKey struct{}
 
-// RescuesFirst runs a function that saves recommendations and shows them. It stores the side rows of rescues afterwards.
-func RescuesFirst(ctx context.Context, saveAndShow func(context.Context) error) error {
-	var left deferral
-	if err := saveAndShow(context.WithValue(ctx, deferralKey{}, &left)); err != nil || left.db == nil {
+// RescuesFirst calls a function that saves recommendations and publishes them. It stores the side rows of rescues after the function has
+// returned.
+func RescuesFirst(ctx context.Context, saveAndPublish func(context.Context) error) error {
+	var pending deferral
+	if err := saveAndPublish(context.WithValue(ctx, deferralKey{}, &pending)); err != nil || pending.db == nil {
 		return err
 	}
-	return left.db.saveOwedRows(ctx, left.services)
+	return pending.db.saveOwedRows(ctx, pending.services)
 }
 
 // mayDefer reports whether the side rows of a recommendation may be stored after it.
@@ -49,19 +51,20 @@ func mayDefer(r *tidemarkv1.Recommendation) bool {
 	return model.Adjustment(r, size.Memory).GetUrgent() && len(r.GetGroups()) == 0
 }
 
-// deferSideRows reports whether the side rows of some changes are left for later.
+// deferSideRows puts off the side rows of the changes, and reports whether it has. It does so only within RescuesFirst, and only if all of
+// the changes are rescues.
 func (db *DB) deferSideRows(ctx context.Context, changes []model.Change) bool {
-	left, ok := ctx.Value(deferralKey{}).(*deferral)
+	pending, ok := ctx.Value(deferralKey{}).(*deferral)
 	if !ok || slices.ContainsFunc(changes, func(c model.Change) bool { return !mayDefer(c.Recommendation) }) {
 		return false
 	}
 	db.owed.mu.Lock()
 	defer db.owed.mu.Unlock()
-	left.db = db
+	pending.db = db
 	for _, change := range changes {
 		change.Recommendation = proto.CloneOf(change.Recommendation) // The caller may reuse it after a failure.
 		service := change.Recommendation.GetService()
-		db.owed.rescues[service], left.services = change, append(left.services, service)
+		db.owed.rescues[service], pending.services = change, append(pending.services, service)
 	}
 	return true
 }
@@ -92,8 +95,8 @@ func (db *DB) saveOwedRows(ctx context.Context, services []string) error {
 	return nil
 }
 
-// CompleteRescues takes the recommendations that a server has loaded, and finds the rescues among them that lack a side row. Their
-// first evaluation stores it.
+// CompleteRescues takes the recommendations that a starting server has loaded, and finds the rescues among them that lack a side row. The
+// missing rows are stored before the next read of each service's history.
 func (db *DB) CompleteRescues(ctx context.Context, loaded []*tidemarkv1.Recommendation) error {
 	rescues := slices.DeleteFunc(slices.Clone(loaded), func(r *tidemarkv1.Recommendation) bool { return !mayDefer(r) })
 	if len(rescues) == 0 {
@@ -112,18 +115,20 @@ func (db *DB) CompleteRescues(ctx context.Context, loaded []*tidemarkv1.Recommen
 	for _, r := range rescues {
 		lacksLimits := r.GetTargetLimits() != nil && !limits[r.GetRevision()]
 		if lacksLimits || !causes[r.GetRevision()] {
-			// The record does not say which earlier targets it has ended, and to end one that was over does no harm.
+			// The record does not say for which resources it has ended an earlier target. So end the targets of all three: ending a target
+			// that was already over does no harm.
 			db.owed.rescues[r.GetService()] = model.Change{Recommendation: r, EndsTargets: [3]bool{true, true, true}}
 		}
 	}
 	return nil
 }
 
-// readSideRevisions returns the revisions that a side table has of the services of some recommendations, from the oldest of those on.
-func (db *DB) readSideRevisions(ctx context.Context, table string, of []*tidemarkv1.Recommendation) (map[int64]bool, error) {
+// readSideRevisions returns the revisions that a side table has for the services of the recommendations. It reads from the oldest revision
+// among the recommendations on.
+func (db *DB) readSideRevisions(ctx context.Context, table string, recommendations []*tidemarkv1.Recommendation) (map[int64]bool, error) {
 	var services []string
-	oldest := of[0].GetRevision()
-	for _, r := range of {
+	oldest := recommendations[0].GetRevision()
+	for _, r := range recommendations {
 		services, oldest = append(services, r.GetService()), min(oldest, r.GetRevision())
 	}
 	found := map[int64]bool{}

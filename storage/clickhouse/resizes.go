@@ -11,9 +11,10 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file has the queries for the list of what has changed in a fleet.
+// This file has the queries behind the list of recent resizes of all services, which shows who has made each change and why.
 
-// ResizedSince returns the services with a row of sizes that took effect at a time or later, by name. Such a row may repeat the size.
+// ResizedSince returns the services with a stored size that took effect at the given time or later, ordered by name. That size may equal
+// the one before it.
 func (db *DB) ResizedSince(ctx context.Context, since time.Time) (services []string, err error) {
 	var service string
 	sql := fmt.Sprintf("SELECT DISTINCT service FROM %s WHERE since >= %s AND %s ORDER BY service",
@@ -22,7 +23,7 @@ func (db *DB) ResizedSince(ctx context.Context, since time.Time) (services []str
 	return services, err
 }
 
-// SizeHistories is like Histories, but reads only what tells the author of each change: the sizes, their targets and the signals.
+// SizeHistories is like Histories, but reads only what shows who has made each change: the sizes, the past targets and the signals.
 func (db *DB) SizeHistories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error) {
 	return db.readInBatches(ctx, services, now, db.readSizesAndSignals)
 }

@@ -6,18 +6,19 @@ import (
 	"time"
 )
 
-// Restored tables may lack the newest size of any service, so the server has to know of a restore. There are two kinds:
+// Tables that are restored from a backup may lack the newest size of any service, so the server has to notice a restore. There are two
+// kinds:
 //
-//   - ClickHouse's own RESTORE gives each table a new UUID. The table restores has the UUIDs that service_allocations has had.
-//   - `tidemark restore` unpacks the files of the embedded ClickHouse, with their UUIDs. No engine runs on those files yet, so it cannot
-//     insert a row. It adds a file that defines RestoreFunction instead.
+//   - ClickHouse's own RESTORE gives each table a new UUID. The table "restores" lists the UUIDs that service_allocations has had.
+//   - `tidemark restore` unpacks the files of the embedded ClickHouse, which keeps their UUIDs. No engine runs on those files yet, so the
+//     command cannot insert a row. It adds a file that defines RestoreFunction instead.
 //
-// A migration changes neither.
+// A migration changes neither the UUID nor that function.
 
 const (
 	restoresTable = "restores"
 
-	// RestoreFunction is the SQL function of the embedded ClickHouse that has the time of its last restore, in Unix microseconds.
+	// RestoreFunction is an SQL function in the embedded ClickHouse that returns the time of its last restore, in Unix microseconds.
 	RestoreFunction = "tidemark_restored_at"
 )
 
@@ -26,8 +27,8 @@ func DefineRestoreFunction(restored time.Time) string {
 	return fmt.Sprintf("CREATE FUNCTION %s AS () -> %d\n", RestoreFunction, restored.UnixMicro())
 }
 
-// NoticeRestore returns when the tables were created or last restored, and records a restore that is not on record yet. The time is
-// before all rows if it is unknown, as while the table restores is missing or forbidden.
+// NoticeRestore returns when the tables were created or last restored, and records a restore that is not recorded yet. If the time is
+// unknown, as while the table "restores" is missing or forbidden, it returns a time before all rows.
 func (db *DB) NoticeRestore(ctx context.Context) (time.Time, error) {
 	restored, err := db.noticeNewUUID(ctx)
 	if err := db.tolerate(restoresTable, err); err != nil {
@@ -40,7 +41,8 @@ func (db *DB) NoticeRestore(ctx context.Context) (time.Time, error) {
 	return restored, err
 }
 
-// noticeNewUUID returns since when service_allocations has had its UUID. That time is also valid if only storing it has failed.
+// noticeNewUUID returns since when service_allocations has had its UUID, and records a new UUID. If only that insert fails, it returns the
+// correct time together with the error.
 func (db *DB) noticeNewUUID(ctx context.Context) (time.Time, error) {
 	sharded, err := db.isSharded(ctx)
 	if err != nil {
@@ -60,7 +62,8 @@ func (db *DB) noticeNewUUID(ctx context.Context) (time.Time, error) {
 	if err := db.scanOne(ctx, sql, &isRecorded, &recorded); err != nil || isRecorded {
 		return recorded, err
 	}
-	// The next ALTER moves the time of the definition, and must not look like another restore.
+	// The UUID is new, so the time of the table's definition is that of the restore. Store it, because the next ALTER changes that time,
+	// which must not look like another restore.
 	return defined, db.insertRows(ctx, restoresTable, "table_uuid, restored_at", [][]any{{uuid, defined}})
 }
 

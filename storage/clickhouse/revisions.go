@@ -16,6 +16,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file reads past recommendations. Each has a revision, which is its time in Unix microseconds. Two tables keep them:
+// service_recommendation_history has the sizes and reason codes in columns, and service_recommendation_records has the start of the encoded
+// protobuf message (the record), which includes the texts of the reasons.
+
 const (
 	// keptRecordBytes is how much of a record service_recommendation_records keeps.
 	keptRecordBytes = 8192
@@ -54,6 +58,7 @@ func (db *DB) RevisionsAfter(ctx context.Context, after int64, yield func(Revisi
 	}
 }
 
+// writtenSince returns the SQL condition that a row was written at the given time or later, allowing for maxClockSkew.
 func writtenSince(since time.Time) string {
 	return fmt.Sprintf("written_at >= toDateTime(%d)", max(0, since.Add(-maxClockSkew).Unix()))
 }
@@ -94,11 +99,12 @@ func (r *Revision) ToAPI() *tidemarkv1.Recommendation {
 	return converted
 }
 
-// Revisions returns the recommendations of a service without labels, newest first, back to the one in force at start or further. A
-// revision comes once more for each report of an agent. If there are too many, the oldest are cut.
+// Revisions returns the recommendations of a service up to end, without labels and newest first. It goes back at least to the one that was
+// in force at start. A revision is repeated for each report of an agent about it. If there are too many, the oldest are left out, and cut
+// is true.
 //
-// Each day is a partition, and service_recommendation_history has many parts in the newest. So older days and that table are read
-// only if they are needed.
+// It reads the recent records first, and older records and service_recommendation_history only if they are needed. Both are slower: each
+// day is a partition of its own, and the newest partition of that table has many parts.
 func (db *DB) Revisions(ctx context.Context, service string, start, end time.Time) (found []*tidemarkv1.Recommendation, cut bool, err error) {
 	next := end.UnixMicro() // the newest revision that may be missing
 	complete, counts := false, map[int64]int{}
@@ -148,7 +154,8 @@ func (db *DB) readRecords(ctx context.Context, where string, limit int, yield fu
 	}, &revision, &record)
 }
 
-// labelsLast reorders the fields of a large record, so that only labels are lost when it is cut. Protobuf allows any order.
+// labelsLast moves the labels of a large record to its end, so that only labels are lost when the record is cut to keptRecordBytes.
+// Protobuf allows the fields in any order.
 func labelsLast(encoded []byte) []byte {
 	if len(encoded) <= keptRecordBytes {
 		return encoded

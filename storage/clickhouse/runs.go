@@ -12,10 +12,13 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// This file stores the runs of schedules, which start a job at fixed times. Here a slot is a time at which a schedule was due, and not ten
+// minutes of usage.
+
 const runStatePrefix = "RUN_STATE_"
 
-// Runs returns up to so many runs of the named schedules, or of all: first those under way, then the newest. It leaves out
-// slots in the future, which only a clock that was ahead can have recorded. They would crowd out the present ones.
+// Runs returns at most limit runs of the named schedules, or of all if none is named: first the running ones, then the newest. It leaves
+// out runs that are dated in the future. Only a clock that was ahead can have recorded them, and they would crowd out the present ones.
 func (db *DB) Runs(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error) {
 	return db.readRuns(ctx, dueRunsOf(schedules), limit)
 }
@@ -80,6 +83,7 @@ func (db *DB) SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error {
 	return db.insertRows(ctx, "service_runs", runColumns, rows)
 }
 
+// timestamp converts a stored time. The Unix time 0 stands for a time that is not set.
 func timestamp(t time.Time) *timestamppb.Timestamp {
 	if t.Unix() == 0 {
 		return nil

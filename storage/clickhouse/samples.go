@@ -11,8 +11,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// SaveSamples stores measurements. An OOM kill is stored once, however often it is reported. While many calls come, those with
-// nothing but usage wait up to three seconds for each other.
+// A sample is one measurement of a replica, such as its memory usage or an OOM kill. Samples are inserted into prometheus_metrics, from
+// which materialized views compute usage and signals (events that cause an evaluation at once). This file stores samples, lists the new
+// signals, and checks that the views work. It also stores the advice of external recommenders.
+
+// SaveSamples stores measurements. An OOM kill is stored once, however often it is reported. When calls are frequent, those without a
+// possible signal wait up to three seconds to share an insert.
 func (db *DB) SaveSamples(ctx context.Context, samples []model.Sample) error {
 	maySignal := func(s model.Sample) bool {
 		metric, ok := model.FindMetric(s.Metric)
@@ -124,8 +128,9 @@ func (db *DB) Health(ctx context.Context) (health model.Health, err error) {
 	return health, err
 }
 
-// newest returns the highest value of a column of times, or the zero time if there are no rows. It leaves out the times from a clock
-// that was ahead, with which a table would look fresh although nothing arrives. That condition is slow, so it is only used if needed.
+// newest returns the highest value in a column of times, or the zero time if there are no rows. It ignores times in the future, which come
+// from a clock that was ahead and would make a table look fresh although nothing arrives. Filtering them out is slow, so it does that in a
+// second query, and only if the first has found such a time.
 func (db *DB) newest(ctx context.Context, table, column string) (time.Time, error) {
 	newest, err := db.newestWhere(ctx, table, column, "")
 	if err != nil || !model.IsAhead(newest) {

@@ -12,8 +12,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Peaks returns the most that a replica of each service used in ten minutes since the given time. Without names these are
-// all services.
+// This file has the queries for the report of savings, which compares what services requested with what was recommended and used.
+
+// Peaks returns each service's highest CPU and memory usage in any ten-minute slot since the given time, for its busiest replica. Without
+// names, it returns all services.
 func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error) {
 	peaks := map[string]size.Size{}
 	var (
@@ -31,8 +33,8 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 	return only(services, peaks), err
 }
 
-// PastRecommendations returns the recommendations of each service since the given time and the one before, oldest first.
-// Without names these are all services. Memory that a service needs above its policy's maximum counts as recommended.
+// PastRecommendations returns the recommendations of each service since the given time and the last one before it, oldest first. Without
+// names, it returns all services. If a service has more memory than its policy's maximum and needs it, that memory counts as recommended.
 func (db *DB) PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]model.Past, error) {
 	past := map[string][]model.Past{}
 	var (
@@ -59,8 +61,8 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 	return only(services, past), err
 }
 
-// dropTemporaryCPU gives past recommendations their lasting CPU. The one in force at since may be older, and CPU is temporary
-// for 8 days at most.
+// dropTemporaryCPU removes from past recommendations the CPU that was added only for a surge of load, and leaves the lasting CPU. It reads
+// from 8 days before since on: the recommendation in force at since may be older than since, and CPU is temporary for 8 days at most.
 func (db *DB) dropTemporaryCPU(ctx context.Context, services []string, since time.Time, past map[string][]model.Past) error {
 	var (
 		service                                string
@@ -77,9 +79,10 @@ func (db *DB) dropTemporaryCPU(ctx context.Context, services []string, since tim
 	}, &service, &revision, &actual, &current, &recommended))
 }
 
-// maxReports is how many of the queries above run at once. They may take many seconds, and evaluations need the other connections.
+// maxReportQueries is how many queries for reports run at once. They may take many seconds, and evaluations need the other connections.
 const maxReports = 2
 
+// queryReport is like scan, but waits until fewer than maxReportQueries such queries are running.
 func (db *DB) queryReport(ctx context.Context, sql string, read func(), destinations ...any) error {
 	if err := db.reports.Acquire(ctx, 1); err != nil {
 		return err

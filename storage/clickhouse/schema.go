@@ -14,6 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// This file turns the templates in the folder migrations into SQL statements for a given database, cluster and retention. It also quotes
+// names and strings for SQL.
+
 // Schema says which tables to make. Where a field is 0 or empty, existing tables keep what they have and new ones get the default.
 type Schema struct {
 	Database    string   `kong:"-"`
@@ -55,7 +58,7 @@ var (
 	templates     = template.Must(template.ParseFS(migrationFiles, migrations...))
 )
 
-// usageViews compute usage: one of them from samples that come late.
+// usageViews are the views that compute usage from samples. The value is true for the one that handles late samples.
 var usageViews = map[string]bool{"service_usage_view": false, "service_usage_late_view": true}
 
 // Statements returns the SQL of all migrations. The tables may exist already.
@@ -73,6 +76,7 @@ func (s Schema) migration(version int) []string {
 	return strings.Split(strings.TrimSuffix(text, ";\n"), ";\n\n")
 }
 
+// render executes one of the templates of the migrations. Released migrations refer to the keys below, so those cannot be renamed.
 func (s Schema) render(name string) string {
 	values := map[string]any{
 		"Database": quoteName(s.localDatabase()), "DatabaseText": quoteText(s.localDatabase()), "OnCluster": s.onCluster(), "Replicated": "",

@@ -6,6 +6,9 @@ import (
 	"strings"
 )
 
+// This file splits the input of `tidemark sql` into statements. It knows only as much of ClickHouse's syntax as it needs to find the
+// semicolons that are outside of strings and comments.
+
 var (
 	// sqlToken matches a quoted string or name, a word, or any other character. An unclosed quote or comment runs to the end.
 	sqlToken    = regexp.MustCompile(`^(?s:'(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|\x60(?:[^\x60\\]|\\.)*\x60?|/\*.*|\$\w*\$|\w[\w$]*|.)`)
@@ -50,7 +53,7 @@ func SplitScript(script string) ([]Statement, error) {
 	return statements, nil
 }
 
-// firstStatement reads a script that begins with a token.
+// firstStatement returns the first statement of a script. The script must not begin with white space or a comment.
 func firstStatement(script string) (Statement, error) {
 	var statement Statement
 	var previous string

@@ -9,11 +9,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
+// Several Tidemark servers may use the same tables, but only one of them may scale services down. They find each other through the table
+// "servers", in which each says whether it claims to be that one.
+
 const (
 	serversTable  = "servers"
 	serverColumns = "id, name, lease, active, revision"
 
-	// maxServers is how many servers are read. Each start within a day adds one, and those with the newest rows come first.
+	// maxServers is how many servers are read, those with the newest rows first. Rows are kept for a day, and each start of a server uses a
+	// new ID.
 	maxServers = 1000
 )
 
@@ -37,8 +41,8 @@ func (db *DB) SaveServers(ctx context.Context, servers []Server) error {
 	return db.insertRows(ctx, serversTable, serverColumns, rows)
 }
 
-// onFirstReplica makes a context's statements on sharded tables use the first replica that answers. By default ClickHouse prefers the
-// one that is connected to, so two of Tidemark's servers might each see only their own rows.
+// onFirstReplica returns a context whose statements on sharded tables use the first ClickHouse replica that answers. By default, ClickHouse
+// prefers the replica that the client is connected to, so two Tidemark servers might each see only their own rows.
 func (db *DB) onFirstReplica(ctx context.Context) (context.Context, error) {
 	if sharded, err := db.isSharded(ctx); !sharded {
 		return ctx, err
@@ -49,8 +53,8 @@ func (db *DB) onFirstReplica(ctx context.Context) (context.Context, error) {
 // Servers returns the newest row of each server, those with the highest revision first. On replicated tables it waits for the rows
 // that were written to other replicas, and fails with ErrAway if they do not come.
 //
-// The embedded ClickHouse usually runs in the process of its server, and ends with it. So it leaves out the rows from before its start,
-// which are left over from a crash or come from a backup.
+// The embedded ClickHouse usually runs in the process of its server, and ends with it. There, Servers leaves out the rows from before
+// ClickHouse's start, which are left over from a crash or come from a backup.
 func (db *DB) Servers(ctx context.Context) ([]Server, error) {
 	ctx, err := db.onFirstReplica(ctx)
 	if err != nil {

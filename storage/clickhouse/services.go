@@ -10,19 +10,23 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
+// This file stores the sizes of services and reads the current ones. Each size is a row of service_allocations, with optional details in a
+// second table (details.go). A row has three times: updated_at is what the writer has said, since is the same unless that is implausible,
+// and arrived_at is when ClickHouse has stored the row. The row with the latest since is the current size.
+
 // maxMessageBytes is the longest message of an outside recommender that is read.
 const maxMessageBytes = 300
 
-// Services returns the newest size of each service, if it became known after the given time; of all, if that is zero. To
-// follow changes, call it again with the latest Time that it returned. A service may then come twice.
+// Services returns the newest size of each service whose newest size was stored after since, or of all services if since is zero. To follow
+// changes, call it again with the latest Time that it has returned. A service may then be returned twice.
 func (db *DB) Services(ctx context.Context, since time.Time) ([]model.Service, error) {
 	if since.IsZero() {
 		return db.allNewestSizes(ctx)
 	}
 	services, hasFuture, err := db.newestSizes(ctx, "true", since, 0)
-	var failure error // Skipped reports it, as the other services must still be followed.
+	var failure error // It is reported by Skipped and not returned, because the other services must still be followed.
 	if hasFuture {
-		failure = db.supersedeFuture(ctx) // Anybody may have written a size since.
+		failure = db.supersedeFuture(ctx) // Another program may have written a size that such a row hides.
 	}
 	db.unsuperseded.Store(&failure)
 	if hasFuture && failure == nil {
@@ -60,10 +64,10 @@ func (db *DB) SizesSince(ctx context.Context, names []string, begin time.Time) (
 	return changes, nil
 }
 
-// Backdated returns the services that have got a size of the past since a time, as from an import, and the time to ask with next.
-// A service may then come twice.
+// Backdated returns the services for which a size with a time in the past has been stored after since, as by an import. It also returns the
+// value of since for the next call. A service may then be returned twice.
 func (db *DB) Backdated(ctx context.Context, since time.Time) (services []string, next time.Time, err error) {
-	const insertTime = 10 * time.Second // A row is seen a little later than it says that it arrived.
+	const insertTime = 10 * time.Second // A row becomes visible a little after the time in its arrived_at.
 	sql := fmt.Sprintf("SELECT groupUniqArray(service), now64(3) FROM %s WHERE arrived_at > %s AND since < arrived_at - INTERVAL 20 MINUTE",
 		db.table("service_allocations"), instant(since))
 	if err := db.scanOne(ctx, sql, &services, &next); err != nil {
@@ -78,14 +82,15 @@ func (db *DB) ListSizes(ctx context.Context, after string, since time.Time, limi
 	return services, err
 }
 
-// newestRows returns the query for columns of the newest row of each service that a query on the projection selects.
+// newestRows returns a query for some columns of each service's newest row. where and having select the services, in a subquery that
+// ClickHouse answers from a projection of the table.
 func (db *DB) newestRows(columns, where, having string) string {
 	return fmt.Sprintf(`SELECT %[2]s FROM %[1]s WHERE (service, since) IN (SELECT service, max(since) FROM %[1]s WHERE %[3]s GROUP BY service HAVING %[4]s)
 		ORDER BY service, arrived_at DESC, updated_at DESC LIMIT 1 BY service`, db.table("service_allocations"), columns, where, having)
 }
 
-// allNewestRows returns the query for the newest row of each service, as the projection newest has it. That is slower than newestRows
-// for a few services, but it does not read a thousand rows for each.
+// allNewestRows returns a query for the newest row of every service, written so that ClickHouse answers it from the table's projection
+// "newest". It is slower than newestRows for a few services, but it does not read a thousand rows for each service.
 func (db *DB) allNewestRows(table, columns string) string {
 	fields := strings.Split(columns, ", ")
 	for i, name := range fields {
@@ -94,8 +99,8 @@ func (db *DB) allNewestRows(table, columns string) string {
 	return fmt.Sprintf("SELECT service, %s FROM (SELECT service, max((%s)) AS row FROM %s GROUP BY service)", strings.Join(fields, ", "), columns, db.table(table))
 }
 
-// allNewestSizes is newestSizes for all services. While ClickHouse is still building the projection, as after an upgrade, a query that
-// is worded for it takes ten times as long as the other.
+// allNewestSizes is newestSizes for all services. It tries allNewestRows first. While ClickHouse is still building the projection, as after
+// an upgrade, that query takes ten times as long as the one of newestSizes, so it falls back to that if the first is too slow or too large.
 func (db *DB) allNewestSizes(ctx context.Context) ([]model.Service, error) {
 	brief, cancel := context.WithTimeout(ctx, queryTimeout/2)
 	defer cancel()
@@ -107,8 +112,8 @@ func (db *DB) allNewestSizes(ctx context.Context) ([]model.Service, error) {
 	return services, err
 }
 
-// newestSizes returns the newest size of the services that match a condition, if it arrived after since, and whether any is dated in
-// the future. A limit of 0 is none.
+// newestSizes returns the newest size of each service that matches an SQL condition, if that size was stored after since. hasFuture says
+// whether any of them is dated in the future. A limit of 0 means no limit.
 func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, limit int) (services []model.Service, hasFuture bool, err error) {
 	having, isNew, page := hasValidName, "true", ""
 	if limit > 0 {
@@ -125,7 +130,7 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, li
 
 type readDetailsFunc func(ctx context.Context, newest map[string]allocation) (map[string]details, error)
 
-// readNewest returns the services of rows of which each is the newest of its service.
+// readNewest reads services with their details. rows is the SQL after FROM, and has to select the newest row of each service.
 func (db *DB) readNewest(ctx context.Context, rows string, readDetails readDetailsFunc) (services []model.Service, hasFuture bool, err error) {
 	sql := fmt.Sprintf("SELECT service, %s, labels, now64(3) FROM %s", allocationNumbers, rows)
 	var (
@@ -158,8 +163,8 @@ func (db *DB) readNewest(ctx context.Context, rows string, readDetails readDetai
 // SaveSizes stores sizes that services got. A Time that is zero or in the future means now, by ClickHouse's clock. Of several sizes
 // of a service with the same time, the last one counts.
 //
-// A Service without any of Limits, Workload, Origin, Source, Conflict and Asleep inherits them as a plain INSERT does. Otherwise
-// all six are stored as they are.
+// If a Service sets none of Limits, Workload, Origin, Source, Conflict and Asleep, no details are stored. It then inherits the earlier
+// details, like a row from a plain INSERT. Otherwise all six are stored as they are.
 func (db *DB) SaveSizes(ctx context.Context, services []model.Service) error {
 	if len(services) == 0 {
 		return nil
@@ -186,10 +191,11 @@ func (db *DB) SaveSizes(ctx context.Context, services []model.Service) error {
 	if err != nil || lastArrival.Sub(now) < time.Second {
 		return err
 	}
+	// Some stored row has arrived "in the future", so ClickHouse's clock was ahead. Such rows may hide the new ones.
 	return db.supersedeFuture(ctx)
 }
 
-// updateTimes returns updated_at for each size. Those of one service all differ, as the time ties a row to its details.
+// updateTimes returns updated_at for each size. The times of one service all differ, because the time links a row to its details.
 func updateTimes(services []model.Service, now time.Time) []time.Time {
 	type key struct {
 		service string

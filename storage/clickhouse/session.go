@@ -15,7 +15,8 @@ import (
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 )
 
-// Session runs the statements of a person on one connection, in Tidemark's database and without a time limit.
+// Session runs the statements that a person gives to `tidemark sql`. It uses one connection, in Tidemark's database and without a time
+// limit.
 type Session struct {
 	db   *DB
 	conn driver.Conn // a pool of one
@@ -81,7 +82,8 @@ func (s *Session) Run(ctx context.Context, statement Statement, encoding Encodin
 		if IsOutage(err) {
 			return err
 		}
-		// It is invalid, or no subquery. Run as it is, its error has the positions in the person's own text.
+		// The statement is invalid, or cannot be a subquery. Run it unchanged, so that the positions in its error refer to the person's own
+		// text.
 	}
 	if statement.keyword == "SET" || statement.keyword == "USE" {
 		if err := s.restore(ctx); err != nil {
@@ -98,7 +100,7 @@ func (s *Session) Run(ctx context.Context, statement Statement, encoding Encodin
 		if len(columns) == 0 {
 			return nil
 		}
-		if statement.keyword == "INSERT" { // the server asks for them
+		if statement.keyword == "INSERT" { // The server has sent the columns because it expects rows from the client.
 			return errNoRows
 		}
 		if err := out.Begin(columns); err != nil {
@@ -137,7 +139,8 @@ func (s *Session) query(ctx context.Context, sql string, read func(driver.Rows) 
 	return nil
 }
 
-// restore repeats the setup if the driver has dropped the connection, as it does after an error or a statement without a result.
+// restore repeats the earlier SET and USE statements if the driver has dropped the connection. The driver does that after an error, and
+// after a statement without a result.
 func (s *Session) restore(ctx context.Context) error {
 	if s.conn.Stats().Idle > 0 {
 		return nil
@@ -150,7 +153,7 @@ func (s *Session) restore(ctx context.Context) error {
 	return nil
 }
 
-// explain leaves out the remedies of DB.explain, which assume that the statement is Tidemark's own.
+// explain is like DB.explain without the remedies, which assume that the statement is Tidemark's own.
 func (s *Session) explain(err error) error {
 	explained := s.db.explain(err)
 	if errors.As(err, new(loginError)) {
@@ -187,7 +190,8 @@ func readRows(rows driver.Rows, encoding Encoding, yield func([]*string) error) 
 	return nil
 }
 
-// encode is for strings, and for the few other types in the results of SHOW, EXPLAIN and the like.
+// encode formats a value in the client. It has to handle only strings, and the few other types in the results of SHOW, EXPLAIN and the
+// like, because the server formats the values of a SELECT.
 func encode(value reflect.Value, encoding Encoding) *string {
 	if !value.IsValid() {
 		return nil
@@ -202,5 +206,6 @@ func encode(value reflect.Value, encoding Encoding) *string {
 	return new(string(encoded))
 }
 
-// isEmptyResult reports whether an error of Query stands for success without a result. A lost connection wraps its EOF.
+// isEmptyResult reports whether an error of Query means success without a result. The driver returns a bare io.EOF for that, and a wrapped
+// one for a lost connection.
 func isEmptyResult(err error) bool { return errors.Is(err, io.EOF) && errors.Unwrap(err) == nil }

@@ -10,7 +10,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// maxSettings is how many of the newest settings are read of a service, both from its engine and from its spec.
+// A setting says how much memory the program in a container (its engine) is configured to use, such as a JVM's heap or PostgreSQL's shared
+// buffers. A source learns it from the running engine or from the pod's spec, and reports it repeatedly. A row has two times: since is when
+// the setting took effect, and reported_at is when it was last reported.
+
+// maxSettings is how many of a service's newest settings are read. It applies separately to those from the engine and from the spec.
 const maxSettings = 100
 
 // SaveSettings stores how much memory the engines of services are configured to use. A repeat with the same Time renews a row.
@@ -23,7 +27,7 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 		return err
 	}
 	for _, s := range settings {
-		if s.Time.Unix() <= 0 || s.Time.After(now.Add(time.Hour)) { // or it would stay the newest
+		if s.Time.Unix() <= 0 || s.Time.After(now.Add(time.Hour)) { // A time far in the future would hide all later settings.
 			s.Time = now
 		}
 		add := func(since, reported time.Time) {
@@ -33,7 +37,9 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 			})
 		}
 		add(s.Time, now)
-		for i := range future[s.Service] { // A setting that is in force now replaces those from a clock that was ahead.
+		// Rows from a clock that was ahead would hide a setting that is in force now. Replace each of them with this setting, by writing
+		// a row with the same key and a later reported_at.
+		for i := range future[s.Service] {
 			row := &future[s.Service][i]
 			isInForce := row.fromEngine == s.FromEngine && !s.Time.After(now) && s.Time.UnixMilli() >= row.present.UnixMilli()
 			if isInForce && (row.since.After(now) || row.since.UnixMilli() == s.Time.UnixMilli()) {
@@ -49,12 +55,15 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 	return err
 }
 
-// readSettings reads the newest report of each setting that is not discarded. A discard covers the reports that were made in its
-// period, whatever time they claim, and those that claim a time in it. The latter count again when a source repeats them after the
-// discard, since a true setting keeps its time for as long as it is in force.
+// readSettings reads the newest report of each setting that is not discarded. names is a result of nameList.
+//
+// A discard covers the reports that were made in its period, whatever their since is. It also covers the reports whose since is in the
+// period, but only those made before the discard. A correct setting keeps its since for as long as it is in force, so it counts again when
+// a source repeats it.
 func (db *DB) readSettings(ctx context.Context, h *histories, names string) error {
 	discarded := h.discards.condition(AllButUsage, inPeriod("reported_at")+" OR "+inPeriod("since")+" AND toUnixTimestamp64Milli(reported_at) <= d.3")
 	where := fmt.Sprintf("WHERE service IN (%s) AND NOT %s", names, discarded)
+	// A discarded report may have replaced a good one in service_settings. service_setting_reports still has the good one.
 	if discarded != noneDiscarded {
 		err := db.readSettingsFrom(ctx, h, fmt.Sprintf(
 			"(SELECT * FROM (SELECT * FROM %s UNION ALL SELECT * FROM %s) %s ORDER BY reported_at DESC LIMIT 1 BY service, from_engine, since)",

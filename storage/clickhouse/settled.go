@@ -11,29 +11,36 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Sizes and signals count for 90 days, but little of them can decide anything once they are settled. This file keeps that little in
-// memory, so that the rest is read once a day and not in each evaluation. An entry is used only while the tables have the
-// settled rows that it was made from, so sizes and signals that are written or deleted later count at once. Only details that are
-// added to a settled size wait for the next day.
+// A service whose CPU changes every few minutes has tens of thousands of sizes in the 90 days that an evaluation looks at. But few sizes
+// and signals affect a decision once they are nine days old (recommender.CondenseAfter). This file is the cache of condensed history: it
+// keeps those few in memory. All old rows are then read once a day, and each evaluation reads only the recent ones.
+//
+// The cutoff is the time that separates old rows from recent ones. An entry of the cache is used only while the tables still have the old
+// rows that it was made from. sizes.go checks that with a checksum, and signals.go with a count. So a size or a signal with an old date
+// counts at once when it is written or deleted. Only details, such as limits, that are added to an old size wait for the next day.
 
 const (
-	// settledLifetime is how long an entry is used.
+	// condensedLifetime is how long an entry is used, which is also how often the cutoff moves.
 	settledLifetime = 24 * time.Hour
-	// These are the numbers of settled rows from which a service gets an entry. With entries, signals take queries of their own.
+	// A service is cached only if it has at least so many old rows. The number for signals is higher, because the recent signals of cached
+	// services need separate queries.
 	manySettledSizes   = 32
 	manySettledSignals = 256
-	// maxLead is how far a row may be dated after its arrival. A service gets no entry while it has rows of a clock that was further ahead.
+	// maxTimeAhead is how far a row may be dated after its arrival. A service is not cached while it has rows from a clock that was further
+	// ahead, because the query for recent rows would miss them; see sizeQuery.textsFrom.
 	maxLead = 24 * time.Hour
 )
 
-// settledAt returns the time before which the sizes of a service are settled. It moves once a day, at another hour for each service,
-// so that no sweep has to read the rows of all.
+// sizesCutoff returns the time before which the sizes of a service are old: between nine and ten days ago. It moves once a day, which
+// invalidates the service's entry. That happens at a different time of day for each service, so that no round of evaluations has to read
+// the old rows of all services.
 func settledAt(service string, now time.Time) time.Time {
 	offset := time.Duration(crc32.ChecksumIEEE([]byte(service))) * time.Second % settledLifetime
 	return now.Add(-offset).Truncate(settledLifetime).Add(offset - recommender.SettledAfter)
 }
 
-// settledCache holds for each service what was settled at a time. Entries are never changed. The zero value is empty.
+// condensedCache holds, for each service, the condensed form of its rows before a cutoff. The values are never modified. The zero value is
+// an empty cache.
 type settledCache[T any] struct {
 	mu      sync.Mutex
 	entries map[string]settledEntry[T]
@@ -45,23 +52,23 @@ type settledEntry[T any] struct {
 	value *T
 }
 
-// get returns nil unless the service has an entry for just that time.
-func (c *settledCache[T]) get(service string, until time.Time) *T {
+// get returns the service's entry if it was made for exactly this cutoff, and otherwise nil.
+func (c *settledCache[T]) get(service string, cutoff time.Time) *T {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if entry := c.entries[service]; entry.until.Equal(until) {
+	if entry := c.entries[service]; entry.until.Equal(cutoff) {
 		return entry.value
 	}
 	return nil
 }
 
 // put replaces the entry of a service. A nil value removes it.
-func (c *settledCache[T]) put(service string, until time.Time, value *T) {
+func (c *settledCache[T]) put(service string, cutoff time.Time, value *T) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if until.Sub(c.purged) > settledLifetime { // Services that are gone would stay.
-		c.purged = until
-		maps.DeleteFunc(c.entries, func(_ string, e settledEntry[T]) bool { return until.Sub(e.until) > 2*settledLifetime })
+	if cutoff.Sub(c.purged) > settledLifetime { // Remove outdated entries once a day, or those of deleted services would stay for ever.
+		c.purged = cutoff
+		maps.DeleteFunc(c.entries, func(_ string, e settledEntry[T]) bool { return cutoff.Sub(e.until) > 2*settledLifetime })
 	}
 	if value == nil {
 		delete(c.entries, service)
@@ -70,23 +77,26 @@ func (c *settledCache[T]) put(service string, until time.Time, value *T) {
 	if c.entries == nil {
 		c.entries = map[string]settledEntry[T]{}
 	}
-	c.entries[service] = settledEntry[T]{until, value}
+	c.entries[service] = settledEntry[T]{cutoff, value}
 }
 
-// settledSizes is what a changeList needs to go on after the settled rows.
+// condensedSizes is the cached form of a service's old sizes. It has the state of a changeList at the cutoff, so that the list can be
+// continued with the recent rows.
 type settledSizes struct {
-	checksum uint64 // of the rows of service_allocations
+	checksum uint64 // of the old rows of service_allocations
 	changes  []recommender.Change
 	original recommender.Change
 	releases []recommender.RunningReleases
 	causes   model.Causes
-	details  []details // the last one, which later sizes may inherit
+	details  []details // the last details before the cutoff, which later sizes may inherit
 }
 
-// maxSettledChanges bounds an entry. Only memory that changes all day leaves more, and such a service is read whole.
+// maxCondensedChanges limits the size of an entry. Only a service whose memory changes all day has more changes after condensing. It is not
+// cached, and all its rows are read each time.
 const maxSettledChanges = 256
 
-// settle condenses the settled changes of a list that was made from the rows, and returns its entry, or nil if it needs none.
+// condense thins out the old changes of a list, if there are many. rows are all the rows that the list was made from. It returns the entry
+// for the cache, or nil if the service is not to be cached.
 func (l *changeList) settle(rows sizeRows) *settledSizes {
 	recent, count := rows.from(settledAt(l.service, l.now)), l.settledCount()
 	if len(rows.allocations)-len(recent.allocations) < manySettledSizes || count == 0 {
@@ -108,16 +118,16 @@ func (l *changeList) settle(rows sizeRows) *settledSizes {
 	}
 }
 
-// areAhead reports whether a row is dated more than maxLead after its arrival.
+// hasFutureRows reports whether any row is dated more than maxTimeAhead after its arrival.
 func (r sizeRows) areAhead() bool {
 	return slices.ContainsFunc(r.allocations, func(a allocation) bool { return a.since-a.arrived > maxLead.Milliseconds() }) ||
 		slices.ContainsFunc(r.details, func(d details) bool { return d.updated-d.arrived > maxLead.Milliseconds() })
 }
 
-// resume returns a list with the settled changes.
-func (s *settledSizes) resume(index sizeIndex, now time.Time) *changeList {
+// resume returns a list that has the cached changes, and to which the recent rows can be added.
+func (s *settledSizes) resume(summary sizeIndex, now time.Time) *changeList {
 	return &changeList{
-		sizeIndex: index, now: now, changes: slices.Clone(s.changes), original: s.original, known: len(s.changes) - 1, causes: s.causes,
+		sizeIndex: summary, now: now, changes: slices.Clone(s.changes), original: s.original, known: len(s.changes) - 1, causes: s.causes,
 		releases: slices.Clip(s.releases),
 	}
 }

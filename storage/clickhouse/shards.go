@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// With shards, each has all tables and views in a database of its own. The database that Tidemark and other writers use has a
-// Distributed table of the same name for each table, so routing is ClickHouse's job and no query changes.
+// This file supports a ClickHouse cluster with several shards. Each shard keeps all tables and views in a database with the suffix _shard.
+// The database that Tidemark and other writers use has only Distributed tables of the same names, which forward to the shards. So
+// ClickHouse does the routing, and the queries are the same as without shards.
 
 // refreshesTable shows system.view_refreshes of all shards.
 const refreshesTable = "view_refreshes"
@@ -22,7 +23,8 @@ func (s Schema) localDatabase() string {
 	return s.Database
 }
 
-// distributedTables returns the statements that follow the migrations. The tables hold no rows, and are replaced to get new columns.
+// distributedTables returns the statements that create the Distributed tables after the migrations. These tables hold no rows, so they are
+// simply replaced to give them new columns.
 func (s Schema) distributedTables() []string {
 	if !s.Sharded {
 		return nil
@@ -44,7 +46,7 @@ func (s Schema) distributedTables() []string {
 	return statements
 }
 
-// fit returns the schema for the database and for the way in which its tables are kept.
+// fitSchema completes a schema with the configured database, and with how the existing tables are kept.
 func (db *DB) fit(schema Schema, found storedSchema) Schema {
 	schema.Database, schema.Sharded, schema.replicatedDatabase = db.config.Database, schema.Sharded || found.sharded, found.replicatedDatabase
 	if schema.replicatedDatabase {
@@ -53,8 +55,8 @@ func (db *DB) fit(schema Schema, found storedSchema) Schema {
 	return schema
 }
 
-// checkCluster returns the schema for the cluster's number of shards, and a sentence for each way in which existing tables or the
-// cluster do not fit.
+// checkCluster returns the schema, adapted to the cluster's number of shards. It also returns a sentence for each way in which the existing
+// tables or the cluster do not match that schema.
 func (db *DB) checkCluster(ctx context.Context, schema Schema, found storedSchema) (fitted Schema, problems []string, err error) {
 	if found.replicatedDatabase {
 		problems, err = db.checkReplicatedDatabase(ctx, schema, found)
@@ -71,18 +73,18 @@ func (db *DB) checkCluster(ctx context.Context, schema Schema, found storedSchem
 		return schema, nil, err
 	}
 	schema.Sharded = schema.Sharded || shards > 1
-	note := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
+	addProblem := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	switch {
 	case shards == 0:
-		note("there is no cluster %s: write one from system.clusters", schema.Cluster)
+		addProblem("there is no cluster %s: write one from system.clusters", schema.Cluster)
 	case schema.Sharded && found.version > 0 && !found.sharded:
-		note("the tables in %s are not sharded, and the cluster %s has %d shards: create new ones with another --clickhouse-database, and copy the rows",
+		addProblem("the tables in %s are not sharded, and the cluster %s has %d shards: create new ones with another --clickhouse-database, and copy the rows",
 			schema.Database, schema.Cluster, shards)
 	case schema.Sharded && duplicating > 0:
-		note("the cluster %s writes each row to every replica, which replicate it again: set internal_replication for its shards", schema.Cluster)
+		addProblem("the cluster %s writes each row to every replica, which replicate it again: set internal_replication for its shards", schema.Cluster)
 	}
 	if table := found.unreplicated(); table != "" {
-		note("%s is not replicated, so each server has other rows: create the tables with --cluster in another --clickhouse-database, and copy the rows", table)
+		addProblem("%s is not replicated, so each server has other rows: create the tables with --cluster in another --clickhouse-database, and copy the rows", table)
 	}
 	readOnly, err := db.readOnlyTables(ctx, schema)
 	return schema, append(problems, readOnly...), err

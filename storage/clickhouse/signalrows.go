@@ -8,14 +8,15 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// This file reads the rows of recommendation_signals and service_trouble, which are thinned out as they come. ClickHouse would take
-// longer to plan that than to send the rows of most services, and gigabytes for a tenant whose services crash all day.
+// This file streams the rows of recommendation_signals (such as OOM kills) and service_trouble (incidents, such as crashes). The callers in
+// signals.go and incidents.go thin the rows out as they arrive. Doing that in SQL would be worse: for most services, ClickHouse would take
+// longer to plan the query than to send the rows, and it would need gigabytes for a tenant whose services crash all day.
 
-// moment is the rows of one replica at one time.
+// moment holds the rows that one replica has with the same timestamp. They may be of different metrics, or repeated reports of one.
 type moment struct {
 	millis    int64
 	replica   string
-	discarded bool
+	discarded bool // a person has discarded the signals of that time
 	rows      []signalRow
 }
 
@@ -27,44 +28,44 @@ type signalRow struct {
 
 // momentQuery asks for the rows of some services from a time on.
 type momentQuery struct {
-	table, value, where string
+	table, value, where string // value is the SQL for signalRow.value, and where is a further condition
 	services            []string
 	from                time.Time
 }
 
-// readMoments calls yield with the moments of each service, oldest first, and with its place among the services. A moment is only
+// readMoments calls yield with the moments of each service, oldest first, and with the service's index in q.services. A moment is only
 // valid during the call.
-func (db *DB) readMoments(ctx context.Context, h *histories, q momentQuery, yield func(place uint32, m *moment)) error {
+func (db *DB) readMoments(ctx context.Context, h *histories, q momentQuery, yield func(position uint32, m *moment)) error {
 	var (
-		place           proto.ColUInt32
+		position        proto.ColUInt32
 		millis, arrived proto.ColInt64
 		replica         proto.ColStr
 		metric          = new(proto.ColStr).LowCardinality()
 		value           proto.ColFloat64
 	)
-	open := make([]moment, len(q.services))
-	end := func(place uint32) {
-		if m := &open[place]; len(m.rows) > 0 {
-			m.discarded = h.discards.cover(q.services[place], m.millis)
-			yield(place, m)
+	current := make([]moment, len(q.services))
+	flush := func(position uint32) {
+		if m := &current[position]; len(m.rows) > 0 {
+			m.discarded = h.discards.cover(q.services[position], m.millis)
+			yield(position, m)
 			m.rows = m.rows[:0]
 		}
 	}
 	sql := fmt.Sprintf(`%s, toUnixTimestamp64Milli(ts), CAST(replica, 'String'), metric_name, %s, toUnixTimestamp64Milli(arrived_at)
 		FROM %s WHERE service IN names AND ts >= %s AND (%s) ORDER BY service, ts, replica`, selectPlace(q.services), q.value, db.table(q.table), instant(q.from), q.where)
 	err := db.query(ctx, sql, func(i int) {
-		m := &open[place[i]]
+		m := &current[position[i]]
 		if m.millis != millis[i] {
-			end(place[i])
+			flush(position[i])
 		}
 		if name := replica.RowBytes(i); m.replica != string(name) {
-			end(place[i])
+			flush(position[i])
 			m.replica = string(name)
 		}
 		m.millis, m.rows = millis[i], append(m.rows, signalRow{metric.Row(i), value[i], arrived[i]})
-	}, &place, &millis, &replica, metric, &value, &arrived)
-	for i := range open {
-		end(uint32(i))
+	}, &position, &millis, &replica, metric, &value, &arrived)
+	for i := range current {
+		flush(uint32(i))
 	}
 	return err
 }

@@ -13,20 +13,25 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// maxLimitsPerBucket is how many signals at different limits are read of one minute or slot. The highest are kept.
+// This file reads the signals of services into their histories: OOM kills, requests that a program has refused for lack of memory
+// (refusals), and memory usage near the limit. Each names the memory limit at which it happened. A service can have hundreds of thousands
+// in 90 days, so they are thinned out while they are read, and the old ones are cached (see condensed.go).
+
+// maxLimitsPerBucket is how many different memory limits a signalBucket keeps. The highest are kept.
 const maxLimitsPerBucket = 8
 
-// signalsPerRead is how many settled rows one query reads.
+// signalsPerRead is about how many old rows one query reads.
 const signalsPerRead = 160_000
 
-// signalsSettledAt returns the midnight before which signals and trouble are settled. Few services have many, so all share it.
+// signalsCutoff returns the midnight before which signals and incidents are old enough to be cached. Unlike sizesCutoff, it is the same for
+// all services, because few of them have many signals.
 func signalsSettledAt(now time.Time) time.Time {
 	return now.Add(-recommender.SettledAfter).Truncate(settledLifetime)
 }
 
-// settledSignals are the signals and the trouble of a service before signalsSettledAt.
+// condensedSignals is the cached form of a service's signals and incidents before signalsCutoff.
 type settledSignals struct {
-	// They were made from so many rows, and with these discards.
+	// The entry is valid only while the number of old rows and the service's discards are still these.
 	rows     int
 	discards []Discard
 
@@ -35,11 +40,12 @@ type settledSignals struct {
 	signalArrival, surgeArrival time.Time
 }
 
-// readAllSignals reads signals and trouble. Of a service whose settled ones are in the cache, it reads only the later ones.
+// readAllSignals reads signals and incidents. If a service's old ones are in the cache, it reads only those after the cutoff. Otherwise it
+// reads all, and caches the old ones if there are many.
 func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presence) error {
-	until, cached := signalsSettledAt(h.now), map[string]*settledSignals{}
+	cutoff, cached := signalsSettledAt(h.now), map[string]*settledSignals{}
 	for service, rows := range present.settledRows {
-		if s := db.settledSignals.get(service, until); s != nil && s.rows == rows && slices.Equal(s.discards, h.discards[service]) {
+		if s := db.settledSignals.get(service, cutoff); s != nil && s.rows == rows && slices.Equal(s.discards, h.discards[service]) {
 			cached[service] = s
 		}
 	}
@@ -57,7 +63,7 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 			return nil
 		})
 		if len(recent) > 0 {
-			reads.Go(func() error { return read(ctx, h, recent, until) })
+			reads.Go(func() error { return read(ctx, h, recent, cutoff) })
 		}
 	}
 	readSome(db.readSignals, present.signals)
@@ -69,10 +75,10 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 	defer h.mu.Unlock()
 	for service, rows := range present.settledRows {
 		if cached[service] == nil && rows >= manySettledSignals {
-			cached[service] = takeSettled(h.history([]byte(service)), until)
+			cached[service] = takeSettled(h.history([]byte(service)), cutoff)
 			cached[service].rows, cached[service].discards = rows, h.discards[service]
 			if !h.hasUnreadable() {
-				db.settledSignals.put(service, until, cached[service])
+				db.settledSignals.put(service, cutoff, cached[service])
 			}
 		}
 		if s := cached[service]; s != nil {
@@ -82,7 +88,8 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 	return nil
 }
 
-// splitBySignals returns parts with about signalsPerRead rows, as ClickHouse holds a block of each week while it puts them in order.
+// splitBySignals splits the services into groups with about signalsPerRead old rows each. That bounds the memory of a query, because
+// ClickHouse holds a block of rows from each weekly partition while it sorts them.
 func splitBySignals(services []string, counts map[string]int) (parts [][]string) {
 	first, rows := 0, 0
 	for i, service := range services {
@@ -93,16 +100,16 @@ func splitBySignals(services []string, counts map[string]int) (parts [][]string)
 	return parts
 }
 
-// takeSettled removes what happened before a time from a history, and returns it condensed.
-func takeSettled(h *model.History, until time.Time) *settledSignals {
+// takeOldSignals removes the signals and incidents before the cutoff from a history, and returns them condensed.
+func takeSettled(h *model.History, cutoff time.Time) *settledSignals {
 	sortSignals(h)
 	s := &settledSignals{signalArrival: h.SignalArrival, surgeArrival: h.SurgeArrival}
-	isSettled := func(signal recommender.Signal) bool { return signal.Time.Before(until) }
-	signals, nearLimit := countWhile(h.Signals, isSettled), countWhile(h.NearLimit, isSettled)
-	trouble := countWhile(h.Trouble, func(t recommender.Trouble) bool { return t.Time.Before(until) })
+	isOld := func(signal recommender.Signal) bool { return signal.Time.Before(cutoff) }
+	signals, nearLimit := countWhile(h.Signals, isOld), countWhile(h.NearLimit, isOld)
+	incidents := countWhile(h.Trouble, func(t recommender.Trouble) bool { return t.Time.Before(cutoff) })
 	s.signals, h.Signals = recommender.CondenseSignals(h.Signals[:signals]), slices.Clone(h.Signals[signals:])
 	s.nearLimit, h.NearLimit = recommender.CondenseSignals(h.NearLimit[:nearLimit]), slices.Clone(h.NearLimit[nearLimit:])
-	s.trouble, h.Trouble = slices.Clone(h.Trouble[:trouble]), h.Trouble[trouble:]
+	s.trouble, h.Trouble = slices.Clone(h.Trouble[:incidents]), h.Trouble[incidents:]
 	return s
 }
 
@@ -114,12 +121,12 @@ func countWhile[T any](items []T, meets func(T) bool) (count int) {
 	return count
 }
 
-// addTo adds those that still count to a history.
+// addTo adds the cached signals and incidents to a history, apart from those that have left the signalWindow meanwhile.
 func (s *settledSignals) addTo(h *model.History) {
 	begin := h.Now.Add(-signalWindow)
-	isOver := func(signal recommender.Signal) bool { return signal.Time.Before(begin) }
-	h.Signals = slices.Concat(s.signals[countWhile(s.signals, isOver):], h.Signals)
-	h.NearLimit = slices.Concat(s.nearLimit[countWhile(s.nearLimit, isOver):], h.NearLimit)
+	isExpired := func(signal recommender.Signal) bool { return signal.Time.Before(begin) }
+	h.Signals = slices.Concat(s.signals[countWhile(s.signals, isExpired):], h.Signals)
+	h.NearLimit = slices.Concat(s.nearLimit[countWhile(s.nearLimit, isExpired):], h.NearLimit)
 	h.Trouble = slices.Concat(s.trouble[countWhile(s.trouble, func(t recommender.Trouble) bool { return t.Time.Before(begin) }):], h.Trouble)
 	if s.signalArrival.After(h.SignalArrival) {
 		h.SignalArrival = s.signalArrival
@@ -129,9 +136,12 @@ func (s *settledSignals) addTo(h *model.History) {
 	}
 }
 
-// readSignals reads one signal for each minute of the last day, and one for each slot before, as some services refuse requests
-// all the time for months. OOM kills and signals near the limit stay apart if their limits differ. Of discarded signals and
-// of trouble only the arrival is read, or the ClickHouse source would keep asking for their evaluation.
+// readSignals reads the signals from a time on, and thins them out, because some services refuse requests all the time for months. It keeps
+// one signal of each kind for each minute of the last day, and for each ten-minute slot before that. OOM kills and signals near the limit
+// are kept separately for each memory limit.
+//
+// The table also has discarded signals, and rows that only announce an incident. Their time of arrival is recorded all the same. Otherwise
+// the source that watches this table would keep asking for their evaluation.
 func (db *DB) readSignals(ctx context.Context, h *histories, services []string, from time.Time) error {
 	dayAgo := h.now.Add(-24 * time.Hour)
 	q := momentQuery{
@@ -139,7 +149,7 @@ func (db *DB) readSignals(ctx context.Context, h *histories, services []string, 
 		where: "arrived_at >= " + instant(dayAgo) + " OR NOT " + isSurge,
 	}
 	found := make([]serviceSignals, len(services))
-	err := db.readMoments(ctx, h, q, func(place uint32, m *moment) { found[place].add(m, dayAgo.UnixMilli()) })
+	err := db.readMoments(ctx, h, q, func(position uint32, m *moment) { found[position].add(m, dayAgo.UnixMilli()) })
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for i := range found {
@@ -152,20 +162,21 @@ func (db *DB) readSignals(ctx context.Context, h *histories, services []string, 
 
 // serviceSignals holds the signals of a service while they are read. All times are in milliseconds.
 type serviceSignals struct {
-	signalArrival, surgeArrival int64
-	buckets                     []signalBucket // by period
+	signalArrival, surgeArrival int64          // of the newest signal that is no shortage of CPU, and of the newest that is one
+	buckets                     []signalBucket // ordered by period
 }
 
-// signalBucket is the signals of one kind in a minute or a slot.
+// signalBucket summarizes the signals of one metric in one period, which is a minute or a slot.
 type signalBucket struct {
 	metric         string
 	period, latest int64
 	limits         []signalsAtLimit // the highest, ascending
 }
 
+// signalsAtLimit is a memory limit, with the times of the first and the latest signal at that limit.
 type signalsAtLimit struct{ bytes, first, latest int64 }
 
-// add takes signals in the order of time.
+// add records a signal. Signals must be added in the order of their times.
 func (b *signalBucket) add(millis, limit int64) {
 	i, isKnown := slices.BinarySearchFunc(b.limits, limit, func(at signalsAtLimit, limit int64) int { return cmp.Compare(at.bytes, limit) })
 	if !isKnown {
@@ -175,6 +186,7 @@ func (b *signalBucket) add(millis, limit int64) {
 	b.limits = b.limits[max(0, len(b.limits)-maxLimitsPerBucket):]
 }
 
+// add records the signals of one replica at one time. Moments must be added in the order of their times.
 func (s *serviceSignals) add(m *moment, dayAgo int64) {
 	// Of the reports of one signal, the first that knows the limit counts.
 	rank := func(row signalRow) int64 {
@@ -197,14 +209,15 @@ func (s *serviceSignals) add(m *moment, dayAgo int64) {
 			s.signalArrival = max(s.signalArrival, row.arrived)
 		}
 		isRepeat := i > 0 && m.rows[i-1].metric == row.metric
-		if row.value == 0 || isRepeat || m.discarded { // Without a value, it only calls for an evaluation, or readTrouble has the value.
+		// A row without a value only calls for an evaluation, or it announces an incident, whose value readIncidents reads.
+		if row.value == 0 || isRepeat || m.discarded {
 			continue
 		}
 		s.bucket(row.metric, period).add(m.millis, int64(min(row.value, 1<<62)))
 	}
 }
 
-// bucket returns a bucket of the latest period.
+// bucket returns the bucket for a metric in a period, and creates it if necessary. No later period may have been added.
 func (s *serviceSignals) bucket(metric string, period int64) *signalBucket {
 	for i := len(s.buckets) - 1; i >= 0 && s.buckets[i].period == period; i-- {
 		if s.buckets[i].metric == metric {
@@ -232,7 +245,7 @@ func (s *serviceSignals) addTo(h *histories, history *model.History) {
 				history.NearLimit = appendSignal(history.NearLimit, signal, first)
 			case signal.Kill:
 				history.Signals = appendSignal(history.Signals, signal, first)
-			case i == len(bucket.limits)-1: // of refusals, the highest stands for all
+			case i == len(bucket.limits)-1: // Of the refusals in a bucket, only the one at the highest limit is kept.
 				signal.Time = h.clamp(time.UnixMilli(bucket.latest))
 				history.Signals = append(history.Signals, signal)
 			}
@@ -240,8 +253,9 @@ func (s *serviceSignals) addTo(h *histories, history *model.History) {
 	}
 }
 
-// appendSignal appends the latest of several signals at one limit, and their first too unless they continue earlier ones. A raise
-// may lie between the two. Without the signal that caused it, it would pass for a person's, which lifts the cap on raises.
+// appendSignal appends the latest of a bucket's signals at one limit. It also appends the first of them, unless the list has a signal at
+// that limit in the hour before. The first matters because it may have caused a raise before the latest. Without that signal, the raise
+// would look like a person's, which lifts the cap on raises.
 func appendSignal(signals []recommender.Signal, latest recommender.Signal, firstTime time.Time) []recommender.Signal {
 	continues := slices.ContainsFunc(signals[max(0, len(signals)-maxLimitsPerBucket):], func(earlier recommender.Signal) bool {
 		return earlier.MemoryBytes == latest.MemoryBytes && earlier.Time.Before(firstTime) && firstTime.Sub(earlier.Time) < time.Hour

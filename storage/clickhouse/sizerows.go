@@ -16,22 +16,25 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file reads the rows of service_allocations and service_allocation_details. Those tables keep their rows for ever, so what is
-// asked about all rows of a service is worded so that the projection weeks answers it.
+// This file has the queries that read the past sizes of services from service_allocations (requests and replicas) and
+// service_allocation_details (limits and more). sizes.go turns the rows into histories.
+//
+// Both tables keep their rows for ever, so a query must not scan all rows of a service. Each table has a projection "weeks", in which
+// ClickHouse keeps aggregates for each service and week. Questions about all rows are written so that this projection answers them.
 
 // maxSizeRows is how many of the newest rows are read of a service: one a minute, for as long as signals count.
 const maxSizeRows = int(signalWindow / time.Minute)
 
-// sizeIndex is what the projection tells about the rows of a service.
+// sizeSummary describes all rows of a service in service_allocations. It is read first, to decide which of the rows to read.
 type sizeIndex struct {
 	service  string
 	rows     int
-	earlier  int    // the rows before the week that was asked about
-	newest   int64  // the highest since, in milliseconds
+	earlier  int    // how many of the rows are before the week of readSizeSummaries' argument begin
+	newest   int64  // the highest value of the column since, in milliseconds
 	checksum uint64 // the sum of allocation.checksum
 }
 
-// checksumSQL is allocation.checksum as the projection has it.
+// checksumSQL is allocation.checksum in SQL. It has to match the expression in the projection.
 const checksumSQL = "toUInt64(toUnixTimestamp64Milli(arrived_at)) + cpu_millis + memory_bytes + replicas"
 
 func (a *allocation) checksum() uint64 {
@@ -43,17 +46,17 @@ func weekOf(t time.Time) string {
 	return fmt.Sprintf("toMonday(toDateTime(%d, 'UTC'))", max(0, t.Unix()))
 }
 
-// instant returns a time with the type of the columns. Compared with a DateTime, ClickHouse's index skips the rows of the last second
-// before it.
+// timeSQL returns a time as SQL of the type DateTime64(3), which the columns have. If they were compared with a plain DateTime,
+// ClickHouse's index would skip the rows of the last second before it.
 func instant(t time.Time) string {
 	return fmt.Sprintf("fromUnixTimestamp64Milli(toInt64(%d), 'UTC')", max(0, t.UnixMilli()))
 }
 
-// readSizeIndex returns the services that have sizes, in the order of their names.
+// readSizeSummaries returns a summary for each of the services that has sizes, in the order of their names.
 func (db *DB) readSizeIndex(ctx context.Context, services []string, begin time.Time) ([]sizeIndex, error) {
 	var (
 		found          = make([]sizeIndex, len(services))
-		place          proto.ColUInt32
+		position       proto.ColUInt32
 		isEarlier      proto.ColUInt8
 		rows, checksum proto.ColUInt64
 		newest         proto.ColInt64
@@ -61,31 +64,33 @@ func (db *DB) readSizeIndex(ctx context.Context, services []string, begin time.T
 	sql := fmt.Sprintf(`%s, toUInt8(toMonday(since) < %s) AS is_earlier, count(), toUnixTimestamp64Milli(max(since)), sum(%s)
 		FROM %s WHERE service IN names GROUP BY service, is_earlier`, selectPlace(services), weekOf(begin), checksumSQL, db.table("service_allocations"))
 	err := db.query(ctx, sql, func(i int) {
-		index := &found[place[i]]
-		index.service, index.rows, index.newest = services[place[i]], index.rows+int(rows[i]), max(index.newest, newest[i])
-		index.earlier += int(isEarlier[i]) * int(rows[i])
-		index.checksum += checksum[i]
-	}, &place, &isEarlier, &rows, &newest, &checksum)
-	return slices.DeleteFunc(found, func(index sizeIndex) bool { return index.rows == 0 }), err
+		summary := &found[position[i]]
+		summary.service, summary.rows, summary.newest = services[position[i]], summary.rows+int(rows[i]), max(summary.newest, newest[i])
+		summary.earlier += int(isEarlier[i]) * int(rows[i])
+		summary.checksum += checksum[i]
+	}, &position, &isEarlier, &rows, &newest, &checksum)
+	return slices.DeleteFunc(found, func(summary sizeIndex) bool { return summary.rows == 0 }), err
 }
 
 // sizeQuery asks for the rows of some services.
 type sizeQuery struct {
 	services []sizeIndex
 	from     time.Time // zero for all rows
-	// withEarlier begins at the Monday of from, and adds the first and the last row before that, and the last details of an owner.
+	// withEarlier moves from back to the Monday of its week. Of the rows before that, it adds the first, the last, and the last details of
+	// a size that the service's owner has set.
 	withEarlier bool
-	limit       int // of all rows, in no order; 0 for none
-	// textsFrom is the arrival, in milliseconds, before which no row is read with its texts. ClickHouse unpacks those of a thousand
-	// rows to get at one, unless it can tell that a whole part is too old. It can tell that only by the arrival, so such a query
-	// also leaves out the rows that have arrived more than maxLead before from.
+	limit       int // on the rows of all services together, in no order; 0 for no limit
+	// textsFrom is a time of arrival in Unix milliseconds, or 0. Rows that have arrived before it are read without their texts (the labels,
+	// or detailTexts). ClickHouse decompresses the texts of a thousand rows to get at one, unless it can skip a whole part of the table as
+	// too old. It can do that only by the time of arrival. So such a query also leaves out the rows that have arrived more than
+	// maxTimeAhead before from.
 	textsFrom int64
 }
 
 func (q sizeQuery) names() []string {
 	names := make([]string, len(q.services))
-	for i, index := range q.services {
-		names[i] = index.service
+	for i, summary := range q.services {
+		names[i] = summary.service
 	}
 	return names
 }
@@ -93,8 +98,8 @@ func (q sizeQuery) names() []string {
 // sizeTable says how to read one of the two tables.
 type sizeTable struct {
 	name, timeColumn        string
-	numbers, texts, noTexts string // Only the newest row needs its texts.
-	picksEarlier            string // the times of the rows that count of those before the query's week
+	numbers, texts, noTexts string // SQL for the columns. Only the newest row needs its texts, and the others get noTexts.
+	picksEarlier            string // SQL for the times of the earlier rows that sizeQuery.withEarlier adds
 }
 
 var (
@@ -108,8 +113,8 @@ var (
 // sizeSQL returns a query on one of the two tables.
 func (db *DB) sizeSQL(q sizeQuery, t sizeTable) string {
 	newest := make([]string, len(q.services))
-	for i, index := range q.services {
-		newest[i] = strconv.FormatInt(index.newest, 10)
+	for i, summary := range q.services {
+		newest[i] = strconv.FormatInt(summary.newest, 10)
 	}
 	lowest := newest[0]
 	if len(newest) > 1 {
@@ -129,7 +134,7 @@ func (db *DB) sizeSQL(q sizeQuery, t sizeTable) string {
 	if !q.from.IsZero() {
 		rest = fmt.Sprintf(" AND %s >= %s", t.timeColumn, from)
 	}
-	if slices.ContainsFunc(q.services, func(index sizeIndex) bool { return index.rows > maxSizeRows }) {
+	if slices.ContainsFunc(q.services, func(summary sizeIndex) bool { return summary.rows > maxSizeRows }) {
 		rest += fmt.Sprintf(" ORDER BY service DESC, %s DESC, arrived_at DESC LIMIT %d BY service", t.timeColumn, maxSizeRows)
 	}
 	if q.limit > 0 {
@@ -156,12 +161,13 @@ type sizeRows struct {
 	details     []details
 }
 
-// readSizeRows returns the rows of each service of the query. Details are read after their allocations, as they are written before.
+// readSizeRows returns the rows of each service of the query. Details are written before their allocations, so reading them afterwards
+// finds the details of every allocation.
 func (db *DB) readSizeRows(ctx context.Context, q sizeQuery) ([]sizeRows, error) {
 	found := make([]sizeRows, len(q.services))
-	for i, index := range q.services {
+	for i, summary := range q.services {
 		if q.withEarlier || q.from.IsZero() {
-			found[i].allocations = make([]allocation, 0, min(index.rows-index.earlier, maxSizeRows)+2)
+			found[i].allocations = make([]allocation, 0, min(summary.rows-summary.earlier, maxSizeRows)+2)
 		}
 	}
 	if err := db.readAllocations(ctx, q, found); err != nil {
@@ -170,7 +176,10 @@ func (db *DB) readSizeRows(ctx context.Context, q sizeQuery) ([]sizeRows, error)
 	for i, rows := range found {
 		newest, count := q.services[i].newest, len(rows.allocations)
 		isAskedFor := q.withEarlier || newest >= q.from.UnixMilli()
-		if isAskedFor && (count == 0 || rows.allocations[count-1].since < newest) { // Another row would pass for one without labels.
+		// Only the newest row is read with its labels. If it has been deleted since the summary was read, the service would seem to
+		// have no labels.
+		lacksNewest := count == 0 || rows.allocations[count-1].since < newest
+		if isAskedFor && lacksNewest {
 			return nil, fmt.Errorf("%w: sizes were deleted while they were read", ErrAway)
 		}
 	}
@@ -179,24 +188,24 @@ func (db *DB) readSizeRows(ctx context.Context, q sizeQuery) ([]sizeRows, error)
 
 func (db *DB) readAllocations(ctx context.Context, q sizeQuery, found []sizeRows) error {
 	var (
-		place, cpu, replicas    proto.ColUInt32
+		position, cpu, replicas proto.ColUInt32
 		memory                  proto.ColUInt64
 		updated, since, arrived proto.ColInt64
 	)
 	labels := proto.NewMap(new(proto.ColStr), new(proto.ColStr))
 	var releases proto.ColStr
-	var lastReleases string // Most rows have those of the row before.
+	var lastReleases string // Most rows have the same releases as the row before, and share its string.
 	err := db.query(ctx, db.sizeSQL(q, allocationsTable), func(i int) {
 		a := allocation{cpu: cpu[i], memory: memory[i], replicas: replicas[i], updated: updated[i], since: since[i], arrived: arrived[i]}
 		if lastReleases != string(releases.RowBytes(i)) {
 			lastReleases = releases.Row(i)
 		}
 		a.releases = lastReleases
-		if a.since >= q.services[place[i]].newest {
+		if a.since >= q.services[position[i]].newest {
 			a.labels = labels.Row(i)
 		}
-		found[place[i]].allocations = append(found[place[i]].allocations, a)
-	}, &place, &cpu, &memory, &replicas, &updated, &since, &arrived, &releases, labels)
+		found[position[i]].allocations = append(found[position[i]].allocations, a)
+	}, &position, &cpu, &memory, &replicas, &updated, &since, &arrived, &releases, labels)
 	for _, rows := range found {
 		slices.SortFunc(rows.allocations, func(a, b allocation) int {
 			return cmp.Or(cmp.Compare(a.since, b.since), cmp.Compare(a.arrived, b.arrived), cmp.Compare(a.updated, b.updated))
@@ -206,15 +215,15 @@ func (db *DB) readAllocations(ctx context.Context, q sizeQuery, found []sizeRows
 }
 
 func (db *DB) readDetails(ctx context.Context, q sizeQuery, found []sizeRows) error {
-	var place proto.ColUInt32
+	var position proto.ColUInt32
 	reader := newDetailReader()
 	err := db.query(ctx, db.sizeSQL(q, detailsTable), func(i int) {
-		rows := &found[place[i]]
+		rows := &found[position[i]]
 		if rows.details == nil {
 			rows.details = make([]details, 0, len(rows.allocations)+1)
 		}
 		rows.details = append(rows.details, reader.row(i))
-	}, reader.columns(&place)...)
+	}, reader.columns(&position)...)
 	for _, rows := range found {
 		sortDetails(rows.details)
 	}
@@ -230,11 +239,11 @@ type allocation struct {
 	releases                string // the value of labelname.Releases; only readAllocations sets it
 }
 
-// allocationNumbers are what an allocation holds beside its labels.
+// allocationNumbers is the SQL for the numeric fields of an allocation.
 const allocationNumbers = "cpu_millis, memory_bytes, replicas, toUnixTimestamp64Milli(updated_at), toUnixTimestamp64Milli(since), toUnixTimestamp64Milli(arrived_at)"
 
-// toService returns the row with its details. A row may be seen a little later than it says that it arrived, so its time is at most
-// a second before now.
+// toService converts the row and its details. The service's Time is the row's arrival, but at least a second before now. Callers pass that
+// time to ask for later rows, and a row can become visible a little after its time of arrival.
 func (a *allocation) toService(name string, d details, now time.Time) model.Service {
 	service := model.Service{Name: name, Size: a.size(), Labels: model.UsableLabels(a.labels), Time: time.UnixMilli(min(a.arrived, now.UnixMilli()-1000))}
 	service.DatedAhead = time.UnixMilli(a.arrived).Sub(now) > model.MaxClockError

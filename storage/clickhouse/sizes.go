@@ -14,23 +14,31 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/follow"
 )
 
-// This file makes the Changes of histories from the rows of sizes.
+// This file reads the past sizes of services, and turns them into the Changes of their histories, each with its cause. sizerows.go has the
+// queries. There are three ways to read a service:
+//
+//   - readFewSizes reads a single service with few rows, in as few queries as possible.
+//   - readRecentSizes reads only the last ten days, for a service whose older changes are in the cache (see condensed.go).
+//   - readAllSizes reads any other service, and fills that cache.
 
 const (
-	// maxChanges is a week of changes every minute. With all there are, a decision may take minutes.
+	// maxChanges is how many of the newest changes a history keeps: a week with a change every minute. With all changes of such a service,
+	// a decision could take minutes.
 	maxChanges = 10_000
-	// maxReleaseChanges is about ten releases a day for as long as signals count.
+	// maxReleaseChanges is how many changes of the running releases a history keeps. That allows for about ten releases a day during the
+	// signalWindow.
 	maxReleaseChanges = 2000
 	// rowsPerRead bounds the memory of reading sizes, at about 400 bytes for each row.
 	rowsPerRead = 40_000
-	// recentRowsPerRead is the same for the rows that are read in each evaluation. It lets a batch of busy services share one query.
+	// recentRowsPerRead is the same bound for readRecentSizes, which runs in each evaluation. It is higher, so that a batch of services
+	// with frequent changes shares one query.
 	recentRowsPerRead = 120_000
-	// fewRows are read whole, as that costs less than looking for those that count.
+	// fewRows is a number of rows that is cheaper to read completely than to search for the rows that matter.
 	fewRows = 100
 )
 
-// readSizes reads the sizes that signals count by, the one before, and the owner's from before those, each with its causes. Of a
-// service whose settled changes are in the cache, it reads only the later ones.
+// readSizes reads the sizes within the signalWindow with their causes, and the last size before it. Of still earlier sizes, it reads the
+// last one that the service's owner has set.
 func (db *DB) readSizes(ctx context.Context, h *histories, services []string) error {
 	begin := h.now.Add(-signalWindow - settledLifetime)
 	if len(services) == 1 && db.settledSizes.get(services[0], settledAt(services[0], h.now)) == nil {
@@ -38,16 +46,16 @@ func (db *DB) readSizes(ctx context.Context, h *histories, services []string) er
 			return err
 		}
 	}
-	indexes, err := db.readSizeIndex(ctx, services, begin)
+	summaries, err := db.readSizeIndex(ctx, services, begin)
 	if err != nil {
 		return err
 	}
 	var cached, others []sizeIndex
-	for _, index := range indexes {
-		if db.settledSizes.get(index.service, settledAt(index.service, h.now)) != nil && index.newest <= h.now.UnixMilli() {
-			cached = append(cached, index)
+	for _, summary := range summaries {
+		if db.settledSizes.get(summary.service, settledAt(summary.service, h.now)) != nil && summary.newest <= h.now.UnixMilli() {
+			cached = append(cached, summary)
 		} else {
-			others = append(others, index)
+			others = append(others, summary)
 		}
 	}
 	const recentShare = float64(recommender.SettledAfter+settledLifetime) / float64(signalWindow)
@@ -66,7 +74,8 @@ func (db *DB) readSizes(ctx context.Context, h *histories, services []string) er
 	return nil
 }
 
-// checkBound may be called only by readSizes.
+// checkChangeCount returns ErrTooLarge if the read is Bounded and the histories have too many changes. It takes no lock, so only readSizes,
+// which is the only writer of the count, may call it.
 func (h *histories) checkBound() error {
 	if h.isBounded && h.changes > maxHeldChanges {
 		return ErrTooLarge
@@ -74,38 +83,41 @@ func (h *histories) checkBound() error {
 	return nil
 }
 
-// splitByRows returns parts with about so many rows, if a share of the rows is read. Their names fit four times into a query, as
-// that is how often a shard gets them.
-func splitByRows(indexes []sizeIndex, share, most float64) (parts [][]sizeIndex) {
+// splitByRows splits the services into groups for one query each. A group has about maxRows rows to read, assuming that the query reads the
+// given share of each service's rows. Its names also fit into a query four times, which is how often the query that is sent to a shard
+// repeats them.
+func splitByRows(summaries []sizeIndex, share, maxRows float64) (parts [][]sizeIndex) {
 	first, rows, bytes := 0, 0.0, 0
-	for i, index := range indexes {
-		rows, bytes = rows+share*float64(index.rows-index.earlier), bytes+len(quoteText(index.service))
-		isFull := rows >= most || bytes >= maxListBytes/3
-		if isFull || i == len(indexes)-1 {
-			parts, first, rows, bytes = append(parts, indexes[first:i+1]), i+1, 0, 0
+	for i, summary := range summaries {
+		rows, bytes = rows+share*float64(summary.rows-summary.earlier), bytes+len(quoteText(summary.service))
+		isFull := rows >= maxRows || bytes >= maxListBytes/3
+		if isFull || i == len(summaries)-1 {
+			parts, first, rows, bytes = append(parts, summaries[first:i+1]), i+1, 0, 0
 		}
 	}
 	return parts
 }
 
-// queryFrom returns the query for the rows from a time on, and for the earlier ones that count.
-func queryFrom(indexes []sizeIndex, begin time.Time) sizeQuery {
-	if !slices.ContainsFunc(indexes, func(index sizeIndex) bool { return index.earlier > fewRows }) {
-		return sizeQuery{services: indexes}
+// queryFrom returns the query for the rows from begin on, and for the few earlier ones that matter. If no service has many earlier rows,
+// the query simply reads all rows.
+func queryFrom(summaries []sizeIndex, begin time.Time) sizeQuery {
+	if !slices.ContainsFunc(summaries, func(summary sizeIndex) bool { return summary.earlier > fewRows }) {
+		return sizeQuery{services: summaries}
 	}
-	return sizeQuery{services: indexes, from: begin, withEarlier: true}
+	return sizeQuery{services: summaries, from: begin, withEarlier: true}
 }
 
 // readAllSizes reads the sizes of services without the cache, and fills it.
-func (db *DB) readAllSizes(ctx context.Context, h *histories, indexes []sizeIndex, begin time.Time) error {
-	found, err := db.readSizeRows(ctx, queryFrom(indexes, begin))
+func (db *DB) readAllSizes(ctx context.Context, h *histories, summaries []sizeIndex, begin time.Time) error {
+	found, err := db.readSizeRows(ctx, queryFrom(summaries, begin))
 	if err != nil {
 		return err
 	}
-	return db.addAllSizes(ctx, h, indexes, found, begin)
+	return db.addAllSizes(ctx, h, summaries, found, begin)
 }
 
-// readFewSizes is readAllSizes without the index, for which an OOM kill would have to wait. It gives up on a service with many rows.
+// readFewSizes is like readAllSizes for one service, but saves the query for its summary, for which the answer to an OOM kill would have to
+// wait. If the service turns out to have many rows, it adds nothing and returns false.
 func (db *DB) readFewSizes(ctx context.Context, h *histories, service string, begin time.Time) (isDone bool, err error) {
 	q, found := sizeQuery{services: []sizeIndex{{service: service}}, limit: 2 * fewRows}, make([]sizeRows, 1)
 	if err := db.readAllocations(ctx, q, found); err != nil {
@@ -125,11 +137,12 @@ func (db *DB) readFewSizes(ctx context.Context, h *histories, service string, be
 	return true, db.addAllSizes(ctx, h, q.services, found, begin)
 }
 
-func (db *DB) addAllSizes(ctx context.Context, h *histories, indexes []sizeIndex, found []sizeRows, begin time.Time) error {
-	lists := make([]*changeList, len(indexes))
-	for i, index := range indexes {
-		lists[i] = &changeList{sizeIndex: index, now: h.now}
-		lists[i].add(found[i], settledAt(index.service, h.now).Add(recommender.SettledAfter-signalWindow))
+// addAllSizes turns the rows of each service into changes, updates the cache, and adds the changes to the histories.
+func (db *DB) addAllSizes(ctx context.Context, h *histories, summaries []sizeIndex, found []sizeRows, begin time.Time) error {
+	lists := make([]*changeList, len(summaries))
+	for i, summary := range summaries {
+		lists[i] = &changeList{sizeIndex: summary, now: h.now}
+		lists[i].add(found[i], settledAt(summary.service, h.now).Add(recommender.SettledAfter-signalWindow))
 	}
 	if err := db.completeSizes(ctx, h, lists, begin); err != nil {
 		return err
@@ -143,27 +156,29 @@ func (db *DB) addAllSizes(ctx context.Context, h *histories, indexes []sizeIndex
 	return nil
 }
 
-// readRecentSizes adds the later sizes to those in the cache. It returns the services whose earlier rows have changed.
-func (db *DB) readRecentSizes(ctx context.Context, h *histories, indexes []sizeIndex) (outdated []sizeIndex, err error) {
+// readRecentSizes reads the recent sizes of cached services, and adds them to the histories together with the cached ones. It returns the
+// services for which that is not possible, as when their old rows have changed. Those have to be read completely.
+func (db *DB) readRecentSizes(ctx context.Context, h *histories, summaries []sizeIndex) (outdated []sizeIndex, err error) {
 	from := h.now.Add(-recommender.SettledAfter - settledLifetime)
-	calmest := slices.MinFunc(indexes, func(a, b sizeIndex) int { return cmp.Compare(a.newest, b.newest) })
-	found, err := db.readSizeRows(ctx, sizeQuery{services: indexes, from: from, textsFrom: calmest.newest})
+	leastRecent := slices.MinFunc(summaries, func(a, b sizeIndex) int { return cmp.Compare(a.newest, b.newest) })
+	found, err := db.readSizeRows(ctx, sizeQuery{services: summaries, from: from, textsFrom: leastRecent.newest})
 	if err != nil {
 		return nil, err
 	}
 	var lists []*changeList
-	for i, index := range indexes {
-		until := settledAt(index.service, h.now)
-		settled, recent := db.settledSizes.get(index.service, until), found[i].from(until)
-		// Only a copy by supersedeFuture can have arrived before its time, and so lack its labels.
-		hasNewest := len(recent.allocations) > 0 && recent.allocations[len(recent.allocations)-1].arrived >= calmest.newest
-		isCached := settled != nil && index.checksumBefore(recent) == settled.checksum
+	for i, summary := range summaries {
+		cutoff := settledAt(summary.service, h.now)
+		old, recent := db.settledSizes.get(summary.service, cutoff), found[i].from(cutoff)
+		// The newest row was read with its labels only if it arrived at textsFrom or later. That fails only for a copy made by
+		// supersedeFuture, which is dated after its arrival.
+		hasNewest := len(recent.allocations) > 0 && recent.allocations[len(recent.allocations)-1].arrived >= leastRecent.newest
+		isCached := old != nil && summary.checksumBefore(recent) == old.checksum
 		if !isCached || !hasNewest {
-			outdated = append(outdated, index)
+			outdated = append(outdated, summary)
 			continue
 		}
-		list := settled.resume(index, h.now)
-		recent.details = append(slices.Clone(settled.details), recent.details...)
+		list := old.resume(summary, h.now)
+		recent.details = append(slices.Clone(old.details), recent.details...)
 		list.add(recent, time.Time{})
 		lists = append(lists, list)
 	}
@@ -176,7 +191,8 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, indexes []sizeI
 	return outdated, nil
 }
 
-// completeSizes adds what other rows say about the changes that have just been read. Their targets are from a time on.
+// completeSizes adds the causes to the changes that have just been read, for which it reads the targets from targetsFrom on. It also reads
+// the texts that the newest size inherits.
 func (db *DB) completeSizes(ctx context.Context, h *histories, lists []*changeList, targetsFrom time.Time) error {
 	resized, lowered := selectLists(lists, (*changeList).hasNewChanges), selectLists(lists, (*changeList).hasOwnersScaleDown)
 	var reads errgroup.Group // Each of these writes other fields.
@@ -204,7 +220,8 @@ func namesOf(lists []*changeList) []string {
 	return names
 }
 
-// describeNewest reads the texts of details that are older than their service's newest size, which inherits them.
+// readInheritedTexts handles the services whose newest size has no details of its own, and inherits older ones. Those were read without
+// their texts, such as the name of the workload, so it reads the texts.
 func (db *DB) describeNewest(ctx context.Context, lists []*changeList) error {
 	inheriting := map[string]allocation{}
 	for _, list := range lists {
@@ -223,18 +240,18 @@ func (db *DB) describeNewest(ctx context.Context, lists []*changeList) error {
 
 // readSizesSince reads the size that the services had at a time and the later ones, without their causes or the cache.
 func (db *DB) readSizesSince(ctx context.Context, services []string, begin, now time.Time) ([]*changeList, error) {
-	indexes, err := db.readSizeIndex(ctx, services, begin)
+	summaries, err := db.readSizeIndex(ctx, services, begin)
 	if err != nil {
 		return nil, err
 	}
 	var lists []*changeList
-	for _, part := range splitByRows(indexes, 1, rowsPerRead) {
+	for _, part := range splitByRows(summaries, 1, rowsPerRead) {
 		found, err := db.readSizeRows(ctx, queryFrom(part, begin))
 		if err != nil {
 			return nil, err
 		}
-		for i, index := range part {
-			list := &changeList{sizeIndex: index, now: now}
+		for i, summary := range part {
+			list := &changeList{sizeIndex: summary, now: now}
 			list.add(found[i], begin)
 			lists = append(lists, list)
 		}
@@ -251,36 +268,37 @@ func (r sizeRows) from(t time.Time) sizeRows {
 	}
 }
 
-// checksumBefore returns the checksum of a service's rows before its recent ones. Those may include rows that are newer than the index.
-func (index sizeIndex) checksumBefore(recent sizeRows) uint64 {
-	checksum := index.checksum
+// checksumBefore returns the checksum of a service's old rows, by subtracting the recent rows from the checksum of all. It skips recent
+// rows that are newer than the summary, because the summary's checksum does not include them.
+func (summary sizeIndex) checksumBefore(recent sizeRows) uint64 {
+	checksum := summary.checksum
 	for i := range recent.allocations {
-		if a := &recent.allocations[i]; a.since <= index.newest {
+		if a := &recent.allocations[i]; a.since <= summary.newest {
 			checksum -= a.checksum()
 		}
 	}
 	return checksum
 }
 
-// changeList is the sizes of a service while they are read.
+// changeList collects the changes of one service while they are read.
 type changeList struct {
 	sizeIndex
 	now time.Time
 
 	changes  []recommender.Change
-	original recommender.Change
+	original recommender.Change // the owner's size from before the changes; see recommender.History.Original
 	releases []recommender.RunningReleases
-	// known is the index of the last change from the cache. Those after it still need their causes.
+	// lastCached is the index of the last change from the cache, or 0. The changes after it still need their causes.
 	known int
-	// causes is how far those had come at the last settled change.
+	// causes is the state of matching changes with targets, as it was after the last old change. The cache stores it.
 	causes  model.Causes
-	targets model.Targets // until the causes have been added
+	targets model.Targets // cleared by addCauses
 
-	last        allocation
+	last        allocation // the newest row
 	lastDetails details
 }
 
-// add appends the changes of some rows. Of those before a time, it keeps the last and the owner's size.
+// add converts rows to changes and appends them. Of the rows before begin, it keeps only the last one, and the owner's size as l.original.
 func (l *changeList) add(rows sizeRows, begin time.Time) {
 	l.last = rows.allocations[len(rows.allocations)-1]
 	l.lastDetails = detailsOf(&l.last, rows.details)
@@ -314,13 +332,13 @@ func (l *changeList) toChange(a *allocation, all []details) recommender.Change {
 	return recommender.Change{Time: at, Size: a.size(), Limits: d.limits, Origin: d.origin}
 }
 
-// settledCount returns how many of the changes are settled.
+// countOld returns how many of the changes are before sizesCutoff.
 func (l *changeList) settledCount() int {
-	until := settledAt(l.service, l.now)
-	return sort.Search(len(l.changes), func(i int) bool { return !l.changes[i].Time.Before(until) })
+	cutoff := settledAt(l.service, l.now)
+	return sort.Search(len(l.changes), func(i int) bool { return !l.changes[i].Time.Before(cutoff) })
 }
 
-// addTo gives the sizes to the history of their service.
+// addTo puts the newest maxChanges changes and the current size into the service's history.
 func (l *changeList) addTo(h *histories) {
 	if excess := len(l.changes) - maxChanges; excess > 0 {
 		l.original = cmp.Or(l.original, l.changes[0])

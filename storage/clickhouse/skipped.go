@@ -10,6 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// Any program may write to service_allocations, so a row can have an invalid name or an impossible size. Reads skip such services, or treat
+// the amount as unknown. This file finds those rows, so that the server and `tidemark schema check` can tell the user.
+
 const renameService = "write it under a valid name, and a row with 0 replicas for this one"
 
 // allocationFaults are what can be wrong with the newest row of a service. Only the first that applies is reported.
@@ -43,7 +46,8 @@ func (db *DB) Skipped(ctx context.Context) ([]string, error) {
 		fmt.Fprintf(&cases, "%s, %d, ", fault.condition, i+1)
 	}
 	fault := "multiIf(" + cases.String() + "0)"
-	// The projection knows the extremes of each service, which is enough to tell that it has never had a fault.
+	// A projection of the table has the lowest and highest amounts of each service. Use it to rule out the services that have never had a
+	// fault, and read the newest row only of the others.
 	suspects := fmt.Sprintf(`service IN (SELECT service FROM (
 			SELECT service, cpu AS cpu_millis, most AS replicas, arrayJoin([high, low]) AS memory_bytes FROM (
 				SELECT service, max(cpu_millis) AS cpu, max(replicas) AS most, max(memory_bytes) AS high, minIf(memory_bytes, memory_bytes > 0) AS low
@@ -79,7 +83,7 @@ func describeServices(example string, count int) string {
 	return text
 }
 
-// SignalKinds returns the metrics that the tables take for signals, or none if the user may not see the view that names them.
+// SignalKinds returns the metrics whose samples count as signals, or none if the user may not see the view that names them.
 func (db *DB) SignalKinds(ctx context.Context) (kinds []string, err error) {
 	found, err := db.inspect(ctx)
 	for kind := range strings.SplitSeq(found.signalKinds(), ", ") {

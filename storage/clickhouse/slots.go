@@ -10,15 +10,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// This file allocates, orders and finds the slots of a history.
+// A slot is ten minutes of a service's usage, and a history has up to 8 days of them. This file puts the slots in order while they are
+// read, and reuses their memory from one evaluation to the next.
 
-// windowSlots is the length of a whole history, with the slots that are not over.
+// windowSlots is the number of slots in a full history, including the slots that have not ended yet.
 const windowSlots = int(recommender.Window/recommender.SlotLength) + 2
 
-// spareSlots holds the usage of recycled histories. At 64 KB each, it would be most of the server's garbage.
+// spareSlots holds the arrays of slots that Recycle has returned. At 64 KB for each history, they would otherwise be most of the server's
+// garbage.
 var spareSlots = sync.Pool{New: func() any { return new([windowSlots]recommender.Slot) }}
 
-// Recycle lets later calls of Histories reuse the memory of these. They lose their usage, and nobody may have kept it.
+// Recycle lets later calls of Histories reuse the memory of these histories' usage. It sets their Usage to nil. The caller must not keep
+// any reference to the slots.
 func (db *DB) Recycle(histories map[string]*model.History) {
 	for _, history := range histories {
 		if cap(history.Usage) == windowSlots {
@@ -28,13 +31,13 @@ func (db *DB) Recycle(histories map[string]*model.History) {
 	}
 }
 
-// usageBuilder puts the rows of one service in order, and keeps the highest version of each slot. The rows come part by part, and
-// parts overlap.
+// usageBuilder puts the rows of one service in order. A slot can have several rows in different parts of the table, which arrive in any
+// order. The builder keeps the row with the highest version.
 type usageBuilder struct {
 	first    int64                          // Unix time of the first slot of the window
-	window   *[windowSlots]recommender.Slot // those without a version hold old values
+	window   *[windowSlots]recommender.Slot // reused memory, so only the slots with a version are valid
 	versions [windowSlots]uint64            // each plus 1, so that 0 means no row
-	others   map[int64]*versionedSlot       // those after the window, or at no multiple of ten minutes
+	others   map[int64]*versionedSlot       // by start; slots after the window, or not at a multiple of ten minutes
 }
 
 type versionedSlot struct {
@@ -63,8 +66,8 @@ func (b *usageBuilder) add(start int64, version uint64) *recommender.Slot {
 }
 
 func (b *usageBuilder) find(start int64) (slot *recommender.Slot, version *uint64) {
-	if place := (start - b.first) / slotSeconds; start%slotSeconds == 0 && place >= 0 && place < int64(windowSlots) {
-		return &b.window[place], &b.versions[place]
+	if position := (start - b.first) / slotSeconds; start%slotSeconds == 0 && position >= 0 && position < int64(windowSlots) {
+		return &b.window[position], &b.versions[position]
 	}
 	if b.others == nil {
 		b.others = map[int64]*versionedSlot{}
@@ -78,12 +81,12 @@ func (b *usageBuilder) find(start int64) (slot *recommender.Slot, version *uint6
 // finish returns the slots, oldest first. The builder must not be used afterwards.
 func (b *usageBuilder) finish() []recommender.Slot {
 	count := 0
-	for place := range b.versions {
-		if b.versions[place] == 0 {
+	for position := range b.versions {
+		if b.versions[position] == 0 {
 			continue
 		}
-		if count < place {
-			b.window[count] = b.window[place]
+		if count < position {
+			b.window[count] = b.window[position]
 		}
 		count++
 	}
@@ -103,7 +106,8 @@ func (b *usageBuilder) finish() []recommender.Slot {
 	return usage
 }
 
-// slotsWithin returns the slots that begin within so many seconds from a Unix time on. Without gaps, that takes no search.
+// slotsWithin returns the slots that begin within the given seconds from the Unix time start on. If the usage has no gaps, it computes the
+// first index, and otherwise it searches.
 func slotsWithin(usage []recommender.Slot, start, seconds int64) []recommender.Slot {
 	if len(usage) == 0 {
 		return nil

@@ -2,35 +2,39 @@ package clickhouse
 
 import "slices"
 
+// This file lists all tables with their properties. The grants, the retention, the sharding and the handling of a missing table are derived
+// from that list.
+
 // Table describes a table, apart from its columns, which the migrations have.
 type Table struct {
 	Name string
 
 	readers, writers roleSet
 	traits           trait
-	// expiresBy is the time from which the days of --history-days count, or those of --sample-days for samples. It is empty if the
-	// retention is fixed.
+	// expiresBy is the SQL for the time from which a row's retention counts: --sample-days for samples, and --history-days for the rest. It
+	// is empty if the retention cannot be configured.
 	expiresBy string
 	// key is the column that says what a row is about, if that is not service.
 	key string
 }
 
-// trait is a set of the following.
+// trait is a set of properties of a table, with one bit for each.
 type trait uint
 
 const (
-	// busy tables get an insert every few seconds, and so have wideMerges.
+	// busy tables get an insert every few seconds, and therefore have the settings wideMerges.
 	busy trait = 1 << iota
 	// synced tables are those in which a missing row changes a decision. A replica catches up on them before it is read.
 	synced
-	// guarding tables hold what may forbid a scale-down. A gap in the usage holds scale-downs by itself; a gap in these does not.
+	// forbidsScaleDown marks the tables whose rows can forbid a scale-down, so that losing rows is dangerous. Usage is not among them,
+	// because the recommender sees a gap in the usage and stops scale-downs by itself. It cannot see a gap in these tables.
 	guarding
 	// firstShard tables are not spread over shards, so that a batch of recommendations is stored all or none.
 	firstShard
 	// required tables are those without which no OOM kill is answered. All others are optional.
 	required
-	// holdsCPU and holdsMemory say what is not scaled down while an optional table cannot be used. Advice needs neither, as its rule
-	// changes nothing without it.
+	// holdsCPU and holdsMemory say which resource is not scaled down while an optional table cannot be used. The tables of advice need
+	// neither, because the rule that follows advice changes nothing without it.
 	holdsCPU
 	holdsMemory
 	holdsAll = holdsCPU | holdsMemory
@@ -46,7 +50,7 @@ const (
 // droppedTable is created by migration 9, and migration 22 moves its rows into component_reports. It is dropped after the migrations.
 const droppedTable = "component_identities"
 
-// Tables are all that the migrations leave. The last is schema_migrations, which shows that the others are complete.
+// Tables lists all tables that exist after the migrations. schema_migrations comes last, because it shows that the others are complete.
 var Tables = []Table{
 	{Name: "prometheus_metrics", readers: ingesters, writers: ingesters | roleWriter, traits: required | busy, expiresBy: "arrived_at"},
 	{Name: "service_usage", readers: evaluators, writers: ingesters, traits: required | synced, expiresBy: "slot"},
@@ -87,7 +91,7 @@ var Tables = []Table{
 
 func (t Table) is(wanted trait) bool { return t.traits&wanted != 0 }
 
-// IsOptional reports whether rescues continue while the table is missing or forbidden.
+// IsOptional reports whether urgent raises, as after an OOM kill, continue while the table is missing or forbidden.
 func (t Table) IsOptional() bool { return !t.is(required) }
 
 // findTable returns the description of a table, or the zero Table if it is not Tidemark's.

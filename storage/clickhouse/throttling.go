@@ -11,9 +11,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// service_usage has 0 seconds of throttling both where there was none and where nobody measured it. service_throttling_known
-// tells the two apart, with one bit per slot. The bits are written before the usage and read after it, so whoever sees a slot
-// also sees its bit.
+// service_usage has 0 seconds of CPU throttling both for a slot (ten minutes of usage) without throttling and for a slot in which nobody
+// measured it. The table service_throttling_known tells the two apart. Each of its rows covers a period of 48 slots, with one bit for each
+// slot that was measured.
+//
+// The bits are written before the usage and read after it, so a reader who sees a slot also sees its bit.
 const (
 	slotSeconds   = int64(recommender.SlotLength / time.Second)
 	periodSeconds = 48 * slotSeconds
@@ -69,8 +71,8 @@ func markThrottlingKnown(usage []recommender.Slot, period int64, bits uint64) {
 	}
 }
 
-// inferThrottlingKnown marks all slots if any was throttled. Some writers omit zeros, and those that insert into service_usage
-// directly set no bits.
+// inferThrottlingKnown marks throttling as measured in all slots if any slot was throttled. The bits alone are not enough: some writers
+// omit samples of zero, and those that insert into service_usage directly set no bits.
 func inferThrottlingKnown(usage []recommender.Slot) {
 	if slices.ContainsFunc(usage, func(slot recommender.Slot) bool { return slot.ThrottledSeconds > 0 }) {
 		for i := range usage {

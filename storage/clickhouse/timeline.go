@@ -12,7 +12,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file reads the past of a single service, in more detail than an evaluation needs.
+// This file reads the past of a single service for display, in more detail than an evaluation needs.
 
 const (
 	maxSignals = 20_000
@@ -20,8 +20,8 @@ const (
 	maxSeries = 50
 )
 
-// Sizes returns a History with the sizes, labels, workload, settings, signals and trouble of a service, but without its usage.
-// It has no Changes if the service is unknown.
+// Sizes returns a History with the sizes, labels, workload, settings, signals and incidents of a service, but without its usage. It has no
+// Changes if the service is unknown.
 func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.History, error) {
 	h := histories{now: now, found: map[string]*model.History{}}
 	services := validNames([]string{service})
@@ -44,7 +44,7 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 		err = db.readSettings(ctx, &h, nameList(services))
 	}
 	if err == nil {
-		err = db.readAllSignals(ctx, &h, &present) // They tell who has made a change that has no stored cause.
+		err = db.readAllSignals(ctx, &h, &present) // For a change without a stored cause, the signals show who has made it.
 	}
 	if err == nil {
 		err = db.checkCPUCauses(ctx, &h, h.selectServices(services, hasCPUTrouble))
@@ -92,8 +92,8 @@ type Series struct {
 	Amounts  []int64 // millicores or bytes
 }
 
-// Series returns the samples in the slots that begin from start to end: the highest in each step of so many seconds. Its cost grows
-// with the number of slots, as the table is ordered by slot first.
+// Series returns a service's samples in the slots that begin from start to end. It keeps the highest sample of each interval of step
+// seconds. Its cost grows with the number of slots, because the table is ordered by slot first.
 func (db *DB) Series(ctx context.Context, service string, start, end time.Time, step int64) (all []Series, err error) {
 	err = db.readKeptSlots([]string{service}, start, func(usageKept, cacheKept string) error {
 		all, err = db.readSeries(ctx, service, start, end, step, fmt.Sprintf("if(metric_name = '%s', %s, %s)", model.MetricPageCache, cacheKept, usageKept))
@@ -103,7 +103,7 @@ func (db *DB) Series(ctx context.Context, service string, start, end time.Time, 
 }
 
 func (db *DB) readSeries(ctx context.Context, service string, start, end time.Time, step int64, kept string) ([]Series, error) {
-	// Samples count as in service_usage_view.
+	// The conditions on valid samples are those of service_usage_view.
 	sql := fmt.Sprintf(`WITH metric_name = '%s' AS is_cpu,
 			maxMap([toInt64(intDiv(toUnixTimestamp(least(ts, arrived_at)), %d) * %[2]d)], [toInt64(if(is_cpu, ceil(1000 * value), value))]) AS steps
 		SELECT metric_name, steps.1, steps.2 FROM %s

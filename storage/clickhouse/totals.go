@@ -9,10 +9,14 @@ import (
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 )
 
-// wholeFleet is the tenant of the rows that sum all others, so that a fleet of many tenants is read as fast as one. No tenant has a slash.
+// This file stores and reads the hourly totals of each tenant: how much CPU and memory its services have requested, used and been
+// recommended.
+
+// wholeFleet is the tenant name of the rows that sum all tenants. With these rows, the totals of many tenants are read as fast as those of
+// one. No real tenant has a slash in its name.
 const wholeFleet = "/"
 
-// Totals sums services with all their replicas.
+// Totals are the sums over some services, with all their replicas.
 type Totals struct{ Requested, Used, Recommended savings.Amount }
 
 // Plus returns the sum of two totals.

@@ -12,10 +12,17 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// maxTrouble is how many groups of each kind of trouble are read of a service. The newest are kept.
+// An incident is something that happened to a replica and may come from too little memory or CPU, although it was no OOM kill: for example
+// a crash, an eviction, thrashing (reading the same data from disk again and again), or a shortage of CPU. This file reads the incidents
+// from the table service_trouble into histories.
+//
+// Some services have incidents all the time for months. So similar incidents within one period form a group, and at most two of each group
+// are kept. The periods get longer with age; see newIncidentKey.
+
+// maxIncidentGroups is how many groups of each kind of incident are kept for a service. The newest are kept.
 const maxTrouble = 2000
 
-// isSurge is the condition that a row is a shortage of CPU.
+// isSurgeSQL is the SQL condition that a row reports a shortage of CPU.
 var isSurge = "metric_name IN (" + metricList(model.Metric.IsSurge) + ")"
 
 // metricList returns the names of some of model.Metrics as a list in SQL.
@@ -33,20 +40,19 @@ func hasCPUTrouble(h *model.History) bool {
 	return slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool { return t.Kind.IsCPU() })
 }
 
-// readTrouble reads crashes, evictions and thrashing, and the other trouble of 8 days. Some services have these all the time for
-// months, so it reads only two of each minute of the last hour (two hours for CPU), each hour of the last two days and each day
-// before. For each kind of shortage of CPU, those are the highest and the last. Otherwise they are the first and the last: for each
-// replica that crashed, and for each limit at which any thrashed.
+// readIncidents reads the crashes, evictions and thrashing from the given time on, and the other incidents of the last 8 days.
+//
+// Of a group of CPU shortages, it keeps the highest and the last. Of any other group, it keeps the first and the last.
 func (db *DB) readTrouble(ctx context.Context, h *histories, services []string, from time.Time) error {
-	lasting := quoteTexts([]string{model.MetricCrash, model.MetricMemoryEviction, model.MetricMemoryPressure, model.MetricDiskReads})
+	longLived := quoteTexts([]string{model.MetricCrash, model.MetricMemoryEviction, model.MetricMemoryPressure, model.MetricDiskReads})
 	q := momentQuery{
 		table: "service_trouble", value: "value", services: services, from: from,
-		where: fmt.Sprintf("metric_name IN (%s) OR ts >= %s", lasting, instant(h.now.Add(-recommender.Window))),
+		where: fmt.Sprintf("metric_name IN (%s) OR ts >= %s", longLived, instant(h.now.Add(-recommender.Window))),
 	}
 	found := make([]troubleGroups, len(services))
-	err := db.readMoments(ctx, h, q, func(place uint32, m *moment) {
+	err := db.readMoments(ctx, h, q, func(position uint32, m *moment) {
 		if !m.discarded {
-			found[place].add(m, h.now)
+			found[position].add(m, h.now)
 		}
 	})
 	h.mu.Lock()
@@ -60,29 +66,32 @@ func (db *DB) readTrouble(ctx context.Context, h *histories, services []string, 
 	return db.tolerateRead(h, "service_trouble", err)
 }
 
-// troubleGroups holds the trouble of a service while it is read.
+// incidentGroups collects the incidents of one service while they are read.
 type troubleGroups struct {
 	groups []troubleGroup
-	places map[troubleKey]int
-	pruned int // how many groups the last pruning has left
+	places map[troubleKey]int // the index of each group in groups
+	pruned int                // how many groups the last pruning has left
 }
 
+// incidentKey identifies a group: the incidents of one kind in one period. Crashes are grouped by replica too, and thrashing by the memory
+// limit.
 type troubleKey struct {
 	kind           recommender.TroubleKind
 	replica        string // of a crash
 	limit          uint64 // of thrashing
-	length, period int64
+	length, period int64  // the length of the period in milliseconds, and its number since the start of Unix time
 }
 
-// troubleGroup is the reports that two stand for. Amounts of CPU are in millicores, and times in milliseconds.
+// incidentGroup summarizes the incidents with the same key. Amounts of CPU are in millicores, and times in Unix milliseconds.
 type troubleGroup struct {
 	troubleKey
-	first, latest int64 // of CPU, the first is that of the highest amount
-	highest, last uint64
-	reads         float64 // the sum
+	first, latest int64   // times; for a shortage of CPU, first is the time of the highest amount
+	highest, last uint64  // amounts
+	reads         float64 // the sum of the disk reads per CPU second, for thrashing
 	count         int
 }
 
+// add adds the incidents that one replica has reported at one time. Of several rows for one metric, the highest value counts.
 func (g *troubleGroups) add(m *moment, now time.Time) {
 	highest := func(metric string) (value float64) {
 		for _, row := range m.rows {
@@ -115,6 +124,8 @@ func (g *troubleGroups) add(m *moment, now time.Time) {
 	}
 }
 
+// newIncidentKey returns the key for an incident at a Unix time in milliseconds. The period is a minute within the last hour (two hours for
+// CPU), an hour within the last two days, and a day before that.
 func newTroubleKey(kind recommender.TroubleKind, millis int64, now time.Time) troubleKey {
 	length, age := 24*time.Hour, now.Sub(time.UnixMilli(millis))
 	switch {
@@ -126,16 +137,18 @@ func newTroubleKey(kind recommender.TroubleKind, millis int64, now time.Time) tr
 	return troubleKey{kind: kind, length: length.Milliseconds(), period: millis / length.Milliseconds()}
 }
 
+// group returns the group with a key, and creates it if necessary.
 func (g *troubleGroups) group(key troubleKey) *troubleGroup {
-	if len(g.groups) >= 2*max(maxTrouble, g.pruned) || g.places == nil { // Each crash may have another replica.
+	// Each crash may come from a new replica and so start a new group. Prune while reading, or the groups would grow without bound.
+	if len(g.groups) >= 2*max(maxTrouble, g.pruned) || g.places == nil {
 		g.prune()
 	}
-	place, ok := g.places[key]
+	position, ok := g.places[key]
 	if !ok {
-		place, g.places[key] = len(g.groups), len(g.groups)
+		position, g.places[key] = len(g.groups), len(g.groups)
 		g.groups = append(g.groups, troubleGroup{troubleKey: key})
 	}
-	return &g.groups[place]
+	return &g.groups[position]
 }
 
 // prune keeps the newest groups of each kind.
@@ -152,7 +165,7 @@ func (g *troubleGroups) prune() {
 	}
 }
 
-// add takes reports in the order of time.
+// add adds an incident to the group. Incidents must be added in the order of their times.
 func (g *troubleGroup) add(millis int64, amount uint64, reads float64) {
 	if g.count == 0 || g.kind.IsCPU() && amount >= g.highest {
 		g.first = millis
@@ -163,24 +176,25 @@ func (g *troubleGroup) add(millis int64, amount uint64, reads float64) {
 	g.latest, g.highest, g.reads, g.count = millis, max(g.highest, amount), g.reads+reads, g.count+1
 }
 
+// toIncidents returns one or two incidents for each group.
 func (g *troubleGroups) toTrouble(h *histories) (all []recommender.Trouble) {
 	g.prune()
 	for _, group := range g.groups {
-		trouble := recommender.Trouble{Kind: group.kind, Replica: model.ValidText(group.replica, model.MaxNameLength), ReadsPerCPUSecond: group.reads / float64(group.count)}
+		incident := recommender.Trouble{Kind: group.kind, Replica: model.ValidText(group.replica, model.MaxNameLength), ReadsPerCPUSecond: group.reads / float64(group.count)}
 		amounts := []uint64{group.highest, group.last}
 		for i, millis := range slices.Compact([]int64{group.first, group.latest}) {
-			trouble.Time = h.clamp(time.UnixMilli(millis))
+			incident.Time = h.clamp(time.UnixMilli(millis))
 			switch {
 			case group.kind.IsCPU():
-				trouble.CPUMillis = int64(amounts[i])
+				incident.CPUMillis = int64(amounts[i])
 			case group.kind == recommender.TroubleDirectReads:
-				trouble.LostPercent = int64(min(amounts[i], 100))
+				incident.LostPercent = int64(min(amounts[i], 100))
 			case group.kind == recommender.TroubleCrash:
-				trouble.MayBeKill = group.highest == model.UnknownCause
+				incident.MayBeKill = group.highest == model.UnknownCause
 			default:
-				trouble.MemoryBytes = model.AllocatedSize(0, group.highest, 0).MemoryBytes
+				incident.MemoryBytes = model.AllocatedSize(0, group.highest, 0).MemoryBytes
 			}
-			all = append(all, trouble)
+			all = append(all, incident)
 		}
 	}
 	return all

@@ -10,6 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
+// The table service_usage has one row for each service and slot, which is ten minutes of CPU and memory usage. Normally materialized views
+// compute these rows from samples. This file reads them into histories, and stores slots that a source has computed itself.
+
 // SaveUsage stores usage without samples, such as a backfill.
 func (db *DB) SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error {
 	if err := db.saveThrottlingKnown(ctx, usage); err != nil {
@@ -54,10 +57,11 @@ func (db *DB) SaveUsage(ctx context.Context, usage map[string][]recommender.Slot
 	})
 }
 
-// readUsage reads the slots of services. It does the work of FINAL and GROUP BY itself, which would cost ClickHouse a third more.
+// readUsage reads the slots of the services within recommender.Window. A slot can have several rows until ClickHouse merges them. readUsage
+// picks the right one itself, because FINAL and GROUP BY would cost ClickHouse a third more.
 func (db *DB) readUsage(ctx context.Context, h *histories, services []string) error {
 	var (
-		place, start, cpu, samples                proto.ColUInt32
+		position, start, cpu, samples             proto.ColUInt32
 		cpuTotal, memory, block                   proto.ColUInt64
 		cpuReplicas, cpuThrottled, memoryReplicas proto.ColUInt16
 	)
@@ -66,15 +70,15 @@ func (db *DB) readUsage(ctx context.Context, h *histories, services []string) er
 			samples, _block_number
 		FROM %s WHERE service IN names AND slot >= toDateTime(%d)`, selectPlace(services), db.table("service_usage"), since)
 	err := db.query(ctx, sql, func(i int) {
-		if builders[place[i]] == nil {
-			builders[place[i]] = newUsageBuilder(since)
+		if builders[position[i]] == nil {
+			builders[position[i]] = newUsageBuilder(since)
 		}
 		// As in a merge, the row with most samples counts, and of those the one that was inserted last.
-		if slot := builders[place[i]].add(int64(start[i]), uint64(samples[i])<<32|uint64(uint32(block[i]))); slot != nil {
+		if slot := builders[position[i]].add(int64(start[i]), uint64(samples[i])<<32|uint64(uint32(block[i]))); slot != nil {
 			slot.CPUMillis, slot.CPUTotalMillis, slot.CPUReplicas = int64(cpu[i]), int64(cpuTotal[i]), int32(cpuReplicas[i])
 			slot.MemoryBytes, slot.MemoryReplicas, slot.ThrottledSeconds = int64(memory[i]), int32(memoryReplicas[i]), int32(cpuThrottled[i])
 		}
-	}, &place, &start, &cpuReplicas, &cpu, &cpuTotal, &cpuThrottled, &memoryReplicas, &memory, &samples, &block)
+	}, &position, &start, &cpuReplicas, &cpu, &cpuTotal, &cpuThrottled, &memoryReplicas, &memory, &samples, &block)
 	if err != nil {
 		return err
 	}
@@ -90,7 +94,7 @@ func (db *DB) readUsage(ctx context.Context, h *histories, services []string) er
 	return nil
 }
 
-// RefreshUsage has the views make usage of all samples now instead of within a minute, and waits for that.
+// RefreshUsage makes the views compute usage from all samples now instead of within a minute, and waits until they have finished.
 func (db *DB) RefreshUsage(ctx context.Context) error {
 	for view := range usageViews {
 		for _, command := range []string{"SYSTEM REFRESH VIEW ", "SYSTEM WAIT VIEW "} {

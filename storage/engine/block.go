@@ -9,9 +9,12 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// A block is some rows, column by column, each with its name and type. The wire has one byte more per column than the engine
-// reads and writes, between the type and the values. To find that place, one has to know where the column before it ends. So
-// the functions below walk through a block, without looking at its values.
+// ClickHouse sends rows in blocks. A block stores its rows column by column, and each column has a name, a type and then its values. The
+// network protocol has one more byte in each column, between the type and the values, than the format that the engine reads and writes.
+// That byte has to be removed from a client's blocks and added to the engine's.
+//
+// To find a column, one has to know where the previous one ends. So the functions below walk through a block, and skip its values without
+// decoding them.
 
 const (
 	maxType = 1 << 16 // bytes of a type, which is parsed by recursion
@@ -24,7 +27,8 @@ type column struct {
 	typeAt, valuesAt int
 }
 
-// block walks through a block. What comes from a client is left in the reader's data as the engine wants it.
+// block reads one block, and returns where its columns are. In a block from a client, it removes the extra byte of each column from r.data,
+// which leaves the block in the engine's format.
 func (r *reader) block(fromClient bool) (columns []column, rows int) {
 	count, rows := r.number(), r.number()
 	if fromClient && count > maxColumns {
@@ -34,7 +38,7 @@ func (r *reader) block(fromClient bool) (columns []column, rows int) {
 		r.text()
 		c := column{typeAt: r.pos}
 		c.dataType = proto.ColumnType(r.text())
-		if len(c.dataType) > maxType || fromClient && r.byte() != 0 { // that byte would say that the values are packed
+		if len(c.dataType) > maxType || fromClient && r.byte() != 0 { // A byte other than 0 announces a custom serialization.
 			r.err = errMalformed
 			break
 		}
@@ -52,7 +56,7 @@ func (r *reader) block(fromClient bool) (columns []column, rows int) {
 	return columns, rows
 }
 
-// versions skips what stands before the values of a column: the layout of each LowCardinality inside.
+// versions skips the prefix before the values of a column: an 8-byte version for each LowCardinality within its type.
 func (r *reader) versions(t proto.ColumnType) {
 	if t.Base() == proto.ColumnTypeLowCardinality {
 		r.take(8)
@@ -75,14 +79,14 @@ func (r *reader) column(t proto.ColumnType, rows int) {
 	case proto.ColumnTypeString:
 		for i := 0; i < rows && r.err == nil; i++ {
 			if r.pos == len(r.data) {
-				r.fill(min(rows-i, step)) // each has a byte at least
+				r.fill(min(rows-i, step)) // Each remaining string has at least one byte, so this much can be read at once.
 			}
 			r.take(r.number())
 		}
 	case proto.ColumnTypeNullable:
 		r.take(rows)
 		r.column(t.Elem(), rows)
-	case proto.ColumnTypeArray, proto.ColumnTypeMap, "Nested": // where each one ends, then the elements of all
+	case proto.ColumnTypeArray, proto.ColumnTypeMap, "Nested": // First comes the end offset of each row, then the elements of all rows.
 		if ends := r.take(8 * rows); ends != nil {
 			total := binary.LittleEndian.Uint64(ends[8*(rows-1):])
 			for _, element := range elements(t) {
@@ -104,7 +108,7 @@ func (r *reader) column(t proto.ColumnType, rows int) {
 	}
 }
 
-// dictionary skips the values of a LowCardinality: different values, then a number for each row.
+// dictionary skips the values of a LowCardinality column: a list of the distinct values, and then each row's index into that list.
 func (r *reader) dictionary(t proto.ColumnType, rows int) {
 	if t.Base() == proto.ColumnTypeNullable {
 		t = t.Elem() // the first value stands for NULL

@@ -15,25 +15,26 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// conn is the connection of a client. One goroutine reads its packets, another one answers them.
+// conn is a client's connection to the embedded ClickHouse. It handles the login, and runs the client's statements in a session of the
+// engine. One goroutine reads the client's packets, and another one answers them.
 type conn struct {
 	server   *Server
 	net      net.Conn
 	packets  chan packet
 	gaveUp   chan struct{}     // has a value once the client has cancelled a query or gone
-	database string            // the one to begin with
+	database string            // from the login; a new session starts in it
 	session  *session          // nil until it is needed
-	tag      string            // by which the session's query is found, to cancel it
+	tag      string            // the session's log_comment, by which Server.cancel finds its query
 	settings map[string]string // given with the latest query
-	headers  map[string][]byte // of inserts
-	changes  uint64            // those of the server when headers was empty
+	headers  map[string][]byte // the cache of insertHeader
+	changes  uint64            // Server.changes at the time when headers was last cleared
 
 	out        proto.Buffer // small packets that are sent with the next large one
 	compressor *compress.Writer
 	compressed bool
 }
 
-// serve serves a client until it goes or breaks the protocol.
+// serve serves a client until it disconnects or violates the protocol.
 func (s *Server) serve(client net.Conn) {
 	c := &conn{server: s, net: client, packets: make(chan packet), gaveUp: make(chan struct{}, 1), tag: fmt.Sprint("connection ", s.connection.Add(1))}
 	if !s.connections.TryAcquire(1) {
@@ -66,7 +67,7 @@ func (s *Server) serve(client net.Conn) {
 	}
 }
 
-// read reads packets until the client goes.
+// read passes the client's packets to c.packets until the connection ends.
 func (c *conn) read(in *packetReader) {
 	defer close(c.packets)
 	for {
@@ -81,7 +82,7 @@ func (c *conn) read(in *packetReader) {
 	}
 }
 
-// greet checks who the client is.
+// greet does the handshake, and checks the client's version, user and password.
 func (c *conn) greet(in *packetReader) error {
 	_ = c.net.SetReadDeadline(time.Now().Add(loginTimeout))
 	hello, err := in.hello()
@@ -109,8 +110,9 @@ func (c *conn) greet(in *packetReader) error {
 
 // awaitSession opens the session, unless it is open or the client gives up before its turn.
 //
-// The engine opens one session at a time, which takes seconds on a starved CPU. Clients allow less time for a login, and then try
-// again. If a login opened a session, or if those that have given up kept their place, the queue would never drain.
+// The engine opens one session at a time, which takes seconds on a starved CPU. Clients allow less time than that for a login, and then try
+// again. So the session is opened at the first ping or query and not at the login, and a client that gives up leaves the queue. Otherwise
+// the queue would never drain.
 func (c *conn) awaitSession() error {
 	if c.session != nil {
 		return nil
@@ -170,7 +172,7 @@ func (c *conn) answer(p packet) error {
 	return c.flush()
 }
 
-// refuse tells the client why the connection ends, if it is there to hear it.
+// sendFinalError tells the client why the connection ends, if the error is an exception or a malformed packet.
 func (c *conn) refuse(err error) {
 	failure, ok := errors.AsType[*exception](err)
 	if errors.Is(err, errMalformed) {
@@ -193,9 +195,9 @@ func (c *conn) flush() error {
 	return err
 }
 
-// configure gives the session the settings of a query, and takes back those of the query before.
+// configure applies the settings of a query to the session, and resets those that only the previous query had.
 func (c *conn) configure(settings map[string]string) error {
-	delete(settings, "log_comment") // the server needs it
+	delete(settings, "log_comment") // It holds c.tag, which the client must not change.
 	var changes []string
 	for name := range c.settings {
 		if _, ok := settings[name]; !ok && !strings.HasPrefix(name, "param_") {
@@ -208,7 +210,7 @@ func (c *conn) configure(settings map[string]string) error {
 		}
 	}
 	sql := "SET " + strings.Join(changes, ", ")
-	if err := c.server.checkStatement(sql); err != nil { // the client quotes the values of parameters
+	if err := c.server.checkStatement(sql); err != nil { // The client quotes the values of parameters itself, so they may contain SQL.
 		return err
 	}
 	c.settings = settings
@@ -216,7 +218,7 @@ func (c *conn) configure(settings map[string]string) error {
 		return nil
 	}
 	err := c.execute(sql)
-	if err != nil { // some may have changed
+	if err != nil { // Some of the settings may have been applied, so start again with a new session.
 		c.session.close()
 		c.settings = nil
 		if err := c.openSession(); err != nil {

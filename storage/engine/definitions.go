@@ -11,6 +11,9 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
+// The engine keeps the definition of each database and table in a small .sql file, which a full disk can destroy. This file prevents that,
+// and explains it if it has happened.
+
 var (
 	// definingStatement matches what writes a small file beside the parts: a definition, a mutation, or the counter of snapshots.
 	definingStatement = regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*.*?\*/)*(?:CREATE|REPLACE|ATTACH|ALTER|DELETE|UPDATE)\b`)
@@ -18,8 +21,8 @@ var (
 	freeingClause = regexp.MustCompile(`(?i)\s(?:DROP\s+(?:DETACHED|PARTITION|PART)|UNFREEZE)\s`)
 )
 
-// checkRoom refuses a defining statement if its file may not fit on the disk. The engine ignores that the write fails, and puts
-// an empty file in place of the good one. With an empty definition it does not start again.
+// checkDiskSpace refuses a statement that matches definingStatement if its file may not fit on the disk. The engine would ignore the failed
+// write, and put an empty file in place of the good one. With an empty definition, it does not start again.
 func (s *Server) checkRoom(sql string) error {
 	if !definingStatement.MatchString(sql) || freeingClause.MatchString(sql) {
 		return nil

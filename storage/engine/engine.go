@@ -14,17 +14,19 @@ var ErrNoLibrary = errors.New("cannot load the embedded ClickHouse")
 
 const useOwnServer = `give "tidemark up" your own ClickHouse with --clickhouse-addr`
 
-// selectStatement matches what yields rows bit by bit. No other statement may be tried as one: it might be half done.
+// selectStatement matches the statements whose result can be streamed. No other statement may be tried as a stream first, because the
+// failed attempt might leave it half done.
 var selectStatement = regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*.*?\*/)*(?:\(|(?:SELECT|FROM|WITH)\b)`)
 
-// part is a part of a result: blocks in the engine's format, in its memory, until free is called.
+// part is a piece of a query's result, as blocks of rows in the engine's format. data points into the engine's memory, and is valid until
+// free is called.
 type part struct {
 	data                      []byte
 	rows, readRows, readBytes uint64
 	free                      func()
 }
 
-// exception is an error that the client is told of. The connection goes on.
+// exception is an error that is sent to the client. The connection stays open.
 type exception proto.Exception
 
 func (e *exception) Error() string { return e.Message }

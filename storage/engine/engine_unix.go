@@ -22,7 +22,8 @@ import (
 //go:embed config.xml
 var configTemplate string
 
-// started is set by the first session. The engine's threads outlive it, and stay confined to its directory.
+// started is set by the first session, and never reset. The engine's threads outlive the engine and stay confined to its directory, so the
+// process cannot open another.
 var started atomic.Bool
 
 // engine is ClickHouse's engine in this process: libchdb, a shared library. It lives as long as one of its sessions is open,
@@ -191,8 +192,8 @@ func (s *session) query(sql, format string) (text string, err error) {
 	return text, err
 }
 
-// run runs a statement and passes its result on, that of a SELECT part by part as the engine makes it. Who gets a part has to
-// free it.
+// run runs a statement and passes its result to yield. The result of a SELECT comes in parts, as the engine produces it. The receiver has
+// to free each part.
 func (s *session) run(sql string, yield func(part)) error {
 	return s.engine.sandbox.do(func() error { return s.runConfined(sql, yield) })
 }
@@ -241,7 +242,8 @@ func (e *engine) part(result unsafe.Pointer) part {
 	}
 }
 
-// work never returns: the process crashes when a thread of Go ends after it has called the library.
+// work runs the sandbox's tasks on the current thread. It never returns, because the process crashes when a Go thread ends after it has
+// called the library.
 func (s *sandbox) work() {
 	for task := range s.idle {
 		task()

@@ -7,10 +7,14 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// clientFiles need no grant, and the sandbox would allow them on the engine's own files.
+// SQL from clients must not reach files outside the data, programs or other hosts. The grants in config.xml and the kernel's sandbox do
+// most of that. This file refuses the statements that neither of them stops, by looking for sequences of tokens.
+
+// clientFiles are the clauses that read or write a file. They need no grant, and the sandbox would allow them on the engine's own files.
 var clientFiles = [][]string{{"INTO", "OUTFILE"}, {"FROM", "INFILE"}}
 
-// ungranted are the plain forms of what otherwise only the sandbox stops. SQL in a computed string gets past them.
+// sandboxOnlyTokens are features that need no grant, so that only the sandbox stops them. They are refused where the sandbox is incomplete.
+// That catches only their plain forms: SQL in a computed string is not detected.
 var ungranted = [][]string{{"FILE", "("}, {"DISK", "("}, {"EMBEDDEDROCKSDB"}, {"HASCOLUMNINTABLE"}, {`\`}}
 
 // checkStatement refuses what grants cannot forbid.
@@ -24,7 +28,8 @@ func (s *Server) checkStatement(sql string) error {
 	return s.refuse(sql, ungranted, "file(), disk(), hasColumnInTable(), EmbeddedRocksDB and backslash commands are disabled")
 }
 
-// refuse returns an exception if a statement has one of the sequences of tokens. The engine's lexer tells them from strings and comments.
+// refuseTokens returns an exception with the message if a statement contains one of the sequences of tokens. It uses the engine's lexer, so
+// that the same words in a string or a comment do not count.
 func (s *Server) refuse(sql string, sequences [][]string, message string) error {
 	upper := strings.ToUpper(sql)
 	var conditions []string

@@ -14,7 +14,8 @@ var zstdDecoder = sync.OnceValues(func() (*zstd.Decoder, error) {
 	return zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true))
 })
 
-// frameReader decompresses blocks. Unlike ch-go's reader, it counts its memory and stops a frame at its declared size.
+// frameReader decompresses the blocks of rows that a client sends. Compressed data comes in frames, each with a checksum and a header.
+// Unlike ch-go's reader, frameReader counts its memory against the server's limit, and stops a frame at its declared size.
 type frameReader struct {
 	in     reader
 	buffer []byte

@@ -9,6 +9,8 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
+// These limits keep clients of the embedded ClickHouse from using up the memory of the process.
+
 const (
 	maxConnections = 1024
 	loginTimeout   = 10 * time.Second
@@ -29,7 +31,8 @@ func tooLarge(limit int) error {
 	return newException(proto.ErrLimitExceeded, "The packet is larger than the limit of "+size)
 }
 
-// memory is one connection's share of maxBufferBytes.
+// memory accounts for the buffers in which one connection receives packets. It takes their size from maxBufferBytes, which all connections
+// share.
 type memory struct {
 	all   *semaphore.Weighted
 	held  int64

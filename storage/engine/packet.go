@@ -9,9 +9,13 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// revision is that of the protocol. Both of ClickHouse's Go clients speak it, and newer clients can.
+// This file decodes the packets that a client sends in ClickHouse's native TCP protocol.
+
+// protocolRevision is the version of the protocol that the server speaks. Both of ClickHouse's Go clients use it, and newer clients can
+// fall back to it.
 const revision = int(proto.FeatureServerQueryTimeInProgress)
 
+// clientScalar is the code of a packet with the value of a scalar, which another server sends with a distributed query.
 const clientScalar proto.ClientCode = 7
 
 // packet is what a client sends.
@@ -19,7 +23,7 @@ type packet struct {
 	code  proto.ClientCode
 	query query
 	rows  int    // of the block
-	block []byte // in the engine's format; nil if it has no columns, which ends an INSERT; or the status of tables
+	block []byte // rows in the engine's format, or the answer from tablesStatus; nil for the empty block that ends an INSERT
 	err   error  // why no more packets come
 }
 
@@ -27,7 +31,7 @@ type packet struct {
 type query struct {
 	text       string
 	settings   map[string]string // literals of SQL; a parameter is a setting whose name begins with "param_"
-	compressed bool              // the blocks, in both directions
+	compressed bool              // whether blocks are compressed, in both directions
 }
 
 // packetReader reads the packets of a client.
@@ -35,9 +39,9 @@ type packetReader struct {
 	buffered   *bufio.Reader
 	memory     *memory
 	compressed *frameReader
-	blocks     io.Reader // one of the two, as the latest query demands
-	latest     []byte    // room of the latest block
-	free       []byte    // room of the one before, which nobody needs any more
+	blocks     io.Reader // buffered or compressed, as the latest query demands
+	latest     []byte    // the buffer of the latest block, which may still be in use
+	free       []byte    // the buffer of the block before, which can be reused
 }
 
 func newPacketReader(client io.Reader, memory *memory) *packetReader {
@@ -131,6 +135,7 @@ func (r *reader) tablesStatus() []byte {
 	return answer.Buf
 }
 
+// block reads a block of rows, and returns their number and the block in the engine's format. err is the packet's error so far.
 func (p *packetReader) block(err error) (int, []byte, error) {
 	r := reader{more: p.blocks, err: err, data: p.free[:0], limit: maxBlockBytes, memory: p.memory}
 	for field := r.number(); field != 0; field = r.number() { // how a distributed query has grouped the rows
@@ -147,12 +152,12 @@ func (p *packetReader) block(err error) (int, []byte, error) {
 }
 
 func (r *reader) query() query {
-	r.text() // the client's name for the query
+	r.text() // query ID
 	r.client()
 	q := query{settings: map[string]string{}}
 	r.settings("", q.settings)
 	r.text()   // secret between servers
-	r.number() // how far to go: always to the end
+	r.number() // the stage up to which to process the query; it is always run to the end
 	q.compressed = r.number() != 0
 	q.text = r.text()
 	r.settings("param_", q.settings)
@@ -162,9 +167,9 @@ func (r *reader) query() query {
 // client skips what a client tells about itself.
 func (r *reader) client() {
 	r.take(1) // kind of query
-	r.text()  // first user
-	r.text()  // first name of the query
-	r.text()  // first address
+	r.text()  // initial user
+	r.text()  // initial query ID
+	r.text()  // initial address
 	r.take(8) // time
 	// A query that another embedded engine passes on did not come by TCP.
 	overTCP := r.byte() == byte(proto.InterfaceTCP)

@@ -17,11 +17,14 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// progressInterval is how often the client of a query that has nothing to say hears that it goes on.
+// This file runs a client's query in the engine. It streams the result of a SELECT to the client, and the rows of an INSERT to the engine.
+
+// progressInterval is how often a client gets a progress packet while its query returns no rows.
 const progressInterval = 200 * time.Millisecond
 
-// These end a SELECT whose client needs no names and types of columns if there are no rows. The engine gives none then, and
-// to ask it costs as much as the query. clickhouse-go takes a result without any column for an error, and ch-go one with a wrong one.
+// For a SELECT without rows, the engine returns no names and types of columns, and asking for them costs as much as the query. A client
+// that does not need them ends its SELECT with one of these comments. With rowsOnly it gets a dummy column, because clickhouse-go treats a
+// result without columns as an error. With rowsOrNothing it gets no column, because ch-go treats a wrong column as an error.
 const (
 	rowsOnly      = "-- rows only"
 	rowsOrNothing = "-- rows or nothing"
@@ -40,8 +43,8 @@ var (
 	syncClause    = regexp.MustCompile(`(?i)\sSYNC\s*;?\s*$`)
 )
 
-// prepare returns a statement without what the embedded engine must not see at its end: a format, which is the client's business,
-// and the request to wait until dropped data are gone, for which it would wait for ever.
+// trimStatement removes two clauses from the end of a statement. FORMAT goes because the client formats the result itself. SYNC, which
+// waits until dropped data is deleted, goes because the embedded engine would wait for ever.
 func prepare(sql string) string {
 	clause := formatClause
 	if dropStatement.MatchString(sql) {
@@ -103,7 +106,7 @@ func (c *conn) run(q query) error {
 	return nil
 }
 
-// insert has the engine read what the client sends from a pipe.
+// insert runs an INSERT whose rows the client sends. The engine reads them from a pipe.
 func (c *conn) insert(table, columns, settings string) error {
 	header, err := c.insertHeader(table, columns)
 	if err != nil {
@@ -148,8 +151,8 @@ func (c *conn) insertHeader(table, columns string) ([]byte, error) {
 	return header, err
 }
 
-// relay runs a query of the engine and sends its result part by part. What an INSERT gets from the client goes to rows, which is
-// nil for other queries. When the client cancels the query, or goes away, the engine ends it.
+// relay calls run to execute a query in the engine, and sends the result to the client part by part. For an INSERT, it writes the client's
+// blocks to rows, which is nil for other queries. It cancels the query if the client asks for that or disconnects.
 func (c *conn) relay(rows io.WriteCloser, run func(yield func(part)) error) (sent proto.Profile, err error) {
 	parts := make(chan part)
 	go func() {
@@ -193,7 +196,7 @@ func (c *conn) relay(rows io.WriteCloser, run func(yield func(part)) error) (sen
 			continue
 		}
 		if rows != nil {
-			_, _ = rows.Write([]byte{1}) // The engine drops all rows when a block is not whole.
+			_, _ = rows.Write([]byte{1}) // Send an incomplete block, which makes the engine drop all rows of the INSERT.
 			rows.Close()
 			rows = nil
 		}
@@ -205,7 +208,8 @@ func (c *conn) relay(rows io.WriteCloser, run func(yield func(part)) error) (sen
 	return sent, cmp.Or(stop, err)
 }
 
-// receive gives rows of an INSERT to the engine. Any other packet has to end the query, and its error says why.
+// receive handles a packet that arrives during a query. It writes the rows of an INSERT to the engine. For any other packet, it returns the
+// error with which the query has to end.
 func (c *conn) receive(p packet, rows io.Writer) error {
 	switch {
 	case p.err != nil:
@@ -256,7 +260,8 @@ func (c *conn) describe(table string, names []string) ([]byte, error) {
 	return header.Buf, nil
 }
 
-// sendBlocks sends blocks that are in the engine's format, and before them what else is to be sent. It does not copy them.
+// sendBlocks sends the pending packets in c.out, and then blocks that are in the engine's format. It adds what the protocol needs to each
+// column, without copying the values.
 func (c *conn) sendBlocks(data []byte) error {
 	r := reader{data: data}
 	for r.pos < len(data) {
@@ -271,7 +276,7 @@ func (c *conn) sendBlocks(data []byte) error {
 		for _, column := range columns {
 			var dataType proto.Buffer
 			dataType.PutString(bareDateTime.ReplaceAllString(string(column.dataType), "DateTime('UTC')$1"))
-			dataType.PutBool(false) // The values are not packed.
+			dataType.PutBool(false) // The column has no custom serialization.
 			block = append(block, data[begin:column.typeAt], dataType.Buf)
 			begin = column.valuesAt
 		}

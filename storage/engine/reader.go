@@ -5,21 +5,21 @@ import (
 	"io"
 )
 
-// reader reads what clients send, and walks through the engine's blocks. It keeps all that it has read, and its first error,
-// after which it returns zeros.
+// reader decodes the basic types of ClickHouse's protocol, from a client's connection or from a block of the engine. It keeps all bytes
+// that it has read. It also keeps its first error, after which its methods return zero values.
 //
-// ch-go's decoders would do for clients that mean well. They make room for whatever length a client claims.
+// ch-go's decoders are not used, because they allocate whatever length a client claims.
 type reader struct {
 	data []byte
-	pos  int       // up to where data were used
-	more io.Reader // where more come from; nil when there are no more
+	pos  int       // the offset of the next byte in data
+	more io.Reader // the source of further bytes; nil if data has all
 	err  error
 
 	limit  int // of len(data), if more is set
 	memory *memory
 }
 
-// step is how much room is made before the next bytes have come.
+// growStep is how many bytes are read at a time. It limits how much is allocated for bytes that a client has only announced.
 const step = 1 << 20
 
 var errMalformed = errors.New("malformed packet")
@@ -42,6 +42,7 @@ func (r *reader) take(n int) []byte {
 	return r.data[r.pos-n : r.pos]
 }
 
+// fill appends exactly n bytes from r.more to r.data, or sets r.err.
 func (r *reader) fill(n int) {
 	if r.more == nil {
 		r.err = io.ErrUnexpectedEOF

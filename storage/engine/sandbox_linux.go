@@ -22,8 +22,9 @@ var systemFiles = []string{
 	"/etc/localtime", "/usr/share/zoneinfo", "/dev/urandom", "/proc/sys/kernel/random/uuid",
 }
 
-// threadFiles are what the engine profiles a thread with, several times for each query. If it cannot open them, its exceptions make
-// small queries a tenth slower. One rule for all threads would expose the environment and memory of the process.
+// threadFiles are the files from which the engine reads a thread's statistics, several times for each query. If it cannot open them, the
+// resulting exceptions make small queries a tenth slower. They are allowed thread by thread, because one rule for all threads would expose
+// the environment and the memory of the process.
 var threadFiles = []string{"/proc/thread-self/schedstat", "/proc/thread-self/stat", "/proc/thread-self/io"}
 
 // sandbox runs functions on threads that the kernel confines: Landlock to one directory, seccomp to no sockets and no programs.
@@ -49,13 +50,13 @@ func newSandbox(config Config) (*sandbox, error) {
 	if len(config.Shards) == 0 {
 		denied = append(denied, unix.SYS_SOCKET)
 	}
-	// A kernel that has filters complains about the nil pointer.
+	// Test for seccomp without installing a filter: a kernel that supports filters rejects the nil pointer with EFAULT.
 	if err := unix.Prctl(unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, 0, 0, 0); errors.Is(err, unix.EFAULT) {
 		s.filter = denyCalls(denied)
 	} else {
 		s.missing = errors.New("seccomp is not available, so SQL can connect to other hosts")
 	}
-	// Version 1 forbids all renames between directories, which the engine needs.
+	// Version 1 of Landlock forbids all renames between directories, which the engine needs.
 	version, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, 0, 0, unix.LANDLOCK_CREATE_RULESET_VERSION)
 	if errno != 0 || version < 2 || config.NoLandlock {
 		s.missing = errors.Join(s.missing, errors.New("this kernel lacks Landlock (Linux 5.19 or newer), so SQL can read and write this user's files"))

@@ -51,12 +51,12 @@ type Server struct {
 	config Config
 	engine *engine
 	hello  proto.ServerHello
-	remove string // the temporary directory
+	remove string // the directory to remove at the end, if Config.Directory was empty
 
 	admin      *session // cancels queries, and keeps the engine alive when no client is there
 	adminMu    sync.Mutex
-	connection atomic.Uint64 // number of the newest one
-	changes    atomic.Uint64 // statements that may have changed a table
+	connection atomic.Uint64 // the number of the newest connection
+	changes    atomic.Uint64 // counts the statements that may have changed a table
 
 	connections, buffers *semaphore.Weighted
 	opening              chan struct{} // has a value while a connection opens its session

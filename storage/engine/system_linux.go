@@ -32,18 +32,19 @@ func createConfig(config Config) (*os.File, error) {
 	return file, nil
 }
 
-// enlarge makes a pipe hold a megabyte, so that its ends seldom wait for each other.
+// enlarge makes a pipe hold a megabyte, so that its reader and its writer seldom wait for each other.
 func enlarge(pipe *os.File) {
 	_, _ = unix.FcntlInt(pipe.Fd(), unix.F_SETPIPE_SZ, 1<<20)
 }
 
-// preferQueries lowers the priority of the threads that merge parts, as a large merge takes a core for minutes. The engine starts
-// them when it needs them, and its own setting for this needs CAP_SYS_NICE. Views keep theirs, or usage falls behind during a sweep.
+// preferQueries lowers the priority of the engine's threads that merge parts, because a large merge takes a core for minutes. It looks for
+// such threads every ten seconds, because the engine starts them when it needs them. The engine's own setting for this needs CAP_SYS_NICE.
+// The threads that refresh views keep their priority, or usage would fall behind while all services are evaluated.
 func preferQueries() (stop func()) {
 	const nice = 5 // a third of the time of other threads
 	ctx, stop := context.WithCancel(context.Background())
 	go wait.UntilWithContext(ctx, func(context.Context) {
-		own, err := unix.Getpriority(unix.PRIO_PROCESS, os.Getpid()) // 20 less the nice value
+		own, err := unix.Getpriority(unix.PRIO_PROCESS, os.Getpid()) // returns 20 minus the nice value
 		threads, _ := os.ReadDir("/proc/self/task")
 		for _, thread := range threads {
 			name, _ := os.ReadFile("/proc/self/task/" + thread.Name() + "/comm")

@@ -23,7 +23,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// A backup is a gzipped tar archive of a manifest and then the engine's directory. Every later release has to restore it.
+// This file writes a backup of the embedded ClickHouse (the engine) while it runs. A backup is a gzipped tar archive with a manifest,
+// followed by the files of the engine's directory. Every later release of Tidemark has to be able to restore it.
 const (
 	format       = 1
 	manifestName = "tidemark-backup.json"
@@ -41,8 +42,8 @@ type Manifest struct {
 	Tidemark string    `json:"tidemark"`
 	Engine   string    `json:"engine"`
 	Schema   int       `json:"schema"`
-	Entries  int       `json:"entries"` // that follow
-	Bytes    int64     `json:"bytes"`   // in them
+	Entries  int       `json:"entries"` // the number of entries after the manifest
+	Bytes    int64     `json:"bytes"`   // their total size
 }
 
 // Snapshot is the engine's data at one time. Its parts are hard links, so merges free no disk space until it is closed.
@@ -95,7 +96,8 @@ func (s *Snapshot) Close() {
 	s.lock.Close()
 }
 
-// removeSnapshots also removes those of killed backups. The caller holds the lock of the engine's directory.
+// removeSnapshots deletes all snapshots in the engine's directory, including those left by a backup that was killed. The caller must hold
+// the lock of that directory.
 func removeSnapshots(engine string) {
 	names, _ := fs.Glob(os.DirFS(engine), "shadow/"+snapshotPrefix+"*")
 	for _, name := range names {
@@ -166,7 +168,8 @@ func (s *Snapshot) addTable(ctx context.Context, db *clickhouse.DB, table clickh
 	if !table.HasParts() {
 		return nil
 	}
-	// An empty table leaves no parts, so only the engine's counter shows that this is its directory, and not a copy on another machine.
+	// The server might run on another machine, and this directory might be only a copy of its own. Freezing an empty table creates no files
+	// that would show that, so check that the engine's counter of snapshots changes here.
 	before, _ := s.root.ReadFile(freezeCounter)
 	if err := db.Freeze(ctx, table, name); err != nil {
 		return err

@@ -102,7 +102,8 @@ func (c *Claim) Release() {
 	c.lock.Close()
 }
 
-// Activate puts a staged restore in place, if there is one. It returns the data directory that now has the old data, if there was any.
+// Activate replaces the engine's data with a staged restore, if there is one. It returns the directory to which it has moved the old data,
+// if there was any.
 func (c *Claim) Activate() (replaced Dir, err error) {
 	d := c.dir
 	if !d.HasStaged() {

@@ -71,10 +71,11 @@ func (c *Claim) WithdrawPassword() {
 	}
 }
 
-// PasswordFor returns the directory's password if a connection leads to the engine that takes it, and otherwise "".
+// PasswordFor returns the directory's password if a connection leads to the engine that runs on this directory, and otherwise "".
 //
-// The announced address outlasts a crash, and another user may listen there by now. So it counts only while the password's file is
-// locked. It is compared with the connection's peer, because a name such as localhost stands for several addresses.
+// The file with the engine's address remains after a crash, and another user may listen at that address by now. So the address is trusted
+// only while the password's file is locked. It is compared with the connection's peer, because a name such as localhost stands for several
+// addresses.
 func (d Dir) PasswordFor(peer net.Addr) string {
 	file, err := os.Open(d.PasswordFile())
 	if err != nil {

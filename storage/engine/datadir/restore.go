@@ -22,11 +22,14 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// A restore has two steps, because the embedded ClickHouse (the engine) may be running. Stage unpacks and verifies the backup next to the
+// engine's directory. Claim.Activate swaps the directories once the engine is not in use.
+
 // spareBytes stay free for a server that writes to the same disk.
 const spareBytes = 64 << 20
 
-// newestEngine is the release of ClickHouse that this build comes with. It may not read the parts of a later one. The tests of backups
-// fail if the engine is upgraded without it.
+// newestEngine is the version of ClickHouse that this build comes with, which may be unable to read the files of a later version. The tests
+// of backups fail if the engine is upgraded and this value is not.
 var newestEngine = []int{26, 5}
 
 var databaseDir = regexp.MustCompile(`store/[0-9a-f]{3}/[0-9a-f-]{36}$`)
@@ -98,8 +101,8 @@ func (d Dir) Stage(b *Backup) error {
 	return rename(unpacked, d.staged())
 }
 
-// recordRestore adds the present time to the unpacked files of an engine, from which the server learns that its sizes may be outdated.
-// It replaces the time of an earlier restore, which a backup may have.
+// recordRestore writes the present time into the unpacked files of an engine. From that, Tidemark's server learns that the stored sizes may
+// be outdated. It replaces the time of an earlier restore, which the backup may contain.
 func recordRestore(engine string) error {
 	functions := filepath.Join(engine, functionsDir)
 	if err := os.MkdirAll(functions, 0o700); err != nil {

@@ -19,15 +19,27 @@ func cache(h *recommender.History, bytes int64) {
 }
 
 // newDatabase returns a StatefulSet of three replicas that has used the same for 8 days, and has no memory setting. Amounts are in MiB.
-// Its limit falls with its request, as that of a Guaranteed pod does, because that is where a scale-down can hurt.
+// Its pods are Guaranteed, so the limit falls with the request. That is where a scale-down can hurt most.
 func newDatabase(limit, resident, cached int64) *container {
 	c := newContainer(limit, limit)
 	c.History = *steady(size.Size{CPUMillis: 100, MemoryBytes: limit * mib, Replicas: 3}, 80, resident*mib)
-	c.policy.Limits = recommender.LimitsRatio
-	c.Limits = size.Limits{Known: true, MemoryBytes: limit * mib}
+	c.Limits = size.Limits{Known: true, CPUMillis: 100, MemoryBytes: limit * mib}
 	c.Changes[0].Limits, c.Pods = c.Limits, recommender.Pods{Known: true, Stateful: true, StatedSetting: "none"}
 	cache(&c.History, cached*mib)
 	return c
+}
+
+// newBurstableDatabase is newDatabase without a CPU limit. A scale-down then leaves its memory limit alone.
+func newBurstableDatabase(limit, resident, cached int64) *container {
+	c := newDatabase(limit, resident, cached)
+	c.Limits.CPUMillis, c.Changes[0].Limits.CPUMillis = 0, 0
+	return c
+}
+
+// setCPU says what a database has always had as its CPU request and limit.
+func (c *container) setCPU(millis int64) {
+	c.Current.CPUMillis, c.Limits.CPUMillis = millis, millis
+	c.Changes[0].Size, c.Changes[0].Limits = c.Current, c.Limits
 }
 
 // idle lets time pass in which the usage stays as it was.
@@ -341,6 +353,30 @@ func TestTroubleOnProbationBringsTheSizeBack(t *testing.T) {
 	}
 }
 
+// A lower request under the same limit can cause an eviction, but no OOM kill.
+func TestBurstableDatabaseKeepsItsLimitAndGetsItsRequestBackAfterAnEviction(t *testing.T) {
+	for name, test := range map[string]struct {
+		happens        func(*container)
+		request, limit int64
+	}{
+		"nothing": {func(*container) {}, 640, 4096},
+		// A limit that is above its request stays so, by at least one step.
+		"eviction": {func(c *container) { c.addTrouble(recommender.TroubleEviction, "", 700*mib) }, 4096, 4096 + 64},
+		// The limit becomes 1.2 times the one that it hit, and the request rises by the same factor. Both are rounded up.
+		"kill": {(*container).kill, 832, 4928},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newBurstableDatabase(4096, 512, 0)
+			require.EqualValues(t, 4096, c.apply())
+			require.Equal(t, 640*mib, c.Current.MemoryBytes, "the peak plus 15 %, rounded up")
+			c.idle(20 * time.Hour)
+			test.happens(c)
+			d := c.decide()
+			require.Equal(t, []int64{test.request, test.limit}, []int64{d.Target.MemoryBytes / mib, d.TargetLimits.MemoryBytes / mib}, reasons(d))
+		})
+	}
+}
+
 func TestProbationLastsUntilAReplicaHasStartedAndRunForADay(t *testing.T) {
 	for name, test := range map[string]struct {
 		starts   []time.Duration // after the scale-down
@@ -419,8 +455,8 @@ func TestDirectReadsNameTheSettingAndKeepMemory(t *testing.T) {
 
 func TestWhatTheSourceOfUsageLacksCountsBesideTheLabels(t *testing.T) {
 	c := newDatabase(4096, 512, 2560)
-	c.Pods.Stateful, c.Current.CPUMillis, c.Limits.CPUMillis = false, 2000, 2000
-	c.Changes[0].Size, c.Changes[0].Limits = c.Current, c.Limits
+	c.setCPU(2000)
+	c.Pods.Stateful = false
 	require.Equal(t, "100m CPU, 640Mi, 3 replicas", c.decide().Target.String())
 	c.addTrouble(recommender.TroubleSharedUnknown, "", 0)
 	c.addTrouble(recommender.TroubleThrottlingUnknown, "", 0)
@@ -441,8 +477,8 @@ func TestOldCrashLoopIsNotBlamedOnAScaleDown(t *testing.T) {
 
 func TestThrottlingOnProbationBringsTheCPULimitBack(t *testing.T) {
 	c := newDatabase(640, 512, 0)
-	c.Current.CPUMillis, c.Limits.CPUMillis, c.Pods.SlowCPUResize = 4000, 4000, true
-	c.Changes[0].Size, c.Changes[0].Limits = c.Current, c.Limits
+	c.setCPU(4000)
+	c.Pods.SlowCPUResize = true
 	throttle(&c.History, 0, 0)
 	cpu := func() int64 { c.apply(); return c.Limits.CPUMillis }
 	require.EqualValues(t, 100, cpu())

@@ -35,7 +35,6 @@ func (r runtimeOf) report(c *container, heap int64) {
 func (r runtimeOf) newService(limit, heap, resident int64) *container {
 	c := newDatabase(limit, resident, 0)
 	c.Pods = recommender.Pods{Known: true}
-	c.Limits.CPUMillis, c.Changes[0].Limits.CPUMillis = c.Current.CPUMillis, c.Current.CPUMillis
 	r.report(c, heap)
 	return c
 }

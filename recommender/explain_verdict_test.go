@@ -148,7 +148,7 @@ func TestSummaryNamesWhatHoldsAChangeBack(t *testing.T) {
 func TestEndOfASurgeIsItsOwnCause(t *testing.T) {
 	for before, want := range map[recommender.CPU]string{
 		cpu(1000, 1000): `^Lowering CPU from .* to 1 core, because the surge is over\.$`,
-		cpu(1000, 1500): `^Lowering the CPU limit from .* to 1.5 cores, because the surge is over\.$`,
+		cpu(900, 1500):  `^Lowering the CPU limit from .* to 1.5 cores, because the surge is over\.$`,
 	} {
 		p := newLoadedPod(t, "balanced", before.RequestMillis, before.LimitMillis)
 		p.run(5*time.Minute, 3000)

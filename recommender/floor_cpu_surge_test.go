@@ -17,7 +17,8 @@ import (
 
 const sampleTime = 30 * time.Second
 
-// loadedPod is a pod with a source and an agent. It has used 800m for 8 days.
+// loadedPod is a pod with a source and an agent. It has used 800m for 8 days. If it can use more than it requests, it needs only
+// 850m, so a request of one core is scaled down, and one of 900m stays.
 type loadedPod struct {
 	container
 	detector recommender.CPUDetector
@@ -36,7 +37,6 @@ func cpu(request, limit int64) recommender.CPU {
 
 func newLoadedPod(t require.TestingT, rule string, request, limit int64) *loadedPod {
 	p := &loadedPod{container: container{policy: *shipped(t, rule)}}
-	p.policy.MinChange.Down = 0.2 // One core is close enough to its need.
 	p.History = *steady(size.Size{CPUMillis: request, MemoryBytes: gib, Replicas: 1}, 800, gib*85/100)
 	p.Limits = size.Limits{Known: true, CPUMillis: limit, MemoryBytes: gib}
 	p.Changes[0].Limits, p.Pods.Known = p.Limits, true
@@ -107,9 +107,9 @@ func TestSurgeIsAnsweredInAMinuteAndGivenBack(t *testing.T) {
 		"live":              {"{live: {cpu_headroom: 0%}}", cpu(1000, 1000), cpu(4000, 4000), nil},
 		"a tight size":      {"balanced", cpu(900, 900), cpu(3600, 3600), nil},
 		"an odd size":       {"balanced", cpu(1013, 1013), cpu(4100, 4100), nil},
-		"a higher limit":    {"balanced", cpu(1000, 1500), cpu(1000, 6000), nil},
-		"a ratio":           {"balanced", cpu(1000, 1333), cpu(4000, 5332), func(p *loadedPod) { p.policy.Limits = recommender.LimitsRatio }},
-		"a busy neighbour":  {"balanced", cpu(1000, 0), cpu(4000, 0), func(p *loadedPod) { p.isStarved = true }},
+		"a higher limit":    {"balanced", cpu(900, 1500), cpu(900, 6000), nil},
+		"a ratio":           {"balanced", cpu(900, 1333), cpu(3600, 5332), func(p *loadedPod) { p.policy.Limits = recommender.LimitsRatio }},
+		"a busy neighbour":  {"balanced", cpu(900, 0), cpu(3600, 0), func(p *loadedPod) { p.isStarved = true }},
 		"no pods":           {"balanced", cpu(1000, 1000), cpu(4000, 4000), func(p *loadedPod) { p.Pods.Known = false }},
 		"a sidecar":         {"balanced", cpu(1000, 1000), cpu(4000, 4000), func(p *loadedPod) { p.policy = *policy.Default().ForSidecar("a/b", "proxy", nil) }},
 		"a new service":     {"lean", cpu(1000, 1000), cpu(4000, 4000), func(p *loadedPod) { p.Usage = p.Since(noon.Add(-12 * time.Hour)) }},
@@ -172,12 +172,12 @@ func TestSaturationBringsTheOwnersSizeForTenMinutes(t *testing.T) {
 }
 
 func TestThrottlingAtLowUsageDoublesTheLimitForADay(t *testing.T) {
-	p := newLoadedPod(t, "balanced", 1000, 1500)
+	p := newLoadedPod(t, "balanced", 900, 1500)
 	p.burst = 2500
-	require.Equal(t, cpu(1000, 3000), p.run(20*time.Minute, 800))
+	require.Equal(t, cpu(900, 3000), p.run(20*time.Minute, 800))
 	p.burst = 0
-	require.Equal(t, cpu(1000, 3000), p.run(23*time.Hour, 800))
-	require.Equal(t, cpu(1000, 1500), p.run(time.Hour, 800))
+	require.Equal(t, cpu(900, 3000), p.run(23*time.Hour, 800))
+	require.Equal(t, cpu(900, 1500), p.run(time.Hour, 800))
 	require.Empty(t, p.Trouble)
 }
 
@@ -344,8 +344,8 @@ func TestBoostedStartNeedsNoFloor(t *testing.T) {
 
 func TestAnyLoadLeavesTheLastingSizeAndStaysUnderTheCap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		p := newLoadedPod(t, "balanced", 1000, rapid.SampledFrom([]int64{1000, 1500}).Draw(t, "limit"))
-		before := p.cpu()
+		before := rapid.SampledFrom([]recommender.CPU{cpu(1000, 1000), cpu(900, 1500)}).Draw(t, "CPU")
+		p := newLoadedPod(t, "balanced", before.RequestMillis, before.LimitMillis)
 		for range 6 {
 			p.isStarved = before.LimitMillis > 1000 && rapid.Bool().Draw(t, "starved")
 			has := p.run(time.Duration(rapid.IntRange(1, 16).Draw(t, "samples"))*sampleTime, rapid.Int64Range(1, 20_000).Draw(t, "demand"))

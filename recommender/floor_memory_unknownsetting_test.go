@@ -34,7 +34,7 @@ func TestMemoryLimitStaysWhileTheSettingIsUnknown(t *testing.T) {
 		"outside Kubernetes":          {changes{func(c *container) { c.Pods.Known = false }}, 1216, ""},
 		"the engine has no maximum":   {changes{reports(setting{FromEngine: true})}, 1216, ""},
 		"its spec says so":            {changes{reports(setting{Mode: "fixed"})}, 1216, ""},
-		"a limit that stays":          {changes{keepsLimits, func(c *container) { c.Limits.MemoryBytes *= 2 }}, 1216, ""},
+		"a limit that stays":          {changes{func(c *container) { c.Limits.MemoryBytes *= 2 }}, 1216, ""},
 		"a sidecar of a database":     {changes{sidecar, annotated("4Gi")}, 1216, ""},
 		"a sidecar with an engine":    {changes{sidecar, func(c *container) { c.Pods.Engine = "Redis" }}, 8192, "until its policy has memory_setting"},
 

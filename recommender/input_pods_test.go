@@ -11,8 +11,7 @@ import (
 // withCores returns a Guaranteed database that uses some of its cores.
 func withCores(has, uses int64) *container {
 	c := newDatabase(1216, 1024, 0)
-	c.Current.CPUMillis, c.Limits.CPUMillis = has, has
-	c.Changes[0].Size, c.Changes[0].Limits = c.Current, c.Limits
+	c.setCPU(has)
 	for i := range c.Usage {
 		c.Usage[i].CPUMillis, c.Usage[i].CPUTotalMillis, c.Usage[i].ThrottlingKnown = uses, 3*uses, true
 	}

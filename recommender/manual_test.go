@@ -86,7 +86,7 @@ func manualCases() map[string]manualCase {
 		"Memory was used": {10 * gib, slot, uses(10 * gib)},
 		"The peak passes": {7 * gib, slot, func(c *container) {
 			uses(7 * gib)(c)
-			c.policy.Rule, c.policy.Limits, c.Current.MemoryBytes = rules["burstable"], recommender.LimitsKeep, 4*gib
+			c.policy.Rule, c.Current.MemoryBytes = rules["burstable"], 4*gib
 		}},
 		"A [page cache]":             {5 * gib, slot, func(c *container) { cache(&c.History, 3*gib) }},
 		"The policy [probes]":        {8 * gib, 0, func(c *container) { cache(&c.History, 6*gib); c.policy.PageCache = "probe" }},

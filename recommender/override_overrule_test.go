@@ -43,7 +43,7 @@ func TestNoSettingOfATeamLimitsAPin(t *testing.T) {
 
 func TestPinOverrulesATeamsModeOnlyForItselfAndItsWayBack(t *testing.T) {
 	c := newDatabase(4096, 100, 0)
-	c.Current.CPUMillis, c.Changes[0].Size.CPUMillis = 4000, 4000
+	c.setCPU(4000)
 	before := c.Current
 	inMode(recommender.ModeOff)(c.setByTeam())
 	c.pin(recommender.Pin{Size: memoryOf(2048), AtLeast: true}, time.Hour)
@@ -66,7 +66,7 @@ func TestPodsThatHaveReturnedToTheirManifestUnderOffStayThere(t *testing.T) {
 	c.pin(recommender.Pin{Size: memoryOf(16384)}, time.Hour)
 	c.follow()
 	c.idle(2 * time.Hour)
-	c.resize(has(0.1, 8, 3), size.Limits{Known: true, MemoryBytes: 8 * gib}, recommender.OriginTemplate)
+	c.resize(has(0.1, 8, 3), size.Limits{Known: true, CPUMillis: 100, MemoryBytes: 8 * gib}, recommender.OriginTemplate)
 	require.False(t, c.isDue())
 }
 
@@ -97,7 +97,7 @@ func TestModeIsNamedOnceWithItsAuthor(t *testing.T) {
 		"its team's settings give it the mode up-only": {recommender.ModeObserveOnly, recommender.ModeUpOnly},
 	} {
 		c := newDatabase(4096, 100, 0)
-		c.Current.CPUMillis, c.Changes[0].Size.CPUMillis = 4000, 4000
+		c.setCPU(4000)
 		inMode(modes[0])(&c.policy)
 		inMode(modes[1])(c.setByTeam())
 		d := c.decide()

@@ -86,7 +86,7 @@ func TestOnlyAPinsScaleDownSkipsTheBrake(t *testing.T) {
 	d := c.decide()
 	require.False(t, d.NeedsBrake())
 
-	c.Current.CPUMillis, c.Changes[0].Size.CPUMillis = 4000, 4000
+	c.setCPU(4000)
 	d = c.decide()
 	require.True(t, d.NeedsBrake())
 	d.Brake(&c.policy, recommender.Reason{Code: "BRAKE"})
@@ -98,7 +98,7 @@ func TestPinTakesBackNoRescueAndNoResizeByHand(t *testing.T) {
 	for name, happens := range map[string]func(*container){
 		"kill": signs["kill"], "refusal": signs["refusal"], "near the limit": signs["near the limit"], "thrashing": signs["thrashing"],
 		"by hand": func(c *container) {
-			c.resize(has(0.1, 9, 3), size.Limits{Known: true, MemoryBytes: 9 * gib}, recommender.OriginOwner)
+			c.resize(has(0.1, 9, 3), size.Limits{Known: true, CPUMillis: 100, MemoryBytes: 9 * gib}, recommender.OriginOwner)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -140,7 +140,7 @@ func TestRescueOfAPinnedScaleDownIsNotTakenBack(t *testing.T) {
 func TestPinKeepsNoOrdinaryRaise(t *testing.T) {
 	c := newDatabase(4096, 2048, 0)
 	c.pin(recommender.Pin{Size: memoryOf(4096)}, 0)
-	c.resize(has(0.1, 6, 3), size.Limits{Known: true, MemoryBytes: 6 * gib}, "") // pending when the pin began
+	c.resize(has(0.1, 6, 3), size.Limits{Known: true, CPUMillis: 100, MemoryBytes: 6 * gib}, "") // pending when the pin began
 	c.Changes[len(c.Changes)-1].MemoryCause = "NEEDS_MORE_MEMORY"
 	require.EqualValues(t, 4096, c.applyWithCause())
 	c.idle(time.Hour)
@@ -160,7 +160,7 @@ func TestPinKeepsNoOrdinaryRaise(t *testing.T) {
 
 func TestPinOfOneResourceLeavesTheOtherItsWaits(t *testing.T) {
 	c := newDatabase(16384, 2048, 0)
-	c.Current.CPUMillis, c.Changes[0].Size.CPUMillis = 2000, 2000
+	c.setCPU(2000)
 	c.policy.Catalogue = []size.Size{pair(2, 4), pair(2, 16), pair(4, 32)}
 	c.pin(recommender.Pin{Size: has(2, 0, 0)}, 0)
 	d := c.decide()

@@ -41,7 +41,7 @@ func TestLimitThatAPersonRaisesDuringAPlanStaysAndTheRequestComesBack(t *testing
 	c.Limits.MemoryBytes, c.Changes[0].Limits.MemoryBytes = 6*gib, 6*gib
 	c.pin(recommender.Pin{Size: memoryOf(16384), AtLeast: true}, time.Hour)
 	c.follow()
-	c.resizeByHand(c.Current, size.Limits{Known: true, MemoryBytes: 40 * gib})
+	c.resizeByHand(c.Current, size.Limits{Known: true, CPUMillis: 100, MemoryBytes: 40 * gib})
 	c.idle(time.Hour)
 	d := c.follow()
 	require.Equal(t, []int64{4 * gib, 40 * gib}, []int64{d.Target.MemoryBytes, d.TargetLimits.MemoryBytes})
@@ -224,7 +224,7 @@ func TestUnforcedPinNeverGoesBelowAFloorThatWouldHaveRefusedIt(t *testing.T) {
 func TestPinThatBeginsLaterIsCheckedAgain(t *testing.T) {
 	c := newDatabase(4096, 1024, 0)
 	c.Pins = []recommender.Pin{{Size: memoryOf(4096), Start: c.Now.Add(time.Minute)}}
-	c.resize(has(0.1, 16, 3), size.Limits{Known: true, MemoryBytes: 16 * gib}, recommender.OriginOwner)
+	c.resize(has(0.1, 16, 3), size.Limits{Known: true, CPUMillis: 100, MemoryBytes: 16 * gib}, recommender.OriginOwner)
 	c.report(recommender.Setting{Mode: "fixed", Bytes: 12 * gib})
 	c.wait(time.Minute)
 	d := c.decide()
@@ -253,8 +253,7 @@ func (c *container) isDue() bool {
 }
 
 func TestLimitComesBackToAServiceThatWasShortUnderAPin(t *testing.T) {
-	c := newDatabase(4096, 100, 0)
-	c.policy.Limits = recommender.LimitsKeep
+	c := newBurstableDatabase(4096, 100, 0)
 	c.Current.MemoryBytes, c.Changes[0].Size.MemoryBytes = 2*gib, 2*gib
 	c.pin(recommender.Pin{Size: memoryOf(1024), Limits: size.Limits{MemoryBytes: 2 * gib}}, time.Hour)
 	require.Equal(t, 2*gib, c.follow().TargetLimits.MemoryBytes)

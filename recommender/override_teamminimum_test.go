@@ -148,7 +148,7 @@ func TestMinimumGoesUnderEveryProfile(t *testing.T) {
 			for _, r := range []size.Resource{size.CPU, size.Memory} {
 				t.Run(fmt.Sprint(profile, "/", limitFactor, "/", r), func(t *testing.T) {
 					c := newRedis()
-					c.Current.CPUMillis, c.policy.Rule = 500, policy.Profile(profile)
+					c.Current.CPUMillis, c.Limits.CPUMillis, c.policy.Rule = 500, 0, policy.Profile(profile)
 					c.Limits.Set(r, limitFactor*c.Current.Get(r))
 					c.Changes[0].Size, c.Changes[0].Limits = c.Current, c.Limits
 					inMode(recommender.ModeUpOnly)(&c.policy)

@@ -256,7 +256,7 @@ func TestRaiseByHandDuringASurgeHasOneAuthor(t *testing.T) {
 }
 
 func TestRaiseThatNoTargetExplainsStaysFor8Days(t *testing.T) {
-	c := newDatabase(4096, 2600, 0)
+	c := newBurstableDatabase(4096, 2600, 0)
 	c.resizeByHand(has(0.1, 6, 3), size.Limits{Known: true, MemoryBytes: 6 * gib})
 	require.Equal(t, recommender.AuthorPerson, c.lastAuthor(size.Memory))
 	require.Equal(t, recommender.AuthorNone, c.lastAuthor(size.CPU))
@@ -268,11 +268,13 @@ func TestRaiseThatNoTargetExplainsStaysFor8Days(t *testing.T) {
 
 func TestUndoLeavesWhatAPersonHasChangedSince(t *testing.T) {
 	for name, happens := range map[string]func(*container){
-		"a higher limit": func(c *container) { c.resizeByHand(c.Current, size.Limits{Known: true, MemoryBytes: 32 * gib}) },
-		"no limit":       func(c *container) { c.resizeByHand(c.Current, size.Limits{Known: true}) },
+		"a higher limit": func(c *container) {
+			c.resizeByHand(c.Current, size.Limits{Known: true, CPUMillis: 100, MemoryBytes: 32 * gib})
+		},
+		"no limit": func(c *container) { c.resizeByHand(c.Current, size.Limits{Known: true, CPUMillis: 100}) },
 		"a new service": func(c *container) {
 			c.resizeByHand(size.Size{}, size.Limits{})
-			c.resizeByHand(has(0.1, 32, 3), size.Limits{Known: true, MemoryBytes: 32 * gib})
+			c.resizeByHand(has(0.1, 32, 3), size.Limits{Known: true, CPUMillis: 100, MemoryBytes: 32 * gib})
 		},
 		"a pin": func(c *container) {
 			c.pin(recommender.Pin{Size: memoryOf(16384), AtLeast: true}, day)

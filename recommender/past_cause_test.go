@@ -117,8 +117,6 @@ type capsCase struct {
 	withoutKill, all float64
 }
 
-func keepsLimits(c *container) { c.policy.Limits = recommender.LimitsKeep }
-
 func checkCaps(t *testing.T, cases map[string]capsCase) {
 	t.Helper()
 	for name, test := range cases {
@@ -217,7 +215,7 @@ func TestCapsOnMemoryFollowTheSignalsIfNoCauseIsStored(t *testing.T) {
 		"a setting of a larger replica": {story{reportsSettingAt(8, 16*gib), gets(10)}, 0, 80},
 		"high usage without a limit":    {story{hasNoLimit, peaks(5), gets(7)}, 0, 56},
 		"a limit that keeps its ratio":  {story{requestsHalf, keepsRatio, peaks(2.2), growsByHalf}, 0, 32},
-		"a limit that does not":         {story{keepsLimits, requestsHalf, peaks(2.2), growsByHalf}, 0, 48},
+		"a limit that does not":         {story{requestsHalf, peaks(2.2), growsByHalf}, 0, 48},
 		"a setting that fits":           {story{reportsSetting(4), gets(5)}, 0, 40},
 		"the way back":                  {story{isKilled, gets(12), passes(9 * day), gets(6), later, gets(10), passes(day), gets(6)}, 12, 48},
 	})

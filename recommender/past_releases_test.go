@@ -194,7 +194,7 @@ func TestRollbackWhosePodsGetOnlyAPartOfTheRaiseEndsItToo(t *testing.T) {
 	c.leak((*container).applyWithCause)
 	c.run("b", "a")
 	c.wait(time.Minute)
-	c.resize(size.Size{CPUMillis: c.Current.CPUMillis, MemoryBytes: 3 * gib, Replicas: c.Current.Replicas}, size.Limits{Known: true, MemoryBytes: 3 * gib}, "")
+	c.resize(size.Size{CPUMillis: c.Current.CPUMillis, MemoryBytes: 3 * gib, Replicas: c.Current.Replicas}, size.Limits{Known: true, CPUMillis: 100, MemoryBytes: 3 * gib}, "")
 	c.run("a")
 	require.Equal(t, gib, c.decide().Target.MemoryBytes)
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func TestScaleDownGivesTheUsageBeforeItsFloor(t *testing.T) {
-	d := newDatabase(4096, 900, 500).decide()
+	d := newBurstableDatabase(4096, 900, 500).decide()
 	require.Equal(t, []string{reason.NeedsLessMemory, reason.PageCache}, reasonCodes(d), reasons(d))
 	assert.Contains(t, d.Reasons[0].Message, "it used at most 900 MiB")
 }
@@ -27,7 +27,7 @@ func TestKillDecidesAfterItsRescue(t *testing.T) {
 }
 
 func TestWhatHoldsARescueIsTheFirstReason(t *testing.T) {
-	c := newDatabase(8192, 7000, 0)
+	c := newBurstableDatabase(8192, 7000, 0)
 	c.Current.CPUMillis, c.Changes[0].Size.CPUMillis = 4000, 4000
 	c.policy.Modes = recommender.Modes{CPU: recommender.ModeOff, Memory: recommender.ModeObserveOnly}
 	c.kill()
@@ -49,8 +49,7 @@ func TestTinyServiceIsRaisedNoFurtherThanItNeeds(t *testing.T) {
 }
 
 func TestUnknownSettingKeepsARequestThatAnOperatorComparesWithIt(t *testing.T) {
-	c := newDatabase(4096, 600, 0)
-	keepsLimits(c)
+	c := newBurstableDatabase(4096, 600, 0)
 	c.Limits.MemoryBytes, c.Changes[0].Limits.MemoryBytes, c.Pods.StatedSetting = 8*gib, 8*gib, ""
 	require.Less(t, c.decide().Recommended.MemoryBytes, gib, "the limit protects the engine")
 

@@ -87,6 +87,17 @@ linters:
           files: ["**/clients/kubernetes/internal/room/**", "**/clients/kubernetes/internal/note/**"]
           deny:
             - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner, desc: planner builds on room and room on pods}
+        # The checks of the simulation's guarantees, the files with what they call, and the simulated cluster.
+        judge:
+          files:
+            - "**/internal/simulation/{goals,guarantees,harm,leaves,reports,rescued,rights,rollouts,settles}_test.go"
+            - "**/internal/simulation/{mechanisms,policies,sequence,workloads,world}_test.go"
+            - "**/internal/testenv/simcluster/**"
+          deny:
+            - {pkg: github.com/tidemark-project/tidemark/clients/agent, desc: a fault in the agent's code must not blind its judge}
+            - {pkg: github.com/tidemark-project/tidemark/clients/kubernetes, desc: a fault in the agent's code must not blind its judge}
+            - {pkg: github.com/tidemark-project/tidemark/internal/kube, desc: a fault in the agent's code must not blind its judge}
+            - {pkg: github.com/tidemark-project/tidemark/internal/model, desc: a fault in the agent's code must not blind its judge}
         server:
           files: ["**/server/**"]
           deny:

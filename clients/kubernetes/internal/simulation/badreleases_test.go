@@ -11,8 +11,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/model"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
@@ -50,7 +48,7 @@ var badReleaseScenarios = map[string]scenario{
 	"leak-that-reaches-the-cap": {defaultPolicy, func(w *world) error {
 		web := w.installOnLargeNodes(1, deployment("web", 2, burstable))
 		w.releaseLeak(web, leaksAtStart)
-		return w.expectWithin(2*time.Minute, "the recommendation says so", func() bool { return model.HasReason(w.recommendation(web), reason.OOMCap) })
+		return w.expectWithin(2*time.Minute, "the recommendation says so", func() bool { return hasReason(w.recommendation(web), reason.OOMCap) })
 	}},
 	"leak-that-is-fixed-without-a-rollback": {defaultPolicy, func(w *world) error {
 		web := w.installOnLargeNodes(1, deployment("web", 3, half))
@@ -58,7 +56,7 @@ var badReleaseScenarios = map[string]scenario{
 		w.releaseLeak(web, leaksAtStart)
 		w.commitImage(web, fixedImage)
 		return cmp.Or(w.expectWithin(5*time.Minute, "the fix rolls out", func() bool { return w.isRolledOut(web) }),
-			expect(!model.HasReason(w.recommendation(web), reason.RolledBack), "that is no rollback"))
+			expect(!hasReason(w.recommendation(web), reason.RolledBack), "that is no rollback"))
 	}},
 	"leak-in-all-replicas": {defaultPolicy, func(w *world) error {
 		web := w.installOnLargeNodes(1, deployment("web", 3, half))
@@ -298,7 +296,14 @@ func (w *world) releaseLeak(workload sim.Object, program sim.Program) string {
 		return last.Limit > 2*gi
 	})
 	w.run(20 * time.Second)
-	return kube.ReleaseOf(last.Pod)
+	return releaseOf(last.Pod)
+}
+
+// releaseOf returns the name that messages have for the release of a pod. That is the hash of its template, before which a StatefulSet
+// puts its own name.
+func releaseOf(pod *corev1.Pod) string {
+	hash := cmp.Or(pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey], pod.Labels[appsv1.ControllerRevisionHashLabelKey])
+	return hash[strings.LastIndex(hash, "-")+1:]
 }
 
 // watchFirstRelease returns a function that reports whether a pod of that release has had more than the firstStep since.
@@ -386,7 +391,7 @@ func (w *world) expectReleaseAfterFullQuota(quota int64, image string) error {
 	w.commitImage(web, leakyImage)
 	w.run(10 * time.Minute)
 	require.Greater(w.t, 3*sizeOf(&w.pods(web)[0].Spec).MemoryRequest, quota-gi, "no further pod fits")
-	bad := kube.ReleaseOf(w.pods(web)[0])
+	bad := releaseOf(w.pods(web)[0])
 	w.commitImage(web, image)
 	err := w.expectWithin(3*time.Minute, "it rolls out", func() bool { return w.isRolledOut(web) })
 	if image == fixedImage {

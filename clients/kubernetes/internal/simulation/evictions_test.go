@@ -12,7 +12,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
@@ -132,7 +131,7 @@ var evictionScenarios = map[string]scenario{
 		w.Delete(kubectl.Manager, w.pods(db)[1])
 		w.await("the successor has a node", func() bool { return w.pods(db)[0].Spec.NodeName != "" })
 		return w.expectWithin(10*time.Second, "no room is kept for it any more", func() bool {
-			return kube.ReadNote(sim.Latest(w.Cluster, db).Annotations, mainContainer).Leaving == nil
+			return !strings.Contains(sim.Latest(w.Cluster, db).Annotations[noteKey(db)], `"leaving":`)
 		})
 	}},
 	"no-move-for-the-last-mebibyte": {defaultPolicy, func(w *world) error {

@@ -10,8 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/model"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
@@ -35,7 +33,7 @@ func (g goal) String() string {
 }
 
 func noteKey(workload sim.Object) string {
-	return kube.NotePrefix + sim.TemplateOf(workload).Spec.Containers[0].Name
+	return "size.tidemark.dev/" + sim.TemplateOf(workload).Spec.Containers[0].Name
 }
 
 // goalOf reads the annotation by itself, so that a fault in the agent's reading cannot hide one in its writing. Without a goal, that is
@@ -109,7 +107,7 @@ func (c *goalCheck) hasCause(s *service, had goal, since time.Time) bool {
 	if s.answers.newest.GetRevision() == had.revision {
 		return false
 	}
-	return !s.answers.newestTime.Before(since) || model.HasChange(s.answers.newest)
+	return !s.answers.newestTime.Before(since) || asksForChange(s.answers.newest)
 }
 
 // checkKeepsGoals restarts an agent that has settled. The random restarts come while it is busy, when most changes have another cause.

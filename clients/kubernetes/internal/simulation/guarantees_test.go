@@ -8,12 +8,14 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
 // The seven guarantees are judged by what the simulated cluster knows, and never by what the agent believes. Their checks are in
 // rescued_test.go, harm_test.go with rollouts_test.go, settles_test.go, goals_test.go, leaves_test.go, reports_test.go and rights_test.go.
+//
+// The checks call no function that the agent has too, because a fault in it would hide itself. The rule "judge" in .golangci.yml denies
+// these files the agent's packages, so add the file of a new check to it.
 
 // rule is one way in which a guarantee can be broken.
 type rule string
@@ -171,7 +173,7 @@ func (r *trial) templateSize(s *service) sim.Size { return sizeOf(&sim.TemplateO
 func (r *trial) mayChange(s *service) bool {
 	annotations := r.stored(s).GetAnnotations()
 	mode := annotations[modeAnnotation]
-	return !s.isHeld && mode != "off" && mode != "observe-only" && annotations[kube.OptOutAnnotation] == ""
+	return !s.isHeld && mode != "off" && mode != "observe-only" && annotations[optOutAnnotation] == ""
 }
 
 // resized returns a copy of a pod whose main container has another size.

@@ -3,12 +3,12 @@ package simulation
 import (
 	"fmt"
 	"slices"
+	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
@@ -50,7 +50,7 @@ func (r *trial) checkLeaves(annotation, value string) {
 // wayToLeave returns the annotation with which the teams of a sequence turn sizing off.
 func (s sequence) wayToLeave() (annotation, value string) {
 	if s.optsOut {
-		return kube.OptOutAnnotation, "true"
+		return optOutAnnotation, "true"
 	}
 	return modeAnnotation, "off"
 }
@@ -86,7 +86,7 @@ func (r *trial) findLeftovers() (found []leftover) {
 			case s.name == cronJob: // A running Job keeps what it has.
 			case r.canGetBack(s, pod):
 				found = append(found, leftover{keepsLess, s, pod, text})
-			case s.isTraceable(pod, pods.CPU) && r.canReturnCPU(s, pod):
+			case r.isTraceable(s, pod, corev1.ResourceCPU) && r.canReturnCPU(s, pod):
 				found = append(found, leftover{keepsLoan, s, pod, text})
 			}
 		}
@@ -96,8 +96,25 @@ func (r *trial) findLeftovers() (found []leftover) {
 
 // isTraceable reports whether the agent can know that a pod's amount of a resource is its own. Without the note, nothing tells an amount
 // that the pod has got from the agent's webhook from that of any other.
-func (s *service) isTraceable(pod *corev1.Pod, r pods.Resource) bool {
-	return !s.hasLostNote || pods.WasResizedByAgent(pod, r)
+func (w *world) isTraceable(s *service, pod *corev1.Pod, resource corev1.ResourceName) bool {
+	return !s.hasLostNote || slices.ContainsFunc(w.Journal(), func(record sim.Record) bool {
+		return isByAgent(record) && isResizeOf(pod, resource, record)
+	})
+}
+
+// isResizeOf reports whether a record is a change of the request or the limit of a resource, in any container of a pod.
+func isResizeOf(pod *corev1.Pod, resource corev1.ResourceName, record sim.Record) bool {
+	after, ok := record.After.(*corev1.Pod)
+	if !ok || after.UID != pod.UID {
+		return false
+	}
+	before := record.Before.(*corev1.Pod)
+	had := slices.Concat(before.Spec.InitContainers, before.Spec.Containers)
+	has := slices.Concat(after.Spec.InitContainers, after.Spec.Containers)
+	return !slices.EqualFunc(had, has, func(a, b corev1.Container) bool {
+		hasSameRequest := a.Resources.Requests[resource].Equal(b.Resources.Requests[resource])
+		return hasSameRequest && a.Resources.Limits[resource].Equal(b.Resources.Limits[resource])
+	})
 }
 
 // canGetBack reports whether a pod has less of a resource than both its own template and the newest, and could get that in place.
@@ -111,20 +128,21 @@ func (r *trial) canGetBack(s *service, pod *corev1.Pod) bool {
 	withMemory.MemoryRequest = max(has.MemoryRequest, min(own.MemoryRequest, newest.MemoryRequest))
 	withMemory.MemoryLimit = max(has.MemoryLimit, min(own.MemoryLimit, newest.MemoryLimit))
 
-	sizes := map[pods.Resource]sim.Size{pods.CPU: withCPU, pods.Memory: withMemory}
-	return slices.ContainsFunc(pods.Resources, func(resource pods.Resource) bool {
-		if !s.isTraceable(pod, resource) {
-			return false
+	for resource, size := range map[corev1.ResourceName]sim.Size{corev1.ResourceCPU: withCPU, corev1.ResourceMemory: withMemory} {
+		if size == has || !r.isTraceable(s, pod, resource) {
+			continue
 		}
-		size := sizes[resource]
 		more := requestsOf(size).minus(requestsOf(has))
 		for _, other := range r.pods(s.manifest) {
 			if other.Spec.NodeName == "" { // It is raised once it has a node, so a share of the quota is its own.
 				more = more.plus(requestsOf(size).minus(requestsOf(sizeOf(&other.Spec))))
 			}
 		}
-		return size != has && r.canResize(pod, size) && r.leavesQuotaForOwnPods(s, more) && !r.isRoomKeptOn(pod.Spec.NodeName)
-	})
+		if r.canResize(pod, size) && r.leavesQuotaForOwnPods(s, more) && !r.isRoomKeptOn(pod.Spec.NodeName) {
+			return true
+		}
+	}
+	return false
 }
 
 // canReturnCPU reports whether a pod has CPU that is neither from a template nor from a lasting change, and could give that up in place.
@@ -176,5 +194,40 @@ func (r *trial) checkNewPods() {
 		if has != declared {
 			r.report(keepsOurSize, s, record.Pod, "the new pod %s has %s, and its template %s", record.Pod.Name, has, declared)
 		}
+	}
+}
+
+// TestWithoutANoteOnlyWhatTheAgentHasResizedIsALeftover plays the agent itself, since few sequences lose a note after a scale-down.
+func TestWithoutANoteOnlyWhatTheAgentHasResizedIsALeftover(t *testing.T) {
+	agent := sim.Writer{Manager: theAgent}
+	for name, test := range map[string]struct {
+		by   sim.Writer
+		size sim.Size
+		want []rule
+	}{
+		"less memory":               {agent, sim.Guaranteed(500, 768*mi), []rule{keepsLess}},
+		"less CPU":                  {agent, sim.Guaranteed(250, gi), []rule{keepsLess}},
+		"more CPU":                  {agent, sim.Guaranteed(1000, gi), []rule{keepsLoan}},
+		"less memory from a person": {kubectl, sim.Guaranteed(500, 768*mi), nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, defaultPolicy, func(w *world) {
+				w.stopAgent()
+				w.addNode(16 * gi)
+				s := installService(w, serviceTraits{name: statefulSet, replicas: 1, size: half, deployer: flux, storage: sim.NetworkStorage})
+				w.await("it serves", func() bool { return w.isWhole(s.manifest) })
+				r := &trial{world: w, services: []*service{s}}
+				r.beginChecks()
+				s.hasLostNote = true
+
+				require.NoError(w.t, w.Resize(test.by, w.pods(s.manifest)[0], mainContainer, test.size.Resources()))
+				w.run(10 * time.Second)
+				var broken []rule
+				for _, l := range r.findLeftovers() {
+					broken = append(broken, l.rule)
+				}
+				require.Equal(w.t, test.want, broken)
+			})
+		})
 	}
 }

@@ -9,7 +9,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
@@ -128,7 +127,10 @@ var loopScenarios = map[string]scenario{
 		w.fill(node, 100*mi)
 		w.starve(db, needing(lasting(hungry, 55*time.Second), 1500*mi))
 		return w.expectFor(10*time.Minute, "no resize asks for more than the node has", func() bool {
-			return !slices.ContainsFunc(w.pods(db), func(pod *corev1.Pod) bool { return kube.Condition(pod, corev1.PodResizePending) != nil })
+			isPending := func(c corev1.PodCondition) bool {
+				return c.Type == corev1.PodResizePending && c.Status == corev1.ConditionTrue
+			}
+			return !slices.ContainsFunc(w.pods(db), func(pod *corev1.Pod) bool { return slices.ContainsFunc(pod.Status.Conditions, isPending) })
 		})
 	}},
 	"template-that-is-refused-with-any-size": {defaultPolicy, func(w *world) error {

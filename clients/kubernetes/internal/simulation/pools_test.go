@@ -12,9 +12,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/model"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
 const poolLabel = "karpenter.sh/nodepool"
@@ -91,7 +91,7 @@ var poolScenarios = map[string]scenario{
 	}},
 	"pools-by-a-label-with-too-many-values": {"defaults: {node_label: kubernetes.io/hostname}", func(w *world) error {
 		d := w.installDaemons(append(slices.Repeat([]string{"quiet"}, kube.MaxPools), "busy")...)
-		return expect(slices.Equal(kube.SplitOf(w.recommendation(d.set).GetLabels()).Pools, []string{"busy", "quiet"}), "it is split by its pools")
+		return expect(w.recommendation(d.set).GetLabels()[labelname.NodePools] == "busy,quiet", "it is split by its pools")
 	}},
 	"pools-under-the-policy-of-the-whole": {"policies: [{name: logs, services: [shop/logs], mode: observe-only}]", func(w *world) error {
 		d := w.installDaemons("busy", "quiet")
@@ -146,7 +146,7 @@ var poolScenarios = map[string]scenario{
 		web.Labels = map[string]string{"tidemark.dev/node-pool": "a", "tidemark.dev/node-pools": "a,b"}
 		w.installWithRoom(web)
 		labels := w.recommendation(web).GetLabels()
-		return expect(!model.IsPool(labels) && !model.IsSplit(labels), "the service has neither label")
+		return expect(labels[labelname.NodePool] == "" && labels[labelname.NodePools] == "", "the service has neither label")
 	}},
 }
 
@@ -208,7 +208,7 @@ func (d *daemons) podsIn(pool string) []*corev1.Pod {
 
 // recommendationOf returns nil if the pool has no service.
 func (d *daemons) recommendationOf(pool string) *tidemarkv1.Recommendation {
-	response, _ := call(d.world, d.client.GetRecommendation, &tidemarkv1.GetRecommendationRequest{Service: model.PoolService(serviceOf(d.set), pool)})
+	response, _ := call(d.world, d.client.GetRecommendation, &tidemarkv1.GetRecommendationRequest{Service: serviceOf(d.set) + "@" + pool})
 	return response.GetRecommendation()
 }
 

@@ -6,7 +6,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/model"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
@@ -65,7 +64,7 @@ func (c *rescueCheck) findWayToMore(s *service, pod *corev1.Pod, limit int64) st
 	switch {
 	case pod == nil || !c.mayChange(s):
 		return ""
-	case limit >= mostRaisedMemory && model.HasReason(c.recommendation(s.manifest), reason.OOMCap): // More is not allowed.
+	case limit >= mostRaisedMemory && hasReason(c.recommendation(s.manifest), reason.OOMCap): // More is not allowed.
 		return ""
 	case c.canGrowInPlace(pod, limit):
 		return "in place"

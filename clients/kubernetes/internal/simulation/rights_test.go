@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/tidemark-project/tidemark/internal/model"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -35,19 +34,26 @@ func (r *trial) readAnswers() {
 }
 
 func (s *service) addAnswer(r *tidemarkv1.Recommendation, now time.Time) {
-	a, container, lasting := &s.answers, r.GetWorkload().GetContainer(), model.Lasting(r)
-	for _, view := range []*tidemarkv1.Recommendation{r, lasting} {
-		a.most[container] = largest(a.most[container], sizeFromAPI(view.GetCurrent(), view.GetCurrentLimits()), sizeFromAPI(view.GetTarget(), view.GetTargetLimits()))
+	a, container := &s.answers, r.GetWorkload().GetContainer()
+	current, target := sizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), sizeFromAPI(r.GetTarget(), r.GetTargetLimits())
+	lastingCurrent, lastingTarget := current, target
+	if lasting := r.GetLastingCpu(); lasting != nil { // Some of the CPU is temporary.
+		lastingCurrent, lastingTarget = cpuFromAPI(lasting.GetCurrent()), cpuFromAPI(lasting.GetTarget())
 	}
+	a.most[container] = largest(a.most[container], current, target, lastingCurrent, lastingTarget)
 	if r.GetService() != serviceOf(s.manifest) {
 		return
 	}
 	if r.GetRevision() != a.newest.GetRevision() {
 		a.newest, a.newestTime = r, now
 	}
-	if cpu := lasting.GetTarget().GetCpuMillis(); cpu != lasting.GetCurrent().GetCpuMillis() {
-		a.lastingCPU = max(a.lastingCPU, int64(cpu))
+	if lastingTarget.CPURequest != lastingCurrent.CPURequest {
+		a.lastingCPU = max(a.lastingCPU, lastingTarget.CPURequest)
 	}
+}
+
+func cpuFromAPI(cpu *tidemarkv1.Cpu) sim.Size {
+	return sim.Size{CPURequest: int64(cpu.GetRequestMillis()), CPULimit: int64(cpu.GetLimitMillis())}
 }
 
 func sizeFromAPI(requests *tidemarkv1.Size, limits *tidemarkv1.Limits) sim.Size {

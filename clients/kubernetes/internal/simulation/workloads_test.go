@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 )
 
@@ -25,7 +24,8 @@ const (
 	// elsewhere is the namespace of other teams.
 	elsewhere = "other"
 
-	modeAnnotation = "tidemark.dev/mode"
+	modeAnnotation   = "tidemark.dev/mode"
+	optOutAnnotation = "tidemark.dev/opt-out"
 )
 
 var (
@@ -108,7 +108,7 @@ func (w *world) installOversized(workload sim.Object) {
 
 // unsized has a workload opt out.
 func unsized(workload *appsv1.Deployment) *appsv1.Deployment {
-	workload.Annotations = map[string]string{kube.OptOutAnnotation: "true"}
+	workload.Annotations = map[string]string{optOutAnnotation: "true"}
 	return workload
 }
 

@@ -23,7 +23,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/model"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -89,7 +88,7 @@ func simulateFrom(t *testing.T, policy string, begin, script func(*world)) {
 func (w *world) startServer(policy string) {
 	file, listener := filepath.Join(w.t.TempDir(), "policy.yaml"), bufconn.Listen(64<<10)
 	require.NoError(w.t, os.WriteFile(file, []byte(policy), 0o600))
-	made, err := server.New(server.Config{Listen: "localhost:0", Listener: listener, Policy: file, Brake: 0.05}, w.tables, silent)
+	made, err := server.New(server.Config{Listen: "localhost:0", Listener: listener, Policy: file}, w.tables, silent)
 	require.NoError(w.t, err)
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
 	w.client, err = tidemark.NewClient("passthrough:///tidemark", grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -184,10 +183,29 @@ func (w *world) recommendation(workload sim.Object) *tidemarkv1.Recommendation {
 	return response.GetRecommendation()
 }
 
+// asksForChange reports whether a target differs from the current size. An amount of 0 in a target is unknown. The CPU limit counts only
+// in a temporary change, which may move it without the request.
+func asksForChange(r *tidemarkv1.Recommendation) bool {
+	current, target := r.GetCurrent(), r.GetTarget()
+	differs := func(has, gets int64) bool { return gets != 0 && gets != has }
+	if differs(int64(current.GetCpuMillis()), int64(target.GetCpuMillis())) || differs(current.GetMemoryBytes(), target.GetMemoryBytes()) {
+		return true
+	}
+	if differs(int64(current.GetReplicas()), int64(target.GetReplicas())) {
+		return true
+	}
+	isTemporaryCPU := func(a *tidemarkv1.Adjustment) bool { return a.GetResource() == "cpu" && a.GetTemporary() }
+	return slices.ContainsFunc(r.GetAdjustments(), isTemporaryCPU) && r.GetTargetLimits().GetCpuMillis() != r.GetCurrentLimits().GetCpuMillis()
+}
+
+func hasReason(r *tidemarkv1.Recommendation, code string) bool {
+	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == code })
+}
+
 // isReportedApplied reports whether the agent's last word on the latest recommendation, or on the change that led to it, is APPLIED.
 func (w *world) isReportedApplied(workload sim.Object) bool {
 	r := w.recommendation(workload)
-	isCurrent := r.GetScalingReport().GetRevision() == r.GetRevision() || !model.HasChange(r)
+	isCurrent := r.GetScalingReport().GetRevision() == r.GetRevision() || !asksForChange(r)
 	return isCurrent && r.GetScalingReport().GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED
 }
 

@@ -27,9 +27,8 @@ func newPlainService() *container {
 func limitsCPU(c *container) { c.Limits.CPUMillis, c.Changes[0].Limits.CPUMillis = 100, 100 }
 
 func hasPolicy(t *testing.T, defaults string) func(*container) {
-	set, err := policy.Parse("policy.yaml", []byte("defaults: {"+defaults+"}"), "")
-	require.NoError(t, err)
-	return func(c *container) { c.policy = *set.ForMain("", "", nil) }
+	p := defaultsWith(t, defaults)
+	return func(c *container) { c.policy = *p }
 }
 
 func TestCPUHasRoomWhereAPeakCannotBeHelpedOrRoomIsCheap(t *testing.T) {

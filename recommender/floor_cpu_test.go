@@ -12,11 +12,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// shipped returns the built-in policy with a rule, written as in a file.
-func shipped(t require.TestingT, rule string) *recommender.Policy {
-	set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: "+rule+"}"), "")
+// defaultsWith returns the built-in policy with some fields, written as in a file.
+func defaultsWith(t require.TestingT, fields string) *recommender.Policy {
+	set, err := policy.Parse("policy.yaml", []byte("defaults: {"+fields+"}"), "")
 	require.NoError(t, err)
 	return set.ForMain("", "", nil)
+}
+
+// shipped returns the built-in policy with a rule.
+func shipped(t require.TestingT, rule string) *recommender.Policy {
+	return defaultsWith(t, "rule: "+rule)
 }
 
 // throttle makes throttling known, and sets it in the last slots.

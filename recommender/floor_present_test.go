@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/rules/external"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -73,7 +72,7 @@ func TestAdviceRemovesNoReplicaThatTheLoadFills(t *testing.T) {
 	} {
 		h := steady(has(2, 8, 6), 1500, gib)
 		h.Advice = &recommender.Advice{Time: noon, Size: test.advice}
-		require.Equal(t, test.want, recommender.Decide(&recommender.Policy{Rule: external.Rule{MaxAge: time.Hour}}, h).Target, name)
+		require.Equal(t, test.want, recommender.Decide(shipped(t, "external"), h).Target, name)
 	}
 }
 

@@ -91,24 +91,23 @@ func TestChangeComesWhenItsMessageSays(t *testing.T) {
 }
 
 func TestReplicasAreSizedOnlyByAPolicyThatDecidesThem(t *testing.T) {
-	type policy = recommender.Policy
 	for name, test := range map[string]struct {
-		policy     policy
+		policy     string
 		autoscaler recommender.Autoscaler
 		replicas   int64
 		want       bool
 	}{
-		"usage":          {policy: policy{Rule: rules["usage"]}, replicas: 2},
-		"minimum":        {policy: policy{Rule: rules["usage"], Min: size.Size{Replicas: 2}}, replicas: 2, want: true},
-		"threshold":      {policy: policy{Rule: rules["threshold"]}, replicas: 2, want: true},
-		"without advice": {policy: policy{Rule: rules["external"]}, replicas: 2, want: true},
-		"off":            {policy: policy{Rule: rules["threshold"], Modes: recommender.Modes{Replicas: recommender.ModeOff}}, replicas: 2},
-		"autoscaled":     {policy: policy{Rule: rules["threshold"]}, autoscaler: recommender.Autoscaler{Name: "a", Follows: true}, replicas: 2},
-		"asleep":         {policy: policy{Rule: rules["threshold"]}},
+		"usage":          {policy: "", replicas: 2},
+		"minimum":        {policy: "min: {replicas: 2}", replicas: 2, want: true},
+		"threshold":      {policy: "rule: threshold", replicas: 2, want: true},
+		"without advice": {policy: "rule: external", replicas: 2, want: true},
+		"off":            {policy: "rule: threshold, mode: {replicas: off}", replicas: 2},
+		"autoscaled":     {policy: "rule: threshold", autoscaler: recommender.Autoscaler{Name: "a", Follows: true}, replicas: 2},
+		"asleep":         {policy: "rule: threshold"},
 	} {
 		h := steady(has(1, 2, test.replicas), 500, gib)
 		h.Autoscaler, h.Asleep = test.autoscaler, test.replicas == 0
-		require.Equal(t, test.want, recommender.Decide(&test.policy, h).SizesReplicas, name)
+		require.Equal(t, test.want, recommender.Decide(defaultsWith(t, test.policy), h).SizesReplicas, name)
 	}
 }
 
@@ -116,7 +115,9 @@ func TestMissingRequestIsWithheldUnlessThePolicySetsIt(t *testing.T) {
 	for _, sets := range []bool{false, true} {
 		h := steady(has(0, 2, 1), 500, gib)
 		h.Limits.Known = true
-		d := recommender.Decide(&recommender.Policy{Rule: wantsCPU(1000), SetMissingRequests: sets}, h)
+		p := defaultsWith(t, "")
+		p.Rule, p.SetMissingRequests = wantsCPU(1000), sets
+		d := recommender.Decide(p, h)
 		require.Equal(t, !sets, d.Withheld[size.CPU])
 	}
 }
@@ -126,7 +127,7 @@ func TestObservedServiceIsRecommendedTheLimitsThatItWouldGet(t *testing.T) {
 	h.Limits = size.Limits{Known: true, MemoryBytes: 5 * gib}
 	h.Changes[0].Limits = h.Limits
 	h.Signals = []recommender.Signal{{Time: noon, Kill: true, MemoryBytes: 5 * gib}}
-	policy := recommender.Policy{Rule: rules["usage"]}
+	policy := *defaultsWith(t, "")
 	enforced := recommender.Decide(&policy, h)
 	policy.Modes.Memory = recommender.ModeObserveOnly
 	observed := recommender.Decide(&policy, h)

@@ -89,7 +89,9 @@ func TestServiceAtItsLimitGetsEnoughWithinHours(t *testing.T) {
 		if name == "threshold" || name == "external" {
 			continue
 		}
-		s := newService(&recommender.Policy{Rule: rule}, size.Size{CPUMillis: 1000, MemoryBytes: 8 * gib, Replicas: 2})
+		p := defaultsWith(t, "")
+		p.Rule = rule
+		s := newService(p, size.Size{CPUMillis: 1000, MemoryBytes: 8 * gib, Replicas: 2})
 		s.live(5*time.Hour, func(had size.Size, _ time.Duration) (int64, int64) {
 			return min(had.CPUMillis, 7000), 4 * gib
 		})
@@ -124,7 +126,7 @@ func TestOneIdleSlotLowersNoBusyService(t *testing.T) {
 func TestKillsRaiseMemoryUnlessTheyAreUnlikely(t *testing.T) {
 	largest := func(every time.Duration, kill bool) int64 {
 		h := steady(size.Size{CPUMillis: 1000, MemoryBytes: 4 * gib, Replicas: 1}, 500, gib)
-		s := &service{policy: &recommender.Policy{Rule: rules["usage"]}, history: h}
+		s := &service{policy: defaultsWith(t, ""), history: h}
 		for end := noon.Add(4 * time.Hour); h.Now.Before(end); h.Now = h.Now.Add(every) {
 			signal := recommender.Signal{Time: h.Now, Kill: kill, MemoryBytes: h.Current.MemoryBytes}
 			if n := len(h.Signals); n > 0 && h.Signals[n-1].Time.Truncate(time.Minute).Equal(h.Now.Truncate(time.Minute)) {
@@ -146,8 +148,8 @@ func TestKillsRaiseMemoryUnlessTheyAreUnlikely(t *testing.T) {
 // Some platforms round sizes, others undo changes.
 func TestSizesThatAreTakenBackAreSeldomAskedForAgain(t *testing.T) {
 	for rounded, policy := range map[int64]*recommender.Policy{
-		4 * gib:     {Rule: rules["usage"]},
-		9 * gib / 2: {Rule: rules["usage"], MemoryPerCore: 4 * gib},
+		4 * gib:     defaultsWith(t, ""),
+		9 * gib / 2: defaultsWith(t, "memory_per_core: 4Gi"),
 	} {
 		s := newService(policy, size.Size{CPUMillis: 1000, MemoryBytes: 4 * gib, Replicas: 1})
 		killed := recommender.Signal{Time: s.history.Now, Kill: true, MemoryBytes: 4 * gib}
@@ -176,7 +178,7 @@ func TestKillsDuringRollOutDoNotRaiseMemoryWithoutEnd(t *testing.T) {
 		replicas := make([]int64, rapid.IntRange(1, 20).Draw(t, "replicas"))
 		perMinute := rapid.IntRange(2, 5).Draw(t, "replicas that get the new size in a minute")
 		known := rapid.Bool().Draw(t, "signals say what the replica had")
-		s := newService(&recommender.Policy{Rule: rules["usage"]}, size.Size{CPUMillis: 4000, MemoryBytes: 4 * gib, Replicas: int64(len(replicas))})
+		s := newService(defaultsWith(t, ""), size.Size{CPUMillis: 4000, MemoryBytes: 4 * gib, Replicas: int64(len(replicas))})
 		h, next := s.history, 0
 		for i := range replicas {
 			replicas[i] = h.Current.MemoryBytes

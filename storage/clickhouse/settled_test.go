@@ -117,8 +117,9 @@ func TestBoundedReadGivesTheAnswerOfTheWholeHistory(t *testing.T) {
 			model.AddFacts(h)
 			model.AddFacts(&whole)
 			for _, profile := range []string{"balanced", "burstable", "stable"} {
-				p := &recommender.Policy{Rule: policy.Profile(profile)}
-				require.Equal(t, recommender.Decide(p, &whole.History), recommender.Decide(p, &h.History), "%s under %s", name, profile)
+				p := *policy.Default().ForMain("", "", nil)
+				p.Rule = policy.Profile(profile)
+				require.Equal(t, recommender.Decide(&p, &whole.History), recommender.Decide(&p, &h.History), "%s under %s", name, profile)
 			}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/rules/external"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -31,8 +32,9 @@ func TestAdvice(t *testing.T) {
 		"without any use": {advice(time.Minute, size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}), current, recommender.StateHeld, "no scale-down"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			policy := &recommender.Policy{Rule: external.Rule{MaxAge: external.DefaultMaxAge}}
-			d := recommender.Decide(policy, &recommender.History{Now: now, Current: current, Advice: test.advice})
+			p := *policy.Default().ForMain("", "", nil)
+			p.Rule = external.Rule{MaxAge: external.DefaultMaxAge}
+			d := recommender.Decide(&p, &recommender.History{Now: now, Current: current, Advice: test.advice})
 			require.Equal(t, test.want, d.Target)
 			require.Equal(t, test.state, d.State, "%+v", d)
 			require.Contains(t, d.Reasons[0].Message, test.reason)

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/rules/threshold"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -14,6 +15,12 @@ import (
 const gib = int64(1 << 30)
 
 var noon = time.Date(2026, 5, 3, 12, 0, 0, 0, time.UTC)
+
+func defaultsWith(rule threshold.Rule) *recommender.Policy {
+	p := *policy.Default().ForMain("", "", nil)
+	p.Rule = rule
+	return &p
+}
 
 // history returns two days in which each replica used shares of its CPU and memory.
 func history(replicas int64, cpu, memory float64) *recommender.History {
@@ -71,7 +78,7 @@ func TestReplicas(t *testing.T) {
 			if test.happens != nil {
 				test.happens(test.history)
 			}
-			d := recommender.Decide(&recommender.Policy{Rule: rule}, test.history)
+			d := recommender.Decide(defaultsWith(rule), test.history)
 			want := test.history.Current
 			want.Replicas = test.want
 			require.Equal(t, want, d.Target, "%+v", d)
@@ -120,15 +127,17 @@ func TestTemplateLimitsReplicas(t *testing.T) {
 		},
 	}
 	h := history(3, 0.9, 0.5)
-	d := recommender.Decide(&recommender.Policy{Rule: rule}, h)
+	d := recommender.Decide(defaultsWith(rule), h)
 	require.Equal(t, h.Current, d.Target)
 	require.Equal(t, recommender.StateLimited, d.State)
 	require.Equal(t, "it needs 4 replicas, and the policy allows at most 3 replicas", d.Reasons[0].Message)
 	require.Contains(t, d.Steps[0].Text, "template small")
 
-	d = recommender.Decide(&recommender.Policy{Rule: rule, Min: size.Size{Replicas: 5}}, h)
+	p := defaultsWith(rule)
+	p.Min.Replicas = 5
+	d = recommender.Decide(p, h)
 	require.Equal(t, int64(5), d.Target.Replicas, "the minimum of the policy is more important")
 
 	h.Current.CPUMillis++ // a size that no template has stands for itself
-	require.Equal(t, int64(4), recommender.Decide(&recommender.Policy{Rule: rule}, h).Target.Replicas)
+	require.Equal(t, int64(4), recommender.Decide(defaultsWith(rule), h).Target.Replicas)
 }

@@ -46,7 +46,7 @@ func newInPlaceLab(t *testing.T) *inPlaceLab {
 
 func (l *inPlaceLab) start() {
 	listener := bufconn.Listen(1 << 20)
-	s, err := server.New(server.Config{Listen: "localhost:0", Listener: listener, Brake: server.BrakeOff}, l.tables, slog.New(slog.DiscardHandler))
+	s, err := server.New(server.Config{Listen: "localhost:0", Listener: listener}, l.tables, slog.New(slog.DiscardHandler))
 	require.NoError(l.t, err)
 	ctx, cancel := context.WithCancel(l.t.Context())
 	var running errgroup.Group

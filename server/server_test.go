@@ -173,7 +173,7 @@ func TestRestartKeepsEverything(t *testing.T) {
 		}
 		before := list(s)
 		s.Stop(t)
-		s = servertest.StartOn(t, s.Tables, server.Config{Brake: server.BrakeOff})
+		s = servertest.StartOn(t, s.Tables, server.Config{})
 		require.Equal(t, before, list(s))
 		time.Sleep(time.Minute)
 		require.Equal(t, before, list(s), "evaluated again, the answers are the same")

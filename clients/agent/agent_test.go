@@ -170,6 +170,7 @@ func run(t *testing.T, actuator agent.Actuator, change func(*agent.Config), test
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
 		require.NoError(t, err)
 
+		// At the default rate a second change waits for a second, so a test that nothing is applied again would pass for the wrong reason.
 		config := agent.Config{Client: client, Actuator: actuator, Name: "test", MaxChangesPerMinute: agent.NoLimit, Logger: slog.New(slog.DiscardHandler)}
 		if change != nil {
 			change(&config)

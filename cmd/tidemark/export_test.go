@@ -29,13 +29,13 @@ import (
 func startObserving(t *testing.T) {
 	t.Helper()
 	startFleet(t, `
-defaults: {mode: observe-only, page_cache: ignore}
+defaults: {mode: observe-only}
 policies:
 - {name: fixed-cpu, services: prod/cache, mode: {cpu: "off"}}
 - {name: careful, services: prod/careful, max_change: {down: 25%}, min: {replicas: 1}}`)
 }
 
-// startFleet runs a server with a policy file. Each service has 4 cores and 8Gi, and uses 1 core and 2Gi.
+// startFleet runs a server with a policy file. Each service has 4 cores and 8Gi, and uses 1 core, 2Gi and no page cache.
 func startFleet(t *testing.T, policies string) {
 	t.Helper()
 	startFleetWithLabels(t, policies, nil)
@@ -68,7 +68,9 @@ func startFleetWithLabels(t *testing.T, policies string, labels map[string]map[s
 		}
 		var slots []recommender.Slot
 		for at := now.Add(-s.age); !at.After(now); at = at.Add(recommender.SlotLength) {
-			slots = append(slots, recommender.Slot{Start: at.Unix(), CPUMillis: 1000, CPUTotalMillis: 1000, CPUReplicas: 1, MemoryBytes: 2 << 30, MemoryReplicas: 1})
+			slots = append(slots, recommender.Slot{
+				Start: at.Unix(), CPUMillis: 1000, CPUTotalMillis: 1000, CPUReplicas: 1, MemoryBytes: 2 << 30, MemoryReplicas: 1, CacheKnown: true,
+			})
 		}
 		usage[name] = slots
 		namespace, workload, _ := strings.Cut(name, "/")

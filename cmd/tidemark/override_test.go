@@ -12,7 +12,6 @@ import (
 func TestPersonOverrulesTidemark(t *testing.T) {
 	testenv.Slow(t)
 	startFleet(t, `
-defaults: {page_cache: ignore}
 policies:
 - {name: observed, services: prod/cache, mode: observe-only}
 - {name: bounded, services: prod/careful, max: {memory: 10Gi}, disruption: none}`)
@@ -74,7 +73,7 @@ policies:
 
 func TestOneBadHourIsListedAndTakenBack(t *testing.T) {
 	testenv.Slow(t)
-	startFleet(t, "defaults: {page_cache: ignore}")
+	startFleet(t, "defaults: {}")
 	t.Setenv("TIDEMARK_AUTHOR", "ann")
 	checkOutputs(t, []outputTest{
 		{command: "history prod/* --since 1h", prints: []string{"No service of prod/* has changed since"}},

@@ -17,7 +17,6 @@ import (
 func TestStateSelectsTheRowsThatPrintIt(t *testing.T) {
 	testenv.Slow(t)
 	startFleet(t, `
-defaults: {page_cache: ignore}
 policies:
 - {name: observed, services: prod/cache, mode: observe-only}
 - {name: careful, services: prod/careful, mode: up-only}

@@ -79,7 +79,7 @@ func TestScanAndSavingsAgreeOnWhatIsFreed(t *testing.T) {
 	)
 	address := prometheustest.Start(t, cluster, prometheustest.Config{History: 4 * 24 * time.Hour}).URL.String()
 	flags := []string{"--prometheus-url", address, "--cpu-price", "20", "--backfill=4d", "--recall=4d"}
-	up := startUp(t, t.TempDir(), append(flags, "--brake", "off")...)
+	up := startUp(t, t.TempDir(), flags...)
 	scan := func(format string) string {
 		status, stdout, stderr := scanning(t, append([]string{"scan", "-o", format}, flags...)...)
 		require.Zero(t, status, stderr)

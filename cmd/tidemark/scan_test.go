@@ -66,7 +66,7 @@ func TestScanGivesTheSizesOfAServer(t *testing.T) {
 	killed.Killed, killed.Restarts = time.Now().Add(-time.Hour), 1
 	cluster := prometheustest.NewCluster(workload("shop", "cart", 1), killed, workload("lab", "idle", 2))
 	address := prometheustest.Start(t, cluster, prometheustest.Config{History: 4 * 24 * time.Hour}).URL.String()
-	up := startUp(t, t.TempDir(), "--prometheus-url", address, "--brake", "off")
+	up := startUp(t, t.TempDir(), "--prometheus-url", address)
 
 	status, table, stderr := scanning(t, "scan", "--prometheus-url", address, "-n", "shop", "--cpu-price", "20")
 	require.Zero(t, status, stderr)

@@ -8,7 +8,7 @@ import (
 
 func TestExplanationsAndExportsHeedWhatATeamHasSet(t *testing.T) {
 	testenv.Slow(t)
-	const file = "defaults: {mode: observe-only, page_cache: ignore, teams: {may_set: [min, mode], up_to: {min: {memory: 6Gi}}}}"
+	const file = "defaults: {mode: observe-only, teams: {may_set: [min, mode], up_to: {min: {memory: 6Gi}}}}"
 	startFleetWithLabels(t, file, map[string]map[string]string{
 		"prod/cache":   {"tidemark.dev/workload.min-memory": "7Gi", "tidemark.dev/namespace.min-cpu": "2"},
 		"prod/careful": {"tidemark.dev/workload.min-memory": "7GB\x1b[2J"},
@@ -27,7 +27,7 @@ func TestExplanationsAndExportsHeedWhatATeamHasSet(t *testing.T) {
 
 func TestNotesOfAPinNameWhatATeamHasSet(t *testing.T) {
 	testenv.Slow(t)
-	startFleetWithLabels(t, "defaults: {page_cache: ignore, teams: {may_set: [min, mode]}}", map[string]map[string]string{
+	startFleetWithLabels(t, "defaults: {teams: {may_set: [min, mode]}}", map[string]map[string]string{
 		"prod/cache":   {"tidemark.dev/workload.min-memory": "32Gi", "tidemark.dev/namespace.mode": "off"},
 		"prod/careful": {"tidemark.dev/workload.opt-out": "true"},
 	})

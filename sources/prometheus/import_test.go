@@ -143,7 +143,7 @@ func TestNewServerRecommendsWhatAScanDoes(t *testing.T) {
 	}
 	newServer := func(t *testing.T) *site {
 		t.Helper()
-		return &site{Stack: stacktest.Start(t, server.Config{WithoutAgents: true, Brake: server.BrakeOff}), t: t}
+		return &site{Stack: stacktest.Start(t, server.Config{WithoutAgents: true}), t: t}
 	}
 
 	// A scan and a server can be compared only within one slot, as the first usage after a recent change alters the answer.

@@ -159,7 +159,7 @@ func TestWayBackToAnOldTargetIsAPersons(t *testing.T) {
 }
 
 func TestUndoOfAPatternLeavesOutOnlyTheResourceThatWasNeeded(t *testing.T) {
-	s := startWithPolicy(t, "policies: [{name: logs, containers: [log], mode: enforce, page_cache: ignore}]")
+	s := startWithPolicy(t, "policies: [{name: logs, containers: [log], mode: enforce}]")
 	s.add("shop/lowered", "shop/lowered:log", "shop/killed")
 	s.follow("shop/lowered")
 	s.follow("shop/lowered:log")

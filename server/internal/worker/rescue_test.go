@@ -64,7 +64,7 @@ func TestOneShortageGivesOneRaise(t *testing.T) {
 					}
 					w := worker.Worker{
 						Queue: queue.New(queue.DefaultRetries), State: state.New(tables.SaveRecommendations), Read: read, Policies: policy.Default,
-						Brake:   worker.NewBrake(0, nil),
+						Brake:   worker.NewBrake(0.05, map[string]time.Time{}),
 						Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 					}
 					defer w.Queue.ShutDown()

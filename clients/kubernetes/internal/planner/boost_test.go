@@ -63,6 +63,7 @@ func TestBoostEndsOnTimeWhateverTheServerSays(t *testing.T) {
 		"a hold":         (*service).hold,
 		"an outage":      func(db *service) { db.agent.Pause = agent.PausedByOutage },
 		"another policy": func(db *service) { db.recommendation.StartupBoost = nil },
+		"nothing":        func(db *service) { db.recommendation = nil },
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := serviceWith(t, half)

@@ -93,6 +93,7 @@ func TestWorkloadThatIsScaledToZeroGetsOnlyANote(t *testing.T) {
 		"a paused operator's":          {ofKind(postgres), steps(func(db *service) { db.annotate("cnpg.io/hibernation", "on") }, raise), 1024, planner.Wait, "is paused"},
 		"an autoscaler by utilization": {autoscaled(0, 9), steps(func(db *service) { db.recommend(900, 1024, none) }), 1024, planner.Refuse, "scales by the utilization"},
 		"a person has raised it since": {nil, steps(lower, func(db *service) { db.setTemplate(resources(500, 0, 1500, 1500)) }), 1500, planner.Refuse, "that were evaluated"},
+		"it was evaluated with pods":   {nil, steps(raise, func(db *service) { db.recommendation.Current.Replicas = 2 }), 1024, planner.Refuse, "since it was evaluated"},
 		"less than a setting needs":    {ofKind(mongo), steps(lower), 1024, planner.Refuse, "the operator derives"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -150,3 +150,10 @@ func TestReplicaWhoseLastRunIsHiddenMayServe(t *testing.T) {
 	replica.ContainerStatus.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{Reason: "RestartingAllContainers", ExitCode: 137}
 	require.True(t, replica.Serves(time.Now()))
 }
+
+func TestKillOfTheRuntimeCountsAsOneOfItsContainer(t *testing.T) {
+	for message, want := range map[string]time.Time{"container init was OOM-killed (memory limit too low?)": start, "no such file": {}} {
+		end := &corev1.ContainerStateTerminated{Reason: "StartError", Message: message, StartedAt: metav1.Unix(0, 0), FinishedAt: metav1.NewTime(start)}
+		require.Equal(t, want, pods.KillTime(corev1.ContainerStatus{State: corev1.ContainerState{Terminated: end}}), message)
+	}
+}

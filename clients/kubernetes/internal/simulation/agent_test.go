@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -34,6 +35,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/dryrun"
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	sim "github.com/tidemark-project/tidemark/internal/testenv/simcluster"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -58,11 +60,17 @@ type agentProcess struct {
 	mayRun func() bool
 	// namespaces selects those in which it acts. If it is nil, that is all.
 	namespaces labels.Selector
+	// namespaceNames are those that it watches from its start. If there are none, it waits for recommendations.
+	namespaceNames []string
+	// server takes the place of the world's server, unless it is nil.
+	server *tidemark.Client
 	// replicas is nil unless it runs in several pods.
 	replicas *agentReplicas
 
 	stop    context.CancelFunc // nil while it does not run
 	webhook *http.Client       // likewise
+	// latest is the run that has been started last.
+	latest *agentRun
 	// lastStart is when it has last been started.
 	lastStart time.Time
 	// writes counts the requests of all its runs that may have changed something. It crashes as soon as that reaches crashesAt.
@@ -128,6 +136,7 @@ func (p *agentProcess) supervise(w *world) {
 // agentRun is one process of the agent.
 type agentRun struct {
 	address    string // empty without a Lease
+	process    *agent.Agent
 	controller *kubernetes.Controller
 	probes     http.Handler
 	listener   *bufconn.Listener
@@ -160,12 +169,13 @@ func (p *agentProcess) start(w *world, lease *kubernetes.Lease) *agentRun {
 	state, listener := monitor.For(&tidemarkv1.Component{Name: "agent kubernetes", Kind: tidemarkv1.ComponentKind_COMPONENT_KIND_AGENT}), bufconn.Listen(16<<10)
 	controller := kubernetes.NewController(actuator, kubernetes.Options{
 		Admission: listener, AdmissionCert: p.certificateFile, AdmissionKey: p.keyFile, Lease: lease, Monitor: state,
-		NamespaceSelector: p.namespaces,
+		Namespaces: p.namespaceNames, NamespaceSelector: p.namespaces,
 	})
 	process := agent.New(agent.Config{
-		Client: w.client, Actuator: controller, Filter: &tidemarkv1.Filter{AllContainers: true, NodePools: true}, Name: "simulated", MaxChangesPerMinute: 60,
-		Monitor: state, Logger: silent,
+		Client: cmp.Or(p.server, w.client), Actuator: controller, Filter: &tidemarkv1.Filter{AllContainers: true, NodePools: true},
+		Name: "simulated", MaxChangesPerMinute: 60, Monitor: state, Logger: silent,
 	})
+	run.process, p.latest = process, run
 	transport := &http.Transport{
 		DialContext:     func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) },
 		TLSClientConfig: &tls.Config{RootCAs: p.authority, CurvePreferences: []tls.CurveID{tls.X25519}},

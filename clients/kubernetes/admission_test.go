@@ -2,6 +2,7 @@ package kubernetes_test
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	admissionv1 "k8s.io/api/admission/v1"
@@ -28,6 +30,20 @@ import (
 func (s *site) nextPod() *corev1.Pod {
 	first := s.pods()[0]
 	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: first.Labels, OwnerReferences: first.OwnerReferences}, Spec: template().Spec}
+}
+
+// awaitDryRun waits until the API server would create a pod with some resources of the container db, and returns that pod. The webhook
+// does without a read that is late, so what depends on one may take several calls.
+func (l *lab) awaitDryRun(pod *corev1.Pod, want string) (created *corev1.Pod) {
+	l.t.Helper()
+	pod.Name = cmp.Or(pod.Name, "next")
+	require.EventuallyWithT(l.t, func(t *assert.CollectT) {
+		var err error
+		created, err = l.Client.CoreV1().Pods(l.namespace).Create(l.t.Context(), pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		require.NoError(t, err)
+		require.Equal(t, want, describe(resourcesOf(*created, "db")))
+	}, patience, 100*time.Millisecond)
+	return created
 }
 
 // admit calls the webhook without the API server, and returns the resources that the container db gets.
@@ -85,9 +101,7 @@ func TestWebhookAnswersForAsLongAsTheAPIServerWaits(t *testing.T) {
 func TestPodOfAJobGetsItsSizeWhileReadsHang(t *testing.T) {
 	s, hangs := newSiteThatMayHang(t)
 	s.post("/apis/batch/v1", "cronjobs", `{metadata: {name: db}, spec: {schedule: "@daily", jobTemplate: {spec: {template: {spec: `+fmt.Sprintf(podSpec, "Never")+`}}}}}`)
-	r := s.sleepingAdvice(2, 3)
-	r.Workload.Kind, r.Current.Replicas, r.Target.Replicas = "CronJob", 1, 1
-	s.awaitReport(r)
+	s.awaitReport(s.cronJobAdvice())
 	s.awaitIdle()
 
 	hangs.Store(true)
@@ -144,4 +158,19 @@ func TestEmptyPodLevelResourcesCountAsNone(t *testing.T) {
 	pod := s.nextPod()
 	pod.Spec.Resources = &corev1.ResourceRequirements{}
 	require.Equal(t, "3 2Gi 6 2Gi", s.admit(pod, 30*time.Second))
+}
+
+func TestBoostIsCutToALimitRangeAndAddedOnce(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.addStatefulSet(1, nil)
+	s.post("/api/v1", "limitranges", "{metadata: {name: range}, spec: {limits: [{type: Container, max: {cpu: 5, memory: 8Gi}}]}}")
+	s.awaitRefusal("maximum memory", nil)
+	r := s.memoryAdvice("db", 2048, 2048)
+	r.StartupBoost = &tidemarkv1.StartupBoost{Factor: 3}
+	s.events <- r
+
+	boosted := s.awaitDryRun(s.nextPod(), "3 2Gi 5 2Gi")
+	boosted.UID, boosted.ManagedFields = "", nil
+	require.Equal(t, boosted.Annotations, s.awaitDryRun(boosted, "3 2Gi 5 2Gi").Annotations)
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 	registrationv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -443,4 +444,17 @@ func startCloudNativePG(t *testing.T) {
 		},
 	}, metav1.CreateOptions{})
 	require.NoError(t, err)
+}
+
+// temporarily moves the CPU request and limit as the server does for a surge. The lasting ones are one core and two.
+func temporarily(request, limit, toRequest, toLimit int32) func(*tidemarkv1.Recommendation) {
+	return func(r *tidemarkv1.Recommendation) {
+		r.Current, r.CurrentLimits = proto.CloneOf(r.GetCurrent()), proto.CloneOf(r.GetCurrentLimits())
+		r.Current.CpuMillis, r.CurrentLimits.CpuMillis, r.Target.CpuMillis, r.TargetLimits.CpuMillis = request, limit, toRequest, toLimit
+		lasting := &tidemarkv1.Cpu{RequestMillis: 1000, LimitMillis: 2000}
+		r.LastingCpu = &tidemarkv1.LastingCpu{Current: lasting, Recommended: lasting, Target: lasting}
+		if toLimit != limit {
+			r.Disruption, r.Adjustments = none, []*tidemarkv1.Adjustment{{Resource: "cpu", Temporary: true, Urgent: toLimit > limit}}
+		}
+	}
 }

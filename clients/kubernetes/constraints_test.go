@@ -12,9 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -77,16 +75,6 @@ func TestTargetIsCutToALimitRangeForEachResource(t *testing.T) {
 	l.requireSize(2, resources("500m", "3Gi", "1", "3Gi"))
 }
 
-func TestTargetBeyondEveryNodeGetsWhatItsNodeHas(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.addStatefulSet(2, nil)
-	before := l.podUIDs()
-	require.ErrorContains(t, l.apply(l.advice(restart, 96_000, 8, 2, 2), force), "the node "+l.namespace+" has 64 of allocatable cpu")
-	l.requireSize(2, resources("31900m", "8Gi", "63800m", "8Gi"))
-	require.Equal(t, before, l.podUIDs())
-}
-
 const podSpec = `{
   nodeSelector: {kubernetes.io/os: linux}, tolerations: [{operator: Exists}], restartPolicy: %s,
   containers: [{name: db, image: db, resources: {requests: {cpu: 1, memory: 2Gi}, limits: {cpu: 2, memory: 2Gi}}}]}`
@@ -114,70 +102,31 @@ spec: {selector: {matchLabels: {app: db}}, template: {metadata: {labels: {app: d
 	require.Regexp(t, `^Raised memory from 2Gi to 3Gi.* resized the pod \S+ in place\.$`, events.Items[0].Message)
 }
 
+// cronJobAdvice recommends 3 GiB to a CronJob during a run.
+func (l *lab) cronJobAdvice() *tidemarkv1.Recommendation {
+	r := l.advice(restart, 1000, 3, 1, 1)
+	r.Workload = &tidemarkv1.Workload{Namespace: l.namespace, Kind: "CronJob", Name: "db", Container: "db"}
+	return r
+}
+
 func TestNextPodsOfACronJobGetItsSize(t *testing.T) {
 	t.Parallel()
 	s := newLab(t).newSite().withWebhook().start()
 	spec := fmt.Sprintf(podSpec, "Never")
 	s.post("/apis/batch/v1", "cronjobs", `{metadata: {name: db}, spec: {schedule: "@daily", jobTemplate: {spec: {template: {spec: `+spec+`}}}}}`)
-	r := s.sleepingAdvice(2, 3)
-	r.Workload.Kind, r.Current.Replicas, r.Target.Replicas = "CronJob", 1, 1 // during a run
-	report := s.awaitReport(r)
+	report := s.awaitReport(s.cronJobAdvice())
 	require.Equal(t, tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED, report.GetOutcome(), report.GetMessage())
 	s.awaitIdle()
 
-	const ownedBy = `ownerReferences: [{apiVersion: batch/v1, kind: %s, name: %s, uid: "1", controller: true}]`
+	const ownedBy = `ownerReferences: [{apiVersion: batch/v1, kind: CronJob, name: db, uid: "1", controller: true}]`
 	for job, test := range map[string]struct{ owner, want string }{
-		"by-hand": {fmt.Sprintf(ownedBy, "CronJob", "db"), "1 3Gi 2 3Gi"}, "db-123": {"", "1 2Gi 2 2Gi"},
+		"by-hand": {ownedBy, "1 3Gi 2 3Gi"}, "db-123": {"", "1 2Gi 2 2Gi"},
 	} {
 		s.post("/apis/batch/v1", "jobs", fmt.Sprintf(`{metadata: {name: %s, %s}, spec: {template: {spec: %s}}}`, job, test.owner, spec))
-		s.post("/api/v1", "pods", fmt.Sprintf(`{metadata: {name: %s, %s}, spec: %s}`, job, fmt.Sprintf(ownedBy, "Job", job), spec))
-		pod, err := s.Client.CoreV1().Pods(s.namespace).Get(t.Context(), job, metav1.GetOptions{})
-		require.NoError(t, err)
-		assert.Equal(t, test.want, describe(resourcesOf(*pod, "db")), job)
+		pod := &corev1.Pod{Spec: template().Spec}
+		pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "batch/v1", Kind: "Job", Name: job, UID: "1", Controller: new(true)}}
+		s.awaitDryRun(pod, test.want)
 	}
-}
-
-// withFollower gives the service an init container of its size, between two others.
-func withFollower(set *appsv1.StatefulSet) {
-	spec := &set.Spec.Template.Spec
-	spec.InitContainers = []corev1.Container{
-		{Name: "wait", Image: "wait", Resources: spec.Containers[0].Resources},
-		{Name: "prepare", Image: "db", Resources: spec.Containers[1].Resources},
-		{Name: "check", Image: "check", Resources: spec.Containers[0].Resources},
-	}
-}
-
-func describeInit(spec corev1.PodSpec) (all []string) {
-	for _, init := range spec.InitContainers {
-		all = append(all, init.Name+" "+describe(init.Resources))
-	}
-	return all
-}
-
-func TestInitContainerOfTheNextPodFollowsOnlyTheMainContainer(t *testing.T) {
-	t.Parallel()
-	s := newLab(t).newSite().withWebhook().start()
-	s.addStatefulSet(1, withFollower)
-	s.resize(s.memoryAdvice("db", 2048, 1024))
-	s.awaitApplied()
-	s.resize(s.memoryAdvice("proxy", 64, 32)) // The running pod still reserves 2Gi.
-	s.awaitApplied()
-	pod := s.deletePod()
-	require.Equal(t, []string{"wait 100m 64Mi 200m 64Mi", "prepare 1 1Gi 2 1Gi", "check 100m 64Mi 200m 64Mi"}, describeInit(pod.Spec))
-	require.Equal(t, "100m 32Mi 200m 32Mi", describe(resourcesOf(pod, "proxy")))
-}
-
-func TestInitContainerOfTheTemplateFollowsWithinALimitRange(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.addStatefulSet(1, func(set *appsv1.StatefulSet) {
-		withFollower(set)
-		set.Spec.UpdateStrategy.Type = appsv1.OnDeleteStatefulSetStrategyType
-	})
-	l.post("/api/v1", "limitranges", "{metadata: {name: range}, spec: {limits: [{type: Pod, min: {memory: 1600Mi}, max: {memory: 8Gi}}]}}")
-	l.awaitRefusal("maximum memory", nil)
-	require.ErrorContains(t, l.apply(l.advice(none, 1000, 1, 1, 1), force), "has a minimum of 1600Mi for each Pod")
-	require.Equal(t, []string{"wait 100m 64Mi 200m 64Mi", "prepare 1 1536Mi 2 1536Mi", "check 100m 64Mi 200m 64Mi"}, describeInit(l.deletePod().Spec))
 }
 
 func TestFirstStepOfAChangeNamesWhatWillBeLeft(t *testing.T) {

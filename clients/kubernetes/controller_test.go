@@ -2,6 +2,7 @@ package kubernetes_test
 
 import (
 	"fmt"
+	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -12,13 +13,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/dynamic"
+	kubernetesclient "k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/kubernetes"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -375,4 +380,38 @@ func TestPanicAtOneWorkloadLeavesTheAgentRunning(t *testing.T) {
 	s.start().events <- cursed
 	s.awaitProblem("has panicked at the workload " + l.namespace + "/cursed")
 	s.grow()
+}
+
+// The controller does not run, so only the calls of Apply can change a group.
+func TestAttemptThatOutlastsAPauseChangesNoGroup(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addDeployment(1)
+	controller := kubernetes.NewController(&kubernetes.Actuator{
+		Client: kubernetesclient.NewForConfigOrDie(l.agent), Dynamic: dynamic.NewForConfigOrDie(l.Config), Logger: slog.New(slog.DiscardHandler),
+	}, kubernetes.Options{})
+	probe := kubernetes.NewProbe(controller)
+	defer probe.Close()
+	one := &tidemarkv1.Size{CpuMillis: 1000, MemoryBytes: 2 << 30, Replicas: 1}
+	for _, step := range []struct {
+		current, target *tidemarkv1.Size
+		change          string
+	}{
+		{nil, one, "created the group"},
+		{one, nil, "scaled the group"},
+		{one, nil, "deleted the group"},
+	} {
+		r := l.advice(rolling, 1000, 2, 1, 1)
+		r.Groups = []*tidemarkv1.Group{{Name: "spare", Current: step.current, Target: step.target}}
+		controller.Observe(r.GetService(), r)
+		awaitAnswer := func(pause agent.Pause, text string) {
+			probe.SetPause(pause)
+			require.EventuallyWithT(t, func(collect *assert.CollectT) {
+				_, err := controller.Apply(t.Context(), r)
+				assert.ErrorContains(collect, err, text)
+			}, patience, 50*time.Millisecond)
+		}
+		awaitAnswer(agent.PausedByToggle, "the agent is paused")
+		awaitAnswer(agent.NotPaused, step.change) // So the change was still to be made.
+	}
 }

@@ -175,3 +175,25 @@ func (s *site) awaitExplanation(text string) {
 		return slices.ContainsFunc(s.reported(), func(r *tidemarkv1.ReportScalingRequest) bool { return strings.Contains(r.GetMessage(), text) })
 	}, patience, 50*time.Millisecond)
 }
+
+// killOnFullNode puts a container into a crash loop until it has some memory. Its node defers all resizes, but takes new pods.
+func (l *lab) killOnFullNode(container string, needs int64) {
+	_, err := l.Client.CoreV1().Nodes().Patch(l.t.Context(), l.namespace, types.MergePatchType, []byte(`{"spec": {"taints": null}}`), metav1.PatchOptions{})
+	require.NoError(l.t, err, "a new node is tainted as not ready")
+	ready := l.readyPods()
+	l.kubelet.RefuseResizes(corev1.PodReasonDeferred)
+	l.kubelet.RestartKilled()
+	l.kubelet.Need(container, needs, 0)
+	l.awaitPods(ready - 1)
+}
+
+// The planner knows a budget only by the words of the API server's answer.
+func TestBudgetThatForbidsAnEvictionIsNamed(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.addStatefulSet(1, nil)
+	s.post("/apis/policy/v1", "poddisruptionbudgets", "{metadata: {name: all}, spec: {minAvailable: 1, selector: {}}}")
+	killed := s.rescueOnFullNode()
+	s.awaitExplanation("a PodDisruptionBudget forbids it")
+	require.Equal(t, killed, s.pods()[0].UID)
+}

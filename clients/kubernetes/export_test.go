@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/workqueue"
 
+	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -65,6 +66,22 @@ func (p *Probe) IsIdle() bool {
 func (p *Probe) Enqueue(namespace, name string) {
 	p.controller.enqueue(workloadKey{namespace: namespace, name: name})
 }
+
+// SetPause is for a controller that does not run.
+func (p *Probe) SetPause(pause agent.Pause) {
+	p.controller.mu.Lock()
+	defer p.controller.mu.Unlock()
+	p.controller.paused = func() agent.Pause { return pause }
+}
+
+// Close ends the goroutines of a controller that does not run.
+func (p *Probe) Close() {
+	p.controller.queue.ShutDown()
+	p.controller.groups.ShutDown()
+}
+
+// IsWatching reports whether all informers of a namespace have synced.
+func (p *Probe) IsWatching(namespace string) bool { return p.controller.cachesOf(namespace) != nil }
 
 // Webhook returns the handler of the admission webhook.
 func (p *Probe) Webhook() http.Handler { return p.controller.admission }

@@ -501,3 +501,43 @@ func TestGrowthDoesNotWaitForOtherPods(t *testing.T) {
 	require.NoError(t, l.apply(advice, nil))
 	l.requireSize(3, resources("500m", "4Gi", "1", "4Gi"))
 }
+
+// The API server refuses such a resize. A rollout that is taken back has to remove the fields that the agent has applied.
+func TestPodsWithoutRequestsGetThemThroughTheirTemplate(t *testing.T) {
+	t.Parallel()
+	withoutRequests := func(set *appsv1.StatefulSet) {
+		for i := range set.Spec.Template.Spec.Containers {
+			set.Spec.Template.Spec.Containers[i].Resources = corev1.ResourceRequirements{}
+		}
+	}
+	t.Run("they start", func(t *testing.T) {
+		t.Parallel()
+		l := newLab(t)
+		l.addStatefulSet(2, withoutRequests)
+		require.NoError(t, l.apply(l.advice(rolling, 1000, 4, 2, 2), force))
+		require.Equal(t, []int64{4096, 4096}, l.memory("db"))
+	})
+	t.Run("no node has room", func(t *testing.T) {
+		t.Parallel()
+		l := newLab(t)
+		l.addStatefulSet(3, withoutRequests)
+		before := l.pods()[0].UID
+		l.kubelet.SetRoom(2 << 30)
+		l.awaitError(l.advice(rolling, 1000, 4, 3, 3), "no node had room")
+		l.awaitPods(3)
+		require.Equal(t, before, l.pods()[0].UID)
+		require.NotContains(t, l.memory("db"), int64(4096))
+		require.Empty(t, l.statefulSet().Spec.Template.Spec.Containers[1].Resources.Requests)
+	})
+}
+
+func TestRolloutKeepsTheOtherContainersSize(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(2, nil)
+	l.kubelet.RefuseResizes(corev1.PodReasonInfeasible)
+	require.NoError(t, l.apply(l.memoryAdvice("db", 2048, 3072), force))
+	require.NoError(t, l.apply(l.memoryAdvice("proxy", 64, 128), force))
+	require.Equal(t, []int64{3072, 3072}, l.memory("db"))
+	require.Equal(t, []int64{128, 128}, l.memory("proxy"))
+}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 	registrationv1 "k8s.io/api/admissionregistration/v1"
@@ -297,4 +298,16 @@ func outcomeOf(err error) tidemarkv1.ScalingOutcome {
 func isNotStarted(err error) bool {
 	e, ok := errors.AsType[*agent.Error](err)
 	return ok && e.NotStarted
+}
+
+// awaitError takes steps until one ends with a text.
+func (l *lab) awaitError(r *tidemarkv1.Recommendation, text string) {
+	l.t.Helper()
+	require.EventuallyWithT(l.t, func(t *assert.CollectT) { assert.ErrorContains(t, l.step(r, nil), text) }, patience, 50*time.Millisecond)
+}
+
+func (l *lab) eventsFor(reason string) []corev1.Event {
+	events, err := l.Client.CoreV1().Events(l.namespace).List(l.t.Context(), metav1.ListOptions{FieldSelector: "reason=" + reason})
+	require.NoError(l.t, err)
+	return events.Items
 }

@@ -375,3 +375,29 @@ func (l *lab) patchStatefulSet(patch string) {
 		metav1.PatchOptions{FieldManager: "helm"})
 	require.NoError(l.t, err)
 }
+
+func (s *site) awaitReport(r *tidemarkv1.Recommendation) (report *tidemarkv1.ReportScalingRequest) {
+	s.t.Helper()
+	s.events <- r
+	require.Eventually(s.t, func() bool {
+		for _, report = range s.reported() {
+			if report.GetRevision() == r.GetRevision() && report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED {
+				return true
+			}
+		}
+		return false
+	}, patience, 20*time.Millisecond)
+	return report
+}
+
+// awaitResources waits until the kubelet has given a container of all pods some resources.
+func (l *lab) awaitResources(container, want string) {
+	l.t.Helper()
+	require.EventuallyWithT(l.t, func(t *assert.CollectT) {
+		for _, pod := range l.pods() {
+			has := kube.StatusOf(&pod, container).Resources
+			require.NotNil(t, has)
+			require.Equal(t, want, describe(*has))
+		}
+	}, patience, 50*time.Millisecond)
+}

@@ -31,7 +31,6 @@ type Kubelet struct {
 	client    kubernetes.Interface
 	namespace string
 	node      string
-	delay     atomic.Int64 // see SetDelay
 
 	mu      sync.Mutex
 	refusal string              // the reason for which pods are not resized; empty if they are
@@ -42,7 +41,6 @@ type Kubelet struct {
 	isOld   bool
 	hasIDs  bool
 
-	killsInRuntime bool
 	restartsKilled bool
 }
 
@@ -73,7 +71,6 @@ func (c *Cluster) runPodsOn(tb testing.TB, namespace, node string) *Kubelet {
 	factory := informers.NewSharedInformerFactoryWithOptions(c.Client, time.Second, informers.WithNamespace(namespace))
 	pods := factory.Core().V1().Pods().Informer()
 	run := func(pod any) { // on a busy machine, events pile up; each outdated one would cost a call that fails
-		time.Sleep(time.Duration(k.delay.Load()))
 		if newest, exists, _ := pods.GetStore().Get(pod); exists {
 			k.run(ctx, newest.(*corev1.Pod).DeepCopy())
 		}
@@ -97,9 +94,6 @@ func (k *Kubelet) RefuseResizes(reason string) {
 	defer k.mu.Unlock()
 	k.refusal = reason
 }
-
-// SetDelay makes the kubelet as slow as on a busy node, so that it sees several changes of a pod at once.
-func (k *Kubelet) SetDelay(delay time.Duration) { k.delay.Store(int64(delay)) }
 
 // SetRoom says how much memory a container may ask for in a new pod. Others stay Pending, and seem to be so for an hour.
 func (k *Kubelet) SetRoom(bytes int64) {

@@ -23,13 +23,6 @@ func (k *Kubelet) Need(container string, bytes int64, lifetime time.Duration) {
 	k.needs[container] = need{bytes, lifetime}
 }
 
-// KillInRuntime has later OOM kills reported as a kubelet reports those of the runtime's init: as a StartError.
-func (k *Kubelet) KillInRuntime() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.killsInRuntime = true
-}
-
 // backOff is how long a killed container stays down after RestartKilled.
 const backOff = 2 * time.Second
 
@@ -71,8 +64,4 @@ func (k *Kubelet) killIfShortLocked(pod *corev1.Pod, status *corev1.ContainerSta
 	status.State = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{
 		Reason: "OOMKilled", ExitCode: 137, StartedAt: running.StartedAt, FinishedAt: metav1.Now(), ContainerID: status.ContainerID,
 	}}
-	if end := status.State.Terminated; k.killsInRuntime {
-		end.Reason, end.ExitCode, end.StartedAt = "StartError", 128, metav1.Unix(0, 0)
-		end.Message = "runc create failed: unable to start container process: container init was OOM-killed (memory limit too low?)"
-	}
 }

@@ -139,7 +139,7 @@ func TestEditedTemplateCountsBeforeTheWatchShowsIt(t *testing.T) {
 
 	pod := s.nextPod()
 	pod.Spec.Containers[1].Resources = resources("1", "1Gi", "2", "1Gi")
-	require.Equal(t, "1 3Gi 2 3Gi", s.admit(pod, 30*time.Second), "another webhook has changed it")
+	s.awaitDryRun(pod, "1 3Gi 2 3Gi") // as if another webhook had changed it
 	s.patchStatefulSet(`{"spec": {"template": ` + memoryPatch("1Gi") + `}}`)
 	require.Equal(t, "1 1Gi 2 1Gi", s.admit(pod, 30*time.Second))
 	hangs.Store(true)
@@ -157,7 +157,7 @@ func TestEmptyPodLevelResourcesCountAsNone(t *testing.T) {
 
 	pod := s.nextPod()
 	pod.Spec.Resources = &corev1.ResourceRequirements{}
-	require.Equal(t, "3 2Gi 6 2Gi", s.admit(pod, 30*time.Second))
+	require.Eventually(t, func() bool { return s.admit(pod, 30*time.Second) == "3 2Gi 6 2Gi" }, patience, 100*time.Millisecond)
 }
 
 func TestBoostIsCutToALimitRangeAndAddedOnce(t *testing.T) {

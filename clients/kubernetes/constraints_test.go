@@ -1,14 +1,13 @@
 package kubernetes_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"path"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,10 +15,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	kubernetesclient "k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/clients/kubernetes"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -145,32 +142,27 @@ func TestOnlyARescueGoesOnWithoutConstraints(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	l.addStatefulSet(1, nil)
+	var hangs atomic.Bool
 	l.agent.Wrap(func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
 			switch path.Base(r.URL.Path) {
 			case "horizontalpodautoscalers", "verticalpodautoscalers":
 				return nil, io.ErrUnexpectedEOF
 			case "resourcequotas", "limitranges", "poddisruptionbudgets", "nodes", "events":
-				<-r.Context().Done()
-				return nil, r.Context().Err()
-			default:
-				return next.RoundTrip(r)
+				if hangs.Load() {
+					<-r.Context().Done()
+				}
 			}
+			return next.RoundTrip(r)
 		})
 	})
 	r := l.advice(none, 500, 3, 1, 2)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	actuator := &kubernetes.Actuator{Client: kubernetesclient.NewForConfigOrDie(l.agent), Logger: slog.New(slog.DiscardHandler)}
-	_, err := kubernetes.Stepper{Actuator: actuator}.Apply(ctx, r)
-	require.Error(t, err)
+	require.ErrorIs(t, l.step(r, nil), io.ErrUnexpectedEOF)
 	require.Equal(t, []int64{2048}, l.memory("db"))
 
+	hangs.Store(true)
 	afterKill(r)
-	require.Eventually(t, func() bool {
-		err := l.step(r, nil)
-		return err != nil && strings.Contains(err.Error(), "while its constraints are unknown")
-	}, patience, 50*time.Millisecond)
+	l.awaitError(r, "while its constraints are unknown")
 	l.awaitMemory("db", 3072)
 	require.Len(t, l.pods(), 1)
 	require.Equal(t, "1", l.pods()[0].Spec.Containers[1].Resources.Requests.Cpu().String())

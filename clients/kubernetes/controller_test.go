@@ -327,7 +327,7 @@ func TestPodThatTheWebhookNeverSawIsNamed(t *testing.T) {
 
 // hookedAgent returns the configuration of an agent that may do anything, and whose requests pass a hook.
 func (l *lab) hookedAgent(hook func(*http.Request)) *rest.Config {
-	config := rest.CopyConfig(l.Config)
+	config := l.PatientConfig(l.t)
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
 			hook(r)

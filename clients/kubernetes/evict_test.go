@@ -28,7 +28,7 @@ func (l *lab) annotateBefore(name string, matches func(*http.Request) bool) {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
 			if matches(r) {
 				patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: "%d"}}}`, name, changes.Add(1))
-				if _, err := l.Client.CoreV1().Pods(l.namespace).Patch(r.Context(), "db-0", types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+				if _, err := l.Client.CoreV1().Pods(l.namespace).Patch(l.t.Context(), "db-0", types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 					return nil, err
 				}
 			}

@@ -95,7 +95,10 @@ func TestReplicaThatFitsNowhereComesBack(t *testing.T) {
 			if kind == "StatefulSet" {
 				l.awaitSettled() // Its controller replaces the pod of the failed revision once that runs.
 			}
-			l.awaitPods(3)
+			require.Eventually(t, func() bool { // A Deployment has had one more pod.
+				pods := l.pods()
+				return len(pods) == 3 && !slices.ContainsFunc(pods, func(pod corev1.Pod) bool { return pod.Status.Phase != corev1.PodRunning })
+			}, patience, 50*time.Millisecond)
 			before := l.pods()
 			advice.Revision++
 			require.ErrorContains(t, l.apply(advice, force), "no node had room")

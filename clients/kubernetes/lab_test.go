@@ -2,6 +2,7 @@ package kubernetes_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"log/slog"
 	"os"
@@ -36,7 +37,7 @@ const (
 	rolling = tidemarkv1.Disruption_DISRUPTION_ROLLING
 	restart = tidemarkv1.Disruption_DISRUPTION_RESTART
 
-	patience = 2 * time.Minute
+	patience = kubetest.Patience
 )
 
 func TestMain(m *testing.M) {
@@ -70,7 +71,7 @@ func newLabWith(t *testing.T, rights string) *lab {
 
 func newLabIn(t *testing.T, cluster *kubetest.Cluster, rights string) *lab {
 	t.Helper()
-	l := &lab{Cluster: cluster, t: t, namespace: cluster.Namespace(t), agent: rest.CopyConfig(cluster.Config)}
+	l := &lab{Cluster: cluster, t: t, namespace: cluster.Namespace(t), agent: cluster.PatientConfig(t)}
 	l.kubelet = cluster.RunPodsAlone(t, l.namespace)
 	l.agent.Impersonate.UserName = "system:serviceaccount:tidemark:" + l.namespace
 	l.install(rights)
@@ -263,7 +264,7 @@ func (l *lab) advice(disruption tidemarkv1.Disruption, cpuMillis int32, gibibyte
 	}
 }
 
-// step has a new agent take one step.
+// step has a new agent take one step. It repeats one that has run out of time.
 func (l *lab) step(r *tidemarkv1.Recommendation, change func(*kubernetes.Actuator)) error {
 	client, err := kubernetesclient.NewForConfig(l.agent)
 	require.NoError(l.t, err)
@@ -271,8 +272,16 @@ func (l *lab) step(r *tidemarkv1.Recommendation, change func(*kubernetes.Actuato
 	if change != nil {
 		change(actuator)
 	}
-	_, err = kubernetes.Stepper{Actuator: actuator}.Apply(l.t.Context(), r)
-	return err
+	for deadline := time.Now().Add(patience); ; {
+		_, err = kubernetes.Stepper{Actuator: actuator}.Apply(l.t.Context(), r)
+		if !isLate(err) || time.Now().After(deadline) {
+			return err
+		}
+	}
+}
+
+func isLate(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || (err != nil && strings.Contains(err.Error(), "has not answered within a second"))
 }
 
 // apply has a new agent take each step, and returns nil when nothing is left to do, or why it was refused.

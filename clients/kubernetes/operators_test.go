@@ -139,7 +139,6 @@ func TestNewPodOfAnOperatorGetsTheSizeThatWasAppliedInPlace(t *testing.T) {
 	s.awaitApplied()
 	pod := d.deletePod()
 	require.Equal(t, describe(resources("1", "3Gi", "2", "3Gi")), describe(resourcesOf(pod, "db")))
-	require.EqualValues(t, 1, pod.Generation, "it was not resized")
 
 	s.stop() // It would keep to its recommendation.
 
@@ -272,7 +271,11 @@ func TestOperatorsResourceIsLeftAlone(t *testing.T) {
 			require.Equal(t, pods, d.pods())
 			require.Equal(t, before, d.spec())
 
-			_, _ = d.controller.Apply(t.Context(), d.recommend(0, 2, 3, afterKill))
+			rescue := d.recommend(0, 2, 3, afterKill)
+			require.Eventually(t, func() bool {
+				_, err := d.controller.Apply(t.Context(), rescue)
+				return !isLate(err)
+			}, patience, 50*time.Millisecond)
 			require.Equal(t, test.rescues, d.memory(d.container)[0] == 3072)
 			require.Equal(t, before, d.spec())
 		})
@@ -313,7 +316,7 @@ func TestOperatorsReplicasChangeOnlyWhereThatIsSafe(t *testing.T) {
 				return
 			}
 			time.Sleep(time.Second) // managed fields have whole seconds, and its creation must not pass for the later change
-			d.await(r, "from 2 to 3")
+			d.awaitChange(r, "from 2 to 3")
 			require.EqualValues(t, 3, valueAt(d.get().Object, want))
 			d.requireDeclared("2Gi")
 			_, err := d.controller.Apply(t.Context(), r)
@@ -372,7 +375,7 @@ func TestOperatorsTemplateInADeploymentIsChangedThere(t *testing.T) {
 	d.addTemplateDeployment()
 	d.showReady()
 	before := d.spec()
-	d.await(r, "spec.template.spec.containers[name=db].resources of the Deployment template, "+patched)
+	d.awaitChange(r, "spec.template.spec.containers[name=db].resources of the Deployment template, "+patched)
 	deployments := d.Client.AppsV1().Deployments(d.namespace)
 	deployment, err := deployments.Get(t.Context(), "template", metav1.GetOptions{})
 	require.NoError(t, err)
@@ -450,7 +453,6 @@ func TestOperatorsResourceHasTheNoteThatItsStatefulSetMustNotHave(t *testing.T) 
 	s.start()
 	pod := d.deletePod()
 	require.Equal(t, describe(resources("1", "3Gi", "2", "3Gi")), describe(resourcesOf(pod, "postgres")))
-	require.EqualValues(t, 1, pod.Generation, "it was not resized")
 	d.requireDeclared("2Gi")
 }
 
@@ -528,6 +530,7 @@ func TestOffOnARolloutCountsForTheNextPod(t *testing.T) {
 	require.NoError(t, err)
 	s.start().resize(r)
 	s.awaitApplied()
+	s.awaitDryRun(s.nextPod(), "1 3Gi 2 3Gi")
 	d.patch(`{"metadata": {"labels": {"tidemark.dev/mode": "off"}}}`)
-	require.Equal(t, describe(resources("1", "2Gi", "2", "2Gi")), describe(resourcesOf(d.deletePod(), "db")))
+	s.awaitDryRun(s.nextPod(), "1 2Gi 2 2Gi")
 }

@@ -1,20 +1,19 @@
 package kubernetes_test
 
 import (
+	"net/http"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	admissionv1 "k8s.io/api/admission/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // atMost2560 is a rule for new pods, from which a label exempts.
@@ -47,10 +46,15 @@ func TestPodGetsOnlyWhatAPolicyForNewPodsAdmits(t *testing.T) {
 			s.addStatefulSet(1, onDelete)
 			s.requireOfNewPods(atMost2560)
 			try(s)
-			s.events <- s.memoryAdvice("db", 2048, 4096)
-
-			s.awaitExplanation("against the rules")
-			require.Equal(t, []int64{2560}, s.memory("db"))
+			r := s.memoryAdvice("db", 2048, 4096)
+			s.events <- r
+			s.awaitReceived()
+			// A refusal that takes more than a second ends the search for the bound, and the agent would go on only minutes later.
+			require.EventuallyWithT(t, func(collect *assert.CollectT) {
+				_, err := s.controller.Apply(t.Context(), r)
+				assert.ErrorContains(collect, err, "against the rules")
+				assert.Equal(collect, []int64{2560}, s.memory("db"))
+			}, patience, 200*time.Millisecond)
 		})
 	}
 }
@@ -74,10 +78,7 @@ func TestOneDryRunServesAllEqualPods(t *testing.T) {
 			s.grow()
 
 			require.Positive(t, dryRuns.Load())
-			isLate := slices.ContainsFunc(s.reported(), func(r *tidemarkv1.ReportScalingRequest) bool {
-				return strings.Contains(r.GetMessage(), "has not answered")
-			})
-			if !isLate && time.Since(begin) < time.Minute { // Otherwise the agent has rightly asked again.
+			if time.Since(begin) < time.Minute { // Otherwise the agent has rightly asked again.
 				require.Equal(t, test.dryRuns, dryRuns.Load())
 			}
 		})
@@ -86,9 +87,16 @@ func TestOneDryRunServesAllEqualPods(t *testing.T) {
 
 func TestPodThatIsKilledWhileDryRunsHangGetsTwiceItsFirstLimit(t *testing.T) {
 	t.Parallel()
-	s := newLab(t).newSite().start()
-	s.addStatefulSet(1, nil)
-	s.addOtherWebhook(func(*admissionv1.AdmissionRequest, *admissionv1.AdmissionResponse) { time.Sleep(3 * time.Second) })
+	s := newLab(t).newSite()
+	s.agent.Wrap(func(next http.RoundTripper) http.RoundTripper {
+		return roundTripper(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Query().Has("dryRun") {
+				<-r.Context().Done()
+			}
+			return next.RoundTrip(r)
+		})
+	})
+	s.start().addStatefulSet(1, nil)
 	rescue := func(from, to int64) {
 		r := s.memoryAdvice("db", from, to)
 		afterKill(r)

@@ -3,6 +3,7 @@ package kubernetes_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
@@ -24,14 +25,14 @@ func (s *site) awaitCovered(namespace string) (covered []string) {
 		defer s.mu.Unlock()
 		covered = s.covered
 		return slices.Contains(covered, namespace)
-	}, patience, patience/1000)
+	}, patience, 50*time.Millisecond)
 	return covered
 }
 
 func TestAgentWorksOnlyWhileTheNamespaceMatches(t *testing.T) {
 	t.Parallel()
 	s := newLab(t).newSite().withWebhook() // The API server calls the webhook whatever the labels are.
-	s.agent, s.options.NamespaceSelector = s.Config, labels.SelectorFromSet(labels.Set{"agent": s.namespace})
+	s.agent, s.options.NamespaceSelector = s.PatientConfig(t), labels.SelectorFromSet(labels.Set{"agent": s.namespace})
 	s.start().addStatefulSet(1, nil)
 	// The agent takes labels and recommendations in order. Once it has answered in a new namespace, it knows all earlier ones.
 	awaitAgent := func() {
@@ -40,7 +41,7 @@ func TestAgentWorksOnlyWhileTheNamespaceMatches(t *testing.T) {
 		require.NotContains(t, s.awaitCovered(marker.namespace), s.namespace)
 		r, before := marker.advice(none, 2000, 2, 1, 1), len(s.reported())
 		s.events <- r
-		require.Eventually(t, func() bool { return len(s.reported()) > before }, patience, patience/1000)
+		require.Eventually(t, func() bool { return len(s.reported()) > before }, patience, 50*time.Millisecond)
 		require.Equal(t, r.GetService(), s.reported()[before].GetService(), "nothing is reported for a namespace that does not match")
 	}
 

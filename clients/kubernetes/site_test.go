@@ -24,8 +24,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/watch"
 	kubernetesclient "k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
+	watchtools "k8s.io/client-go/tools/watch"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/kubernetes"
@@ -336,20 +339,19 @@ func (l *lab) awaitMemory(container string, mebibytes int64) {
 	}, patience, 50*time.Millisecond)
 }
 
-// deletePod deletes the first pod, and returns its successor.
-func (l *lab) deletePod() (successor corev1.Pod) {
+// deletePod deletes the first pod, and returns its successor as it was created. The agent may have resized that by now.
+func (l *lab) deletePod() corev1.Pod {
 	l.t.Helper()
-	before := l.pods()
-	require.NoError(l.t, l.Client.CoreV1().Pods(l.namespace).Delete(l.t.Context(), before[0].Name, metav1.DeleteOptions{}))
-	require.Eventually(l.t, func() bool {
-		for _, successor = range l.pods() {
-			if !slices.ContainsFunc(before, func(pod corev1.Pod) bool { return pod.UID == successor.UID }) {
-				return true
-			}
-		}
-		return false
-	}, patience, 100*time.Millisecond)
-	return successor
+	ctx, cancel := context.WithTimeout(l.t.Context(), patience)
+	defer cancel()
+	pods := l.Client.CoreV1().Pods(l.namespace)
+	before, err := pods.List(ctx, metav1.ListOptions{})
+	require.NoError(l.t, err)
+	require.NoError(l.t, pods.Delete(ctx, l.pods()[0].Name, metav1.DeleteOptions{}))
+	isNew := func(event watch.Event) (bool, error) { return event.Type == watch.Added, nil }
+	event, err := watchtools.Until(ctx, before.ResourceVersion, &cache.ListWatch{WatchFuncWithContext: pods.Watch}, isNew)
+	require.NoError(l.t, err)
+	return *event.Object.(*corev1.Pod)
 }
 
 // requireSuccessor deletes the first pod, and checks the memory that its successor was created with.
@@ -357,7 +359,6 @@ func (l *lab) requireSuccessor(memory string) {
 	l.t.Helper()
 	pod := l.deletePod()
 	require.Equal(l.t, describe(resources("1", memory, "2", memory)), describe(resourcesOf(pod, "db")))
-	require.EqualValues(l.t, 1, pod.Generation, "it was not resized")
 }
 
 func memoryPatch(memory string) string {

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -134,7 +135,8 @@ type database struct {
 	controller  *kubernetes.Controller
 	stopAgent   func()
 	monitor     *monitor.Monitor
-	sizes       sync.Map // by service, from the source
+	sizes       sync.Map    // by service, from the source
+	awaited     []types.UID // the Events that awaitChange has returned for
 }
 
 var strict = metav1.FieldValidationStrict
@@ -276,9 +278,9 @@ func (d *database) startController(change func(*kubernetes.Actuator)) {
 	d.monitor = monitor.New("agent")
 	controller := kubernetes.NewController(actuator, kubernetes.Options{Namespaces: []string{d.namespace}, Monitor: d.monitor})
 	d.controller = controller
+	probe := kubernetes.NewProbe(controller)
 	d.stopAgent = d.background(func(ctx context.Context) { _ = controller.Run(ctx, func() agent.Pause { return agent.NotPaused }) })
-	controller.Observe(d.namespace+"/none", &tidemarkv1.Recommendation{Service: d.namespace + "/none"})
-	_, _ = controller.Size(d.t.Context(), d.namespace+"/none") // returns once the controller watches
+	require.Eventually(d.t, func() bool { return probe.IsWatching(d.namespace) }, patience, 20*time.Millisecond)
 }
 
 func (d *database) get() *unstructured.Unstructured {
@@ -519,16 +521,26 @@ func (d *database) await(r *tidemarkv1.Recommendation, text string) *tidemarkv1.
 	return &tidemarkv1.ScalingReport{Outcome: outcomeOf(err), Message: err.Error(), NotStarted: isNotStarted(err)}
 }
 
-// awaitPatch takes steps until the field is changed. After a step that had to wait, the controller may be the first to take the next.
+// awaitChange takes steps until a new Event tells of a change with a text. The answers of Apply would not do: once a step has had to wait,
+// the controller may take the next in the background.
+func (d *database) awaitChange(r *tidemarkv1.Recommendation, text string) {
+	d.t.Helper()
+	require.EventuallyWithT(d.t, func(t *assert.CollectT) {
+		_, answer := d.controller.Apply(d.t.Context(), r)
+		events, err := d.Client.CoreV1().Events(d.namespace).List(d.t.Context(), metav1.ListOptions{})
+		require.NoError(t, err)
+		i := slices.IndexFunc(events.Items, func(event corev1.Event) bool {
+			return strings.Contains(event.Message, text) && !slices.Contains(d.awaited, event.UID)
+		})
+		require.NotEqual(t, -1, i, "the last answer is: %v", answer)
+		d.awaited = append(d.awaited, events.Items[i].UID)
+	}, patience, 50*time.Millisecond)
+}
+
+// awaitPatch takes steps until the size in the field is changed.
 func (d *database) awaitPatch(r *tidemarkv1.Recommendation) {
 	d.t.Helper()
-	before := d.spec()
-	require.EventuallyWithT(d.t, func(t *assert.CollectT) {
-		_, err := d.controller.Apply(d.t.Context(), r)
-		if assert.ObjectsAreEqual(before, d.spec()) {
-			require.ErrorContains(t, err, patched)
-		}
-	}, patience, 50*time.Millisecond)
+	d.awaitChange(r, patched)
 }
 
 func (d *database) awaitRefused(r *tidemarkv1.Recommendation, text string) {

@@ -21,5 +21,5 @@ func TestOffOnTheNamespaceCountsForTheNextPod(t *testing.T) {
 	patch := []byte(`{"metadata": {"annotations": {"tidemark.dev/mode": "off"}}}`)
 	_, err := l.Client.CoreV1().Namespaces().Patch(t.Context(), l.namespace, types.MergePatchType, patch, metav1.PatchOptions{})
 	require.NoError(t, err)
-	s.requireSuccessor("2Gi")
+	s.awaitDryRun(s.nextPod(), "1 2Gi 2 2Gi")
 }

@@ -2,4 +2,5 @@ package teamview
 
 import "time"
 
-func init() { answerTime, askAgainAfter = 6*time.Second, 10*time.Second }
+// answerTime stays as it is, because a writer that a busy machine keeps from answering would lose its Sizings.
+func init() { askAgainAfter = answerTime + 10*time.Second }

@@ -18,7 +18,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/rand"
-	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/jsonpath"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
@@ -118,7 +117,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
 func (l *lab) reporter(writer string) *teamview.Reporter {
-	config := rest.CopyConfig(l.Config)
+	config := l.PatientConfig(l.T)
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
 			if r.Method == http.MethodGet {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
+	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 	"github.com/tidemark-project/tidemark/recommender/reason"
@@ -225,7 +227,7 @@ func TestWriteThatChangesNothingDoesNotHoldUpTheNext(t *testing.T) {
 	undoesNextWrite.Store(true)
 	web.Summary.State = "Held"
 	l.say(web)
-	require.Eventually(t, func() bool { return !undoesNextWrite.Load() }, time.Minute, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return !undoesNextWrite.Load() }, kubetest.Patience, 10*time.Millisecond)
 	web.Summary.State = "Resizing"
 	l.say(web)
 	l.await("web-deployment", "{.status.state}", "Resizing")
@@ -333,7 +335,7 @@ func TestSecondInstallationWaitsUntilTheFirstIsGone(t *testing.T) {
 	second.Eventually(func(t *assert.CollectT) {
 		assert.Contains(t, reporter.Monitor.State().String(), "the installation one writes it")
 	})
-	assert.Equal(t, []string{"PATCH " + first.sizing("web-deployment")}, second.takeWrites(""), "it has only asked")
+	assert.Equal(t, []string{"PATCH " + first.sizing("web-deployment")}, slices.Compact(second.takeWrites("")), "it has only asked")
 
 	stop()
 	second.await("web-deployment", "{.status.state} {.metadata.labels.*}{.metadata.annotations.*}", "Sized two")

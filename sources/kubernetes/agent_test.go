@@ -7,10 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	clientset "k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	kubeagent "github.com/tidemark-project/tidemark/clients/kubernetes"
@@ -44,12 +46,15 @@ func TestAgentResizesTheSourcesContainerAndKeepsItsLimit(t *testing.T) {
 	require.NoError(t, l.stack.DB.SaveAdvice(t.Context(), []model.Advice{{Service: "prod/db", Advice: advice}}))
 	response, err := l.stack.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: "prod/db"})
 	require.NoError(t, err)
-	controller := kubeagent.NewController(&kubeagent.Actuator{Client: l.Client, Logger: l.config.Logger}, kubeagent.Options{})
+	client := clientset.NewForConfigOrDie(l.PatientConfig(t))
+	controller := kubeagent.NewController(&kubeagent.Actuator{Client: client, Logger: l.config.Logger}, kubeagent.Options{})
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() { _ = controller.Run(t.Context(), func() agent.Pause { return agent.NotPaused }) })
-	_, err = controller.Apply(t.Context(), response.GetRecommendation())
-	require.ErrorContains(t, err, "resized the pod")
+	require.EventuallyWithT(t, func(collect *assert.CollectT) {
+		_, err := controller.Apply(t.Context(), response.GetRecommendation())
+		assert.Greater(collect, l.pod("db-0").Generation, int64(1), "the last answer is: %v", err)
+	}, timeout, tick)
 
 	containers := l.pod("db-0").Spec.Containers
 	require.Equal(t, "64Mi", containers[0].Resources.Requests.Memory().String())

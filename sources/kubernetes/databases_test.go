@@ -60,8 +60,9 @@ func exited(code int32, finished time.Time) corev1.ContainerStatus {
 func TestThrashingIsRaisedInPlace(t *testing.T) {
 	t.Parallel()
 	l := newRunningLab(t)
+	begin := in(-60)
 	for i := 0.0; i < 5; i++ {
-		l.measure(in(15*int(i)-60), allSeries(map[string]float64{
+		l.measure(begin.Add(time.Duration(15*i)*time.Second), allSeries(map[string]float64{
 			"memory_usage_bytes": 127 * mib, "cpu_usage_seconds_total": 5 * i, "fs_reads_total": 7500 * i, "fs_reads_bytes_total": 7500 * 9000 * i,
 			"pressure_memory_waiting_seconds_total": i, "pressure_io_waiting_seconds_total": 9 * i,
 		}))

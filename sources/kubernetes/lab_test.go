@@ -44,7 +44,7 @@ import (
 
 const (
 	mib     = 1 << 20
-	timeout = 2 * time.Minute // informers back off for up to a minute
+	timeout = kubetest.Patience
 	tick    = 50 * time.Millisecond
 )
 
@@ -249,6 +249,18 @@ func (l *lab) wantWarning(text string) {
 func (l *lab) wantLabel(service, name, value string) {
 	l.t.Helper()
 	require.EventuallyWithT(l.t, func(t *assert.CollectT) { assert.Equal(t, value, l.lastSize(service).GetLabels()[name]) }, timeout, tick)
+}
+
+// wantLabels waits until a service was last written with exactly these labels. Its first report may lack those of a watch that lags.
+func (l *lab) wantLabels(service string, want map[string]string) {
+	l.t.Helper()
+	require.EventuallyWithT(l.t, func(t *assert.CollectT) { assert.Equal(t, want, l.lastSize(service).GetLabels()) }, timeout, tick)
+}
+
+// wantWarningCount waits until the source has so many warnings. A watch that lags adds one for a while.
+func (l *lab) wantWarningCount(count int) {
+	l.t.Helper()
+	require.EventuallyWithT(l.t, func(t *assert.CollectT) { assert.Len(t, l.config.Monitor.State().GetWarnings(), count) }, timeout, tick)
 }
 
 func container(name string, bytes int64) corev1.Container {

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -59,7 +58,7 @@ func TestMissingSeriesIsNamedAndHoldsWhatIsUnsafe(t *testing.T) {
 		l.measure(in(0), values)
 		l.wantWarning("container_" + series + " is missing")
 		l.awaitScrapes() // warnings are updated before each one
-		assert.Len(t, l.config.Monitor.State().GetWarnings(), 1)
+		l.wantWarningCount(1)
 		want := map[string]string{label: "container_" + series}
 		l.wantLabel("prod/db", labelname.CPUDataMissing, want[labelname.CPUDataMissing])
 		l.wantLabel("prod/db", labelname.MemoryDataMissing, want[labelname.MemoryDataMissing])
@@ -70,7 +69,7 @@ func TestMissingSeriesIsNamedAndHoldsWhatIsUnsafe(t *testing.T) {
 		delete(withoutQuota, series)
 	}
 	l.measure(in(0), withoutQuota)
-	assert.Empty(t, l.config.Monitor.State().GetWarnings(), "a limit that is not enforced throttles nothing")
+	l.wantWarningCount(0) // A limit that is not enforced throttles nothing.
 }
 
 func TestHoldForAMissingSeriesLastsThroughSleep(t *testing.T) {

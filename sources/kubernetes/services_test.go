@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -47,15 +48,18 @@ func TestEachLongRunningContainerIsAService(t *testing.T) {
 	app := l.wantMemory("prod/web", 256*mib)
 	assert.EqualValues(t, 8050, app.GetSize().GetCpuMillis())
 	assert.EqualValues(t, 256*mib, app.GetLimits().GetMemoryBytes())
-	sets, err := l.Client.AppsV1().ReplicaSets(l.namespace).List(t.Context(), metav1.ListOptions{})
-	require.NoError(t, err)
-	assert.Equal(t, map[string]string{
+	var sets *appsv1.ReplicaSetList
+	require.Eventually(t, func() bool {
+		sets, err = l.Client.AppsV1().ReplicaSets(l.namespace).List(t.Context(), metav1.ListOptions{})
+		return err == nil && len(sets.Items) > 0
+	}, timeout, tick)
+	l.wantLabels("prod/web", map[string]string{
 		labelname.InitFollows: "migrate", labelname.InitReservesMemory: fmt.Sprint("migrate=", (1024-512-64)*mib), // It has the CPU of the main container.
 		labelname.BesideDataUntil: time.Now().AddDate(0, 0, 8).UTC().Format(time.DateOnly), // The Cluster's pod is on its node.
 		"kind":                    "deployment", "app.kubernetes.io/name": "shop", "app_kubernetes_io_name": "shop", "tidemark.dev/autoscaler": "by-cpu",
 		"tidemark.dev/autoscaled-by": "cpu", "tidemark.dev/autoscaler-targets": "cpu-percent=80", "tidemark.dev/autoscaler-min": "1", "tidemark.dev/autoscaler-max": "3",
 		labelname.Releases: sets.Items[0].Labels[appsv1.DefaultDeploymentUniqueLabelKey],
-	}, app.GetLabels())
+	})
 	assert.Empty(t, l.config.Monitor.State().GetProblems())
 
 	l.addStatefulSet("web")
@@ -84,10 +88,15 @@ func TestOnlyWorkloadsThatAreKnownToBeGoneAreDeleted(t *testing.T) {
 	l.AwaitRole(t, l.config.Cluster.Impersonate.UserName, l.namespace, "tidemark-source", false)
 	l.start()
 	l.wantProblem("may not list and watch statefulsets")
-	assert.Never(t, func() bool { return l.lastSize("prod/db").GetSize().GetReplicas() == 0 }, time.Second, tick)
 
 	l.grantRights()
 	l.wantListed("prod/db", "prod/elsewhere")
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	isDeletion := func(a *tidemarkv1.Allocation) bool {
+		return a.GetService() == "prod/db" && a.GetSize().GetReplicas() == 0
+	}
+	assert.False(t, slices.ContainsFunc(l.sizes, isDeletion), "it was not deleted meanwhile either")
 }
 
 func TestMainContainerSurvivesARestart(t *testing.T) {
@@ -212,10 +221,11 @@ func TestCustomResourceKeepsTheLabelsThatCannotBeRead(t *testing.T) {
 	l.addOperatedPod("Cluster", "pg", map[string]string{"tidemark.dev/hold-until": "2999-01-01"})
 	l.addOperatedPod("Cluster", "pg", nil)
 	l.start()
-	assert.Equal(t, map[string]string{
+	l.wantMemory("prod/pg", 128*mib)
+	l.wantLabels("prod/pg", map[string]string{
 		"kind": "cluster", "tier": "gold", "tidemark.dev/hold-until": "2999-01-01", model.LabelsMissing: "custom-resource",
 		labelname.Stateful: "true", labelname.Releases: "bd309ff2", // the checksum of its image
-	}, l.wantMemory("prod/pg", 128*mib).GetLabels())
+	})
 }
 
 func TestManyLabelsAllArrive(t *testing.T) {

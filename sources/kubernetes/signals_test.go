@@ -113,6 +113,7 @@ func TestResizeWhileDownCountsOnlyIfThePodsCgroupHasIt(t *testing.T) {
 			l.resize("tidemark-agent", 192*mib+kube.NudgeBytes)
 			l.metrics.Store("") // the status is proof enough
 			l.setStates(running("c", started))
+			l.awaitPodEvents() // The source dates a resize when it sees it.
 			l.setStates(killed("c", started, in(7)))
 			l.wantSamples("prod/db", kills, 128*mib, float64(cgroup), float64(cgroup), 192*mib)
 			l.wantLabel("prod/db", labelname.UndersizedPod, "")
@@ -142,6 +143,7 @@ func TestKillLongAfterAResizeThatABusyKubeletHasNotAppliedHasTheOldLimit(t *test
 	l.resize("tidemark-agent", 192*mib)
 	l.setPodCgroup(128 * mib)
 	time.Sleep(2 * time.Second) // The source lets a kubelet have a second before it believes the cgroup.
+	l.awaitScrapes()
 	l.setStates(killed("a", hourAgo, in(30)))
 	l.wantSamples("prod/db", kills, 128*mib)
 }
@@ -318,6 +320,7 @@ func TestRisingMemorySignalsBesidePrometheus(t *testing.T) {
 	l.stop()
 	l.config.SkipUsage = true
 	l.start()
+	l.awaitPodEvents()
 	now := time.Now()
 	l.measure(now.Add(-30*time.Second), map[string]float64{"memory_rss": 110 * mib, "memory_working_set_bytes": 110 * mib})
 	l.measure(now.Add(-20*time.Second), map[string]float64{"memory_rss": 118 * mib, "memory_working_set_bytes": 118 * mib})

@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/http"
 	"os"
 	"os/exec"
 	"strings"
@@ -36,6 +37,9 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/testenv"
 )
+
+// Patience is how long a test waits for something to happen. It costs nothing when the test passes, so it allows for a very busy machine.
+const Patience = 5 * time.Minute
 
 const (
 	programEnv = "TIDEMARK_KUBE_APISERVER"
@@ -151,6 +155,29 @@ func connect(kubeconfig string) (*Cluster, error) {
 	return &Cluster{Kubeconfig: kubeconfig, Config: config, Client: client}, nil
 }
 
+// PatientConfig returns a copy of Config whose requests outlast their deadlines once they are sent, until the test ends. The product
+// gives some requests only a second or two, and then acts as in an outage. A busy machine must not look like one.
+//
+// A test whose subject is such a deadline wraps the copy, and keeps the request until its context has ended.
+func (c *Cluster) PatientConfig(tb testing.TB) *rest.Config {
+	config := rest.CopyConfig(c.Config)
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return patientTransport{next, tb} })
+	return config
+}
+
+type patientTransport struct {
+	next http.RoundTripper
+	tb   testing.TB
+}
+
+func (p patientTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	_, hasDeadline := request.Context().Deadline()
+	if hasDeadline && request.Context().Err() == nil && !request.URL.Query().Has("watch") {
+		request = request.WithContext(p.tb.Context())
+	}
+	return p.next.RoundTrip(request)
+}
+
 // AddNode adds a node with some labels, which takes pods at once.
 func (c *Cluster) AddNode(tb testing.TB, name string, labels map[string]string) {
 	tb.Helper()
@@ -158,7 +185,7 @@ func (c *Cluster) AddNode(tb testing.TB, name string, labels map[string]string) 
 }
 
 func addNode(client kubernetes.Interface, name string, labels map[string]string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	all := map[string]string{corev1.LabelOSStable: "linux", corev1.LabelHostname: name}
 	maps.Copy(all, labels)
@@ -206,5 +233,5 @@ func (c *Cluster) AwaitRole(tb testing.TB, user, namespace, role string, allowed
 	require.Eventually(tb, func() bool {
 		answer, err := c.Client.AuthorizationV1().SubjectAccessReviews().Create(tb.Context(), review, metav1.CreateOptions{})
 		return err == nil && answer.Status.Allowed == allowed
-	}, time.Minute, 20*time.Millisecond)
+	}, Patience, 20*time.Millisecond)
 }

@@ -43,7 +43,7 @@ func TestPodsRunAndAreResized(t *testing.T) {
 		require.Eventually(t, func() bool {
 			pod, err := pods.Get(t.Context(), "db-0", metav1.GetOptions{})
 			return err == nil && holds(pod)
-		}, time.Minute, 50*time.Millisecond)
+		}, kubetest.Patience, 50*time.Millisecond)
 	}
 	has := func(cpu string) func(*corev1.Pod) bool {
 		return func(pod *corev1.Pod) bool {

@@ -186,7 +186,7 @@ func (l *Lab) Advise(service string, need size.Size) {
 // Eventually waits until a check passes.
 func (l *Lab) Eventually(check func(*assert.CollectT)) {
 	l.T.Helper()
-	require.EventuallyWithT(l.T, check, 2*time.Minute, 50*time.Millisecond)
+	require.EventuallyWithT(l.T, check, kubetest.Patience, 50*time.Millisecond)
 }
 
 // Await waits until the recommendation of Service passes a check.

@@ -197,7 +197,7 @@ func (m *member) awaitRead(t *testing.T, service string) {
 
 func await(t *testing.T, condition func() bool) {
 	t.Helper()
-	require.Eventually(t, condition, 2*time.Minute, 50*time.Millisecond)
+	require.Eventually(t, condition, kubetest.Patience, 50*time.Millisecond)
 }
 
 // A leader that is cut off from its Lease is in the situation of one that goes on after a pause, but stays in it.
